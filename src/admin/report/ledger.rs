@@ -98,6 +98,9 @@ pub struct LinkProgress {
     pub transmitted_ms: Option<u64>,
     /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
     pub receive_maximum: Option<u16>,
+    /// The rate that the bridge has chosen because the central broker did not take more, in messages a
+    /// minute.
+    pub throttled_per_min: Option<u64>,
     /// Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.
     pub subscriber_wait_ms: Option<u64>,
     /// Set if the last acknowledgement was PUBACK 0x10.

@@ -35,19 +35,11 @@ impl Link {
         if !said.refused_filters.keys().eq(&snapshot.refused_filters) {
             snapshot.refused_filters = said.refused_filters.keys().cloned().collect();
         }
-        self.report_remarks(snapshot);
-    }
-
-    /// What the upstream has said, and last the rate that the link has chosen.
-    fn report_remarks(&self, snapshot: &mut LinkSnapshot) {
-        let (said, per_min) =
-            (&self.said().remarks, self.rate_probe.limit().map(|rate| (rate * 60.0).round() as u64));
-        let before = std::mem::replace(&mut snapshot.progress.throttled_per_min, per_min);
-        let shown = snapshot.remarks.len().saturating_sub(before.is_some().into());
-        if before != per_min || snapshot.remarks[..shown] != *said {
-            snapshot.remarks.clone_from(said);
-            snapshot.remarks.extend(per_min.map(throttled));
+        if said.remarks != snapshot.remarks {
+            snapshot.remarks.clone_from(&said.remarks);
         }
+        snapshot.progress.throttled_per_min =
+            self.rate_probe.limit().map(|rate| (rate * 60.0).round() as u64);
     }
 
     /// The window counts a pack as one message.
@@ -99,12 +91,4 @@ impl Link {
     fn said(&self) -> &Connection {
         if self.connection.accepted_at.is_some() { &self.connection } else { &self.before }
     }
-}
-
-fn throttled(per_min: u64) -> String {
-    let (count, unit) = if per_min < 600 { (per_min, "minute") } else { (per_min / 60, "second") };
-    format!(
-        "the bridge sends at most {count} messages a {unit}, because the central broker did not take more; \
-         `tidegate queue retry` ends that"
-    )
 }

@@ -68,6 +68,7 @@ pub(crate) fn problems(status: &Status, facts: &Facts, watch: &Watch) -> Vec<Pro
         };
         found.extend(links_of(status, &bridge.name).filter_map(of_link));
         found.extend(links_of(status, &bridge.name).filter_map(receive_maximum));
+        found.extend(links_of(status, &bridge.name).filter_map(throttled));
         found.extend(links_of(status, &bridge.name).filter_map(|link| no_subscribers(link, bridge)));
         found.extend(no_rule(bridge));
         found.extend(set_aside(bridge, status));
@@ -224,6 +225,20 @@ fn receive_maximum(link: &LinkSnapshot) -> Option<Problem> {
     );
     let hint = "Raise it at the central broker. For Mosquitto: max_inflight_messages 1000";
     let problem = warning("link_receive_maximum", &link.name, link.queue_messages, text, hint);
+    Some(Problem { severity: Severity::Info, ..problem })
+}
+
+/// The bridge sends no faster than the central broker has taken its messages.
+fn throttled(link: &LinkSnapshot) -> Option<Problem> {
+    let rate = match link.progress.throttled_per_min? {
+        per_min @ ..600 => format!("{} a minute", messages(per_min)),
+        per_min => format!("{} a second", messages(per_min / 60)),
+    };
+    let text = format!("{} sends at most {rate}. The central broker did not take more.", name(&link.name));
+    let mut hint =
+        "The bridge probes for more by itself. To end the limit now: tidegate queue retry ".to_owned();
+    word(link.bridge(), "BRIDGE", &mut hint);
+    let problem = warning("link_throttled", &link.name, link.queue_messages, text, &hint);
     Some(Problem { severity: Severity::Info, ..problem })
 }
 

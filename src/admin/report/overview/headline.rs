@@ -76,7 +76,9 @@ impl Evidence<'_> {
         let is_partial =
             |problem: &&Problem| problem.code == "link_refused" && problem.severity == Severity::Info;
         found.extend(problems.iter().filter(is_partial).map(Finding::of));
-        found.extend(self.backlog());
+        if let Some(backlog) = self.backlog() {
+            found.extend(of(&["link_throttled"]).chain([backlog]));
+        }
         found.extend(self.warnings(&[
             "qos0_dropped",
             "session_stalled",

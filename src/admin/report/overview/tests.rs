@@ -114,6 +114,19 @@ fn a_bridge_that_waits_for_a_subscriber_is_neither_stuck_nor_slow() {
 }
 
 #[test]
+fn a_rate_that_the_bridge_has_chosen_is_named_and_explains_a_backlog() {
+    let mut status = at(1);
+    status.links[0].progress.throttled_per_min = Some(12);
+    let health = told(&status, &mut Watch::default());
+    assert_eq!(Vec::from_iter(health.problems.iter().map(Problem::short)), ["link_throttled:dc"]);
+    assert!(!health.headline.contains("at most"), "{}", health.headline);
+    wait(&mut status, 500, 5000);
+    let health = told(&status, &mut Watch::default());
+    assert_eq!(health.headline, "dc sends at most 12 messages a minute");
+    assert!(health.text.contains("tidegate queue retry dc"), "{}", health.text);
+}
+
+#[test]
 fn acknowledgements_without_a_subscriber_make_the_headline_while_there_are_no_others() {
     for (routed_ms, had_subscribers, headline, state) in [
         (None, false, "Nobody subscribes at dc", HealthState::Ready),

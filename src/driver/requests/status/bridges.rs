@@ -50,6 +50,7 @@ pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
         last_refusal,
         transmitted_ms: progress.transmitted_at.map(|at| now.mono.millis_since(at)),
         receive_maximum: progress.receive_maximum,
+        throttled_per_min: progress.throttled_per_min,
         subscriber_wait_ms: progress.subscriber_wait_until.map(|until| until.millis_since(now.mono)),
         no_subscribers: progress.no_subscribers.map(|last| NoSubscribers {
             age_ms: now.mono.millis_since(last.at),
