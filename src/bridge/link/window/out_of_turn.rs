@@ -7,10 +7,12 @@ use crate::orders::Tag;
 
 impl Window {
     /// The oldest delivery of this priority on this topic, if it may be sent now. It gets its tag, and so do
-    /// those of its priority before it.
+    /// those of its priority before it. Rejected deliveries are passed as [`peek`](Self::peek) passes them:
+    /// they wait for another one to be acknowledged.
     pub fn oldest_on(&mut self, priority: Priority, topic: &str) -> Option<Tag> {
         let is_on = |entry: &Entry| {
-            entry.priority == priority && !entry.is_quarantined && entry.message.topic() == topic
+            let is_rejected = entry.is_quarantined || entry.is_deferred;
+            entry.priority == priority && !is_rejected && entry.message.topic() == topic
         };
         let index = match self.slots.iter().position(|slot| slot.as_ref().is_some_and(is_on)) {
             Some(index) => index,
