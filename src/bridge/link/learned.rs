@@ -22,7 +22,9 @@ impl Link {
             return;
         }
         self.lift_quarantine();
-        self.window.resume(false);
+        if self.suspects.moved(self.poison.taken()) {
+            self.window.resume(false);
+        }
         let known = if self.address == 0 { std::mem::take(&mut self.of_home) } else { Learned::default() };
         let of_other = self.know(known);
         if before == 0 {

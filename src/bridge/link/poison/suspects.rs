@@ -69,6 +69,8 @@ pub struct Suspects {
     aside: Vec<Box<str>>,
     /// The same, after another message was acknowledged: they get their last try when they come back.
     outdone: Vec<Box<str>>,
+    /// So many messages were acknowledged when the link last went on to another central broker.
+    taken_at_move: Option<u64>,
     pub(crate) quarantine: Quarantine,
 }
 
@@ -98,6 +100,13 @@ impl Suspects {
             *self = Self::default();
         }
         is_own
+    }
+
+    /// The link has gone on to another central broker, with `taken` messages acknowledged so far. `true`: the
+    /// suspects go first there. They do not if the broker before has taken nothing either, or a message that
+    /// all of them reject would be the only one ever tried.
+    pub(crate) fn moved(&mut self, taken: u64) -> bool {
+        self.taken_at_move.replace(taken) != Some(taken)
     }
 
     fn may_pass(&self, now: Mono) -> bool {
