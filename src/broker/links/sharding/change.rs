@@ -75,6 +75,7 @@ impl Sharding {
         };
         if self.is_to_change(at) {
             self.running[at].flow.note(now.mono);
+            self.running[at].offline.note_progress(dispatcher, key);
             self.advance(dispatcher, at, now);
         }
     }
