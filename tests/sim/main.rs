@@ -10,6 +10,7 @@ mod action;
 mod backlog;
 mod card;
 mod cast;
+mod chain;
 mod client;
 mod clocks;
 mod damage;
@@ -20,6 +21,7 @@ mod finish;
 mod frames;
 mod gateway;
 mod jobs;
+mod kit;
 mod ledger;
 mod machine;
 mod network;
@@ -64,10 +66,25 @@ const CAMPAIGN_FROM: u64 = 1_000_000;
 /// Seeds that a planted fault may survive.
 const CONTROL_SEEDS: u64 = 300;
 /// Failed seeds after which a run ends.
-const FAILURES_MAX: usize = 5;
+const FAILURES_MAX: usize = 500;
 
-/// Runs the seeds on all cores, while `goes_on` and until [`FAILURES_MAX`] of them have failed.
 fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() -> bool + Sync) -> Tally {
+    on_all_cores(seeds, goes_on, |n, list| seed(n, list, Control::default()))
+}
+
+/// The seeds that a variable names as `from..to`.
+fn seeds_in(variable: &str) -> Option<std::ops::Range<u64>> {
+    let text = std::env::var(variable).ok()?;
+    let (from, to) = text.split_once("..").unwrap_or_else(|| panic!("{variable} is from..to"));
+    Some(from.parse().expect("a number")..to.parse().expect("a number"))
+}
+
+/// Runs the seeds while `goes_on`, and until [`FAILURES_MAX`] of them have failed.
+fn on_all_cores<T>(
+    seeds: impl Iterator<Item = (u64, T)> + Send,
+    goes_on: impl Fn() -> bool + Sync,
+    run: impl Fn(u64, T) -> Result<Tally, String> + Sync,
+) -> Tally {
     let seeds = Mutex::new(seeds);
     let results = Mutex::new((Tally::default(), vec![]));
     let next = || {
@@ -76,7 +93,7 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() 
     };
     let work = || {
         while let Some((n, list)) = next() {
-            match seed(n, list, Control::default()) {
+            match run(n, list) {
                 Ok(one) => results.lock().unwrap().0.add(&one),
                 Err(text) => {
                     println!("{text}\n");
@@ -96,7 +113,7 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() 
 /// A number, and `devices` if the seed is about those alone, `rules` if some topics have rules, `card` if
 /// there is a second disk. `auto` follows if a campaign has drawn that hold.
 fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
-    FAILED_ONCE.lines().filter_map(|line| {
+    FAILED_ONCE.lines().filter(|line| !line.contains(" chain #")).filter_map(|line| {
         let (number, theme) = line.split('#').next()?.trim().split_once(' ')?;
         let n = number.parse().expect("a line of seeds.txt begins with a number");
         let (theme, is_auto) = theme.strip_suffix(" auto").map_or((theme, false), |theme| (theme, true));
@@ -227,10 +244,7 @@ fn carded(n: u64) -> Vec<Step> {
 /// `durability.hold`, the others with `"0ms"`.
 #[test]
 fn campaign() {
-    let range = std::env::var("TIDEGATE_SIM_SEEDS").ok().map(|text| {
-        let (from, to) = text.split_once("..").expect("TIDEGATE_SIM_SEEDS is from..to");
-        from.parse().expect("a number")..to.parse().expect("a number")
-    });
+    let range = seeds_in("TIDEGATE_SIM_SEEDS");
     let seconds = std::env::var("TIDEGATE_SIM_SECONDS").ok().map(|text| text.parse().expect("seconds"));
     let until = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
     if range.is_none() && until.is_none() {

@@ -1,0 +1,268 @@
+//! The promises that are checked apart from the arrival of a message: the headline, and all that holds at rest.
+
+use std::collections::BTreeMap;
+
+use tidegate_admin::Overview;
+
+use super::model::{self, Kind, Message};
+use super::world::{Role, World};
+use crate::kit::SECOND;
+use crate::kit::client::Client;
+use crate::kit::mqtt::Publish;
+use crate::kit::net::Host;
+use crate::kit::scripted::Protocol;
+use crate::ledger::Verdict;
+
+const ALL_IS_WELL: &str = "All messages get through";
+/// A message that is so old has neither waited for a pack nor been in flight all the time.
+const OVERDUE: u64 = 30 * SECOND;
+/// For noticing a dead connection, the pauses and reconnects of each hop, and a failback.
+const RECOVERY: u64 = 120 * SECOND;
+/// several-brokers.md: a new list waits so long for a broker that acknowledges nothing.
+const LIST_CHANGE: u64 = 180 * SECOND;
+/// After so long without an arrival, and with empty queues, the world is at rest.
+const QUIET: u64 = 60 * SECOND;
+const DRAIN_MAX: u64 = 7_200 * SECOND;
+/// Some retained values are resent only after an hour, and a failback can take as long.
+const HOUR_AND_MORE: u64 = 3_700 * SECOND;
+
+impl World {
+    /// No gateway says that all is well while one of its messages is overdue.
+    pub fn check_headlines(&mut self) -> Verdict {
+        let now = self.net.now;
+        for index in 0..self.sites.len() {
+            let is_up = self.gateways[self.sites.len()..].iter().any(|central| central.process.is_some());
+            if self.is_first_hop_real() && is_up && self.net.passes(self.setup.sites[index].host) {
+                self.model.sent(index).for_each(|message| message.has_crossed = true);
+            }
+            let Some(process) = &self.gateways[index].process else { continue };
+            if process.overview(&self.net).health.headline != ALL_IS_WELL {
+                continue;
+            }
+            self.tally.count("headline: all is well", 1);
+            let since_start = self.sites[index].ended_at + SECOND..now.saturating_sub(OVERDUE);
+            let is_overdue = |message: &Message| {
+                (message.site == index && message.kind != Kind::Command && !message.has_crossed)
+                    && message.sent_at.is_some_and(|at| since_start.contains(&at))
+                    && message.acknowledged_at.is_some_and(|at| since_start.contains(&at))
+            };
+            if let Some((number, message)) = self.model.owed().find(|(_, message)| is_overdue(message)) {
+                return Err(format!(
+                    "untrue headline: all is well at site {index}, but not for {number}: {message:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// From now on all is healthy: the backlog leaves at the speed of the link.
+    pub fn check_drain(&mut self) -> Verdict {
+        let pause = if self.sites.iter().any(|site| site.was_sharded) { LIST_CHANGE } else { 0 };
+        let (healthy_at, allowed) = (self.net.now, RECOVERY + pause + 3 * self.ideal_drain());
+        self.come_to_rest()?;
+        // forwarding.md: a message that was rejected may be in quarantine for a while.
+        let arrivals = self.model.messages.iter().filter(|message| !message.was_rejected);
+        let arrivals = arrivals.filter(|message| !self.waits_for_failback(message));
+        match arrivals.max_by_key(|message| message.arrived_at) {
+            Some(last @ Message { arrived_at: Some(at), .. }) if *at > healthy_at + allowed => {
+                let (took, allowed) = ((at - healthy_at) / SECOND, allowed / SECOND);
+                Err(format!("slow: the backlog took {took} s, and {allowed} s are allowed: {last:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// several-brokers.md: commands wait at the primary until the bridge fails back, which may take an hour.
+    fn waits_for_failback(&self, message: &Message) -> bool {
+        message.kind == Kind::Command && self.setup.brokers.len() > 1
+    }
+
+    /// The time that the backlog takes if each limit on its way costs its full share.
+    fn ideal_drain(&self) -> u64 {
+        let time_of = |message: &Message| {
+            let (shape, bridge) = (self.setup.sites[message.site].shape, &self.sites[message.site].bridge);
+            let (bytes, habits) = (100 + message.bytes as u64, self.setup.habits);
+            let window = bridge
+                .window
+                .into_iter()
+                .chain(habits.map(|habits| habits.receive_max.into()))
+                .fold(20, u64::min);
+            let pieces = 1 + bridge.pack.map_or(0, |(_, bytes_max)| bytes / bytes_max);
+            let rates = [bridge.rate_max, habits.and_then(|habits| habits.rate_max).map(u64::from)];
+            let byte_rates = [Some(shape.bytes_per_second), bridge.bytes_per_second_max];
+            let isolation =
+                if message.kind == Kind::Forbidden { 5 * SECOND + 10 * shape.rtt_micros } else { 0 };
+            (isolation + pieces * shape.rtt_micros / if message.kind == Kind::Command { 1 } else { window })
+                + rates.into_iter().flatten().map(|rate| pieces * SECOND / rate).sum::<u64>()
+                + byte_rates.into_iter().flatten().map(|rate| bytes * SECOND / rate).sum::<u64>()
+        };
+        self.model.messages.iter().filter(|message| message.arrived_at.is_none()).map(time_of).sum()
+    }
+
+    fn come_to_rest(&mut self) -> Verdict {
+        let (since, mut busy_at) = (self.net.now, self.net.now);
+        while self.net.now < busy_at + QUIET {
+            self.run(5 * SECOND)?;
+            self.check_headlines()?;
+            let statuses =
+                self.gateways.iter().filter_map(|one| Some(one.process.as_ref()?.overview(&self.net)));
+            // forwarding.md: a rejected message with nothing behind it waits for the next one.
+            let may_wait =
+                self.model.owed().filter(|(_, one)| one.kind == Kind::Forbidden && one.was_rejected).count()
+                    as u64;
+            let waiting = statuses.into_iter().find(|status| waiting_in(status) > may_wait);
+            let may_come = self.net.now < since + HOUR_AND_MORE
+                && self.model.owed().any(|(_, message)| self.waits_for_failback(message));
+            if waiting.is_some() || may_come || !self.clients.values().all(Client::is_idle) {
+                busy_at = self.net.now;
+            }
+            busy_at =
+                self.model.messages.iter().filter_map(|message| message.arrived_at).fold(busy_at, u64::max);
+            if self.net.now > since + DRAIN_MAX {
+                return Err(format!("stuck: {:?}", waiting.map(|status| status.health)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Each acknowledged message has arrived, is a dead letter, or is counted in a ledger.
+    pub fn check_losses(&mut self) -> Verdict {
+        let mut waiting = 0;
+        for index in 0..self.gateways.len() {
+            let status = self.gateways[index].process.as_ref().unwrap().overview(&self.net);
+            self.count_ledgers(&status);
+            waiting += waiting_in(&status);
+            for letter in self.read_at(self.gateways[index].host, "$queue/dead-letters")? {
+                self.on_dead_letter(&letter);
+            }
+        }
+        let mut counted = self.counted;
+        for (number, message) in self.model.owed().filter(|(_, message)| !message.is_dead_letter) {
+            let (term, name) = match message.no_subscriber {
+                Some(true) if counted.no_subscriber > 0 => {
+                    (&mut counted.no_subscriber, "messages without a subscriber")
+                }
+                _ if message.kind == Kind::Forbidden && waiting > 0 => {
+                    (&mut waiting, "forbidden messages that wait")
+                }
+                _ => (&mut counted.dropped, "messages dropped and counted"),
+            };
+            *term =
+                term.checked_sub(1).ok_or_else(|| format!("lost: {number} is in no ledger: {message:?}"))?;
+            self.tally.count(name, 1);
+        }
+        Ok(())
+    }
+
+    /// forwarding.md: a rejected retained value becomes a dead letter, and is not retried.
+    fn on_dead_letter(&mut self, letter: &Publish) {
+        let messages = &self.model.messages;
+        if letter.payload.is_empty() {
+            let deletions = messages.iter().filter(|message| message.kind == Kind::Deletion);
+            self.model.may_differ.extend(deletions.map(Message::remote_topic));
+        } else if let Some(number) = self.model.identify(&letter.payload) {
+            let message = &mut self.model.messages[number];
+            message.is_dead_letter = true;
+            self.model.may_differ.insert(message.remote_topic());
+            let name = if message.kind == Kind::Forbidden {
+                "dead letters: forbidden"
+            } else {
+                "dead letters: others"
+            };
+            self.tally.count(name, 1);
+        }
+    }
+
+    /// Reads what has come out of the unpacker.
+    pub fn check_unpacker(&mut self) -> Verdict {
+        self.clients
+            .get_mut(&Role::Auditor)
+            .into_iter()
+            .for_each(|auditor| auditor.go_offline(0, &mut self.net));
+        self.run(30 * SECOND)
+    }
+
+    /// Each site retains the same as the central broker that gets the topic.
+    pub fn check_retained(&mut self) -> Verdict {
+        if self.setup.protocol() != Protocol::Mqtt || self.compare_retained()?.is_none() {
+            return Ok(());
+        }
+        self.tally.count("retained values compared again after an hour", 1);
+        self.run(HOUR_AND_MORE)?;
+        self.compare_retained()?.map_or(Ok(()), Err)
+    }
+
+    /// Names a difference.
+    fn compare_retained(&mut self) -> Result<Option<String>, String> {
+        for index in 0..self.sites.len() {
+            let here = self.retained_at(self.setup.sites[index].host, "state/#")?;
+            for variant in 0..4 {
+                let (topic, broker) =
+                    (format!("sites/{index}/state/{variant}"), self.broker_of(index, variant)?);
+                let (here, there) =
+                    (here.get(&format!("state/{variant}")), self.retained_at(broker, &topic)?.remove(&topic));
+                // backup.md: the gateway cannot delete a topic that is not in its backup.
+                let is_unknown = here.is_none() && self.sites[index].was_restored;
+                if here != there.as_ref() && !is_unknown && !self.model.may_differ.contains(&topic) {
+                    return Ok(Some(format!(
+                        "retained: {topic} is {here:?} at the gateway, and {there:?} at {broker}"
+                    )));
+                }
+                self.tally.count("retained values compared", 1);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Finds the central broker of a retained topic, with a message on it that is not retained.
+    fn broker_of(&mut self, site: usize, variant: u64) -> Result<Host, String> {
+        if self.setup.brokers.len() == 1 {
+            return Ok("a");
+        }
+        let (number, message) = self.model.create(site, Kind::State, variant, 0);
+        self.clients
+            .get_mut(&Role::Device(site))
+            .unwrap()
+            .publish(number, Publish { retain: false, ..message });
+        self.run(20 * SECOND)?;
+        self.model
+            .consumer_of(number as usize)
+            .ok_or_else(|| format!("slow: {number} does not arrive at rest"))
+    }
+
+    fn retained_at(&mut self, host: Host, filter: &str) -> Result<BTreeMap<String, usize>, String> {
+        let values = self.read_at(host, filter)?.into_iter().filter(|value| value.retain);
+        Ok(values.map(|value| (value.topic, model::number(&value.payload).unwrap())).collect())
+    }
+
+    /// What a new subscriber gets.
+    fn read_at(&mut self, host: Host, filter: &str) -> Result<Vec<Publish>, String> {
+        self.clients.insert(
+            Role::Reader,
+            Client::new("reader", host, host, self.version_of(host)).subscribed(filter),
+        );
+        self.run(5 * SECOND)?;
+        let mut reader = self.clients.remove(&Role::Reader).unwrap();
+        assert!(reader.is_ready(), "{host} serves a new client");
+        reader.go_offline(0, &mut self.net);
+        Ok(std::mem::take(&mut self.read))
+    }
+
+    /// A central broker that loses everything gets the retained values again, and no old event.
+    pub fn check_resend(&mut self) -> Verdict {
+        if self.scripted.is_empty() || self.setup.protocol() != Protocol::Mqtt {
+            return Ok(());
+        }
+        self.model.repeats.clear();
+        self.scripted.iter_mut().for_each(|broker| broker.restart(0, true, &mut self.net));
+        self.come_to_rest()?;
+        let mut repeats = self.model.repeats.iter().map(|number| &self.model.messages[*number]);
+        repeats
+            .find(|message| message.kind != Kind::State)
+            .map_or(Ok(()), |old| Err(format!("old event: {old:?}")))
+    }
+}
+
+fn waiting_in(status: &Overview) -> u64 {
+    status.bridges.iter().map(|bridge| bridge.ledger.waiting).sum()
+}

@@ -1,0 +1,142 @@
+//! The whole way of a message: device, gateway, uplink, central broker, unpacker, consumer. See
+//! `../README.md`.
+//!
+//! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`). Then
+//! all is healthy, and `checks` compares what has arrived with what was promised (`model`).
+
+mod checks;
+mod faults;
+mod model;
+mod setup;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use faults::Fault;
+use model::Kind;
+use world::{Role, World};
+
+use crate::kit::{NEVER, SECOND, trace};
+use crate::ledger::Verdict;
+use crate::world::Tally;
+
+/// Seeds that every run of the tests repeats.
+const FIXED: std::ops::Range<u64> = 1..41;
+/// Seconds of traffic and faults.
+const SECONDS: u64 = 240;
+/// Readings that each site adds before all is healthy.
+const BACKLOG: u64 = 120;
+
+impl World {
+    fn play(&mut self) -> Verdict {
+        self.warm_up()?;
+        // A few kinds of fault that come often find more than all kinds that come rarely.
+        let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.chance(3)).collect();
+        faults.push(*self.random.pick(&Fault::ALL));
+        let (one_in, mut healthy_at) = (*self.random.pick(&[4, 10, 25]), 0);
+        for second in 0..SECONDS {
+            (0..self.sites.len()).for_each(|site| self.add_traffic(site));
+            // Faults meet messages in flight.
+            let longest = *self.random.pick(&[20_000, 200_000, SECOND]);
+            let delay = self.random.below(longest);
+            self.run(delay)?;
+            if self.random.chance(one_in) || second + 1 == SECONDS {
+                let fault = *self.random.pick(&faults);
+                healthy_at = healthy_at.max(self.net.now + self.inject(fault) + SECOND);
+            }
+            self.run(SECOND - delay)?;
+            if second % 5 == 0 {
+                self.check_headlines()?;
+            }
+        }
+        for (site, variant) in (0..self.sites.len()).flat_map(|site| (0..BACKLOG).map(move |n| (site, n))) {
+            self.publish(site, Kind::Reading, variant);
+        }
+        self.run(healthy_at.saturating_sub(self.net.now))?;
+        trace(self.net.now, "world", format_args!("all is healthy"));
+        self.check_drain()?;
+        self.check_losses()?;
+        self.check_unpacker()?;
+        self.check_retained()?;
+        self.check_resend()
+    }
+
+    /// All subscribe, and some messages go the whole way.
+    fn warm_up(&mut self) -> Verdict {
+        self.run(30 * SECOND)?;
+        self.clients
+            .get_mut(&Role::Auditor)
+            .into_iter()
+            .for_each(|auditor| auditor.go_offline(NEVER, &mut self.net));
+        for (site, variant) in (0..self.sites.len()).flat_map(|site| (0..3).map(move |n| (site, n))) {
+            self.publish(site, Kind::Reading, variant);
+        }
+        self.run(20 * SECOND)?;
+        self.is_warming_up = false;
+        self.run(10 * SECOND)
+    }
+}
+
+/// `settles_early` plants a fault in the bridges of the sites.
+fn run(seed: u64, settles_early: bool) -> Result<Tally, String> {
+    let mut world = World::new(seed);
+    let sites = world.sites.len();
+    world.gateways[..sites].iter_mut().for_each(|gateway| gateway.settles_early = settles_early);
+    trace(0, "world", format_args!("{:?}", world.setup));
+    let played = catch_unwind(AssertUnwindSafe(|| world.play())).unwrap_or_else(|_| Err("panic".to_owned()));
+    played.map_err(|what| format!("chain, seed {seed}, at {} s: {what}", world.net.now / SECOND))?;
+    let arrived = world.model.messages.iter().filter(|message| message.arrived_at.is_some());
+    world.tally.count("messages arrived", arrived.count() as u64);
+    let excused = world.model.messages.iter().filter(|one| one.arrived_at.is_none() && one.excuses.loss);
+    world.tally.count("messages excused", excused.filter(|one| one.kind != Kind::Deletion).count() as u64);
+    world.tally.count("runs", 1);
+    Ok(world.tally)
+}
+
+fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Tally {
+    crate::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, false))
+}
+
+#[test]
+fn every_acknowledged_message_goes_the_whole_way() {
+    let failed_once =
+        crate::FAILED_ONCE.lines().filter_map(|line| line.split_once(" chain ")?.0.parse().ok());
+    let tally = run_all(FIXED.chain(failed_once));
+    for name in [
+        "headline: all is well",
+        "retained values compared",
+        "dead letters: forbidden",
+        "fault: broker forgets",
+        "fault: broker is full",
+        "fault: gateway loses power",
+        "fault: unpacker loses power",
+        "fault: central loses power",
+        "operator: restore",
+        "unpacker: beside",
+        "unpacker: central",
+        "sharding",
+        "failover",
+    ] {
+        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
+    }
+}
+
+/// Only on request, with `TIDEGATE_CHAIN_SEEDS=from..to`.
+#[test]
+fn any_seeds() {
+    if let Some(seeds) = crate::seeds_in("TIDEGATE_CHAIN_SEEDS") {
+        assert!(run_all(seeds).of("runs") > 0);
+    }
+}
+
+#[test]
+fn a_seed_repeats_itself() {
+    for seed in 1..4 {
+        assert_eq!(run(seed, false), run(seed, false));
+    }
+}
+
+#[test]
+fn a_message_that_is_settled_before_its_acknowledgement_is_noticed() {
+    assert!(FIXED.into_iter().any(|seed| run(seed, true).is_err_and(|what| what.contains(": lost: "))));
+}

@@ -1,0 +1,246 @@
+//! What was promised, from what devices and consumers have seen. It never looks into a gateway.
+//!
+//! A fault of the world may excuse a message, but only as the manual says: each excuse names its page.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidegate_model::pack;
+
+use crate::kit::mqtt::{self, Publish};
+use crate::ledger::Verdict;
+use crate::random::Random;
+
+/// Bytes of a payload within which its number stands.
+const HEAD_BYTES: usize = 80;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Reading,
+    Qos0,
+    Qos2,
+    Alarm,
+    Log,
+    Picture,
+    /// A retained value.
+    State,
+    /// The deletion of one. It carries no number.
+    Deletion,
+    /// Retained on the gateway, and forwarded by a rule with `remote_topic`.
+    Event,
+    Expiring,
+    /// A scripted broker rejects it for good.
+    Forbidden,
+    /// It comes down the bridge.
+    Command,
+}
+
+/// What a message need not keep.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Excuses {
+    pub loss: bool,
+    /// Later ones may overtake it.
+    pub order: bool,
+    /// It may come out of the unpacker twice.
+    pub repeat: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Message {
+    pub site: usize,
+    pub kind: Kind,
+    /// As its publisher names it.
+    pub topic: String,
+    pub bytes: usize,
+    pub sent_at: Option<u64>,
+    pub acknowledged_at: Option<u64>,
+    pub arrived_at: Option<u64>,
+    pub excuses: Excuses,
+    /// The first broker behind the uplink has taken it.
+    pub has_crossed: bool,
+    /// A scripted broker has rejected it.
+    pub was_rejected: bool,
+    /// A scripted broker has answered 0x10, and whether the bridge could settle it then.
+    pub no_subscriber: Option<bool>,
+    pub is_dead_letter: bool,
+}
+
+/// What one subscriber has got.
+#[derive(Default)]
+struct Received {
+    numbers: BTreeSet<usize>,
+    /// By site and topic.
+    newest: BTreeMap<(usize, String), usize>,
+}
+
+#[derive(Default)]
+pub struct Model {
+    /// By number.
+    pub messages: Vec<Message>,
+    /// Retained topics, as the central broker names them, on which the two sides may differ.
+    pub may_differ: BTreeSet<String>,
+    /// Messages that a consumer has got again.
+    pub repeats: Vec<usize>,
+    received: BTreeMap<&'static str, Received>,
+}
+
+impl Model {
+    /// Makes a message, and returns its number. `variant` chooses among the topics of its kind.
+    pub fn create(&mut self, site: usize, kind: Kind, variant: u64, picture_bytes: usize) -> (u64, Publish) {
+        let number = self.messages.len();
+        let topic = match kind {
+            Kind::Reading => format!("sensors/{}", variant % 3),
+            Kind::State | Kind::Deletion => format!("state/{}", variant % 4),
+            Kind::Command => format!("commands/{site}/{}", variant % 2),
+            Kind::Alarm => "alarms/fire".to_owned(),
+            Kind::Log => "logs/app".to_owned(),
+            Kind::Event => "events/door".to_owned(),
+            _ => format!("sensors/{kind:?}").to_lowercase(),
+        };
+        // A piece tells only the size of its picture, so no two have the same.
+        let is_taken = |bytes: &usize| self.messages.iter().any(|other| other.bytes == *bytes);
+        let bytes =
+            if kind == Kind::Picture { (picture_bytes..).find(|bytes| !is_taken(bytes)).unwrap() } else { 0 };
+        let publish = Publish {
+            topic: topic.clone(),
+            payload: if kind == Kind::Deletion { Vec::new() } else { payload(number, bytes) },
+            qos: if kind == Kind::Qos0 { 0 } else { 1 + u8::from(kind == Kind::Qos2) },
+            retain: matches!(kind, Kind::State | Kind::Deletion | Kind::Event),
+            properties: if kind == Kind::Expiring {
+                mqtt::seconds(mqtt::MESSAGE_EXPIRY, 20)
+            } else {
+                Vec::new()
+            },
+        };
+        self.messages.push(Message {
+            site,
+            kind,
+            topic,
+            bytes,
+            sent_at: None,
+            acknowledged_at: None,
+            arrived_at: None,
+            excuses: Excuses { loss: matches!(kind, Kind::Deletion | Kind::Expiring), ..Excuses::default() },
+            has_crossed: false,
+            was_rejected: false,
+            no_subscriber: None,
+            is_dead_letter: false,
+        });
+        (number as u64, publish)
+    }
+
+    /// The messages of a site that their publishers have sent.
+    pub fn sent(&mut self, site: usize) -> impl Iterator<Item = &mut Message> {
+        self.messages.iter_mut().filter(move |message| message.site == site && message.sent_at.is_some())
+    }
+
+    /// The numbers of the messages in a PUBLISH, which may be a pack, and the retained topics that it changes.
+    pub fn contents(&self, publish: &Publish) -> (Vec<usize>, Vec<String>) {
+        if !publish.topic.ends_with("/pack") {
+            return (number(&publish.payload).into_iter().collect(), Vec::new());
+        }
+        let pack = pack::read(&publish.payload).expect("a gateway's pack can be read");
+        let numbers = match pack.piece {
+            Some(piece) => {
+                self.messages.iter().position(|one| one.bytes == piece.size as usize).into_iter().collect()
+            }
+            None => pack.entries.iter().filter_map(|entry| number(&entry.payload)).collect(),
+        };
+        (numbers, pack.entries.into_iter().filter(|entry| entry.retain).map(|entry| entry.topic).collect())
+    }
+
+    /// A consumer or an actuator has got a message.
+    pub fn arrive(&mut self, consumer: &'static str, publish: &Publish, now: u64) -> Verdict {
+        if let Some((number, is_first)) = self.receive(consumer, publish)? {
+            self.messages[number].arrived_at.get_or_insert(now);
+            self.repeats.extend((!is_first).then_some(number));
+        }
+        Ok(())
+    }
+
+    /// A session that was offline at the unpacker gets what came out there.
+    pub fn audit(&mut self, publish: &Publish) -> Verdict {
+        match self
+            .receive("auditor", publish)?
+            .map(|(number, is_first)| (&self.messages[number], number, is_first))
+        {
+            // packs.md, "Exactly once": a retained value may be sent again under a new ID.
+            Some((message, number, false)) if !message.excuses.repeat && message.kind != Kind::State => {
+                Err(format!("twice: {number} has come out of the unpacker again: {message:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks content and order. Returns the message's number, and whether it is new to this subscriber.
+    fn receive(
+        &mut self,
+        subscriber: &'static str,
+        publish: &Publish,
+    ) -> Result<Option<(usize, bool)>, String> {
+        if publish.topic.ends_with("/pack") || publish.payload.is_empty() {
+            return Ok(None);
+        }
+        let number = self
+            .identify(&publish.payload)
+            .ok_or_else(|| format!("damaged: a message on {}", publish.topic))?;
+        let (message, received) = (&self.messages[number], self.received.entry(subscriber).or_default());
+        if publish.topic != message.remote_topic() {
+            return Err(format!("misrouted: {number} has come on {}: {message:?}", publish.topic));
+        }
+        // A broker sends a retained value to a new subscription out of turn.
+        if publish.retain {
+            return Ok(Some((number, true)));
+        }
+        let is_first = received.numbers.insert(number);
+        let newest = received.newest.entry((message.site, message.topic.clone())).or_default();
+        if is_first && number < *newest && !message.excuses.order {
+            return Err(format!("out of order: {subscriber} has got {number} after {newest}: {message:?}"));
+        }
+        *newest = number.max(*newest);
+        Ok(Some((number, is_first)))
+    }
+
+    /// The number of a whole message.
+    pub fn identify(&self, bytes: &[u8]) -> Option<usize> {
+        let number = number(bytes)?;
+        let message = self.messages.get(number)?;
+        (message.kind != Kind::Picture || bytes == payload(number, message.bytes)).then_some(number)
+    }
+
+    /// The first subscriber by name that has got this message.
+    pub fn consumer_of(&self, number: usize) -> Option<&'static str> {
+        self.received.iter().find(|(_, received)| received.numbers.contains(&number)).map(|(name, _)| *name)
+    }
+
+    /// Acknowledged messages that have not arrived, and have no excuse.
+    pub fn owed(&self) -> impl Iterator<Item = (usize, &Message)> {
+        let is_owed = |message: &Message| {
+            message.acknowledged_at.is_some() && message.arrived_at.is_none() && !message.excuses.loss
+        };
+        self.messages.iter().enumerate().filter(move |(_, message)| is_owed(message))
+    }
+}
+
+impl Message {
+    /// As its consumer sees it.
+    pub fn remote_topic(&self) -> String {
+        match self.kind {
+            Kind::Command => self.topic.clone(),
+            Kind::Event => format!("sites/{}/events", self.site),
+            _ => format!("sites/{}/{}", self.site, self.topic),
+        }
+    }
+}
+
+/// A JSON object, and behind it bytes that do not compress, up to `bytes`.
+fn payload(number: usize, bytes: usize) -> Vec<u8> {
+    let (mut payload, mut random) = (format!("{{\"n\":{number}}}").into_bytes(), Random(number as u64));
+    payload.resize_with(bytes.max(payload.len()), || random.next() as u8);
+    payload
+}
+
+/// `time_field` may have added to the object.
+pub fn number(payload: &[u8]) -> Option<usize> {
+    let head = String::from_utf8_lossy(&payload[..payload.len().min(HEAD_BYTES)]);
+    head.split_once("\"n\":")?.1.split([',', '}']).next()?.parse().ok()
+}

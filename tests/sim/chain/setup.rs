@@ -1,0 +1,273 @@
+//! What a seed draws before a run: the machines, their habits, and the features of each bridge.
+
+use crate::kit::SECOND;
+use crate::kit::gateway::Clock;
+use crate::kit::net::{Host, LTE, SAT, Shape, THIN};
+use crate::kit::scripted::{Habits, Protocol, Rejection};
+use crate::random::Random;
+
+/// The recipes of `docs/packs.md`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unpacker {
+    /// Gateways connect to it, and it forwards to the central broker.
+    Central,
+    /// It takes packs from the central broker, and publishes their messages back.
+    Beside,
+}
+
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// Of the central brokers. `None`: they are real gateways.
+    pub habits: Option<Habits>,
+    pub brokers: Vec<Host>,
+    pub unpacker: Option<Unpacker>,
+    pub sites: Vec<SiteSetup>,
+}
+
+/// What stays the same for a site through a run.
+#[derive(Clone, Debug)]
+pub struct SiteSetup {
+    pub host: Host,
+    pub shape: Shape,
+    pub clock: Clock,
+    pub keep_qos0: bool,
+    /// In seconds. `None`: the default.
+    pub subscriber_wait: Option<u64>,
+    /// The overflow policy of the bridge's queues, if they are bounded.
+    pub overflow: Option<&'static str>,
+    /// The queue of the device that gets commands holds only a few.
+    pub has_small_inbox: bool,
+    pub on_demand: bool,
+}
+
+/// How a bridge uses the central brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Brokers {
+    One,
+    Failover,
+    /// With the weight of the second.
+    Sharded(u8),
+}
+
+/// The features of a bridge that a reload changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bridge {
+    pub brokers: Brokers,
+    /// `within` in seconds, and `bytes_max`.
+    pub pack: Option<(u64, u64)>,
+    pub priorities: bool,
+    pub live_first: bool,
+    pub window: Option<u64>,
+    pub rate_max: Option<u64>,
+    pub bytes_per_second_max: Option<u64>,
+    /// Keys of the bridge that the model need not know.
+    pub keys: Vec<&'static str>,
+    /// The same of its `out` rules.
+    pub rule_keys: Vec<&'static str>,
+}
+
+const KEYS: [&str; 5] = [
+    "inbound_window = 3",
+    "protocol = 4",
+    "mark_path = false",
+    "keep_alive = \"15s\"",
+    "state_at = \"both\"",
+];
+const RULE_KEYS: [&str; 3] = ["id_property = \"id\"", "time_property = \"time\"", "time_field = \"time\""];
+/// Short, so that a bridge that stays slow stands out from one that is still pausing.
+const BACKOFF: &str = "backoff_max = \"10s\"";
+
+fn maybe<T: Copy>(random: &mut Random, one_in: u64, of: &[T]) -> Option<T> {
+    random.chance(one_in).then(|| *random.pick(of))
+}
+
+impl Setup {
+    pub fn draw(random: &mut Random) -> Self {
+        let unpacker = maybe(random, 2, &[Unpacker::Central, Unpacker::Beside, Unpacker::Beside]);
+        let habits = (!random.chance(4)).then(|| habits(random, unpacker.is_some()));
+        let brokers = if unpacker.is_none() && random.chance(2) { vec!["a", "b"] } else { vec!["a"] };
+        let hosts = &["gateway-0", "gateway-1"][..1 + usize::from(random.chance(3))];
+        Self {
+            habits,
+            brokers,
+            unpacker,
+            sites: hosts.iter().map(|host| SiteSetup::draw(host, random)).collect(),
+        }
+    }
+
+    /// What the gateways connect to first.
+    pub fn first_hop(&self) -> Host {
+        if self.unpacker == Some(Unpacker::Central) { "unpacker" } else { "a" }
+    }
+
+    pub fn protocol(&self) -> Protocol {
+        self.habits.map_or(Protocol::Mqtt, |habits| habits.protocol)
+    }
+
+    pub fn draw_bridge(&self, random: &mut Random) -> Bridge {
+        let is_mqtt = self.protocol() == Protocol::Mqtt;
+        let lists =
+            [Brokers::One, Brokers::Failover, Brokers::Failover, Brokers::Sharded(1), Brokers::Sharded(3)];
+        let pack = (*random.pick(&[0, 0, 2, 10]), *random.pick(&[1_024, 4_096, 32_768]));
+        let keys: Vec<&str> = KEYS.into_iter().filter(|_| is_mqtt && random.chance(6)).collect();
+        let is_valid = |key: &&str| !key.contains("_property") || !keys.contains(&"protocol = 4");
+        Bridge {
+            brokers: if self.brokers.len() > 1 { *random.pick(&lists) } else { Brokers::One },
+            pack: (self.unpacker.is_some() && !random.chance(8)).then_some(pack),
+            priorities: random.chance(2),
+            live_first: random.chance(4),
+            window: maybe(random, 4, &[4, 30]),
+            rate_max: maybe(random, 6, &[10, 50]),
+            bytes_per_second_max: maybe(random, 8, &[4_000, 50_000]),
+
+            rule_keys: RULE_KEYS.into_iter().filter(is_valid).filter(|_| random.chance(5)).collect(),
+            keys,
+        }
+    }
+
+    /// The file of the site with this index.
+    pub fn gateway_config(&self, index: usize, bridge: &Bridge) -> String {
+        let site = &self.sites[index];
+        let mut lines = Vec::new();
+        let mut bound = |client, messages, overflow| {
+            lines.push(format!(
+                "[[queue_rule]]\nclient = \"{client}\"\nmessages_max = {messages}\noverflow = \"{overflow}\""
+            ));
+        };
+        site.overflow.into_iter().for_each(|overflow| bound("$bridge/*", 150, overflow));
+        site.has_small_inbox.then(|| bound("actuator", 5, "reject"));
+        lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
+        lines.push(self.addresses(bridge.brokers));
+        lines.extend(bridge.keys.iter().map(|key| (*key).to_owned()));
+        lines.push(format!("live_first = {}", bridge.live_first));
+        let numbers = [
+            ("window", bridge.window),
+            ("rate_max", bridge.rate_max),
+            ("bytes_per_second_max", bridge.bytes_per_second_max),
+        ];
+        lines.extend(numbers.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", value?))));
+        lines.extend(bridge.pack.map(|(within, bytes)| {
+            format!(
+                "pack = {{ topic = \"sites/{index}/pack\", within = \"{within}s\", bytes_max = {bytes} }}"
+            )
+        }));
+        if self.protocol() == Protocol::Mqtt {
+            lines.extend(site.subscriber_wait.map(|seconds| format!("subscriber_wait = \"{seconds}s\"")));
+            lines.push(format!("state_topic = \"gateways/{index}/online\""));
+            lines.push(format!(
+                "[[bridge.in]]\nfilter = \"commands/{index}/#\"\non_demand = {}",
+                site.on_demand
+            ));
+        }
+        lines.extend(self.out_rules(index, bridge));
+        lines.join("\n")
+    }
+
+    fn addresses(&self, brokers: Brokers) -> String {
+        let scheme = format!("{:?}", self.protocol()).to_lowercase();
+        match brokers {
+            Brokers::One => format!("url = \"{scheme}://{}\"", self.first_hop()),
+            Brokers::Failover => format!("urls = [\"{scheme}://a\", \"{scheme}://b\"]"),
+            Brokers::Sharded(weight) => format!(
+                "upstream = [{{ name = \"a\", url = \"{scheme}://a\" }}, {{ name = \"b\", url = \"{scheme}://b\", weight = {weight} }}]"
+            ),
+        }
+    }
+
+    fn out_rules(&self, index: usize, bridge: &Bridge) -> [String; 5] {
+        let prefix = match self.protocol() {
+            Protocol::Mqtt => format!("sites/{index}/"),
+            Protocol::Stomp => format!("/queue/sites.{index}."),
+            Protocol::Nats => format!("sites.{index}."),
+        };
+        ["sensors", "state", "alarms", "logs", "events"].map(|branch| {
+            let priority = match branch {
+                "alarms" if bridge.priorities => "high",
+                "logs" if bridge.priorities => "low",
+                _ => "normal",
+            };
+            let remote = match branch {
+                "events" => format!("remote_topic = \"{prefix}events\""),
+                _ => format!("remote_prefix = \"{prefix}\""),
+            };
+            let (keep_qos0, keys) = (self.sites[index].keep_qos0, bridge.rule_keys.join("\n"));
+            format!("[[bridge.out]]\nfilter = \"{branch}/#\"\n{remote}\npriority = \"{priority}\"\nkeep_qos0 = {keep_qos0}\n{keys}")
+        })
+    }
+
+    /// The recipe as it ships, with the central broker's address.
+    pub fn unpacker_config(recipe: Unpacker) -> String {
+        let shipped = match recipe {
+            Unpacker::Central => include_str!("../../../config/examples/packs/central.toml"),
+            Unpacker::Beside => include_str!("../../../config/examples/packs/beside.toml"),
+        };
+        shipped.replace("\"mqtts://broker.example.com\"", &format!("\"mqtt://a\"\n{BACKOFF}"))
+    }
+
+    /// The names of what was drawn for a site, for the tally.
+    pub fn features(&self, site: &SiteSetup, bridge: &Bridge) -> Vec<&'static str> {
+        let habit = |has: fn(Habits) -> bool| self.habits.is_some_and(has);
+        let features = [
+            ("central broker: tidegate", self.habits.is_none()),
+            ("central broker: scripted MQTT", habit(|habits| habits.protocol == Protocol::Mqtt)),
+            ("central broker: STOMP", self.protocol() == Protocol::Stomp),
+            ("central broker: NATS", self.protocol() == Protocol::Nats),
+            ("central broker: only MQTT 3.1.1", habit(|habits| habits.version == 4)),
+            ("central broker: keeps no session", habit(|habits| !habits.keeps_sessions)),
+            ("central broker: limits the rate", habit(|habits| habits.rate_max.is_some())),
+            ("unpacker: central", self.unpacker == Some(Unpacker::Central)),
+            ("unpacker: beside", self.unpacker == Some(Unpacker::Beside)),
+            ("no real-time clock", site.clock != Clock::Battery),
+            ("keep_qos0", site.keep_qos0),
+            ("subscriber_wait changed", site.subscriber_wait.is_some()),
+            ("bounded queue", site.overflow.is_some()),
+            ("small queue for commands", site.has_small_inbox),
+            ("on_demand", site.on_demand),
+            ("failover", bridge.brokers == Brokers::Failover),
+            ("sharding", matches!(bridge.brokers, Brokers::Sharded(_))),
+            ("pack", bridge.pack.is_some()),
+            ("priorities", bridge.priorities),
+            ("live_first", bridge.live_first),
+            ("window", bridge.window.is_some()),
+            ("rate_max", bridge.rate_max.is_some()),
+            ("bytes_per_second_max", bridge.bytes_per_second_max.is_some()),
+        ];
+        let drawn = features.into_iter().filter_map(|(name, is_drawn)| is_drawn.then_some(name));
+        drawn.chain([site.shape.name]).chain(bridge.keys.iter().chain(&bridge.rule_keys).copied()).collect()
+    }
+}
+
+impl SiteSetup {
+    fn draw(host: Host, random: &mut Random) -> Self {
+        Self {
+            host,
+            shape: *random.pick(&[LTE, LTE, LTE, SAT, THIN]),
+            clock: *random.pick(&[Clock::Battery, Clock::Timesyncd, Clock::Unmarked]),
+            keep_qos0: random.chance(2),
+            subscriber_wait: maybe(random, 5, &[0, 60]),
+            overflow: maybe(random, 6, &["drop-head", "drop-tail", "reject"]),
+            has_small_inbox: random.chance(2),
+            on_demand: random.chance(5),
+        }
+    }
+
+    /// In microseconds.
+    pub fn subscriber_wait(&self) -> u64 {
+        self.subscriber_wait.unwrap_or(600) * SECOND
+    }
+}
+
+fn habits(random: &mut Random, needs_mqtt: bool) -> Habits {
+    use Rejection::{Close, Discard, Disconnect, PubAck, PubAckAndClose};
+    let sink = maybe(random, 5, &[Protocol::Stomp, Protocol::Nats]).filter(|_| !needs_mqtt);
+    Habits {
+        protocol: sink.unwrap_or(Protocol::Mqtt),
+        version: if random.chance(6) { 4 } else { 5 },
+        keeps_sessions: !random.chance(8),
+        receive_max: *random.pick(&[10, 20, 1_000]),
+        rate_max: maybe(random, 6, &[10, 100]),
+        when_too_fast: *random.pick(&[Discard, PubAck(0x97), Disconnect(0x96), Close]),
+        when_full: *random.pick(&[PubAck(0x97), PubAck(0x97), PubAck(0x83), PubAckAndClose(0x97), Close]),
+        when_forbidden: *random.pick(&[Close, PubAck(0x87), PubAckAndClose(0x87), Disconnect(0x87)]),
+    }
+}

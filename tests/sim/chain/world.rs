@@ -1,0 +1,367 @@
+//! The machines of a run, and the loop that tells the model what their clients see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidegate_admin::Overview;
+
+use super::model::{Excuses, Kind, Model};
+use super::setup::{Bridge, Setup, Unpacker};
+use crate::kit::client::{Client, Seen};
+use crate::kit::gateway::{Clock, Gateway};
+use crate::kit::mqtt::Publish;
+use crate::kit::net::{Host, Net, THIN};
+use crate::kit::scripted::{Fate, Scripted};
+use crate::kit::{SECOND, trace};
+use crate::ledger::Verdict;
+use crate::random::Random;
+use crate::world::Tally;
+
+/// Steps at one instant after which somebody's deadline counts as stuck.
+const STEPS_AT_ONCE_MAX: usize = 10_000;
+/// `keep_qos0` promises nothing for the last second before a crash. The others are for the store.
+const QOS0_AT_RISK: u64 = 3 * SECOND;
+/// The default of `subscriber_wait`, which the unpacker has.
+const SUBSCRIBER_WAIT: u64 = 600 * SECOND;
+
+/// What a client is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// Publishes at a site.
+    Device(usize),
+    /// Gets the commands for a site.
+    Actuator(usize),
+    /// Publishes commands in the datacenter.
+    Commander,
+    /// Gets the messages of all sites at a central broker.
+    Consumer(Host),
+    /// Has a session at the unpacker, and reads it only at the end.
+    Auditor,
+    /// Reads something for a check.
+    Reader,
+}
+
+/// What changes at a site during a run.
+pub struct Site {
+    pub bridge: Bridge,
+    /// What a reload excuses, for messages that are sent until this time.
+    pub changing: (Excuses, u64),
+    pub backed_up_at: Option<u64>,
+    pub is_restoring: bool,
+    pub was_restored: bool,
+    /// A reload has replaced one `url` by a list of brokers, or the reverse.
+    pub had_two_sessions: bool,
+    /// A reload has found or made a list of brokers.
+    pub was_sharded: bool,
+    /// When its last process ended.
+    pub ended_at: u64,
+    /// QoS 0 messages of this connection that no later acknowledgement has confirmed.
+    unconfirmed: Vec<usize>,
+}
+
+/// What the ledgers of all processes have counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counted {
+    pub dropped: u64,
+    pub no_subscriber: u64,
+}
+
+pub struct World {
+    pub setup: Setup,
+    pub random: Random,
+    pub net: Net,
+    /// The sites, in their order, and then the machines of the datacenter.
+    pub gateways: Vec<Gateway>,
+    pub scripted: Vec<Scripted>,
+    pub clients: BTreeMap<Role, Client>,
+    pub sites: Vec<Site>,
+    pub model: Model,
+    pub counted: Counted,
+    pub tally: Tally,
+    /// What the [`Role::Reader`] has got.
+    pub read: Vec<Publish>,
+    /// Brokers with the bridges that have seen subscribers there before the first fault.
+    pub had_subscribers: BTreeSet<(Host, String)>,
+    pub is_warming_up: bool,
+    /// When a scripted broker first forgot its sessions.
+    pub forgot_at: Option<u64>,
+}
+
+impl World {
+    pub fn new(seed: u64) -> Self {
+        let mut random = Random(seed);
+        let setup = Setup::draw(&mut random);
+        let mut world = Self {
+            setup: setup.clone(),
+            random,
+            net: Net::default(),
+            gateways: Vec::new(),
+            scripted: Vec::new(),
+            clients: BTreeMap::new(),
+            sites: Vec::new(),
+            model: Model::default(),
+            counted: Counted::default(),
+            tally: Tally::default(),
+            read: Vec::new(),
+            had_subscribers: BTreeSet::new(),
+            is_warming_up: true,
+            forgot_at: None,
+        };
+        (0..setup.sites.len()).for_each(|index| world.add_site(index));
+        for host in setup.brokers.iter().copied() {
+            match setup.habits {
+                Some(habits) => world.scripted.push(Scripted::new(host, habits)),
+                None => world.add_gateway(host, "# defaults", Clock::Battery),
+            }
+            let consumer = Client::new("consumer", "consumer", host, world.version_of(host));
+            world.clients.insert(Role::Consumer(host), consumer.persistent().subscribed("sites/#"));
+        }
+        if let Some(recipe) = setup.unpacker {
+            world.add_gateway("unpacker", &Setup::unpacker_config(recipe), Clock::Battery);
+            let auditor =
+                Client::new("auditor", "consumer", "unpacker", 5).persistent().subscribed("sites/#");
+            world.clients.insert(Role::Auditor, auditor);
+        }
+        let first_hop = setup.first_hop();
+        let commander = Client::new("commander", "consumer", first_hop, world.version_of(first_hop));
+        world.clients.insert(Role::Commander, commander);
+        world
+    }
+
+    fn add_site(&mut self, index: usize) {
+        let (site, bridge) = (self.setup.sites[index].clone(), self.setup.draw_bridge(&mut self.random));
+        self.setup.features(&site, &bridge).into_iter().for_each(|feature| self.tally.count(feature, 1));
+        self.net.add_uplink(site.host, site.shape);
+        self.add_gateway(site.host, &self.setup.gateway_config(index, &bridge), site.clock);
+        let local = |id| Client::new(id, site.host, site.host, 5);
+        self.clients.insert(Role::Device(index), local("device"));
+        let actuator = local("actuator").persistent().subscribed(&format!("commands/{index}/#"));
+        self.clients.insert(Role::Actuator(index), actuator);
+        self.sites.push(Site {
+            bridge,
+            changing: Default::default(),
+            backed_up_at: None,
+            is_restoring: false,
+            was_restored: false,
+            had_two_sessions: false,
+            was_sharded: false,
+            ended_at: 0,
+            unconfirmed: Vec::new(),
+        });
+    }
+
+    fn add_gateway(&mut self, host: Host, config: &str, clock: Clock) {
+        trace(0, host, format_args!("is configured:\n{config}"));
+        self.gateways.push(Gateway::new(host, config, clock, Random(self.random.next())));
+    }
+
+    /// The version of MQTT in which a client speaks to `host`.
+    pub fn version_of(&self, host: Host) -> u8 {
+        self.scripted.iter().find(|broker| broker.host == host).map_or(5, |broker| broker.habits.version)
+    }
+
+    /// Has a new message published, and returns its number.
+    pub fn publish(&mut self, site: usize, kind: Kind, variant: u64) -> usize {
+        let picture_bytes =
+            2_000 + self.random.below(if self.setup.sites[site].shape == THIN { 6_000 } else { 60_000 });
+        let (number, message) = self.model.create(site, kind, variant, picture_bytes as usize);
+        let role = if kind == Kind::Command { Role::Commander } else { Role::Device(site) };
+        self.clients.get_mut(&role).unwrap().publish(number, message);
+        number as usize
+    }
+
+    pub fn run(&mut self, micros: u64) -> Verdict {
+        let (until, mut steps_at_once) = (self.net.now + micros, 0);
+        self.step(true)?;
+        loop {
+            let gateways = self.gateways.iter().map(Gateway::next_deadline);
+            let all = gateways.chain(self.scripted.iter().map(Scripted::next_deadline));
+            let next = all
+                .chain(self.clients.values().map(Client::next_deadline))
+                .fold(self.net.next_arrival(), u64::min);
+            if next > until {
+                self.net.now = until;
+                return Ok(());
+            }
+            steps_at_once = if next > self.net.now { 0 } else { steps_at_once + 1 };
+            if steps_at_once > STEPS_AT_ONCE_MAX {
+                let stuck = self.gateways.iter().find(|gateway| gateway.next_deadline() <= next);
+                return Err(format!(
+                    "spinning: a deadline of {:?} stays due",
+                    stuck.map(|gateway| gateway.host)
+                ));
+            }
+            self.net.now = self.net.now.max(next);
+            self.step(false)?;
+        }
+    }
+
+    fn step(&mut self, wakes_all: bool) -> Verdict {
+        let (woken, now) = (self.net.take_woken(), self.net.now);
+        let is_due = |host: Host, deadline: u64| wakes_all || deadline <= now || woken.contains(host);
+        for index in 0..self.gateways.len() {
+            if is_due(self.gateways[index].host, self.gateways[index].next_deadline()) {
+                self.gateways[index].step(&mut self.net);
+                std::mem::take(&mut self.gateways[index].last_statuses)
+                    .iter()
+                    .for_each(|last| self.on_end(index, last));
+            }
+        }
+        for index in 0..self.scripted.len() {
+            let broker = &mut self.scripted[index];
+            if is_due(broker.host, broker.next_deadline()) {
+                broker.step(&mut self.net);
+                let (host, fates) = (broker.host, std::mem::take(&mut broker.fates));
+                fates
+                    .into_iter()
+                    .for_each(|(sender, publish, fate)| self.on_fate(host, &sender, &publish, &fate));
+            }
+        }
+        let mut all_seen = Vec::new();
+        for (role, client) in self.clients.iter_mut().filter(|(_, one)| is_due(one.host, one.next_deadline()))
+        {
+            client.step(&mut self.net);
+            all_seen.extend(client.take_seen().into_iter().map(|seen| (*role, seen)));
+        }
+        all_seen.into_iter().try_for_each(|(role, seen)| self.on_seen(role, seen))
+    }
+
+    fn on_seen(&mut self, role: Role, seen: Seen) -> Verdict {
+        let now = self.net.now;
+        if let Seen::Message(publish) = &seen {
+            trace(now, "client", format_args!("{role:?} gets {}", describe(&self.model, publish)));
+        }
+        match (role, seen) {
+            (_, Seen::Sent(number)) => self.on_sent(number as usize),
+            (_, Seen::Answered(number, reason)) => self.on_answer(role, number as usize, reason),
+            (Role::Device(site), Seen::Disconnected) => self.sites[site].unconfirmed.clear(),
+            (_, Seen::Disconnected) => {}
+            (Role::Reader, Seen::Message(publish)) => self.read.push(publish),
+            (Role::Auditor, Seen::Message(publish)) => self.model.audit(&publish)?,
+            (Role::Consumer(host), Seen::Message(publish)) => self.model.arrive(host, &publish, now)?,
+            (_, Seen::Message(publish)) => self.model.arrive("actuator", &publish, now)?,
+        }
+        Ok(())
+    }
+
+    fn on_sent(&mut self, number: usize) {
+        let message = &mut self.model.messages[number];
+        let (site, keep_qos0) = (&mut self.sites[message.site], self.setup.sites[message.site].keep_qos0);
+        let changing = if self.net.now < site.changing.1 { site.changing.0 } else { Excuses::default() };
+        let (is_command, is_qos0) = (message.kind == Kind::Command, message.kind == Kind::Qos0);
+        message.sent_at = Some(self.net.now);
+        // forwarding.md: order is kept, except with `live_first`.
+        // several-brokers.md: commands may overtake while the bridge changes its session.
+        message.excuses.order |=
+            if is_command { site.had_two_sessions } else { changing.order || site.bridge.live_first };
+        message.excuses.repeat |= changing.repeat || site.bridge.pack.is_none() || is_qos0 && !keep_qos0;
+        site.unconfirmed.extend((is_qos0 && keep_qos0).then_some(number));
+    }
+
+    fn on_answer(&mut self, role: Role, number: usize, reason: u8) {
+        let message = &self.model.messages[number];
+        trace(
+            self.net.now,
+            "client",
+            format_args!("{role:?} has {reason:#x} for {number} on {}", message.topic),
+        );
+        // The commander is told when the gateway has no session at the broker.
+        if reason >= 0x80 || role == Role::Commander && reason != 0 {
+            return;
+        }
+        // An acknowledgement shows that the gateway has read what was sent before.
+        let unconfirmed = &mut self.sites[message.site].unconfirmed;
+        let before: Vec<usize> =
+            unconfirmed.extract_if(.., |qos0| role != Role::Commander && *qos0 < number).collect();
+        for number in before.into_iter().chain([number]) {
+            self.model.messages[number].acknowledged_at = Some(self.net.now);
+        }
+    }
+
+    /// A process has ended with this status.
+    fn on_end(&mut self, index: usize, last: &Overview) {
+        self.count_ledgers(last);
+        let (now, Some(site)) = (self.net.now, self.sites.get_mut(index)) else { return };
+        let backed_up_at = site.backed_up_at.filter(|_| std::mem::take(&mut site.is_restoring));
+        (site.ended_at, site.was_restored) = (now, site.was_restored || backed_up_at.is_some());
+        if backed_up_at.is_some() && self.forgot_at.is_some() {
+            // backup.md: a wait for a subscriber is forgotten.
+            self.had_subscribers.retain(|(_, client)| !client.starts_with(self.setup.sites[index].host));
+        }
+        for message in self.model.sent(index) {
+            message.excuses.loss |=
+                message.kind == Kind::Qos0 && message.sent_at >= Some(now.saturating_sub(QOS0_AT_RISK));
+            // backup.md: what was received after the backup is lost, and what was delivered after it comes again.
+            if let Some(at) = backed_up_at {
+                let is_in_backup =
+                    message.kind != Kind::Command && message.acknowledged_at.is_some_and(|when| when < at);
+                message.excuses.loss |= !is_in_backup;
+                message.excuses.order |=
+                    !is_in_backup || matches!(message.kind, Kind::State | Kind::Expiring);
+                message.excuses.order |= self.setup.sites[index].overflow.is_some();
+            }
+        }
+    }
+
+    pub fn count_ledgers(&mut self, status: &Overview) {
+        for bridge in &status.bridges {
+            let dropped = bridge.ledger.dropped.iter().filter(|(cause, _)| !cause.starts_with("qos0_"));
+            self.counted.dropped += dropped.map(|(_, count)| count).sum::<u64>();
+            self.counted.no_subscriber += bridge.ledger.no_subscribers;
+        }
+    }
+
+    /// What a scripted broker has done with a message excuses it, or does not.
+    fn on_fate(&mut self, broker: Host, sender: &str, publish: &Publish, fate: &Fate) {
+        let now = self.net.now;
+        trace(now, broker, format_args!("{} from {sender}: {fate:?}", describe(&self.model, publish)));
+        let is_next_hop = |client: &String| match publish.topic.split('/').collect::<Vec<_>>()[..] {
+            ["commands", site, _] => client.starts_with(&format!("gateway-{site}")),
+            [.., "pack"] => client == "unpacker",
+            _ => client == "consumer",
+        };
+        let (is_lost, has_no_subscriber) = match fate {
+            Fate::Accepted { receivers, is_told: true } if receivers.is_empty() => (false, true),
+            Fate::Accepted { receivers, .. } => (!receivers.iter().any(is_next_hop), false),
+            Fate::Lost(client) => (is_next_hop(client), false),
+            Fate::Rejected => (false, false),
+        };
+        let is_accepted = matches!(fate, Fate::Accepted { .. }) && !has_no_subscriber;
+        if self.is_warming_up && is_accepted && !is_lost {
+            self.had_subscribers.insert((broker, sender.to_owned()));
+        }
+        let site = self.setup.sites.iter().find(|site| sender.starts_with(site.host));
+        let wait = site.map_or(SUBSCRIBER_WAIT, |site| site.subscriber_wait());
+        let may_settle = self.forgot_at.is_some_and(|at| at + wait <= now)
+            || !self.had_subscribers.contains(&(broker, sender.to_owned()));
+        let (numbers, retained) = self.model.contents(publish);
+        self.model
+            .may_differ
+            .extend(retained.into_iter().filter(|_| is_lost || has_no_subscriber && may_settle));
+        for number in numbers {
+            let message = &mut self.model.messages[number];
+            message.has_crossed |= is_accepted;
+            message.was_rejected |= matches!(fate, Fate::Rejected);
+            message.no_subscriber = message.no_subscriber.max(has_no_subscriber.then_some(may_settle));
+            message.excuses.loss |= is_lost;
+            // forwarding.md, "Dead letters": others go on while the central broker rejects a message.
+            message.excuses.order |= is_lost || message.was_rejected || has_no_subscriber && may_settle;
+        }
+    }
+
+    /// The first hop is a real gateway, which does not tell the model what it has taken.
+    pub fn is_first_hop_real(&self) -> bool {
+        self.setup.habits.is_none() || self.setup.unpacker == Some(Unpacker::Central)
+    }
+}
+
+/// For the trace.
+fn describe<'a>(model: &'a Model, publish: &'a Publish) -> impl std::fmt::Display + 'a {
+    struct Lazy<'a>(&'a Model, &'a Publish);
+    impl std::fmt::Display for Lazy<'_> {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            let retain = if self.1.retain { " retained" } else { "" };
+            write!(f, "{:?} on {}{retain}", self.0.contents(self.1).0, self.1.topic)
+        }
+    }
+    Lazy(model, publish)
+}

@@ -1,0 +1,228 @@
+//! A machine that runs the real program: its disk, its clock and its configuration, across restarts.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tidegate_admin::Overview;
+use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Wall};
+use tidegate_settings::{Environment, Overrides, Settings};
+use tidegate_store::StoreOptions;
+use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
+
+use super::SECOND;
+use super::net::{Host, Net};
+use super::process::Process;
+use crate::random::Random;
+
+/// The true date when a run begins.
+const DATE_AT_START: u64 = DATE_MIN.0 + 400 * 86_400_000;
+/// The date that systemd gives a machine without a clock: eight months earlier.
+const DATE_OF_SYSTEMD: u64 = DATE_AT_START - 240 * 86_400_000;
+/// So small that checkpoints happen in every run.
+const RING_BYTES: u64 = 512 << 10;
+/// So small that backlogs are read back from the disk.
+const WINDOW_BYTES: u32 = 32 << 10;
+
+/// How a process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// SIGTERM.
+    Orderly,
+    Kill,
+    /// After so many more operations of the disk, or after a second.
+    PowerCut(u64),
+}
+
+/// What the machine's clock shows after a boot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clock {
+    /// The true date.
+    Battery,
+    /// An old date, and the system says that it is not synchronized.
+    Timesyncd,
+    /// An old date, and nothing says so.
+    Unmarked,
+}
+
+pub struct Gateway {
+    pub host: Host,
+    /// `None`: it is down.
+    pub process: Option<Process>,
+    /// The status of each process at its end, until somebody takes it.
+    pub last_statuses: Vec<Overview>,
+    /// Planted fault; see [`Process::settles_early`].
+    pub settles_early: bool,
+    settings: Settings,
+    media: Arc<SimMedia>,
+    backup: Option<Arc<SimMedia>>,
+    restores: bool,
+    random: Random,
+    clock: Clock,
+    /// The system's date minus the true one, in milliseconds.
+    date_error: i64,
+    is_synchronized: bool,
+    boots: u64,
+    /// `None`: it has no power.
+    booted: Option<u64>,
+    /// How the process is about to end, at the latest when, and for how long.
+    ending: Option<(End, u64, u64)>,
+    start_at: u64,
+}
+
+impl Gateway {
+    pub fn new(host: Host, config: &str, clock: Clock, random: Random) -> Self {
+        let (settings, media) = (load(config), Arc::default());
+        InlineStore::create(&media, &options(&settings)).unwrap();
+        Self {
+            host,
+            process: None,
+            last_statuses: Vec::new(),
+            settles_early: false,
+            settings,
+            media,
+            backup: None,
+            restores: false,
+            random,
+            clock,
+            date_error: 0,
+            is_synchronized: false,
+            boots: 0,
+            booted: None,
+            ending: None,
+            start_at: 0,
+        }
+    }
+
+    /// It runs, and is not about to end.
+    pub fn is_running(&self) -> bool {
+        self.process.is_some() && self.ending.is_none()
+    }
+
+    /// Changes the file, and reloads it. Only bridges take effect without a restart.
+    pub fn reload(&mut self, config: &str) {
+        self.settings = load(config);
+        self.process.iter_mut().for_each(|process| process.reload(self.settings.bridges.clone()));
+    }
+
+    /// The system's date becomes the true one, plus `error_millis`.
+    pub fn set_date(&mut self, error_millis: i64) {
+        (self.date_error, self.is_synchronized) = (error_millis, true);
+    }
+
+    /// Ends a process that [is running](Self::is_running). The next one starts `micros` later.
+    pub fn end(&mut self, how: End, micros: u64, net: &Net) {
+        match how {
+            End::Orderly => self.process.as_mut().unwrap().begin_stop(net),
+            End::PowerCut(operations) => self.media.cut_power_after(operations),
+            End::Kill => {}
+        }
+        self.ending = Some((how, net.now + if how == End::Kill { 0 } else { SECOND }, micros));
+    }
+
+    /// `tidegate store backup`, of a process that [is running](Self::is_running).
+    pub fn back_up(&mut self) {
+        let store = &mut self.process.as_mut().unwrap().store;
+        self.backup = Some(store.back_up(&options(&self.settings)).unwrap());
+    }
+
+    /// Stops the process, and restores the last backup before the next one starts.
+    pub fn restore(&mut self, micros: u64, net: &Net) {
+        self.restores = true;
+        self.end(End::Orderly, micros, net);
+    }
+
+    pub fn next_deadline(&self) -> u64 {
+        let Some(process) = &self.process else { return self.start_at };
+        self.ending.iter().map(|(_, at, _)| *at).fold(process.next_deadline(), u64::min)
+    }
+
+    pub fn step(&mut self, net: &mut Net) {
+        if self.process.is_none() && self.start_at <= net.now {
+            self.start(net);
+        }
+        let date = self.date(net);
+        let Some(process) = &mut self.process else { return };
+        process.step(net, date);
+        let is_off = self.media.is_off();
+        assert!(
+            is_off || process.failure.is_none(),
+            "the store failed on a good disk: {:?}",
+            process.failure
+        );
+        let is_due = |(_, at, _): &mut (End, u64, u64)| is_off || *at <= net.now || process.may_finish_stop();
+        if let Some((how, _, micros)) = self.ending.take_if(is_due) {
+            self.finish(how, net);
+            self.start_at = net.now + micros;
+        }
+    }
+
+    fn date(&self, net: &Net) -> SystemDate {
+        let date = Wall((DATE_AT_START + net.now / 1000).saturating_add_signed(self.date_error));
+        let state = match self.clock {
+            Clock::Unmarked => ClockState::Unknown,
+            Clock::Timesyncd if !self.is_synchronized => ClockState::Unsynchronized,
+            Clock::Timesyncd | Clock::Battery => ClockState::Confirmed,
+        };
+        SystemDate { date, state }
+    }
+
+    fn start(&mut self, net: &mut Net) {
+        if self.booted.is_none() {
+            let old = DATE_OF_SYSTEMD as i64 - (DATE_AT_START + net.now / 1000) as i64;
+            self.date_error = if self.clock == Clock::Battery { 0 } else { old };
+            (self.boots, self.is_synchronized) = (self.boots + 1, false);
+        }
+        let uptime_millis = (net.now - *self.booted.get_or_insert(net.now)) / 1000;
+        let options = options(&self.settings);
+        if std::mem::take(&mut self.restores) {
+            self.media = InlineStore::restore(self.backup.as_ref().unwrap(), &options).unwrap();
+        }
+        let opened = InlineStore::open(Arc::clone(&self.media), &options, Sabotage::default()).unwrap();
+        let clocks = Start { mono: Mono(0), system: self.date(net), boot_id: self.boots, uptime_millis };
+        let random = Random(self.random.next());
+        let process = Process::start((self.host, net), self.settings.clone(), opened, clocks, random);
+        self.process.insert(process).settles_early = self.settles_early;
+    }
+
+    fn finish(&mut self, how: End, net: &mut Net) {
+        super::trace(net.now, self.host, format_args!("the process ends: {how:?}"));
+        let mut process = self.process.take().unwrap();
+        if how == End::Orderly {
+            process.finish_stop(net);
+        }
+        self.last_statuses.push(process.overview(net));
+        net.stop(self.host, process.sockets().collect::<Vec<_>>(), !matches!(how, End::PowerCut(_)));
+        self.media = Arc::new(match how {
+            End::Orderly => {
+                assert!(process.store.close().unwrap(), "the disk has room");
+                self.media.after_kill()
+            }
+            End::Kill => self.media.after_kill(),
+            End::PowerCut(_) => {
+                self.booted = None;
+                self.media.cut_power();
+                let style =
+                    CutStyle { grain: *self.random.pick(&[512, 4096]), garbage: self.random.chance(2) };
+                self.media.after_power_cut(style, &mut || self.random.next())
+            }
+        });
+    }
+}
+
+/// Reads a configuration as the program does.
+fn load(config: &str) -> Settings {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("tidegate.toml");
+    std::fs::write(&file, config).unwrap();
+    let loaded = tidegate_settings::load(Some(&file), &Environment::default(), &Overrides::default());
+    let mut settings = loaded.unwrap_or_else(|error| panic!("{error}\n{config}")).settings;
+    let limits = &mut settings.limits;
+    (limits.ring_bytes, limits.queue_window_bytes_max) = (RING_BYTES, WINDOW_BYTES);
+    (limits.packet_bytes_max, limits.store_queue_bytes_max) = (RING_BYTES as u32 / 4, RING_BYTES);
+    (limits.store_cache_bytes, limits.disk_reserve_bytes) = (1 << 20, 0);
+    settings
+}
+
+fn options(settings: &Settings) -> StoreOptions {
+    StoreOptions::new(PathBuf::from("simulated"), &settings.limits)
+}

@@ -1,0 +1,319 @@
+//! Drives one real link as `bridge/io` does, on the simulated network and a hub in the same thread.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use tidegate_bridge::config::LinkConfig;
+use tidegate_bridge::io::port::PORT_UNQUEUED_MAX;
+use tidegate_bridge::link::Transport;
+use tidegate_bridge::orders::Credentials;
+use tidegate_bridge::status::LinkStatus;
+use tidegate_bridge::targets::ProbeDepth;
+use tidegate_bridge::uplink::Uplink;
+use tidegate_bridge::{LoginProbe, ProbeResult};
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, Delivery};
+use tidegate_model::link::priority::Priority;
+use tidegate_model::time::{Mono, Now};
+use tidegate_net::hub::Hub;
+
+use super::HOSTS;
+use super::net::{Host, Net, Read, Socket};
+
+/// Time for acknowledgements before a link stops, in milliseconds.
+const DRAIN_MILLIS: u64 = 500;
+/// Pause before a link attaches again, in milliseconds.
+const ATTACH_PAUSE_MILLIS: u64 = 1_000;
+
+/// What a link works with in one step.
+pub struct Io<'a> {
+    pub host: Host,
+    pub net: &'a mut Net,
+    pub hub: &'a mut Hub,
+    pub now: Now,
+    /// The store is behind, so the hub takes no commands.
+    pub is_stalled: bool,
+}
+
+/// A connection that is being opened, or is open.
+struct Dialed {
+    socket: Socket,
+    /// When the attempt times out. `None`: it has succeeded.
+    deadline: Option<Mono>,
+    input: BytesMut,
+}
+
+pub struct LinkDriver {
+    pub config: LinkConfig,
+    pub uplink: Uplink,
+    /// Planted fault: a delivery is settled as soon as the link has it.
+    pub settles_early: bool,
+    status: Arc<LinkStatus>,
+    ports: Vec<(Priority, ConnId)>,
+    attach_at: Mono,
+    events: VecDeque<(Priority, ClientEvent)>,
+    connection: Option<Dialed>,
+    login_probe: LoginProbe,
+    /// With whether its login was written.
+    probing: Option<(Dialed, ProbeDepth, bool)>,
+    stop_at: Option<Mono>,
+    has_stopped: bool,
+}
+
+impl LinkDriver {
+    pub fn new(config: LinkConfig, status: Arc<LinkStatus>, seed: u64) -> Self {
+        Self {
+            uplink: Uplink::new(config.clone(), seed),
+            login_probe: LoginProbe::new(&config),
+            config,
+            settles_early: false,
+            status,
+            ports: Vec::new(),
+            attach_at: Mono(0),
+            events: VecDeque::new(),
+            connection: None,
+            probing: None,
+            stop_at: None,
+            has_stopped: false,
+        }
+    }
+
+    pub fn sockets(&self) -> impl Iterator<Item = Socket> {
+        self.connection
+            .iter()
+            .chain(self.probing.iter().map(|(dialed, ..)| dialed))
+            .map(|dialed| dialed.socket)
+    }
+
+    pub fn has_port(&self, id: ConnId) -> bool {
+        self.ports.iter().any(|(_, port)| *port == id)
+    }
+
+    /// Takes the hub's events for one of its ports.
+    pub fn take_events(&mut self, id: ConnId, hub: &mut Hub) {
+        let priority = self.ports.iter().find(|(_, port)| *port == id).unwrap().0;
+        while let Some(event) = hub.next_port_event(id) {
+            match &event {
+                ClientEvent::Deliver(Delivery { id: None, message, .. })
+                    if self.events.len() >= PORT_UNQUEUED_MAX =>
+                {
+                    hub.count_port_drop(id, message);
+                }
+                _ => self.events.push_back((priority, event)),
+            }
+        }
+    }
+
+    pub fn begin_stop(&mut self, now: Now) {
+        self.uplink.link.begin_shutdown();
+        self.stop_at.get_or_insert(now.mono.plus_millis(DRAIN_MILLIS));
+    }
+
+    pub fn has_stopped(&self) -> bool {
+        self.has_stopped
+    }
+
+    pub fn next_deadline(&self) -> Option<Mono> {
+        let dials = [self.connection.as_ref(), self.probing.as_ref().map(|(dialed, ..)| dialed)];
+        let [dial, probe] = dials.map(|dialed| dialed?.deadline);
+        let attach = self.ports.is_empty().then_some(self.attach_at);
+        Mono::earliest([self.uplink.next_deadline(), dial, probe, attach, self.stop_at])
+    }
+
+    /// Returns whether it has done something after which there may be more to do.
+    pub fn step(&mut self, io: &mut Io) -> bool {
+        if self.ports.is_empty() && self.stop_at.is_none() {
+            if io.now.mono < self.attach_at {
+                return false;
+            }
+            self.ports = self.config.priorities().into_iter().map(|of| (of, io.hub.open_port())).collect();
+            self.uplink.link.handle_attached();
+        }
+        self.uplink.link.set_calendar(Arc::clone(io.hub.broker().calendar()));
+        if let Some(new) = self.status.take_wanted() {
+            self.uplink.relist(&new, io.now);
+            self.config = self.config.with_part_of(&new);
+        }
+        let mut is_busy = self.handle_events(io) | self.read(io) | self.probe(io);
+        if self.uplink.next_deadline().is_some_and(|at| at <= io.now.mono) {
+            self.uplink.handle_timeout(io.now);
+        }
+        is_busy |= self.pump(io);
+        if self.stop_at.is_some_and(|at| self.uplink.link.is_quiet() || at <= io.now.mono) {
+            self.stop(io);
+            return true;
+        }
+        is_busy
+    }
+
+    fn handle_events(&mut self, io: &mut Io) -> bool {
+        let has_events = !self.events.is_empty();
+        while let Some((priority, event)) = self.events.pop_front() {
+            if let ClientEvent::Deliver(Delivery { id: Some(delivery), .. }) = &event
+                && self.settles_early
+            {
+                self.command(priority, ClientCommand::Settle { delivery: *delivery, accepted: true }, io);
+            }
+            if self.uplink.handle_event(priority, event, io.now).is_err() {
+                self.detach(io);
+            }
+        }
+        let is_closed = self.ports.iter().any(|(_, port)| io.hub.is_ending(*port));
+        if is_closed {
+            self.detach(io);
+        }
+        has_events || is_closed
+    }
+
+    fn detach(&mut self, io: &mut Io) {
+        self.uplink.link.handle_detached(io.now);
+        self.pump(io);
+        self.close_ports(io);
+        self.attach_at = io.now.mono.plus_millis(ATTACH_PAUSE_MILLIS);
+    }
+
+    fn read(&mut self, io: &mut Io) -> bool {
+        let Some(dialed) = &mut self.connection else { return false };
+        if let Some(deadline) = dialed.deadline {
+            match io.net.is_open(dialed.socket) {
+                None if io.now.mono < deadline => return false,
+                Some(true) => {
+                    dialed.deadline = None;
+                    self.uplink.handle_send_queue(Some(0), io.now);
+                    self.uplink.handle_connected(Credentials::default(), io.now);
+                }
+                _ => self.uplink.link.handle_unreachable("the central broker is unreachable".into(), io.now),
+            }
+            return true;
+        }
+        match if self.uplink.wants_read() { io.net.read(dialed.socket) } else { Read::Nothing } {
+            Read::Bytes(bytes) => {
+                dialed.input.extend_from_slice(&bytes);
+                self.uplink.handle_input(&mut dialed.input, io.now);
+            }
+            Read::Closed => {
+                self.uplink.handle_lost("the central broker closed the connection".into(), io.now)
+            }
+            Read::Nothing => return false,
+        }
+        true
+    }
+
+    fn pump(&mut self, io: &mut Io) -> bool {
+        let mut is_busy = self.change_connection(io);
+        if let Some(Dialed { socket, deadline: None, .. }) = self.connection {
+            if self.uplink.wants_send_queue(io.now) {
+                self.uplink.handle_send_queue(Some(io.net.unacked_bytes(socket)), io.now);
+            }
+            let mut out = BytesMut::new();
+            self.uplink.fill(&mut out, io.now);
+            io.net.write(socket, &out);
+            is_busy |= !out.is_empty();
+        }
+        is_busy |= self.change_connection(io);
+        if let Some(depth) = self.uplink.link.poll_probe(io.now).filter(|_| self.probing.is_none()) {
+            self.probing = Some((self.dial(0, io), depth, false));
+        }
+        while let Some((priority, command)) = (!io.is_stalled && !io.hub.broker().is_saturated())
+            .then(|| self.uplink.link.poll_local())
+            .flatten()
+        {
+            self.command(priority, command, io);
+            is_busy = true;
+        }
+        while let Some(notice) = self.uplink.link.poll_notice() {
+            super::trace(io.net.now, io.host, format_args!("{}: {notice:?}", self.config.name));
+        }
+        self.status.update(|snapshot| self.uplink.link.report(snapshot, io.now));
+        is_busy
+    }
+
+    fn command(&self, priority: Priority, command: ClientCommand, io: &mut Io) {
+        if let Some((_, port)) = self.ports.iter().find(|(of, _)| *of == priority) {
+            io.hub.command(*port, command, io.now);
+        }
+    }
+
+    fn change_connection(&mut self, io: &mut Io) -> bool {
+        let mut has_changed = false;
+        while let Some(wish) = self.uplink.poll_transport() {
+            match self.connection.take() {
+                Some(old) if wish == Transport::Leave => io.net.close(old.socket),
+                Some(old) => io.net.abort(old.socket),
+                None => {}
+            }
+            if let Transport::Connect(index) = wish {
+                self.uplink.link.handle_connecting();
+                self.connection = Some(self.dial(index, io));
+            }
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    fn dial(&self, index: usize, io: &mut Io) -> Dialed {
+        let to = HOSTS.into_iter().find(|host| *host == self.config.addresses[index].host).unwrap();
+        let deadline = Some(io.now.mono.plus_millis(self.config.connect_timeout_millis));
+        Dialed { socket: io.net.dial(io.host, to), deadline, input: BytesMut::new() }
+    }
+
+    /// Goes on with the probe of the first address.
+    fn probe(&mut self, io: &mut Io) -> bool {
+        let Some(result) = self.probe_result(io) else { return false };
+        let (dialed, depth, _) = self.probing.take().unwrap();
+        io.net.close(dialed.socket);
+        let error = match result {
+            ProbeResult::Accepted => None,
+            ProbeResult::Refused(why) => Some(why),
+            ProbeResult::TryAgain => {
+                self.probing = Some((self.dial(0, io), depth, false));
+                return true;
+            }
+        };
+        if self.login_probe.take_lost_session() {
+            self.uplink.link.handle_home_forgot();
+        }
+        self.uplink.link.handle_probe(error, io.now);
+        true
+    }
+
+    fn probe_result(&mut self, io: &mut Io) -> Option<ProbeResult> {
+        let (dialed, depth, has_logged_in) = self.probing.as_mut()?;
+        let is_open = io.net.is_open(dialed.socket);
+        if is_open == Some(false) || dialed.deadline <= Some(io.now.mono) {
+            return Some(ProbeResult::Refused("the central broker is unreachable".into()));
+        }
+        if is_open? && *depth == ProbeDepth::Knock {
+            return Some(ProbeResult::Accepted);
+        }
+        let (mut out, mut result) = (BytesMut::new(), None);
+        if !std::mem::replace(has_logged_in, true) {
+            self.login_probe.open(Credentials::default(), io.now.mono, &mut out).unwrap();
+        }
+        while result.is_none() {
+            match io.net.read(dialed.socket) {
+                Read::Bytes(bytes) => dialed.input.extend_from_slice(&bytes),
+                Read::Closed => return Some(self.login_probe.lost("closed".into(), io.now.mono)),
+                Read::Nothing => break,
+            }
+            result = self.login_probe.receive(&mut dialed.input, io.now.mono, &mut out);
+        }
+        io.net.write(dialed.socket, &out);
+        result
+    }
+
+    fn stop(&mut self, io: &mut Io) {
+        io.is_stalled = false;
+        self.uplink.link.finish_shutdown(self.status.ends_for_good(), io.now);
+        while self.pump(io) {}
+        let is_clean = !self.uplink.is_mid_message();
+        self.sockets().for_each(|socket| if is_clean { io.net.close(socket) } else { io.net.abort(socket) });
+        (self.connection, self.probing, self.has_stopped) = (None, None, true);
+        self.close_ports(io);
+    }
+
+    fn close_ports(&mut self, io: &mut Io) {
+        self.ports.drain(..).for_each(|(_, port)| io.hub.closed(port, io.now));
+        self.events.clear();
+    }
+}

@@ -1,0 +1,263 @@
+//! TCP between hosts, in virtual time. A host may sit behind an uplink that is slow, cut or a black hole.
+//!
+//! Receive buffers have no bound, and TCP loses nothing on a connection that lives.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::{NEVER, SECOND};
+
+/// Payload of one TCP segment, in bytes.
+const SEGMENT_BYTES: usize = 1_448;
+/// Headers of TCP and IP, in bytes.
+const HEADER_BYTES: u64 = 52;
+/// After so long a peer notices that a host has lost its power, in microseconds.
+const DEAD_PEER_MICROS: u64 = 15 * SECOND;
+
+/// A machine, by its name in a URL.
+pub type Host = &'static str;
+
+/// Round trip and rate of a network path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shape {
+    pub name: &'static str,
+    pub rtt_micros: u64,
+    pub bytes_per_second: u64,
+}
+
+pub const LAN: Shape = Shape { name: "lan", rtt_micros: 400, bytes_per_second: 100_000_000 };
+pub const LTE: Shape = Shape { name: "lte", rtt_micros: 60_000, bytes_per_second: 625_000 };
+pub const SAT: Shape = Shape { name: "sat", rtt_micros: 600_000, bytes_per_second: 125_000 };
+pub const THIN: Shape = Shape { name: "thin", rtt_micros: 1_500_000, bytes_per_second: 2_500 };
+
+/// One end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Socket {
+    connection: u64,
+    /// 0 for the host that dialed.
+    side: usize,
+}
+
+/// The result of a read.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Read {
+    Bytes(Vec<u8>),
+    Nothing,
+    Closed,
+}
+
+/// What travels to one end.
+#[derive(Default)]
+struct Pipe {
+    /// With the time of arrival.
+    segments: VecDeque<(u64, Vec<u8>)>,
+    /// When the sender learns that a segment has arrived, and its length.
+    unacked: VecDeque<(u64, usize)>,
+    /// When the path has carried all that was written.
+    free_at: u64,
+    /// When the end of the stream arrives.
+    ends_at: Option<u64>,
+}
+
+struct Connection {
+    hosts: [Host; 2],
+    /// The host whose uplink it crosses.
+    uplink: Option<Host>,
+    shape: Shape,
+    open_at: u64,
+    is_refused: bool,
+    is_accepted: bool,
+    /// Nothing passes before.
+    stalled_until: u64,
+    /// By the side that reads.
+    pipes: [Pipe; 2],
+    is_closed: [bool; 2],
+}
+
+struct Uplink {
+    shape: Shape,
+    cut_until: u64,
+    black_hole_until: u64,
+}
+
+/// All connections, and the time.
+#[derive(Default)]
+pub struct Net {
+    /// In microseconds.
+    pub now: u64,
+    uplinks: BTreeMap<Host, Uplink>,
+    listening: BTreeSet<Host>,
+    connections: BTreeMap<u64, Connection>,
+    dialed: u64,
+    /// When something arrives at a host.
+    arrivals: BTreeSet<(u64, Host)>,
+}
+
+impl Net {
+    /// From now on, connections from `host` to others cross an uplink.
+    pub fn add_uplink(&mut self, host: Host, shape: Shape) {
+        self.uplinks.insert(host, Uplink { shape, cut_until: 0, black_hole_until: 0 });
+    }
+
+    pub fn listen(&mut self, host: Host) {
+        self.listening.insert(host);
+    }
+
+    pub fn next_arrival(&self) -> u64 {
+        self.arrivals.first().map_or(NEVER, |(at, _)| *at)
+    }
+
+    /// The hosts at which something has arrived since the last call.
+    pub fn take_woken(&mut self) -> BTreeSet<Host> {
+        let later = self.arrivals.split_off(&(self.now + 1, ""));
+        std::mem::replace(&mut self.arrivals, later).into_iter().map(|(_, host)| host).collect()
+    }
+
+    pub fn dial(&mut self, from: Host, to: Host) -> Socket {
+        let uplink = self.uplinks.get(from).filter(|_| from != to);
+        let shape = uplink.map_or(LAN, |uplink| uplink.shape);
+        let open_at = self.now.max(uplink.map_or(0, |uplink| uplink.black_hole_until)) + shape.rtt_micros;
+        let connection = Connection {
+            hosts: [from, to],
+            uplink: uplink.map(|_| from),
+            shape,
+            open_at,
+            is_refused: !self.listening.contains(to) || uplink.is_some_and(|up| up.cut_until > self.now),
+            is_accepted: false,
+            stalled_until: 0,
+            pipes: Default::default(),
+            is_closed: [false; 2],
+        };
+        self.arrivals.extend([(open_at, from), (open_at, to)]);
+        self.dialed += 1;
+        self.connections.insert(self.dialed, connection);
+        Socket { connection: self.dialed, side: 0 }
+    }
+
+    /// Whether a dial has succeeded. `None`: it has no answer yet.
+    pub fn is_open(&self, socket: Socket) -> Option<bool> {
+        let connection = &self.connections[&socket.connection];
+        (connection.open_at <= self.now).then_some(!connection.is_refused)
+    }
+
+    pub fn accept(&mut self, host: Host) -> Option<Socket> {
+        let is_new = |new: &Connection| !new.is_accepted && !new.is_refused && new.open_at <= self.now;
+        let (id, new) = self.connections.iter_mut().find(|(_, new)| new.hosts[1] == host && is_new(new))?;
+        new.is_accepted = true;
+        Some(Socket { connection: *id, side: 1 })
+    }
+
+    /// The connection crosses an uplink.
+    pub fn is_remote(&self, socket: Socket) -> bool {
+        self.connections[&socket.connection].uplink.is_some()
+    }
+
+    pub fn write(&mut self, socket: Socket, bytes: &[u8]) {
+        let connection = self.connections.get_mut(&socket.connection).unwrap();
+        let (Shape { rtt_micros, bytes_per_second, .. }, peer) = (connection.shape, 1 - socket.side);
+        let pipe = &mut connection.pipes[peer];
+        let start = self.now.max(connection.stalled_until).max(connection.open_at);
+        for segment in bytes.chunks(if connection.uplink.is_some() { SEGMENT_BYTES } else { usize::MAX }) {
+            let micros = (segment.len() as u64 + HEADER_BYTES) * SECOND / bytes_per_second;
+            pipe.free_at = pipe.free_at.max(start) + micros;
+            pipe.unacked.push_back((pipe.free_at + rtt_micros, segment.len()));
+            if pipe.ends_at.is_none() {
+                pipe.segments.push_back((pipe.free_at + rtt_micros / 2, segment.to_vec()));
+                self.arrivals.insert((pipe.free_at + rtt_micros / 2, connection.hosts[peer]));
+            }
+        }
+    }
+
+    /// One segment.
+    pub fn read(&mut self, socket: Socket) -> Read {
+        let pipe = &mut self.connections.get_mut(&socket.connection).unwrap().pipes[socket.side];
+        match pipe.segments.front() {
+            Some((at, _)) if *at <= self.now => Read::Bytes(pipe.segments.pop_front().unwrap().1),
+            _ if pipe.ends_at.is_some_and(|at| at <= self.now) => Read::Closed,
+            _ => Read::Nothing,
+        }
+    }
+
+    /// The length of the kernel's send queue.
+    pub fn unacked_bytes(&mut self, socket: Socket) -> usize {
+        let pipe = &mut self.connections.get_mut(&socket.connection).unwrap().pipes[1 - socket.side];
+        pipe.unacked.retain(|(at, _)| *at > self.now);
+        pipe.unacked.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Closes behind what was written.
+    pub fn close(&mut self, socket: Socket) {
+        let written_at = self.connections[&socket.connection].pipes[1 - socket.side].free_at;
+        self.end(socket, written_at.max(self.now), 0);
+    }
+
+    /// Resets the connection: what has not left yet is lost.
+    pub fn abort(&mut self, socket: Socket) {
+        self.end(socket, self.now, 0);
+    }
+
+    /// What has left by `last` arrives, and the end of the stream `delay` later.
+    fn end(&mut self, socket: Socket, last: u64, delay: u64) {
+        let connection = self.connections.get_mut(&socket.connection).unwrap();
+        let (peer, arrives) = (1 - socket.side, last + connection.shape.rtt_micros / 2);
+        let (pipe, ends_at) = (&mut connection.pipes[peer], (arrives + delay).max(connection.stalled_until));
+        pipe.segments.retain(|(at, _)| *at <= arrives);
+        pipe.ends_at = Some(pipe.ends_at.map_or(ends_at, |at| at.min(ends_at)));
+        self.arrivals.insert((ends_at, connection.hosts[peer]));
+        connection.is_closed[socket.side] = true;
+        if connection.is_closed[peer] || socket.side == 0 && connection.is_refused {
+            self.connections.remove(&socket.connection);
+        }
+    }
+
+    /// The server on `host` ends, and its sockets that were not accepted with it. `sockets` are the others.
+    pub fn stop(&mut self, host: Host, sockets: impl IntoIterator<Item = Socket>, has_power: bool) {
+        self.listening.remove(host);
+        let is_waiting = |new: &Connection| new.hosts[1] == host && !new.is_accepted && !new.is_refused;
+        let mut all: Vec<Socket> = sockets.into_iter().collect();
+        for (id, new) in self.connections.iter_mut().filter(|(_, new)| is_waiting(new)) {
+            new.is_accepted = true;
+            all.push(Socket { connection: *id, side: 1 });
+        }
+        for socket in all {
+            if has_power { self.close(socket) } else { self.end(socket, self.now, DEAD_PEER_MICROS) }
+        }
+    }
+
+    /// The uplink is down for a while. Both ends notice, and what is in flight is lost.
+    pub fn cut(&mut self, host: Host, micros: u64) {
+        let (now, uplink) = (self.now, self.uplinks.get_mut(host).unwrap());
+        uplink.cut_until = uplink.cut_until.max(now + micros);
+        for connection in self.connections.values_mut().filter(|crossing| crossing.uplink == Some(host)) {
+            let noticed = now + connection.shape.rtt_micros;
+            for (pipe, reader) in connection.pipes.iter_mut().zip(connection.hosts) {
+                pipe.segments.retain(|(at, _)| *at <= now);
+                pipe.ends_at = Some(pipe.ends_at.map_or(noticed, |at| at.min(noticed)));
+                self.arrivals.insert((noticed, reader));
+            }
+        }
+    }
+
+    /// Nothing passes the uplink for a while, and nobody is told. Its connections go on afterwards, unless a
+    /// NAT on the way `forgets` them.
+    pub fn black_hole(&mut self, host: Host, micros: u64, forgets: bool) {
+        let (now, uplink) = (self.now, self.uplinks.get_mut(host).unwrap());
+        uplink.black_hole_until = uplink.black_hole_until.max(now + micros);
+        let delay = if forgets { NEVER } else { micros };
+        for connection in self.connections.values_mut().filter(|crossing| crossing.uplink == Some(host)) {
+            connection.stalled_until = connection.stalled_until.max(now + delay);
+            for (pipe, reader) in connection.pipes.iter_mut().zip(connection.hosts) {
+                let in_flight = pipe.segments.iter_mut().map(|(at, _)| at).chain(&mut pipe.ends_at);
+                let acks = pipe.unacked.iter_mut().map(|(at, _)| at);
+                for at in in_flight.chain(acks).chain([&mut pipe.free_at]).filter(|at| **at > now) {
+                    *at += delay;
+                    self.arrivals.insert((*at, reader));
+                }
+            }
+        }
+    }
+
+    /// The uplink is neither cut nor a black hole.
+    pub fn passes(&self, host: Host) -> bool {
+        self.uplinks[host].cut_until.max(self.uplinks[host].black_hole_until) <= self.now
+    }
+}
