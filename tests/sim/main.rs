@@ -66,7 +66,7 @@ const CAMPAIGN_FROM: u64 = 1_000_000;
 /// Seeds that a planted fault may survive.
 const CONTROL_SEEDS: u64 = 300;
 /// Failed seeds after which a run ends.
-const FAILURES_MAX: usize = 500;
+const FAILURES_MAX: usize = 5;
 
 fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() -> bool + Sync) -> Tally {
     on_all_cores(seeds, goes_on, |n, list| seed(n, list, Control::default()))

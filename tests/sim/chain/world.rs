@@ -326,7 +326,7 @@ impl World {
             Fate::Rejected => (false, false),
         };
         let is_accepted = matches!(fate, Fate::Accepted { .. }) && !has_no_subscriber;
-        if self.is_warming_up && is_accepted && !is_lost {
+        if self.is_warming_up && is_accepted && matches!(fate, Fate::Accepted { is_told: true, .. }) {
             self.had_subscribers.insert((broker, sender.to_owned()));
         }
         let site = self.setup.sites.iter().find(|site| sender.starts_with(site.host));
