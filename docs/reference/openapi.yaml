@@ -1348,7 +1348,7 @@ components:
     LinkSnapshot:
       description: "One bridge to a central broker."
       type: "object"
-      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "subscriber_wait_ms", "no_subscribers", "pack", "counters"]
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "pack", "counters"]
       properties:
         name: {"description": "From the configuration. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
         state: {"description": "In one word, such as `connected` or `waiting`.", "type": "string"}
@@ -1381,6 +1381,7 @@ components:
         last_refusal: {"description": "The last message that the central broker refused.", "anyOf": [{"$ref": "#/components/schemas/LastRefusal"}, {"type": "null"}]}
         transmitted_ms: {"description": "Time since bytes of the oldest message in flight last reached the peer, if that message is slow to cross.", "type": ["integer", "null"]}
         receive_maximum: {"description": "The central broker's Receive Maximum, if it has held a backlog up on this connection.", "type": ["integer", "null"]}
+        throttled_per_min: {"description": "The rate that the bridge has chosen because the central broker did not take more, in messages a minute.", "type": ["integer", "null"]}
         subscriber_wait_ms: {"description": "Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.", "type": ["integer", "null"]}
         no_subscribers: {"description": "Set if the last acknowledgement was PUBACK 0x10.", "anyOf": [{"$ref": "#/components/schemas/NoSubscribers"}, {"type": "null"}]}
         pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}

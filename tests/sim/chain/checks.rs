@@ -22,6 +22,7 @@ const RECOVERY: u64 = 120 * SECOND;
 const LIST_CHANGE: u64 = 180 * SECOND;
 /// After so long without an arrival, and with empty queues, the world is at rest.
 const QUIET: u64 = 60 * SECOND;
+const COMMANDS: u64 = 50;
 const DRAIN_MAX: u64 = 7_200 * SECOND;
 /// Some retained values are resent only after an hour, and a failback can take as long.
 const HOUR_AND_MORE: u64 = 3_700 * SECOND;
@@ -97,6 +98,17 @@ impl World {
                 + byte_rates.into_iter().flatten().map(|rate| bytes * SECOND / rate).sum::<u64>()
         };
         self.model.messages.iter().filter(|message| message.arrived_at.is_none()).map(time_of).sum()
+    }
+
+    /// Far more commands than a small queue holds come down at once. Their arrival is checked as any other.
+    pub fn send_many_commands(&mut self) -> Verdict {
+        if self.setup.protocol() != Protocol::Mqtt {
+            return Ok(());
+        }
+        for (site, variant) in (0..self.sites.len()).flat_map(|site| (0..COMMANDS).map(move |n| (site, n))) {
+            self.publish(site, Kind::Command, variant);
+        }
+        self.come_to_rest()
     }
 
     fn come_to_rest(&mut self) -> Verdict {

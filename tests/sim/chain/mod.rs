@@ -55,6 +55,7 @@ impl World {
         self.run(healthy_at.saturating_sub(self.net.now))?;
         trace(self.net.now, "world", format_args!("all is healthy"));
         self.check_drain()?;
+        self.send_many_commands()?;
         self.check_losses()?;
         self.check_unpacker()?;
         self.check_retained()?;

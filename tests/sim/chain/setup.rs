@@ -139,6 +139,11 @@ impl Setup {
         lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
         lines.push(self.addresses(bridge.brokers));
         lines.extend(bridge.keys.iter().map(|key| (*key).to_owned()));
+        // More messages than the small queue holds may wait for room, and fewer than the central broker sends.
+        let has_window = bridge.keys.iter().any(|key| key.starts_with("inbound_window"));
+        if site.has_small_inbox && !has_window && self.protocol() == Protocol::Mqtt {
+            lines.push("inbound_window = 12".to_owned());
+        }
         lines.push(format!("live_first = {}", bridge.live_first));
         let numbers = [
             ("window", bridge.window),
