@@ -7,11 +7,11 @@ use tidegate_admin::Overview;
 use super::model::{self, Kind, Message};
 use super::world::{Role, World};
 use crate::kit::SECOND;
+use crate::kit::Verdict;
 use crate::kit::client::Client;
 use crate::kit::mqtt::Publish;
 use crate::kit::net::Host;
 use crate::kit::scripted::Protocol;
-use crate::ledger::Verdict;
 
 const ALL_IS_WELL: &str = "All messages get through";
 /// A message that is so old has neither waited for a pack nor been in flight all the time.

@@ -16,9 +16,9 @@ use faults::Fault;
 use model::Kind;
 use world::{Role, World};
 
+use crate::kit::Tally;
+use crate::kit::Verdict;
 use crate::kit::{NEVER, SECOND, trace};
-use crate::ledger::Verdict;
-use crate::world::Tally;
 
 /// Seeds that every run of the tests repeats.
 const FIXED: std::ops::Range<u64> = 1..41;
@@ -95,13 +95,13 @@ fn run(seed: u64, settles_early: bool) -> Result<Tally, String> {
 }
 
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Tally {
-    crate::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, false))
+    crate::kit::seeds::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, false))
 }
 
 #[test]
 fn every_acknowledged_message_goes_the_whole_way() {
     let failed_once =
-        crate::FAILED_ONCE.lines().filter_map(|line| line.split_once(" chain ")?.0.parse().ok());
+        crate::kit::seeds::FAILED_ONCE.lines().filter_map(|line| line.split_once(" chain ")?.0.parse().ok());
     let tally = run_all(FIXED.chain(failed_once));
     for name in [
         "headline: all is well",
@@ -125,7 +125,7 @@ fn every_acknowledged_message_goes_the_whole_way() {
 /// Only on request, with `TIDEGATE_CHAIN_SEEDS=from..to`.
 #[test]
 fn any_seeds() {
-    if let Some(seeds) = crate::seeds_in("TIDEGATE_CHAIN_SEEDS") {
+    if let Some(seeds) = crate::kit::seeds::seeds_in("TIDEGATE_CHAIN_SEEDS") {
         assert!(run_all(seeds).of("runs") > 0);
     }
 }

@@ -1,10 +1,10 @@
 //! What a seed draws before a run: the machines, their habits, and the features of each bridge.
 
+use crate::kit::Random;
 use crate::kit::SECOND;
 use crate::kit::gateway::Clock;
 use crate::kit::net::{Host, LTE, SAT, Shape, THIN};
 use crate::kit::scripted::{Habits, Protocol, Rejection};
-use crate::random::Random;
 
 /// The recipes of `docs/packs.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

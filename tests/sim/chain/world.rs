@@ -6,15 +6,15 @@ use tidegate_admin::Overview;
 
 use super::model::{Excuses, Kind, Model};
 use super::setup::{Bridge, Setup, Unpacker};
+use crate::kit::Random;
+use crate::kit::Tally;
+use crate::kit::Verdict;
 use crate::kit::client::{Client, Seen};
 use crate::kit::gateway::{Clock, Gateway};
 use crate::kit::mqtt::Publish;
 use crate::kit::net::{Host, Net, THIN};
 use crate::kit::scripted::{Fate, Scripted};
 use crate::kit::{SECOND, trace};
-use crate::ledger::Verdict;
-use crate::random::Random;
-use crate::world::Tally;
 
 /// Steps at one instant after which somebody's deadline counts as stuck.
 const STEPS_AT_ONCE_MAX: usize = 10_000;

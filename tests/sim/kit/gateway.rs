@@ -12,7 +12,7 @@ use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
 use super::SECOND;
 use super::net::{Host, Net};
 use super::process::Process;
-use crate::random::Random;
+use crate::kit::Random;
 
 /// The true date when a run begins.
 const DATE_AT_START: u64 = DATE_MIN.0 + 400 * 86_400_000;

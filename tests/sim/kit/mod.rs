@@ -14,10 +14,15 @@ mod link;
 pub mod mqtt;
 pub mod net;
 mod process;
+mod random;
 pub mod scripted;
+pub mod seeds;
 mod sinks;
 
 use std::sync::LazyLock;
+
+pub use random::Random;
+pub use seeds::{Tally, Verdict};
 
 /// In microseconds, the unit of all times here.
 pub const SECOND: u64 = 1_000_000;

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::link::{Io, LinkDriver};
 use super::net::{Host, Net, Read, Socket};
-use crate::random::Random;
+use crate::kit::Random;
 
 /// How long a batch that nobody waits for may linger, in milliseconds.
 const LINGER_MILLIS: u64 = 500;

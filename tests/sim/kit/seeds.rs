@@ -1,0 +1,74 @@
+//! Runs seeds, and counts what they cover.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+/// Seeds that failed once, one a line, each with a comment.
+pub const FAILED_ONCE: &str = include_str!("../seeds.txt");
+/// Failed seeds after which a run ends.
+const FAILURES_MAX: usize = 5;
+
+/// `Err`: a check has failed, for this reason.
+pub type Verdict = Result<(), String>;
+
+/// How often each event has happened, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally(pub BTreeMap<&'static str, u64>);
+
+impl Tally {
+    pub fn count(&mut self, name: &'static str, n: u64) {
+        *self.0.entry(name).or_default() += n;
+    }
+
+    pub fn of(&self, name: &str) -> u64 {
+        self.0.get(name).copied().unwrap_or(0)
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        other.0.iter().for_each(|(name, n)| self.count(name, *n));
+    }
+}
+
+impl std::fmt::Display for Tally {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.iter().try_for_each(|(name, n)| writeln!(f, "{n:>10} {name}"))
+    }
+}
+
+/// The seeds that a variable names as `from..to`.
+pub fn seeds_in(variable: &str) -> Option<std::ops::Range<u64>> {
+    let text = std::env::var(variable).ok()?;
+    let (from, to) = text.split_once("..").unwrap_or_else(|| panic!("{variable} is from..to"));
+    Some(from.parse().expect("a number")..to.parse().expect("a number"))
+}
+
+/// Runs the seeds while `goes_on`, and until [`FAILURES_MAX`] of them have failed.
+pub fn on_all_cores<T>(
+    seeds: impl Iterator<Item = (u64, T)> + Send,
+    goes_on: impl Fn() -> bool + Sync,
+    run: impl Fn(u64, T) -> Result<Tally, String> + Sync,
+) -> Tally {
+    let seeds = Mutex::new(seeds);
+    let results = Mutex::new((Tally::default(), vec![]));
+    let next = || {
+        let is_wanted = goes_on() && results.lock().unwrap().1.len() < FAILURES_MAX;
+        is_wanted.then(|| seeds.lock().unwrap().next()).flatten()
+    };
+    let work = || {
+        while let Some((n, list)) = next() {
+            match run(n, list) {
+                Ok(one) => results.lock().unwrap().0.add(&one),
+                Err(text) => {
+                    println!("{text}\n");
+                    results.lock().unwrap().1.push(n);
+                }
+            }
+        }
+    };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
+    let (tally, bad) = results.into_inner().unwrap();
+    println!("{tally}");
+    assert!(bad.is_empty(), "seeds that failed: {bad:?}");
+    tally
+}

@@ -1,0 +1,469 @@
+//! One process of the gateway: the hub and the store, with the driver's order of calls and without its
+//! sockets and threads.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use tidegate_broker::Broker;
+use tidegate_model::limits::{Hold, Limits, Overflow, QueueLimits, QueueRule};
+use tidegate_model::memory::{Charge, Pool};
+use tidegate_model::message::Message;
+use tidegate_model::storage::{PageRequest, QueueId, Recovered, RecoveredQueue, Space, StoreEvent};
+use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
+use tidegate_net::hub::Hub;
+use tidegate_store::simulation::{InlineStore, Sabotage};
+use tidegate_store::{StoreError, StoreOptions};
+
+use super::action::Pace;
+use super::card::{self, Disks};
+use super::jobs::JOBS_FROM;
+use super::jobs::audit::StoredJobs;
+use super::jobs::transaction::PREPARED_TIMEOUT_SECS;
+use super::payload::number;
+use super::queues;
+use super::roles::{BOUNDED_MESSAGES_MAX, LOSSY_MESSAGES_MAX};
+use super::rules::rules;
+use super::topics::Number;
+use crate::kit::Verdict;
+
+/// How long a batch that nobody waits for may linger, in microseconds.
+const LINGER_MICROS: u64 = 500_000;
+/// Time between two disk checks, in microseconds.
+const DISK_CHECK_MICROS: u64 = 5_000_000;
+/// A batch with more memory is submitted before the round ends, because the ring is small.
+const BATCH_BYTES_HIGH: u64 = 4 << 10;
+
+/// How large messages may be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scale {
+    /// A few of them fill everything.
+    #[default]
+    Small,
+    /// Some are stored in several pieces.
+    Large,
+}
+
+impl Scale {
+    /// The factor for all limits that bound a single message.
+    pub fn factor(self) -> u32 {
+        if self == Scale::Large { 20 } else { 1 }
+    }
+}
+
+/// Limits so small that everything that happens at a limit happens all the time.
+pub fn limits(scale: Scale) -> Limits {
+    let factor = scale.factor();
+    let wide = u64::from(factor);
+    let bounded =
+        |messages, overflow| QueueLimits { messages_max: Some(messages), overflow, ..QueueLimits::default() };
+    let rule = |pattern: &str, limits| QueueRule { client_pattern: pattern.into(), limits };
+    Limits {
+        packet_bytes_max: (8 << 10) * factor,
+        packet_bytes_before_login_max: 2 << 10,
+        receive_max: 12,
+        inflight_messages_max: 6,
+        inflight_bytes_max: 6 << 10,
+        queue_memory_bytes_max: (32 << 10) * wide,
+        queue_window_bytes_max: 8 << 10,
+        queue_rules: vec![
+            rule("bounded-*", bounded(BOUNDED_MESSAGES_MAX, Overflow::Reject)),
+            rule("lossy-*", bounded(LOSSY_MESSAGES_MAX, Overflow::DropHead)),
+        ],
+        outbox_high_bytes: 2 << 10,
+        outbox_bytes_max: (5 << 10) * factor,
+        outboxes_bytes_max: (64 << 10) * wide,
+        read_buffers_bytes_max: (48 << 10) * wide,
+        store_queue_bytes_max: (48 << 10) * wide,
+        ring_bytes: (64 << 10) * wide,
+        named_queues_max: 12,
+        queue_defs: queues::definitions(),
+        transaction_actions_max: 12,
+        transaction_bytes_max: (6 << 10) * wide,
+        transactions_bytes_max: (12 << 10) * wide,
+        prepared_transactions_max: 5,
+        prepared_timeout_secs: Some(PREPARED_TIMEOUT_SECS),
+        store_cache_bytes: 1 << 20,
+        disk_reserve_bytes: 0,
+        ..Limits::default()
+    }
+}
+
+/// The store's options for these limits.
+pub fn options(scale: Scale) -> StoreOptions {
+    let options = StoreOptions::new(PathBuf::from("simulated"), &limits(scale));
+    // So few that selectors cause segments to be repacked.
+    StoreOptions { settled_runs_max: 4, ..options }
+}
+
+/// How the gateway is configured.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Setup {
+    pub scale: Scale,
+    /// `durability.hold`. `None`: `"0ms"`.
+    pub hold: Option<Hold>,
+    /// Transactions have their default limits.
+    pub long_transactions: bool,
+    /// Some topics have rules.
+    pub rules: bool,
+    /// Some queues have their backlogs on the card.
+    pub has_card: bool,
+    /// The pools of memory are nearly used up.
+    pub has_full_pools: bool,
+    /// Planted fault: early acknowledgements go on while the disk stalls.
+    pub trusts_disk: bool,
+}
+
+pub struct Gateway {
+    limits: Limits,
+    pub hub: Hub,
+    pub store: InlineStore,
+    timeline: Timeline,
+    pub mono: u64,
+    pub failed: Option<String>,
+    events: Vec<StoreEvent>,
+    waiting_since: Option<u64>,
+    disk_checked_at: u64,
+    /// Memory taken from the pools to fill them.
+    _charges: Vec<Charge>,
+}
+
+/// Why a gateway did not start.
+pub enum NotStarted {
+    /// The power failed meanwhile, or the disk did.
+    Store(StoreError),
+    /// A check has failed.
+    Bad(String),
+}
+
+/// What the store held at the start.
+#[derive(Debug, Default)]
+pub struct Content {
+    /// By name: a client identifier or a shared subscription.
+    pub queues: BTreeMap<String, Vec<Number>>,
+    /// By topic.
+    pub retained: BTreeMap<String, Number>,
+    /// Of messages to topics: those of committed transactions that are still on their way to their queues.
+    pub moving: Vec<Number>,
+    /// Jobs, and transactions that are prepared.
+    pub stored: StoredJobs,
+}
+
+/// The queues in which committed transactions hold messages that they have not moved yet.
+fn moving(recovered: &Recovered) -> Vec<QueueId> {
+    let rows = recovered.rows.iter().filter(|row| row.0 == Space::Moving);
+    rows.filter_map(|(_, key, _)| Some(QueueId(u32::from_be_bytes(*key.first_chunk()?)))).collect()
+}
+
+fn content(
+    broker: &Broker,
+    mut scanned: BTreeMap<QueueId, Vec<Number>>,
+    retained: BTreeMap<String, Number>,
+    moving: &[QueueId],
+) -> Content {
+    let mut content = Content { retained, ..Content::default() };
+    for id in moving {
+        let all = scanned.remove(id).unwrap_or_default();
+        let (jobs, numbers): (Vec<u64>, Vec<u64>) = all.into_iter().partition(|n| *n >= JOBS_FROM);
+        content.stored.moving.extend(jobs);
+        content.moving.extend(numbers);
+    }
+    for queue in broker.queues() {
+        let Some(id) = queue.id else { continue };
+        let all = scanned.remove(&id).unwrap_or_default();
+        let (jobs, numbers): (Vec<u64>, Vec<u64>) = all.into_iter().partition(|n| *n >= JOBS_FROM);
+        content.stored.queues.insert(queue.name.to_owned(), jobs);
+        content.queues.insert(queue.name.to_owned(), numbers);
+    }
+    content.stored.prepared = broker.prepared_transactions().map(|open| open.xid.into_string()).collect();
+    content
+}
+
+impl Gateway {
+    /// Opens the store, compares its counters with a full scan, and restores the broker.
+    pub fn start(
+        disks: impl Into<Disks>,
+        sabotage: Sabotage,
+        clocks: Start,
+        seed: u64,
+        setup: Setup,
+    ) -> Result<(Self, Content), NotStarted> {
+        let disks = disks.into();
+        let (mut store, recovered) = open(&disks, sabotage, setup.scale)?;
+        let scanned = match scan(&mut store, &recovered)? {
+            Some(all) => all,
+            None => scan_whole(&disks, setup.scale)?,
+        };
+        let retained = retained(&recovered)?;
+        let moving = moving(&recovered);
+        let mut limits = Limits { hold: setup.hold.unwrap_or(Hold::OFF), ..limits(setup.scale) };
+        if setup.long_transactions {
+            let usual = Limits::default();
+            limits.transaction_actions_max = usual.transaction_actions_max;
+            limits.transaction_bytes_max = usual.transaction_bytes_max;
+            limits.transactions_bytes_max = usual.transactions_bytes_max;
+        }
+        if setup.rules {
+            limits.topic_rules = rules();
+        }
+        if setup.has_card {
+            card::place_queues(&mut limits);
+        }
+        let mut broker = Broker::new(limits.clone(), seed);
+        if seed.is_multiple_of(3) {
+            broker.split_everywhere();
+        }
+        if setup.trusts_disk {
+            broker.trust_disk();
+        }
+        let timeline = broker.resume_time(&recovered, clocks);
+        let restored = broker.restore(recovered, timeline.at(Mono(0)));
+        restored.map_err(|error| NotStarted::Bad(format!("the store's rows: {error}")))?;
+        if !seed.is_multiple_of(8) {
+            broker.spend_free_commits(timeline.at(Mono(0)));
+        }
+        broker.check();
+        let content = content(&broker, scanned, retained, &moving);
+        if setup.rules {
+            broker.prepare_links(&[super::topics::keep_qos0::bridge_session()], timeline.at(Mono(0)));
+        }
+        let charges = if setup.has_full_pools { fill_pools(&broker) } else { Vec::new() };
+        let hub = Hub::new(broker, limits.clone());
+        let events = vec![];
+        let gateway = Self {
+            limits,
+            hub,
+            store,
+            timeline,
+            mono: 0,
+            failed: None,
+            events,
+            waiting_since: None,
+            disk_checked_at: 0,
+            _charges: charges,
+        };
+        Ok((gateway, content))
+    }
+
+    pub fn now(&self) -> Now {
+        self.timeline.at(Mono(self.mono))
+    }
+
+    /// Tells the broker the system's date.
+    pub fn follow_date(&mut self, system: SystemDate) {
+        let now = self.now();
+        if let Some(calendar) = self.hub.broker().calendar().observe(system, now.wall) {
+            self.hub.broker_mut().set_calendar(calendar.into(), now);
+        }
+    }
+
+    /// The store is so far behind that nothing may be read.
+    pub fn store_queue_is_full(&self) -> bool {
+        self.store.pending_memory() > self.limits.store_queue_bytes_max || self.hub.answers_are_full()
+    }
+
+    /// Hands the round's operations to the store, then the page requests.
+    pub fn submit(&mut self) {
+        let now = self.now();
+        if let Some(batch) = self.hub.take_batch(now) {
+            self.store.submit(batch);
+        }
+        self.hub.set_store_backlog(self.store.pending_memory());
+        if self.hub.take_hurry() {
+            self.store.hurry();
+        }
+        let loads: Vec<PageRequest> = self.hub.take_loads().collect();
+        loads.into_iter().for_each(|request| self.store.load(request));
+    }
+
+    /// Submits the batch if it is large.
+    pub fn submit_if_large(&mut self) {
+        if self.hub.broker().batch_memory() as u64 > BATCH_BYTES_HIGH {
+            self.submit();
+        }
+    }
+
+    /// Handles the deadlines that are due.
+    pub fn tick(&mut self) {
+        let now = self.now();
+        // More than a few turns in a row would mean that a deadline never goes away.
+        for _ in 0..8 {
+            if self.hub.next_deadline().is_none_or(|at| at > now.mono) {
+                return;
+            }
+            self.hub.tick(now);
+            self.submit_if_large();
+        }
+    }
+
+    /// The store's part of a round.
+    pub fn work(&mut self, pace: Pace) {
+        if self.mono >= self.disk_checked_at + DISK_CHECK_MICROS && pace != Pace::Stalled {
+            self.disk_checked_at = self.mono;
+            self.store.check_disk();
+        }
+        if pace != Pace::Stalled {
+            let lingers = self.waiting_since.is_some_and(|since| self.mono >= since + LINGER_MICROS);
+            self.store.turn(lingers || pace == Pace::Full);
+            self.store.serve_loads();
+        }
+        match pace {
+            Pace::Slow(writes) => self.store.fold(Some(writes)),
+            Pace::Full => self.store.fold(None),
+            Pace::Stalled | Pace::Commit => {}
+        }
+        if pace == Pace::Full {
+            self.store.turn(true);
+            self.store.serve_loads();
+            self.store.fold(None);
+        }
+        if self.store.has_work() {
+            self.waiting_since.get_or_insert(self.mono);
+        } else {
+            self.waiting_since = None;
+        }
+    }
+
+    /// Carries the store's answers to the broker.
+    pub fn handle_store_events(&mut self) {
+        let now = self.now();
+        let mut events = std::mem::take(&mut self.events);
+        self.store.poll_events(&mut events);
+        for event in events.drain(..) {
+            if let StoreEvent::Failed(reason) = &event {
+                self.failed = Some(reason.clone());
+            }
+            self.hub.store_event(event, now);
+        }
+        self.events = events;
+        self.hub.finish_turn(now);
+    }
+
+    /// Checks the memory bounds and the broker's counters.
+    pub fn check(&self) -> Verdict {
+        self.hub.broker().check();
+        let limits = &self.limits;
+        let gauges = self.hub.broker().gauges();
+        let (outboxes, reads) = self.hub.buffered();
+        // One turn may add a read and a message of the largest size.
+        let turn = (8 << 10) + u64::from(limits.packet_bytes_max);
+        let connections = self.hub.connections() as u64;
+        // One message is always allowed, however large.
+        let most = u64::from(limits.inflight_bytes_max.max(limits.packet_bytes_max));
+        let bounds = [
+            ("queued messages", gauges.queue_memory as u64, limits.queue_memory_bytes_max + turn),
+            ("outboxes", outboxes, limits.outboxes_bytes_max + connections * most),
+            ("partly received packets", reads, limits.read_buffers_bytes_max + turn),
+            ("waiting for the store", self.store.pending_memory(), limits.store_queue_bytes_max + 2 * turn),
+        ];
+        match bounds.iter().find(|(_, used, max)| used > max) {
+            Some((what, used, max)) => Err(format!("{what}: {used} bytes, {max} are the most")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// No table of deliveries may grow, and no queue gets room for more redelivery counts than it always has.
+fn fill_pools(broker: &Broker) -> Vec<Charge> {
+    let take = |pool: &Pool, bytes: u64| {
+        let mut charge = pool.charge();
+        charge.set(bytes as usize);
+        charge
+    };
+    let (pools, limits) = (broker.pools(), broker.limits());
+    vec![
+        take(&pools.deliveries, limits.session_state_bytes_max),
+        take(&pools.subscriptions, limits.subscriptions_bytes_max / 2),
+    ]
+}
+
+fn retained(recovered: &Recovered) -> Result<BTreeMap<String, Number>, NotStarted> {
+    let mut all = BTreeMap::new();
+    for (_, key, value) in recovered.rows.iter().filter(|row| row.0 == Space::Retained) {
+        let topic = String::from_utf8_lossy(key).into_owned();
+        let message = Message::decode(&Bytes::copy_from_slice(value)).ok();
+        let n = message.and_then(|message| number(message.payload()));
+        all.insert(
+            topic,
+            n.ok_or_else(|| NotStarted::Bad("a retained message that nobody sent".to_owned()))?,
+        );
+    }
+    Ok(all)
+}
+
+fn open(disks: &Disks, sabotage: Sabotage, scale: Scale) -> Result<(InlineStore, Recovered), NotStarted> {
+    InlineStore::open(disks.own.clone(), &disks.options(scale), sabotage).map_err(NotStarted::Store)
+}
+
+/// Messages by their queues.
+type Scanned = BTreeMap<QueueId, Vec<Number>>;
+
+/// Reads every queue and compares it with the counts from recovery. `None`: a backlog file is missing.
+fn scan(store: &mut InlineStore, recovered: &Recovered) -> Result<Option<Scanned>, NotStarted> {
+    let (mut all, mut is_unavailable) = (BTreeMap::new(), false);
+    for queue in &recovered.queues {
+        match scan_queue(store, queue)? {
+            Some(numbers) => drop(all.insert(queue.queue, numbers)),
+            None => is_unavailable = true,
+        }
+    }
+    Ok((!is_unavailable).then_some(all))
+}
+
+/// The same on copies of all files, with the missing one put back.
+fn scan_whole(disks: &Disks, scale: Scale) -> Result<Scanned, NotStarted> {
+    let (mut store, recovered) = open(&disks.whole(), Sabotage::default(), scale)?;
+    scan(&mut store, &recovered)?
+        .ok_or_else(|| NotStarted::Bad(format!("the right file is not taken up: {:?}", store.backlogs())))
+}
+
+fn scan_queue(store: &mut InlineStore, queue: &RecoveredQueue) -> Result<Option<Vec<Number>>, NotStarted> {
+    let id = queue.queue.0;
+    let bad = |what: String| NotStarted::Bad(format!("queue {id}: {what}"));
+    let (mut numbers, mut found, mut last, mut from) = (vec![], (0, 0), 0, 1);
+    while from < queue.tail {
+        let request = PageRequest {
+            queue: queue.queue,
+            from,
+            bytes_max: 4000,
+            messages_max: 16,
+            probe: None,
+            is_browse: false,
+        };
+        let page = store.page(&request).map_err(NotStarted::Store)?;
+        if page.is_unavailable {
+            return Ok(None);
+        }
+        if page.next <= from {
+            return Err(bad(format!("a page from {from} leads to {}", page.next)));
+        }
+        for entry in &page.entries {
+            if entry.seq <= last || entry.seq < queue.head || entry.seq >= queue.tail {
+                return Err(bad(format!(
+                    "message {} after {last} in {}..{}",
+                    entry.seq, queue.head, queue.tail
+                )));
+            }
+            last = entry.seq;
+            found = (found.0 + 1, found.1 + u64::from(entry.message.size()));
+            // A retained topic's removal has no number.
+            numbers.extend(number(entry.message.payload()));
+        }
+        from = page.next;
+        if page.entries.is_empty() {
+            break;
+        }
+    }
+    if found != (queue.messages, queue.bytes) {
+        let told = (queue.messages, queue.bytes);
+        return Err(bad(format!("{told:?} messages and bytes are counted, {found:?} are there")));
+    }
+    Ok(Some(numbers))
+}
+
+#[test]
+fn what_was_promised_is_kept_when_the_pools_of_memory_are_used_up() {
+    use super::action::{steps, with_full_pools};
+    let tally = super::all((1..21).map(|n| (n, with_full_pools(steps(n, super::run::STEPS)))), || true);
+    assert!(tally.of("redelivered") > 0 && tally.of("jobs taken") > 0);
+}

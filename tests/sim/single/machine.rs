@@ -1,0 +1,56 @@
+//! The clocks of the simulated machine, and the time by which the models judge expiry.
+
+use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Wall};
+
+/// The date at the beginning of a run.
+pub const SYSTEM_START: u64 = DATE_MIN.0 + 400 * 86_400_000;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Machine {
+    /// True time since the run began.
+    elapsed: u64,
+    /// The date minus the true one.
+    error: i64,
+    reboots: u64,
+    booted: u64,
+    /// The largest error that may have been taken for downtime.
+    excused: u64,
+}
+
+impl Machine {
+    pub fn pass(&mut self, millis: u64) {
+        self.elapsed += millis;
+    }
+
+    /// The system clock is set. After a reboot that may be the first date that the gateway believes.
+    pub fn jump(&mut self, millis: i64) {
+        self.error += millis;
+        if self.reboots > 0 {
+            self.excuse();
+        }
+    }
+
+    pub fn reboot(&mut self) {
+        (self.reboots, self.booted) = (self.reboots + 1, self.elapsed);
+        self.excuse();
+    }
+
+    fn excuse(&mut self) {
+        self.excused = self.excused.max(self.error.try_into().unwrap_or(0));
+    }
+
+    /// The true time, plus jumps into the future that look like downtime. Each boot may add a millisecond.
+    pub fn reference(&self) -> u64 {
+        SYSTEM_START + self.elapsed + self.excused + self.reboots
+    }
+
+    pub fn system(&self) -> SystemDate {
+        let date = Wall((SYSTEM_START + self.elapsed).saturating_add_signed(self.error));
+        SystemDate { date, state: ClockState::Confirmed }
+    }
+
+    pub fn start(&self) -> Start {
+        let uptime_millis = self.elapsed - self.booted;
+        Start { mono: Mono(0), system: self.system(), boot_id: self.reboots + 1, uptime_millis }
+    }
+}

@@ -1,0 +1,291 @@
+//! One gateway with many clients: the real protocol code, hub, broker and store on a simulated disk, clock and
+//! network. Two models know what was promised to whom: `topics` and `jobs`. See `../README.md`.
+
+mod action;
+pub mod card;
+mod client;
+mod finish;
+mod frames;
+pub mod gateway;
+mod jobs;
+pub mod machine;
+mod network;
+mod packets;
+mod payload;
+mod queue_action;
+mod queues;
+mod roles;
+mod rules;
+mod run;
+mod topics;
+mod wire;
+mod work;
+mod worker;
+pub mod world;
+
+use std::time::{Duration, Instant};
+
+use action::{Step, Theme};
+use run::{STEPS, run, seed};
+use tidegate_model::storage::Space;
+use tidegate_store::simulation::Sabotage;
+use world::Planted;
+
+use crate::kit::Tally;
+use crate::kit::seeds::{FAILED_ONCE, on_all_cores, seeds_in};
+
+/// Seeds that every run of the tests repeats.
+const FIXED: std::ops::Range<u64> = 1..201;
+/// Seeds that every run of the tests repeats with rules for some topics.
+const WITH_RULES: std::ops::Range<u64> = 1..31;
+/// Seeds that every run of the tests repeats with a second disk.
+const WITH_CARD: std::ops::Range<u64> = 1..31;
+/// Seeds that every run of the tests repeats with `durability.hold = "auto"`.
+const WITH_AUTO_HOLD: std::ops::Range<u64> = 1..41;
+/// The first seed of a campaign that is bounded by time, unless `TIDEGATE_SIM_SEEDS` names one.
+const CAMPAIGN_FROM: u64 = 1_000_000;
+/// Seeds that a planted fault may survive.
+const PLANTED_SEEDS: u64 = 300;
+
+fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() -> bool + Sync) -> Tally {
+    on_all_cores(seeds, goes_on, |n, list| seed(n, list, Planted::default()))
+}
+
+/// Each line has a seed and its kind: `devices`, `rules`, `card` or `any`. `auto` follows if a campaign has
+/// drawn that hold.
+fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
+    FAILED_ONCE.lines().filter(|line| !line.contains(" chain #")).filter_map(|line| {
+        let (number, theme) = line.split('#').next()?.trim().split_once(' ')?;
+        let n = number.parse().expect("a line of seeds.txt begins with a number");
+        let (theme, is_auto) = theme.strip_suffix(" auto").map_or((theme, false), |theme| (theme, true));
+        let list = if theme == "devices" {
+            action::steps_about(Theme::Devices, n, STEPS)
+        } else if theme == "rules" {
+            action::with_rules(action::steps(n, STEPS))
+        } else if theme == "card" {
+            steps_with_card(n)
+        } else {
+            action::steps(n, STEPS)
+        };
+        Some((n, if is_auto { action::with_auto_hold(list) } else { list }))
+    })
+}
+
+#[test]
+fn seeds_that_failed_once_hold_now() {
+    let tally = all(failed_once(), || true);
+    assert!(tally.of("runs") > 0, "no line of seeds.txt was understood");
+}
+
+#[test]
+fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
+    let about_devices = FIXED.map(|n| (n, action::steps_about(Theme::Devices, n, STEPS)));
+    let about_all = FIXED.map(|n| (n, action::steps(n, STEPS)));
+    let tally = all(about_devices.chain(about_all), || true);
+    for name in [
+        "power cuts during a checkpoint",
+        "power cuts during recovery",
+        "kills during a checkpoint",
+        "disk failures",
+        "checkpoints",
+        "checkpoints_failed",
+        "pages_loaded",
+        "steps with a full store",
+        "refused: quota",
+        "ring_waits",
+        "dropped: congested",
+        "redelivered",
+        "dropped: oldest",
+        "dropped: expired",
+        "shared: moved",
+        "shared: returned",
+        "wills",
+        "takeovers",
+        "sessions expired",
+        "windows trimmed",
+        "jobs taken",
+        "jobs purged",
+        "jobs moved",
+        "queues deleted",
+        "dead letters",
+        "copies browsed",
+        "transactions done",
+        "transactions without effect",
+        "transactions timed out",
+        "never written",
+    ] {
+        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
+    }
+}
+
+#[test]
+fn each_topic_keeps_what_its_rule_promises() {
+    let tally = all(WITH_RULES.map(|n| (n, steps_with_rules(n))), || true);
+    for name in [
+        "QoS 0 kept and forwarded",
+        "acknowledged early and lost",
+        "power cuts",
+        "restarts",
+        "never written",
+        "steps with a full store",
+    ] {
+        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
+    }
+}
+
+#[test]
+fn what_was_promised_is_kept_while_acknowledgements_are_held_automatically() {
+    let steps = |n| match n % 4 {
+        0 => steps_with_rules(n),
+        1 => action::steps(n, STEPS),
+        _ => action::steps_about(Theme::Devices, n, STEPS),
+    };
+    let tally = all(WITH_AUTO_HOLD.map(|n| (n, action::with_auto_hold(steps(n)))), || true);
+    for name in ["never written", "power cuts", "restarts", "redelivered"] {
+        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
+    }
+}
+
+/// Seeds with rules: half of them about devices alone.
+fn steps_with_rules(n: u64) -> Vec<Step> {
+    let about_devices = n.is_multiple_of(2);
+    let list =
+        if about_devices { action::steps_about(Theme::Devices, n, STEPS) } else { action::steps(n, STEPS) };
+    action::with_rules(list)
+}
+
+#[test]
+fn whatever_becomes_of_a_second_disk_costs_no_message() {
+    let tally = all(WITH_CARD.map(|n| (n, steps_with_card(n))), || true);
+    for name in [
+        "card: pulled out",
+        "card: an older copy",
+        "card: taken up",
+        "card: steps with messages there",
+        "card: steps with messages away",
+        "card: steps with a full one",
+        "power cuts during a checkpoint",
+    ] {
+        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
+    }
+}
+
+/// Seeds with a second disk: half of them about devices alone.
+fn steps_with_card(n: u64) -> Vec<Step> {
+    let list = if n.is_multiple_of(2) {
+        action::steps_about(Theme::Devices, n, STEPS)
+    } else {
+        action::steps(n, STEPS)
+    };
+    card::with_card(list, n)
+}
+
+/// Runs only with `TIDEGATE_SIM_SEEDS=from..to` or `TIDEGATE_SIM_SECONDS=n`. `TIDEGATE_SIM_RULES=1` adds
+/// topic rules, `TIDEGATE_SIM_CARD=1` a second disk. Multiples of 5 begin with `durability.hold = "0ms"`,
+/// other seeds with the default.
+#[test]
+fn campaign() {
+    let range = seeds_in("TIDEGATE_SIM_SEEDS");
+    let seconds = std::env::var("TIDEGATE_SIM_SECONDS").ok().map(|text| text.parse().expect("seconds"));
+    let until = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
+    if range.is_none() && until.is_none() {
+        return;
+    }
+    let seeds = range.unwrap_or(CAMPAIGN_FROM..u64::MAX);
+    let is_set = |name| std::env::var(name).is_ok();
+    let (has_rules, has_card) = (is_set("TIDEGATE_SIM_RULES"), is_set("TIDEGATE_SIM_CARD"));
+    let list = |n| match (has_rules, has_card) {
+        (false, false) => action::steps(n, STEPS),
+        (true, false) => steps_with_rules(n),
+        (false, true) => steps_with_card(n),
+        (true, true) => card::with_card(steps_with_rules(n), n),
+    };
+    let list = |n: u64| if n.is_multiple_of(5) { list(n) } else { action::with_auto_hold(list(n)) };
+    all(seeds.map(|n| (n, list(n))), || until.is_none_or(|until| Instant::now() < until));
+}
+
+#[test]
+fn a_seed_repeats_itself() {
+    for n in 1..6 {
+        let list = action::steps(n, STEPS);
+        let [first, second] = [0; 2].map(|_| run(&list, Planted::default()).map_err(|failure| failure.what));
+        assert_eq!(first, second, "seed {n}");
+    }
+}
+
+/// Some seed must fail with the planted fault, and pass without it.
+fn is_noticed(theme: Theme, planted: Planted) {
+    is_noticed_in(|n| action::steps_about(theme, n, STEPS), planted);
+}
+
+fn is_noticed_in(steps: impl Fn(u64) -> Vec<Step>, planted: Planted) {
+    let hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(|_| {}));
+    let noticed = (1..=PLANTED_SEEDS).find_map(|n| {
+        let list = steps(n);
+        let failure = run(&list, planted).err()?;
+        run(&list, Planted::default()).is_ok().then_some((n, failure))
+    });
+    std::panic::set_hook(hook);
+    let (n, failure) = noticed.expect("no seed notices the fault");
+    println!("seed {n}, step {}: {}", failure.at, failure.what);
+}
+
+#[test]
+fn the_simulation_notices_syncs_that_do_nothing() {
+    is_noticed(Theme::Devices, Planted { lie_every: Some(3), ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_ring_space_that_is_used_again_before_the_checkpoint_is_durable() {
+    let sabotage = Sabotage { release_early: true, ..Sabotage::default() };
+    is_noticed(Theme::Devices, Planted { sabotage, ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_early_acknowledgements_that_a_stalled_disk_does_not_end() {
+    is_noticed_in(steps_with_rules, Planted { trusts_disk: true, ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_a_second_disk_that_is_not_durable_before_the_store_refers_to_it() {
+    is_noticed_in(steps_with_card, Planted { card_lies: true, ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_acknowledgements_before_the_commit() {
+    let sabotage = Sabotage { acknowledge_early: true, ..Sabotage::default() };
+    is_noticed(Theme::Devices, Planted { sabotage, ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_broken_promises_while_acknowledgements_are_held_automatically() {
+    let devices = |n| action::with_auto_hold(action::steps_about(Theme::Devices, n, STEPS));
+    let sabotage = Sabotage { acknowledge_early: true, ..Sabotage::default() };
+    is_noticed_in(devices, Planted { sabotage, ..Planted::default() });
+    is_noticed_in(devices, Planted { lie_every: Some(3), ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_transactions_that_are_committed_in_two_steps() {
+    let sabotage = Sabotage { split_batches: true, ..Sabotage::default() };
+    is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_prepared_transactions_that_are_not_stored() {
+    let sabotage = Sabotage { rows_lost: Some(Space::Prepared), ..Sabotage::default() };
+    is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_decisions_that_are_not_stored() {
+    let sabotage = Sabotage { rows_lost: Some(Space::Decided), ..Sabotage::default() };
+    is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
+}
+
+#[test]
+fn the_simulation_notices_redeliveries_that_are_not_flagged_after_a_kill() {
+    let sabotage = Sabotage { rows_frozen: Some(Space::NamedQueue), ..Sabotage::default() };
+    is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
+}

@@ -1,0 +1,177 @@
+//! Carries out the actions of workers and operators.
+
+use tidegate_model::api::protocol::Protocol;
+use tidegate_net::origin::{Origin, PeerAddress};
+
+use super::jobs::transaction::{DONE, NOTHING};
+use super::queue_action::{OperatorAction, WorkerAction};
+use super::queues::QUEUES;
+use super::world::World;
+use crate::kit::Verdict;
+
+/// The worker that drains the durable subscription at the end.
+const DURABLE_WORKER: usize = 3;
+
+impl World {
+    pub(super) fn work(&mut self, number: usize, action: &WorkerAction) -> Verdict {
+        let Self { workers, job_model, model, random, .. } = self;
+        let worker = &mut workers[number];
+        match action {
+            WorkerAction::Connect => return self.connect_worker(number),
+            WorkerAction::Drop => return self.drop_worker(number),
+            WorkerAction::Disconnect => worker.disconnect(),
+            WorkerAction::Send { draft, count } => {
+                (0..*count).for_each(|_| worker.send(draft, job_model, model))
+            }
+            WorkerAction::Consume(how) => worker.consume(how),
+            WorkerAction::SubscribeDurably => worker.subscribe_durably(model),
+            WorkerAction::StopConsuming => worker.stop_consuming(),
+            WorkerAction::Answer { answer, count, within } => {
+                worker.answer(*answer, *count, *within, job_model)
+            }
+            WorkerAction::AckAtOnce { on } => worker.acks_at_once = *on,
+            WorkerAction::Stall { on } => worker.stalled = *on,
+            WorkerAction::Begin { with_xid } => worker.begin(*with_xid, job_model),
+            WorkerAction::Commit { prepare } => worker.commit(*prepare, job_model),
+            WorkerAction::Abort => return worker.abort(job_model),
+            WorkerAction::Decide { commit, again } => {
+                let open = if *again { job_model.all_named() } else { job_model.undecided() };
+                if !open.is_empty() {
+                    worker.decide(*random.pick(&open), *commit, job_model);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens a connection; an old one is dropped.
+    pub(super) fn connect_worker(&mut self, number: usize) -> Verdict {
+        self.drop_worker(number)?;
+        let now = self.gateway().now();
+        let id = self.gateway().hub.open(Protocol::Stomp, Origin::plain(PeerAddress::Local), now);
+        if let Some(id) = id {
+            self.workers[number].connect(id);
+        }
+        Ok(())
+    }
+
+    fn drop_worker(&mut self, number: usize) -> Verdict {
+        let now = self.gateway().now();
+        let Some(id) = self.workers[number].wire.as_ref().map(|wire| wire.id) else { return Ok(()) };
+        self.workers[number].lose(&mut self.job_model, &mut self.model)?;
+        self.gateway().hub.lost(id, now);
+        self.orphans.push(id);
+        Ok(())
+    }
+
+    /// Reads what has arrived for a worker.
+    pub(super) fn read_worker(&mut self, number: usize) -> Verdict {
+        let Self { workers, job_model, model, gateway, .. } = self;
+        let lives = |id| {
+            let broker = gateway.as_ref().map(|gateway| gateway.hub.broker());
+            broker.is_some_and(|broker| broker.logins().any(|(conn, _)| conn == id))
+        };
+        workers[number].read(job_model, model, &lives)
+    }
+
+    /// Passes on what each model has learned about the messages of the other.
+    pub(super) fn sync_models(&mut self) -> Verdict {
+        for (job, qos, again) in std::mem::take(&mut self.model.jobs_seen) {
+            self.job_model.delivered_over_mqtt(job, qos, again)?;
+        }
+        for tx in std::mem::take(&mut self.model.txs_seen) {
+            self.job_model.tx_is_done(tx)?;
+        }
+        for (n, happened) in std::mem::take(&mut self.job_model.decided) {
+            if happened {
+                self.model.answered(n, 0)?;
+            } else {
+                self.model.will_is_cancelled(n);
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out an operator's command, as the admin interface does.
+    pub(super) fn operate(&mut self, operation: OperatorAction) {
+        let now = self.gateway().now();
+        let broker = self.gateway().hub.broker_mut();
+        match operation {
+            OperatorAction::Purge { queue } => {
+                // Most queues are empty most of the time, so the operator goes on to one that is not.
+                let mut purge =
+                    |at: usize| broker.purge_some(QUEUES[at].name, now).map_or(0, |step| step.done);
+                let mut steps =
+                    (0..QUEUES.len()).map(|n| (queue + n) % QUEUES.len()).map(|at| (at, purge(at)));
+                let (queue, done) = steps.find(|(_, done)| *done > 0).unwrap_or((queue, 0));
+                self.job_model.removed(queue, done, false);
+                self.tally.count("jobs purged", done);
+            }
+            OperatorAction::Move { from, to } => {
+                let target = to.map(|to| QUEUES[to].name);
+                let done =
+                    broker.move_some(QUEUES[from].name, target, now).map_or(0, |progress| progress.done);
+                let targets = if let Some(to) = to { vec![to] } else { (0..QUEUES.len()).collect() };
+                if done > 0 {
+                    targets
+                        .into_iter()
+                        .filter(|to| *to != from)
+                        .for_each(|to| self.job_model.moved(from, to));
+                }
+                self.tally.count("jobs moved", done);
+            }
+            OperatorAction::Delete { queue } => {
+                if let Ok(count) = broker.delete_queue(QUEUES[queue].name) {
+                    self.job_model.removed(queue, count, true);
+                    self.tally.count("queues deleted", 1);
+                }
+            }
+        }
+        self.gateway().hub.finish_turn(now);
+    }
+
+    // The end of a run.
+
+    /// The workers drain all queues. The first one decides the prepared transactions.
+    pub(super) fn finish_work(&mut self) -> Verdict {
+        for number in 0..self.workers.len() {
+            if self.workers[number].wire.is_none() {
+                self.connect_worker(number)?;
+            }
+            let worker = &mut self.workers[number];
+            worker.acks_at_once = true;
+            worker.stalled = false;
+            worker.take_everything(number, &mut self.job_model);
+            if number == DURABLE_WORKER && worker.is_open() {
+                worker.subscribe_durably(&mut self.model);
+            }
+        }
+        let open = self.job_model.undecided();
+        for tx in open {
+            let commit = tx % 2 == 0;
+            self.workers[0].decide(tx, commit, &mut self.job_model);
+        }
+        Ok(())
+    }
+
+    /// Nothing is left to be done for any worker.
+    pub(super) fn work_is_done(&self) -> bool {
+        self.job_model.undecided().is_empty() && self.workers.iter().all(|worker| !worker.has_requests())
+    }
+
+    pub(super) fn check_work(&mut self) -> Verdict {
+        if !self.work_is_done() {
+            let workers: Vec<String> = self.workers.iter().map(|worker| worker.describe()).collect();
+            let open: Vec<_> =
+                self.job_model.undecided().iter().map(|tx| self.job_model.txs[*tx].clone()).collect();
+            return Err(format!("workers are stuck: {workers:?}, undecided: {open:?}"));
+        }
+        self.job_model.check_all_taken()?;
+        let became = |to: u8| self.job_model.txs.iter().filter(|tx| tx.possible == to).count() as u64;
+        self.tally.count("jobs sent", self.job_model.jobs.len() as u64);
+        self.tally.count("jobs taken", self.job_model.taken);
+        self.tally.count("transactions done", became(DONE));
+        self.tally.count("transactions without effect", became(NOTHING));
+        Ok(())
+    }
+}

@@ -1,0 +1,440 @@
+//! The clients, the gateway, its disks and clocks, and the order of events within a step.
+
+use std::sync::{Arc, OnceLock};
+
+use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
+
+use super::action::{Action, Pace, Step};
+use super::card::Card;
+use super::client::Client;
+use super::gateway::{Gateway, NotStarted, Scale, Setup, options};
+use super::jobs::JobModel;
+use super::machine::Machine;
+use super::roles::{BRIDGE, CLIENTS};
+use super::topics::TopicModel;
+use super::worker::{WORKERS, Worker};
+use crate::kit::Random;
+use crate::kit::Tally;
+use crate::kit::Verdict;
+
+/// Attempts to open the store in one start.
+const OPENINGS_MAX: u32 = 40;
+/// After so long without work the store has committed what nobody waits for.
+const LINGERED_MILLIS: u64 = 600;
+
+/// Planted faults, which the checks must notice.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Planted {
+    pub sabotage: Sabotage,
+    /// Every n-th sync does nothing.
+    pub lie_every: Option<u64>,
+    /// Syncs of the second disk do nothing.
+    pub card_lies: bool,
+    /// Early acknowledgements go on while the disk stalls.
+    pub trusts_disk: bool,
+}
+
+/// How the power fails.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cut {
+    style: CutStyle,
+    pub(super) again: u32,
+}
+
+pub struct World {
+    pub media: Arc<SimMedia>,
+    pub(super) card: Option<Card>,
+    pub(super) gateway: Option<Gateway>,
+    pub clients: Vec<Client>,
+    pub workers: Vec<Worker>,
+    /// Connections whose peers are gone.
+    pub(super) orphans: Vec<tidegate_model::api::ConnId>,
+    pub model: TopicModel,
+    pub job_model: JobModel,
+    /// Of this step.
+    pub random: Random,
+    pub(super) planted: Planted,
+    machine: Machine,
+    pub(super) cut: Cut,
+    capacity: Option<u64>,
+    pub black_hole: bool,
+    /// Of the next process.
+    pub(super) setup: Setup,
+    /// Messages that this process has refused.
+    refused: u64,
+    pub tally: Tally,
+}
+
+/// An empty store, made once of each scale.
+pub fn fresh(scale: Scale) -> Vec<u8> {
+    static FRESH: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
+    FRESH[usize::from(scale == Scale::Large)]
+        .get_or_init(|| {
+            let media = Arc::new(SimMedia::default());
+            InlineStore::create(&media, &options(scale)).expect("an empty store can be made");
+            media.image()
+        })
+        .clone()
+}
+
+impl World {
+    pub fn new(scale: Scale, planted: Planted) -> Result<Self, String> {
+        let style = CutStyle { grain: 512, garbage: false };
+        let mut world = Self {
+            media: Arc::new(SimMedia::holding(fresh(scale))),
+            card: None,
+            gateway: None,
+            clients: (0..CLIENTS).map(Client::new).collect(),
+            workers: (0..WORKERS).map(Worker::new).collect(),
+            orphans: vec![],
+            model: TopicModel::new(),
+            job_model: JobModel::default(),
+            random: Random(0),
+            planted,
+            machine: Machine::default(),
+            cut: Cut { style, again: 0 },
+            capacity: None,
+            black_hole: false,
+            setup: Setup { scale, trusts_disk: planted.trusts_disk, ..Setup::default() },
+            refused: 0,
+            tally: Tally::default(),
+        };
+        world.tally.count("runs", 1);
+        world.start(0)?;
+        Ok(world)
+    }
+
+    pub(super) fn gateway(&mut self) -> &mut Gateway {
+        self.gateway.as_mut().expect("it was started")
+    }
+
+    /// Starts the gateway. The power fails during the first `cuts` recoveries.
+    pub(super) fn start(&mut self, mut cuts: u32) -> Verdict {
+        for _ in 0..OPENINGS_MAX {
+            if cuts > 0 {
+                let after = 1 + self.random.below(14);
+                self.media.cut_power_after(after);
+            }
+            let seed = self.random.next();
+            let started =
+                Gateway::start(self.disks(), self.planted.sabotage, self.machine.start(), seed, self.setup);
+            if self.media.is_off() {
+                drop(started);
+                cuts = cuts.saturating_sub(1);
+                self.tally.count("power cuts during recovery", 1);
+                self.tally.count("power cuts", 1);
+                self.lose_power();
+                continue;
+            }
+            self.media.keep_power();
+            let (gateway, content) = match started {
+                Ok(started) => started,
+                Err(NotStarted::Bad(what)) => return Err(what),
+                Err(NotStarted::Store(error)) => {
+                    // Only a failing or full disk excuses that. The operator repairs it.
+                    if self.capacity.is_none() && !self.media.is_failing() {
+                        return Err(format!("the store cannot be opened: {error}"));
+                    }
+                    self.media.stop_failing();
+                    self.give_space();
+                    continue;
+                }
+            };
+            self.tally.count("starts", 1);
+            if let Some(n) = self.planted.lie_every {
+                self.media.lie_every(n);
+            }
+            self.gateway = Some(gateway);
+            self.watch_card();
+            let wall = self.machine.reference();
+            self.refused = 0;
+            self.model.started(wall);
+            self.job_model.started();
+            self.job_model.pass_time(wall);
+            let lost = self.model.excuse_losses(&content)?;
+            self.tally.count("acknowledged early and lost", lost);
+            self.model.check_content(&content)?;
+            self.job_model.check_store(&content.stored)?;
+            return self.sync_models();
+        }
+        Err("the gateway does not start".to_owned())
+    }
+
+    pub(super) fn give_space(&mut self) {
+        self.capacity = None;
+        self.media.set_capacity(None);
+    }
+
+    /// The disks keep what survives a power cut.
+    pub(super) fn lose_power(&mut self) {
+        self.machine.reboot();
+        let random = &mut self.random;
+        let left = self.media.after_power_cut(self.cut.style, &mut || random.next());
+        self.media = Arc::new(left);
+        self.media.set_capacity(self.capacity);
+        if let Some(card) = &mut self.card {
+            let style = self.cut.style;
+            card.renew(&self.media, |file| file.after_power_cut(style, &mut || random.next()));
+        }
+    }
+
+    /// The disks keep all that was written.
+    fn survive_process(&mut self) {
+        self.media = Arc::new(self.media.after_kill());
+        if let Some(card) = &mut self.card {
+            card.renew(&self.media, SimMedia::after_kill);
+        }
+    }
+
+    /// The process ends, and its connections with it. What it has written may still arrive.
+    pub(super) fn end_process(&mut self) -> Verdict {
+        let Some(gateway) = self.gateway.take() else { return Ok(()) };
+        let now = gateway.now();
+        self.count_process(&gateway);
+        drop(gateway);
+        for client in &mut self.clients {
+            if !self.random.chance(4) {
+                client.read(&mut self.model, now)?;
+            }
+            client.lose(&mut self.model);
+            // Nothing tells a client that its DISCONNECT is durable.
+            client.cancelled.clear();
+        }
+        for number in 0..WORKERS {
+            if !self.random.chance(4) {
+                self.read_worker(number)?;
+            }
+            self.workers[number].lose(&mut self.job_model, &mut self.model)?;
+        }
+        self.sync_models()?;
+        self.orphans.clear();
+        Ok(())
+    }
+
+    pub(super) fn count_refusals(&mut self) {
+        let now = self.gateway().hub.broker().stats().refused_quota;
+        self.model.refusals += now - std::mem::replace(&mut self.refused, now);
+    }
+
+    fn count_process(&mut self, gateway: &Gateway) {
+        for (name, value) in gateway.store.counters().all() {
+            if matches!(
+                name,
+                "checkpoints" | "checkpoints_failed" | "commits" | "ring_waits" | "pages_loaded"
+            ) {
+                self.tally.count(name, value);
+            }
+        }
+        let link = gateway.hub.broker().queues().find(|queue| queue.name == super::roles::name(BRIDGE));
+        self.tally.count("dropped for the bridge", link.map_or(0, |queue| queue.counters.dropped_new));
+        let stats = gateway.hub.broker().stats();
+        for (name, value) in [
+            ("refused: quota", stats.refused_quota),
+            ("published again with QoS 2", stats.published_again),
+            ("redelivered", stats.redelivered),
+            ("dropped: oldest", stats.dropped_oldest),
+            ("dropped: expired", stats.dropped_expired),
+            ("dropped: congested", stats.dropped_congested),
+            ("shared: moved", stats.moved),
+            ("shared: returned", stats.returned),
+            ("wills", stats.wills),
+            ("takeovers", stats.takeovers),
+            ("sessions expired", stats.sessions_expired),
+            ("windows trimmed", stats.windows_trimmed),
+            ("violations", stats.violations),
+            ("dead letters", stats.dead_letters),
+            ("copies browsed", stats.browsed),
+            ("transactions timed out", stats.prepared_timed_out),
+            ("never written", stats.never_written),
+        ] {
+            self.tally.count(name, value);
+        }
+    }
+
+    /// Carries out one step.
+    pub fn step(&mut self, at: usize, step: &Step) -> Verdict {
+        self.random = Random(step.seed);
+        self.model.step = at;
+        self.tally.count("steps", 1);
+        self.act(&step.action, step.pace)?;
+        let millis = 1 + self.random.below(30);
+        self.pass(millis);
+        for _ in 0..step.rounds {
+            self.round(step.pace)?;
+        }
+        self.check()
+    }
+
+    pub(super) fn check(&mut self) -> Verdict {
+        let wall = self.machine.reference();
+        for client in self.clients.iter().filter(|client| client.is_open()) {
+            self.model.is_connected(client.number);
+        }
+        self.model.pass_time(wall);
+        self.job_model.pass_time(wall);
+        let full = self.gateway().hub.broker().gauges().store_full;
+        self.tally.count("steps with a full store", u64::from(full));
+        self.count_card();
+        self.gateway().check()
+    }
+
+    pub(super) fn pass(&mut self, millis: u64) {
+        self.machine.pass(millis);
+        self.model.elapsed += millis;
+        self.gateway().mono += millis * 1000;
+        let wall = self.machine.reference();
+        for client in self.clients.iter().filter(|client| client.is_open()) {
+            self.model.is_connected(client.number);
+        }
+        self.model.pass_time(wall);
+        self.job_model.pass_time(wall);
+    }
+
+    fn act(&mut self, action: &Action, pace: Pace) -> Verdict {
+        let now = self.gateway().now();
+        match action {
+            Action::Connect { client, clean } if *client != BRIDGE => self.connect(*client, *clean),
+            Action::Connect { .. } => {}
+            Action::UplinkUp => {
+                self.black_hole = false;
+                if !self.clients[BRIDGE].is_open() {
+                    self.connect(BRIDGE, false);
+                }
+                self.clients[BRIDGE].settle(now);
+            }
+            Action::BlackHole => {
+                self.black_hole = true;
+                self.clients[BRIDGE].holding = true;
+            }
+            Action::UplinkDown => self.drop_connection(BRIDGE),
+            Action::Drop { client } => self.drop_connection(*client),
+            Action::Disconnect { client } => self.clients[*client].disconnect(now),
+            Action::Publish { client, count, draft } => {
+                for _ in 0..*count {
+                    self.clients[*client].publish(draft, &mut self.model, now);
+                }
+            }
+            Action::Subscribe { client, filter, qos } => {
+                self.clients[*client].subscribe(filter, *qos, &mut self.model, now);
+            }
+            Action::Unsubscribe { client, filter } => {
+                self.clients[*client].unsubscribe(filter, &mut self.model, now);
+            }
+            Action::Hold { client } => self.clients[*client].holding = true,
+            Action::Settle { client } => self.clients[*client].settle(now),
+            Action::Stall { client, on } => self.clients[*client].stalled = *on,
+            Action::Tick { millis } => {
+                self.pass((*millis).min(LINGERED_MILLIS));
+                if *millis > LINGERED_MILLIS && !self.round(pace)? {
+                    self.pass(*millis - LINGERED_MILLIS);
+                }
+            }
+            Action::Idle => {
+                self.pass(5_500);
+                self.gateway().store.idle();
+            }
+            Action::ClockJump { millis } => {
+                self.machine.jump(*millis);
+                let system = self.machine.system();
+                self.gateway().follow_date(system);
+            }
+            Action::Work { worker, action } => return self.work(*worker, action),
+            Action::Operator(operation) => self.operate(*operation),
+            fault => return self.fault(fault),
+        }
+        Ok(())
+    }
+
+    fn fault(&mut self, action: &Action) -> Verdict {
+        match action {
+            Action::SyncFails { n } => self.media.fail_sync(*n),
+            Action::WriteFails { n } => self.media.fail_write(*n),
+            Action::DiskFull { pages } => {
+                self.capacity = Some(self.media.occupied_bytes() + pages * 4096);
+                self.media.set_capacity(self.capacity);
+            }
+            Action::FillUp => {
+                self.media.fill_up();
+                self.capacity = Some(self.media.occupied_bytes());
+            }
+            Action::SpaceBack => self.give_space(),
+            Action::PowerCut { after, again, page_grain, garbage } => {
+                let grain = if *page_grain { 4096 } else { 512 };
+                self.cut = Cut { style: CutStyle { grain, garbage: *garbage }, again: *again };
+                self.media.cut_power_after(*after);
+            }
+            Action::Kill => {
+                self.tally.count("kills", 1);
+                let in_checkpoint = u64::from(self.gateway().store.is_mid_fold());
+                self.tally.count("kills during a checkpoint", in_checkpoint);
+                self.survive_process();
+                self.end_process()?;
+                let again = u32::from(self.random.chance(3));
+                return self.start(again);
+            }
+            Action::Restart => return self.restart(),
+            Action::Card(card_action) => return self.handle_card(*card_action),
+            Action::SetRules => {
+                self.setup.rules = true;
+                self.model.set_rules();
+                return self.restart();
+            }
+            Action::FillPools => {
+                self.setup.has_full_pools = true;
+                return self.restart();
+            }
+            Action::Configure { hold } => {
+                self.setup.hold = Some(*hold);
+                return self.restart();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// An orderly restart.
+    pub(super) fn restart(&mut self) -> Verdict {
+        self.tally.count("restarts", 1);
+        let now = self.gateway().now();
+        self.gateway().hub.shutdown(now);
+        for _ in 0..4 {
+            if self.gateway.is_none() || self.round(Pace::Full)? {
+                return Ok(());
+            }
+        }
+        let Some(mut gateway) = self.gateway.take() else { return Ok(()) };
+        gateway.submit();
+        self.count_process(&gateway);
+        let closed = gateway.store.close();
+        for client in &mut self.clients {
+            client.read(&mut self.model, now)?;
+            client.lose(&mut self.model);
+        }
+        for number in 0..WORKERS {
+            self.read_worker(number)?;
+            self.workers[number].lose(&mut self.job_model, &mut self.model)?;
+        }
+        self.sync_models()?;
+        self.orphans.clear();
+        if self.media.is_off() {
+            self.tally.count("power cuts", 1);
+            self.lose_power();
+            return self.start(self.cut.again);
+        }
+        if let Err(error) = &closed {
+            if !self.media.has_failed_once() {
+                return Err(format!("the store does not close: {error}"));
+            }
+            self.tally.count("disk failures", 1);
+            self.lose_power();
+            return self.start(0);
+        }
+        if closed.is_ok_and(|whole| whole) {
+            let cancelled = self.clients.iter_mut().flat_map(|client| std::mem::take(&mut client.cancelled));
+            cancelled.for_each(|n| self.model.will_is_cancelled(n));
+            self.model.ended_orderly();
+        }
+        self.survive_process();
+        self.start(0)
+    }
+}

@@ -1,0 +1,11 @@
+//! Simulations of one subject each.
+
+mod backlog;
+mod clocks;
+mod damage;
+mod expiry;
+mod outage;
+mod searches;
+mod space;
+mod transactions;
+mod unpack;

@@ -1,0 +1,194 @@
+//! A gateway that sends its queue as packs and pieces, cut anew at each try, and knows what it was promised.
+
+use std::collections::VecDeque;
+
+use tidegate_broker::Broker;
+use tidegate_model::api::{ClientCommand, ConnId, PublishOutcome, PublishRequest, ReplyTag};
+use tidegate_model::message::{Message, MessageHead, MessageId, Qos};
+use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::time::Now;
+
+use crate::kit::Random;
+
+/// Packs in flight.
+const WINDOW: usize = 4;
+/// Larger payloads go in pieces.
+const WHOLE_BYTES_MAX: usize = 5_000;
+/// The packs of this site arrive through a bridge, which cannot wait.
+const BRIDGED_SITE: usize = 2;
+
+/// A message of the queue, and a byte of its payload.
+type Position = (usize, usize);
+
+struct Queued {
+    id: MessageId,
+    topic: String,
+    payload: Vec<u8>,
+    retain: bool,
+}
+
+pub struct Sender {
+    site: usize,
+    queue: Vec<Queued>,
+    /// The least and the most messages of a pack.
+    pack_messages: (u64, u64),
+    conn: ConnId,
+    acknowledged: Position,
+    sent: Position,
+    /// Where the packs in flight end.
+    in_flight: VecDeque<Position>,
+    was_refused: bool,
+    /// The pack that came back, and `room_made` at that time.
+    waiting: Option<(ClientCommand, u64)>,
+    /// The messages before this one were delivered to the live subscriber, or will never be.
+    seen_live: usize,
+}
+
+pub fn site_of(message: &Message) -> usize {
+    message.topic().split('/').nth(1).unwrap().parse().unwrap()
+}
+
+impl Sender {
+    /// Small and large messages, with gaps in their ids and several runs.
+    pub fn mixed(site: usize, random: &mut Random) -> Self {
+        let mut id = MessageId { run: random.next(), number: 0 };
+        let mut queued = |at: usize| {
+            id = match random.chance(150) {
+                true => MessageId { run: random.next(), number: 1 },
+                false => MessageId { number: id.number + 1 + random.below(2), ..id },
+            };
+            let len = if random.chance(80) { 6_000 + random.below(8_000) } else { random.below(30) };
+            let payload = at.to_le_bytes().into_iter().chain((0..len).map(|_| random.next() as u8)).collect();
+            Queued { id, topic: format!("sites/{site}/{}", at % 7), payload, retain: random.chance(10) }
+        };
+        Self::of(site, (0..600).map(&mut queued).collect(), (1, 50))
+    }
+
+    /// Retained messages, which are written twice, that fit into one pack.
+    pub fn one_large_pack() -> Self {
+        let queued = |at: usize| Queued {
+            id: MessageId { run: 1, number: 1 + at as u64 },
+            topic: format!("sites/0/{}", at % 7),
+            payload: [&at.to_le_bytes()[..], &[b'x'; 3_500]].concat(),
+            retain: true,
+        };
+        Self::of(0, (0..200).map(queued).collect(), (200, 200))
+    }
+
+    fn of(site: usize, queue: Vec<Queued>, pack_messages: (u64, u64)) -> Self {
+        Self {
+            site,
+            queue,
+            pack_messages,
+            conn: ConnId(0),
+            acknowledged: (0, 0),
+            sent: (0, 0),
+            in_flight: VecDeque::new(),
+            was_refused: false,
+            waiting: None,
+            seen_live: 0,
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.acknowledged.0 == self.queue.len()
+    }
+
+    /// What was in flight is sent again. Returns the client identifier.
+    pub fn reconnect(&mut self, conn: ConnId) -> String {
+        (self.conn, self.sent, self.was_refused, self.waiting) = (conn, self.acknowledged, false, None);
+        self.in_flight.clear();
+        format!("{}site-{}", if self.site == BRIDGED_SITE { "$bridge/" } else { "" }, self.site)
+    }
+
+    /// Offers one pack, if it may. Returns 1 if that has to wait. As in the hub, a pack that waits is offered
+    /// again only when room was made.
+    pub fn send(&mut self, broker: &mut Broker, random: &mut Random, now: Now) -> u64 {
+        if self.was_refused && self.in_flight.is_empty() {
+            (self.sent, self.was_refused) = (self.acknowledged, false);
+            broker.handle(self.conn, ClientCommand::OfferAgain, now);
+        }
+        let may_send = !self.was_refused && self.in_flight.len() < WINDOW && self.sent.0 < self.queue.len();
+        let command = match self.waiting.take_if(|(_, room)| *room != broker.room_made()) {
+            Some((command, _)) => command,
+            None if self.waiting.is_none() && may_send => self.next_pack(random, now),
+            None => return 0,
+        };
+        let handled = match self.site == BRIDGED_SITE || random.chance(10) {
+            true => broker.handle(self.conn, command, now),
+            false => broker.handle_or_wait(self.conn, command, false, now),
+        };
+        self.waiting = handled.not_now().map(|later| (*later.command, broker.room_made()));
+        u64::from(self.waiting.is_some())
+    }
+
+    fn next_pack(&mut self, random: &mut Random, now: Now) -> ClientCommand {
+        let head = Head { queue: "dc".into(), via: Some(format!("site-{}", self.site)) };
+        let (at, offset) = self.sent;
+        let first = &self.queue[at];
+        let bytes = if first.payload.len() > WHOLE_BYTES_MAX {
+            let (crc32, bytes_max) = (pack::checksum(&first.payload), 1_500 + random.below(3_000) as usize);
+            let piece = pack::write_piece(&head, &first.item(), crc32, offset, bytes_max).unwrap();
+            self.sent = if piece.end == first.payload.len() { (at + 1, 0) } else { (at, piece.end) };
+            piece.bytes
+        } else {
+            let (least, most) = self.pack_messages;
+            let whole = self.queue[at..].iter().take_while(|queued| queued.payload.len() <= WHOLE_BYTES_MAX);
+            let mut writer = Writer::new(&head);
+            let taken = whole.take((least + random.below(most - least + 1)) as usize);
+            taken.for_each(|queued| writer.push(&queued.item()).unwrap());
+            let packed = writer.finish(pack::PACK_BYTES_MAX).unwrap();
+            self.sent = (at + packed.messages, 0);
+            packed.bytes
+        };
+        self.in_flight.push_back(self.sent);
+        let head = MessageHead { qos: Qos::AtLeastOnce, published: now.wall, ..MessageHead::default() };
+        let message = Message::new(&format!("sites/{}/pack", self.site), &bytes, head);
+        ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message })
+    }
+
+    pub fn hear(&mut self, conn: ConnId, outcome: PublishOutcome) {
+        if conn != self.conn {
+            return;
+        }
+        let end = self.in_flight.pop_front().expect("an answer has its pack");
+        if outcome == PublishOutcome::QuotaExceeded {
+            self.was_refused = true;
+            return;
+        }
+        assert_eq!((outcome, self.was_refused), (PublishOutcome::Accepted, false), "no pack overtakes");
+        self.acknowledged = end;
+    }
+
+    pub fn see_live(&mut self, message: &Message) {
+        let at = usize::from_le_bytes(*message.payload().first_chunk().unwrap());
+        assert!(at >= self.seen_live, "message {at} of site {} comes twice or late", self.site);
+        self.seen_live = at + 1;
+    }
+
+    /// Checks what a persistent session holds of this site. Returns how many of them are not acknowledged.
+    pub fn compare(&self, stored: &[&Message]) -> usize {
+        let promised = self.acknowledged.0.max(self.seen_live);
+        assert!(
+            (promised..=self.len()).contains(&stored.len()),
+            "{} stored, {promised} promised",
+            stored.len()
+        );
+        for (at, (message, queued)) in stored.iter().zip(&self.queue).enumerate() {
+            let is_same = message.topic() == queued.topic && message.payload() == queued.payload;
+            assert!(is_same, "message {at} of site {} is another one", self.site);
+        }
+        stored.len() - self.acknowledged.0
+    }
+}
+
+impl Queued {
+    fn item(&self) -> Item<'_> {
+        let Self { id, topic, payload, retain } = self;
+        Item { topic, payload, qos: Qos::AtLeastOnce, retain: *retain, id: Some(*id), ..Item::default() }
+    }
+}
