@@ -69,7 +69,8 @@ pub use tidegate_access::policy::AccessRules;
 
 pub use dispatch::backpressure::{Handled, NotNow};
 pub use dispatch::effects::Effect;
-pub use dispatch::notices::Notice;
+pub use dispatch::observe::Observer;
+pub use dispatch::observe::notices::Notice;
 pub use dispatch::observe::stats::{QueueStatus, Stats};
 pub use dispatch::space::{FILLING_PERCENT, SCARCE_PERCENT};
 pub use journal::Moment;
@@ -130,6 +131,17 @@ impl Broker {
     #[must_use]
     pub fn pools(&self) -> &Pools {
         &self.dispatcher.pools
+    }
+
+    /// What was published and refused lately.
+    #[inline]
+    pub fn observer(&self) -> &Observer {
+        &self.dispatcher.observer
+    }
+
+    /// The same, to watch messages and to take what was recorded.
+    pub fn observer_mut(&mut self) -> &mut Observer {
+        &mut self.dispatcher.observer
     }
 
     /// A command of the connection `conn`. Commands of a connection that is unknown or closed are counted and

@@ -23,13 +23,13 @@ pub(crate) mod ids;
 mod keep_qos0;
 mod ledgers;
 pub(crate) mod named;
-pub(crate) mod notices;
 pub(crate) mod observe;
 mod paging;
 pub(crate) mod placement;
 pub(crate) mod publish;
 mod qos0_order;
 mod queues;
+mod refusals;
 mod retained;
 mod retained_sync;
 pub(crate) mod space;
@@ -55,10 +55,8 @@ use effects::Effect;
 use ids::Ids;
 use ledgers::Ledgers;
 use named::auto_delete::Unused;
-use notices::Notice;
+use observe::Observer;
 use observe::stats::Stats;
-use observe::tap::Tap;
-use observe::topics::Topics;
 use paging::Loads;
 use placement::Placement;
 use publish::Planned;
@@ -107,10 +105,7 @@ pub(crate) struct Dispatcher {
     loads: Loads,
     ids: Ids,
     ledgers: Ledgers,
-    /// Rejections that the hub has not taken yet.
-    notices: Vec<Notice>,
-    tap: Tap,
-    topics: Topics,
+    pub(crate) observer: Observer,
 }
 
 /// What a deadline is for.
@@ -165,9 +160,7 @@ impl Dispatcher {
             loads: Loads::default(),
             ids: Ids::new(seed),
             ledgers: Ledgers::default(),
-            notices: Vec::new(),
-            tap: Tap::default(),
-            topics: Topics::default(),
+            observer: Observer::default(),
             pools,
             limits,
         }

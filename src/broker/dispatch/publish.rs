@@ -128,12 +128,8 @@ impl Dispatcher {
             self.plan = plan;
             result
         };
-        if let Some(key) = publisher.filter(|_| result.is_ok()) {
-            self.note_topic(key, message, topic, now);
-        }
-        if self.tap.is_open() && result.is_ok() {
-            let publisher = publisher.and_then(|key| self.sessions.get(key));
-            self.tap.see(message, publisher.map(|session| &session.client_id), now);
+        if result.is_ok() {
+            self.observer.published(message, topic, publisher.map(|key| &mut self.sessions[key]), now);
         }
         result
     }

@@ -18,7 +18,7 @@ use tidegate_model::topic;
 
 use super::Dispatcher;
 use super::classes::Treatment;
-use super::observe::tap::WatchError;
+use super::observe::tap::{WatchError, message_filter};
 use super::publish::is_sys;
 use crate::Broker;
 use crate::journal::Moment;
@@ -91,7 +91,7 @@ impl Broker {
         messages_max: usize,
         now: Now,
     ) -> Result<RetainedSlice, WatchError> {
-        let filter = self.dispatcher.filter_to_watch(filter)?;
+        let filter = message_filter(filter, &self.dispatcher.limits)?;
         let mut slice = self.dispatcher.retained.values().matching_after(&filter, after, messages_max.max(1));
         slice.messages.retain(|message| !message.is_expired(&self.dispatcher.calendar, now.wall));
         Ok(slice)

@@ -248,3 +248,17 @@ impl Session {
             && (self.inflight.has_slot() || self.internal)
     }
 }
+
+#[cfg(test)]
+impl Session {
+    /// A transient session that takes deliveries on connection 1, for the tests of a single part.
+    pub(crate) fn for_test(client_id: &str) -> Self {
+        use tidegate_model::api::table::Key;
+        let pools = Pools::new(&tidegate_model::limits::Limits::default());
+        Self {
+            conn: Some(ConnId(1)),
+            open: true,
+            ..Self::new(client_id.into(), QueueKey::at(0), None, &pools)
+        }
+    }
+}

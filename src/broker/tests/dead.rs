@@ -285,7 +285,7 @@ fn a_link_goes_on_where_the_dead_letter_queue_takes_nothing_and_loses_nothing() 
     }
     assert_eq!(pass_on(&mut rig, link), all);
     assert_eq!((rig.queue("$bridge/up").messages, rig.queue(DEAD).messages), (27, 2));
-    let notices = rig.broker.take_notices();
+    let notices = rig.broker.observer_mut().take_notices();
     assert!(
         notices.iter().any(|notice| notice.detail.contains("dead-letters: the queue is full")),
         "{notices:?}"

@@ -11,7 +11,12 @@ use tidegate_model::storage::Capacity;
 use super::*;
 
 fn told(rig: &mut Rig) -> Vec<(Cause, String, u64)> {
-    rig.broker.take_notices().into_iter().map(|notice| (notice.cause, notice.detail, notice.count)).collect()
+    rig.broker
+        .observer_mut()
+        .take_notices()
+        .into_iter()
+        .map(|notice| (notice.cause, notice.detail, notice.count))
+        .collect()
 }
 
 #[test]
@@ -27,7 +32,7 @@ fn what_is_denied_is_told_with_its_rule_and_counted_while_it_is_the_same() {
     let told = told(&mut rig);
     assert_eq!(told[0], (Cause::PublishDenied, "secret/1, by the rule at acl:1".to_owned(), 5));
     assert_eq!(told[1].0, Cause::TopicRefused);
-    assert!(!rig.broker.has_notices());
+    assert!(!rig.broker.observer().has_notices());
 }
 
 #[test]

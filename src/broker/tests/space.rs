@@ -191,7 +191,7 @@ fn a_client_without_a_lasting_session_is_disconnected_and_named_only_if_it_takes
     site.rig.ack(slow, first.id.unwrap());
     site.rig.advance_secs(11);
     assert!(matches!(site.rig.heard(deaf).last(), Some(ClientEvent::Close(CloseReason::QuotaExceeded))));
-    let notices = site.rig.broker.take_notices();
+    let notices = site.rig.broker.observer_mut().take_notices();
     let named: Vec<_> = notices.iter().map(|notice| (&*notice.client, notice.cause.code())).collect();
     assert_eq!((named, site.queue("slow")), (vec![("deaf", "stalled")], (199, 0, 0)));
 }

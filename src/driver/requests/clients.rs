@@ -206,7 +206,7 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, now: Now) -> ClientDet
     let subscriptions = broker
         .subscriptions_of(name)
         .map(|(filter, qos)| Subscription { filter: filter.to_owned(), qos: qos as u8 });
-    let topics = broker.topics_of(name).into_iter();
+    let topics = broker.observer().topics_of(name).into_iter();
     let topics = topics.map(|sent| SentTo {
         topic: sent.topic.into(),
         count: sent.count.into(),

@@ -110,7 +110,7 @@ impl Observer {
         Facts {
             refused_more: refused.len() >= ENTRIES_MAX,
             refused,
-            busiest_unforwarded: broker.busiest_topic_outside(&filters),
+            busiest_unforwarded: broker.observer().busiest_topic_outside(&filters),
             write_shares: broker.write_shares(),
             hold_is_off: broker.limits().hold == Hold::OFF,
             gateway: self.gateway.clone(),

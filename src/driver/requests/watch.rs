@@ -9,7 +9,7 @@ use tidegate_admin::request::messages::{
     MessageRequest, RetainedMessage, RetainedPage, RetainedQuery, Topic, WatchUpdate, WatchedMessage,
 };
 use tidegate_broker::Broker;
-use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, TappedMessage, TopicRate};
+use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, TappedMessage, TopicRate, WatchError, message_filter};
 use tidegate_model::message::Message;
 use tidegate_model::time::{Calendar, Now};
 use tokio::sync::mpsc;
@@ -29,10 +29,11 @@ pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
     let broker = hub.broker_mut();
     match request {
         MessageRequest::Topics(reply) => {
-            let topics = broker.top_topics(now).map(|topics| topics.iter().map(topic).collect());
+            let topics =
+                broker.observer_mut().top_topics(now).map(|topics| topics.iter().map(topic).collect());
             let _ = reply.send(topics);
         }
-        MessageRequest::Watch(filter, reply) => match broker.watch_messages(&filter) {
+        MessageRequest::Watch(filter, reply) => match watch(broker, &filter) {
             Ok(watcher) => {
                 let (updates, receiver) = mpsc::channel(1);
                 // If the caller has timed out, the receiver is dropped and the task ends.
@@ -51,6 +52,11 @@ pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
             drop(tokio::task::spawn_local(publish(Rc::clone(reactor), body, reply)));
         }
     }
+}
+
+fn watch(broker: &mut Broker, filter: &str) -> Result<u64, WatchError> {
+    let filter = message_filter(filter, broker.limits())?;
+    broker.observer_mut().watch(filter)
 }
 
 fn retained(broker: &Broker, query: &RetainedQuery, now: Now) -> Result<RetainedPage, RequestError> {
@@ -96,7 +102,7 @@ async fn show(reactor: Rc<Reactor>, watcher: u64, updates: mpsc::Sender<WatchUpd
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = updates.closed() => break,
         }
-        let (seen, skipped) = reactor.hub.borrow_mut().broker_mut().take_seen(watcher);
+        let (seen, skipped) = reactor.hub.borrow_mut().broker_mut().observer_mut().take_seen(watcher);
         let calendar = reactor.calendar();
         let update =
             WatchUpdate { messages: seen.into_iter().map(|seen| passed(seen, &calendar)).collect(), skipped };
@@ -104,7 +110,7 @@ async fn show(reactor: Rc<Reactor>, watcher: u64, updates: mpsc::Sender<WatchUpd
             break;
         }
     }
-    reactor.hub.borrow_mut().broker_mut().end_watch(watcher);
+    reactor.hub.borrow_mut().broker_mut().observer_mut().end_watch(watcher);
 }
 
 /// The beginning of a payload of so many bytes as text, or else in hexadecimal digits.

@@ -82,7 +82,7 @@ impl Hub {
     /// Records what the broker has refused in this turn.
     #[cold]
     pub(super) fn note_notices(&mut self, now: Now) {
-        for notice in self.broker.take_notices() {
+        for notice in self.broker.observer_mut().take_notices() {
             let address = self.key(notice.conn).and_then(|key| self.address_of(key));
             let who = Who { client: Some(&notice.client), user: notice.user.as_deref(), address };
             self.note_refusals(notice.cause, who, &notice.detail, notice.count, now);

@@ -107,7 +107,7 @@ impl Hub {
     /// Sends an ERROR for the client's last command. It ends the connection, so later input is ignored.
     pub(super) fn refuse(&mut self, key: usize, refusal: &ClientEvent, now: Now) {
         // Most refusals are recorded from the broker's notices, which say more.
-        if !self.broker.has_notices()
+        if !self.broker.observer().has_notices()
             && let Some(fault) = Adapter::fault(refusal)
         {
             self.note_peer(key, Cause::StompError, fault, now);

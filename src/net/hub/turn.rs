@@ -53,7 +53,7 @@ impl Hub {
     /// Ends a turn of commands or store events: effects become bytes, and what waited for room is tried again
     /// if there is any.
     pub fn finish_turn(&mut self, now: Now) {
-        if self.broker.has_notices() {
+        if self.broker.observer().has_notices() {
             self.note_notices(now);
         }
         self.carry_out_effects(now);

@@ -1,6 +1,46 @@
-//! What the dispatcher records for operators: counters, watched messages and the topics of each client.
-//! No decision depends on any of it.
+//! What the dispatcher records for operators: counters, watched messages, the topics of each client, and
+//! rejections. No decision depends on any of it.
 
+pub(crate) mod notices;
 pub(crate) mod stats;
 pub mod tap;
-pub(super) mod topics;
+mod topics;
+
+use tidegate_model::message::Message;
+use tidegate_model::time::Now;
+
+use crate::session::Session;
+use notices::Notice;
+use tap::Tap;
+use topics::Topics;
+
+/// The dispatcher tells it what has happened. The driver reads it through
+/// [`Broker::observer`](crate::Broker::observer).
+#[derive(Debug, Default)]
+pub struct Observer {
+    tap: Tap,
+    topics: Topics,
+    /// Rejections that the hub has not taken yet.
+    notices: Vec<Notice>,
+}
+
+impl Observer {
+    /// A message on `topic` was accepted. A will has no `publisher`.
+    #[inline(always)]
+    pub(crate) fn published(
+        &mut self,
+        message: &Message,
+        topic: &str,
+        mut publisher: Option<&mut Session>,
+        now: Now,
+    ) {
+        if let Some(session) = &mut publisher
+            && topics::is_counted(&mut session.counted, now)
+        {
+            self.topics.count(session, topic, message.qos(), now.wall);
+        }
+        if self.tap.is_open {
+            self.tap.see(message, publisher.map(|session| &session.client_id), now);
+        }
+    }
+}

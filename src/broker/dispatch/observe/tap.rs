@@ -1,36 +1,35 @@
-//! What operators see of the messages that pass: the beginnings of some of them for whoever watches a filter,
-//! and how often topics occur. Nobody who publishes waits for either, and while nobody watches a message
-//! costs one comparison.
+//! Live traffic for operators: a sample of the messages that match a watcher's filter, and the rates of
+//! topics. No publisher waits for either, and while nobody watches, a message costs one comparison.
 //!
-//! A driver calls [`Broker::watch_messages`] and then [`Broker::take_seen`] a few times a second, or
-//! [`Broker::top_topics`] every few seconds. Bounds: [`WATCHERS_MAX`], [`SEEN_PER_S_MAX`],
+//! A driver calls [`Observer::watch`] and then [`Observer::take_seen`] a few times a second, or
+//! [`Observer::top_topics`] every few seconds. Bounds: [`WATCHERS_MAX`], [`SEEN_PER_S_MAX`],
 //! [`SEEN_BYTES_MAX`], `WAITING_BYTES_MAX`, `TOPICS_MAX`.
 
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use tidegate_model::limits::Limits;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::{Mono, Now, Wall};
 use tidegate_model::topic::{Filter, TopicError, matches};
 
-use crate::Broker;
-use crate::dispatch::Dispatcher;
+use super::Observer;
 
-/// Who may watch at a time.
+/// Watchers at a time.
 pub const WATCHERS_MAX: usize = 8;
-/// Messages that one sees in a second. The others are counted.
+/// Messages that a watcher sees in a second. The others are counted.
 pub const SEEN_PER_S_MAX: u32 = 20;
 /// Bytes of a payload that are shown.
 pub const SEEN_BYTES_MAX: usize = 1024;
 /// Bytes that wait for a watcher who does not take them. What comes beyond them is counted.
 const WAITING_BYTES_MAX: usize = 64 << 10;
-/// Beginnings of topics that are counted at a time.
+/// Topic prefixes that are counted at a time.
 const TOPICS_MAX: usize = 256;
-/// Levels that tell a topic from others.
+/// Levels of such a prefix.
 const LEVELS_MAX: usize = 3;
-/// Counts lie at least so far apart, in milliseconds.
+/// The shortest time over which rates are computed.
 const COUNT_MILLIS_MIN: u64 = 2_000;
-/// Nothing is counted any more when nobody has asked for so long.
+/// Counting stops when nobody has asked for this long.
 const COUNT_MILLIS_MAX: u64 = 15_000;
 
 /// A message that has passed.
@@ -52,10 +51,10 @@ pub struct TappedMessage {
     pub start: Box<[u8]>,
 }
 
-/// Topics that begin alike.
+/// The rate of the topics with one prefix.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicRate {
-    /// A topic, or a filter for all that begin so.
+    /// A topic, or a filter for all with this prefix.
     pub topic: Box<str>,
     /// Messages a second.
     pub per_s: f64,
@@ -77,11 +76,11 @@ pub enum WatchError {
     Full,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Watcher {
     id: u64,
     filter: Box<str>,
-    /// The second in which `shown` messages were.
+    /// The second that `shown` counts.
     second: u64,
     shown: u32,
     waiting: Vec<TappedMessage>,
@@ -122,12 +121,19 @@ struct Count {
     bytes: u64,
 }
 
+impl Count {
+    fn add(&mut self, message: &Message) {
+        self.messages = self.messages.saturating_add(1);
+        self.bytes += u64::from(message.size());
+    }
+}
+
 /// Keeps the topics that occur most: a new one takes the place and the count of the rarest.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Counts {
     asked: Mono,
     since: Mono,
-    /// By the beginning of the topic; one that ends with `/` stands for all below it.
+    /// By prefix; one that ends with `/` stands for all below it.
     topics: HashMap<Box<str>, Count>,
     /// What was counted before `since`.
     rates: Option<Vec<TopicRate>>,
@@ -135,23 +141,18 @@ struct Counts {
 
 impl Counts {
     fn add(&mut self, message: &Message) {
-        let beginning = beginning(message.topic());
-        let mut before = Count::default();
-        if !self.topics.contains_key(beginning) {
-            if self.topics.len() >= TOPICS_MAX {
-                let rarest = self.topics.iter().min_by_key(|(_, count)| count.messages);
-                let rarest = rarest.map(|(topic, _)| topic.clone());
-                before = rarest.and_then(|topic| self.topics.remove(&topic)).unwrap_or_default();
-            }
-            self.topics.insert(beginning.into(), before);
+        let prefix = prefix(message.topic());
+        if let Some(count) = self.topics.get_mut(prefix) {
+            return count.add(message);
         }
-        if let Some(count) = self.topics.get_mut(beginning) {
-            count.messages = count.messages.saturating_add(1);
-            count.bytes += u64::from(message.size());
-        }
+        let rarest =
+            || self.topics.iter().min_by_key(|(_, count)| count.messages).map(|(key, _)| key.clone());
+        let replaced = (self.topics.len() >= TOPICS_MAX).then(rarest).flatten();
+        let count = replaced.and_then(|topic| self.topics.remove(&topic)).unwrap_or_default();
+        self.topics.entry(prefix.into()).or_insert(count).add(message);
     }
 
-    fn look(&mut self, now: Mono) {
+    fn update_rates(&mut self, now: Mono) {
         self.asked = now;
         let millis = now.millis_since(self.since);
         if millis < COUNT_MILLIS_MIN {
@@ -170,38 +171,33 @@ impl Counts {
 }
 
 /// The first [`LEVELS_MAX`] levels; with a `/` at their end if there are more.
-fn beginning(topic: &str) -> &str {
+fn prefix(topic: &str) -> &str {
     topic.match_indices('/').nth(LEVELS_MAX - 1).map_or(topic, |(at, _)| &topic[..=at])
 }
 
-/// The watchers.
+/// The watchers, and the counts of topics.
 #[derive(Debug, Default)]
-pub(crate) struct Tap {
-    is_open: bool,
+pub(super) struct Tap {
+    /// There are watchers or counts.
+    pub(super) is_open: bool,
     watchers: Vec<Watcher>,
     last_id: u64,
     counts: Option<Counts>,
 }
 
 impl Tap {
-    /// Somebody wants to see messages.
-    #[inline]
-    pub(crate) fn is_open(&self) -> bool {
-        self.is_open
-    }
-
     /// A message passes. `client`: who has sent it.
     #[cold]
-    pub(crate) fn see(&mut self, message: &Message, client: Option<&Arc<str>>, now: Now) {
+    pub(super) fn see(&mut self, message: &Message, client: Option<&Arc<str>>, now: Now) {
         let watching = self.watchers.iter_mut().filter(|watcher| matches(&watcher.filter, message.topic()));
         watching.for_each(|watcher| watcher.see(message, client, now));
-        let Some(counts) = &mut self.counts else { return };
-        if now.mono.millis_since(counts.asked) > COUNT_MILLIS_MAX {
-            self.counts = None;
-            self.update();
-        } else {
-            counts.add(message);
-        }
+        self.drop_unread_counts(now.mono);
+        self.counts.iter_mut().for_each(|counts| counts.add(message));
+        self.update();
+    }
+
+    fn drop_unread_counts(&mut self, now: Mono) {
+        self.counts.take_if(|counts| now.millis_since(counts.asked) > COUNT_MILLIS_MAX);
     }
 
     fn update(&mut self) {
@@ -209,70 +205,58 @@ impl Tap {
     }
 }
 
-impl Broker {
-    /// Somebody watches the messages that `filter` matches; gives the watcher's number.
+impl Observer {
+    /// Adds a watcher for a filter from [`message_filter`], and returns its number.
     ///
     /// # Errors
-    /// [`WatchError`] says why nobody can.
-    pub fn watch_messages(&mut self, filter: &str) -> Result<u64, WatchError> {
-        let filter = self.dispatcher.filter_to_watch(filter)?;
-        if self.dispatcher.tap.watchers.len() >= WATCHERS_MAX {
+    /// [`WatchError::Full`].
+    pub fn watch(&mut self, filter: Box<str>) -> Result<u64, WatchError> {
+        let tap = &mut self.tap;
+        if tap.watchers.len() >= WATCHERS_MAX {
             return Err(WatchError::Full);
         }
-        self.dispatcher.tap.last_id += 1;
-        self.dispatcher.tap.watchers.push(Watcher {
-            id: self.dispatcher.tap.last_id,
-            filter,
-            second: 0,
-            shown: 0,
-            waiting: Vec::new(),
-            waiting_bytes: 0,
-            skipped: 0,
-        });
-        self.dispatcher.tap.update();
-        Ok(self.dispatcher.tap.last_id)
+        tap.last_id += 1;
+        tap.watchers.push(Watcher { id: tap.last_id, filter, ..Watcher::default() });
+        tap.update();
+        Ok(tap.last_id)
     }
 
     /// What a watcher has seen since the last call, and how many messages it was not shown.
     pub fn take_seen(&mut self, watcher: u64) -> (Vec<TappedMessage>, u64) {
-        let Some(watcher) = self.dispatcher.tap.watchers.iter_mut().find(|known| known.id == watcher) else {
+        let Some(watcher) = self.tap.watchers.iter_mut().find(|known| known.id == watcher) else {
             return (Vec::new(), 0);
         };
         watcher.waiting_bytes = 0;
         (std::mem::take(&mut watcher.waiting), std::mem::take(&mut watcher.skipped))
     }
 
-    /// Nobody watches there any more.
+    /// Removes a watcher.
     pub fn end_watch(&mut self, watcher: u64) {
-        self.dispatcher.tap.watchers.retain(|known| known.id != watcher);
-        self.dispatcher.tap.update();
+        self.tap.watchers.retain(|known| known.id != watcher);
+        self.tap.update();
     }
 
-    /// The topics that occur most, the first levels of them; `None`: counting has just begun.
+    /// The most frequent topics, by their first levels; `None`: counting has just begun.
     pub fn top_topics(&mut self, now: Now) -> Option<&[TopicRate]> {
-        let fresh = || Counts { asked: now.mono, since: now.mono, topics: HashMap::new(), rates: None };
-        let is_old = |counts: &Counts| now.mono.millis_since(counts.asked) > COUNT_MILLIS_MAX;
-        if self.dispatcher.tap.counts.as_ref().is_some_and(is_old) {
-            self.dispatcher.tap.counts = None;
-        }
-        let counts = self.dispatcher.tap.counts.get_or_insert_with(fresh);
-        counts.look(now.mono);
-        self.dispatcher.tap.is_open = true;
-        self.dispatcher.tap.counts.as_ref()?.rates.as_deref()
+        self.tap.drop_unread_counts(now.mono);
+        self.tap.is_open = true;
+        let counts = self.tap.counts.get_or_insert_with(|| Counts { since: now.mono, ..Counts::default() });
+        counts.update_rates(now.mono);
+        counts.rates.as_deref()
     }
 }
 
-impl Dispatcher {
-    /// The filter, if it is one of messages.
-    pub(crate) fn filter_to_watch(&self, filter: &str) -> Result<Box<str>, WatchError> {
-        let filter = Filter::parse(filter, &self.limits)?;
-        if filter.is_shared() { Err(WatchError::Shared) } else { Ok(filter.filter) }
-    }
+/// Checks a filter by which an operator selects messages.
+///
+/// # Errors
+/// It is invalid, or a shared subscription.
+pub fn message_filter(filter: &str, limits: &Limits) -> Result<Box<str>, WatchError> {
+    let filter = Filter::parse(filter, limits)?;
+    if filter.is_shared() { Err(WatchError::Shared) } else { Ok(filter.filter) }
 }
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::limits::Limits;
     use tidegate_model::message::MessageHead;
 
     use super::*;
@@ -281,69 +265,73 @@ mod tests {
         Now { mono: Mono(millis * 1000), wall: Wall(millis) }
     }
 
-    fn pass(broker: &mut Broker, topic: &str, payload: &[u8], millis: u64) {
+    fn pass(observer: &mut Observer, topic: &str, payload: &[u8], millis: u64) {
         let message = Message::new(topic, payload, MessageHead::default());
-        assert!(broker.dispatcher.distribute(&message, topic, None, at(millis)).is_ok());
+        observer.published(&message, topic, None, at(millis));
+    }
+
+    fn watch(observer: &mut Observer, filter: &str) -> Result<u64, WatchError> {
+        observer.watch(message_filter(filter, &Limits::default())?)
     }
 
     #[test]
     fn a_watcher_sees_some_messages_of_its_filter_and_hears_how_many_it_did_not_see() {
-        let mut broker = Broker::new(Limits::default(), 1);
-        let watcher = broker.watch_messages("a/+").unwrap();
-        pass(&mut broker, "b", b"", 0);
+        let mut observer = Observer::default();
+        let watcher = watch(&mut observer, "a/+").unwrap();
+        pass(&mut observer, "b", b"", 0);
         for number in 0..=SEEN_PER_S_MAX {
-            pass(&mut broker, "a/b", &[number as u8; 5000], 0);
+            pass(&mut observer, "a/b", &[number as u8; 5000], 0);
         }
-        let (seen, skipped) = broker.take_seen(watcher);
+        let (seen, skipped) = observer.take_seen(watcher);
         assert_eq!((seen.len(), skipped), (SEEN_PER_S_MAX as usize, 1));
         assert_eq!((seen[1].bytes, &*seen[1].start), (5000, &[1; SEEN_BYTES_MAX][..]));
-        pass(&mut broker, "a/c", b"x", 1000);
-        assert_eq!(&*broker.take_seen(watcher).0[0].topic, "a/c");
-        broker.end_watch(watcher);
-        assert!(!broker.dispatcher.tap.is_open());
+        pass(&mut observer, "a/c", b"x", 1000);
+        assert_eq!(&*observer.take_seen(watcher).0[0].topic, "a/c");
+        observer.end_watch(watcher);
+        assert!(!observer.tap.is_open);
     }
 
     #[test]
     fn who_does_not_take_what_it_sees_costs_a_bounded_amount_of_memory() {
-        let mut broker = Broker::new(Limits::default(), 1);
-        let watcher = broker.watch_messages("#").unwrap();
-        (0..100).for_each(|second| pass(&mut broker, "a", &[0; SEEN_BYTES_MAX], second * 1000));
-        let (seen, skipped) = broker.take_seen(watcher);
+        let mut observer = Observer::default();
+        let watcher = watch(&mut observer, "#").unwrap();
+        (0..100).for_each(|second| pass(&mut observer, "a", &[0; SEEN_BYTES_MAX], second * 1000));
+        let (seen, skipped) = observer.take_seen(watcher);
         assert_eq!((seen.len(), skipped), (63, 37));
     }
 
     #[test]
     fn what_cannot_be_watched_is_refused_with_the_remedy() {
-        let mut broker = Broker::new(Limits::default(), 1);
-        let said = |broker: &mut Broker, filter: &str| broker.watch_messages(filter).unwrap_err().to_string();
-        assert!(said(&mut broker, "a/#/b").contains("wildcard"));
-        assert!(said(&mut broker, "$share/g/a").contains("leave out $share/"));
-        (0..WATCHERS_MAX).for_each(|_| assert!(broker.watch_messages("#").is_ok()));
-        assert!(said(&mut broker, "#").contains("end one of them"));
+        let mut observer = Observer::default();
+        let said = |observer: &mut Observer, filter: &str| watch(observer, filter).unwrap_err().to_string();
+        assert!(said(&mut observer, "a/#/b").contains("wildcard"));
+        assert!(said(&mut observer, "$share/g/a").contains("leave out $share/"));
+        (0..WATCHERS_MAX).for_each(|_| assert!(watch(&mut observer, "#").is_ok()));
+        assert!(said(&mut observer, "#").contains("end one of them"));
     }
 
     #[test]
     fn topics_are_counted_by_their_first_levels_while_somebody_asks() {
-        let mut broker = Broker::new(Limits::default(), 1);
-        assert_eq!(broker.top_topics(at(0)), None);
-        (0..8).for_each(|number| pass(&mut broker, &format!("hall/1/pump/{number}"), b"", 100));
-        (0..4).for_each(|_| pass(&mut broker, "hall/1", b"", 100));
-        let rates = broker.top_topics(at(4000)).unwrap().to_vec();
+        let mut observer = Observer::default();
+        assert_eq!(observer.top_topics(at(0)), None);
+        (0..8).for_each(|number| pass(&mut observer, &format!("hall/1/pump/{number}"), b"", 100));
+        (0..4).for_each(|_| pass(&mut observer, "hall/1", b"", 100));
+        let rates = observer.top_topics(at(4000)).unwrap().to_vec();
         let shown: Vec<_> = rates.iter().map(|rate| (&*rate.topic, rate.per_s)).collect();
         assert_eq!(shown, [("hall/1/pump/#", 2.0), ("hall/1", 1.0)]);
-        pass(&mut broker, "a", b"", 4001 + COUNT_MILLIS_MAX);
-        assert!(!broker.dispatcher.tap.is_open(), "nobody asks any more");
+        pass(&mut observer, "a", b"", 4001 + COUNT_MILLIS_MAX);
+        assert!(!observer.tap.is_open, "nobody asks any more");
     }
 
     #[test]
     fn of_more_topics_than_are_counted_the_most_frequent_stay() {
-        let mut broker = Broker::new(Limits::default(), 1);
-        broker.top_topics(at(0));
+        let mut observer = Observer::default();
+        observer.top_topics(at(0));
         for number in 0..2000 {
-            pass(&mut broker, &format!("rare/{number}"), b"", 1);
-            pass(&mut broker, "often", b"", 1);
+            pass(&mut observer, &format!("rare/{number}"), b"", 1);
+            pass(&mut observer, "often", b"", 1);
         }
-        let rates = broker.top_topics(at(2000)).unwrap();
+        let rates = observer.top_topics(at(2000)).unwrap();
         assert_eq!((rates.len(), &*rates[0].topic, rates[0].per_s), (TOPICS_MAX, "often", 1000.0));
     }
 }

@@ -1,28 +1,29 @@
 //! Which topics clients have published to lately, for operators.
 //!
-//! Of the messages that a client sends in a second the first [`ALL_PER_S_MAX`] are counted, and then ever
-//! fewer: of each doubling one, and each second another one. So who sends slowly is counted exactly, who
-//! sends thousands costs no more than a few, and a client that sends its fifty topics each second in the same
-//! order is known with all of them after a while. What is known of a client outlives its session. Bounds:
-//! `SETS` times `WAYS` topics of all clients together, of which the one that was not seen for longest makes
-//! room, and `TOPIC_BYTES_MAX` of each.
+//! The first [`ALL_PER_S_MAX`] messages of a client in a second are counted. Beyond them they are sampled:
+//! one for each doubling of their number, and a different one each second. So a slow client is counted
+//! exactly, a fast one costs little more, and one that sends fifty topics in the same order each second is
+//! seen with all of them after a while. The counts outlive the session.
+//!
+//! Bounds: `SETS` times `WAYS` topics of all clients together, of which the least recently seen is replaced,
+//! and `TOPIC_BYTES_MAX` of each.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::message::{Message, Qos};
+use tidegate_model::message::Qos;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::time::{Now, Wall};
+use tidegate_model::topic::matches;
 
-use crate::Broker;
-use crate::dispatch::Dispatcher;
+use super::Observer;
+use crate::session::Session;
 
 /// As long as a client sends no more messages in a second, each is counted.
-pub const ALL_PER_S_MAX: u32 = 4;
-/// Topics that are told of one client.
-pub const TOLD_MAX: usize = 10;
+const ALL_PER_S_MAX: u32 = 4;
+/// Topics that are listed for one client.
+const LISTED_MAX: usize = 10;
 /// Places for topics: each topic has a few to choose from.
 const SETS: usize = 256;
 const WAYS: usize = 4;
@@ -47,23 +48,28 @@ struct TopicSlot {
     client: u64,
     /// Of client and topic.
     hash: u64,
+    is_of_bridge: bool,
     sent: SentTo,
 }
 
 /// See the module's text.
 #[derive(Debug, Default)]
-pub(crate) struct Topics {
+pub(super) struct Topics {
     hasher: DefaultHashBuilder,
     /// Empty until the first message.
     places: Vec<TopicSlot>,
 }
 
 impl Topics {
-    fn add(&mut self, client_id: &str, topic: &str, qos: Qos, now: Wall) {
+    /// Counts a message that [is in the sample](is_counted).
+    #[cold]
+    #[inline(never)]
+    pub(super) fn count(&mut self, session: &mut Session, topic: &str, qos: Qos, now: Wall) {
+        session.counted_qos |= 1 << qos as u8;
         if self.places.is_empty() {
             self.places = vec![TopicSlot::default(); SETS * WAYS];
         }
-        let client = self.hasher.hash_one(client_id);
+        let client = self.hasher.hash_one(&*session.client_id);
         let hash = self.hasher.hash_one((client, topic));
         let first = hash as usize % SETS * WAYS;
         let set = &mut self.places[first..first + WAYS];
@@ -73,19 +79,34 @@ impl Topics {
         let place = &mut set[way];
         if known.is_none() {
             let sent = SentTo { topic: plain(topic, TOPIC_BYTES_MAX), ..SentTo::default() };
-            *place = TopicSlot { client, hash, sent };
+            *place = TopicSlot { client, hash, is_of_bridge: session.internal, sent };
         }
         place.sent.count = place.sent.count.saturating_add(1);
         (place.sent.last, place.sent.qos) = (now, qos as u8);
     }
+}
 
-    fn of(&self, client_id: &str) -> Vec<SentTo> {
-        let client = self.hasher.hash_one(client_id);
-        let own = self.places.iter().filter(|place| place.client == client && place.sent.count > 0);
+impl Observer {
+    /// The last topics that a client has published to, the latest first.
+    pub fn topics_of(&self, client_id: &str) -> Vec<SentTo> {
+        let client = self.topics.hasher.hash_one(client_id);
+        let own = self.topics.places.iter().filter(|place| place.client == client && place.sent.count > 0);
         let mut found: Vec<SentTo> = own.map(|place| place.sent.clone()).collect();
         found.sort_by(|a, b| b.last.cmp(&a.last).then_with(|| a.topic.cmp(&b.topic)));
-        found.truncate(TOLD_MAX);
+        found.truncate(LISTED_MAX);
         found
+    }
+
+    /// The topic that clients have published to most, of those that none of `filters` matches. The counts are
+    /// samples, so of two that are almost equally busy either may be named.
+    pub fn busiest_topic_outside(&self, filters: &[&str]) -> Option<Box<str>> {
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        for place in self.topics.places.iter().filter(|place| place.sent.count > 0 && !place.is_of_bridge) {
+            *counts.entry(&place.sent.topic).or_default() += u64::from(place.sent.count);
+        }
+        counts
+            .retain(|name, _| !name.starts_with('$') && !filters.iter().any(|filter| matches(filter, name)));
+        counts.into_iter().min_by_key(|(_, count)| std::cmp::Reverse(*count)).map(|(name, _)| name.into())
     }
 }
 
@@ -97,7 +118,7 @@ const SPREAD: u32 = 0x9e37_79b9;
 /// A client has sent one more message: whether it is counted. `noted` holds the second and how many came in
 /// it.
 #[inline]
-fn is_counted(noted: &mut u32, now: Now) -> bool {
+pub(super) fn is_counted(noted: &mut u32, now: Now) -> bool {
     let second = (now.mono.0 / 1_000_000) as u32;
     let begun = second << NUMBER_BITS;
     let number = noted.wrapping_sub(begun);
@@ -116,62 +137,15 @@ fn is_counted(noted: &mut u32, now: Now) -> bool {
     (number ^ wanted) & below == 0
 }
 
-impl Broker {
-    /// The topic that clients have published to most, of those that none of `filters` matches. The counts are
-    /// samples, so of two that are almost equally busy either may be named.
-    #[must_use]
-    pub fn busiest_topic_outside(&self, filters: &[&str]) -> Option<Box<str>> {
-        let links = self.dispatcher.sessions.iter().filter(|(_, session)| session.internal);
-        let links: Vec<u64> =
-            links.map(|(_, link)| self.dispatcher.topics.hasher.hash_one(&*link.client_id)).collect();
-        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-        for place in self
-            .dispatcher
-            .topics
-            .places
-            .iter()
-            .filter(|place| place.sent.count > 0 && !links.contains(&place.client))
-        {
-            *counts.entry(&place.sent.topic).or_default() += u64::from(place.sent.count);
-        }
-        let mut topics: Vec<(&str, u64)> =
-            counts.into_iter().filter(|(name, _)| !name.starts_with('$')).collect();
-        topics.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-        let is_outside =
-            |name: &&str| !filters.iter().any(|filter| tidegate_model::topic::matches(filter, name));
-        topics.into_iter().map(|(name, _)| name).find(is_outside).map(Into::into)
-    }
-
-    /// The last topics that a client has published to, the latest first.
-    #[must_use]
-    pub fn topics_of(&self, client_id: &str) -> Vec<SentTo> {
-        self.dispatcher.topics.of(client_id)
-    }
-}
-
-impl Dispatcher {
-    /// A client has published to the topic.
-    #[inline]
-    pub(crate) fn note_topic(&mut self, key: SessionKey, message: &Message, topic: &str, now: Now) {
-        if is_counted(&mut self.sessions[key].counted, now) {
-            self.count_topic(key, message, topic, now.wall);
-        }
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn count_topic(&mut self, key: SessionKey, message: &Message, topic: &str, now: Wall) {
-        let session = &mut self.sessions[key];
-        session.counted_qos |= 1 << message.qos() as u8;
-        self.topics.add(&session.client_id, topic, message.qos(), now);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use tidegate_model::time::Mono;
 
     use super::*;
+
+    fn add(observer: &mut Observer, client_id: &str, topic: &str, qos: Qos, now: Wall) {
+        observer.topics.count(&mut Session::for_test(client_id), topic, qos, now);
+    }
 
     fn at(millis: u64) -> Now {
         Now { mono: Mono(millis * 1000), wall: Wall(millis) }
@@ -196,32 +170,48 @@ mod tests {
     }
 
     #[test]
-    fn the_last_topics_of_a_client_are_told_with_their_counts_and_those_of_others_are_not() {
-        let mut topics = Topics::default();
+    fn the_last_topics_of_a_client_are_listed_with_their_counts_and_those_of_others_are_not() {
+        let mut observer = Observer::default();
         for number in 0..12 {
-            topics.add("pump", &format!("plant/{number}"), Qos::AtMostOnce, Wall(number));
-            topics.add("lamp", "hall", Qos::AtLeastOnce, Wall(number));
+            add(&mut observer, "pump", &format!("plant/{number}"), Qos::AtMostOnce, Wall(number));
+            add(&mut observer, "lamp", "hall", Qos::AtLeastOnce, Wall(number));
         }
-        topics.add("pump", "plant/3", Qos::AtMostOnce, Wall(20));
-        let found = topics.of("pump");
-        assert_eq!((found.len(), &*found[0].topic, found[0].count), (TOLD_MAX, "plant/3", 2));
-        assert_eq!(topics.of("lamp"), [SentTo { topic: "hall".into(), count: 12, last: Wall(11), qos: 1 }]);
-        assert_eq!(topics.of("nobody"), []);
+        add(&mut observer, "pump", "plant/3", Qos::AtMostOnce, Wall(20));
+        let found = observer.topics_of("pump");
+        assert_eq!((found.len(), &*found[0].topic, found[0].count), (LISTED_MAX, "plant/3", 2));
+        assert_eq!(
+            observer.topics_of("lamp"),
+            [SentTo { topic: "hall".into(), count: 12, last: Wall(11), qos: 1 }]
+        );
+        assert_eq!(observer.topics_of("nobody"), []);
+    }
+
+    #[test]
+    fn the_busiest_topic_is_one_of_a_client_that_no_filter_matches() {
+        let mut observer = Observer::default();
+        for topic in ["$own", "$own", "$own", "sent", "sent", "kept"] {
+            add(&mut observer, "pump", topic, Qos::AtMostOnce, Wall(1));
+        }
+        assert_eq!(observer.busiest_topic_outside(&[]).as_deref(), Some("sent"));
+        assert_eq!(observer.busiest_topic_outside(&["sent"]).as_deref(), Some("kept"));
+        assert_eq!(observer.busiest_topic_outside(&["#"]), None);
     }
 
     #[test]
     fn ever_new_topics_take_no_more_memory_and_the_latest_stay() {
-        let mut topics = Topics::default();
+        let mut observer = Observer::default();
         for number in 0..5000 {
-            topics.add(
+            add(
+                &mut observer,
                 "scanner",
                 &format!("{number}/{}\u{1b}", "x".repeat(600)),
                 Qos::AtMostOnce,
                 Wall(number),
             );
         }
+        let topics = &observer.topics;
         let bytes: usize = topics.places.iter().map(|place| place.sent.topic.len()).sum();
         assert!(bytes <= SETS * WAYS * TOPIC_BYTES_MAX && topics.places.len() == SETS * WAYS, "{bytes}");
-        assert!(topics.of("scanner")[0].topic.starts_with("4999/"));
+        assert!(observer.topics_of("scanner")[0].topic.starts_with("4999/"));
     }
 }

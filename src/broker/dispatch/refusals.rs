@@ -1,101 +1,41 @@
-//! What the broker refuses, with the names and reasons that only it knows. The hub adds where the client is
-//! and notes it.
-//!
-//! Bound: [`NOTICES_MAX`] between two checks of the hub, which come with each turn. What is refused again at
-//! once is counted.
-
-use std::sync::Arc;
+//! Finds out why a client was refused something, and tells the [observer](super::observe). Nothing here runs
+//! for what is accepted.
 
 use tidegate_access::Identity;
 use tidegate_access::explain::in_short;
-use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ConnId, ConnectRequest, PublishOutcome, Refusal, SubscribeOutcome};
+use tidegate_model::limits::Limits;
 use tidegate_model::message::Message;
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::owner;
 use tidegate_model::topic::{self, Filter};
 
 use super::Dispatcher;
+use super::observe::notices::Why;
 use super::space::{Claim, NoSpace};
-use crate::Broker;
 use crate::queue::overflow::Verdict;
 use crate::router::{Decides, Route, Sink};
 
-/// Notices that wait for the hub.
-const NOTICES_MAX: usize = 32;
 /// Bytes of a queue's name in a reason.
 const OWNER_BYTES_MAX: usize = 60;
 
-/// Somebody was refused something.
-#[derive(Clone, Debug)]
-pub struct Notice {
-    /// The connection.
-    pub conn: ConnId,
-    /// Client identifier.
-    pub client: Arc<str>,
-    /// User name.
-    pub user: Option<Arc<str>>,
-    /// Why.
-    pub cause: Cause,
-    /// What fits into the cause's sentence.
-    pub detail: String,
-    /// How often.
-    pub count: u64,
-    /// What was asked for.
-    about: Box<str>,
-}
-
-impl Broker {
-    /// Somebody was refused something since [`take_notices`](Self::take_notices).
-    #[must_use]
-    #[inline]
-    pub fn has_notices(&self) -> bool {
-        !self.dispatcher.notices.is_empty()
-    }
-
-    /// What was refused since the last call.
-    pub fn take_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut self.dispatcher.notices)
-    }
-}
-
 impl Dispatcher {
-    /// A session's client is refused something. `detail` is asked only if that is news.
+    /// A session's client is refused something. `why` is not called for a repetition.
     #[cold]
-    pub(crate) fn notice(
-        &mut self,
-        key: SessionKey,
-        about: &str,
-        why: impl FnOnce(&Self) -> (Cause, String),
-    ) {
+    pub(crate) fn notice(&mut self, key: SessionKey, about: &str, why: impl FnOnce(&Self) -> Why) {
         if !self.sessions[key].internal {
             self.notice_any(key, about, why);
         }
     }
 
-    /// The same for a bridge too, where it can do nothing about it by itself.
-    pub(crate) fn notice_any(
-        &mut self,
-        key: SessionKey,
-        about: &str,
-        why: impl FnOnce(&Self) -> (Cause, String),
-    ) {
+    /// The same, and for a bridge too: for refusals that it cannot resolve by itself.
+    pub(crate) fn notice_any(&mut self, key: SessionKey, about: &str, why: impl FnOnce(&Self) -> Why) {
         let session = &self.sessions[key];
-        let Some(conn) = session.conn else { return };
-        if let Some(last) = self.notices.last_mut()
-            && last.conn == conn
-            && *last.about == *about
-        {
-            last.count += 1;
-            return;
+        if let Some(conn) = session.conn.filter(|conn| self.observer.is_new_refusal(*conn, about)) {
+            let who = (session.client_id.clone(), self.user_of(key).cloned());
+            self.observer.refused(conn, who, about, why(self));
         }
-        if self.notices.len() >= NOTICES_MAX {
-            return;
-        }
-        let client = session.client_id.clone();
-        let user = session.access.as_ref().and_then(|access| access.identity.user.clone());
-        let (cause, detail) = why(self);
-        self.notices.push(Notice { conn, client, user, cause, detail, count: 1, about: about.into() });
     }
 
     #[cold]
@@ -114,23 +54,21 @@ impl Dispatcher {
                 (Cause::QueueFull, format!("{topic}: {what}"))
             }
             PublishOutcome::QuotaExceeded => dispatcher.why_no_room(message, &routes, decides),
-            _ => {
-                let why = topic::check_name(topic, &dispatcher.limits).err();
-                let why =
-                    why.map_or_else(|| "is reserved for the gateway".to_owned(), |error| error.to_string());
-                (Cause::TopicRefused, format!("\"{topic}\" {why}"))
-            }
+            _ => (Cause::TopicRefused, why_no_topic(topic, &dispatcher.limits)),
         });
     }
 
     /// Which queue has no room for a message that was refused.
-    fn why_no_room(&self, message: &Message, routes: &[Route], decides: Decides) -> (Cause, String) {
+    fn why_no_room(&self, message: &Message, routes: &[Route], decides: Decides) -> Why {
         let topic = message.topic();
         let claim = Claim::of(message, self.treatment(decides));
         let filter = self.rule(decides).map_or("", |rule| &rule.filter);
         let mut stalled = None;
         for route in routes {
-            let key = self.queue_behind(route.sink);
+            let key = match route.sink {
+                Sink::Session(key) => self.sessions[key].queue,
+                Sink::Group(key) => self.groups[key].queue(),
+            };
             let queue = &self.queues[key];
             let whose = owner(self.queue_status(queue).name, OWNER_BYTES_MAX);
             if let Some(lack) = self.missing_space(key, claim) {
@@ -155,18 +93,18 @@ impl Dispatcher {
         if self.disk.store_is_full() {
             return (Cause::DiskFull, format!("{topic}: the disk is full"));
         }
-        if topic::is_queue(topic) && !self.has_room_for_queue(topic) {
-            let what = "subscriptions and named queues take as much memory as limits.subscriptions_memory_max allows";
-            return (Cause::QueueFull, format!("{topic}: {what}"));
+        if !topic::is_queue(topic) {
+            return (Cause::RetainedFull, topic.to_owned());
         }
-        if topic::is_queue(topic) {
-            let max = self.limits.named_queues_max;
-            return (
-                Cause::QueueFull,
-                format!("{topic}: there are {max} queues, as many as limits.named_queues_max allows"),
-            );
-        }
-        (Cause::RetainedFull, topic.to_owned())
+        let why = if self.has_room_for_queue(topic) {
+            &format!(
+                "there are {} queues, as many as limits.named_queues_max allows",
+                self.limits.named_queues_max
+            )
+        } else {
+            "subscriptions and named queues take as much memory as limits.subscriptions_memory_max allows"
+        };
+        (Cause::QueueFull, format!("{topic}: {why}"))
     }
 
     #[cold]
@@ -183,7 +121,10 @@ impl Dispatcher {
                 (Cause::SubscribeDenied, format!("{filter}{}", why.unwrap_or_default()))
             }
             SubscribeOutcome::QuotaExceeded => {
-                (Cause::FilterRefused, format!("{filter}: {}", dispatcher.why_no_subscription(key)))
+                let Self { sessions, subscriptions, limits, disk, .. } = dispatcher;
+                let own = sessions[key].subscriptions.len();
+                let why = why_no_subscription(own, *subscriptions, limits, disk.store_is_full());
+                (Cause::FilterRefused, format!("{filter}: {why}"))
             }
             SubscribeOutcome::SharedNoLocal => {
                 (Cause::FilterRefused, format!("{filter}: a shared subscription cannot have No Local"))
@@ -196,26 +137,6 @@ impl Dispatcher {
         });
     }
 
-    fn why_no_subscription(&self, key: SessionKey) -> String {
-        let limits = &self.limits;
-        let own = self.sessions[key].subscriptions.len();
-        if own >= limits.subscriptions_per_session_max as usize {
-            return format!(
-                "it has {own} subscriptions, as many as limits.subscriptions_per_session_max allows"
-            );
-        }
-        if self.subscriptions >= limits.subscriptions_max as usize {
-            let all = self.subscriptions;
-            return format!(
-                "all clients have {all} subscriptions, as many as limits.subscriptions_max allows"
-            );
-        }
-        if self.disk.store_is_full() {
-            return "the disk is full".to_owned();
-        }
-        "all subscriptions take as much memory as limits.subscriptions_memory_max allows".to_owned()
-    }
-
     /// A connection request is refused.
     #[cold]
     pub(crate) fn notice_connect(
@@ -225,11 +146,13 @@ impl Dispatcher {
         identity: &Identity,
         refused: Refusal,
     ) {
-        if request.internal || self.notices.len() >= NOTICES_MAX {
+        if request.internal {
             return;
         }
         let will = request.will.as_ref().map_or("", |will| &will.topic);
-        let (cause, detail) = match refused {
+        let owner = self.sessions.of_client(&request.client_id).and_then(|key| self.user_of(key));
+        let is_of_another = self.access.owned_sessions && owner.is_some() && owner != identity.user.as_ref();
+        let why = match refused {
             Refusal::ClientIdInvalid if request.client_id.starts_with('$') => {
                 (Cause::ClientId, "begins with $bridge/, which is reserved for bridges".to_owned())
             }
@@ -237,12 +160,7 @@ impl Dispatcher {
                 let (bytes, max) = (request.client_id.len(), self.limits.client_id_bytes_max);
                 (Cause::ClientId, format!("has {bytes} bytes, and limits.client_id_max is {max}"))
             }
-            Refusal::WillInvalid => {
-                let why = topic::check_name(will, &self.limits).err();
-                let why =
-                    why.map_or_else(|| "is reserved for the gateway".to_owned(), |error| error.to_string());
-                (Cause::WillRefused, format!("\"{will}\" {why}"))
-            }
+            Refusal::WillInvalid => (Cause::WillRefused, why_no_topic(will, &self.limits)),
             Refusal::QuotaExceeded if self.sessions.len() >= self.limits.sessions_max as usize => {
                 let max = self.limits.sessions_max;
                 (Cause::Full, format!("there are {max} sessions, as many as limits.sessions_max allows"))
@@ -254,26 +172,29 @@ impl Dispatcher {
             Refusal::QuotaExceeded => {
                 (Cause::Full, "the disk is full, and its session would have to be kept".to_owned())
             }
-            _ if request.will.is_some() && !self.is_owned_by_another(&request.client_id, identity) => {
-                (Cause::WillDenied, will.to_owned())
-            }
+            _ if request.will.is_some() && !is_of_another => (Cause::WillDenied, will.to_owned()),
             _ => (Cause::OtherUser, String::new()),
         };
-        let client = Arc::from(&*request.client_id);
-        let (user, about) = (identity.user.clone(), Box::default());
-        self.notices.push(Notice { conn, client, user, cause, detail, count: 1, about });
+        self.observer.refused(conn, ((*request.client_id).into(), identity.user.clone()), "", why);
     }
+}
 
-    fn is_owned_by_another(&self, client_id: &str, identity: &Identity) -> bool {
-        let session = self.sessions.by_client().get(client_id).map(|key| &self.sessions[*key]);
-        let owner = session.and_then(|session| session.access.as_ref()?.identity.user.as_ref());
-        self.access.owned_sessions && owner.is_some_and(|owner| Some(owner) != identity.user.as_ref())
+fn why_no_topic(topic: &str, limits: &Limits) -> String {
+    match topic::check_name(topic, limits) {
+        Ok(()) => format!("\"{topic}\" is reserved for the gateway"),
+        Err(error) => format!("\"{topic}\" {error}"),
     }
+}
 
-    fn queue_behind(&self, sink: Sink) -> QueueKey {
-        match sink {
-            Sink::Session(key) => self.sessions[key].queue,
-            Sink::Group(key) => self.groups[key].queue(),
-        }
+/// The client has `own` subscriptions, and `all` clients have so many together.
+fn why_no_subscription(own: usize, all: usize, limits: &Limits, is_disk_full: bool) -> String {
+    if own >= limits.subscriptions_per_session_max as usize {
+        format!("it has {own} subscriptions, as many as limits.subscriptions_per_session_max allows")
+    } else if all >= limits.subscriptions_max as usize {
+        format!("all clients have {all} subscriptions, as many as limits.subscriptions_max allows")
+    } else if is_disk_full {
+        "the disk is full".to_owned()
+    } else {
+        "all subscriptions take as much memory as limits.subscriptions_memory_max allows".to_owned()
     }
 }

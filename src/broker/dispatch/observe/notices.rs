@@ -1,0 +1,92 @@
+//! What the broker has refused, with the names and reasons that only it knows. The hub adds the client's
+//! address and records it.
+//!
+//! Bound: [`NOTICES_MAX`] in one turn of the hub. Immediate repetitions are only counted.
+
+use std::sync::Arc;
+
+use tidegate_model::api::ConnId;
+use tidegate_model::refusals::Cause;
+
+use super::Observer;
+
+/// Notices that wait for the hub.
+const NOTICES_MAX: usize = 32;
+
+/// The cause of a refusal, and the detail that fits into its sentence.
+pub(crate) type Why = (Cause, String);
+
+/// Somebody was refused something.
+#[derive(Clone, Debug)]
+pub struct Notice {
+    /// The connection.
+    pub conn: ConnId,
+    /// Client identifier.
+    pub client: Arc<str>,
+    /// User name.
+    pub user: Option<Arc<str>>,
+    /// Why.
+    pub cause: Cause,
+    /// What fits into the cause's sentence.
+    pub detail: String,
+    /// How often.
+    pub count: u64,
+    /// What was asked for.
+    about: Box<str>,
+}
+
+impl Observer {
+    /// Something was refused since [`take_notices`](Self::take_notices).
+    #[inline]
+    pub fn has_notices(&self) -> bool {
+        !self.notices.is_empty()
+    }
+
+    /// What was refused since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    /// Counts a refusal that repeats the last one. `true`: it is a new one for which there is room, so the
+    /// caller finds out why and [reports](Self::refused) it.
+    pub(crate) fn is_new_refusal(&mut self, conn: ConnId, about: &str) -> bool {
+        let repeated = self.notices.last_mut().filter(|last| last.conn == conn && *last.about == *about);
+        let Some(last) = repeated else { return self.notices.len() < NOTICES_MAX };
+        last.count += 1;
+        false
+    }
+
+    /// The client on `conn`, with this identifier and user name, was refused `about`.
+    pub(crate) fn refused(
+        &mut self,
+        conn: ConnId,
+        (client, user): (Arc<str>, Option<Arc<str>>),
+        about: &str,
+        (cause, detail): Why,
+    ) {
+        if self.notices.len() < NOTICES_MAX {
+            self.notices.push(Notice { conn, client, user, cause, detail, count: 1, about: about.into() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refuse(observer: &mut Observer, about: &str) {
+        if observer.is_new_refusal(ConnId(1), about) {
+            observer.refused(ConnId(1), ("pump".into(), None), about, (Cause::QueueFull, about.to_owned()));
+        }
+    }
+
+    #[test]
+    fn repetitions_are_counted_and_the_list_is_bounded() {
+        let mut observer = Observer::default();
+        ["a", "a", "b", "a"].into_iter().for_each(|about| refuse(&mut observer, about));
+        assert_eq!(observer.take_notices().iter().map(|notice| notice.count).collect::<Vec<_>>(), [2, 1, 1]);
+        assert!(!observer.has_notices());
+        (0..100).for_each(|number| refuse(&mut observer, &number.to_string()));
+        assert_eq!(observer.take_notices().len(), NOTICES_MAX);
+    }
+}
