@@ -72,7 +72,7 @@ pub use dispatch::effects::Effect;
 pub use dispatch::observe::Observer;
 pub use dispatch::observe::notices::Notice;
 pub use dispatch::observe::stats::{QueueStatus, Stats};
-pub use dispatch::space::{FILLING_PERCENT, SCARCE_PERCENT};
+pub use dispatch::space::{Disk, FILLING_PERCENT, SCARCE_PERCENT};
 pub use journal::Moment;
 pub use operate::status::{Gauges, SessionStatus};
 pub use pools::Pools;

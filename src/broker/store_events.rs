@@ -5,8 +5,7 @@ use tidegate_model::refusals::Cause;
 use tidegate_model::storage::{Page, StoreEvent};
 use tidegate_model::time::Now;
 
-use crate::dispatch::Dispatcher;
-use crate::{Broker, Phase};
+use crate::{Broker, Disk, Phase, QueueStatus};
 
 impl Broker {
     /// An event of the store.
@@ -15,20 +14,16 @@ impl Broker {
             StoreEvent::Committed(_) if self.phase == Phase::Failed => {}
             StoreEvent::Committed(receipt) => {
                 self.dispatcher.journal.receipt(receipt);
-                if self.dispatcher.disk.is_tight() {
+                if self.dispatcher.disk().is_tight() {
                     self.count_durable(now);
                 }
                 self.resume_waiters(now);
             }
             StoreEvent::Page(page) => self.route_page(page, now),
-            StoreEvent::Capacity(capacity) => {
-                self.change_disk(now, |dispatcher| dispatcher.set_capacity(None, capacity));
-            }
-            StoreEvent::Backlog(backlog, capacity) => {
-                self.change_disk(now, |dispatcher| dispatcher.set_capacity(Some(backlog), capacity));
-            }
-            StoreEvent::Room(backlog, room) => {
-                self.change_disk(now, |dispatcher| dispatcher.set_room(backlog, room));
+            StoreEvent::Capacity(_) | StoreEvent::Backlog(..) | StoreEvent::Room(..) => {
+                if self.dispatcher.count_disk(&event) {
+                    self.review_disks(now);
+                }
             }
             StoreEvent::Back => self.dispatcher.try_files_again(now),
             StoreEvent::Failed(_) => {
@@ -37,6 +32,17 @@ impl Broker {
                 self.dispatcher.effects.clear();
             }
         }
+    }
+
+    /// How full the disks are.
+    pub fn disk(&self) -> &Disk {
+        self.dispatcher.disk()
+    }
+
+    /// Stalled sessions that fill a disk. With `store.stalled_sessions_give_way` they miss new messages.
+    pub fn stalled_sessions(&self) -> impl Iterator<Item = QueueStatus<'_>> {
+        let stalled = self.disk().stalled_queues(&self.dispatcher.queues, self.dispatcher.owners());
+        stalled.map(|queue| self.dispatcher.queue_status(queue))
     }
 
     /// Continues with everything that has waited for a batch which is durable now.
@@ -67,7 +73,7 @@ impl Broker {
     /// The periodic review of the disks, if it is due.
     #[inline]
     pub(crate) fn tick_disks(&mut self, now: Now) {
-        if self.dispatcher.disk.take_due_review(now.mono) {
+        if self.dispatcher.take_due_review(now.mono) {
             self.count_durable(now);
             self.review_disks(now);
             self.dispatcher.make_room_for_waiting();
@@ -77,16 +83,7 @@ impl Broker {
     /// The store has counted what has become durable.
     #[inline(never)]
     fn count_durable(&mut self, now: Now) {
-        while let Some(has_changed) = self.dispatcher.count_next_durable() {
-            if has_changed {
-                self.review_disks(now);
-            }
-        }
-    }
-
-    /// `change` says whether a disk's percentage has changed.
-    fn change_disk(&mut self, now: Now, change: impl FnOnce(&mut Dispatcher) -> bool) {
-        if change(&mut self.dispatcher) {
+        while self.dispatcher.count_durable() {
             self.review_disks(now);
         }
     }
@@ -97,8 +94,11 @@ impl Broker {
         if self.phase != Phase::Running {
             return;
         }
-        for queue in self.dispatcher.review_holders(now) {
-            let Some((sessions, detail)) = self.dispatcher.stalled_clients(queue) else { continue };
+        for queue in self.dispatcher.review_disks(now) {
+            let (queues, owners) = (&self.dispatcher.queues, self.dispatcher.owners());
+            let Some((sessions, detail)) = self.disk().stalled_clients(queue, queues, owners) else {
+                continue;
+            };
             for session in sessions {
                 self.dispatcher.notice(session, "", |_| (Cause::Stalled, detail.clone()));
                 self.close(session, CloseReason::QuotaExceeded, now);

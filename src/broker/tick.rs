@@ -28,7 +28,7 @@ impl Broker {
             self.dispatcher.journal.deadline(),
             self.transactions.next_move_is_due(&self.dispatcher).filter(|_| self.phase == Phase::Running),
             self.links.set_aside_check_at(),
-            self.dispatcher.disk.next_review(),
+            self.dispatcher.disk().next_review(),
             self.links.sharding.deadline(),
         ])
     }

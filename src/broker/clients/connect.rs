@@ -145,7 +145,7 @@ impl Broker {
         }
         let others = self.dispatcher.sessions.len() - usize::from(old.is_some());
         if (others >= self.dispatcher.limits.sessions_max as usize && !request.internal)
-            || (kept && self.dispatcher.disk.store_is_full() && !old.is_some_and(Session::is_durable))
+            || (kept && self.dispatcher.disk().store_is_full() && !old.is_some_and(Session::is_durable))
         {
             return Err(Refusal::QuotaExceeded);
         }

@@ -93,7 +93,7 @@ impl Broker {
         }
         let old = session.subscriptions.get(&*asked.filter).copied();
         // A shared subscription that becomes durable stores what waits in it.
-        let full = self.dispatcher.disk.store_is_full() && filter.is_shared() && session.is_durable();
+        let full = self.dispatcher.disk().store_is_full() && filter.is_shared() && session.is_durable();
         if old.is_none() && (full || !self.may_subscribe(key, &asked.filter, &filter)) {
             return Err(SubscribeOutcome::QuotaExceeded);
         }

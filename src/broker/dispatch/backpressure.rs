@@ -17,7 +17,8 @@ use tidegate_model::topic;
 
 use super::Dispatcher;
 use super::classes::Treatment;
-use super::space::Claim;
+use super::publish::verdict_on_full_disk;
+use super::space::{Claim, Displacing};
 use crate::Broker;
 use crate::queue::flow_control::Wait;
 use crate::queue::overflow::Verdict;
@@ -175,13 +176,14 @@ impl Dispatcher {
         let treatment = self.treatment(decides);
         for route in routes.iter() {
             let key = self.queue_of_sink(route.sink, treatment);
-            let lack = self.missing_space(key, Claim::of(message, treatment));
-            let lack = lack.filter(|lack| self.verdict_without_room(key, *lack) == Verdict::Refuse);
-            if lack.is_some_and(|lack| self.awaits_displacing(key, lack)) {
+            let queue = &self.queues[key];
+            let lack = self.disk_shortage(key, Claim::new(message.size(), treatment.disk_part));
+            let lack = lack.filter(|lack| verdict_on_full_disk(queue, *lack) == Verdict::Refuse);
+            if lack.is_some_and(|lack| lack.displacing == Displacing::Soon) {
+                self.disk.note_waiting(queue);
                 waits = true;
                 continue;
             }
-            let queue = &self.queues[key];
             let is_full = lack.is_some() || queue.verdict(message.size()) == Verdict::Refuse;
             if is_full && !patient && queue.overflow() != Overflow::Block {
                 return false;

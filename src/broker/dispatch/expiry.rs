@@ -37,8 +37,12 @@ impl Dispatcher {
         let queue = &self.queues[key];
         let millis = at.millis_since(now.wall).max(self.pass_millis_min(key));
         let decides = match queue.pass {
-            Pass::None => queue.messages() == 1 && !self.has_consumer(key) || self.is_of_bridge(key),
-            Pass::Due(due) => now.mono.plus_millis(millis) < due && self.is_of_bridge(key),
+            Pass::None => {
+                queue.messages() == 1 && !self.has_consumer(key) || self.owners().is_bridge(&self.queues[key])
+            }
+            Pass::Due(due) => {
+                now.mono.plus_millis(millis) < due && self.owners().is_bridge(&self.queues[key])
+            }
             Pass::Reading => false,
         };
         if decides {
@@ -72,11 +76,13 @@ impl Dispatcher {
 
     /// Deliveries will meet what has expired in the queue soon enough.
     fn has_consumer(&self, key: QueueKey) -> bool {
-        self.is_connected(key) && !self.is_of_bridge(key) && !self.is_swept(key)
+        self.owners().is_connected(&self.queues[key])
+            && !self.owners().is_bridge(&self.queues[key])
+            && !self.disk.swept().contains(&key)
     }
 
     fn pass_millis_min(&self, key: QueueKey) -> u64 {
-        if self.is_short_of_disk() || self.is_of_bridge(key) {
+        if self.disk.is_watching() || self.owners().is_bridge(&self.queues[key]) {
             SHORT_PASS_MILLIS_MIN
         } else {
             PASS_MILLIS_MIN
@@ -170,7 +176,7 @@ impl Dispatcher {
     /// The pass is over; the next one is due when the message in front expires.
     fn end_pass(&mut self, key: QueueKey, expires: Option<Wall>, now: Now) {
         self.queues[key].pass = Pass::None;
-        if !self.is_connected(key) && !self.is_swept(key) {
+        if !self.owners().is_connected(&self.queues[key]) && !self.disk.swept().contains(&key) {
             self.queues[key].trim(0, &mut self.budget);
         }
         if let Some(at) = expires {

@@ -19,11 +19,13 @@ mod deliver;
 pub(crate) mod effects;
 pub(crate) mod expiry;
 mod flow_control;
+mod full_disk;
 pub(crate) mod ids;
 mod keep_qos0;
 mod ledgers;
 pub(crate) mod named;
 pub(crate) mod observe;
+mod owners;
 mod paging;
 pub(crate) mod placement;
 pub(crate) mod publish;
@@ -57,6 +59,7 @@ use ledgers::Ledgers;
 use named::auto_delete::Unused;
 use observe::Observer;
 use observe::stats::Stats;
+use owners::Owners;
 use paging::Loads;
 use placement::Placement;
 use publish::Planned;
@@ -90,7 +93,7 @@ pub(crate) struct Dispatcher {
     /// One for each bridge with several central brokers.
     pub(crate) placements: Vec<Placement>,
     pub(crate) budget: Budget,
-    pub(crate) disk: Disk,
+    disk: Disk,
     pub(crate) journal: Journal,
     pub(crate) calendar: Arc<Calendar>,
     pub(crate) timers: BTreeSet<(Mono, Timer)>,
@@ -164,6 +167,16 @@ impl Dispatcher {
             pools,
             limits,
         }
+    }
+
+    #[inline]
+    pub(crate) fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    #[inline]
+    pub(crate) fn owners(&self) -> Owners<'_> {
+        Owners::new(&self.sessions, &self.groups)
     }
 
     /// Does work that becomes durable together or not at all. Nothing that it causes leaves before that.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
 use tidegate_model::api::{ClientEvent, PublishOutcome, ReplyTag};
+use tidegate_model::limits::Overflow;
 use tidegate_model::link::ledger::{DropCause, Inflow};
 use tidegate_model::message::fields::Dated;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
@@ -17,7 +18,9 @@ use tidegate_model::topic;
 
 use super::Dispatcher;
 use super::classes::{Treatment, is_memory};
+use super::space::{Claim, Displacing, NoSpace, Shortage};
 use crate::journal::{AckPolicy, Moment, Place};
+use crate::queue::Queue;
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
 use crate::router::{Decides, Grant, Route, Sink};
 use crate::session::rows::{encode_inbound, qos2_key};
@@ -390,6 +393,67 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Applies the rule to the copies of a message that are planned.
+    ///
+    /// # Errors
+    /// Its publisher is to keep it.
+    #[inline(never)]
+    fn plan_space(
+        &self,
+        plan: &mut [Planned],
+        message: &Message,
+        treatment: Treatment,
+        can_refuse: bool,
+    ) -> Result<(), PublishOutcome> {
+        let whole = self.journal.whole();
+        let is_urgent = !can_refuse
+            || plan.iter().any(|planned| self.owners().is_high_priority(&self.queues[planned.queue]));
+        let mut is_missed = false;
+        for planned in plan.iter_mut().filter(|planned| planned.queued) {
+            let claim = Claim {
+                is_urgent,
+                is_kept: planned.is_kept,
+                ..Claim::new(message.size(), treatment.disk_part)
+            };
+            let Some(shortage) = self.disk_shortage(planned.queue, claim) else { continue };
+            let lack = shortage.cause;
+            // At its own bound a queue does not grow.
+            if planned.verdict == Verdict::DropNew
+                || planned.verdict == Verdict::DropOldest
+                    && matches!(lack, NoSpace::Part | NoSpace::Unserved | NoSpace::Full)
+            {
+                continue;
+            }
+            is_missed |= lack == NoSpace::Stalled;
+            let queue = &self.queues[planned.queue];
+            let has_begun = |whole| queue.has_joined_since(self.moving_since.unwrap_or(whole));
+            planned.verdict = match verdict_on_full_disk(queue, shortage) {
+                // Nothing of a commit is refused any more, and a queue gets all of it or nothing.
+                Verdict::Refuse if whole.is_some() => Verdict::Accept,
+                Verdict::DropNew if whole.is_some_and(has_begun) => Verdict::Accept,
+                Verdict::Refuse if planned.is_kept || !can_refuse && lack == NoSpace::Part => {
+                    Verdict::DropNew
+                }
+                Verdict::Refuse => return Err(PublishOutcome::QuotaExceeded),
+                verdict => verdict,
+            };
+        }
+        let is_promised = can_refuse && whole.is_none() && message.qos() != Qos::AtMostOnce;
+        if is_missed && is_promised && !message.retain() && !plan.iter().any(|planned| self.takes(planned)) {
+            return Err(PublishOutcome::QuotaExceeded);
+        }
+        Ok(())
+    }
+
+    /// This copy of a message gets to somebody.
+    fn takes(&self, planned: &Planned) -> bool {
+        match planned.sink {
+            _ if planned.queued => planned.verdict != Verdict::DropNew,
+            Sink::Session(session) => self.sessions[session].conn.is_some(),
+            Sink::Group(group) => self.group_is_connected(group),
+        }
+    }
+
     /// A named queue takes every message, QoS 0 too, but for those that are never stored.
     fn plan_group(&self, key: GroupKey, message: &Message, qos_max: Qos) -> Planned {
         let group = &self.groups[key];
@@ -446,7 +510,13 @@ impl Dispatcher {
     ) -> Option<Place> {
         let is_tight = self.disk.is_tight();
         if is_tight {
-            self.displace_for(plan, message);
+            for planned in plan.iter_mut() {
+                if matches!(planned.verdict, Verdict::Replace | Verdict::ReplaceCapped) {
+                    let capped_only = planned.verdict == Verdict::ReplaceCapped;
+                    let has_room = self.displace(planned.queue, message.size(), capped_only);
+                    planned.verdict = if has_room { Verdict::Accept } else { Verdict::DropNew };
+                }
+            }
         }
         let mut targets = Targets::new();
         for planned in plan.iter_mut().filter(|planned| planned.queued) {
@@ -460,7 +530,8 @@ impl Dispatcher {
             return None;
         }
         if is_tight {
-            self.count_joined(plan, message);
+            let joined = plan.iter().filter(|planned| planned.joined()).map(|planned| planned.queue);
+            self.disk.note_joined(joined, message.size(), &self.queues, &mut self.journal);
         }
         let place = self.journal.enqueue(message.clone(), targets);
         if ack_policy != AckPolicy::Sync {
@@ -551,6 +622,21 @@ impl Dispatcher {
         }
         plan.clear();
         self.plan = plan;
+    }
+}
+
+/// What a queue does with a message for which its disk has no room.
+pub(super) fn verdict_on_full_disk(queue: &Queue, shortage: Shortage) -> Verdict {
+    match (shortage.cause, queue.overflow(), shortage.displacing) {
+        (NoSpace::Stalled | NoSpace::Qos0, ..) => Verdict::DropNew,
+        // Nothing is promised to it beyond its connection, and it must not stop the others.
+        (NoSpace::StoreFull, ..) if queue.is_scratch() => Verdict::DropNew,
+        (NoSpace::StoreFull, ..) => Verdict::Refuse,
+        (_, Overflow::DropTail, _) => Verdict::DropNew,
+        (NoSpace::Part, _, Displacing::Now) => Verdict::ReplaceCapped,
+        (_, _, Displacing::Now) => Verdict::Replace,
+        (NoSpace::Part, Overflow::DropHead, Displacing::Never) => Verdict::DropNew,
+        (_, _, Displacing::Soon | Displacing::Never) => Verdict::Refuse,
     }
 }
 

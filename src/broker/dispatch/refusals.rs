@@ -13,6 +13,7 @@ use tidegate_model::topic::{self, Filter};
 
 use super::Dispatcher;
 use super::observe::notices::Why;
+use super::publish::verdict_on_full_disk;
 use super::space::{Claim, NoSpace};
 use crate::queue::overflow::Verdict;
 use crate::router::{Decides, Route, Sink};
@@ -61,7 +62,7 @@ impl Dispatcher {
     /// Which queue has no room for a message that was refused.
     fn why_no_room(&self, message: &Message, routes: &[Route], decides: Decides) -> Why {
         let topic = message.topic();
-        let claim = Claim::of(message, self.treatment(decides));
+        let claim = Claim::new(message.size(), self.treatment(decides).disk_part);
         let filter = self.rule(decides).map_or("", |rule| &rule.filter);
         let mut stalled = None;
         for route in routes {
@@ -71,12 +72,12 @@ impl Dispatcher {
             };
             let queue = &self.queues[key];
             let whose = owner(self.queue_status(queue).name, OWNER_BYTES_MAX);
-            if let Some(lack) = self.missing_space(key, claim) {
-                let why =
-                    (Cause::DiskFull, format!("{topic}: {}", self.explain_lack(key, lack, &whose, filter)));
-                match lack {
+            if let Some(shortage) = self.disk_shortage(key, claim) {
+                let why = self.disk.explain((key, queue), shortage.cause, self.owners(), (&whose, filter));
+                let why = (Cause::DiskFull, format!("{topic}: {why}"));
+                match shortage.cause {
                     NoSpace::Stalled => stalled = Some(why),
-                    _ if self.verdict_without_room(key, lack) == Verdict::Refuse => return why,
+                    _ if verdict_on_full_disk(queue, shortage) == Verdict::Refuse => return why,
                     _ => {}
                 }
             }

@@ -12,8 +12,10 @@ use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::storage::{Seq, Targets};
 
 use super::Dispatcher;
+use crate::queue::table::Queues;
 use crate::queue::window::Entry;
-use crate::queue::{Owner, Queue};
+use crate::queue::{Owner, Queue, QueueRef};
+use crate::session::table::Sessions;
 use crate::session::transaction::Action;
 
 /// So many queues at a time wait in the scratch file, where each has its own copy of a message.
@@ -32,14 +34,15 @@ impl Dispatcher {
     /// memory only.
     pub(super) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
         let id = self.queues.new_id();
-        if scratch && self.may_use_scratch_file(key) {
+        if scratch && may_use_scratch_file(&self.queues, key) {
             self.journal.create_scratch(id);
         } else {
             self.journal.create_queue(id);
         }
         self.queues.set_id(key, id);
-        let (held, entries, mut renumbered) = self.held_of(key);
+        let queue_ref = self.queue_ref(key);
         let queue = &mut self.queues[key];
+        let (held, entries, mut renumbered) = held_of(&self.sessions, queue_ref, queue.owner());
         let unstored = u64::from(queue.unsettled()) - entries.len() as u64;
         let all = queue.spill_to_disk(id, scratch, entries, unstored, &mut self.budget);
         for (at, mut entry) in all.into_iter().enumerate() {
@@ -52,66 +55,8 @@ impl Dispatcher {
             }
             queue.readmit(entry, holder.is_some(), self.journal.moment(), &mut self.budget);
         }
-        self.renumber(key, renumbered);
+        renumber(&mut self.sessions, queue_ref, renumbered);
         self.place_queue(key);
-    }
-
-    /// The queue ends with the process whatever happens, and few others have copies of the same messages in
-    /// the scratch file. In the ring many queues share one.
-    fn may_use_scratch_file(&self, key: QueueKey) -> bool {
-        let is_own = |queue: &Queue| matches!(queue.owner(), Owner::Session(_));
-        let others = self.queues.iter().filter(|(_, queue)| queue.is_scratch() && is_own(queue));
-        is_own(&self.queues[key]) && others.count() < SCRATCH_FILE_QUEUES_MAX
-    }
-
-    /// What is in flight of a queue and may come back to it. What may not come back is to get the number 0.
-    fn held_of(&self, key: QueueKey) -> (Vec<Held>, Vec<Entry>, Vec<Renumbered>) {
-        let queue_ref = self.queue_ref(key);
-        let own = match self.queues[key].owner() {
-            Owner::Session(session) => Some(session),
-            Owner::Group(_) => None,
-        };
-        let (mut held, mut entries, mut gone) = (Vec::<Held>::new(), Vec::new(), Vec::new());
-        let sessions = self.sessions.iter().filter(|(session, _)| own.is_none_or(|own| own == *session));
-        for (session_key, session) in sessions {
-            for slot in session.inflight.iter().filter(|slot| slot.queue == queue_ref) {
-                let Some(kept) = &slot.held else {
-                    gone.push((session_key, slot.id, slot.seq, 0));
-                    continue;
-                };
-                held.push((slot.seq, session_key, slot.id));
-                let (message, options) = (kept.message.clone(), kept.options.clone());
-                entries.push(Entry { seq: slot.seq, message, options });
-            }
-        }
-        held.sort_unstable();
-        (held, entries, gone)
-    }
-
-    /// Tells the new numbers of the queue's messages to those who hold them, and to open transactions that
-    /// are going to settle them.
-    fn renumber(&mut self, key: QueueKey, mut renumbered: Vec<Renumbered>) {
-        for &(session, delivery, _, new) in &renumbered {
-            self.sessions[session].inflight.set_seq(delivery, new);
-        }
-        renumbered.sort_unstable();
-        let queue_ref = self.queue_ref(key);
-        let (sessions, conns) = self.sessions.iter_mut_with_conns();
-        for (own, session) in sessions {
-            let transactions = session.transactions.iter_mut().flat_map(|all| all.values_mut());
-            for action in transactions.flat_map(|transaction| transaction.actions.iter_mut()) {
-                let Action::Settle { of, delivery, queue, seq, .. } = action else { continue };
-                let holder = of.map_or(Some(own), |conn| conns.get(&conn).copied());
-                let is_meant = |&(session, id, old, _): &Renumbered| {
-                    (Some(session), id, old).cmp(&(holder, *delivery, *seq))
-                };
-                if *queue == queue_ref
-                    && let Ok(at) = renumbered.binary_search_by(is_meant)
-                {
-                    *seq = renumbered[at].3;
-                }
-            }
-        }
     }
 
     /// A scratch queue that has become empty, or fits into memory again, needs the store no longer.
@@ -119,6 +64,62 @@ impl Dispatcher {
         if let Some(id) = self.queues[key].demote(&mut self.budget) {
             self.queues.forget_id(id);
             self.journal.delete_queue(id);
+        }
+    }
+}
+
+/// The queue ends with the process whatever happens, and few others have copies of the same messages in
+/// the scratch file. In the ring many queues share one.
+fn may_use_scratch_file(queues: &Queues, key: QueueKey) -> bool {
+    let is_own = |queue: &Queue| matches!(queue.owner(), Owner::Session(_));
+    let others = queues.iter().filter(|(_, queue)| queue.is_scratch() && is_own(queue));
+    is_own(&queues[key]) && others.count() < SCRATCH_FILE_QUEUES_MAX
+}
+
+/// What is in flight of a queue and may come back to it. What may not come back is to get the number 0.
+fn held_of(
+    sessions: &Sessions,
+    queue_ref: QueueRef,
+    owner: Owner,
+) -> (Vec<Held>, Vec<Entry>, Vec<Renumbered>) {
+    let may_hold = |key| matches!(owner, Owner::Group(_)) || owner == Owner::Session(key);
+    let (mut held, mut entries, mut gone) = (Vec::<Held>::new(), Vec::new(), Vec::new());
+    for (session_key, session) in sessions.iter().filter(|(key, _)| may_hold(*key)) {
+        for slot in session.inflight.iter().filter(|slot| slot.queue == queue_ref) {
+            let Some(kept) = &slot.held else {
+                gone.push((session_key, slot.id, slot.seq, 0));
+                continue;
+            };
+            held.push((slot.seq, session_key, slot.id));
+            let (message, options) = (kept.message.clone(), kept.options.clone());
+            entries.push(Entry { seq: slot.seq, message, options });
+        }
+    }
+    held.sort_unstable();
+    (held, entries, gone)
+}
+
+/// Tells the new numbers of the queue's messages to those who hold them, and to open transactions that
+/// are going to settle them.
+fn renumber(sessions: &mut Sessions, queue_ref: QueueRef, mut renumbered: Vec<Renumbered>) {
+    for &(session, delivery, _, new) in &renumbered {
+        sessions[session].inflight.set_seq(delivery, new);
+    }
+    renumbered.sort_unstable();
+    let (sessions, conns) = sessions.iter_mut_with_conns();
+    for (own, session) in sessions {
+        let transactions = session.transactions.iter_mut().flat_map(|all| all.values_mut());
+        for action in transactions.flat_map(|transaction| transaction.actions.iter_mut()) {
+            let Action::Settle { of, delivery, queue, seq, .. } = action else { continue };
+            let holder = of.map_or(Some(own), |conn| conns.get(&conn).copied());
+            let is_meant = |&(session, id, old, _): &Renumbered| {
+                (Some(session), id, old).cmp(&(holder, *delivery, *seq))
+            };
+            if *queue == queue_ref
+                && let Ok(at) = renumbered.binary_search_by(is_meant)
+            {
+                *seq = renumbered[at].3;
+            }
         }
     }
 }

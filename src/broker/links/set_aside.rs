@@ -91,7 +91,7 @@ impl Links {
 
 fn notice_aside(dispatcher: &mut Dispatcher, key: SessionKey, dead_letters: &str) {
     dispatcher.notice_any(key, dead_letters, |dispatcher| {
-        let what = if dispatcher.disk.store_is_full() { "disk" } else { "queue" };
+        let what = if dispatcher.disk().store_is_full() { "disk" } else { "queue" };
         let so = "messages that the central broker rejects stay in the bridge's queue";
         (Cause::QueueFull, format!("{QUEUE_PREFIX}{dead_letters}: the {what} is full, so {so}"))
     });
@@ -101,7 +101,7 @@ fn has_room_for_set_aside(dispatcher: &Dispatcher, key: SessionKey) -> bool {
     let session = &dispatcher.sessions[key];
     let own = format!("{QUEUE_PREFIX}{}", session.client_id);
     let Some(name) = dispatcher.queue_def(&own).dead_letter else { return true };
-    if dispatcher.disk.store_is_full() {
+    if dispatcher.disk().store_is_full() {
         return false;
     }
     match dispatcher.groups.by_name().get(&*format!("{QUEUE_PREFIX}{name}")) {

@@ -5,7 +5,6 @@ use tidegate_model::time::Now;
 
 use super::OperateError;
 use crate::Broker;
-use crate::dispatch::classes::Treatment;
 use crate::dispatch::space::Claim;
 
 impl Broker {
@@ -31,8 +30,7 @@ impl Broker {
             return Err(OperateError::BadTopic);
         }
         let target = self.operate_target(name, None, message)?;
-        let lacks_disk =
-            self.dispatcher.missing_space(target, Claim::of(message, Treatment::default())).is_some();
+        let lacks_disk = self.dispatcher.disk_shortage(target, Claim::new(message.size(), None)).is_some();
         if lacks_disk || !self.dispatcher.makes_room_for(target, message) {
             return Err(OperateError::TargetFull);
         }

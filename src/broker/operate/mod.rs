@@ -202,7 +202,7 @@ impl Broker {
             return self.work_on_unmatched(name, SearchAction::Move(to), now);
         }
         let key = self.begin_work(&selection, now)?;
-        if !self.dispatcher.may_move() {
+        if !self.dispatcher.disk().may_move() {
             return Ok(self.operate_progress(&selection, 0, now));
         }
         let (mut done, mut bytes, mut next, mut stays) = (0, 0, 0, None);
@@ -248,8 +248,12 @@ impl Broker {
         if target == from {
             return Err(OperateError::SameQueue);
         }
-        if !self.dispatcher.has_room_to_move(from, target)
-            || !self.dispatcher.makes_room_within_bounds(target, &message)
+        if !self.dispatcher.disk().has_room_to_move(
+            from,
+            target,
+            &self.dispatcher.queues,
+            self.dispatcher.owners(),
+        ) || !self.dispatcher.makes_room_within_bounds(target, &message)
         {
             return Err(OperateError::TargetFull);
         }
@@ -257,7 +261,7 @@ impl Broker {
             return Err(OperateError::TargetFull);
         }
         self.dispatcher.stats.moved += 1;
-        self.dispatcher.disk.note_move();
+        self.dispatcher.note_move();
         self.dispatcher.join_from_elsewhere(target, &message, &entry.options, now);
         // It is counted once, where it was published.
         self.dispatcher.stats.enqueued -= 1;

@@ -118,7 +118,7 @@ impl Broker {
         if action != SearchAction::Show {
             self.pause_all(&selection, now);
         }
-        if matches!(action, SearchAction::Move(_)) && !self.dispatcher.may_move() {
+        if matches!(action, SearchAction::Move(_)) && !self.dispatcher.disk().may_move() {
             return Ok(None);
         }
         let Some(part) = self.meant_part(&selection, key, range.clone(), condition, now) else {

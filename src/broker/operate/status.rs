@@ -123,7 +123,7 @@ impl Broker {
             queue_memory: self.dispatcher.budget.used(),
             waiting_for_store: self.dispatcher.journal.waiting(),
             wills: self.wills.count(),
-            store_full: self.is_full(),
+            store_full: self.disk().is_full(),
         }
     }
 

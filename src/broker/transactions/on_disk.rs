@@ -118,7 +118,7 @@ impl Transactions {
     ) -> Result<u64, TransactOutcome> {
         let size = u64::from(message.size());
         let own = spill.as_ref().map_or(0, |spill| spill.bytes);
-        if dispatcher.disk.store_is_full()
+        if dispatcher.disk().store_is_full()
             || own + size > dispatcher.limits.transaction_disk_bytes_max
             || self.on_disk.bytes + size > dispatcher.limits.transactions_disk_bytes_max
         {
@@ -222,13 +222,13 @@ impl Transactions {
         !self.on_disk.is_idle()
             && may_wait != MayWait::No
             && (self.on_disk.of_session(key, dispatcher.sessions[key].conn)
-                || (!dispatcher.disk.store_is_full() && self.on_disk.are_taken_up()))
+                || (!dispatcher.disk().store_is_full() && self.on_disk.are_taken_up()))
     }
 
     /// The first move can continue.
     pub(crate) fn next_move_is_due(&self, dispatcher: &Dispatcher) -> Option<Mono> {
         let first = self.on_disk.moves.front()?;
-        (!first.asked && !dispatcher.disk.store_is_full() && dispatcher.journal.is_durable(first.at))
+        (!first.asked && !dispatcher.disk().store_is_full() && dispatcher.journal.is_durable(first.at))
             .then_some(Mono(0))
     }
 
@@ -258,7 +258,7 @@ impl Transactions {
     pub(crate) fn move_page(&mut self, dispatcher: &mut Dispatcher, page: &Page, now: Now) {
         let Some(first) = self.on_disk.moves.front_mut() else { return };
         first.asked = false;
-        if dispatcher.disk.store_is_full() {
+        if dispatcher.disk().store_is_full() {
             // It is asked for again when there is room.
             return;
         }

@@ -218,7 +218,7 @@ impl Transactions {
         }
         let fits = self.memory_bytes - transaction.bytes + bytes <= dispatcher.limits.transactions_bytes_max
             && self.prepared.open.len() < dispatcher.limits.prepared_transactions_max as usize;
-        if xid.is_empty() || xid.len() > XID_BYTES_MAX || !fits || dispatcher.disk.store_is_full() {
+        if xid.is_empty() || xid.len() > XID_BYTES_MAX || !fits || dispatcher.disk().store_is_full() {
             return Err(TransactOutcome::LimitExceeded);
         }
         Ok(bytes)

@@ -142,7 +142,7 @@ impl Pieces {
         let Some(new) = bytes.get(len - offset..).filter(|new| !new.is_empty()) else {
             return Ok(Added::Known);
         };
-        if dispatcher.disk.own_file_is_full() {
+        if dispatcher.disk().is_full() {
             return Err(Setback::NoRoom("the disk is full"));
         }
         dispatcher.journal.split_point();

@@ -58,8 +58,8 @@ pub async fn watch(reactor: Rc<Reactor>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let hub = reactor.hub.borrow();
         let broker = hub.broker();
-        let Some(room) = broker.room() else { continue };
-        level = if broker.is_full() { Level::Full } else { level.next(room.percent()) };
+        let Some(room) = broker.disk().room() else { continue };
+        level = if broker.disk().is_full() { Level::Full } else { level.next(room.percent()) };
         if is_news(logged, level) {
             // A small disk can pass several marks between two checks.
             let passed =

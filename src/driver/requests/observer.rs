@@ -185,7 +185,7 @@ fn refused(hub: &Hub, now: u64) -> Vec<RejectedClient> {
 
 /// The disk is filling: how far, and for whom the most waits.
 fn crowding(broker: &Broker) -> Option<DiskUsage> {
-    let percent = if broker.is_full() { 100 } else { broker.room()?.percent() };
+    let percent = if broker.disk().is_full() { 100 } else { broker.disk().room()?.percent() };
     let level = disk::Level::Well.next(percent);
     let refuses = level >= disk::Level::Scarce;
     (level > disk::Level::Well).then(|| DiskUsage {

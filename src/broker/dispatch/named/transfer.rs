@@ -17,7 +17,7 @@ impl Dispatcher {
     /// The queue takes one more message, for which others may have to go, as its overflow policy says. Within
     /// a transaction too: that has planned its own messages alone.
     pub(crate) fn makes_room_for(&mut self, target: QueueKey, message: &Message) -> bool {
-        self.takes_transfer(target) && self.makes_room_within_bounds(target, message)
+        self.disk.takes_transfer(&self.queues[target]) && self.makes_room_within_bounds(target, message)
     }
 
     /// The same, whatever the disk says.
@@ -46,7 +46,7 @@ impl Dispatcher {
         let mut targets = Targets::new();
         let seq = self.append(target, Inflow::MovedIn, message, &options, &mut targets);
         if self.disk.is_tight() {
-            self.count_on_way(target, message);
+            self.disk.count_on_way(&self.queues[target], message.size(), &mut self.journal);
         }
         self.journal.enqueue(message.clone(), targets);
         // Otherwise it could leave, come again and have no mark, if the power failed in between.

@@ -9,6 +9,7 @@ use tidegate_model::limits::BACKLOGS_MAX;
 use tidegate_model::storage::{Capacity, Room};
 
 use crate::journal::{Journal, Moment};
+use crate::queue::Queue;
 
 /// Messages count until their batch is durable, even if they are cancelled. So while space is short, a batch
 /// is held for so many bytes at most.
@@ -30,7 +31,7 @@ pub(super) struct Files {
     on_way: VecDeque<(Moment, FileId, u64)>,
 }
 
-/// One of them.
+/// How full one file is.
 #[derive(Debug, Default)]
 pub(super) struct File {
     /// As the store has said; `None`: the file is not in use.
@@ -65,6 +66,12 @@ impl Files {
     /// Those in use.
     pub(super) fn all(&self) -> impl Iterator<Item = (FileId, &File)> {
         (0..).map(FileId).zip(&self.files).filter(|(_, file)| file.is_in_use())
+    }
+
+    /// The file that the queue's messages go to.
+    pub(super) fn of(&self, queue: &Queue) -> FileId {
+        let named = FileId::of(queue.backlog().filter(|_| queue.is_lasting()));
+        if self[named].is_in_use() { named } else { FileId::OWN }
     }
 
     /// So many bytes for a file have joined the open batch.
@@ -110,7 +117,7 @@ impl IndexMut<FileId> for Files {
 }
 
 impl File {
-    pub(super) fn is_in_use(&self) -> bool {
+    fn is_in_use(&self) -> bool {
         self.counted.is_some() || self.capacity == Capacity::Full
     }
 

@@ -1,22 +1,22 @@
-//! Watches the queues that hold much: removes what has expired there, and finds the clients that take
-//! nothing.
+//! Watches the *holders*, the queues that are not nearly empty: says where to look for expired messages, and
+//! finds the consumers that are stalled.
 //!
-//! Bounds: an entry for each queue that is not nearly empty. All queues are looked at when a disk's
+//! Bounds: an entry for each holder. All queues are reviewed when a disk's
 //! percentage changes, and once a second while a disk is half full.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tidegate_model::api::SessionExpiry;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::storage::{Room, disk_bytes};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::Mono;
 
-use super::files::FileId;
-use super::{FILLING_PERCENT, NEARLY_EMPTY_BYTES, SCARCE_PERCENT};
-use crate::dispatch::Dispatcher;
+use super::files::{File, FileId};
+use super::{Disk, FILLING_PERCENT, NEARLY_EMPTY_BYTES, SCARCE_PERCENT};
+use crate::dispatch::owners::Owners;
 use crate::queue::expiry::Pass;
-use crate::queue::{Load, Owner, Queue};
+use crate::queue::table::Queues;
+use crate::queue::{Load, Queue};
 
 /// Time between two checks at a disk that is watched.
 const CHECK_MILLIS: u64 = 1_000;
@@ -37,10 +37,20 @@ const SLACK_PERCENT: u8 = 3;
 /// The largest queues, whose first messages stay in memory for a check of their expiry.
 const SWEPT_MAX: usize = 16;
 
-/// The queues that are not nearly empty, as of the last check.
+/// Whether some disk is so full that it is reviewed each second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watch {
+    Off,
+    Begins,
+    Continues,
+}
+
+/// The holders as of the last review.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     all: BTreeMap<QueueKey, Holder>,
+    /// The same with their files, the largest first.
+    largest: Vec<(QueueKey, FileId)>,
     /// The largest ones on disks that are watched.
     swept: Vec<QueueKey>,
     /// Some disk is watched.
@@ -56,7 +66,7 @@ struct Holder {
     last: Progress,
     is_stalled: bool,
     /// It is a stalled session's, and fills the disk.
-    is_to_give_way: bool,
+    gives_way: bool,
     /// While its file is full: what its consumer acknowledges beyond so many bytes is room for new messages
     /// of this queue.
     freed_from: Option<u64>,
@@ -76,9 +86,18 @@ impl Holders {
         self.all.keys().copied()
     }
 
-    /// Its consumer is connected and acknowledges nothing.
-    pub(super) fn is_stalled(&self, key: QueueKey, queue: &Queue) -> bool {
-        self.get(key, queue).is_some_and(|holder| holder.is_stalled && holder.has_not_moved(queue))
+    /// Somebody takes from the queue. A bridge counts while its central broker is offline too: to keep its
+    /// messages is what the gateway is for.
+    pub(super) fn is_served(&self, key: QueueKey, queue: &Queue, owners: Owners<'_>) -> bool {
+        let is_stalled = |holder: &Holder| holder.is_stalled && holder.has_not_moved(queue);
+        owners.is_bridge(queue) || owners.is_connected(queue) && !self.get(key, queue).is_some_and(is_stalled)
+    }
+
+    /// The queue is a session's that fills its disk, and is still offline or has acknowledged nothing since.
+    pub(super) fn gives_way(&self, key: QueueKey, queue: &Queue, owners: Owners<'_>) -> bool {
+        self.get(key, queue).is_some_and(|holder| {
+            holder.gives_way && holder.has_not_moved(queue) && holder.is_stalled_or_offline(queue, owners)
+        })
     }
 
     /// Bytes that the queue's consumer has freed since the file is full, and that no new message has taken.
@@ -94,6 +113,43 @@ impl Holders {
         }
     }
 
+    /// Finds the sessions that are to give way in one file. `there`: its holders, the largest first.
+    fn find_stalled(&mut self, there: &[(QueueKey, &Queue)], file: &File, owners: Owners<'_>) {
+        let (room, percent) = (file.room().unwrap_or_default(), file.percent());
+        let much = (there.first().map_or(0, |(_, queue)| queue.bytes()) / 8 * 7).min(room.total / MUCH_PART);
+        let together = self.percent_of_stalled(there, room, owners);
+        // All larger holders give way.
+        let mut holds_most = true;
+        for (key, queue) in there {
+            let Some(holder) = self.all.get_mut(key) else { continue };
+            let is_short = together >= STALLED_PERCENT || percent >= FILLING_PERCENT && holds_most;
+            let fills = holds_half(queue, room)
+                || is_short && queue.bytes() >= much
+                || together >= STALLED_PERCENT_MAX;
+            let is_due = match holder.gives_way {
+                true => fills || percent >= FILLING_PERCENT - SLACK_PERCENT,
+                // What has expired goes first.
+                false => fills && queue.pass != Pass::Reading,
+            };
+            holder.gives_way = is_due && holder.is_stalled_session(queue, owners);
+            holds_most &= holder.gives_way;
+        }
+    }
+
+    /// How much of a file's room the stalled sessions among its holders take together. Queues share messages,
+    /// so where they add up to more than is in use, each counts in proportion.
+    fn percent_of_stalled(&self, there: &[(QueueKey, &Queue)], room: Room, owners: Owners<'_>) -> u64 {
+        let (mut stalled, mut all) = (0, 0);
+        for (key, queue) in there {
+            let bytes = u128::from(bytes_on_disk(queue));
+            let is_stalled = self.all.get(key).is_some_and(|holder| holder.is_stalled_session(queue, owners));
+            all += bytes;
+            stalled += if is_stalled { bytes } else { 0 };
+        }
+        let taken = stalled * all.min(room.used.into()) / all.max(1);
+        (taken * 100).checked_div(room.total.into()).unwrap_or(0) as u64
+    }
+
     fn get(&self, key: QueueKey, queue: &Queue) -> Option<&Holder> {
         self.all.get(&key).filter(|holder| holder.serial == queue.serial())
     }
@@ -101,11 +157,20 @@ impl Holders {
 
 impl Holder {
     fn new(serial: u32, now: Progress) -> Self {
-        Self { serial, first: now, last: now, is_stalled: false, is_to_give_way: false, freed_from: None }
+        Self { serial, first: now, last: now, is_stalled: false, gives_way: false, freed_from: None }
     }
 
     fn has_not_moved(&self, queue: &Queue) -> bool {
         self.last.settled_bytes == queue.settled_bytes()
+    }
+
+    fn is_stalled_or_offline(&self, queue: &Queue, owners: Owners<'_>) -> bool {
+        self.is_stalled || !owners.is_connected(queue)
+    }
+
+    /// It is a persistent session that is offline or acknowledges nothing.
+    fn is_stalled_session(&self, queue: &Queue, owners: Owners<'_>) -> bool {
+        queue.is_lasting() && owners.is_subscriber(queue) && self.is_stalled_or_offline(queue, owners)
     }
 
     fn follow(&mut self, now: Progress, room: Option<Room>, is_full: bool) {
@@ -125,134 +190,71 @@ impl Holder {
     }
 }
 
-impl Dispatcher {
+impl Disk {
     /// Some disk is so full that expired messages are worth a check each second.
-    pub(crate) fn is_short_of_disk(&self) -> bool {
-        self.disk.holders.is_watching
+    pub(crate) fn is_watching(&self) -> bool {
+        self.holders.is_watching
     }
 
-    /// The queue's first messages are looked at each second, whoever consumes it.
-    pub(crate) fn is_swept(&self, key: QueueKey) -> bool {
-        self.disk.holders.swept.contains(&key)
+    /// The queues whose first messages are checked for expiry each second, whoever consumes them.
+    pub(crate) fn swept(&self) -> &[QueueKey] {
+        &self.holders.swept
     }
 
-    /// The queue is a session's that fills its disk, and is still offline or has acknowledged nothing since.
-    pub(super) fn is_to_give_way(&self, key: QueueKey) -> bool {
-        let Some(queue) = self.queues.get(key) else { return false };
-        let holder = self.disk.holders.get(key, queue).filter(|holder| holder.is_to_give_way);
-        holder.is_some_and(|holder| {
-            holder.has_not_moved(queue) && (holder.is_stalled || !self.is_connected(key))
-        })
+    /// The queues of stalled sessions that fill a disk.
+    pub(crate) fn stalled_queues<'a>(
+        &'a self,
+        queues: &'a Queues,
+        owners: Owners<'a>,
+    ) -> impl Iterator<Item = &'a Queue> {
+        let stalled = move |key| queues.get(key).filter(|queue| self.holders.gives_way(key, queue, owners));
+        self.holders.keys().filter_map(stalled)
     }
 
-    /// Steps 1 and 3 of the rule. Returns the queues to ask [`stalled_clients`](Self::stalled_clients) about,
-    /// the largest first.
-    #[inline(never)]
-    pub(crate) fn review_holders(&mut self, now: Now) -> Vec<QueueKey> {
-        let largest = self.find_holders(now);
-        let watched = self.disk.files.all().filter(|(_, file)| self.disk.is_watched(file));
+    /// Begins a review. Unless that says [`Watch::Off`], the caller removes what has expired in the
+    /// [swept](Self::swept) queues, and then calls [`end_review`](Self::end_review).
+    pub(crate) fn begin_review(&mut self, queues: &Queues, owners: Owners<'_>, now: Mono) -> Watch {
+        self.find_holders(queues, owners, now);
+        let watched = self.files.all().filter(|(_, file)| self.is_watched(file));
         let watched: Vec<FileId> = watched.map(|(id, _)| id).collect();
-        let swept = largest.iter().filter(|(_, file)| watched.contains(file)).take(SWEPT_MAX);
-        self.disk.holders.swept = swept.map(|(key, _)| *key).collect();
-        let was_watching = std::mem::replace(&mut self.disk.holders.is_watching, !watched.is_empty());
+        let swept = self.holders.largest.iter().filter(|(_, file)| watched.contains(file)).take(SWEPT_MAX);
+        self.holders.swept = swept.map(|(key, _)| *key).collect();
+        let was_watching = std::mem::replace(&mut self.holders.is_watching, !watched.is_empty());
         if watched.is_empty() {
-            self.disk.holders.all.values_mut().for_each(|holder| holder.is_to_give_way = false);
-            self.disk.pending_drops.clear();
-            self.disk.next_review = None;
-            return Vec::new();
+            self.holders.all.values_mut().for_each(|holder| holder.gives_way = false);
+            self.pending_drops.clear();
+            self.next_review = None;
+            return Watch::Off;
         }
-        self.disk.next_review.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
-        if !was_watching {
-            self.hasten_passes(now);
-        }
-        self.disk.holders.swept.clone().into_iter().for_each(|key| self.begin_pass_now(key, now));
-        for id in self.disk.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
-            let there = largest.iter().filter(|(_, file)| *file == id).map(|(key, _)| *key);
-            self.find_stalled(id, &there.collect::<Vec<_>>());
+        self.next_review.get_or_insert(now.plus_millis(CHECK_MILLIS));
+        if was_watching { Watch::Continues } else { Watch::Begins }
+    }
+
+    /// Step 3 of the rule: decides which sessions give way. Returns the queues to ask
+    /// [`stalled_clients`](Self::stalled_clients) about, the largest first.
+    pub(crate) fn end_review(&mut self, queues: &Queues, owners: Owners<'_>) -> Vec<QueueKey> {
+        let largest = std::mem::take(&mut self.holders.largest);
+        for (id, file) in self.files.all() {
+            let there = largest.iter().filter(|(_, other)| *other == id);
+            let there: Vec<_> = there.filter_map(|&(key, _)| Some((key, queues.get(key)?))).collect();
+            self.holders.find_stalled(&there, file, owners);
         }
         largest.into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Brings the list up to date. Returns the holders with their files, the largest first.
-    fn find_holders(&mut self, now: Now) -> Vec<(QueueKey, FileId)> {
-        let before = std::mem::take(&mut self.disk.holders.all);
-        let holds = |queue: &Queue| !queue.is_volatile() && queue.bytes() >= NEARLY_EMPTY_BYTES;
-        let mut found = Vec::new();
-        for (key, queue) in self.queues.iter().filter(|(_, queue)| holds(queue)) {
-            let (bytes, settled_bytes) = (queue.bytes(), queue.settled_bytes());
-            let progress = Progress {
-                at: now.mono,
-                bytes,
-                settled_bytes,
-                can_take: self.is_connected(key) && queue.load() != Load::Unavailable,
-            };
-            let known = before.get(&key).copied().filter(|holder| holder.serial == queue.serial());
-            let mut holder = known.unwrap_or_else(|| Holder::new(queue.serial(), progress));
-            let id = self.file_of(queue);
-            holder.follow(progress, self.disk.files[id].room(), self.disk.files[id].is_full());
-            self.disk.holders.all.insert(key, holder);
-            found.push((key, id));
-        }
-        // Among equals a session holds the most.
-        found.sort_by_key(|(key, _)| (Reverse(self.queues[*key].bytes()), !self.is_of_sessions(*key)));
-        found
-    }
-
-    /// Finds the sessions that are to give way in one file. `there`: its holders, the largest first.
-    fn find_stalled(&mut self, id: FileId, there: &[QueueKey]) {
-        let (room, percent) = (self.disk.files[id].room().unwrap_or_default(), self.disk.files[id].percent());
-        let bytes_of = |key: &QueueKey| self.queues.get(*key).map_or(0, Queue::bytes);
-        let much = (there.first().map_or(0, bytes_of) / 8 * 7).min(room.total / MUCH_PART);
-        let together = self.percent_of_stalled(there, room);
-        // Only those that give way hold more.
-        let mut holds_most = true;
-        for &key in there {
-            let Some((queue, holder)) = self.queues.get(key).zip(self.disk.holders.all.get(&key)) else {
-                continue;
-            };
-            let is_stalled = self.is_stalled_session(key);
-            let is_short = together >= STALLED_PERCENT || percent >= FILLING_PERCENT && holds_most;
-            let fills = holds_half(queue, room)
-                || is_short && queue.bytes() >= much
-                || together >= STALLED_PERCENT_MAX;
-            let gives_way = match holder.is_to_give_way {
-                true => is_stalled && (fills || percent >= FILLING_PERCENT - SLACK_PERCENT),
-                // What has expired goes first.
-                false => is_stalled && fills && queue.pass != Pass::Reading,
-            };
-            holds_most &= gives_way;
-            self.disk.holders.all.entry(key).and_modify(|holder| holder.is_to_give_way = gives_way);
-        }
-    }
-
-    /// How much of a file's room the stalled sessions among its holders take together. Queues share messages,
-    /// so where they add up to more than is in use, each counts in proportion.
-    fn percent_of_stalled(&self, there: &[QueueKey], room: Room) -> u64 {
-        let (mut stalled, mut all) = (0, 0);
-        for &key in there {
-            let bytes = u128::from(self.queues.get(key).map_or(0, bytes_on_disk));
-            all += bytes;
-            stalled += if self.is_stalled_session(key) { bytes } else { 0 };
-        }
-        let taken = stalled * all.min(room.used.into()) / all.max(1);
-        (taken * 100).checked_div(room.total.into()).unwrap_or(0) as u64
-    }
-
-    /// The holder is a persistent session that is offline or acknowledges nothing.
-    fn is_stalled_session(&self, key: QueueKey) -> bool {
-        self.queues.get(key).zip(self.disk.holders.all.get(&key)).is_some_and(|(queue, holder)| {
-            queue.is_lasting() && self.is_of_sessions(key) && (holder.is_stalled || !self.is_connected(key))
-        })
-    }
-
     /// Step 2 of the rule: the clients of this queue that are to be disconnected, and why. They have nothing
     /// but a connection to lose, hold much, and take nothing.
-    pub(crate) fn stalled_clients(&self, key: QueueKey) -> Option<(Vec<SessionKey>, String)> {
-        let queue = self.queues.get(key)?;
-        let holder = self.disk.holders.get(key, queue)?;
-        let id = self.file_of(queue);
-        let (room, percent) = (self.disk.files[id].room().unwrap_or_default(), self.disk.files[id].percent());
-        let is_short = holds_half(queue, room) || percent >= FILLING_PERCENT.min(self.disk.lowest_part);
+    pub(crate) fn stalled_clients(
+        &self,
+        key: QueueKey,
+        queues: &Queues,
+        owners: Owners<'_>,
+    ) -> Option<(Vec<SessionKey>, String)> {
+        let queue = queues.get(key)?;
+        let holder = self.holders.get(key, queue)?;
+        let file = &self.files[self.files.of(queue)];
+        let (room, percent) = (file.room().unwrap_or_default(), file.percent());
+        let is_short = holds_half(queue, room) || percent >= FILLING_PERCENT.min(self.lowest_part);
         let trickles = percent >= SCARCE_PERCENT
             && queue.bytes() >= room.total / MUCH_PART
             && holder.is_nearly_stalled(queue);
@@ -260,27 +262,27 @@ impl Dispatcher {
             return None;
         }
         let detail = format!("{} messages wait for it, and the disk is {percent} % full", queue.messages());
-        Some((self.transient_consumers(key), detail))
+        Some((owners.transient_consumers(queue), detail))
     }
 
-    /// The sessions with whose connections the queue ends.
-    fn transient_consumers(&self, key: QueueKey) -> Vec<SessionKey> {
-        let ends = |session: SessionKey| self.sessions[session].expiry == SessionExpiry::WithConnection;
-        match self.queues[key].owner() {
-            Owner::Session(session) if ends(session) && !self.is_of_bridge(key) => vec![session],
-            Owner::Group(group) if self.queues[key].is_scratch() => {
-                self.groups[group].members().iter().map(|member| member.session).collect()
-            }
-            _ => Vec::new(),
+    fn find_holders(&mut self, queues: &Queues, owners: Owners<'_>, now: Mono) {
+        let Holders { all, largest, .. } = &mut self.holders;
+        let before = std::mem::take(all);
+        largest.clear();
+        let holds = |queue: &Queue| !queue.is_volatile() && queue.bytes() >= NEARLY_EMPTY_BYTES;
+        for (key, queue) in queues.iter().filter(|(_, queue)| holds(queue)) {
+            let can_take = owners.is_connected(queue) && queue.load() != Load::Unavailable;
+            let progress =
+                Progress { at: now, bytes: queue.bytes(), settled_bytes: queue.settled_bytes(), can_take };
+            let known = before.get(&key).copied().filter(|holder| holder.serial == queue.serial());
+            let mut holder = known.unwrap_or_else(|| Holder::new(queue.serial(), progress));
+            let id = self.files.of(queue);
+            holder.follow(progress, self.files[id].room(), self.files[id].is_full());
+            all.insert(key, holder);
+            largest.push((key, id));
         }
-    }
-
-    /// The queue is a client's, or a shared subscription's: neither a bridge's nor a named one.
-    fn is_of_sessions(&self, key: QueueKey) -> bool {
-        match self.queues[key].owner() {
-            Owner::Session(_) => !self.is_of_bridge(key),
-            Owner::Group(group) => !self.groups[group].is_named(),
-        }
+        // Among equals a session comes first.
+        largest.sort_by_key(|&(key, _)| (Reverse(queues[key].bytes()), !owners.is_subscriber(&queues[key])));
     }
 }
 

@@ -1,46 +1,42 @@
 //! `drop-head` on a full disk: the oldest messages of the longest backlog make room for a new one, whichever
 //! queue that joins.
 //!
-//! They are usually not in memory. So the new message is taken at once, and the backlog owes its size until
-//! its next page is there. Messages whose topics have a `disk_part` go first, and such a message takes the
-//! place of no others.
+//! They are usually not in memory. So the new message is accepted at once, and the drop is *pending* until
+//! the backlog's next page is loaded. A message is *capped* if its topic's `disk_part` is reached. Capped
+//! messages are dropped first, and a new capped message replaces no others.
 //!
-//! Bound: a queue owes at most half of its file's reserve, or what a nearly empty queue holds. Beyond that
-//! publishers wait.
+//! Bound: the pending drops of a queue are at most half of its file's reserve, or what a nearly empty queue
+//! holds. Beyond that publishers wait.
 
 use std::collections::BTreeMap;
 
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::limits::{Overflow, WHOLE_DISK};
-use tidegate_model::link::ledger::DropCause;
-use tidegate_model::message::Message;
-use tidegate_model::storage::Seq;
 
 use super::files::FileId;
-use super::{NEARLY_EMPTY_BYTES, NoSpace, REPLACING_EIGHTHS};
-use crate::dispatch::Dispatcher;
-use crate::dispatch::publish::Planned;
-use crate::queue::overflow::Verdict;
-use crate::queue::{Load, QueueRef};
+use super::{Disk, NEARLY_EMPTY_BYTES, NoSpace, REPLACING_EIGHTHS};
+use crate::dispatch::owners::Owners;
+use crate::queue::table::Queues;
+use crate::queue::{Load, Queue, QueueRef};
 
 /// Whether older messages make room for a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Displacing {
+pub(crate) enum Displacing {
     /// They do.
     Now,
-    /// When those that have gone before them are off the disk.
+    /// They do once those that were dropped before them are off the disk.
     Soon,
-    /// No rule gives any up.
+    /// No queue with `drop-head` has any.
     Never,
 }
 
 /// What queues have still to drop.
-#[derive(Debug, Default)]
-pub(super) struct PendingDrops(BTreeMap<QueueRef, PendingDrop>);
+pub(super) type PendingDrops = BTreeMap<QueueRef, PendingDrop>;
 
+/// What one queue has still to drop.
 #[derive(Clone, Copy, Debug, Default)]
-struct PendingDrop {
-    /// Bytes of messages whose `disk_part` is reached.
+pub(crate) struct PendingDrop {
+    /// Bytes of capped messages.
     capped: u64,
     /// Bytes of any messages.
     any: u64,
@@ -48,186 +44,152 @@ struct PendingDrop {
     percent: u8,
 }
 
-impl PendingDrops {
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
+impl PendingDrop {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.capped + self.any
     }
 
-    fn bytes(&self, queue: QueueRef) -> u64 {
-        self.0.get(&queue).map_or(0, |pending| pending.capped + pending.any)
+    /// A message whose topic has this `disk_part` was capped when the drop was scheduled.
+    pub(crate) fn is_capped(&self, disk_part: Option<u8>) -> bool {
+        disk_part.is_some_and(|part| part <= self.percent)
+    }
+
+    /// The queue has no more capped messages.
+    pub(crate) fn forget_capped(&mut self) {
+        self.capped = 0;
+    }
+
+    /// A message of `size` bytes was dropped. `true`: that is enough.
+    pub(crate) fn count_dropped(&mut self, size: u64) -> bool {
+        self.any = self.any.saturating_sub(size.saturating_sub(self.capped));
+        self.capped = self.capped.saturating_sub(size);
+        // A few bytes more are not worth another message.
+        self.bytes() <= size / 8
     }
 }
 
-impl Dispatcher {
+impl Disk {
     /// Whether older messages make room for one that lacks it in this queue.
-    pub(super) fn displacing(&self, key: QueueKey, lack: NoSpace) -> Displacing {
-        let id = self.file_of(&self.queues[key]);
-        let Some(longest) = self.longest_backlog(id, Some(key), lack == NoSpace::Part) else {
-            return Displacing::Never;
+    pub(super) fn displacing(
+        &self,
+        key: QueueKey,
+        cause: NoSpace,
+        queues: &Queues,
+        owners: Owners<'_>,
+    ) -> Displacing {
+        let longest = match cause {
+            NoSpace::Stalled | NoSpace::Qos0 => None,
+            _ => self.backlog_to_shorten(key, cause == NoSpace::Part, queues, owners),
         };
-        let has_few_pending =
-            self.disk.pending_drops.bytes(self.queue_ref(longest)) < self.pending_bytes_max(id);
-        match lack != NoSpace::Exhausted
-            && has_few_pending
-            && self.disk.files[id].is_within(REPLACING_EIGHTHS)
-        {
-            true => Displacing::Now,
-            false => Displacing::Soon,
-        }
+        let Some(longest) = longest else { return Displacing::Never };
+        let id = self.files.of(&queues[key]);
+        let is_now = !matches!(cause, NoSpace::Exhausted | NoSpace::StoreFull)
+            && self.pending_bytes(longest, queues) < self.pending_bytes_max(id)
+            && self.files[id].is_within(REPLACING_EIGHTHS);
+        if is_now { Displacing::Now } else { Displacing::Soon }
     }
 
-    /// A message that is refused for this queue will find room when older ones are off the disk. Its
-    /// publisher is taken to wait for that.
-    pub(crate) fn awaits_displacing(&mut self, key: QueueKey, lack: NoSpace) -> bool {
-        let is_soon = self.displacing(key, lack) == Displacing::Soon;
-        if is_soon {
-            let id = self.file_of(&self.queues[key]);
-            self.disk.files[id].set_awaited(true);
-        }
-        is_soon
+    /// The queue whose oldest messages make room for a new one in the queue `key`.
+    pub(crate) fn backlog_to_shorten(
+        &self,
+        key: QueueKey,
+        capped_only: bool,
+        queues: &Queues,
+        owners: Owners<'_>,
+    ) -> Option<QueueKey> {
+        let may_have_capped = |queue: &Queue| {
+            queue.next_waiting(queue.spares_below).is_some() || self.may_have_capped_on_disk(queue)
+        };
+        let candidates = self.shared_backlogs(queues, owners).chain([key]);
+        let candidates = candidates.filter(|key| !capped_only || may_have_capped(&queues[*key]));
+        self.longest(candidates, self.files.of(&queues[key]), queues)
     }
 
-    /// Older messages make room for the planned copies that ask for it. None of these has joined a queue yet:
-    /// no page may be asked for between a message's joining and its offer.
-    #[inline(never)]
-    pub(crate) fn displace_for(&mut self, plan: &mut [Planned], message: &Message) {
-        for planned in plan {
-            if matches!(planned.verdict, Verdict::Replace | Verdict::ReplaceCapped) {
-                let has_room =
-                    self.displace(planned.queue, message, planned.verdict == Verdict::ReplaceCapped);
-                planned.verdict = if has_room { Verdict::Accept } else { Verdict::DropNew };
-            }
-        }
+    /// A publisher waits for older messages to make room in the queue's file.
+    pub(crate) fn note_waiting(&mut self, queue: &Queue) {
+        let id = self.files.of(queue);
+        self.files[id].set_awaited(true);
     }
 
-    /// Older messages make room for one that is to join the queue; with `capped_only` those whose `disk_part`
-    /// is reached. `false`: there are none, and the queue drops the new one.
-    fn displace(&mut self, key: QueueKey, message: &Message, capped_only: bool) -> bool {
-        let id = self.file_of(&self.queues[key]);
-        while let Some(longest) = self.longest_backlog(id, Some(key), capped_only) {
-            if self.schedule_drop(longest, message.size().into(), capped_only) || !capped_only {
-                return true;
-            }
-        }
-        !capped_only || self.queues[key].overflow() != Overflow::DropHead
-    }
-
-    /// New messages may take more of the disk than those that have gone for them. Where publishers have
-    /// waited for a second, more go.
-    pub(crate) fn make_room_for_waiting(&mut self) {
-        for id in self.disk.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
-            let file = &mut self.disk.files[id];
-            if file.set_awaited(false)
-                && !file.is_within(REPLACING_EIGHTHS)
-                && let Some(longest) = self.longest_backlog(id, None, false)
-                && self.disk.pending_drops.bytes(self.queue_ref(longest)) == 0
+    /// New messages may take more of the disk than those that were dropped for them. Returns the next queue
+    /// that is to drop more because publishers have waited since the last review, and how many bytes.
+    pub(crate) fn next_drop_for_waiting(
+        &mut self,
+        queues: &Queues,
+        owners: Owners<'_>,
+    ) -> Option<(QueueKey, u64)> {
+        for id in self.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
+            if self.files[id].set_awaited(false)
+                && !self.files[id].is_within(REPLACING_EIGHTHS)
+                && let Some(longest) = self.longest(self.shared_backlogs(queues, owners), id, queues)
+                && self.pending_bytes(longest, queues) == 0
             {
-                self.schedule_drop(longest, self.pending_bytes_max(id), false);
+                return Some((longest, self.pending_bytes_max(id)));
             }
         }
-        // Memory for a page may have been lacking.
-        for queue in self.disk.pending_drops.0.keys().copied().collect::<Vec<_>>() {
-            if self.queues.get(queue.key).is_some_and(|known| known.serial() == queue.serial) {
-                self.drop_pending(queue.key);
-            } else {
-                self.disk.pending_drops.0.remove(&queue);
-            }
-        }
+        None
     }
 
-    /// Drops what the queue owes, as far as it is in memory, and asks for the rest. `false`: it has nothing
-    /// to pay with, and owes nothing now.
-    #[inline(never)]
-    pub(crate) fn drop_pending(&mut self, key: QueueKey) -> bool {
-        let queue_ref = self.queue_ref(key);
-        let Some(mut pending) = self.disk.pending_drops.0.remove(&queue_ref) else { return true };
-        let (has_capped, owed) = (self.disk.lowest_part < WHOLE_DISK, pending.capped + pending.any);
-        while pending.capped + pending.any > 0 {
-            let capped_seq = if has_capped { self.oldest_capped(key, pending.percent) } else { None };
-            if capped_seq.is_none() && has_capped && self.may_have_capped_on_disk(key) {
-                self.request_load(key);
-                break;
-            }
-            if capped_seq.is_none() {
-                pending.capped = 0;
-            }
-            let before = self.queues[key].bytes();
-            if pending.capped + pending.any == 0 || !self.drop_waiting(key, capped_seq, DropCause::DiskFull) {
-                break;
-            }
-            let freed = before - self.queues[key].bytes();
-            pending.any = pending.any.saturating_sub(freed.saturating_sub(pending.capped));
-            pending.capped = pending.capped.saturating_sub(freed);
-            // A few bytes more are not worth another message.
-            if pending.capped + pending.any <= freed / 8 {
-                return true;
-            }
-        }
-        let goes_on = pending.capped + pending.any > 0 && self.queues[key].is_spilled();
-        if goes_on {
-            self.disk.pending_drops.0.insert(queue_ref, pending);
-        }
-        goes_on || owed == 0
-    }
-
-    /// The queue is to drop so many bytes more. `false`: it has nothing of the kind.
-    fn schedule_drop(&mut self, key: QueueKey, bytes: u64, capped_only: bool) -> bool {
-        let percent = self.disk.files[self.file_of(&self.queues[key])].percent();
-        let (queue_ref, before) = (self.queue_ref(key), self.queues[key].messages());
-        let pending = self.disk.pending_drops.0.entry(queue_ref).or_default();
+    /// The queue is to drop so many bytes more.
+    pub(crate) fn schedule_drop(&mut self, key: QueueKey, queue: &Queue, bytes: u64, capped_only: bool) {
+        let pending = self.pending_drops.entry(QueueRef { key, serial: queue.serial() }).or_default();
         *(if capped_only { &mut pending.capped } else { &mut pending.any }) += bytes;
-        pending.percent = pending.percent.max(percent);
-        self.drop_pending(key) || self.queues[key].messages() < before
+        pending.percent = pending.percent.max(self.files[self.files.of(queue)].percent());
     }
 
-    /// The longest queue in a file that has `drop-head` and something to drop: one that is not nearly empty,
-    /// or `own`. A bridge's queue of high priority makes room for itself alone.
-    fn longest_backlog(&self, id: FileId, own: Option<QueueKey>, capped_only: bool) -> Option<QueueKey> {
-        let others = self.disk.holders.keys().filter(|key| self.queues.get(*key).is_some());
-        let all = others.filter(|key| !self.is_high_priority(*key)).chain(own).filter(|key| {
-            let queue = &self.queues[*key];
-            let has_waiting =
-                queue.window_len() > 0 || queue.is_spilled() && queue.load() != Load::Unavailable;
+    /// The queues with pending drops. Forgets those that are gone.
+    pub(crate) fn queues_with_pending_drops(&mut self, queues: &Queues) -> Vec<QueueKey> {
+        self.pending_drops
+            .retain(|of, _| queues.get(of.key).is_some_and(|queue| queue.serial() == of.serial));
+        self.pending_drops.keys().map(|queue| queue.key).collect()
+    }
+
+    /// What the queue has to drop. The caller [returns](Self::return_pending_drop) what is left of it.
+    pub(crate) fn take_pending_drop(&mut self, queue: QueueRef) -> Option<PendingDrop> {
+        self.pending_drops.remove(&queue)
+    }
+
+    pub(crate) fn return_pending_drop(&mut self, queue: QueueRef, pending: PendingDrop) {
+        self.pending_drops.insert(queue, pending);
+    }
+
+    /// Some topic has a `disk_part`.
+    pub(crate) fn has_parts(&self) -> bool {
+        self.lowest_part < WHOLE_DISK
+    }
+
+    /// The queue's next page may hold a capped message, and its window has room for it.
+    pub(crate) fn may_have_capped_on_disk(&self, queue: &Queue) -> bool {
+        // What lies below was checked: to read it again would push out pages of others, without end.
+        queue.is_spilled()
+            && queue.spilled_from() >= queue.spares_below
+            && queue.window_memory() < self.window_bytes_max
+    }
+
+    /// The holders that may make room for other queues. A bridge's queue of high priority does not.
+    fn shared_backlogs(&self, queues: &Queues, owners: Owners<'_>) -> impl Iterator<Item = QueueKey> {
+        self.holders
+            .keys()
+            .filter(move |key| queues.get(*key).is_some_and(|queue| !owners.is_high_priority(queue)))
+    }
+
+    /// The longest of these queues that is in the file `id`, has `drop-head` and something to drop.
+    fn longest(&self, keys: impl Iterator<Item = QueueKey>, id: FileId, queues: &Queues) -> Option<QueueKey> {
+        let can_drop = |queue: &Queue| {
             queue.overflow() == Overflow::DropHead
-                && has_waiting
+                && (queue.window_len() > 0 || queue.is_spilled() && queue.load() != Load::Unavailable)
                 && !queue.is_volatile()
-                && self.file_of(queue) == id
-                && (!capped_only || self.may_have_capped(*key))
-        });
-        let left =
-            |key| self.queues[key].bytes().saturating_sub(self.disk.pending_drops.bytes(self.queue_ref(key)));
-        all.max_by_key(|key| left(*key))
+                && self.files.of(queue) == id
+        };
+        let left = |key: &QueueKey| queues[*key].bytes().saturating_sub(self.pending_bytes(*key, queues));
+        keys.filter(|key| can_drop(&queues[*key])).max_by_key(left)
+    }
+
+    fn pending_bytes(&self, key: QueueKey, queues: &Queues) -> u64 {
+        self.pending_drops.get(&QueueRef { key, serial: queues[key].serial() }).map_or(0, PendingDrop::bytes)
     }
 
     fn pending_bytes_max(&self, id: FileId) -> u64 {
-        self.disk.files[id].room().map_or(0, |room| room.reserve / 2).max(NEARLY_EMPTY_BYTES)
-    }
-
-    fn may_have_capped(&self, key: QueueKey) -> bool {
-        let queue = &self.queues[key];
-        queue.next_waiting(queue.spares_below).is_some() || self.may_have_capped_on_disk(key)
-    }
-
-    fn may_have_capped_on_disk(&self, key: QueueKey) -> bool {
-        let queue = &self.queues[key];
-        // What lies below was looked at: to read it again would push out pages of others, without end.
-        queue.is_spilled()
-            && queue.spilled_from() >= queue.spares_below
-            && queue.window_memory() < self.limits.queue_window_bytes_max as usize
-    }
-
-    /// The oldest message in memory whose topic finds a disk full at `percent`. Those before it were looked
-    /// at once and are not asked again.
-    fn oldest_capped(&mut self, key: QueueKey, percent: u8) -> Option<Seq> {
-        loop {
-            let from = self.queues[key].spares_below;
-            let entry = self.queues[key].next_waiting(from)?;
-            let (seq, message) = (entry.seq, entry.message.clone());
-            let part = self.treatment_of(message.topic()).disk_part;
-            if part.is_some_and(|part| part <= percent) && self.may_be_dropped(key, seq) {
-                return Some(seq);
-            }
-            self.queues[key].spares_below = seq + 1;
-        }
+        self.files[id].room().map_or(0, |room| room.reserve / 2).max(NEARLY_EMPTY_BYTES)
     }
 }

@@ -172,7 +172,7 @@ impl Reporter {
         let enqueued = get(&c.messages_enqueued);
         let written: u64 = bytes.values().sum();
         let messages = enqueued + broker.stats().retained_stored;
-        let (room, is_full) = (broker.room(), broker.is_full());
+        let (room, is_full) = (broker.disk().room(), broker.disk().is_full());
         let file = std::fs::metadata(&self.store_path);
         let loss = tools.loss();
         StoreStatus {
@@ -232,7 +232,7 @@ impl Reporter {
 fn backlog_snapshot(backlog: &BacklogStatus, broker: &Broker) -> BacklogSnapshot {
     let state = match &backlog.away {
         Some(why) => why.word(),
-        None if backlog.is_full || broker.backlog_is_full(&backlog.name) => "full",
+        None if backlog.is_full || broker.disk().backlog_is_full(&backlog.name) => "full",
         None => "in_use",
     };
     let remedy =

@@ -1,0 +1,128 @@
+//! Who consumes a queue. Disk space and flow control decide by it, and change nothing of it.
+
+use tidegate_model::api::SessionExpiry;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::priority::Priority;
+
+use crate::queue::table::Groups;
+use crate::queue::{Owner, Queue};
+use crate::session::Session;
+use crate::session::table::Sessions;
+
+/// A read-only view of the sessions and groups that own queues.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Owners<'a> {
+    sessions: &'a Sessions,
+    groups: &'a Groups,
+}
+
+impl<'a> Owners<'a> {
+    #[inline]
+    pub(crate) fn new(sessions: &'a Sessions, groups: &'a Groups) -> Self {
+        Self { sessions, groups }
+    }
+
+    /// The queue has a consumer.
+    pub(crate) fn is_connected(self, queue: &Queue) -> bool {
+        self.any_consumer(queue, |session| session.conn.is_some())
+    }
+
+    /// The queue is one of a bridge's.
+    pub(crate) fn is_bridge(self, queue: &Queue) -> bool {
+        self.client_id(queue).is_some_and(|name| name.starts_with(LINK_PREFIX))
+    }
+
+    /// The queue is a bridge's queue of high priority.
+    pub(crate) fn is_high_priority(self, queue: &Queue) -> bool {
+        self.client_id(queue).and_then(Priority::split).is_some_and(|(_, of)| of == Priority::High)
+    }
+
+    /// The queue is a client's, or a shared subscription's: neither a bridge's nor a named one.
+    pub(crate) fn is_subscriber(self, queue: &Queue) -> bool {
+        match queue.owner() {
+            Owner::Session(_) => !self.is_bridge(queue),
+            Owner::Group(group) => !self.groups[group].is_named(),
+        }
+    }
+
+    /// The sessions with whose connections the queue ends.
+    pub(crate) fn transient_consumers(self, queue: &Queue) -> Vec<SessionKey> {
+        let ends = |session: SessionKey| self.sessions[session].expiry == SessionExpiry::WithConnection;
+        match queue.owner() {
+            Owner::Session(session) if ends(session) && !self.is_bridge(queue) => vec![session],
+            Owner::Group(group) if queue.is_scratch() => {
+                self.groups[group].members().iter().map(|member| member.session).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    #[inline]
+    fn any_consumer(self, queue: &Queue, test: impl Fn(&Session) -> bool) -> bool {
+        match queue.owner() {
+            Owner::Session(key) => test(&self.sessions[key]),
+            Owner::Group(key) => {
+                self.groups[key].members().iter().any(|member| test(&self.sessions[member.session]))
+            }
+        }
+    }
+
+    fn client_id(self, queue: &Queue) -> Option<&'a str> {
+        match queue.owner() {
+            Owner::Session(session) => Some(&self.sessions[session].client_id),
+            Owner::Group(_) => None,
+        }
+    }
+}
+
+/// Sessions with their queues, for the tests of parts.
+#[cfg(test)]
+pub(super) mod fixture {
+    use tidegate_model::api::ConnId;
+    use tidegate_model::api::table::QueueKey;
+    use tidegate_model::limits::{Limits, Overflow, QueueLimits};
+    use tidegate_model::link::ledger::Inflow;
+    use tidegate_model::time::Wall;
+
+    use super::*;
+    use crate::journal::Moment;
+    use crate::pools::Pools;
+    use crate::queue::table::Queues;
+
+    pub(crate) struct Tables {
+        pub(crate) queues: Queues,
+        pub(crate) sessions: Sessions,
+        pub(crate) groups: Groups,
+        pools: Pools,
+    }
+
+    impl Tables {
+        pub(crate) fn new() -> Self {
+            let pools = Pools::new(&Limits::default());
+            let groups = Groups::new(&pools.subscriptions);
+            Self { queues: Queues::default(), sessions: Sessions::default(), groups, pools }
+        }
+
+        pub(crate) fn owners(&self) -> Owners<'_> {
+            Owners::new(&self.sessions, &self.groups)
+        }
+
+        /// A persistent session that is offline, with a message of `bytes` on the disk unless that is 0.
+        pub(crate) fn add(&mut self, name: &str, overflow: Overflow, bytes: u32) -> (SessionKey, QueueKey) {
+            let (key, id) = (self.sessions.next_key(), Some(self.queues.new_id()));
+            let limits = QueueLimits { overflow, ..QueueLimits::default() };
+            let mut queue = Queue::new(Owner::Session(key), self.queues.new_serial(), id, limits);
+            if bytes > 0 {
+                queue.append(Inflow::Matched, bytes, Wall(0), Moment::PAST);
+            }
+            let queue = self.queues.insert(queue);
+            self.sessions.insert(Session::new(name.into(), queue, id, &self.pools));
+            (key, queue)
+        }
+
+        pub(crate) fn connect(&mut self, key: SessionKey) {
+            self.sessions.attach(key, ConnId(self.sessions.by_conn().len() as _));
+        }
+    }
+}
