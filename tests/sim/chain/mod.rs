@@ -10,15 +10,11 @@ mod model;
 mod setup;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use faults::Fault;
 use model::Kind;
 use world::{Role, World};
 
-use crate::kit::Tally;
-use crate::kit::Verdict;
-use crate::kit::{NEVER, SECOND, trace};
+use crate::kit::{NEVER, SECOND, Tally, Verdict, seeds, trace};
 
 /// Seeds that every run of the tests repeats.
 const FIXED: std::ops::Range<u64> = 1..41;
@@ -84,7 +80,7 @@ fn run(seed: u64, settles_early: bool) -> Result<Tally, String> {
     let sites = world.sites.len();
     world.gateways[..sites].iter_mut().for_each(|gateway| gateway.settles_early = settles_early);
     trace(0, "world", format_args!("{:?}", world.setup));
-    let played = catch_unwind(AssertUnwindSafe(|| world.play())).unwrap_or_else(|_| Err("panic".to_owned()));
+    let played = seeds::catch(|| world.play());
     played.map_err(|what| format!("chain, seed {seed}, at {} s: {what}", world.net.now / SECOND))?;
     let arrived = world.model.messages.iter().filter(|message| message.arrived_at.is_some());
     world.tally.count("messages arrived", arrived.count() as u64);
@@ -95,15 +91,15 @@ fn run(seed: u64, settles_early: bool) -> Result<Tally, String> {
 }
 
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Tally {
-    crate::kit::seeds::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, false))
+    seeds::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, false))
 }
 
 #[test]
 fn every_acknowledged_message_goes_the_whole_way() {
     let failed_once =
-        crate::kit::seeds::FAILED_ONCE.lines().filter_map(|line| line.split_once(" chain ")?.0.parse().ok());
+        seeds::FAILED_ONCE.lines().filter_map(|line| line.split_once(" chain ")?.0.parse().ok());
     let tally = run_all(FIXED.chain(failed_once));
-    for name in [
+    tally.require(&[
         "headline: all is well",
         "retained values compared",
         "dead letters: forbidden",
@@ -117,15 +113,13 @@ fn every_acknowledged_message_goes_the_whole_way() {
         "unpacker: central",
         "sharding",
         "failover",
-    ] {
-        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
-    }
+    ]);
 }
 
 /// Only on request, with `TIDEGATE_CHAIN_SEEDS=from..to`.
 #[test]
 fn any_seeds() {
-    if let Some(seeds) = crate::kit::seeds::seeds_in("TIDEGATE_CHAIN_SEEDS") {
+    if let Some(seeds) = seeds::seeds_in("TIDEGATE_CHAIN_SEEDS") {
         assert!(run_all(seeds).of("runs") > 0);
     }
 }

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_model::pack;
 
-use crate::kit::Random;
-use crate::kit::Verdict;
 use crate::kit::mqtt::{self, Publish};
+use crate::kit::{Random, Verdict};
 
 /// Bytes of a payload within which its number stands.
 const HEAD_BYTES: usize = 80;

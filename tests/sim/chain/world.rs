@@ -6,14 +6,12 @@ use tidegate_admin::Overview;
 
 use super::model::{Excuses, Kind, Model};
 use super::setup::{Bridge, Setup, Unpacker};
-use crate::kit::Random;
-use crate::kit::Tally;
-use crate::kit::Verdict;
 use crate::kit::client::{Client, Seen};
 use crate::kit::gateway::{Clock, Gateway};
 use crate::kit::mqtt::Publish;
 use crate::kit::net::{Host, Net, THIN};
 use crate::kit::scripted::{Fate, Scripted};
+use crate::kit::{Random, Tally, Verdict};
 use crate::kit::{SECOND, trace};
 
 /// Steps at one instant after which somebody's deadline counts as stuck.

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::mqtt::{self, Fields, Packet, Publish};
+use super::mqtt::{self, Connect, Fields, Packet, Publish};
 use super::net::{Host, Net, Read, Socket};
 use super::{NEVER, SECOND};
 
@@ -141,11 +141,10 @@ impl Client {
             return;
         }
         let expiry = mqtt::seconds(mqtt::SESSION_EXPIRY, if self.is_persistent { SESSION_SECS } else { 0 });
-        let head = [self.version, if self.is_persistent { 0 } else { 2 }, 0, 0];
-        let fields =
-            [&mqtt::text("MQTT"), &head[..], &mqtt::properties(&expiry, self.version), &mqtt::text(&self.id)];
+        let connect =
+            Connect { client: &self.id, is_clean: !self.is_persistent, properties: expiry, will: None };
         let socket = *self.socket.insert(net.dial(self.host, self.server));
-        net.write(socket, &mqtt::packet(mqtt::CONNECT, 0, &fields));
+        net.write(socket, &connect.encode(self.version));
     }
 
     /// Returns the answer.
@@ -153,11 +152,7 @@ impl Client {
         match packet.kind {
             mqtt::CONNACK if packet.body[1] == 0 => {
                 match self.filter.as_ref().filter(|_| packet.body[0] == 0) {
-                    Some(filter) => {
-                        let fields =
-                            [&[0, 1][..], &mqtt::properties(&[], self.version), &mqtt::text(filter), &[1]];
-                        return mqtt::packet(mqtt::SUBSCRIBE, 2, &fields);
-                    }
+                    Some(filter) => return mqtt::subscribe(1, filter, 1, self.version),
                     None => self.is_ready = true,
                 }
             }
@@ -169,7 +164,7 @@ impl Client {
                 let (message, id) = packet.publish(self.version);
                 self.seen.push(Seen::Message(message));
                 if id != 0 {
-                    return mqtt::packet(mqtt::PUBACK, 0, &[&id.to_be_bytes()]);
+                    return mqtt::ack(mqtt::PUBACK, id);
                 }
             }
             mqtt::PUBACK | mqtt::PUBREC => {
@@ -177,7 +172,7 @@ impl Client {
                 let number = self.in_flight.remove(&id).expect("an answer is for a message in flight");
                 self.seen.push(Seen::Answered(number, reason));
                 if packet.kind == mqtt::PUBREC && reason < 0x80 {
-                    return mqtt::packet(mqtt::PUBREL, 2, &[&id.to_be_bytes()]);
+                    return mqtt::ack(mqtt::PUBREL, id);
                 }
             }
             _ => {}

@@ -1,23 +1,21 @@
 //! A machine that runs the real program: its disk, its clock and its configuration, across restarts.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use tidegate_admin::Overview;
 use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Wall};
 use tidegate_settings::{Environment, Overrides, Settings};
-use tidegate_store::StoreOptions;
-use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
+use tidegate_store::simulation::{InlineStore, SimMedia};
 
-use super::SECOND;
+use super::disk::{self, Disks};
 use super::net::{Host, Net};
 use super::process::Process;
-use crate::kit::Random;
+use super::{Random, SECOND};
 
 /// The true date when a run begins.
-const DATE_AT_START: u64 = DATE_MIN.0 + 400 * 86_400_000;
+pub const DATE_AT_START: u64 = DATE_MIN.0 + 400 * 86_400_000;
 /// The date that systemd gives a machine without a clock: eight months earlier.
-const DATE_OF_SYSTEMD: u64 = DATE_AT_START - 240 * 86_400_000;
+pub const DATE_OF_SYSTEMD: u64 = DATE_AT_START - 240 * 86_400_000;
 /// So small that checkpoints happen in every run.
 const RING_BYTES: u64 = 512 << 10;
 /// So small that backlogs are read back from the disk.
@@ -53,7 +51,7 @@ pub struct Gateway {
     /// Planted fault; see [`Process::settles_early`].
     pub settles_early: bool,
     settings: Settings,
-    media: Arc<SimMedia>,
+    disks: Disks,
     backup: Option<Arc<SimMedia>>,
     restores: bool,
     random: Random,
@@ -71,15 +69,15 @@ pub struct Gateway {
 
 impl Gateway {
     pub fn new(host: Host, config: &str, clock: Clock, random: Random) -> Self {
-        let (settings, media) = (load(config), Arc::default());
-        InlineStore::create(&media, &options(&settings)).unwrap();
+        let settings = load(config);
+        let disks = Disks::new(disk::options(&settings.limits));
         Self {
             host,
             process: None,
             last_statuses: Vec::new(),
             settles_early: false,
             settings,
-            media,
+            disks,
             backup: None,
             restores: false,
             random,
@@ -113,7 +111,7 @@ impl Gateway {
     pub fn end(&mut self, how: End, micros: u64, net: &Net) {
         match how {
             End::Orderly => self.process.as_mut().unwrap().begin_stop(net),
-            End::PowerCut(operations) => self.media.cut_power_after(operations),
+            End::PowerCut(operations) => self.disks.own.cut_power_after(operations),
             End::Kill => {}
         }
         self.ending = Some((how, net.now + if how == End::Kill { 0 } else { SECOND }, micros));
@@ -122,7 +120,7 @@ impl Gateway {
     /// `tidegate store backup`, of a process that [is running](Self::is_running).
     pub fn back_up(&mut self) {
         let store = &mut self.process.as_mut().unwrap().store;
-        self.backup = Some(store.back_up(&options(&self.settings)).unwrap());
+        self.backup = Some(store.back_up(&self.disks.options).unwrap());
     }
 
     /// Stops the process, and restores the last backup before the next one starts.
@@ -143,7 +141,7 @@ impl Gateway {
         let date = self.date(net);
         let Some(process) = &mut self.process else { return };
         process.step(net, date);
-        let is_off = self.media.is_off();
+        let is_off = self.disks.own.is_off();
         assert!(
             is_off || process.failure.is_none(),
             "the store failed on a good disk: {:?}",
@@ -173,11 +171,11 @@ impl Gateway {
             (self.boots, self.is_synchronized) = (self.boots + 1, false);
         }
         let uptime_millis = (net.now - *self.booted.get_or_insert(net.now)) / 1000;
-        let options = options(&self.settings);
         if std::mem::take(&mut self.restores) {
-            self.media = InlineStore::restore(self.backup.as_ref().unwrap(), &options).unwrap();
+            self.disks.own =
+                InlineStore::restore(self.backup.as_ref().unwrap(), &self.disks.options).unwrap();
         }
-        let opened = InlineStore::open(Arc::clone(&self.media), &options, Sabotage::default()).unwrap();
+        let opened = self.disks.open().unwrap();
         let clocks = Start { mono: Mono(0), system: self.date(net), boot_id: self.boots, uptime_millis };
         let random = Random(self.random.next());
         let process = Process::start((self.host, net), self.settings.clone(), opened, clocks, random);
@@ -192,20 +190,15 @@ impl Gateway {
         }
         self.last_statuses.push(process.overview(net));
         net.stop(self.host, process.sockets().collect::<Vec<_>>(), !matches!(how, End::PowerCut(_)));
-        self.media = Arc::new(match how {
-            End::Orderly => {
-                assert!(process.store.close().unwrap(), "the disk has room");
-                self.media.after_kill()
-            }
-            End::Kill => self.media.after_kill(),
-            End::PowerCut(_) => {
-                self.booted = None;
-                self.media.cut_power();
-                let style =
-                    CutStyle { grain: *self.random.pick(&[512, 4096]), garbage: self.random.chance(2) };
-                self.media.after_power_cut(style, &mut || self.random.next())
-            }
-        });
+        if how == End::Orderly {
+            assert!(process.store.close().unwrap(), "the disk has room");
+        }
+        if let End::PowerCut(_) = how {
+            self.booted = None;
+            self.disks.lose_power(&mut self.random);
+        } else {
+            self.disks.kill();
+        }
     }
 }
 
@@ -221,8 +214,4 @@ fn load(config: &str) -> Settings {
     (limits.packet_bytes_max, limits.store_queue_bytes_max) = (RING_BYTES as u32 / 4, RING_BYTES);
     (limits.store_cache_bytes, limits.disk_reserve_bytes) = (1 << 20, 0);
     settings
-}
-
-fn options(settings: &Settings) -> StoreOptions {
-    StoreOptions::new(PathBuf::from("simulated"), &settings.limits)
 }

@@ -1,15 +1,15 @@
-//! The parts from which simulations with several machines are built. Each has `step`, which does what is due
-//! at the network's time, and `next_deadline`.
+//! The parts from which all simulations are built. See `../README.md`.
 //!
-//! | part | is |
-//! |---|---|
-//! | [`net`] | TCP, uplinks and the time |
-//! | [`gateway`] | the real program on a simulated disk and clock, configured by its real file |
-//! | [`scripted`] | a central broker with the habits of real services |
-//! | [`client`] | a device or a consumer |
+//! A gateway, a scripted broker and a client each have `step`, which does what is due at the network's time, and
+//! `next_deadline`.
 
+pub mod card;
 pub mod client;
+pub mod commands;
+pub mod core;
+pub mod disk;
 pub mod gateway;
+pub mod hub;
 mod link;
 pub mod mqtt;
 pub mod net;

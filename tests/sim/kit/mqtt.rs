@@ -1,4 +1,4 @@
-//! MQTT 3.1.1 and 5.0, written and read by hand, so that the peers share no codec with the product.
+//! MQTT 3.1 to 5.0, written and read by hand, so that the peers share no codec with the product.
 
 /// A PUBLISH.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -9,6 +9,15 @@ pub struct Publish {
     pub retain: bool,
     /// As on the wire, without their length.
     pub properties: Vec<u8>,
+}
+
+/// A CONNECT without keep-alive and login.
+#[derive(Default)]
+pub struct Connect<'a> {
+    pub client: &'a str,
+    pub is_clean: bool,
+    pub properties: Vec<u8>,
+    pub will: Option<&'a Publish>,
 }
 
 pub const CONNECT: u8 = 1;
@@ -28,7 +37,8 @@ pub const DISCONNECT: u8 = 14;
 /// Identifiers of properties.
 pub const MESSAGE_EXPIRY: u8 = 0x02;
 pub const SESSION_EXPIRY: u8 = 0x11;
-pub const RECEIVE_MAXIMUM: u8 = 0x21;
+pub const WILL_DELAY: u8 = 0x18;
+const RECEIVE_MAXIMUM: u8 = 0x21;
 
 /// A whole packet.
 pub struct Packet {
@@ -101,12 +111,41 @@ impl Publish {
     }
 }
 
+impl Connect<'_> {
+    pub fn encode(&self, version: u8) -> Vec<u8> {
+        let will_flags = self.will.map_or(0, |will| 4 | will.qos << 3 | u8::from(will.retain) << 5);
+        let will = self.will.map_or(Vec::new(), |will| {
+            [properties(&will.properties, version), text(&will.topic), text(&will.payload)].concat()
+        });
+        let protocol = text(if version == 3 { "MQIsdp" } else { "MQTT" });
+        let head = [version, u8::from(self.is_clean) << 1 | will_flags, 0, 0];
+        packet(
+            CONNECT,
+            0,
+            &[&protocol, &head, &properties(&self.properties, version), &text(self.client), &will],
+        )
+    }
+}
+
+/// A PUBACK, PUBREC, PUBREL or PUBCOMP that reports success.
+pub fn ack(kind: u8, id: u16) -> Vec<u8> {
+    packet(kind, if kind == PUBREL { 2 } else { 0 }, &[&id.to_be_bytes()])
+}
+
+pub fn subscribe(id: u16, filter: &str, qos: u8, version: u8) -> Vec<u8> {
+    packet(SUBSCRIBE, 2, &[&id.to_be_bytes(), &properties(&[], version), &text(filter), &[qos]])
+}
+
+pub fn unsubscribe(id: u16, filter: &str, version: u8) -> Vec<u8> {
+    packet(UNSUBSCRIBE, 2, &[&id.to_be_bytes(), &properties(&[], version), &text(filter)])
+}
+
 pub fn packet(kind: u8, flags: u8, fields: &[&[u8]]) -> Vec<u8> {
     [&[kind << 4 | flags], &counted(&fields.concat())[..]].concat()
 }
 
-pub fn text(text: &str) -> Vec<u8> {
-    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
+fn text(text: impl AsRef<[u8]>) -> Vec<u8> {
+    [&(text.as_ref().len() as u16).to_be_bytes(), text.as_ref()].concat()
 }
 
 pub fn properties(encoded: &[u8], version: u8) -> Vec<u8> {
@@ -116,6 +155,10 @@ pub fn properties(encoded: &[u8], version: u8) -> Vec<u8> {
 /// A property of four bytes.
 pub fn seconds(property: u8, seconds: u32) -> Vec<u8> {
     [&[property], &seconds.to_be_bytes()[..]].concat()
+}
+
+pub fn receive_maximum(most: u16) -> Vec<u8> {
+    [&[RECEIVE_MAXIMUM], &most.to_be_bytes()[..]].concat()
 }
 
 /// Behind their length as a Variable Byte Integer.

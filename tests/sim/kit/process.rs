@@ -16,9 +16,9 @@ use tidegate_driver::links::tasks::{Order, links_channel};
 use tidegate_driver::links::{self, RunningLinks};
 use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
-use tidegate_model::storage::{PageRequest, Recovered, StoreEvent};
+use tidegate_model::storage::Recovered;
 use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
-use tidegate_net::hub::{Hub, Output};
+use tidegate_net::hub::Hub;
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Settings;
 use tidegate_store::simulation::InlineStore;
@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::link::{Io, LinkDriver};
 use super::net::{Host, Net, Read, Socket};
-use crate::kit::Random;
+use super::{Random, hub};
 
 /// How long a batch that nobody waits for may linger, in milliseconds.
 const LINGER_MILLIS: u64 = 500;
@@ -191,15 +191,7 @@ impl Process {
             self.store.serve_loads();
             self.store.fold(None);
         }
-        let mut events = Vec::new();
-        self.store.poll_events(&mut events);
-        for event in events {
-            if let StoreEvent::Failed(reason) = &event {
-                self.failure = Some(reason.clone());
-            }
-            hub.store_event(event, now);
-        }
-        hub.finish_turn(now);
+        hub::handle_store_events(&mut hub, &self.store, &mut self.failure, now);
         if hub.next_deadline().is_some_and(|at| at <= now.mono) {
             hub.tick(now);
         }
@@ -307,13 +299,8 @@ impl Process {
                 link.take_events(id, &mut hub);
             }
             let Some(socket) = self.sockets.get(&id) else { continue };
-            while let Some(output) = hub.output(id) {
-                let bytes = match output {
-                    Output::Single(bytes) => bytes.to_vec(),
-                    Output::Many(slices) => slices.iter().flat_map(|slice| slice.iter().copied()).collect(),
-                };
+            while let Some(bytes) = hub::write(&mut hub, id, usize::MAX, now) {
                 net.write(*socket, &bytes);
-                hub.wrote(id, bytes.len(), now);
             }
             finished.extend(hub.is_finished(id).then_some(id));
         }
@@ -328,13 +315,7 @@ impl Process {
 
     fn submit(&mut self, now: Now) {
         let mut hub = self.hub.borrow_mut();
-        let batch = hub.take_batch(now);
-        let mut is_urgent = batch.as_ref().is_some_and(|batch| batch.urgent) | hub.take_hurry();
-        batch.into_iter().for_each(|batch| self.store.submit(batch));
-        hub.set_store_backlog(self.store.pending_memory());
-        let loads: Vec<PageRequest> = hub.take_loads().collect();
-        is_urgent |= !loads.is_empty();
-        loads.into_iter().for_each(|request| self.store.load(request));
+        let is_urgent = hub::submit(&mut hub, &mut self.store, now) | hub.take_hurry();
         if is_urgent || self.store.has_work() {
             let soon = Mono(now.mono.0 + 200 + self.random.below(COMMIT_MICROS_MAX));
             let at = if is_urgent { soon } else { now.mono.plus_millis(LINGER_MILLIS) };

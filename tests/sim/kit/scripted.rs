@@ -236,7 +236,7 @@ impl Scripted {
         session.is_persistent = if version == 5 { expires_later } else { flags & 2 == 0 }
             && (self.habits.keeps_sessions || !client.starts_with("gateway"));
         (session.socket, session.sent) = (Some(socket), 0);
-        let receive_max = [&[mqtt::RECEIVE_MAXIMUM], &self.habits.receive_max.to_be_bytes()[..]].concat();
+        let receive_max = mqtt::receive_maximum(self.habits.receive_max);
         let fields = [&[is_present.into(), 0], &mqtt::properties(&receive_max, version)[..]];
         net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &fields));
         super::trace(

@@ -1,6 +1,9 @@
 //! Runs seeds, and counts what they cover.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
 /// Seeds that failed once, one a line, each with a comment.
@@ -13,11 +16,11 @@ pub type Verdict = Result<(), String>;
 
 /// How often each event has happened, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tally(pub BTreeMap<&'static str, u64>);
+pub struct Tally(BTreeMap<Cow<'static, str>, u64>);
 
 impl Tally {
-    pub fn count(&mut self, name: &'static str, n: u64) {
-        *self.0.entry(name).or_default() += n;
+    pub fn count(&mut self, name: impl Into<Cow<'static, str>>, n: u64) {
+        *self.0.entry(name.into()).or_default() += n;
     }
 
     pub fn of(&self, name: &str) -> u64 {
@@ -25,7 +28,14 @@ impl Tally {
     }
 
     pub fn add(&mut self, other: &Self) {
-        other.0.iter().for_each(|(name, n)| self.count(name, *n));
+        other.0.iter().for_each(|(name, n)| self.count(name.clone(), *n));
+    }
+
+    /// Fails unless each of these has happened.
+    pub fn require(&self, names: &[&str]) {
+        for name in names {
+            assert!(self.of(name) > 0, "the seeds never cause \"{name}\"");
+        }
     }
 }
 
@@ -36,10 +46,35 @@ impl std::fmt::Display for Tally {
 }
 
 /// The seeds that a variable names as `from..to`.
-pub fn seeds_in(variable: &str) -> Option<std::ops::Range<u64>> {
+pub fn seeds_in(variable: &str) -> Option<Range<u64>> {
     let text = std::env::var(variable).ok()?;
     let (from, to) = text.split_once("..").unwrap_or_else(|| panic!("{variable} is from..to"));
     Some(from.parse().expect("a number")..to.parse().expect("a number"))
+}
+
+/// The number in a variable of the environment.
+pub fn number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("the variable is a number"))
+}
+
+/// So many seeds, from `TIDEGATE_SEED` on.
+pub fn first(count: u64) -> Range<u64> {
+    let first = number("TIDEGATE_SEED", 1);
+    first..first + count
+}
+
+/// A panic becomes an error.
+pub fn catch<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        Err(format!("panic: {}", text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("?")))
+    })
+}
+
+/// Runs a simulation whose checks panic.
+pub fn run_all(seeds: impl Iterator<Item = u64> + Send, run: impl Fn(u64) -> Tally + Sync) -> Tally {
+    let one = |seed, ()| catch(|| Ok(run(seed))).map_err(|what| format!("seed {seed}: {what}"));
+    on_all_cores(seeds.map(|seed| (seed, ())), || true, one)
 }
 
 /// Runs the seeds while `goes_on`, and until [`FAILURES_MAX`] of them have failed.

@@ -4,21 +4,18 @@
 //! The models make no exception for it. While the right file is missing, the queues are read from copies of
 //! both files.
 
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use tidegate_model::limits::{Limits, QueueDef, QueueLimits, QueueRule};
-use tidegate_store::simulation::{BacklogLocation, CutStyle, Fill, InlineStore, Sabotage, SimMedia};
-use tidegate_store::{BacklogOptions, Media, StoreError, StoreOptions};
+use tidegate_store::simulation::{CutStyle, SimMedia};
 
 use super::action::{Action, Pace, Step};
-use super::gateway::{Scale, options};
+use super::gateway::Scale;
 use super::world::World;
-use crate::kit::Random;
-use crate::kit::Verdict;
+use crate::kit::card::Card;
+use crate::kit::disk::Disks;
+use crate::kit::{Random, Verdict};
 
-/// The name of the file in the configuration.
-const NAME: &str = "card";
 /// Named queues whose backlogs are there.
 const QUEUES: [&str; 3] = ["work", "brief", "dead"];
 /// Patterns for two of the queues of `transactions`, whose backlogs are there.
@@ -56,128 +53,11 @@ pub enum CardAction {
     SpaceBack,
 }
 
-#[derive(Debug, Default)]
-struct Inside {
-    is_mounted: bool,
-    file: Option<Arc<SimMedia>>,
-}
-
-/// The mount point where the gateway looks for its file.
-#[derive(Debug)]
-pub struct Slot {
-    inside: Mutex<Inside>,
-    /// The power fails on all disks at once.
-    power: Arc<SimMedia>,
-}
-
-impl Slot {
-    fn inside(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap()
-    }
-
-    pub fn file(&self) -> Option<Arc<SimMedia>> {
-        self.inside().file.clone()
-    }
-
-    fn put(&self, is_mounted: bool, file: Option<Arc<SimMedia>>) {
-        if let Some(file) = &file {
-            file.share_power_of(&self.power);
-            file.put_in_place(true);
-        }
-        *self.inside() = Inside { is_mounted, file };
-    }
-}
-
-impl BacklogLocation for Slot {
-    fn path(&self) -> PathBuf {
-        "/card/backlog.db".into()
-    }
-
-    fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError> {
-        Ok(self.file().map(|file| file as Arc<dyn Media>))
-    }
-
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
-        let made = Arc::new(SimMedia::default());
-        made.share_power_of(&self.power);
-        let media: Arc<dyn Media> = made.clone();
-        fill(&media)?;
-        // It has its name only once it is complete.
-        media.sync_data().map_err(|source| StoreError::Io { what: "give the file its name", source })?;
-        self.inside().file = Some(made);
-        Ok(media)
-    }
-
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
-        self.make(fill).map(|_| "/card/backlog.db.damaged-1".into())
-    }
-
-    fn is_elsewhere(&self) -> bool {
-        self.inside().is_mounted
-    }
-}
-
-pub struct Card {
-    pub slot: Arc<Slot>,
-    /// The file that the gateway used last, which holds its messages.
-    pub right: Option<Arc<SimMedia>>,
-    copy: Option<Arc<SimMedia>>,
-    capacity: Option<u64>,
-}
-
 impl Card {
-    pub fn new(power: &Arc<SimMedia>) -> Self {
-        let slot = Arc::new(Slot { inside: Mutex::default(), power: power.clone() });
-        slot.put(true, None);
-        Self { slot, right: None, copy: None, capacity: None }
-    }
-
-    /// Prepares the card for the next process: `left` gives what survives of each file.
-    pub fn renew(&mut self, power: &Arc<SimMedia>, mut left: impl FnMut(&SimMedia) -> SimMedia) {
-        let Inside { is_mounted, file } = std::mem::take(&mut *self.slot.inside());
-        let is_right = is_same(file.as_ref(), self.right.as_ref());
-        let mut renewed = |file: &Arc<SimMedia>| Arc::new(left(file));
-        self.right = self.right.as_ref().map(&mut renewed);
-        let file = if is_right { self.right.clone() } else { file.as_ref().map(&mut renewed) };
-        self.slot = Arc::new(Slot { inside: Mutex::default(), power: power.clone() });
-        self.slot.put(is_mounted, file);
-        self.set_capacity(self.capacity);
-    }
-
-    fn set_capacity(&mut self, capacity: Option<u64>) {
-        self.capacity = capacity;
-        if let Some(file) = self.slot.file() {
-            file.set_capacity(capacity);
-        }
-    }
-
-    /// The gateway has opened the file in the slot.
-    pub fn is_in_use(&mut self) {
-        let file = self.slot.file();
-        if !is_same(file.as_ref(), self.right.as_ref())
-            && let Some(other) = std::mem::replace(&mut self.right, file)
-        {
-            // The replaced file may be put back later.
-            self.copy = Some(other);
-        }
-    }
-
-    fn is_there(&self) -> bool {
-        is_same(self.slot.file().as_ref(), self.right.as_ref())
-    }
-
-    /// Replaces the file in the slot.
-    fn put(&mut self, is_mounted: bool, file: Option<Arc<SimMedia>>) {
-        if let Some(before) = self.slot.file() {
-            before.put_in_place(false);
-        }
-        self.slot.put(is_mounted, file);
-    }
-
     /// Returns the name of an event to count.
-    fn handle(&mut self, card_action: CardAction, scale: Scale, random: &mut Random) -> Option<&'static str> {
+    fn handle(&mut self, action: CardAction, scale: Scale, random: &mut Random) -> Option<&'static str> {
         let file = self.slot.file();
-        match card_action {
+        match action {
             CardAction::PullOut => return self.pull_out(random),
             CardAction::Unmount => self.put(false, None),
             CardAction::BringBack => self.bring_back(),
@@ -213,17 +93,6 @@ impl Card {
         self.right = Some(Arc::new(left));
         Some("card: pulled out")
     }
-
-    /// The right file is back, with room on its disk, and nothing fails there.
-    pub fn bring_back(&mut self) {
-        if !self.is_there() {
-            self.put(true, self.right.clone());
-        }
-        self.set_capacity(None);
-        if let Some(file) = self.slot.file() {
-            file.stop_failing();
-        }
-    }
 }
 
 /// What a removed file holds: all that was synced, and some of the rest.
@@ -232,48 +101,14 @@ fn synced(file: &SimMedia, random: &mut Random) -> SimMedia {
     file.after_power_cut(style, &mut || random.next())
 }
 
-fn is_same(one: Option<&Arc<SimMedia>>, other: Option<&Arc<SimMedia>>) -> bool {
-    match (one, other) {
-        (Some(one), Some(other)) => Arc::ptr_eq(one, other),
-        (one, other) => one.is_none() && other.is_none(),
-    }
-}
-
-/// What a gateway starts with.
-#[derive(Clone)]
-pub struct Disks {
-    pub own: Arc<SimMedia>,
-    pub card: Option<Arc<Slot>>,
-    /// The file that belongs into the slot.
-    pub right: Option<Arc<SimMedia>>,
-}
-
-impl From<Arc<SimMedia>> for Disks {
-    fn from(own: Arc<SimMedia>) -> Self {
-        Self { own, card: None, right: None }
-    }
-}
-
-impl Disks {
-    /// The store's options with the file for backlogs.
-    pub fn options(&self, scale: Scale) -> StoreOptions {
-        let one = |slot: &Arc<Slot>| BacklogOptions {
-            name: NAME.into(),
-            place: slot.clone(),
-            disk_bytes_max: None,
-        };
-        StoreOptions { backlogs: self.card.iter().map(one).collect(), ..options(scale) }
-    }
-
-    /// Copies of both files, with the right one in the slot.
-    pub fn whole(&self) -> Self {
-        let own = Arc::new(self.own.after_kill());
-        own.set_capacity(None);
-        let mut card = Card::new(&own);
-        card.right = self.right.as_ref().map(|right| Arc::new(right.after_kill()));
-        card.bring_back();
-        Self { own, card: Some(card.slot), right: None }
-    }
+/// Copies of both files, with the right one in the slot.
+pub fn with_right_file(disks: &Disks) -> Disks {
+    let mut copy = Disks::holding(disks.own.after_kill(), disks.options.clone());
+    copy.own.set_capacity(None);
+    let card = copy.add_card();
+    card.right = disks.card.as_ref().and_then(|card| Some(Arc::new(card.right.as_ref()?.after_kill())));
+    card.bring_back();
+    copy
 }
 
 /// Some queues have their backlogs on the card.
@@ -292,13 +127,10 @@ pub fn place_queues(limits: &mut Limits) {
 fn other(scale: Scale) -> Arc<SimMedia> {
     static OTHER: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
     let image = OTHER[usize::from(scale == Scale::Large)].get_or_init(|| {
-        let own = Arc::new(SimMedia::holding(super::world::fresh(scale)));
-        let card = Card::new(&own);
-        let disks = Disks { own: own.clone(), card: Some(card.slot.clone()), right: None };
-        let opened = InlineStore::open(own, &disks.options(scale), Sabotage::default());
-        let (store, _) = opened.expect("a new store opens");
-        store.close().expect("and closes");
-        card.slot.file().expect("it has made a file").image()
+        let mut disks = scale.disks();
+        let slot = disks.add_card().slot.clone();
+        disks.open().unwrap().0.close().unwrap();
+        slot.file().expect("the store has made a file").image()
     });
     Arc::new(SimMedia::holding(image.clone()))
 }
@@ -336,34 +168,25 @@ fn card_action(random: &mut Random) -> CardAction {
 }
 
 impl World {
-    pub(super) fn disks(&self) -> Disks {
-        let card = self.card.as_ref();
-        Disks {
-            own: self.media.clone(),
-            card: card.map(|card| card.slot.clone()),
-            right: card.and_then(|card| card.right.clone()),
-        }
-    }
-
-    pub(super) fn handle_card(&mut self, card_action: CardAction) -> Verdict {
-        if let CardAction::Use(is_used) = card_action {
+    pub(super) fn handle_card(&mut self, action: CardAction) -> Verdict {
+        if let CardAction::Use(is_used) = action {
             self.setup.has_card = is_used;
-            self.card.get_or_insert_with(|| Card::new(&self.media));
+            self.disks.add_card();
             return self.restart();
         }
         let scale = self.setup.scale;
-        let Self { card: Some(card), random, tally, .. } = self else { return Ok(()) };
-        if let Some(what) = card.handle(card_action, scale, random) {
-            tally.count(what, 1);
+        let Some(card) = &mut self.disks.card else { return Ok(()) };
+        if let Some(what) = card.handle(action, scale, &mut self.random) {
+            self.tally.count(what, 1);
         }
         Ok(())
     }
 
     /// Notes whether the gateway has opened a backlog file since the last call.
     pub(super) fn watch_card(&mut self) {
-        let (Some(card), Some(gateway)) = (&mut self.card, &mut self.gateway) else { return };
+        let (Some(card), Some(gateway)) = (&mut self.disks.card, &mut self.gateway) else { return };
         if gateway.store.took_up_backlog() {
-            card.is_in_use();
+            card.note_opened();
             self.tally.count("card: taken up", 1);
         }
         let file = card.slot.file();
@@ -374,7 +197,7 @@ impl World {
     }
 
     pub(super) fn count_card(&mut self) {
-        let Some(gateway) = self.gateway.as_ref().filter(|_| self.card.is_some()) else { return };
+        let Some(gateway) = self.gateway.as_ref().filter(|_| self.disks.card.is_some()) else { return };
         for status in gateway.store.backlogs() {
             let waits = status.away.is_some() && status.queues > 0;
             self.tally.count("card: steps with messages away", u64::from(waits));

@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tidegate_model::api::{ClientCommand, ConnId};
-use tidegate_model::time::Now;
 use tidegate_mqtt::PacketType;
 
 use super::action::Draft;
-use super::packets::{self, Incoming, LastWill, Outgoing, RECEIVE_MAX};
-use super::payload::{number, payload};
+use super::packets::{self, Incoming, Outgoing, RECEIVE_MAX};
 use super::roles::{BRIDGE, BRIDGE_FILTER, QUEUE_CONSUMER, ROLES, Role, is_durable};
 use super::topics::{Arrival, Number, TopicModel};
 use super::wire::Wire;
-use crate::kit::Random;
-use crate::kit::Verdict;
+use crate::kit::commands::{number, payload};
+use crate::kit::mqtt::{self, Publish};
+use crate::kit::{Random, Verdict};
 
 /// Messages that a client has in flight.
 const WINDOW: usize = 8;
@@ -116,17 +115,15 @@ impl Client {
         format!("{}: {:?}, {} waiting", self.role.name, self.in_flight, self.backlog.len())
     }
 
-    fn write(&mut self, packet: &Outgoing, now: Now) {
+    fn write(&mut self, packet: &Outgoing) {
         let Some(conn) = &mut self.conn else { return };
         if conn.wire.ended {
             return;
         }
         if self.number == BRIDGE {
-            conn.commands.push_back(packet.command(&self.role, now));
+            conn.commands.push_back(packet.command(&self.role));
         } else {
-            let mut bytes = vec![];
-            packet.encode(&self.role, &mut bytes);
-            conn.wire.up.extend(bytes);
+            conn.wire.up.extend(packet.encode(&self.role));
         }
     }
 
@@ -142,14 +139,7 @@ impl Client {
     }
 
     /// Sends CONNECT on a new connection.
-    pub fn connect(
-        &mut self,
-        id: ConnId,
-        clean: bool,
-        random: &mut Random,
-        model: &mut TopicModel,
-        now: Now,
-    ) {
+    pub fn connect(&mut self, id: ConnId, clean: bool, random: &mut Random, model: &mut TopicModel) {
         // Before MQTT 5.0 a clean session also ends with the connection. Other roles cover that.
         let clean = clean && self.role.version.is_v5() && self.number != QUEUE_CONSUMER;
         // A client keeps its side of a session no longer than the gateway.
@@ -171,10 +161,12 @@ impl Client {
             let draft = Draft { topic: topic.clone(), qos, retain: false, len: 20, expiry: None };
             let n = model.publish(self.number, &draft);
             self.will = Some(n);
-            let delay = if self.role.version.is_v5() && random.chance(2) { WILL_DELAY_SECS } else { 0 };
-            LastWill { topic, payload: payload(n, draft.len), qos, delay }
+            let is_delayed = self.role.version.is_v5() && random.chance(2);
+            let properties =
+                if is_delayed { mqtt::seconds(mqtt::WILL_DELAY, WILL_DELAY_SECS) } else { Vec::new() };
+            Publish { topic, payload: payload(n, draft.len), qos, retain: false, properties }
         });
-        self.write(&Outgoing::Connect { clean, will }, now);
+        self.write(&Outgoing::Connect { clean, will });
     }
 
     /// The connection is gone. A will may follow, unless a new connection comes first.
@@ -199,9 +191,9 @@ impl Client {
         self.received.clear();
     }
 
-    pub fn disconnect(&mut self, now: Now) {
+    pub fn disconnect(&mut self) {
         let open = self.is_open();
-        self.write(&Outgoing::Disconnect, now);
+        self.write(&Outgoing::Disconnect);
         let will = self.will.take();
         self.cancelling = will.filter(|_| open);
     }
@@ -213,19 +205,19 @@ impl Client {
         self.lose(model);
     }
 
-    pub fn publish(&mut self, draft: &Draft, model: &mut TopicModel, now: Now) {
+    pub fn publish(&mut self, draft: &Draft, model: &mut TopicModel) {
         if draft.qos == 0 {
             if self.is_open() && self.backlog.is_empty() {
                 let n = model.publish(self.number, draft);
-                self.send(n, 0, false, model, now);
+                self.send(n, 0, false, model);
             }
         } else if self.backlog.len() < BACKLOG_MAX {
             self.backlog.push_back(draft.clone());
-            self.drain_backlog(model, now);
+            self.drain_backlog(model);
         }
     }
 
-    fn drain_backlog(&mut self, model: &mut TopicModel, now: Now) {
+    fn drain_backlog(&mut self, model: &mut TopicModel) {
         while self.is_open()
             && self.in_flight.len() < WINDOW
             && let Some(draft) = self.backlog.pop_front()
@@ -233,33 +225,38 @@ impl Client {
             let n = model.publish(self.number, &draft);
             let id = self.next_id();
             self.in_flight.push_back(InFlight { id, n, released: false });
-            self.send(n, id, false, model, now);
+            self.send(n, id, false, model);
         }
     }
 
-    fn send(&mut self, n: Number, id: u16, dup: bool, model: &TopicModel, now: Now) {
+    fn send(&mut self, n: Number, id: u16, dup: bool, model: &TopicModel) {
         let Some(sent) = model.sent(n) else { return };
         let draft = sent.draft.clone();
         let payload = if draft.len == 0 { vec![] } else { payload(n, draft.len) };
         let Draft { topic, qos, retain, expiry, .. } = draft;
-        self.write(&Outgoing::Publish { id, topic, payload, qos, retain, dup, expiry }, now);
+        let properties = expiry.map_or(Vec::new(), |secs| mqtt::seconds(mqtt::MESSAGE_EXPIRY, secs));
+        self.write(&Outgoing::Publish {
+            id,
+            dup,
+            message: Publish { topic, payload, qos, retain, properties },
+        });
     }
 
-    pub fn subscribe(&mut self, filter: &str, qos: u8, model: &mut TopicModel, now: Now) {
+    pub fn subscribe(&mut self, filter: &str, qos: u8, model: &mut TopicModel) {
         if self.is_open() {
             let id = self.next_id();
             model.subscribing(self.number, filter, qos);
             self.request(id, Request::Subscribe(filter.to_owned()));
-            self.write(&Outgoing::Subscribe { id, filter: filter.to_owned(), qos }, now);
+            self.write(&Outgoing::Subscribe { id, filter: filter.to_owned(), qos });
         }
     }
 
-    pub fn unsubscribe(&mut self, filter: &str, model: &mut TopicModel, now: Now) {
+    pub fn unsubscribe(&mut self, filter: &str, model: &mut TopicModel) {
         if self.is_open() {
             let id = self.next_id();
             model.unsubscribing(self.number, filter);
             self.request(id, Request::Unsubscribe(filter.to_owned()));
-            self.write(&Outgoing::Unsubscribe { id, filter: filter.to_owned() }, now);
+            self.write(&Outgoing::Unsubscribe { id, filter: filter.to_owned() });
         }
     }
 
@@ -273,13 +270,13 @@ impl Client {
     }
 
     /// Acknowledges what was withheld.
-    pub fn settle(&mut self, now: Now) {
+    pub fn settle(&mut self) {
         self.holding = false;
         let withheld = self.conn.as_mut().map(|conn| std::mem::take(&mut conn.withheld)).unwrap_or_default();
-        withheld.into_iter().for_each(|(kind, id)| self.acknowledge(kind, id, now));
+        withheld.into_iter().for_each(|(kind, id)| self.acknowledge(kind, id));
     }
 
-    fn acknowledge(&mut self, kind: PacketType, id: u16, now: Now) {
+    fn acknowledge(&mut self, kind: PacketType, id: u16) {
         if let Some(conn) = &mut self.conn {
             if self.holding {
                 return conn.withheld.push((kind, id));
@@ -288,17 +285,17 @@ impl Client {
                 conn.unacked.remove(&id);
             }
         }
-        self.write(&Outgoing::Ack(kind, id), now);
+        self.write(&Outgoing::Ack(kind, id));
     }
 
     /// Reads everything that has arrived.
-    pub fn read(&mut self, model: &mut TopicModel, now: Now) -> Verdict {
+    pub fn read(&mut self, model: &mut TopicModel) -> Verdict {
         let Some(conn) = &mut self.conn else { return Ok(()) };
         let mut input = conn.wire.take_input();
         let mut at = 0;
         while let Some((incoming, used)) = packets::decode(self.role.version, &input[at..])? {
             at += used;
-            self.handle(incoming, model, now)?;
+            self.handle(incoming, model)?;
         }
         input.drain(..at);
         if let Some(conn) = &mut self.conn {
@@ -307,18 +304,18 @@ impl Client {
         Ok(())
     }
 
-    pub fn handle(&mut self, incoming: Incoming, model: &mut TopicModel, now: Now) -> Verdict {
+    pub fn handle(&mut self, incoming: Incoming, model: &mut TopicModel) -> Verdict {
         match incoming {
-            Incoming::Connack { reason: 0, present } => self.connected(present, model, now)?,
+            Incoming::Connack { reason: 0, present } => self.connected(present, model)?,
             Incoming::Connack { .. } | Incoming::Other => {}
             Incoming::Publish { id, topic, payload, qos, retain, dup } => {
-                self.arrived(id, &topic, &payload, (qos, retain, dup), model, now)?;
+                self.arrived(id, &topic, &payload, (qos, retain, dup), model)?;
             }
             Incoming::Ack(PacketType::Pubrel, id, _) => {
                 self.received.remove(&id);
-                self.acknowledge(PacketType::Pubcomp, id, now);
+                self.acknowledge(PacketType::Pubcomp, id);
             }
-            Incoming::Ack(kind, id, reason) => self.answered(kind, id, reason, model, now)?,
+            Incoming::Ack(kind, id, reason) => self.answered(kind, id, reason, model)?,
             Incoming::Suback(id, code) => {
                 let request = self.conn.as_mut().and_then(|conn| conn.requests.remove(&id));
                 if let Some(Request::Subscribe(filter)) = request {
@@ -332,11 +329,11 @@ impl Client {
                 }
             }
         }
-        self.drain_backlog(model, now);
+        self.drain_backlog(model);
         Ok(())
     }
 
-    fn connected(&mut self, present: bool, model: &mut TopicModel, now: Now) -> Verdict {
+    fn connected(&mut self, present: bool, model: &mut TopicModel) -> Verdict {
         let Some(conn) = &mut self.conn else { return Ok(()) };
         conn.open = true;
         // MQTT 3.1 has no Session Present flag, so its roles keep no session.
@@ -347,26 +344,19 @@ impl Client {
         let again: Vec<InFlight> = self.in_flight.iter().copied().collect();
         for message in again {
             if message.released {
-                self.write(&Outgoing::Ack(PacketType::Pubrel, message.id), now);
+                self.write(&Outgoing::Ack(PacketType::Pubrel, message.id));
             } else {
                 model.publish_again(message.n);
-                self.send(message.n, message.id, true, model, now);
+                self.send(message.n, message.id, true, model);
             }
         }
         if self.number == BRIDGE {
-            self.subscribe(BRIDGE_FILTER, 2, model, now);
+            self.subscribe(BRIDGE_FILTER, 2, model);
         }
         Ok(())
     }
 
-    fn answered(
-        &mut self,
-        kind: PacketType,
-        id: u16,
-        reason: u8,
-        model: &mut TopicModel,
-        now: Now,
-    ) -> Verdict {
+    fn answered(&mut self, kind: PacketType, id: u16, reason: u8, model: &mut TopicModel) -> Verdict {
         let name = self.role.name;
         let Some(at) = self.in_flight.iter().position(|message| message.id == id) else {
             return Err(format!("{name} got {kind:?} {id} for nothing"));
@@ -379,10 +369,10 @@ impl Client {
                     self.in_flight.remove(at);
                 } else {
                     self.in_flight[at].released = true;
-                    self.write(&Outgoing::Ack(PacketType::Pubrel, id), now);
+                    self.write(&Outgoing::Ack(PacketType::Pubrel, id));
                 }
             }
-            PacketType::Pubrec => self.write(&Outgoing::Ack(PacketType::Pubrel, id), now),
+            PacketType::Pubrec => self.write(&Outgoing::Ack(PacketType::Pubrel, id)),
             PacketType::Pubcomp if message.released => {
                 self.in_flight.remove(at);
             }
@@ -402,7 +392,6 @@ impl Client {
         payload: &[u8],
         (qos, retain, dup): (u8, bool, bool),
         model: &mut TopicModel,
-        now: Now,
     ) -> Verdict {
         let name = self.role.name;
         let n = number(payload).unwrap_or(0);
@@ -427,10 +416,10 @@ impl Client {
         model.arrived(self.number, &Arrival { topic, payload, qos, retain, again, same_connection })?;
         match qos {
             0 => {}
-            1 => self.acknowledge(PacketType::Puback, id, now),
+            1 => self.acknowledge(PacketType::Puback, id),
             _ => {
                 self.received.insert(id, n);
-                self.acknowledge(PacketType::Pubrec, id, now);
+                self.acknowledge(PacketType::Pubrec, id);
             }
         }
         Ok(())

@@ -3,8 +3,7 @@
 use super::action::Pace;
 use super::roles::{CLIENTS, READER};
 use super::world::World;
-use crate::kit::Random;
-use crate::kit::Verdict;
+use crate::kit::{Random, Verdict};
 
 /// Rounds in which any answer has come.
 const ANSWER_ROUNDS_MAX: usize = 60;
@@ -20,10 +19,10 @@ impl World {
         self.random = Random(0xf1_4151);
         self.model.step += 1;
         self.give_space();
-        self.media.stop_failing();
-        self.media.keep_power();
+        self.disks.own.stop_failing();
+        self.disks.own.keep_power();
         self.restart()?;
-        if let Some(card) = &mut self.card {
+        if let Some(card) = &mut self.disks.card {
             card.bring_back();
             self.restart()?;
         }
@@ -75,9 +74,8 @@ impl World {
                 self.round(Pace::Full)?;
             }
         }
-        let now = self.gateway().now();
         self.clients[READER].retained.clear();
-        self.clients[READER].subscribe("r/#", 1, &mut self.model, now);
+        self.clients[READER].subscribe("r/#", 1, &mut self.model);
         for _ in 0..ANSWER_ROUNDS_MAX {
             self.round(Pace::Full)?;
         }

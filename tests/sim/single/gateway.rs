@@ -2,30 +2,31 @@
 //! sockets and threads.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use tidegate_broker::Broker;
 use tidegate_model::limits::{Hold, Limits, Overflow, QueueLimits, QueueRule};
 use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::message::Message;
-use tidegate_model::storage::{PageRequest, QueueId, Recovered, RecoveredQueue, Space, StoreEvent};
+use tidegate_model::storage::{QueueId, Recovered, Space};
 use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
 use tidegate_net::hub::Hub;
-use tidegate_store::simulation::{InlineStore, Sabotage};
-use tidegate_store::{StoreError, StoreOptions};
+use tidegate_store::StoreOptions;
+use tidegate_store::simulation::{InlineStore, SimMedia};
 
 use super::action::Pace;
-use super::card::{self, Disks};
+use super::card;
 use super::jobs::JOBS_FROM;
 use super::jobs::audit::StoredJobs;
 use super::jobs::transaction::PREPARED_TIMEOUT_SECS;
-use super::payload::number;
 use super::queues;
 use super::roles::{BOUNDED_MESSAGES_MAX, LOSSY_MESSAGES_MAX};
 use super::rules::rules;
 use super::topics::Number;
-use crate::kit::Verdict;
+use crate::kit::commands::number;
+use crate::kit::disk::{self, Disks, NotStarted};
+use crate::kit::{Verdict, hub};
 
 /// How long a batch that nobody waits for may linger, in microseconds.
 const LINGER_MICROS: u64 = 500_000;
@@ -48,6 +49,15 @@ impl Scale {
     /// The factor for all limits that bound a single message.
     pub fn factor(self) -> u32 {
         if self == Scale::Large { 20 } else { 1 }
+    }
+
+    /// Disks with an empty store for the limits of this scale.
+    pub fn disks(self) -> Disks {
+        static EMPTY: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
+        // So few that selectors cause segments to be repacked.
+        let options = StoreOptions { settled_runs_max: 4, ..disk::options(&limits(self)) };
+        let image = EMPTY[self as usize].get_or_init(|| Disks::new(options.clone()).own.image());
+        Disks::holding(SimMedia::holding(image.clone()), options)
     }
 }
 
@@ -89,13 +99,6 @@ pub fn limits(scale: Scale) -> Limits {
     }
 }
 
-/// The store's options for these limits.
-pub fn options(scale: Scale) -> StoreOptions {
-    let options = StoreOptions::new(PathBuf::from("simulated"), &limits(scale));
-    // So few that selectors cause segments to be repacked.
-    StoreOptions { settled_runs_max: 4, ..options }
-}
-
 /// How the gateway is configured.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Setup {
@@ -120,20 +123,11 @@ pub struct Gateway {
     pub store: InlineStore,
     timeline: Timeline,
     pub mono: u64,
-    pub failed: Option<String>,
-    events: Vec<StoreEvent>,
+    pub failure: Option<String>,
     waiting_since: Option<u64>,
     disk_checked_at: u64,
     /// Memory taken from the pools to fill them.
     _charges: Vec<Charge>,
-}
-
-/// Why a gateway did not start.
-pub enum NotStarted {
-    /// The power failed meanwhile, or the disk did.
-    Store(StoreError),
-    /// A check has failed.
-    Bad(String),
 }
 
 /// What the store held at the start.
@@ -182,17 +176,15 @@ fn content(
 impl Gateway {
     /// Opens the store, compares its counters with a full scan, and restores the broker.
     pub fn start(
-        disks: impl Into<Disks>,
-        sabotage: Sabotage,
+        disks: &Disks,
         clocks: Start,
         seed: u64,
         setup: Setup,
     ) -> Result<(Self, Content), NotStarted> {
-        let disks = disks.into();
-        let (mut store, recovered) = open(&disks, sabotage, setup.scale)?;
+        let (mut store, recovered) = disks.open().map_err(NotStarted::Store)?;
         let scanned = match scan(&mut store, &recovered)? {
             Some(all) => all,
-            None => scan_whole(&disks, setup.scale)?,
+            None => scan_copies(disks)?,
         };
         let retained = retained(&recovered)?;
         let moving = moving(&recovered);
@@ -229,15 +221,13 @@ impl Gateway {
         }
         let charges = if setup.has_full_pools { fill_pools(&broker) } else { Vec::new() };
         let hub = Hub::new(broker, limits.clone());
-        let events = vec![];
         let gateway = Self {
             limits,
             hub,
             store,
             timeline,
             mono: 0,
-            failed: None,
-            events,
+            failure: None,
             waiting_since: None,
             disk_checked_at: 0,
             _charges: charges,
@@ -265,15 +255,10 @@ impl Gateway {
     /// Hands the round's operations to the store, then the page requests.
     pub fn submit(&mut self) {
         let now = self.now();
-        if let Some(batch) = self.hub.take_batch(now) {
-            self.store.submit(batch);
-        }
-        self.hub.set_store_backlog(self.store.pending_memory());
+        hub::submit(&mut self.hub, &mut self.store, now);
         if self.hub.take_hurry() {
             self.store.hurry();
         }
-        let loads: Vec<PageRequest> = self.hub.take_loads().collect();
-        loads.into_iter().for_each(|request| self.store.load(request));
     }
 
     /// Submits the batch if it is large.
@@ -327,16 +312,7 @@ impl Gateway {
     /// Carries the store's answers to the broker.
     pub fn handle_store_events(&mut self) {
         let now = self.now();
-        let mut events = std::mem::take(&mut self.events);
-        self.store.poll_events(&mut events);
-        for event in events.drain(..) {
-            if let StoreEvent::Failed(reason) = &event {
-                self.failed = Some(reason.clone());
-            }
-            self.hub.store_event(event, now);
-        }
-        self.events = events;
-        self.hub.finish_turn(now);
+        hub::handle_store_events(&mut self.hub, &self.store, &mut self.failure, now);
     }
 
     /// Checks the memory bounds and the broker's counters.
@@ -391,10 +367,6 @@ fn retained(recovered: &Recovered) -> Result<BTreeMap<String, Number>, NotStarte
     Ok(all)
 }
 
-fn open(disks: &Disks, sabotage: Sabotage, scale: Scale) -> Result<(InlineStore, Recovered), NotStarted> {
-    InlineStore::open(disks.own.clone(), &disks.options(scale), sabotage).map_err(NotStarted::Store)
-}
-
 /// Messages by their queues.
 type Scanned = BTreeMap<QueueId, Vec<Number>>;
 
@@ -402,8 +374,11 @@ type Scanned = BTreeMap<QueueId, Vec<Number>>;
 fn scan(store: &mut InlineStore, recovered: &Recovered) -> Result<Option<Scanned>, NotStarted> {
     let (mut all, mut is_unavailable) = (BTreeMap::new(), false);
     for queue in &recovered.queues {
-        match scan_queue(store, queue)? {
-            Some(numbers) => drop(all.insert(queue.queue, numbers)),
+        match disk::read_queue(store, queue)? {
+            // The deletion of a retained value has no number.
+            Some(read) => {
+                drop(all.insert(queue.queue, read.iter().filter_map(|one| number(one.payload())).collect()))
+            }
             None => is_unavailable = true,
         }
     }
@@ -411,59 +386,8 @@ fn scan(store: &mut InlineStore, recovered: &Recovered) -> Result<Option<Scanned
 }
 
 /// The same on copies of all files, with the missing one put back.
-fn scan_whole(disks: &Disks, scale: Scale) -> Result<Scanned, NotStarted> {
-    let (mut store, recovered) = open(&disks.whole(), Sabotage::default(), scale)?;
+fn scan_copies(disks: &Disks) -> Result<Scanned, NotStarted> {
+    let (mut store, recovered) = card::with_right_file(disks).open().map_err(NotStarted::Store)?;
     scan(&mut store, &recovered)?
-        .ok_or_else(|| NotStarted::Bad(format!("the right file is not taken up: {:?}", store.backlogs())))
-}
-
-fn scan_queue(store: &mut InlineStore, queue: &RecoveredQueue) -> Result<Option<Vec<Number>>, NotStarted> {
-    let id = queue.queue.0;
-    let bad = |what: String| NotStarted::Bad(format!("queue {id}: {what}"));
-    let (mut numbers, mut found, mut last, mut from) = (vec![], (0, 0), 0, 1);
-    while from < queue.tail {
-        let request = PageRequest {
-            queue: queue.queue,
-            from,
-            bytes_max: 4000,
-            messages_max: 16,
-            probe: None,
-            is_browse: false,
-        };
-        let page = store.page(&request).map_err(NotStarted::Store)?;
-        if page.is_unavailable {
-            return Ok(None);
-        }
-        if page.next <= from {
-            return Err(bad(format!("a page from {from} leads to {}", page.next)));
-        }
-        for entry in &page.entries {
-            if entry.seq <= last || entry.seq < queue.head || entry.seq >= queue.tail {
-                return Err(bad(format!(
-                    "message {} after {last} in {}..{}",
-                    entry.seq, queue.head, queue.tail
-                )));
-            }
-            last = entry.seq;
-            found = (found.0 + 1, found.1 + u64::from(entry.message.size()));
-            // A retained topic's removal has no number.
-            numbers.extend(number(entry.message.payload()));
-        }
-        from = page.next;
-        if page.entries.is_empty() {
-            break;
-        }
-    }
-    if found != (queue.messages, queue.bytes) {
-        let told = (queue.messages, queue.bytes);
-        return Err(bad(format!("{told:?} messages and bytes are counted, {found:?} are there")));
-    }
-    Ok(Some(numbers))
-}
-
-#[test]
-fn what_was_promised_is_kept_when_the_pools_of_memory_are_used_up() {
-    use super::action::{steps, with_full_pools};
-    let tally = super::all((1..21).map(|n| (n, with_full_pools(steps(n, super::run::STEPS)))), || true);
-    assert!(tally.of("redelivered") > 0 && tally.of("jobs taken") > 0);
+        .ok_or_else(|| NotStarted::Bad(format!("the right file is not opened: {:?}", store.backlogs())))
 }

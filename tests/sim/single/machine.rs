@@ -1,9 +1,8 @@
 //! The clocks of the simulated machine, and the time by which the models judge expiry.
 
-use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Wall};
+use tidegate_model::time::{ClockState, Mono, Start, SystemDate, Wall};
 
-/// The date at the beginning of a run.
-pub const SYSTEM_START: u64 = DATE_MIN.0 + 400 * 86_400_000;
+use crate::kit::gateway::DATE_AT_START;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Machine {
@@ -41,11 +40,11 @@ impl Machine {
 
     /// The true time, plus jumps into the future that look like downtime. Each boot may add a millisecond.
     pub fn reference(&self) -> u64 {
-        SYSTEM_START + self.elapsed + self.excused + self.reboots
+        DATE_AT_START + self.elapsed + self.excused + self.reboots
     }
 
     pub fn system(&self) -> SystemDate {
-        let date = Wall((SYSTEM_START + self.elapsed).saturating_add_signed(self.error));
+        let date = Wall((DATE_AT_START + self.elapsed).saturating_add_signed(self.error));
         SystemDate { date, state: ClockState::Confirmed }
     }
 

@@ -2,7 +2,7 @@
 //! network. Two models know what was promised to whom: `topics` and `jobs`. See `../README.md`.
 
 mod action;
-pub mod card;
+mod card;
 mod client;
 mod finish;
 mod frames;
@@ -11,7 +11,6 @@ mod jobs;
 pub mod machine;
 mod network;
 mod packets;
-mod payload;
 mod queue_action;
 mod queues;
 mod roles;
@@ -21,7 +20,7 @@ mod topics;
 mod wire;
 mod work;
 mod worker;
-pub mod world;
+mod world;
 
 use std::time::{Duration, Instant};
 
@@ -82,7 +81,7 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
     let about_devices = FIXED.map(|n| (n, action::steps_about(Theme::Devices, n, STEPS)));
     let about_all = FIXED.map(|n| (n, action::steps(n, STEPS)));
     let tally = all(about_devices.chain(about_all), || true);
-    for name in [
+    tally.require(&[
         "power cuts during a checkpoint",
         "power cuts during recovery",
         "kills during a checkpoint",
@@ -113,24 +112,20 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
         "transactions without effect",
         "transactions timed out",
         "never written",
-    ] {
-        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
-    }
+    ]);
 }
 
 #[test]
 fn each_topic_keeps_what_its_rule_promises() {
     let tally = all(WITH_RULES.map(|n| (n, steps_with_rules(n))), || true);
-    for name in [
+    tally.require(&[
         "QoS 0 kept and forwarded",
         "acknowledged early and lost",
         "power cuts",
         "restarts",
         "never written",
         "steps with a full store",
-    ] {
-        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
-    }
+    ]);
 }
 
 #[test]
@@ -141,23 +136,32 @@ fn what_was_promised_is_kept_while_acknowledgements_are_held_automatically() {
         _ => action::steps_about(Theme::Devices, n, STEPS),
     };
     let tally = all(WITH_AUTO_HOLD.map(|n| (n, action::with_auto_hold(steps(n)))), || true);
-    for name in ["never written", "power cuts", "restarts", "redelivered"] {
-        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
-    }
+    tally.require(&["never written", "power cuts", "restarts", "redelivered"]);
 }
 
-/// Seeds with rules: half of them about devices alone.
+#[test]
+fn what_was_promised_is_kept_when_the_pools_of_memory_are_used_up() {
+    let tally = all((1..21).map(|n| (n, action::with_full_pools(action::steps(n, STEPS)))), || true);
+    tally.require(&["redelivered", "jobs taken"]);
+}
+
+/// Even seeds are about devices alone.
+fn steps_by_turns(n: u64) -> Vec<Step> {
+    if n.is_multiple_of(2) { action::steps_about(Theme::Devices, n, STEPS) } else { action::steps(n, STEPS) }
+}
+
 fn steps_with_rules(n: u64) -> Vec<Step> {
-    let about_devices = n.is_multiple_of(2);
-    let list =
-        if about_devices { action::steps_about(Theme::Devices, n, STEPS) } else { action::steps(n, STEPS) };
-    action::with_rules(list)
+    action::with_rules(steps_by_turns(n))
+}
+
+fn steps_with_card(n: u64) -> Vec<Step> {
+    card::with_card(steps_by_turns(n), n)
 }
 
 #[test]
 fn whatever_becomes_of_a_second_disk_costs_no_message() {
     let tally = all(WITH_CARD.map(|n| (n, steps_with_card(n))), || true);
-    for name in [
+    tally.require(&[
         "card: pulled out",
         "card: an older copy",
         "card: taken up",
@@ -165,19 +169,7 @@ fn whatever_becomes_of_a_second_disk_costs_no_message() {
         "card: steps with messages away",
         "card: steps with a full one",
         "power cuts during a checkpoint",
-    ] {
-        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
-    }
-}
-
-/// Seeds with a second disk: half of them about devices alone.
-fn steps_with_card(n: u64) -> Vec<Step> {
-    let list = if n.is_multiple_of(2) {
-        action::steps_about(Theme::Devices, n, STEPS)
-    } else {
-        action::steps(n, STEPS)
-    };
-    card::with_card(list, n)
+    ]);
 }
 
 /// Runs only with `TIDEGATE_SIM_SEEDS=from..to` or `TIDEGATE_SIM_SECONDS=n`. `TIDEGATE_SIM_RULES=1` adds

@@ -2,7 +2,7 @@
 
 use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
-use tidegate_net::hub::{Output, Turn};
+use tidegate_net::hub::Turn;
 use tidegate_net::origin::{Origin, PeerAddress};
 
 use super::action::Pace;
@@ -11,7 +11,7 @@ use super::roles::{BRIDGE, CLIENTS};
 use super::wire::Wire;
 use super::worker::WORKERS;
 use super::world::World;
-use crate::kit::Verdict;
+use crate::kit::{Verdict, hub};
 
 /// Bytes that a socket holds.
 const SOCKET_BYTES: usize = 1 << 10;
@@ -40,7 +40,7 @@ impl World {
             hub.open(Protocol::Mqtt, Origin::plain(PeerAddress::Local), now)
         };
         let Some(id) = id else { return };
-        self.clients[client].connect(id, clean, &mut self.random, &mut self.model, now);
+        self.clients[client].connect(id, clean, &mut self.random, &mut self.model);
         self.clients[client].holding = client == BRIDGE && self.black_hole;
     }
 
@@ -78,28 +78,26 @@ impl World {
         Ok(false)
     }
 
-    /// Restarts the gateway if the power or the store has failed.
+    /// Restarts the gateway if the power or the store has failure.
     fn check_failure(&mut self) -> Result<Option<bool>, String> {
-        let failed = self.gateway().failed.clone();
-        if !self.media.is_off() && failed.is_none() {
+        let failure = self.gateway().failure.clone();
+        if !self.disks.own.is_off() && failure.is_none() {
             return Ok(None);
         }
         let in_checkpoint = self.gateway().store.is_mid_fold();
-        if self.media.is_off() {
+        if self.disks.own.is_off() {
             self.tally.count("power cuts", 1);
             self.tally.count("power cuts during a checkpoint", u64::from(in_checkpoint));
         } else {
             self.tally.count("disk failures", 1);
-            if !self.media.has_failed_once() {
-                return Err(format!("the store failed on a good disk: {}", failed.unwrap_or_default()));
+            if !self.disks.own.has_failed_once() {
+                return Err(format!("the store failed on a good disk: {}", failure.unwrap_or_default()));
             }
             // The driver may still write once before it stops.
             self.write_all()?;
         }
-        let again = if self.media.is_off() { self.cut.again } else { 0 };
-        let media = self.media.clone();
+        let again = if self.disks.own.is_off() { self.cut.again } else { 0 };
         self.end_process()?;
-        self.media = media;
         // After a failed sync the page cache may hold what the disk does not. That is lost as in a power cut.
         self.lose_power();
         self.start(again)?;
@@ -201,8 +199,7 @@ impl World {
         if let Some(worker) = peer.checked_sub(CLIENTS) {
             return self.read_worker(worker);
         }
-        let now = self.gateway().now();
-        self.clients[peer].read(&mut self.model, now)
+        self.clients[peer].read(&mut self.model)
     }
 
     fn close(&mut self, peer: usize) -> Verdict {
@@ -222,28 +219,18 @@ impl World {
         };
         if peer == BRIDGE {
             while let Some(event) = self.gateway().hub.next_port_event(id) {
-                self.clients[BRIDGE].handle(packets::event(event), &mut self.model, now)?;
+                self.clients[BRIDGE].handle(packets::event(event), &mut self.model)?;
             }
             return Ok(());
         }
         let most = SOCKET_BYTES * self.setup.scale.factor() as usize;
         loop {
             let before = self.wire(peer).map_or(most, |wire| wire.down.len());
-            let room = most.saturating_sub(before);
-            let bytes: Vec<u8> = match self.gateway().hub.output(id) {
-                None => return Ok(()),
-                Some(Output::Single(bytes)) => bytes.iter().take(room).copied().collect(),
-                Some(Output::Many(slices)) => {
-                    slices.iter().flat_map(|slice| slice.iter()).take(room).copied().collect()
-                }
-            };
-            if bytes.is_empty() {
+            let Some(bytes) = hub::write(&mut self.gateway().hub, id, most.saturating_sub(before), now)
+            else {
                 return Ok(());
-            }
-            if let Some(wire) = self.wire(peer) {
-                wire.down.extend(&bytes);
-            }
-            self.gateway().hub.wrote(id, bytes.len(), now);
+            };
+            self.wire(peer).into_iter().for_each(|wire| wire.down.extend(&bytes));
         }
     }
 }

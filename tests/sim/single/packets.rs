@@ -3,54 +3,25 @@
 use std::num::NonZeroU16;
 
 use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnectRequest, Delivery, PublishOutcome, PublishRequest, ReplyTag,
-    SessionExpiry, SubscribeFilter, SubscribeOptions, SubscribeOutcome,
+    ClientCommand, ClientEvent, ConnectRequest, Delivery, SessionExpiry, SubscribeOutcome,
 };
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::time::Now;
-use tidegate_mqtt::packet::{self, Ack, Connect, Disconnect, Publish, Subscribe, Unsubscribe, Will};
-use tidegate_mqtt::{
-    DecodeLimits, Decoded, Encode, Packet, PacketId, PacketType, Property, ReasonCode, Version, decode_next,
-};
+use tidegate_model::message::Qos;
+use tidegate_mqtt::{DecodeLimits, Decoded, Packet, PacketId, PacketType, ReasonCode, Version, decode_next};
 
 use super::roles::Role;
+use crate::kit::commands;
+use crate::kit::mqtt::{self, Connect, Publish};
 
 /// Deliveries that a client takes at a time.
 pub const RECEIVE_MAX: u16 = 5;
 
 #[derive(Clone, Debug)]
-pub struct LastWill {
-    pub topic: String,
-    pub payload: Vec<u8>,
-    pub qos: u8,
-    pub delay: u32,
-}
-
-#[derive(Clone, Debug)]
 pub enum Outgoing {
-    Connect {
-        clean: bool,
-        will: Option<LastWill>,
-    },
-    Publish {
-        id: u16,
-        topic: String,
-        payload: Vec<u8>,
-        qos: u8,
-        retain: bool,
-        dup: bool,
-        expiry: Option<u32>,
-    },
+    Connect { clean: bool, will: Option<Publish> },
+    Publish { id: u16, dup: bool, message: Publish },
     Ack(PacketType, u16),
-    Subscribe {
-        id: u16,
-        filter: String,
-        qos: u8,
-    },
-    Unsubscribe {
-        id: u16,
-        filter: String,
-    },
+    Subscribe { id: u16, filter: String, qos: u8 },
+    Unsubscribe { id: u16, filter: String },
     Disconnect,
 }
 
@@ -64,134 +35,59 @@ pub enum Incoming {
     Other,
 }
 
-fn wire_qos(qos: u8) -> tidegate_mqtt::Qos {
-    tidegate_mqtt::Qos::from_bits(qos).expect("0 to 2")
-}
-
-fn wire_id(id: u16) -> PacketId {
-    PacketId::new(id).expect("never 0")
-}
-
 impl Outgoing {
-    pub fn encode(&self, role: &Role, out: &mut Vec<u8>) {
-        let version = role.version;
-        let encoded = match self {
-            Outgoing::Connect { clean, will } => return connect(role, *clean, will.as_ref(), out),
-            Outgoing::Publish { id, topic, payload, qos, retain, dup, expiry } => {
-                let properties = expiry.filter(|_| version.is_v5()).map(Property::MessageExpiryInterval);
-                let publish = Publish {
-                    dup: *dup,
-                    qos: wire_qos(*qos),
-                    retain: *retain,
-                    topic,
-                    packet_id: PacketId::new(*id),
-                    properties,
-                    payload,
-                };
-                publish.encode(version, out)
-            }
-            Outgoing::Ack(kind, id) => {
-                let ack = Ack { packet_id: wire_id(*id), reason: ReasonCode::Success, properties: () };
-                ack.encode_as(*kind, version, out)
-            }
-            Outgoing::Subscribe { id, filter, qos } => {
-                let options = packet::SubscribeOptions::with_qos(wire_qos(*qos));
-                let filters = [packet::SubscribeFilter { filter, options }];
-                Subscribe { packet_id: wire_id(*id), properties: (), filters }.encode(version, out)
-            }
-            Outgoing::Unsubscribe { id, filter } => {
-                let filters = [filter.as_str()];
-                Unsubscribe { packet_id: wire_id(*id), properties: (), filters }.encode(version, out)
-            }
-            Outgoing::Disconnect => {
-                Disconnect { reason: ReasonCode::Success, properties: () }.encode(version, out)
-            }
+    pub fn encode(&self, role: &Role) -> Vec<u8> {
+        let version = match role.version {
+            Version::V31 => 3,
+            Version::V311 => 4,
+            Version::V5 => 5,
         };
-        encoded.expect("it can be encoded");
+        match self {
+            Self::Connect { clean, will } => {
+                let mut properties = mqtt::receive_maximum(RECEIVE_MAX);
+                if role.expiry > 0 {
+                    properties.extend(mqtt::seconds(mqtt::SESSION_EXPIRY, role.expiry));
+                }
+                // Before MQTT 5.0 this flag also says that the session is to end.
+                let is_clean = *clean || (version < 5 && role.expiry == 0);
+                Connect { client: role.name, is_clean, properties, will: will.as_ref() }.encode(version)
+            }
+            Self::Publish { id, dup, message } => message.encode(*id, *dup, version),
+            Self::Ack(kind, id) => mqtt::ack(*kind as u8, *id),
+            Self::Subscribe { id, filter, qos } => mqtt::subscribe(*id, filter, *qos, version),
+            Self::Unsubscribe { id, filter } => mqtt::unsubscribe(*id, filter, version),
+            Self::Disconnect => mqtt::packet(mqtt::DISCONNECT, 0, &[]),
+        }
     }
 
-    /// The same as a command of the bridge.
-    pub fn command(&self, role: &Role, now: Now) -> ClientCommand {
-        let qos_of = |qos: u8| Qos::from_bits(qos).expect("0 to 2");
+    /// The same as a command of the bridge, which only receives messages.
+    pub fn command(&self, role: &Role) -> ClientCommand {
         match self {
-            Outgoing::Connect { clean, .. } => ClientCommand::Connect(Box::new(ConnectRequest {
-                client_id: role.name.into(),
-                clean_start: *clean,
-                expiry: SessionExpiry::Never,
-                receive_max: RECEIVE_MAX,
-                will: None,
-                internal: true,
-            })),
-            Outgoing::Publish { id, topic, payload, qos, retain, .. } => {
-                let head = MessageHead {
-                    qos: qos_of(*qos),
-                    retain: *retain,
-                    published: now.wall,
-                    ..MessageHead::default()
-                };
-                let message = Message::new(topic, payload, head);
-                ClientCommand::Publish(PublishRequest { tag: ReplyTag(*id), message })
+            Self::Connect { clean, .. } => {
+                let login = commands::login(role.name, SessionExpiry::Never, RECEIVE_MAX);
+                commands::connect(ConnectRequest { clean_start: *clean, ..login })
             }
-            Outgoing::Ack(kind, id) => {
-                let delivery = NonZeroU16::new(*id).expect("never 0");
+            Self::Ack(kind, id) => {
+                let delivery = NonZeroU16::new(*id).unwrap();
                 match kind {
-                    PacketType::Puback => ClientCommand::Settle { delivery, accepted: true },
+                    PacketType::Puback => commands::settle(delivery),
                     PacketType::Pubrec => ClientCommand::Received { delivery },
-                    PacketType::Pubrel => ClientCommand::Release { tag: ReplyTag(*id) },
                     _ => ClientCommand::Completed { delivery },
                 }
             }
-            Outgoing::Subscribe { id, filter, qos } => ClientCommand::Subscribe {
-                tag: ReplyTag(*id),
-                subscription_id: None,
-                filters: vec![SubscribeFilter {
-                    filter: filter.as_str().into(),
-                    options: SubscribeOptions { qos: qos_of(*qos), ..SubscribeOptions::default() },
-                }],
-            },
-            Outgoing::Unsubscribe { id, filter } => {
-                ClientCommand::Unsubscribe { tag: ReplyTag(*id), filters: vec![filter.as_str().into()] }
+            Self::Subscribe { id, filter, qos } => {
+                commands::subscribe(*id, &[filter], Qos::from_bits(*qos).unwrap())
             }
-            Outgoing::Disconnect => ClientCommand::Disconnect { with_will: false, expiry: None },
+            Self::Disconnect => ClientCommand::Disconnect { with_will: false, expiry: None },
+            Self::Publish { .. } | Self::Unsubscribe { .. } => {
+                unreachable!("no step has the bridge send {self:?}")
+            }
         }
     }
 }
 
-fn connect(role: &Role, clean: bool, will: Option<&LastWill>, out: &mut Vec<u8>) {
-    let v5 = role.version.is_v5();
-    let mut properties = vec![];
-    if v5 {
-        properties.extend(NonZeroU16::new(RECEIVE_MAX).map(Property::ReceiveMaximum));
-        properties.extend((role.expiry > 0).then_some(Property::SessionExpiryInterval(role.expiry)));
-    }
-    let delay: Vec<Property<'_>> = will
-        .filter(|will| v5 && will.delay > 0)
-        .map(|will| Property::WillDelayInterval(will.delay))
-        .into_iter()
-        .collect();
-    let will = will.map(|will| Will {
-        qos: wire_qos(will.qos),
-        retain: false,
-        topic: &will.topic,
-        payload: &will.payload,
-        properties: delay.as_slice(),
-    });
-    let connect = Connect {
-        version: role.version,
-        bridge: false,
-        // Before MQTT 5.0 this flag also says that the session is to end.
-        clean_start: clean || (!v5 && role.expiry == 0),
-        keep_alive: 0,
-        client_id: role.name,
-        will,
-        user_name: None,
-        password: None,
-        properties: properties.as_slice(),
-    };
-    connect.encode(role.version, out).expect("it can be encoded");
-}
-
-/// The packet at the front of `input`, and its length. Fails on invalid MQTT.
+/// The packet at the front of `input`, and its length. The product's decoder is the strict one, so it
+/// reads here.
 pub fn decode(version: Version, input: &[u8]) -> Result<Option<(Incoming, usize)>, String> {
     match decode_next(version, input, &DecodeLimits::PROTOCOL) {
         Err(error) => Err(format!("the gateway sent what is no MQTT: {error:?}")),
@@ -226,14 +122,6 @@ fn parse(packet: &Packet<'_>) -> Incoming {
     }
 }
 
-fn outcome(outcome: PublishOutcome) -> u8 {
-    match outcome {
-        PublishOutcome::Accepted => 0,
-        PublishOutcome::NoSubscribers => 0x10,
-        _ => 0x97,
-    }
-}
-
 /// The packet that corresponds to an event for the bridge.
 pub fn event(event: ClientEvent) -> Incoming {
     match event {
@@ -241,13 +129,6 @@ pub fn event(event: ClientEvent) -> Incoming {
             Incoming::Connack { reason: 0, present: connected.session_present }
         }
         ClientEvent::Refused(_) => Incoming::Connack { reason: 0x97, present: false },
-        ClientEvent::Published { tag, qos: Qos::ExactlyOnce, outcome: of } => {
-            Incoming::Ack(PacketType::Pubrec, tag.0, outcome(of))
-        }
-        ClientEvent::Published { tag, outcome: of, .. } => {
-            Incoming::Ack(PacketType::Puback, tag.0, outcome(of))
-        }
-        ClientEvent::Released { tag, .. } => Incoming::Ack(PacketType::Pubcomp, tag.0, 0),
         ClientEvent::Subscribed { tag, outcomes } => {
             let code = match outcomes.first() {
                 Some(SubscribeOutcome::Granted(qos)) => *qos as u8,
@@ -255,17 +136,12 @@ pub fn event(event: ClientEvent) -> Incoming {
             };
             Incoming::Suback(tag.0, code)
         }
-        ClientEvent::Unsubscribed { tag, .. } => Incoming::Unsuback(tag.0),
         ClientEvent::Deliver(delivery) => delivered(&delivery),
         ClientEvent::DeliverRelease { delivery, .. } => Incoming::Ack(PacketType::Pubrel, delivery.get(), 0),
-        ClientEvent::Consuming { .. }
-        | ClientEvent::Cancelled { .. }
-        | ClientEvent::Synced { .. }
-        | ClientEvent::BrowseEnd { .. }
-        | ClientEvent::Wanted { .. }
-        | ClientEvent::WantedChanged { .. }
-        | ClientEvent::Transacted { .. }
-        | ClientEvent::Close(_) => Incoming::Other,
+        ClientEvent::Published { .. } | ClientEvent::Released { .. } => {
+            panic!("an answer to nothing: {event:?}")
+        }
+        _ => Incoming::Other,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use tidegate_mqtt::Version;
 
-use crate::kit::Random;
+use crate::kit::{Random, mqtt};
 
 pub const CLIENTS: usize = 15;
 /// The last client plays the bridge, through a port of the hub.
@@ -123,4 +123,9 @@ pub fn first_subscription(client: usize, random: &mut Random) -> Option<(&'stati
         _ if ROLES[client].subscribes => Some(("t/#", qos)),
         _ => None,
     }
+}
+
+/// Whether a filter of these clients selects the topic.
+pub fn matches(filter: &str, topic: &str) -> bool {
+    mqtt::matches(filter.strip_prefix("$share/g/").unwrap_or(filter), topic)
 }

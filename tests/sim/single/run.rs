@@ -1,11 +1,9 @@
 //! Runs a seed, and shrinks a failing list of steps.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use super::action::{Step, are_large};
 use super::gateway::Scale;
 use super::world::{Planted, World};
-use crate::kit::Tally;
+use crate::kit::{Tally, seeds};
 
 /// Steps of one run.
 pub const STEPS: usize = 220;
@@ -21,28 +19,19 @@ pub struct Failure {
 
 /// Carries out the steps.
 pub fn run(steps: &[Step], planted: Planted) -> Result<Tally, Failure> {
-    let at = std::cell::Cell::new(0);
-    let result = catch_unwind(AssertUnwindSafe(|| {
+    let mut at = 0;
+    let result = seeds::catch(|| {
         let scale = if are_large(steps) { Scale::Large } else { Scale::Small };
         let mut world = World::new(scale, planted)?;
         for (n, step) in steps.iter().enumerate() {
-            at.set(n);
+            at = n;
             world.step(n, step)?;
         }
-        at.set(steps.len());
+        at = steps.len();
         world.finish()?;
         Ok(world.tally)
-    }));
-    match result {
-        Ok(Ok(tally)) => Ok(tally),
-        Ok(Err(what)) => Err(Failure { at: at.get(), what }),
-        Err(panic) => Err(Failure { at: at.get(), what: format!("panic: {}", message(&panic)) }),
-    }
-}
-
-fn message(panic: &Box<dyn std::any::Any + Send>) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("?").to_owned()
+    });
+    result.map_err(|what| Failure { at, what })
 }
 
 /// Leaves out steps as long as the run still fails.

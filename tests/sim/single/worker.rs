@@ -9,13 +9,13 @@ use tidegate_stomp::{AckMode, Command, DecodeLimits, FrameWriter, HeartBeat, Ver
 use super::frames::{self, Incoming};
 use super::jobs::transaction::{DONE, NOTHING};
 use super::jobs::{Answer, Delivered, JobModel};
-use super::payload::{number, payload};
 use super::queue_action::{Consume, JobDraft};
 use super::queues::QUEUES;
 use super::roles::{CLIENTS, DURABLE_FILTER, DURABLE_SUB};
 use super::topics::{Arrival, Number, TopicModel};
 use super::wire::Wire;
 use crate::kit::Verdict;
+use crate::kit::commands::{number, payload};
 
 pub const WORKERS: usize = 4;
 const VERSIONS: [Version; WORKERS] = [Version::V12, Version::V11, Version::V12, Version::V11];

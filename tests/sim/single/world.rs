@@ -1,21 +1,17 @@
 //! The clients, the gateway, its disks and clocks, and the order of events within a step.
 
-use std::sync::{Arc, OnceLock};
-
-use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
+use tidegate_store::simulation::{CutStyle, Sabotage};
 
 use super::action::{Action, Pace, Step};
-use super::card::Card;
 use super::client::Client;
-use super::gateway::{Gateway, NotStarted, Scale, Setup, options};
+use super::gateway::{Gateway, Scale, Setup};
 use super::jobs::JobModel;
 use super::machine::Machine;
 use super::roles::{BRIDGE, CLIENTS};
 use super::topics::TopicModel;
 use super::worker::{WORKERS, Worker};
-use crate::kit::Random;
-use crate::kit::Tally;
-use crate::kit::Verdict;
+use crate::kit::disk::{Disks, NotStarted, RECOVERY_OPERATIONS};
+use crate::kit::{Random, Tally, Verdict};
 
 /// Attempts to open the store in one start.
 const OPENINGS_MAX: u32 = 40;
@@ -42,8 +38,7 @@ pub(super) struct Cut {
 }
 
 pub struct World {
-    pub media: Arc<SimMedia>,
-    pub(super) card: Option<Card>,
+    pub disks: Disks,
     pub(super) gateway: Option<Gateway>,
     pub clients: Vec<Client>,
     pub workers: Vec<Worker>,
@@ -65,24 +60,11 @@ pub struct World {
     pub tally: Tally,
 }
 
-/// An empty store, made once of each scale.
-pub fn fresh(scale: Scale) -> Vec<u8> {
-    static FRESH: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
-    FRESH[usize::from(scale == Scale::Large)]
-        .get_or_init(|| {
-            let media = Arc::new(SimMedia::default());
-            InlineStore::create(&media, &options(scale)).expect("an empty store can be made");
-            media.image()
-        })
-        .clone()
-}
-
 impl World {
     pub fn new(scale: Scale, planted: Planted) -> Result<Self, String> {
         let style = CutStyle { grain: 512, garbage: false };
         let mut world = Self {
-            media: Arc::new(SimMedia::holding(fresh(scale))),
-            card: None,
+            disks: Disks { sabotage: planted.sabotage, ..scale.disks() },
             gateway: None,
             clients: (0..CLIENTS).map(Client::new).collect(),
             workers: (0..WORKERS).map(Worker::new).collect(),
@@ -112,13 +94,12 @@ impl World {
     pub(super) fn start(&mut self, mut cuts: u32) -> Verdict {
         for _ in 0..OPENINGS_MAX {
             if cuts > 0 {
-                let after = 1 + self.random.below(14);
-                self.media.cut_power_after(after);
+                let after = 1 + self.random.below(RECOVERY_OPERATIONS);
+                self.disks.own.cut_power_after(after);
             }
             let seed = self.random.next();
-            let started =
-                Gateway::start(self.disks(), self.planted.sabotage, self.machine.start(), seed, self.setup);
-            if self.media.is_off() {
+            let started = Gateway::start(&self.disks, self.machine.start(), seed, self.setup);
+            if self.disks.own.is_off() {
                 drop(started);
                 cuts = cuts.saturating_sub(1);
                 self.tally.count("power cuts during recovery", 1);
@@ -126,23 +107,23 @@ impl World {
                 self.lose_power();
                 continue;
             }
-            self.media.keep_power();
+            self.disks.own.keep_power();
             let (gateway, content) = match started {
                 Ok(started) => started,
                 Err(NotStarted::Bad(what)) => return Err(what),
                 Err(NotStarted::Store(error)) => {
                     // Only a failing or full disk excuses that. The operator repairs it.
-                    if self.capacity.is_none() && !self.media.is_failing() {
+                    if self.capacity.is_none() && !self.disks.own.is_failing() {
                         return Err(format!("the store cannot be opened: {error}"));
                     }
-                    self.media.stop_failing();
+                    self.disks.own.stop_failing();
                     self.give_space();
                     continue;
                 }
             };
             self.tally.count("starts", 1);
             if let Some(n) = self.planted.lie_every {
-                self.media.lie_every(n);
+                self.disks.own.lie_every(n);
             }
             self.gateway = Some(gateway);
             self.watch_card();
@@ -162,39 +143,24 @@ impl World {
 
     pub(super) fn give_space(&mut self) {
         self.capacity = None;
-        self.media.set_capacity(None);
+        self.disks.own.set_capacity(None);
     }
 
     /// The disks keep what survives a power cut.
     pub(super) fn lose_power(&mut self) {
         self.machine.reboot();
-        let random = &mut self.random;
-        let left = self.media.after_power_cut(self.cut.style, &mut || random.next());
-        self.media = Arc::new(left);
-        self.media.set_capacity(self.capacity);
-        if let Some(card) = &mut self.card {
-            let style = self.cut.style;
-            card.renew(&self.media, |file| file.after_power_cut(style, &mut || random.next()));
-        }
-    }
-
-    /// The disks keep all that was written.
-    fn survive_process(&mut self) {
-        self.media = Arc::new(self.media.after_kill());
-        if let Some(card) = &mut self.card {
-            card.renew(&self.media, SimMedia::after_kill);
-        }
+        self.disks.lose_power_as(self.cut.style, &mut self.random);
+        self.disks.own.set_capacity(self.capacity);
     }
 
     /// The process ends, and its connections with it. What it has written may still arrive.
     pub(super) fn end_process(&mut self) -> Verdict {
         let Some(gateway) = self.gateway.take() else { return Ok(()) };
-        let now = gateway.now();
         self.count_process(&gateway);
         drop(gateway);
         for client in &mut self.clients {
             if !self.random.chance(4) {
-                client.read(&mut self.model, now)?;
+                client.read(&mut self.model)?;
             }
             client.lose(&mut self.model);
             // Nothing tells a client that its DISCONNECT is durable.
@@ -291,7 +257,6 @@ impl World {
     }
 
     fn act(&mut self, action: &Action, pace: Pace) -> Verdict {
-        let now = self.gateway().now();
         match action {
             Action::Connect { client, clean } if *client != BRIDGE => self.connect(*client, *clean),
             Action::Connect { .. } => {}
@@ -300,7 +265,7 @@ impl World {
                 if !self.clients[BRIDGE].is_open() {
                     self.connect(BRIDGE, false);
                 }
-                self.clients[BRIDGE].settle(now);
+                self.clients[BRIDGE].settle();
             }
             Action::BlackHole => {
                 self.black_hole = true;
@@ -308,20 +273,20 @@ impl World {
             }
             Action::UplinkDown => self.drop_connection(BRIDGE),
             Action::Drop { client } => self.drop_connection(*client),
-            Action::Disconnect { client } => self.clients[*client].disconnect(now),
+            Action::Disconnect { client } => self.clients[*client].disconnect(),
             Action::Publish { client, count, draft } => {
                 for _ in 0..*count {
-                    self.clients[*client].publish(draft, &mut self.model, now);
+                    self.clients[*client].publish(draft, &mut self.model);
                 }
             }
             Action::Subscribe { client, filter, qos } => {
-                self.clients[*client].subscribe(filter, *qos, &mut self.model, now);
+                self.clients[*client].subscribe(filter, *qos, &mut self.model);
             }
             Action::Unsubscribe { client, filter } => {
-                self.clients[*client].unsubscribe(filter, &mut self.model, now);
+                self.clients[*client].unsubscribe(filter, &mut self.model);
             }
             Action::Hold { client } => self.clients[*client].holding = true,
-            Action::Settle { client } => self.clients[*client].settle(now),
+            Action::Settle { client } => self.clients[*client].settle(),
             Action::Stall { client, on } => self.clients[*client].stalled = *on,
             Action::Tick { millis } => {
                 self.pass((*millis).min(LINGERED_MILLIS));
@@ -347,27 +312,27 @@ impl World {
 
     fn fault(&mut self, action: &Action) -> Verdict {
         match action {
-            Action::SyncFails { n } => self.media.fail_sync(*n),
-            Action::WriteFails { n } => self.media.fail_write(*n),
+            Action::SyncFails { n } => self.disks.own.fail_sync(*n),
+            Action::WriteFails { n } => self.disks.own.fail_write(*n),
             Action::DiskFull { pages } => {
-                self.capacity = Some(self.media.occupied_bytes() + pages * 4096);
-                self.media.set_capacity(self.capacity);
+                self.capacity = Some(self.disks.own.occupied_bytes() + pages * 4096);
+                self.disks.own.set_capacity(self.capacity);
             }
             Action::FillUp => {
-                self.media.fill_up();
-                self.capacity = Some(self.media.occupied_bytes());
+                self.disks.own.fill_up();
+                self.capacity = Some(self.disks.own.occupied_bytes());
             }
             Action::SpaceBack => self.give_space(),
             Action::PowerCut { after, again, page_grain, garbage } => {
                 let grain = if *page_grain { 4096 } else { 512 };
                 self.cut = Cut { style: CutStyle { grain, garbage: *garbage }, again: *again };
-                self.media.cut_power_after(*after);
+                self.disks.own.cut_power_after(*after);
             }
             Action::Kill => {
                 self.tally.count("kills", 1);
                 let in_checkpoint = u64::from(self.gateway().store.is_mid_fold());
                 self.tally.count("kills during a checkpoint", in_checkpoint);
-                self.survive_process();
+                self.disks.kill();
                 self.end_process()?;
                 let again = u32::from(self.random.chance(3));
                 return self.start(again);
@@ -407,7 +372,7 @@ impl World {
         self.count_process(&gateway);
         let closed = gateway.store.close();
         for client in &mut self.clients {
-            client.read(&mut self.model, now)?;
+            client.read(&mut self.model)?;
             client.lose(&mut self.model);
         }
         for number in 0..WORKERS {
@@ -416,13 +381,13 @@ impl World {
         }
         self.sync_models()?;
         self.orphans.clear();
-        if self.media.is_off() {
+        if self.disks.own.is_off() {
             self.tally.count("power cuts", 1);
             self.lose_power();
             return self.start(self.cut.again);
         }
         if let Err(error) = &closed {
-            if !self.media.has_failed_once() {
+            if !self.disks.own.has_failed_once() {
                 return Err(format!("the store does not close: {error}"));
             }
             self.tally.count("disk failures", 1);
@@ -434,7 +399,7 @@ impl World {
             cancelled.for_each(|n| self.model.will_is_cancelled(n));
             self.model.ended_orderly();
         }
-        self.survive_process();
+        self.disks.kill();
         self.start(0)
     }
 }

@@ -1,45 +1,44 @@
-//! Searches of a named queue on the real store, whose process is killed and whose power fails at any moment,
-//! in checkpoints too: browsers with selectors find all that they want, while others publish, and while a
-//! consumer that chooses leaves holes that are packed anew.
+//! Selectors on a named queue in the real store, through kills and power cuts at any moment, also in
+//! checkpoints. Browsers must find every job that their selector matches. Meanwhile a publisher adds jobs, and a
+//! consumer with a selector leaves holes, so that segments are repacked.
 //!
-//! `TIDEGATE_SEARCH_ENDS` is the number of processes that end so for each seed, `TIDEGATE_SEED` the first
-//! seed.
+//! `TIDEGATE_SEARCH_ENDS` is the number of kills and power cuts, `TIDEGATE_SEED` the first seed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tidegate_broker::{Broker, Effect};
+use tidegate_broker::Broker;
 use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnId, ConnectRequest, ConsumeRequest, ConsumerId, Delivery, PublishOutcome,
-    PublishRequest, ReplyTag, SessionExpiry,
+    ClientCommand, ClientEvent, ConnId, ConsumeRequest, ConsumerId, Delivery, PublishOutcome, ReplyTag,
+    SessionExpiry,
 };
 use tidegate_model::limits::{Hold, Limits};
-use tidegate_model::message::{Message, MessageHead, Properties, Qos};
+use tidegate_model::message::{Message, MessageHead, Properties};
 use tidegate_model::selector::Selector;
-use tidegate_model::storage::{PageRequest, QueueId, Recovered};
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::storage::QueueId;
+use tidegate_model::time::Now;
 use tidegate_store::StoreOptions;
-use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
 
-use crate::kit::Random;
+use crate::kit::core::{Core, START};
+use crate::kit::disk::{self, Disks};
+use crate::kit::{Random, Tally, commands, seeds};
 
 const QUEUE: &str = "$queue/jobs";
 const PUBLISHER: ConnId = ConnId(1);
-const CHOOSER: ConnId = ConnId(2);
+const SELECTING: ConnId = ConnId(2);
 const BROWSER: ConnId = ConnId(3);
 /// Jobs with the same key follow each other, so that a key is in few places.
 const SAME_KEY: u64 = 45;
 const KEYS: u64 = 30;
 /// A backlog that is worth a search, and not longer than it need be.
 const BACKLOG: usize = 2500;
-/// Writes and syncs of a recovery, about.
-const RECOVERY_OPERATIONS: u64 = 8;
+/// Processes of one seed: so few that each job has a tag of its own.
+const ENDS_PER_SEED: u64 = 20;
 /// Far more turns than any search takes.
 const TURNS_MAX: u32 = 3000;
 
-/// What somebody looks for.
+/// A selector.
 #[derive(Clone, Copy, Debug)]
 enum Wanted {
     Key(u64),
@@ -90,7 +89,7 @@ fn key_of(job: u64) -> u64 {
 }
 
 fn job_of(message: &Message) -> u64 {
-    u64::from_le_bytes(message.payload()[..8].try_into().unwrap())
+    commands::number(message.payload()).unwrap()
 }
 
 /// What is known of a job.
@@ -115,36 +114,18 @@ struct Search {
     found: Vec<u64>,
 }
 
-#[derive(Debug, Default)]
-struct Tally {
-    ends: u64,
-    cuts_in_checkpoint: u64,
-    kills_in_checkpoint: u64,
-    searches: u64,
-    segments_skipped: u64,
-    segments_packed: u64,
-}
-
-/// A gateway that lives through many ends.
-struct Life {
+/// One process after another on the same disk.
+struct Site {
     random: Random,
-    media: Arc<SimMedia>,
+    disks: Disks,
+    core: Core,
     jobs: Vec<Job>,
     tally: Tally,
-}
-
-/// One process of it.
-struct Process<'a> {
-    life: &'a mut Life,
-    broker: Broker,
-    store: InlineStore,
-    now: Now,
-    /// What the consumer that chooses has and not settled.
+    /// What the consumer has not settled yet.
     open: Vec<Delivery>,
     searches: BTreeMap<ConsumerId, Search>,
     consumers: u32,
-    /// The consumer that chooses.
-    chooser: Option<ConsumerId>,
+    selecting: Option<ConsumerId>,
 }
 
 fn limits() -> Limits {
@@ -160,64 +141,55 @@ fn limits() -> Limits {
     }
 }
 
-fn options() -> StoreOptions {
-    let options = StoreOptions::new(PathBuf::from("simulated"), &limits());
-    // So few that segments are packed anew all the time.
-    StoreOptions { settled_runs_max: 16, ..options }
-}
-
-/// What is in the queue, read without a selector.
-fn content(store: &mut InlineStore, recovered: &Recovered) -> BTreeSet<u64> {
-    let mut all = BTreeSet::new();
-    let Some(queue) = recovered.queues.first() else { return all };
-    assert_eq!((recovered.queues.len(), queue.queue), (1, QueueId(1)), "the named queue and nothing else");
-    let mut from = 1;
-    while from < queue.tail {
-        let request = PageRequest {
-            queue: queue.queue,
-            from,
-            bytes_max: 64 << 10,
-            messages_max: 1000,
-            probe: None,
-            is_browse: true,
-        };
-        let page = store.page(&request).unwrap();
-        all.extend(page.entries.iter().map(|entry| job_of(&entry.message)));
-        if page.next <= from {
-            break;
-        }
-        from = page.next;
-    }
-    assert_eq!(all.len() as u64, queue.messages);
-    all
-}
-
-impl Life {
+impl Site {
     fn new(seed: u64) -> Self {
-        let media = Arc::new(SimMedia::default());
-        InlineStore::create(&media, &options()).unwrap();
-        Self { random: Random(seed), media, jobs: vec![], tally: Tally::default() }
+        // So few that segments are repacked all the time.
+        let disks = Disks::new(StoreOptions { settled_runs_max: 16, ..disk::options(&limits()) });
+        let core = Core::start(&disks, &limits(), seed, START);
+        let (jobs, tally, open, searches) = Default::default();
+        Self { random: Random(seed), disks, core, jobs, tally, open, searches, consumers: 0, selecting: None }
     }
 
-    /// Starts a process, lets it work, and ends it. The power may fail already while it starts.
-    fn go_through_one_process(&mut self) {
+    /// Lets the process work, ends it, and starts the next one. The power may also fail during the recovery.
+    fn work_and_crash(&mut self) {
+        for conn in [PUBLISHER, SELECTING, BROWSER] {
+            self.core.connect(conn, &format!("client-{}", conn.0), SessionExpiry::WithConnection, 100);
+        }
+        self.search_undisturbed();
+        if self.random.chance(2) {
+            let most = if self.random.chance(2) { 60 } else { 600 };
+            self.disks.own.cut_power_after(1 + self.random.below(most));
+        }
+        (0..20 + self.random.below(60)).for_each(|_| self.step());
+        let (counters, is_folding) = (self.core.store.counters(), u64::from(self.core.store.is_mid_fold()));
+        self.tally.count("segments skipped", counters.segments_skipped.load(Ordering::Relaxed));
+        self.tally.count("segments repacked", counters.segments_packed.load(Ordering::Relaxed));
+        if self.disks.own.is_off() {
+            self.tally.count("power cuts in a checkpoint", is_folding);
+            self.disks.lose_power(&mut self.random);
+        } else {
+            self.tally.count("kills in a checkpoint", is_folding);
+            self.disks.kill();
+        }
         if self.random.chance(3) {
-            self.media.cut_power_after(1 + self.random.below(RECOVERY_OPERATIONS));
+            self.disks.lose_power_in_recovery(&mut self.random);
         }
-        match InlineStore::open(self.media.clone(), &options(), Sabotage::default()) {
-            Ok((mut store, recovered)) if !self.media.is_off() => {
-                self.media.keep_power();
-                let there = content(&mut store, &recovered);
-                self.compare(&there);
-                self.work(store, recovered);
-            }
-            Ok(_) => self.lose_power(),
-            Err(error) => {
-                assert!(self.media.is_off(), "only the power may fail: {error}");
-                self.lose_power();
-            }
-        }
-        self.tally.ends += 1;
+        self.start();
+    }
+
+    fn start(&mut self) {
+        let (mut store, recovered) = self.disks.open().unwrap();
+        assert!(
+            recovered.queues.iter().all(|queue| queue.queue == QueueId(1)),
+            "the named queue and nothing else"
+        );
+        let stored = recovered.queues.first().and_then(|queue| disk::read_queue(&mut store, queue).unwrap());
+        let there: BTreeSet<u64> = stored.iter().flatten().map(job_of).collect();
+        assert_eq!(there.len(), stored.map_or(0, |all| all.len()), "each job once");
+        self.compare(&there);
+        let now = Now { wall: START.wall.max(recovered.newest_wall), ..START };
+        self.core = Core::restore((store, recovered), Broker::new(limits(), self.random.next()), now);
+        (self.open, self.searches, self.selecting) = Default::default();
     }
 
     /// All that waited is there, and nothing comes back.
@@ -230,90 +202,18 @@ impl Life {
         }
     }
 
-    fn work(&mut self, store: InlineStore, recovered: Recovered) {
-        let mut process = Process::new(self, store, recovered);
-        process.search_undisturbed();
-        let dies_by_power = process.life.random.chance(2);
-        if dies_by_power {
-            let most = if process.life.random.chance(2) { 60 } else { 600 };
-            process.life.media.cut_power_after(1 + process.life.random.below(most));
-        }
-        for _ in 0..20 + process.life.random.below(60) {
-            process.step();
-        }
-        let counters = process.store.counters();
-        let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-        let (skipped, packed) = (count(&counters.segments_skipped), count(&counters.segments_packed));
-        let (is_folding, store) = (process.store.is_mid_fold(), process.store);
-        self.tally.segments_skipped += skipped;
-        self.tally.segments_packed += packed;
-        if self.media.is_off() {
-            self.tally.cuts_in_checkpoint += u64::from(is_folding);
-            drop(store);
-            return self.lose_power();
-        }
-        self.tally.kills_in_checkpoint += u64::from(is_folding);
-        // What the process would still do when it is dropped is done to the disk that it leaves.
-        let left = Arc::new(self.media.after_kill());
-        drop(store);
-        left.keep_power();
-        self.media = left;
-    }
-
-    fn lose_power(&mut self) {
-        let style = *self.random.pick(&[
-            CutStyle { grain: 512, garbage: false },
-            CutStyle { grain: 4096, garbage: false },
-            CutStyle { grain: 4096, garbage: true },
-        ]);
-        let random = &mut self.random;
-        self.media = Arc::new(self.media.after_power_cut(style, &mut || random.next()));
-    }
-}
-
-impl<'a> Process<'a> {
-    fn new(life: &'a mut Life, store: InlineStore, recovered: Recovered) -> Self {
-        let mut broker = Broker::new(limits(), life.random.next());
-        let now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000).max(recovered.newest_wall) };
-        broker.restore(recovered, now).unwrap();
-        let (open, searches) = Default::default();
-        let mut process = Self { life, broker, store, now, open, searches, consumers: 0, chooser: None };
-        for conn in [PUBLISHER, CHOOSER, BROWSER] {
-            let request = ConnectRequest {
-                client_id: format!("client-{}", conn.0).into(),
-                clean_start: true,
-                expiry: SessionExpiry::WithConnection,
-                receive_max: 100,
-                will: None,
-                internal: false,
-            };
-            process.send(conn, ClientCommand::Connect(Box::new(request)));
-        }
-        process
-    }
-
-    fn send(&mut self, conn: ConnId, command: ClientCommand) {
-        self.broker.handle(conn, command, self.now);
-    }
-
     fn publish(&mut self) {
-        let job = self.life.jobs.len() as u64;
-        self.life.jobs.push(Job::Sent);
+        let job = self.jobs.len() as u64;
+        self.jobs.push(Job::Sent);
         let user = vec![
             ("key".into(), format!("k{}", key_of(job)).into()),
             ("number".into(), job.to_string().into()),
             ("third".into(), (job % 3).to_string().into()),
         ];
         let properties = Some(Box::new(Properties { user, ..Properties::default() }));
-        let head = MessageHead {
-            qos: Qos::AtLeastOnce,
-            published: self.now.wall,
-            properties,
-            ..MessageHead::default()
-        };
-        let message = Message::new(QUEUE, &job.to_le_bytes(), head);
-        let tag = ReplyTag(u16::try_from(job).expect("few enough for a tag each"));
-        self.send(PUBLISHER, ClientCommand::Publish(PublishRequest { tag, message }));
+        let head = MessageHead { properties, ..commands::head(self.core.now) };
+        let tag = u16::try_from(job).expect("few enough for a tag each");
+        self.core.send(PUBLISHER, commands::publish(tag, QUEUE, &job.to_le_bytes(), head));
     }
 
     /// Starts a consumer; one that browses gets copies.
@@ -332,21 +232,21 @@ impl<'a> Process<'a> {
             browse: conn == BROWSER,
             auto_delete: false,
         };
-        self.send(conn, ClientCommand::Consume(Box::new(request)));
+        self.core.send(conn, ClientCommand::Consume(Box::new(request)));
         consumer
     }
 
     fn begin_search(&mut self) {
-        let wanted = Wanted::any(&mut self.life.random, self.life.jobs.len() as u64);
+        let wanted = Wanted::any(&mut self.random, self.jobs.len() as u64);
         // What the other consumer has does not wait.
         let held: BTreeSet<u64> = self.open.iter().map(|delivery| job_of(&delivery.message)).collect();
-        let waits = (0..).zip(&self.life.jobs).filter(|(n, job)| **job == Job::Waits && !held.contains(n));
+        let waits = (0..).zip(&self.jobs).filter(|(n, job)| **job == Job::Waits && !held.contains(n));
         let owed = waits.map(|(n, _)| n).filter(|n| wanted.is_true_of(*n)).collect();
         let consumer = self.consume(BROWSER, wanted);
         self.searches.insert(consumer, Search { wanted, owed, found: vec![] });
     }
 
-    /// Nobody else is at work: two searches find just what is there.
+    /// Without other traffic, two searches find exactly what is stored.
     fn search_undisturbed(&mut self) {
         for _ in 0..2 {
             self.begin_search();
@@ -362,85 +262,73 @@ impl<'a> Process<'a> {
 
     /// Some of what clients do, and of what the store does.
     fn step(&mut self) {
-        let waiting = self.life.jobs.iter().filter(|job| **job == Job::Waits).count();
+        let waiting = self.jobs.iter().filter(|job| **job == Job::Waits).count();
         let most = if waiting < BACKLOG { 60 } else { 5 };
-        for _ in 0..self.life.random.below(most) {
+        for _ in 0..self.random.below(most) {
             self.publish();
         }
-        if self.searches.len() < 2 && self.life.random.chance(3) {
+        if self.searches.len() < 2 && self.random.chance(3) {
             self.begin_search();
         }
-        if self.chooser.is_none() || self.life.random.chance(8) {
-            self.choose_anew();
+        if self.selecting.is_none() || self.random.chance(8) {
+            self.change_selector();
         }
-        for _ in 0..self.life.random.below(30) {
+        for _ in 0..self.random.below(30) {
             self.settle_one();
         }
-        if self.life.random.chance(20) {
-            self.store.idle();
+        if self.random.chance(20) {
+            self.core.store.idle();
         }
         self.turn(false);
     }
 
-    /// Another consumer takes the place of the one that chooses. What that has and not settled it keeps.
-    fn choose_anew(&mut self) {
-        if let Some(consumer) = self.chooser {
-            self.send(CHOOSER, ClientCommand::Cancel { tag: ReplyTag(2), consumer, requeue: false });
+    /// Replaces the consumer. Its deliveries in flight stay with the connection.
+    fn change_selector(&mut self) {
+        if let Some(consumer) = self.selecting {
+            self.core.send(SELECTING, ClientCommand::Cancel { tag: ReplyTag(2), consumer, requeue: false });
         }
-        let wanted = match self.life.random.below(2) {
-            0 => Wanted::Third(self.life.random.below(3)),
-            _ => Wanted::any(&mut self.life.random, self.life.jobs.len() as u64),
+        let wanted = match self.random.below(2) {
+            0 => Wanted::Third(self.random.below(3)),
+            _ => Wanted::any(&mut self.random, self.jobs.len() as u64),
         };
-        self.chooser = Some(self.consume(CHOOSER, wanted));
+        self.selecting = Some(self.consume(SELECTING, wanted));
     }
 
-    /// The consumer that chooses is done with something that it has.
+    /// The consumer settles any of its deliveries.
     fn settle_one(&mut self) {
         if self.open.is_empty() {
             return;
         }
-        let at = self.life.random.below(self.open.len() as u64) as usize;
+        let at = self.random.below(self.open.len() as u64) as usize;
         let delivery = self.open.swap_remove(at);
-        self.life.jobs[job_of(&delivery.message) as usize] = Job::Taken;
-        let delivery = delivery.id.expect("it is to be settled");
-        self.send(CHOOSER, ClientCommand::Settle { delivery, accepted: true });
+        self.jobs[job_of(&delivery.message) as usize] = Job::Taken;
+        self.core.send(SELECTING, commands::settle(delivery.id.unwrap()));
     }
 
     /// One round; the store does all of its work, or a part.
     fn turn(&mut self, all: bool) {
-        self.now.mono = self.now.mono.plus_millis(1);
-        if let Some(batch) = self.broker.take_batch(self.now) {
-            self.store.submit(batch);
-        }
-        let mut effects = vec![];
-        self.broker.take_effects(&mut effects);
-        for effect in effects {
-            match effect {
-                Effect::Load(request) => self.store.load(request),
-                Effect::Client(conn, event) => self.hear(conn, event),
-            }
-        }
-        let random = &mut self.life.random;
-        self.store.turn(all || random.chance(2));
+        self.core.now.mono = self.core.now.mono.plus_millis(1);
+        self.core.submit();
+        self.core.take_events().into_iter().for_each(|(conn, event)| self.handle(conn, event));
+        let random = &mut self.random;
+        self.core.store.turn(all || random.chance(2));
         match random.below(4) {
-            _ if all => self.store.fold(None),
-            0 => self.store.fold(None),
-            1 | 2 => self.store.fold(Some(random.below(12) as u32)),
+            _ if all => self.core.store.fold(None),
+            0 => self.core.store.fold(None),
+            1 | 2 => self.core.store.fold(Some(random.below(12) as u32)),
             _ => {}
         }
-        self.store.serve_loads();
-        let mut events = vec![];
-        self.store.poll_events(&mut events);
-        events.into_iter().for_each(|event| self.broker.store_event(event, self.now));
-        self.broker.check();
+        self.core.store.serve_loads();
+        self.core.handle_store_events(|_| {});
+        self.core.broker.check();
     }
 
-    fn hear(&mut self, conn: ConnId, event: ClientEvent) {
+    fn handle(&mut self, conn: ConnId, event: ClientEvent) {
         match event {
             ClientEvent::Published { tag, outcome, .. } => {
                 assert_eq!(outcome, PublishOutcome::Accepted);
-                let job = &mut self.life.jobs[usize::from(tag.0)];
-                // It may have been taken before its publisher hears of it.
+                let job = &mut self.jobs[usize::from(tag.0)];
+                // It may have been taken before its acknowledgement.
                 *job = if *job == Job::Sent { Job::Waits } else { *job };
             }
             ClientEvent::Deliver(delivery) if conn == BROWSER => {
@@ -457,8 +345,8 @@ impl<'a> Process<'a> {
             ClientEvent::BrowseEnd { consumer } => {
                 let search = self.searches.remove(&consumer).expect("a search that goes on");
                 search.check();
-                self.life.tally.searches += 1;
-                self.send(BROWSER, ClientCommand::Cancel { tag: ReplyTag(3), consumer, requeue: false });
+                self.tally.count("searches", 1);
+                self.core.send(BROWSER, ClientCommand::Cancel { tag: ReplyTag(3), consumer, requeue: false });
             }
             ClientEvent::Close(reason) => panic!("connection {conn:?} is closed: {reason:?}"),
             _ => {}
@@ -478,27 +366,17 @@ impl Search {
 
 #[test]
 fn searches_miss_nothing_through_power_cuts_and_kills_in_checkpoints() {
-    let number = |name: &str, usual: u64| {
-        std::env::var(name).map_or(usual, |text| text.parse().expect("the variable is a number"))
-    };
-    let (first, ends) = (number("TIDEGATE_SEED", 1), number("TIDEGATE_SEARCH_ENDS", 40));
-    let mut all = Tally::default();
-    // Few enough for each life that its jobs have a tag each.
-    for (seed, done) in (first..).zip((0..ends).step_by(20)) {
-        println!("seed {seed}");
-        let mut life = Life::new(seed);
-        for _ in 0..20.min(ends - done) {
-            life.go_through_one_process();
-        }
-        let Tally { ends, cuts_in_checkpoint, kills_in_checkpoint, searches, .. } = life.tally;
-        all.ends += ends;
-        all.cuts_in_checkpoint += cuts_in_checkpoint;
-        all.kills_in_checkpoint += kills_in_checkpoint;
-        all.searches += searches;
-        all.segments_skipped += life.tally.segments_skipped;
-        all.segments_packed += life.tally.segments_packed;
-    }
-    println!("{all:?}");
-    assert!(all.cuts_in_checkpoint > 0 && all.kills_in_checkpoint > 0, "{all:?}");
-    assert!(all.searches > all.ends && all.segments_skipped > 0 && all.segments_packed > 0, "{all:?}");
+    let ends = seeds::number("TIDEGATE_SEARCH_ENDS", 40);
+    let tally = seeds::run_all(seeds::first(ends.div_ceil(ENDS_PER_SEED)), |seed| {
+        let mut site = Site::new(seed);
+        (0..ENDS_PER_SEED).for_each(|_| site.work_and_crash());
+        site.tally
+    });
+    tally.require(&[
+        "power cuts in a checkpoint",
+        "kills in a checkpoint",
+        "segments skipped",
+        "segments repacked",
+    ]);
+    assert!(tally.of("searches") > ends);
 }

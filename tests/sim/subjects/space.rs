@@ -2,30 +2,25 @@
 //! and a second file together. Somebody else fills a disk now and then, and the process is killed.
 //!
 //! Each file stays within its bound. A message is dropped only where the rule names it, and is counted. No
-//! queue stands still, and publishers are taken again once the backlogs have left, also on a disk that stays
+//! queue is stuck, and publishers are accepted again once the backlogs have left, also on a disk that stays
 //! full.
 //!
 //! `TIDEGATE_SIM_SPACE_SEEDS=n` runs so many seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use tidegate_broker::{Broker, Effect};
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnId, ConnectRequest, DeliveryId, PublishOutcome, PublishRequest, ReplyTag,
-    SessionExpiry, SubscribeFilter, SubscribeOptions,
-};
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, DeliveryId, PublishOutcome, SessionExpiry};
 use tidegate_model::limits::{
     BacklogFile, Durability, Hold, Limits, Overflow, QueueLimits, QueueRule, TopicRule,
 };
-use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::message::MessageHead;
 use tidegate_model::storage::{Capacity, StoreEvent};
-use tidegate_model::time::{Mono, Now, Wall};
-use tidegate_store::simulation::{BacklogLocation, Fill, InlineStore, Sabotage, SimMedia};
-use tidegate_store::{BacklogOptions, Media, StoreError, StoreOptions};
+use tidegate_store::simulation::SimMedia;
 
-use crate::kit::Random;
+use crate::kit::core::{Core, START};
+use crate::kit::disk::{self, Disks};
+use crate::kit::{Random, Tally, commands, seeds};
 
 const SEEDS_DEFAULT: u64 = 8;
 const PHASES: u32 = 14;
@@ -46,67 +41,33 @@ const CONSUMERS: [(&str, &[&str]); 6] = [
 const DASHBOARD: usize = CONSUMERS.len() - 1;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Mood {
+enum Pace {
     #[default]
     KeepsUp,
     Slow,
-    Deaf,
+    Stalled,
     Offline,
 }
 
 #[derive(Debug, Default)]
 struct Consumer {
     conn: Option<ConnId>,
-    mood: Mood,
+    pace: Pace,
     in_flight: Vec<(DeliveryId, u64)>,
     /// Acknowledged messages on its topics.
     promised: u64,
     taken: BTreeSet<u64>,
     /// Dropped or expired in earlier processes.
     gone: u64,
-    /// Drops of this process that were judged: at the head, and of new messages.
-    judged: (u64, u64),
-}
-
-#[derive(Debug, Default)]
-struct Card(Mutex<Option<Arc<SimMedia>>>);
-
-impl BacklogLocation for Card {
-    fn path(&self) -> PathBuf {
-        "/card/backlog.db".into()
-    }
-
-    fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError> {
-        Ok(self.0.lock().unwrap().clone().map(|file| file as Arc<dyn Media>))
-    }
-
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
-        let made = Arc::new(SimMedia::default());
-        let media: Arc<dyn Media> = made.clone();
-        fill(&media)?;
-        *self.0.lock().unwrap() = Some(made);
-        Ok(media)
-    }
-
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
-        self.make(fill).map(|_| self.path())
-    }
-
-    fn is_elsewhere(&self) -> bool {
-        true
-    }
+    /// Drops of this process that were checked: at the head, and of new messages.
+    checked: (u64, u64),
 }
 
 struct Site {
-    seed: u64,
     random: Random,
     limits: Limits,
-    options: StoreOptions,
-    media: Arc<SimMedia>,
-    card: Arc<Card>,
-    store: InlineStore,
-    broker: Broker,
-    now: Now,
+    disks: Disks,
+    core: Core,
     consumers: [Consumer; CONSUMERS.len()],
     conns: u64,
     sent: u64,
@@ -115,7 +76,7 @@ struct Site {
     /// How full the store's own file and the card have been in this phase and the one before.
     fullest: [[u8; 2]; 2],
     percent: [u8; 2],
-    seen: BTreeMap<&'static str, u64>,
+    tally: Tally,
 }
 
 fn draw_limits(random: &mut Random) -> Limits {
@@ -149,88 +110,57 @@ fn draw_limits(random: &mut Random) -> Limits {
 }
 
 impl Site {
-    fn new(seed: u64) -> Self {
-        let mut random = Random(seed);
-        let limits = draw_limits(&mut random);
-        Self::with_limits(seed, random, limits)
-    }
-
-    fn with_limits(seed: u64, random: Random, limits: Limits) -> Self {
-        let (media, card) = (Arc::new(SimMedia::default()), Arc::new(Card::default()));
-        let disk_bytes_max = limits.backlogs[0].disk_bytes_max;
-        let backlogs = vec![BacklogOptions { name: "card".into(), place: card.clone(), disk_bytes_max }];
-        let options = StoreOptions { backlogs, ..StoreOptions::new("simulated".into(), &limits) };
-        InlineStore::create(&media, &options).unwrap();
-        let now = Now { mono: Mono(0), wall: Wall(1_800_000_000_000) };
-        let (store, broker) = start(&media, &options, &limits, now);
-        let (consumers, unanswered, fullest, percent, seen) = Default::default();
+    fn new(random: Random, limits: Limits) -> Self {
+        let mut disks = Disks::new(disk::options(&limits));
+        disks.add_card().disk_bytes_max = limits.backlogs[0].disk_bytes_max;
+        let core = Core::start(&disks, &limits, 1, START);
+        let (consumers, unanswered, fullest, percent, tally) = Default::default();
         let mut site = Self {
-            seed,
             random,
             limits,
-            options,
-            media,
-            card,
-            store,
-            broker,
-            now,
+            disks,
+            core,
             consumers,
             conns: 1,
             sent: 0,
             unanswered,
             fullest,
             percent,
-            seen,
+            tally,
         };
         site.connect_all();
         site
     }
 
-    fn connect(&mut self, conn: ConnId, name: &str, expiry: SessionExpiry) {
-        let (client_id, internal) = (name.into(), name.starts_with('$'));
-        let request =
-            ConnectRequest { client_id, clean_start: false, expiry, receive_max: 20, will: None, internal };
-        self.broker.handle(conn, ClientCommand::Connect(Box::new(request)), self.now);
-    }
-
     fn connect_all(&mut self) {
-        self.connect(PUBLISHER, "device", SessionExpiry::WithConnection);
-        (0..CONSUMERS.len()).for_each(|at| self.set_mood(at, Mood::KeepsUp));
+        self.core.connect(PUBLISHER, "device", SessionExpiry::WithConnection, 20);
+        (0..CONSUMERS.len()).for_each(|at| self.set_pace(at, Pace::KeepsUp));
         self.settle_store();
     }
 
-    fn set_mood(&mut self, at: usize, mood: Mood) {
+    fn set_pace(&mut self, at: usize, pace: Pace) {
         let (name, topics) = CONSUMERS[at];
         // A bridge stays attached through an outage.
-        let mood = if mood == Mood::Offline && (name.starts_with('$') || at == DASHBOARD) {
-            Mood::Deaf
+        let pace = if pace == Pace::Offline && (name.starts_with('$') || at == DASHBOARD) {
+            Pace::Stalled
         } else {
-            mood
+            pace
         };
-        self.consumers[at].mood = mood;
-        match (self.consumers[at].conn, mood) {
-            (Some(conn), Mood::Offline) => {
-                self.broker.handle(conn, ClientCommand::Lost, self.now);
+        self.consumers[at].pace = pace;
+        match (self.consumers[at].conn, pace) {
+            (Some(conn), Pace::Offline) => {
+                self.core.send(conn, ClientCommand::Lost);
                 (self.consumers[at].conn, self.consumers[at].in_flight) = (None, vec![]);
             }
-            (Some(_), _) | (None, Mood::Offline) => {}
+            (Some(_), _) | (None, Pace::Offline) => {}
             (None, _) => {
                 self.conns += 1;
                 let conn = ConnId(self.conns);
                 self.consumers[at].conn = Some(conn);
-                self.connect(
-                    conn,
-                    name,
-                    if at == DASHBOARD { SessionExpiry::WithConnection } else { SessionExpiry::Never },
-                );
-                let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
-                let filters =
-                    topics.iter().map(|topic| SubscribeFilter { filter: (*topic).into(), options }).collect();
-                self.broker.handle(
-                    conn,
-                    ClientCommand::Subscribe { tag: ReplyTag(1), subscription_id: None, filters },
-                    self.now,
-                );
+                let expiry =
+                    if at == DASHBOARD { SessionExpiry::WithConnection } else { SessionExpiry::Never };
+                self.core.connect(conn, name, expiry, 20);
+                self.core.subscribe(conn, topics);
             }
         }
     }
@@ -242,88 +172,61 @@ impl Site {
         (0..bytes / 4).for_each(|_| {
             payload.extend(if is_noise { self.random.below(1 << 32) as u32 } else { 0 }.to_le_bytes())
         });
-        let expires = life_secs.map(|seconds| self.now.wall.plus_secs(seconds));
-        let head = MessageHead {
-            qos: Qos::AtLeastOnce,
-            published: self.now.wall,
-            expires,
-            ..MessageHead::default()
-        };
-        let request =
-            PublishRequest { tag: ReplyTag(self.sent as u16), message: Message::new(topic, &payload, head) };
+        let expires = life_secs.map(|seconds| self.core.now.wall.plus_secs(seconds));
+        let head = MessageHead { expires, ..commands::head(self.core.now) };
         self.unanswered.insert(self.sent as u16, topic);
-        self.broker.handle(PUBLISHER, ClientCommand::Publish(request), self.now);
+        self.core.send(PUBLISHER, commands::publish(self.sent as u16, topic, &payload, head));
     }
 
     /// A tenth of a second: consumers acknowledge, and the store does all of its work or a part.
     fn round(&mut self, all: bool) {
-        self.now = Now { mono: self.now.mono.plus_millis(100), wall: Wall(self.now.wall.0 + 100) };
+        self.core.pass(100);
         for consumer in &mut self.consumers {
-            let most = match consumer.mood {
-                Mood::KeepsUp => consumer.in_flight.len(),
-                Mood::Slow => consumer.in_flight.len().min(self.random.chance(3).into()),
-                Mood::Deaf | Mood::Offline => 0,
+            let most = match consumer.pace {
+                Pace::KeepsUp => consumer.in_flight.len(),
+                Pace::Slow => consumer.in_flight.len().min(self.random.chance(3).into()),
+                Pace::Stalled | Pace::Offline => 0,
             };
             for (delivery, number) in consumer.in_flight.drain(..most) {
-                assert!(
-                    consumer.taken.last() < Some(&number),
-                    "seed {}: {number} is out of order",
-                    self.seed
-                );
+                assert!(consumer.taken.last() < Some(&number), "{number} is out of order");
                 consumer.taken.insert(number);
-                self.broker.handle(
-                    consumer.conn.unwrap(),
-                    ClientCommand::Settle { delivery, accepted: true },
-                    self.now,
-                );
+                self.core.send(consumer.conn.unwrap(), commands::settle(delivery));
             }
         }
-        self.broker.tick(self.now);
         self.turn(all);
-        if self.now.mono.as_millis().is_multiple_of(5000) {
-            self.store.check_disk();
-            self.store.idle();
+        if self.core.now.mono.as_millis().is_multiple_of(5000) {
+            self.core.store.check_disk();
+            self.core.store.idle();
         }
     }
 
     fn turn(&mut self, all: bool) {
-        if let Some(batch) = self.broker.take_batch(self.now) {
-            self.store.submit(batch);
-        }
-        let mut effects = vec![];
-        self.broker.take_effects(&mut effects);
-        effects.into_iter().for_each(|effect| self.carry_out(effect));
-        let is_behind = self.store.pending_memory() > self.limits.store_queue_bytes_max / 2;
+        self.core.submit();
+        self.core.take_events().into_iter().for_each(|(conn, event)| self.handle(conn, event));
+        let is_behind = self.core.store.pending_memory() > self.limits.store_queue_bytes_max / 2;
         if all || is_behind || self.random.chance(2) {
-            self.store.turn(all || self.random.chance(2));
-            self.store.serve_loads();
+            self.core.store.turn(all || self.random.chance(2));
+            self.core.store.serve_loads();
         }
         if all || is_behind || self.random.chance(3) {
-            self.store.fold(None);
+            self.core.store.fold(None);
         }
-        let mut events = vec![];
-        self.store.poll_events(&mut events);
-        for event in events {
-            match &event {
+        self.core.handle_store_events(|event| {
+            match event {
                 StoreEvent::Room(file, Some(room)) => {
                     self.percent[usize::from(file.is_some())] = room.percent()
                 }
                 // Somebody else has filled the disk, which may be before the store reports less room.
                 StoreEvent::Capacity(Capacity::Full) => self.fullest[0][0] = 100,
-                StoreEvent::Failed(why) => panic!("seed {}: {why}", self.seed),
+                StoreEvent::Failed(why) => panic!("{why}"),
                 _ => {}
             }
             (0..2).for_each(|file| self.fullest[0][file] = self.fullest[0][file].max(self.percent[file]));
-            self.broker.store_event(event, self.now);
-        }
+        });
         self.check();
     }
 
-    fn carry_out(&mut self, effect: Effect) {
-        let (conn, event) = match effect {
-            Effect::Load(request) => return self.store.load(request),
-            Effect::Client(conn, event) => (conn, event),
-        };
+    fn handle(&mut self, conn: ConnId, event: ClientEvent) {
         let at = self.consumers.iter().position(|consumer| consumer.conn == Some(conn));
         match (event, at) {
             (ClientEvent::Deliver(delivery), Some(at)) => {
@@ -332,33 +235,20 @@ impl Site {
             }
             (ClientEvent::Published { tag, outcome, .. }, _) => {
                 let topic = self.unanswered.remove(&tag.0).unwrap();
-                let is_taken = outcome == PublishOutcome::Accepted;
-                self.note(if is_taken { "taken" } else { "refused" }, 1);
-                assert!(
-                    is_taken || self.was_full(0, 40) || self.was_full(1, 40),
-                    "seed {}: refused",
-                    self.seed
-                );
+                let is_accepted = outcome == PublishOutcome::Accepted;
+                self.tally.count(if is_accepted { "accepted" } else { "refused" }, 1);
+                assert!(is_accepted || self.was_full(0, 40) || self.was_full(1, 40), "refused");
                 for (consumer, (_, topics)) in self.consumers.iter_mut().zip(CONSUMERS) {
-                    consumer.promised += u64::from(is_taken && topics.contains(&topic));
+                    consumer.promised += u64::from(is_accepted && topics.contains(&topic));
                 }
             }
             (ClientEvent::Close(_), Some(at)) => {
-                assert!(
-                    at == DASHBOARD && self.was_full(0, 40),
-                    "seed {}: {} is disconnected",
-                    self.seed,
-                    CONSUMERS[at].0
-                );
+                assert!(at == DASHBOARD && self.was_full(0, 40), "{} is disconnected", CONSUMERS[at].0);
                 (self.consumers[at].conn, self.consumers[at].in_flight) = (None, vec![]);
-                self.note("disconnected", 1);
+                self.tally.count("disconnected", 1);
             }
             _ => {}
         }
-    }
-
-    fn note(&mut self, what: &'static str, count: u64) {
-        *self.seen.entry(what).or_default() += count;
     }
 
     /// What is on its way to the store counts for the broker too, so the marks here are somewhat lower than
@@ -368,31 +258,30 @@ impl Site {
     }
 
     fn check(&mut self) {
-        self.broker.check();
+        self.core.broker.check();
         let files = [
-            (self.media.clone(), self.limits.disk_bytes_max),
+            (self.disks.own.clone(), self.limits.disk_bytes_max),
             (self.card_file(), self.limits.backlogs[0].disk_bytes_max),
         ];
         for (file, most) in files {
             assert!(
                 file.occupied_bytes() <= most.unwrap() + RING_BYTES,
-                "seed {}: {} of {most:?}",
-                self.seed,
+                "{} of {most:?}",
                 file.occupied_bytes()
             );
         }
-        (0..DASHBOARD).for_each(|at| self.judge_drops(at));
+        (0..DASHBOARD).for_each(|at| self.check_drops(at));
     }
 
-    fn judge_drops(&mut self, at: usize) {
+    fn check_drops(&mut self, at: usize) {
         let (name, topics) = CONSUMERS[at];
         let Some(counters) =
-            self.broker.queues().find(|queue| queue.name == name).map(|queue| queue.counters)
+            self.core.broker.queues().find(|queue| queue.name == name).map(|queue| queue.counters)
         else {
             return;
         };
         let before = std::mem::replace(
-            &mut self.consumers[at].judged,
+            &mut self.consumers[at].checked,
             (counters.dropped_oldest, counters.dropped_new),
         );
         let (oldest, new) = (counters.dropped_oldest - before.0, counters.dropped_new - before.1);
@@ -403,18 +292,25 @@ impl Site {
         let gives_way =
             self.limits.stalled_sessions_give_way && !name.starts_with('$') && self.was_full(file, 40);
         let drops_new = overflow == Overflow::DropTail || overflow == Overflow::DropHead && part < 100;
-        assert!(
-            oldest == 0 || overflow == Overflow::DropHead && is_full,
-            "seed {}: the oldest of {name}",
-            self.seed
-        );
-        assert!(new == 0 || gives_way || drops_new && is_full, "seed {}: a new one for {name}", self.seed);
-        self.note(if file == 1 { "oldest on the card" } else { "oldest" }, oldest);
-        self.note(if drops_new { "new by policy" } else { "missed" }, new);
+        assert!(oldest == 0 || overflow == Overflow::DropHead && is_full, "the oldest of {name}");
+        assert!(new == 0 || gives_way || drops_new && is_full, "a new one for {name}");
+        self.tally.count(if file == 1 { "oldest on the card" } else { "oldest" }, oldest);
+        self.tally.count(if drops_new { "new by policy" } else { "missed" }, new);
     }
 
     fn card_file(&self) -> Arc<SimMedia> {
-        self.card.0.lock().unwrap().clone().unwrap()
+        self.disks.card.as_ref().unwrap().slot.file().unwrap()
+    }
+
+    /// Another program takes all free space of the store's own disk or of the card, or gives it back.
+    fn set_full(&mut self, is_own: bool, is_full: bool) {
+        let capacity = |file: &SimMedia| is_full.then(|| file.occupied_bytes());
+        if is_own {
+            self.disks.own.set_capacity(capacity(&self.disks.own));
+        } else {
+            let capacity = capacity(&self.card_file());
+            self.disks.add_card().set_capacity(capacity);
+        }
     }
 
     fn settle_store(&mut self) {
@@ -422,16 +318,17 @@ impl Site {
     }
 
     fn gone(&self, at: usize) -> u64 {
-        let counters = self.broker.queues().find(|queue| queue.name == CONSUMERS[at].0).unwrap().counters;
+        let counters =
+            self.core.broker.queues().find(|queue| queue.name == CONSUMERS[at].0).unwrap().counters;
         self.consumers[at].gone + counters.dropped_oldest + counters.dropped_new + counters.expired
     }
 
     /// Everything is written first, so that the counters are those of what is on the disk.
     fn kill(&mut self) {
-        while self.store.has_work()
-            || self.broker.has_batch()
-            || self.broker.has_effects()
-            || self.store.is_folding()
+        while self.core.store.has_work()
+            || self.core.broker.has_batch()
+            || self.core.broker.has_effects()
+            || self.core.store.is_folding()
         {
             self.turn(true);
         }
@@ -441,14 +338,12 @@ impl Site {
                 conn: None,
                 in_flight: vec![],
                 gone,
-                judged: (0, 0),
+                checked: (0, 0),
                 ..std::mem::take(&mut self.consumers[at])
             };
         }
-        self.media = Arc::new(self.media.after_kill());
-        let card = Arc::new(self.card_file().after_kill());
-        *self.card.0.lock().unwrap() = Some(card);
-        (self.store, self.broker) = start(&self.media, &self.options, &self.limits, self.now);
+        self.disks.kill();
+        self.core = Core::start(&self.disks, &self.limits, 1, self.core.now);
         self.connect_all();
     }
 
@@ -456,18 +351,19 @@ impl Site {
         self.fullest = [self.percent, self.fullest[0]];
         for at in 0..CONSUMERS.len() {
             if self.random.chance(3) {
-                let moods = [Mood::KeepsUp, Mood::Slow, Mood::Deaf, Mood::Deaf, Mood::Offline, Mood::Offline];
-                let mood = moods[self.random.below(6) as usize];
-                self.set_mood(at, mood);
+                let paces =
+                    [Pace::KeepsUp, Pace::Slow, Pace::Stalled, Pace::Stalled, Pace::Offline, Pace::Offline];
+                let pace = paces[self.random.below(6) as usize];
+                self.set_pace(at, pace);
             }
         }
-        let file = if self.random.chance(2) { self.media.clone() } else { self.card_file() };
+        let is_own = self.random.chance(2);
         match self.random.below(12) {
             0 => {
-                file.set_capacity(Some(file.occupied_bytes()));
-                self.note("filled by somebody else", 1);
+                self.set_full(is_own, true);
+                self.tally.count("filled by somebody else", 1);
             }
-            1 | 2 => file.set_capacity(None),
+            1 | 2 => self.set_full(is_own, false),
             3 => self.kill(),
             _ => {}
         }
@@ -484,72 +380,44 @@ impl Site {
 
     /// Everybody is back. Nobody makes room on a disk.
     fn drain(&mut self) {
-        (0..CONSUMERS.len()).for_each(|at| self.set_mood(at, Mood::KeepsUp));
+        (0..CONSUMERS.len()).for_each(|at| self.set_pace(at, Pace::KeepsUp));
         let mut idle = 0;
         while idle < 120 {
-            let before = self.broker.gauges().queued;
+            let before = self.core.broker.gauges().queued;
             self.round(true);
-            idle = if self.broker.gauges().queued < before { 0 } else { idle + 1 };
+            idle = if self.core.broker.gauges().queued < before { 0 } else { idle + 1 };
         }
-        assert_eq!(self.broker.gauges().queued, 0, "seed {}: a queue stands still", self.seed);
+        assert_eq!(self.core.broker.gauges().queued, 0, "a queue is stuck");
         for (at, consumer) in self.consumers[..DASHBOARD].iter().enumerate() {
-            assert_eq!(
-                consumer.taken.len() as u64 + self.gone(at),
-                consumer.promised,
-                "seed {}: {}",
-                self.seed,
-                CONSUMERS[at].0
-            );
+            assert_eq!(consumer.taken.len() as u64 + self.gone(at), consumer.promised, "{}", CONSUMERS[at].0);
         }
-        let taken = self.seen["taken"];
+        let taken = self.tally.of("accepted");
         TOPICS.into_iter().for_each(|topic| self.publish(topic, 1000, None));
         self.settle_store();
-        assert_eq!(
-            self.seen["taken"] - taken,
-            TOPICS.len() as u64,
-            "seed {}: publishers are taken again",
-            self.seed
-        );
+        assert_eq!(self.tally.of("accepted") - taken, TOPICS.len() as u64, "publishers are accepted again");
     }
-}
-
-fn start(media: &Arc<SimMedia>, options: &StoreOptions, limits: &Limits, now: Now) -> (InlineStore, Broker) {
-    let (store, recovered) = InlineStore::open(media.clone(), options, Sabotage::default()).unwrap();
-    let mut broker = Broker::new(limits.clone(), 1);
-    broker.restore(recovered, now).unwrap();
-    (store, broker)
 }
 
 #[test]
 fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
-    let seeds = std::env::var("TIDEGATE_SIM_SPACE_SEEDS")
-        .map_or(SEEDS_DEFAULT, |text| text.parse().expect("a number"));
-    let mut seen = BTreeMap::<&str, u64>::new();
-    for seed in 1..=seeds {
-        let mut site = Site::new(seed);
+    let tally = seeds::run_all(1..=seeds::number("TIDEGATE_SIM_SPACE_SEEDS", SEEDS_DEFAULT), |seed| {
+        let mut random = Random(seed);
+        let limits = draw_limits(&mut random);
+        let mut site = Site::new(random, limits);
         (0..PHASES).for_each(|_| site.phase());
         site.drain();
-        site.seen.iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
-    }
-    println!("{seeds} seeds: {seen:?}");
-    for what in [
-        "refused",
-        "disconnected",
-        "oldest",
-        "oldest on the card",
-        "new by policy",
-        "missed",
-        "filled by somebody else",
-    ] {
-        assert!(seen.get(what) > Some(&0), "the seeds bring no \"{what}\" about");
-    }
+        site.tally
+    });
+    tally.require(&["refused", "disconnected", "oldest", "oldest on the card", "new by policy", "missed"]);
+    tally.require(&["filled by somebody else"]);
 }
 
 /// Such messages take twice their size in redb's pages, so a ring full of them needs more than the ballast.
 #[test]
 fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
     let cases = [(17_000, RING_BYTES), (34_000, RING_BYTES), (17_000, 2 << 20), (33_000, 2 << 20)];
-    for (seed, (bytes, ring_bytes)) in (1..).zip(cases.into_iter().flat_map(|case| [case; 6])) {
+    seeds::run_all(1..=24, |seed| {
+        let (bytes, ring_bytes) = cases[(seed as usize - 1) / 6];
         let mut random = Random(seed);
         let mut limits = Limits {
             stalled_sessions_give_way: false,
@@ -560,12 +428,12 @@ fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
         limits.queue_rules.iter_mut().for_each(|rule| rule.limits = QueueLimits::default());
         let per_ring = ring_bytes / bytes;
         let taken_at = per_ring * (seed % 3) / 2 + random.below(per_ring / 2);
-        let mut site = Site::with_limits(seed, random, limits);
-        site.consumers[..DASHBOARD].iter_mut().for_each(|consumer| consumer.mood = Mood::Deaf);
+        let mut site = Site::new(random, limits);
+        site.consumers[..DASHBOARD].iter_mut().for_each(|consumer| consumer.pace = Pace::Stalled);
         for number in 0..taken_at + 2 * per_ring {
             if number >= taken_at {
                 // It takes what the store gives back, too.
-                site.media.set_capacity(Some(site.media.occupied_bytes()));
+                site.set_full(true, true);
                 site.fullest[0][0] = 100;
             }
             site.publish("alarm", bytes, None);
@@ -573,17 +441,18 @@ fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
                 site.turn(false);
             } else {
                 // The checkpoint is slower than the burst: it ends only when the ring is full.
-                site.broker.take_batch(site.now).into_iter().for_each(|batch| site.store.submit(batch));
-                site.store.turn(true);
+                site.core.submit();
+                site.core.store.turn(true);
             }
             // The hub reads no publisher while the store is behind.
             for _ in 0..100 {
-                if site.store.pending_memory() >= site.limits.store_queue_bytes_max {
+                if site.core.store.pending_memory() >= site.limits.store_queue_bytes_max {
                     site.round(false);
                 }
             }
         }
         site.drain();
-        assert!(site.seen["refused"] > 0, "seed {seed}: the disk was full");
-    }
+        assert!(site.tally.of("refused") > 0, "the disk was full");
+        site.tally
+    });
 }

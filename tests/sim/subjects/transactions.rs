@@ -5,21 +5,16 @@
 //! `TIDEGATE_SIM_CRASHES` sets the crashes for each point, `TIDEGATE_SEED` the first seed.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
-use tidegate_net::hub::Output;
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_stomp::{Command, DecodeLimits, Decoded, Version, decode_next};
-use tidegate_store::simulation::{CutStyle, Sabotage, SimMedia};
 
-use crate::kit::Random;
-use crate::kit::Tally;
-use crate::single::card::{Card, Disks};
-use crate::single::gateway::{Content, Gateway, NotStarted, Scale, Setup};
+use crate::kit::disk::{Disks, NotStarted, RECOVERY_OPERATIONS};
+use crate::kit::{Random, Tally, hub, seeds};
+use crate::single::gateway::{Gateway, Scale, Setup};
 use crate::single::machine::Machine;
-use crate::single::world::fresh;
 
 /// Crashes for each point.
 const CRASHES: u64 = 100;
@@ -27,15 +22,6 @@ const CRASHES: u64 = 100;
 const ROUNDS_MAX: u32 = 2_000;
 /// Messages that the transaction may take.
 const INPUTS_MAX: u64 = 6;
-const SETTING: Setup = Setup {
-    scale: Scale::Small,
-    hold: None,
-    long_transactions: true,
-    rules: false,
-    has_card: false,
-    has_full_pools: false,
-    trusts_disk: false,
-};
 /// Operations of the medium within which the power fails while a batch is written: a write and a sync,
 /// mostly.
 const WRITING_OPERATIONS: u64 = 4;
@@ -48,7 +34,7 @@ const XID: &str = "xid-1";
 const OUTPUTS: [&str; 3] = ["one", "two", "three"];
 const DEAD: &str = "dead-letters";
 
-/// What is in flight.
+/// The request that the crash meets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     Prepare,
@@ -59,18 +45,18 @@ enum Step {
 /// How far it has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
-    /// The broker has done its part, the store has heard nothing.
-    Heard,
+    /// The broker has done its part, and nothing is submitted yet.
+    Handled,
     /// The power fails while the batch is written or synced.
     Writing,
-    /// The batch is durable, and nobody has been told.
+    /// The batch is durable, and no receipt is sent yet.
     Durable,
     /// The client has its receipt; the power fails while a checkpoint moves everything on.
     Answered,
 }
 
 const STEPS: [Step; 3] = [Step::Prepare, Step::Commit, Step::RollBack];
-const PLACES: [Place; 4] = [Place::Heard, Place::Writing, Place::Durable, Place::Answered];
+const PLACES: [Place; 4] = [Place::Handled, Place::Writing, Place::Durable, Place::Answered];
 
 /// What has become of the transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,7 +76,7 @@ fn fates(step: Step, place: Place) -> Vec<Fate> {
         Step::RollBack => (Fate::Prepared, Fate::RolledBack),
     };
     match place {
-        Place::Heard => vec![before],
+        Place::Handled => vec![before],
         Place::Writing => vec![before, after],
         Place::Durable | Place::Answered => vec![after],
     }
@@ -98,7 +84,7 @@ fn fates(step: Step, place: Place) -> Vec<Fate> {
 
 /// A frame from the gateway.
 #[derive(Clone, Debug)]
-struct Heard {
+struct Frame {
     command: Command,
     headers: BTreeMap<String, String>,
     body: String,
@@ -116,112 +102,74 @@ struct Plan {
     sent: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// One gateway after another on the same disks, and what their connections have heard. Every other one has
-/// some of its queues on a second disk.
+/// One process after another on the same disks. With even seeds, some queues are on a second disk.
 struct Site {
-    media: Arc<SimMedia>,
-    card: Card,
-    setting: Setup,
-    gateway: Option<Gateway>,
-    heard: BTreeMap<ConnId, Vec<u8>>,
+    disks: Disks,
+    gateway: Gateway,
+    /// What was written to each connection and is not read yet.
+    written: BTreeMap<ConnId, Vec<u8>>,
     random: Random,
+    tally: Tally,
+}
+
+fn start(disks: &Disks, random: &mut Random) -> Result<Gateway, NotStarted> {
+    let setup = Setup { long_transactions: true, has_card: disks.card.is_some(), ..Setup::default() };
+    let (mut gateway, _) = Gateway::start(disks, Machine::default().start(), random.next(), setup)?;
+    gateway.store.watch(disks.card.as_ref().and_then(|card| card.slot.file()));
+    Ok(gateway)
 }
 
 impl Site {
     fn new(seed: u64) -> Self {
-        let media = Arc::new(SimMedia::holding(fresh(Scale::Small)));
-        let (card, setting) = (Card::new(&media), Setup { has_card: seed.is_multiple_of(2), ..SETTING });
-        let (gateway, heard) = (None, BTreeMap::new());
-        let mut site = Self { media, card, setting, gateway, heard, random: Random(seed) };
-        site.start(0);
+        let (mut disks, mut random) = (Scale::Small.disks(), Random(seed));
+        if seed.is_multiple_of(2) {
+            disks.add_card();
+        }
+        let gateway = start(&disks, &mut random).unwrap();
+        let mut site = Self { disks, gateway, written: BTreeMap::new(), random, tally: Tally::default() };
+        site.settle();
         site
     }
 
-    fn gateway(&mut self) -> &mut Gateway {
-        self.gateway.as_mut().expect("it was started")
-    }
-
-    /// Starts a gateway; the power fails during the first `cuts` openings.
-    fn start(&mut self, cuts: u64) {
-        for _ in 0..cuts {
-            self.media.cut_power_after(1 + self.random.below(14));
-            drop(self.open());
-            self.lose_power();
+    /// A power cut or a kill, and a new start. The power may fail twice more during the recovery.
+    fn crash(&mut self, by_power: bool) {
+        if by_power {
+            self.disks.lose_power(&mut self.random)
+        } else {
+            self.disks.kill()
         }
-        let (mut gateway, _) = self.open().unwrap_or_else(|_| panic!("the store can be opened"));
-        gateway.store.watch(self.card.slot.file());
-        self.heard.clear();
-        self.gateway = Some(gateway);
+        for _ in 0..self.random.below(3) {
+            self.disks.own.cut_power_after(1 + self.random.below(RECOVERY_OPERATIONS));
+            drop(start(&self.disks, &mut self.random));
+            self.disks.lose_power(&mut self.random);
+        }
+        self.gateway = start(&self.disks, &mut self.random).unwrap();
+        self.written.clear();
         self.settle();
     }
 
-    fn open(&mut self) -> Result<(Gateway, Content), NotStarted> {
-        let card = self.setting.has_card.then(|| self.card.slot.clone());
-        let disks = Disks { own: self.media.clone(), card, right: None };
-        Gateway::start(
-            disks,
-            Sabotage::default(),
-            Machine::default().start(),
-            self.random.next(),
-            self.setting,
-        )
-    }
-
-    fn lose_power(&mut self) {
-        let grain = *self.random.pick(&[512, 4096]);
-        let style = CutStyle { grain, garbage: self.random.chance(2) };
-        let random = &mut self.random;
-        self.media = Arc::new(self.media.after_power_cut(style, &mut || random.next()));
-        self.card.renew(&self.media, |file| file.after_power_cut(style, &mut || random.next()));
-    }
-
-    /// The process is gone, killed or with the power, and the next one starts.
-    fn crash(&mut self, by_power: bool) {
-        if by_power {
-            self.media.cut_power();
-            drop(self.gateway.take());
-            self.lose_power();
-        } else {
-            self.media = Arc::new(self.media.after_kill());
-            self.card.renew(&self.media, SimMedia::after_kill);
-            drop(self.gateway.take());
-        }
-        let cuts = self.random.below(3);
-        self.start(cuts);
-    }
-
-    /// What waits goes to the clients.
-    fn write(&mut self) {
-        let Some(gateway) = &mut self.gateway else { return };
-        let now = gateway.now();
-        while let Some(id) = gateway.hub.next_dirty() {
-            let heard = self.heard.entry(id).or_default();
-            loop {
-                let before = heard.len();
-                match gateway.hub.output(id) {
-                    None => break,
-                    Some(Output::Single(bytes)) => heard.extend_from_slice(bytes),
-                    Some(Output::Many(slices)) => {
-                        slices.iter().for_each(|part| heard.extend_from_slice(part))
-                    }
-                }
-                gateway.hub.wrote(id, heard.len() - before, now);
+    /// The gateway writes to its sockets.
+    fn flush(&mut self) {
+        let (now, hub) = (self.gateway.now(), &mut self.gateway.hub);
+        while let Some(id) = hub.next_dirty() {
+            while let Some(bytes) = hub::write(hub, id, usize::MAX, now) {
+                self.written.entry(id).or_default().extend(bytes);
             }
         }
-        gateway.hub.finish_turn(now);
+        hub.finish_turn(now);
     }
 
-    /// Everything is durable, told and read; a checkpoint that is due waits.
+    /// Runs until everything is durable and answered.
     fn settle(&mut self) {
         for _ in 0..ROUNDS_MAX {
-            self.gateway().mono += 1_000;
-            self.gateway().submit();
-            self.write();
-            self.gateway().store.turn(true);
-            self.gateway().store.serve_loads();
-            self.gateway().handle_store_events();
-            assert_eq!(self.gateway().failed, None);
-            let gateway = self.gateway();
+            self.gateway.mono += 1_000;
+            self.gateway.submit();
+            self.flush();
+            self.gateway.store.turn(true);
+            self.gateway.store.serve_loads();
+            self.gateway.handle_store_events();
+            assert_eq!(self.gateway.failure, None);
+            let gateway = &mut self.gateway;
             if !gateway.hub.has_work() && !gateway.store.has_work() {
                 return gateway.hub.broker().check();
             }
@@ -232,20 +180,20 @@ impl Site {
         panic!("the gateway comes to rest");
     }
 
-    fn say(&mut self, id: ConnId, bytes: &str) {
+    fn send(&mut self, id: ConnId, bytes: &str) {
         let mut rest = bytes.as_bytes();
         while !rest.is_empty() {
             let at = if self.random.chance(3) { 1 + self.random.below(rest.len() as u64) } else { u64::MAX };
             let (part, tail) = rest.split_at(usize::try_from(at).map_or(rest.len(), |at| at.min(rest.len())));
-            let now = self.gateway().now();
-            self.gateway().hub.received(id, part, now);
+            let now = self.gateway.now();
+            self.gateway.hub.received(id, part, now);
             rest = tail;
         }
     }
 
     /// What has arrived since the last call.
-    fn hear(&mut self, id: ConnId) -> Vec<Heard> {
-        let bytes = self.heard.remove(&id).unwrap_or_default();
+    fn receive(&mut self, id: ConnId) -> Vec<Frame> {
+        let bytes = self.written.remove(&id).unwrap_or_default();
         let (mut at, mut frames) = (0, vec![]);
         while at < bytes.len() {
             match decode_next(Version::V12, &bytes[at..], &DecodeLimits::UNBOUNDED) {
@@ -253,7 +201,7 @@ impl Site {
                 Ok(Decoded::Frame { frame, consumed }) => {
                     at += consumed;
                     let headers = frame.headers.iter();
-                    frames.push(Heard {
+                    frames.push(Frame {
                         command: frame.command,
                         headers: headers.map(|h| (h.name.into_owned(), h.value.into_owned())).collect(),
                         body: String::from_utf8_lossy(frame.body).into_owned(),
@@ -266,48 +214,48 @@ impl Site {
     }
 
     fn connect(&mut self) -> ConnId {
-        let now = self.gateway().now();
+        let now = self.gateway.now();
         let origin = Origin::plain(PeerAddress::Local);
-        let id = self.gateway().hub.open(Protocol::Stomp, origin, now).expect("there is room");
-        self.say(id, "STOMP\naccept-version:1.2\nhost:h\n\n\0");
+        let id = self.gateway.hub.open(Protocol::Stomp, origin, now).expect("there is room");
+        self.send(id, "STOMP\naccept-version:1.2\nhost:h\n\n\0");
         self.settle();
-        let heard = self.hear(id);
-        assert!(matches!(&heard[..], [Heard { command: Command::Connected, .. }]), "{heard:?}");
+        let frames = self.receive(id);
+        assert!(matches!(&frames[..], [Frame { command: Command::Connected, .. }]), "{frames:?}");
         id
     }
 
     fn lose(&mut self, id: ConnId) {
-        let now = self.gateway().now();
-        self.gateway().hub.lost(id, now);
+        let now = self.gateway.now();
+        self.gateway.hub.lost(id, now);
         self.settle();
-        self.gateway().hub.closed(id, now);
+        self.gateway.hub.closed(id, now);
         self.settle();
     }
 
-    /// Says something with the receipt `r`, and waits for it; `false`: it is an ERROR.
-    fn ask(&mut self, id: ConnId, bytes: &str) -> bool {
-        self.say(id, bytes);
+    /// Sends a frame with the receipt `r`, and waits for it; `false`: it is an ERROR.
+    fn request(&mut self, id: ConnId, bytes: &str) -> bool {
+        self.send(id, bytes);
         self.settle();
-        let heard = self.hear(id);
-        match heard.last().map(|frame| frame.command) {
+        let frames = self.receive(id);
+        match frames.last().map(|frame| frame.command) {
             Some(Command::Receipt) => true,
             Some(Command::Error) => false,
-            _ => panic!("neither a receipt nor an error: {heard:?}"),
+            _ => panic!("neither a receipt nor an error: {frames:?}"),
         }
     }
 
     /// Everything in a queue, in the order in which a fresh consumer gets it.
     fn drain(&mut self, queue: &str) -> Vec<String> {
         let id = self.connect();
-        self.say(id, &format!("SUBSCRIBE\nid:s\ndestination:/queue/{queue}\n\n\0"));
+        self.send(id, &format!("SUBSCRIBE\nid:s\ndestination:/queue/{queue}\n\n\0"));
         self.settle();
-        let bodies = self.hear(id).into_iter().map(|frame| frame.body).collect();
+        let bodies = self.receive(id).into_iter().map(|frame| frame.body).collect();
         self.lose(id);
         bodies
     }
 
     fn listed(&mut self) -> bool {
-        let names = self.gateway().hub.broker().prepared_transactions().map(|status| status.xid);
+        let names = self.gateway.hub.broker().prepared_transactions().map(|status| status.xid);
         let names: Vec<_> = names.collect();
         assert!(names.is_empty() || *names == [XID.into()], "{names:?}");
         !names.is_empty()
@@ -319,22 +267,22 @@ impl Site {
         let id = self.connect();
         for i in 0..2 + self.random.below(INPUTS_MAX - 1) {
             let body = self.body(&format!("in {i}"));
-            assert!(self.ask(id, &format!("SEND\ndestination:/queue/in\nreceipt:r\n\n{body}\0")));
+            assert!(self.request(id, &format!("SEND\ndestination:/queue/in\nreceipt:r\n\n{body}\0")));
             plan.inputs.push(body);
         }
-        self.say(id, "SUBSCRIBE\nid:s\ndestination:/queue/in\nack:client-individual\n\n\0");
+        self.send(id, "SUBSCRIBE\nid:s\ndestination:/queue/in\nack:client-individual\n\n\0");
         self.settle();
-        let messages = self.hear(id);
+        let messages = self.receive(id);
         assert_eq!(
             messages.iter().map(|frame| &frame.body).collect::<Vec<_>>(),
             plan.inputs.iter().collect::<Vec<_>>()
         );
-        self.say(id, &format!("BEGIN\ntransaction:t\nxid:{XID}\n\n\0"));
+        self.send(id, &format!("BEGIN\ntransaction:t\nxid:{XID}\n\n\0"));
         for message in messages {
             self.act(id, &mut plan, &message);
         }
         self.settle();
-        assert!(self.hear(id).is_empty(), "no fault, and no receipt");
+        assert!(self.receive(id).is_empty(), "no fault, and no receipt");
         (id, plan)
     }
 
@@ -345,16 +293,16 @@ impl Site {
     }
 
     /// Takes the message or not, and sends something.
-    fn act(&mut self, id: ConnId, plan: &mut Plan, message: &Heard) {
+    fn act(&mut self, id: ConnId, plan: &mut Plan, message: &Frame) {
         let ack = &message.headers["ack"];
         match self.random.below(4) {
             0 => plan.rest.push(message.body.clone()),
             1 => {
-                self.say(id, &format!("NACK\nid:{ack}\nrequeue:false\ntransaction:t\n\n\0"));
+                self.send(id, &format!("NACK\nid:{ack}\nrequeue:false\ntransaction:t\n\n\0"));
                 plan.refused.push(message.body.clone());
             }
             _ => {
-                self.say(id, &format!("ACK\nid:{ack}\ntransaction:t\n\n\0"));
+                self.send(id, &format!("ACK\nid:{ack}\ntransaction:t\n\n\0"));
                 plan.taken.push(message.body.clone());
             }
         }
@@ -362,68 +310,69 @@ impl Site {
             let queue = *self.random.pick(&OUTPUTS);
             let sent = plan.sent.values().map(Vec::len).sum::<usize>();
             let body = self.body(&format!("out {sent}"));
-            self.say(id, &format!("SEND\ndestination:/queue/{queue}\ntransaction:t\n\n{body}\0"));
+            self.send(id, &format!("SEND\ndestination:/queue/{queue}\ntransaction:t\n\n{body}\0"));
             plan.sent.entry(queue).or_default().push(body);
         }
     }
 
     /// Fills the ring until a checkpoint is due, and stops it before one of its writes.
-    fn fold_some(&mut self, tally: &mut Tally) {
+    fn fold_some(&mut self) {
         let id = self.connect();
         for _ in 0..FILLERS_MAX {
-            if self.gateway().store.is_folding() {
+            if self.gateway.store.is_folding() {
                 break;
             }
             let body = "f".repeat(1_500);
-            self.say(id, &format!("SEND\ndestination:/queue/filler\n\n{body}\0"));
-            self.gateway().submit();
-            self.gateway().store.turn(true);
+            self.send(id, &format!("SEND\ndestination:/queue/filler\n\n{body}\0"));
+            self.gateway.submit();
+            self.gateway.store.turn(true);
         }
-        assert!(self.gateway().store.is_folding(), "a checkpoint begins");
+        assert!(self.gateway.store.is_folding(), "a checkpoint begins");
         let writes = self.random.below(FOLDING_WRITES) as u32;
-        self.gateway().store.fold(Some(writes));
-        tally.count("crashes in the middle of a checkpoint", u64::from(self.gateway().store.is_mid_fold()));
+        self.gateway.store.fold(Some(writes));
+        self.tally
+            .count("crashes in the middle of a checkpoint", u64::from(self.gateway.store.is_mid_fold()));
     }
 
-    /// Sends what the step says and crashes at the place.
-    fn crash_at(&mut self, id: ConnId, step: Step, place: Place, tally: &mut Tally) {
+    /// Sends the frame of the step, and crashes at the place.
+    fn crash_at(&mut self, id: ConnId, step: Step, place: Place) {
         let frame = match step {
             Step::Prepare => "COMMIT\ntransaction:t\nphase:prepare\nreceipt:r\n\n\0".to_owned(),
             Step::Commit => format!("COMMIT\nxid:{XID}\nreceipt:r\n\n\0"),
             Step::RollBack => format!("ABORT\nxid:{XID}\nreceipt:r\n\n\0"),
         };
         let mut by_power = self.random.chance(2);
-        self.say(id, &frame);
-        self.write();
+        self.send(id, &frame);
+        self.flush();
         if place == Place::Answered {
             self.settle();
             assert!(self.is_answered(id));
-            self.fold_some(tally);
+            self.fold_some();
             return self.crash(by_power);
         }
-        if place != Place::Heard {
-            self.gateway().submit();
-            self.write();
+        if place != Place::Handled {
+            self.gateway.submit();
+            self.flush();
             if place == Place::Writing {
                 by_power = true;
-                self.media.cut_power_after(1 + self.random.below(WRITING_OPERATIONS));
+                self.disks.own.cut_power_after(1 + self.random.below(WRITING_OPERATIONS));
             }
-            self.gateway().store.turn(true);
-            self.write();
+            self.gateway.store.turn(true);
+            self.flush();
         }
-        assert!(!self.is_answered(id), "nobody is told before the commit is heard of");
+        assert!(!self.is_answered(id), "no receipt comes before the commit");
         self.crash(by_power);
     }
 
     /// The receipt has come; what is rolled back may be delivered again before it.
     fn is_answered(&mut self, id: ConnId) -> bool {
-        let heard = self.hear(id);
-        let receipts = heard.iter().filter(|frame| frame.command == Command::Receipt).count();
-        assert!(heard.iter().all(|frame| frame.command != Command::Error), "{heard:?}");
+        let frames = self.receive(id);
+        let receipts = frames.iter().filter(|frame| frame.command == Command::Receipt).count();
+        assert!(frames.iter().all(|frame| frame.command != Command::Error), "{frames:?}");
         receipts > 0
     }
 
-    /// What has become of the transaction, as the gateway tells it.
+    /// What has become of the transaction, as the gateway reports it.
     fn fate(&mut self) -> Fate {
         if self.listed() {
             return Fate::Prepared;
@@ -444,7 +393,7 @@ impl Site {
 
     fn decide(&mut self, id: ConnId, commit: bool) -> bool {
         let command = if commit { "COMMIT" } else { "ABORT" };
-        self.ask(id, &format!("{command}\nxid:{XID}\nreceipt:r\n\n\0"))
+        self.request(id, &format!("{command}\nxid:{XID}\nreceipt:r\n\n\0"))
     }
 
     /// Compares the queues with what the fate of the transaction leaves in them.
@@ -465,12 +414,10 @@ impl Site {
     }
 }
 
-/// One crash.
-fn crash(seed: u64, step: Step, place: Place, tally: &mut Tally) {
-    let mut site = Site::new(seed);
+fn crash_and_check(site: &mut Site, step: Step, place: Place) {
     let (mut id, plan) = site.begin();
     if step != Step::Prepare {
-        assert!(site.ask(id, "COMMIT\ntransaction:t\nphase:prepare\nreceipt:r\n\n\0"));
+        assert!(site.request(id, "COMMIT\ntransaction:t\nphase:prepare\nreceipt:r\n\n\0"));
         match site.random.below(3) {
             0 => {}
             1 => {
@@ -484,10 +431,10 @@ fn crash(seed: u64, step: Step, place: Place, tally: &mut Tally) {
             }
         }
     }
-    site.crash_at(id, step, place, tally);
+    site.crash_at(id, step, place);
     let fate = site.fate();
     assert!(fates(step, place).contains(&fate), "it is {fate:?}");
-    tally.count(outcome(step, place, fate), 1);
+    site.tally.count(outcome(step, place, fate), 1);
     if fate != Fate::Prepared {
         return site.compare(&plan, fate, &[]);
     }
@@ -504,39 +451,24 @@ fn crash(seed: u64, step: Step, place: Place, tally: &mut Tally) {
     site.compare(&plan, if commit { Fate::Committed } else { Fate::RolledBack }, &seen);
 }
 
-/// The line of the tally that says what came of a crash.
-fn outcome(step: Step, place: Place, fate: Fate) -> &'static str {
-    let line = format!("{step:?}, crash when {place:?}: {fate:?}");
-    static LINES: std::sync::Mutex<BTreeMap<String, &'static str>> = std::sync::Mutex::new(BTreeMap::new());
-    let mut lines = LINES.lock().unwrap();
-    let known = lines.get(&line).copied();
-    known.unwrap_or_else(|| {
-        let leaked: &'static str = Box::leak(line.clone().into_boxed_str());
-        lines.insert(line, leaked);
-        leaked
-    })
+/// The name of an outcome in the tally.
+fn outcome(step: Step, place: Place, fate: Fate) -> String {
+    format!("{step:?}, crash when {place:?}: {fate:?}")
 }
 
 #[test]
 fn a_crash_at_any_of_twelve_points_leaves_all_of_a_prepared_transaction_or_nothing() {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let first = number("TIDEGATE_SEED").unwrap_or(1);
-    let crashes = number("TIDEGATE_SIM_CRASHES").unwrap_or(CRASHES);
-    let mut tally = Tally::default();
+    let (crashes, mut all) = (seeds::number("TIDEGATE_SIM_CRASHES", CRASHES), Tally::default());
     for (step, place) in STEPS.into_iter().flat_map(|step| PLACES.map(|place| (step, place))) {
-        for seed in first..first + crashes {
-            let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                crash(seed, step, place, &mut tally);
-            }));
-            assert!(caught.is_ok(), "TIDEGATE_SEED={seed}, {step:?}, crash when {place:?}");
+        println!("{step:?}, crash when {place:?}");
+        all.add(&seeds::run_all(seeds::first(crashes), |seed| {
+            let mut site = Site::new(seed);
+            crash_and_check(&mut site, step, place);
+            site.tally
+        }));
+        if crashes >= CRASHES {
+            fates(step, place).into_iter().for_each(|fate| all.require(&[&outcome(step, place, fate)]));
         }
     }
-    println!("{tally}");
-    for (step, place) in STEPS.into_iter().flat_map(|step| PLACES.map(|place| (step, place))) {
-        for fate in fates(step, place) {
-            let line = outcome(step, place, fate);
-            assert!(crashes < CRASHES || tally.of(line) > 0, "the seeds bring no \"{line}\" about");
-        }
-    }
-    assert!(tally.of("crashes in the middle of a checkpoint") > 0);
+    all.require(&["crashes in the middle of a checkpoint"]);
 }

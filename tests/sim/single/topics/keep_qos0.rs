@@ -11,8 +11,7 @@ use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::message::Qos;
 
 use super::{Number, Sent, TopicModel, Verdict};
-use crate::single::payload::matches;
-use crate::single::roles::{BRIDGE, BRIDGE_FILTER, CLIENTS, name};
+use crate::single::roles::{BRIDGE, BRIDGE_FILTER, CLIENTS, matches, name};
 
 #[derive(Debug, Default)]
 pub(super) struct Kept {

@@ -11,11 +11,12 @@ mod losses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kit::Verdict;
+use crate::kit::commands::number;
 use crate::single::action::Draft;
 use crate::single::jobs::JOBS_FROM;
-use crate::single::payload::{matches, number};
 use crate::single::roles::{
-    BRIDGE, CLIENTS, DURABLE_FILTER, DURABLE_SUB, GROUP, ROLES, is_durable, is_lossy, is_member, name,
+    BRIDGE, CLIENTS, DURABLE_FILTER, DURABLE_SUB, GROUP, ROLES, is_durable, is_lossy, is_member, matches,
+    name,
 };
 
 /// Number of a message; the first one is 1.

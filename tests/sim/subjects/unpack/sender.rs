@@ -1,14 +1,14 @@
-//! A gateway that sends its queue as packs and pieces, cut anew at each try, and knows what it was promised.
+//! A gateway that sends its queue as packs and pieces, split differently at each attempt, and knows what it was promised.
 
 use std::collections::VecDeque;
 
-use tidegate_broker::Broker;
-use tidegate_model::api::{ClientCommand, ConnId, PublishOutcome, PublishRequest, ReplyTag};
-use tidegate_model::message::{Message, MessageHead, MessageId, Qos};
+use tidegate_model::api::{ClientCommand, ConnId, PublishOutcome};
+use tidegate_model::message::{Message, MessageId, Qos};
 use tidegate_model::pack::{self, Head, Item, Writer};
 use tidegate_model::time::Now;
 
-use crate::kit::Random;
+use crate::kit::core::Core;
+use crate::kit::{Random, commands};
 
 /// Packs in flight.
 const WINDOW: usize = 4;
@@ -107,7 +107,8 @@ impl Sender {
 
     /// Offers one pack, if it may. Returns 1 if that has to wait. As in the hub, a pack that waits is offered
     /// again only when room was made.
-    pub fn send(&mut self, broker: &mut Broker, random: &mut Random, now: Now) -> u64 {
+    pub fn send(&mut self, core: &mut Core, random: &mut Random) -> u64 {
+        let (broker, now) = (&mut core.broker, core.now);
         if self.was_refused && self.in_flight.is_empty() {
             (self.sent, self.was_refused) = (self.acknowledged, false);
             broker.handle(self.conn, ClientCommand::OfferAgain, now);
@@ -146,12 +147,10 @@ impl Sender {
             packed.bytes
         };
         self.in_flight.push_back(self.sent);
-        let head = MessageHead { qos: Qos::AtLeastOnce, published: now.wall, ..MessageHead::default() };
-        let message = Message::new(&format!("sites/{}/pack", self.site), &bytes, head);
-        ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message })
+        commands::publish(1, &format!("sites/{}/pack", self.site), &bytes, commands::head(now))
     }
 
-    pub fn hear(&mut self, conn: ConnId, outcome: PublishOutcome) {
+    pub fn handle_answer(&mut self, conn: ConnId, outcome: PublishOutcome) {
         if conn != self.conn {
             return;
         }

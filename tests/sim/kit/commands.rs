@@ -1,0 +1,54 @@
+//! The commands of a client that talks to the broker without a protocol.
+
+use tidegate_model::api::{
+    ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, SessionExpiry, SubscribeFilter,
+    SubscribeOptions,
+};
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::Now;
+
+/// Resumes the session if there is one. A name that begins with `$` is a bridge's.
+pub fn login(name: &str, expiry: SessionExpiry, receive_max: u16) -> ConnectRequest {
+    let (client_id, internal) = (name.into(), name.starts_with('$'));
+    ConnectRequest { client_id, clean_start: false, expiry, receive_max, will: None, internal }
+}
+
+pub fn connect(request: ConnectRequest) -> ClientCommand {
+    ClientCommand::Connect(Box::new(request))
+}
+
+pub fn subscribe(tag: u16, filters: &[&str], qos: Qos) -> ClientCommand {
+    subscribe_with(tag, filters, SubscribeOptions { qos, ..SubscribeOptions::default() })
+}
+
+pub fn subscribe_with(tag: u16, filters: &[&str], options: SubscribeOptions) -> ClientCommand {
+    let filters =
+        filters.iter().map(|filter| SubscribeFilter { filter: (*filter).into(), options }).collect();
+    ClientCommand::Subscribe { tag: ReplyTag(tag), subscription_id: None, filters }
+}
+
+/// Of a message with QoS 1.
+pub fn head(now: Now) -> MessageHead {
+    MessageHead { qos: Qos::AtLeastOnce, published: now.wall, ..MessageHead::default() }
+}
+
+pub fn publish(tag: u16, topic: &str, payload: &[u8], head: MessageHead) -> ClientCommand {
+    ClientCommand::Publish(PublishRequest { tag: ReplyTag(tag), message: Message::new(topic, payload, head) })
+}
+
+pub fn settle(delivery: DeliveryId) -> ClientCommand {
+    ClientCommand::Settle { delivery, accepted: true }
+}
+
+/// The payload of message `n`: its number, and a filling that depends on it.
+pub fn payload(n: u64, len: usize) -> Vec<u8> {
+    let mut out = n.to_le_bytes().to_vec();
+    out.resize(len.max(8), n as u8);
+    out
+}
+
+/// The number in a [`payload`], if it is whole.
+pub fn number(payload: &[u8]) -> Option<u64> {
+    let n = u64::from_le_bytes(*payload.first_chunk()?);
+    payload[8..].iter().all(|byte| *byte == n as u8).then_some(n)
+}

@@ -1,0 +1,41 @@
+//! What the driver does between a hub, its store and its sockets.
+
+use tidegate_model::api::ConnId;
+use tidegate_model::storage::{PageRequest, StoreEvent};
+use tidegate_model::time::Now;
+use tidegate_net::hub::{Hub, Output};
+use tidegate_store::simulation::InlineStore;
+
+/// Hands the batch to the store, then the page requests. Returns whether somebody waits for any of it.
+pub fn submit(hub: &mut Hub, store: &mut InlineStore, now: Now) -> bool {
+    let batch = hub.take_batch(now);
+    let is_urgent = batch.as_ref().is_some_and(|batch| batch.urgent);
+    batch.into_iter().for_each(|batch| store.submit(batch));
+    hub.set_store_backlog(store.pending_memory());
+    let loads: Vec<PageRequest> = hub.take_loads().collect();
+    let has_loads = !loads.is_empty();
+    loads.into_iter().for_each(|request| store.load(request));
+    is_urgent || has_loads
+}
+
+/// Hands the store's events to the hub, and notes a failure of the store.
+pub fn handle_store_events(hub: &mut Hub, store: &InlineStore, failure: &mut Option<String>, now: Now) {
+    let mut events = Vec::new();
+    store.poll_events(&mut events);
+    for event in events {
+        if let StoreEvent::Failed(reason) = &event {
+            *failure = Some(reason.clone());
+        }
+        hub.store_event(event, now);
+    }
+    hub.finish_turn(now);
+}
+
+/// One write to a socket that has `room` for so many bytes. `None`: nothing was written.
+pub fn write(hub: &mut Hub, id: ConnId, room: usize, now: Now) -> Option<Vec<u8>> {
+    let bytes: Vec<u8> = match hub.output(id)? {
+        Output::Single(bytes) => bytes[..room.min(bytes.len())].to_vec(),
+        Output::Many(slices) => slices.iter().flat_map(|slice| slice.iter()).take(room).copied().collect(),
+    };
+    (!bytes.is_empty()).then(|| hub.wrote(id, bytes.len(), now)).map(|()| bytes)
+}
