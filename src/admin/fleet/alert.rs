@@ -18,9 +18,7 @@ fn holds(alert: Alert, gateway: &Gateway, now: u64) -> Option<String> {
             let seconds = gateway.away_at_least(now).filter(|seconds| *seconds >= most)?;
             Some(format!("has been offline for {}", span(seconds)))
         }
-        Alert::Full(_) if report?.problems.iter().any(|problem| problem == "disk_full") => {
-            Some("has a full disk".to_owned())
-        }
+        Alert::Full(_) if report?.is_disk_full() => Some("has a full disk".to_owned()),
         Alert::Full(least) => {
             let seconds = report?.full_in_d?.saturating_mul(DAY_SECS);
             (seconds <= least).then(|| format!("will have a full disk in {}", span(seconds)))

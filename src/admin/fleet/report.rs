@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::report::overview::problems::DISK_FULL;
+
 /// Version of the format.
 pub const VERSION: u32 = 1;
 /// Problems of one report.
@@ -62,6 +64,10 @@ pub struct Report {
 }
 
 impl Report {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.problems.iter().any(|problem| problem == DISK_FULL)
+    }
+
     /// Serializes the report.
     #[must_use]
     pub(crate) fn to_json(&self) -> Vec<u8> {

@@ -104,10 +104,8 @@ impl Reporter {
 
     fn report(&mut self, overview: &Overview) -> Report {
         // This bridge carries the report, so it is connected whenever the report arrives.
-        let is_own = |problem: &Problem| {
-            ["link_away", "link_login"].contains(&problem.code.as_str()) && problem.subject == self.link
-        };
-        let problems: Vec<_> = overview.health.problems.iter().filter(|problem| !is_own(problem)).collect();
+        let problems: Vec<_> =
+            overview.health.problems.iter().filter(|one| !one.is_outage_of(&self.link)).collect();
         let is_degraded = problems.iter().any(|problem| problem.severity > Severity::Info);
         let since = match self.since {
             Some((before, since)) if before == is_degraded => since,

@@ -54,7 +54,7 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
     let full = report.map_or_else(
         || "?".to_owned(),
         |report| match report.full_in_d {
-            _ if report.problems.iter().any(|problem| problem == "disk_full") => "full".to_owned(),
+            _ if report.is_disk_full() => "full".to_owned(),
             Some(days) => span(days.saturating_mul(86_400)) + if is_old { " *" } else { "" },
             None => "-".to_owned(),
         },

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub use super::loss::LossStatus;
 
-use super::ledger::{BridgeStatus, LinkProgress};
+use super::ledger::{BridgeStatus, LinkProgress, Terms};
 use super::unpack::UnpackStatus;
 
 /// Queues that a [`Status`] lists: those with the most bytes.
@@ -317,6 +317,40 @@ pub struct BacklogSnapshot {
     pub bytes_written: u64,
     /// Queues with messages in it.
     pub queues: u64,
+}
+
+impl Status {
+    /// When it was made, in milliseconds since the Unix epoch.
+    pub fn now(&self) -> u64 {
+        self.started_wall + self.uptime_ms
+    }
+
+    /// The sum of a term over the ledgers of all bridges.
+    pub fn sum_of(&self, term: impl Fn(&Terms) -> u64) -> u64 {
+        self.bridges.iter().map(|bridge| term(&bridge.ledger)).sum()
+    }
+
+    /// The connections of a bridge; none if it was removed.
+    pub fn links_of<'a>(&'a self, bridge: &'a str) -> impl Iterator<Item = &'a LinkSnapshot> + Clone {
+        self.links.iter().filter(move |link| link.bridge() == bridge)
+    }
+
+    /// How long the messages of a bridge may wait for a pack.
+    pub fn pack_within_ms(&self, bridge: &str) -> u64 {
+        self.links_of(bridge).map(|link| link.progress.pack_within_ms()).max().unwrap_or(0)
+    }
+}
+
+/// The part of [`Traffic::dropped`] or [`QueueStatus::dropped`] that full queues have dropped.
+pub fn dropped_when_full(dropped: &ByCause) -> u64 {
+    ["queue_full_oldest", "queue_full_newest"].iter().filter_map(|cause| dropped.get(*cause)).sum()
+}
+
+impl BacklogSnapshot {
+    /// It is available, and takes no more.
+    pub fn is_full(&self) -> bool {
+        self.state == "full"
+    }
 }
 
 impl LinkSnapshot {

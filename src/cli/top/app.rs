@@ -321,7 +321,7 @@ impl App {
         let growth = growth.map_or_else(String::new, |growth| {
             format!(" ({}{}/s)", if growth > 0.0 { "+" } else { "-" }, rate(growth.abs()))
         });
-        let full = match overview.health.problems.iter().any(|problem| problem.code == "disk_full") {
+        let full = match overview.health.problems.iter().any(|problem| problem.is_disk_full()) {
             true => Some("disk full".to_owned()),
             false => overview.disk.full_in_s.map(|seconds| format!("full in {}", span(seconds))),
         };

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use tidegate_model::text::units::{Span, UnitError};
 use tidegate_model::text::{name, span};
 
-use super::Overview;
+use super::{Overview, Problem};
 
 /// What is wrong with the text of a condition.
 const EXPECTED: &str = "expected offline=15m, full=7d or waiting=100000";
@@ -58,11 +58,11 @@ impl Alert {
         match self {
             Self::Away(seconds) => {
                 let away = |since: u64| overview.now.saturating_sub(since) / 1000;
-                let mut links = overview.links.iter().filter(|link| link.state == "away");
+                let mut links = overview.links.iter().filter(|link| link.is_offline());
                 let link = links.find(|link| away(link.since) >= seconds)?;
                 Some(format!("no connection to {} for {}", name(&link.name), span(away(link.since))))
             }
-            Self::Full(_) if overview.health.problems.iter().any(|problem| problem.code == "disk_full") => {
+            Self::Full(_) if overview.health.problems.iter().any(Problem::is_disk_full) => {
                 Some("the disk is full".to_owned())
             }
             Self::Full(seconds) => {

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::now_of;
 use crate::report::status::{LinkSnapshot, Status};
 
 /// The row with the outages that go on.
@@ -144,7 +143,7 @@ impl Connections {
 impl Connection {
     /// `millis` have passed since the last sample. Returns how many of them it was offline.
     fn look(&mut self, link: &LinkSnapshot, status: &Status, millis: u64) -> u64 {
-        let connected_ms = link.connected_since.map(|since| now_of(status).saturating_sub(since));
+        let connected_ms = link.connected_since.map(|since| status.now().saturating_sub(since));
         let has_reconnected = std::mem::replace(&mut self.reconnects, link.reconnects) != link.reconnects;
         let before = self.offline_ms;
         let goes_on = || before.map_or(0, |before| before + millis);

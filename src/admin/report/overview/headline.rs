@@ -1,14 +1,14 @@
 //! The headline: the most urgent thing that is true of the messages, and the sentences that explain it.
 //!
-//! It is computed from the ledgers and from the age of the oldest message. Each function here finds one kind
-//! of fault. The first that is found makes the headline, and the others are named behind its explanation.
-//! "All messages get through" is left only if none is found and no counter says otherwise.
+//! Problems make it in the order of their [`Rank`], and the next ones are named behind the explanation of the
+//! first. "All messages get through" is left only if there is none and no counter says otherwise.
 
+use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::owner;
 use tidegate_model::text::{cause, counted, messages, name, span, topic, waiting};
 
-use super::bridges::{BridgeView, LATE_MILLIS, pack_within_ms};
-use super::{Facts, LinkView, Overview, Problem, Severity, Watch, losses, refused, sum_of};
+use super::problems::{Diagnosis, Found, LATE_MILLIS, Rank, join, rejections_headline};
+use super::{BridgeView, Facts, LinkView, Overview, Severity, losses};
 use crate::report::status::Status;
 use crate::report::table::bytes;
 
@@ -18,86 +18,75 @@ const BACKLOG_MILLIS: u64 = 2000;
 const BACKLOG_MESSAGES: u64 = 100;
 /// Findings that are named behind the first one.
 const OTHERS_MAX: usize = 3;
-/// Warnings under which messages get through all the same.
-const HARMLESS: [&str; 4] = ["link_at_standby", "clock_unset", "disk_soon", "certificate"];
 
-/// One thing that is true.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Finding {
+/// A candidate for the headline.
+struct Finding {
     /// A sentence without its full stop.
-    pub head: String,
+    head: String,
     /// Whole sentences.
-    pub text: String,
+    text: String,
 }
 
 /// All that the headline is made from.
-pub(crate) struct Evidence<'a> {
+pub(super) struct Evidence<'a> {
     pub overview: &'a Overview,
     pub status: &'a Status,
     pub facts: &'a Facts,
-    pub watch: &'a Watch,
+    pub problems: &'a [Found<'a>],
 }
 
 impl Finding {
-    /// The first sentence of a problem, and the rest with its remedy.
-    fn of(problem: &Problem) -> Self {
-        let (head, rest) = problem.text.split_once(". ").unwrap_or((&problem.text, ""));
-        Self { head: head.trim_end_matches('.').to_owned(), text: join([rest, &ended(&problem.hint)]) }
+    fn of(diagnosis: &Diagnosis) -> Self {
+        // A remedy that ends with a command has no full stop, and other sentences follow here.
+        let remedy = &diagnosis.problem.hint;
+        let stop = if remedy.is_empty() || remedy.ends_with(['.', '?']) { "" } else { "." };
+        Self { head: diagnosis.headline.clone(), text: join([&diagnosis.cause, &format!("{remedy}{stop}")]) }
     }
 }
 
 impl Evidence<'_> {
     /// The headline and its text.
     pub fn headline(&self) -> (String, String) {
-        let mut found = self.findings().into_iter();
+        let mut found = self.findings().into_iter().map(|(_, finding)| finding);
         let first = found.next().unwrap_or_else(|| self.without_fault());
         let others: Vec<String> = found.take(OTHERS_MAX).map(|other| format!("{}.", other.head)).collect();
-        let flow = &self.overview.flow;
-        let is_unused = flow.waiting == 0 && self.status.traffic.messages_in == [0; 3];
-        let lost = losses::sentence(self.overview, self.status);
-        let is_needless = is_unused && losses::is_flawless(self.overview, self.status);
+        let is_unused = self.overview.flow.waiting == 0 && self.status.traffic.messages_in == [0; 3];
+        let lost = losses::sentence(self.status, self.problems);
+        let is_needless = is_unused && losses::is_flawless(self.status, self.problems);
         let parts = [&*first.text, &self.waits(), &others.join(" "), if is_needless { "" } else { &lost }];
         (first.head, join(parts))
     }
 
-    /// The most urgent first.
-    fn findings(&self) -> Vec<Finding> {
-        let problems = &self.overview.health.problems;
-        let of = |codes: &'static [&str]| {
-            problems.iter().filter(move |problem| codes.contains(&problem.code.as_str())).map(Finding::of)
+    /// The most urgent first. Some ranks have one finding for all their problems.
+    fn findings(&self) -> Vec<(Rank, Finding)> {
+        let backlog = self.backlog();
+        let has_backlog = backlog.is_some();
+        let rejections = rejections_headline(self.facts, self.overview.now);
+        let summaries = [
+            (Rank::Offline, self.offline()),
+            (Rank::Backlog, backlog),
+            (Rank::ClientsRejected, rejections.map(|(head, text)| Finding { head, text })),
+            (Rank::NothingMatches, self.nothing_matches()),
+        ];
+        let stands_alone = |one: &&Diagnosis| match one.rank {
+            Rank::Throttled => has_backlog,
+            rank => rank < Rank::Listed && summaries.iter().all(|(summed_up, _)| *summed_up != rank),
         };
-        let mut bad: Vec<&Problem> = problems.iter().filter(|one| one.severity == Severity::Bad).collect();
-        bad.sort_by_key(|problem| !problem.code.starts_with("store_"));
-        let mut found: Vec<Finding> = bad.into_iter().map(alarm).collect();
-        found.extend(self.offline());
-        found.extend(self.warnings(&["link_refused", "link_stuck", "link_awaits_subscriber"]));
-        found.extend(of(&["link_no_subscribers"]));
-        found.extend(of(&["no_rule", "bridge_removed"]));
-        let is_partial =
-            |problem: &&Problem| problem.code == "link_refused" && problem.severity == Severity::Info;
-        found.extend(problems.iter().filter(is_partial).map(Finding::of));
-        if let Some(backlog) = self.backlog() {
-            found.extend(of(&["link_throttled"]).chain([backlog]));
-        }
-        found.extend(self.warnings(&[
-            "qos0_dropped",
-            "session_stalled",
-            "link_short_lived",
-            "retained_deletions_missed",
-        ]));
-        found.extend(refused::finding(self.facts, self.overview.now));
-        found.extend(self.nothing_matches());
+        let mut found: Vec<_> =
+            self.diagnoses().filter(stands_alone).map(|one| (one.rank, Finding::of(one))).collect();
+        found.extend(summaries.into_iter().filter_map(|(rank, finding)| Some((rank, finding?))));
+        found.sort_by_key(|(rank, _)| *rank);
         found
     }
 
-    fn warnings(&self, codes: &'static [&str]) -> impl Iterator<Item = Finding> {
-        let problems = self.overview.health.problems.iter().filter(|one| one.severity == Severity::Warn);
-        problems.filter(move |problem| codes.contains(&problem.code.as_str())).map(Finding::of)
+    fn diagnoses(&self) -> impl Iterator<Item = &Diagnosis> {
+        self.problems.iter().map(|found| &found.diagnosis)
     }
 
-    fn problem(&self, codes: &[&str], subject: &str) -> Option<&Problem> {
-        let mut problems = self.overview.health.problems.iter();
-        problems.find(|problem| codes.contains(&problem.code.as_str()) && *problem.subject == *name(subject))
+    /// The first problem of a bridge or a connection that `fits`.
+    fn problem(&self, subject: &str, fits: impl Fn(&Found<'_>) -> bool) -> Option<&Diagnosis> {
+        let fitting = self.problems.iter().filter(|found| fits(found));
+        fitting.map(|found| &found.diagnosis).find(|one| *one.problem.subject == *name(subject))
     }
 
     /// The connection that has been offline longest. One that is stuck is reported as stuck, also between
@@ -105,19 +94,16 @@ impl Evidence<'_> {
     fn offline(&self) -> Option<Finding> {
         let links = self.overview.links.iter().zip(&self.status.links);
         let is_offline = |link: &LinkView| {
-            link.state == "away"
-                && self
-                    .problem(&["link_stuck"], &link.name)
-                    .is_none_or(|_| self.overview.now.saturating_sub(link.since) >= LATE_MILLIS)
+            let is_stuck = self.problem(&link.name, |found| found.is_stuck()).is_some();
+            link.is_offline() && (!is_stuck || self.overview.now.saturating_sub(link.since) >= LATE_MILLIS)
         };
         let (link, seen) = links.filter(|(link, _)| is_offline(link)).min_by_key(|(link, _)| link.since)?;
-        let time = super::problems::offline_for(seen, self.watch);
-        let head = match self.problem(&["link_away", "link_login"], &link.name) {
-            Some(_) => format!("No connection to {} for {time}", name(&link.name)),
+        let head = match self.problem(&link.name, |found| found.diagnosis.rank == Rank::Offline) {
+            Some(outage) => outage.headline.clone(),
             None => format!("Connecting to {}", name(&link.name)),
         };
         let why = link.error.as_ref().map_or_else(String::new, |error| format!("Cause: {}.", cause(error)));
-        let drops = self.problem(&["qos0_dropped"], seen.bridge()).map(Finding::of);
+        let drops = self.problem(seen.bridge(), |found| found.drops_qos0()).map(Finding::of);
         let drops = drops.map_or_else(String::new, |drops| format!("Messages are dropped. {}", drops.text));
         let drain = link.drain_s.map_or_else(String::new, |seconds| {
             format!("At the best rate so far, sending the backlog takes about {}.", span(seconds.max(1)))
@@ -136,17 +122,17 @@ impl Evidence<'_> {
     /// The connected bridge whose oldest message has waited for longest.
     fn backlog(&self) -> Option<Finding> {
         let is_sending = |bridge: &&BridgeView| {
-            let links = || super::links_of(self.status, &bridge.name);
+            let links = || self.status.links_of(&bridge.name);
+            let holds = |found: &Found<'_>| found.is_stuck() || found.awaits_subscriber();
             links().any(|link| link.connected_since.is_some())
-                && links()
-                    .all(|link| self.problem(&["link_stuck", "link_awaits_subscriber"], &link.name).is_none())
+                && links().all(|link| self.problem(&link.name, holds).is_none())
         };
         let is_late = |bridge: &&BridgeView| {
-            bridge.oldest_ms >= Some(BACKLOG_MILLIS + pack_within_ms(self.status, &bridge.name))
+            bridge.oldest_ms >= Some(BACKLOG_MILLIS + self.status.pack_within_ms(&bridge.name))
         };
         let late = self.overview.bridges.iter().filter(is_sending).filter(is_late);
         let bridge = late.max_by_key(|bridge| bridge.oldest_ms)?;
-        if let Some(problem) = self.problem(&["backlog_growing"], &bridge.name) {
+        if let Some(problem) = self.problem(&bridge.name, |found| found.diagnosis.rank == Rank::Backlog) {
             return Some(Finding::of(problem));
         }
         let shown = name(&bridge.name);
@@ -165,11 +151,11 @@ impl Evidence<'_> {
 
     /// It makes a headline if the messages go nowhere, or if no other bridge forwards any either.
     fn nothing_matches(&self) -> Option<Finding> {
-        let problems = self.overview.health.problems.iter();
-        let found: Vec<&Problem> = problems.filter(|problem| problem.code == "nothing_matches").collect();
+        let found: Vec<_> = self.diagnoses().filter(|one| one.rank == Rank::NothingMatches).collect();
         let with_rules = self.status.bridges.iter().filter(|bridge| !bridge.filters.is_empty()).count();
-        let first =
-            found.first().filter(|first| first.severity > Severity::Info || found.len() == with_rules);
+        let first = found
+            .first()
+            .filter(|first| first.problem.severity > Severity::Info || found.len() == with_rules);
         first.map(|problem| Finding::of(problem))
     }
 
@@ -192,16 +178,15 @@ impl Evidence<'_> {
 
     fn without_fault(&self) -> Finding {
         let (overview, status) = (self.overview, self.status);
-        let forwarded = sum_of(status, |ledger| ledger.forwarded());
+        let forwarded = status.sum_of(|ledger| ledger.forwarded());
         let published: u64 = status.traffic.messages_in.iter().sum();
         let remarks = self.remarks();
-        let is_harmless = |problem: &Problem| {
-            problem.severity == Severity::Info || HARMLESS.iter().any(|code| problem.code.starts_with(code))
-        };
+        let is_harmless =
+            |one: &Diagnosis| one.problem.severity == Severity::Info || one.rank == Rank::Harmless;
         let is_healthy = remarks.is_empty()
             && overview.flow.waiting < BACKLOG_MESSAGES
-            && losses::is_flawless(overview, status)
-            && overview.health.problems.iter().all(is_harmless);
+            && losses::is_flawless(status, self.problems)
+            && self.diagnoses().all(is_harmless);
         let to = match &overview.links[..] {
             [link] => name(&link.name).into(),
             links => format!("{} central brokers", links.len()),
@@ -232,7 +217,7 @@ impl Evidence<'_> {
                 busiest.map(|one| format!("The busiest topic that no rule forwards is {}.", topic(one))),
             );
         }
-        let local = self.status.queues.iter().filter(|queue| !queue.name.contains(super::LINK_PREFIX));
+        let local = self.status.queues.iter().filter(|queue| !queue.name.contains(LINK_PREFIX));
         let late = local
             .filter(|queue| queue.messages > 0 && queue.oldest_age_ms.is_none_or(|age| age >= LATE_MILLIS));
         if let Some(queue) = late.max_by_key(|queue| queue.oldest_age_ms) {
@@ -249,27 +234,4 @@ impl Evidence<'_> {
         }
         remarks
     }
-}
-
-/// A problem under which data is lost or at risk.
-fn alarm(problem: &Problem) -> Finding {
-    let (head, text) = match problem.code.as_str() {
-        "store_set_aside" | "store_damaged" => ("The store has lost data", &*problem.text),
-        "disk_full" => (
-            "The disk is full",
-            "New messages for long queues are rejected or dropped. Rejected QoS 1 and 2 messages stay with their publishers.",
-        ),
-        _ => return Finding::of(problem),
-    };
-    Finding { head: head.to_owned(), text: join([text, &ended(&problem.hint)]) }
-}
-
-/// With a full stop, since other sentences follow.
-fn ended(text: &str) -> String {
-    if text.is_empty() || text.ends_with(['.', '?']) { text.to_owned() } else { format!("{text}.") }
-}
-
-/// Sentences, without the empty ones.
-fn join<const N: usize>(parts: [&str; N]) -> String {
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }

@@ -9,48 +9,39 @@
 //! since 1970. What is not known is `None`, never 0.
 
 pub mod alert;
-mod bridges;
-mod certificates;
 mod connections;
-mod damage;
 mod day;
 mod headline;
 mod hours;
 mod losses;
 pub mod problems;
-mod refused;
 mod silence;
-mod stalled;
 #[cfg(test)]
 mod tests;
 mod trend;
 mod uplinks;
 mod watch;
-mod wear;
 
 use serde::{Deserialize, Serialize};
 
-pub use bridges::BridgeView;
-pub use certificates::CertificateEnd;
-pub use problems::{health, problems};
-pub use refused::RECENT_MILLIS;
+pub use problems::{CertificateEnd, StalledSession, health, problems};
 pub use silence::{Silence, Silent};
-pub use stalled::StalledSession;
 pub use watch::Watch;
 
+use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::topic::QUEUE_PREFIX;
 
-use super::ledger::Terms;
+use super::ledger::{BridgeStatus, Terms};
 use super::refused::Refused;
-use super::status::{HealthState, LinkSnapshot, QueueStatus, Status};
+use super::status::{HealthState, QueueStatus, Status, dropped_when_full};
 use super::unpack::UnpackStatus;
 
 /// Queues that are shown: the largest ones.
 pub const QUEUES_SHOWN_MAX: usize = 8;
 /// Clients that are shown: those that send most.
 pub const SENDERS_SHOWN_MAX: usize = 8;
-/// What the names of bridges' queues begin with.
-const LINK_PREFIX: &str = "$bridge/";
+/// Older rejections are not reported.
+pub const RECENT_MILLIS: u64 = 3_600_000;
 
 /// Key and value of a row that the history keeps in the store.
 pub type Row = (Box<[u8]>, Box<[u8]>);
@@ -105,7 +96,7 @@ pub struct RejectedClient {
     pub is_here: bool,
 }
 
-/// How full the disk is, once that is worth a word.
+/// How full the disk is, once it is filling.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     /// Of what messages may take.
@@ -234,14 +225,6 @@ pub struct Problem {
     pub action: Option<Action>,
 }
 
-impl Problem {
-    /// `code:subject`, for programs that want one word.
-    #[must_use]
-    pub fn short(&self) -> String {
-        if self.subject.is_empty() { self.code.clone() } else { format!("{}:{}", self.code, self.subject) }
-    }
-}
-
 /// A button of the web UI.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -292,6 +275,35 @@ pub struct Disk {
     pub written_per_day_bytes: Option<u64>,
 }
 
+/// A bridge in the overview.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BridgeView {
+    /// From the configuration.
+    pub name: String,
+    /// Messages since the start.
+    pub ledger: Terms,
+    /// Age of the oldest message that is to be sent.
+    pub oldest_ms: Option<u64>,
+    /// How fast the backlog grows; negative if it shrinks. `None`: offline, or not known yet.
+    pub backlog_per_s: Option<f64>,
+    /// When the backlog is sent if it goes on like this. `None`: it does not shrink.
+    pub drain_s: Option<u64>,
+}
+
+impl BridgeView {
+    pub(crate) fn new(bridge: &BridgeStatus, watch: &Watch) -> Self {
+        let change = watch.trends.of(bridge).and_then(|trend| trend.change());
+        Self {
+            name: bridge.name.clone(),
+            ledger: bridge.ledger.clone(),
+            oldest_ms: bridge.oldest_ms,
+            backlog_per_s: change.map(|change| change.per_s()),
+            drain_s: change.and_then(|change| change.drain_s()).filter(|_| bridge.backlog() > 0),
+        }
+    }
+}
+
 /// A bridge to a central broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -314,6 +326,13 @@ pub struct LinkView {
     pub waiting: u64,
     /// How long it takes to send them, once it is there.
     pub drain_s: Option<u64>,
+}
+
+impl LinkView {
+    /// It has no connection.
+    pub fn is_offline(&self) -> bool {
+        self.state == "away"
+    }
 }
 
 /// A queue with its rates.
@@ -380,8 +399,9 @@ impl Overview {
     /// Builds the overview from a status that `watch` has sampled.
     #[must_use]
     pub fn new(status: &Status, facts: &Facts, watch: &mut Watch) -> Self {
-        let now = now_of(status);
-        let problems = problems(status, facts, watch);
+        let now = status.now();
+        let found = problems::find(status, facts, watch);
+        let problems: Vec<_> = found.iter().map(|found| found.diagnosis.problem.clone()).collect();
         let links = status.links.iter().map(|link| watch.link_view(link, status));
         let queues = status.queues.iter().take(QUEUES_SHOWN_MAX);
         let mut overview = Self {
@@ -418,25 +438,10 @@ impl Overview {
             month: watch.month(),
             health: HealthView { state: health(&problems).state, problems, ..HealthView::default() },
         };
-        let evidence = headline::Evidence { overview: &overview, status, facts, watch };
+        let evidence = headline::Evidence { overview: &overview, status, facts, problems: &found };
         (overview.health.headline, overview.health.text) = evidence.headline();
         overview
     }
-}
-
-/// When a status was made.
-fn now_of(status: &Status) -> u64 {
-    status.started_wall + status.uptime_ms
-}
-
-/// The sum of a term over all bridges.
-fn sum_of(status: &Status, term: impl Fn(&Terms) -> u64) -> u64 {
-    status.bridges.iter().map(|bridge| term(&bridge.ledger)).sum()
-}
-
-/// The connections of a bridge; none if it was removed.
-fn links_of<'a>(status: &'a Status, bridge: &'a str) -> impl Iterator<Item = &'a LinkSnapshot> {
-    status.links.iter().filter(move |link| link.bridge() == bridge)
 }
 
 /// Messages that wait, and their bytes; see [`Flow::waiting`].
@@ -444,7 +449,7 @@ fn waiting(status: &Status) -> (u64, u64) {
     if status.links.is_empty() {
         return (status.queues_total.messages, status.queues_total.bytes);
     }
-    (sum_of(status, |ledger| ledger.waiting), status.links.iter().map(|link| link.queue_bytes).sum())
+    (status.sum_of(|ledger| ledger.waiting), status.links.iter().map(|link| link.queue_bytes).sum())
 }
 
 fn flow(status: &Status, facts: &Facts, watch: &Watch) -> Flow {
@@ -461,7 +466,7 @@ fn flow(status: &Status, facts: &Facts, watch: &Watch) -> Flow {
         oldest_ms: oldest.filter(|_| waiting > 0),
         dropped: losses::dropped(status),
         unmatched: status.traffic.unmatched,
-        lost: damage::lost(status),
+        lost: losses::lost(status),
         devices: facts.devices,
     }
 }
@@ -476,7 +481,6 @@ impl QueueView {
     /// From a status alone. `is_dead`: the named queue takes dead letters.
     pub fn without_rates(queue: &QueueStatus, is_dead: impl Fn(&str) -> bool) -> Self {
         let (name, kind) = place(&queue.name, is_dead);
-        let dropped = ["queue_full_oldest", "queue_full_newest"];
         Self {
             name,
             kind: kind.to_owned(),
@@ -486,7 +490,7 @@ impl QueueView {
             in_per_s: None,
             out_per_s: None,
             consumers: queue.consumers,
-            dropped: dropped.iter().filter_map(|cause| queue.dropped.get(*cause)).sum(),
+            dropped: dropped_when_full(&queue.dropped),
         }
     }
 }

@@ -4,16 +4,12 @@
 //! call. Times are seconds of a monotonic clock. Bound: [`KNOWN_MAX`].
 
 use hashbrown::HashMap;
-use tidegate_model::text::url::encode_segment;
-use tidegate_model::text::{counted, name, span};
-
-use super::{Action, Problem, Severity};
 
 /// Devices that are watched.
 pub const KNOWN_MAX: usize = 1000;
 /// A device counts as regular after this many similar intervals.
 const REGULAR: u8 = 20;
-/// What comes sooner belongs to the same sign of life.
+/// Messages closer together than this count as one.
 const SAME_S: u32 = 30;
 /// Tolerance for the minute between two samples.
 const SLACK_S: u32 = 60;
@@ -21,8 +17,6 @@ const SLACK_S: u32 = 60;
 const PAUSES: u32 = 3;
 /// After this long a device counts as removed.
 const GONE_S: u32 = 7 * 86_400;
-/// More silent devices than that are one problem.
-const SINGLE_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct SendPattern {
@@ -51,15 +45,16 @@ pub struct Silent {
 impl Silence {
     /// Records when these clients last sent.
     pub fn heard(&mut self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
-        self.0.retain(|_, habit| now_s.saturating_sub(habit.last_s) < GONE_S);
+        self.0.retain(|_, pattern| now_s.saturating_sub(pattern.last_s) < GONE_S);
         if self.0.len() + clients.len() > KNOWN_MAX {
             // Clients that were never regular are evicted.
-            self.0.retain(|_, habit| habit.times >= REGULAR || now_s - habit.last_s.min(now_s) < SLACK_S);
+            self.0
+                .retain(|_, pattern| pattern.times >= REGULAR || now_s - pattern.last_s.min(now_s) < SLACK_S);
         }
         for (client, at_s) in clients {
             let has_room = self.0.len() < KNOWN_MAX;
             match self.0.get_mut(&client) {
-                Some(habit) => habit.note(at_s),
+                Some(pattern) => pattern.note(at_s),
                 None if has_room => {
                     self.0.insert(client, SendPattern { last_s: at_s, ..SendPattern::default() });
                 }
@@ -71,16 +66,17 @@ impl Silence {
     /// Who was regular and is silent for `after_s` or longer, the latest first.
     #[must_use]
     pub fn silent(&self, after_s: u32, now_s: u32) -> Vec<Silent> {
-        let known = self.0.iter().map(|(client, habit)| (client, habit, now_s.saturating_sub(habit.last_s)));
-        let is_silent = |habit: &SendPattern, for_s: u32| {
-            habit.times >= REGULAR && for_s >= after_s.max(habit.pause_s.saturating_mul(PAUSES))
+        let known =
+            self.0.iter().map(|(client, pattern)| (client, pattern, now_s.saturating_sub(pattern.last_s)));
+        let is_silent = |pattern: &SendPattern, for_s: u32| {
+            pattern.times >= REGULAR && for_s >= after_s.max(pattern.pause_s.saturating_mul(PAUSES))
         };
         let mut found: Vec<Silent> = known
-            .filter(|(_, habit, for_s)| is_silent(habit, *for_s))
-            .map(|(client, habit, for_s)| Silent {
+            .filter(|(_, pattern, for_s)| is_silent(pattern, *for_s))
+            .map(|(client, pattern, for_s)| Silent {
                 client: client.to_string(),
                 for_s,
-                every_s: habit.pause_s,
+                every_s: pattern.pause_s,
             })
             .collect();
         found.sort_by(|a, b| (a.for_s, &a.client).cmp(&(b.for_s, &b.client)));
@@ -101,55 +97,6 @@ impl SendPattern {
         }
         self.pause_s = if self.pause_s == 0 { pause } else { (self.pause_s * 3 + pause) / 4 };
         self.times = self.times.saturating_add(1);
-    }
-}
-
-/// A problem for each, or one for all if they are many: then they have a cause in common.
-pub(crate) fn problems(silent: &[Silent], now: u64) -> Vec<Problem> {
-    let since = |silent: &Silent| now.saturating_sub(u64::from(silent.for_s) * 1000);
-    let problem = |subject: String, text: String, hint: &str| Problem {
-        code: "silent".to_owned(),
-        severity: Severity::Info,
-        subject,
-        text,
-        hint: hint.to_owned(),
-        ..Problem::default()
-    };
-    if silent.len() > SINGLE_MAX {
-        let names: Vec<_> = silent.iter().take(SINGLE_MAX).map(|one| name(&one.client)).collect();
-        let more = silent.len() - SINGLE_MAX;
-        let text = format!(
-            "{} that send regularly are silent: {} and {more} more.",
-            counted(silent.len() as u64, "device", "devices"),
-            names.join(", ")
-        );
-        let hint = "Check what they share, such as a switch, a power supply or an access point.";
-        let found = problem(String::new(), text, hint);
-        return vec![Problem { count: silent.len() as u64, since: since(&silent[0]), ..found }];
-    }
-    let single = |one: &Silent| {
-        let shown = name(&one.client);
-        let text = format!(
-            "{shown} has been silent for {}. It sent every {} before.",
-            span(one.for_s.into()),
-            pause(one.every_s)
-        );
-        let hint = "Check the device's power and network. This notice expires after a week.";
-        let action = Some(Action {
-            label: "Details".to_owned(),
-            href: format!("#device/{}", encode_segment(&one.client)),
-        });
-        Problem { since: since(one), action, ..problem(shown.into(), text, hint) }
-    };
-    silent.iter().map(single).collect()
-}
-
-/// An interval, rounded for display.
-fn pause(seconds: u32) -> String {
-    match seconds {
-        0..90 => "minute".to_owned(),
-        3300..3900 => "hour".to_owned(),
-        _ => span(seconds.into()),
     }
 }
 
@@ -177,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_regular_device_that_stops_is_silent_after_a_while_and_a_moody_one_never_is() {
+    fn a_regular_device_that_stops_is_silent_after_a_while_and_an_irregular_one_never_is() {
         let silence = after(
             600,
             &[
@@ -207,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_do_not_push_regular_devices_out() {
+    fn new_clients_do_not_evict_regular_devices() {
         let mut silence = after(30, &[("pump", |_| true)]);
         for minute in 30..40 {
             let crowd = (0..KNOWN_MAX as u32).map(|n| (format!("{minute}-{n}").into(), minute * 60));
@@ -215,16 +162,5 @@ mod tests {
             assert!(silence.0.len() <= KNOWN_MAX);
         }
         assert_eq!(names(&silence, 29 * 60 + 2 * HOUR), ["pump"]);
-    }
-
-    #[test]
-    fn many_at_a_time_are_one_problem() {
-        let one = |n: u32| Silent { client: format!("<b>{n}"), for_s: 7200 + n, every_s: 60 };
-        let found = problems(&(0..12).map(one).collect::<Vec<_>>(), 10_000_000);
-        let text = "12 devices that send regularly are silent: <b>0, <b>1, <b>2 and 9 more.";
-        assert_eq!((found.len(), found[0].text.as_str(), found[0].since), (1, text, 2_800_000));
-        let found = problems(&[one(0)], 10_000_000);
-        assert_eq!(found[0].text, "<b>0 has been silent for 2 h. It sent every minute before.");
-        assert_eq!(found[0].action.as_ref().unwrap().href, "#device/%3Cb%3E0");
     }
 }

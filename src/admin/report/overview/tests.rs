@@ -1,6 +1,6 @@
 use super::*;
-use crate::report::ledger::{BridgeStatus, LastRefusal, NoSubscribers, Unacknowledged};
-use crate::report::status::StoreCapacity;
+use crate::report::ledger::{LastRefusal, NoSubscribers, Unacknowledged};
+use crate::report::status::{LinkSnapshot, StoreCapacity};
 
 const START: u64 = 1_700_000_000_000;
 const MINUTE: u64 = 60_000;
@@ -111,6 +111,13 @@ fn a_bridge_that_waits_for_a_subscriber_is_neither_stuck_nor_slow() {
     assert_eq!(health.headline, "Waiting for a subscriber at dc");
     assert!(health.text.contains("up to 9 min more"), "{}", health.text);
     assert_eq!(Vec::from_iter(health.problems.iter().map(Problem::short)), ["link_awaits_subscriber:dc"]);
+}
+
+#[test]
+fn a_full_stop_in_a_name_does_not_end_the_headline() {
+    let stalled = vec![StalledSession { name: "St. Anna".into(), waiting: 7, ..StalledSession::default() }];
+    let overview = Overview::new(&at(1), &Facts { stalled, ..facts() }, &mut Watch::default());
+    assert_eq!(overview.health.headline, "St. Anna is offline and fills the disk with 7 messages");
 }
 
 #[test]
@@ -314,7 +321,7 @@ fn setting_the_date_makes_no_outage_longer() {
     let (mut status, mut watch) = outage(20);
     status.started_wall += 3 * 24 * 60 * MINUTE;
     assert_eq!(told(&status, &mut watch).headline, "No connection to dc for 16 min");
-    assert_eq!(watch.history(now_of(&status)).known, [1; 20]);
+    assert_eq!(watch.history(status.now()).known, [1; 20]);
 }
 
 #[test]

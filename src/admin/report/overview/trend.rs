@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use heapless::Deque;
 
-use super::links_of;
 use crate::report::ledger::BridgeStatus;
 use crate::report::status::Status;
 
@@ -114,7 +113,7 @@ impl Trends {
 impl Trend {
     fn sample(&mut self, bridge: &BridgeStatus, status: &Status) {
         let now = status.uptime_ms;
-        let Some(since) = links_of(status, &bridge.name).filter_map(|link| link.connected_since).min() else {
+        let Some(since) = status.links_of(&bridge.name).filter_map(|link| link.connected_since).min() else {
             return self.samples.clear();
         };
         let oldest = since.saturating_sub(status.started_wall).max(now.saturating_sub(SAMPLE_MILLIS_MAX));

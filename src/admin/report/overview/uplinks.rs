@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, VecDeque};
 use tidegate_model::text::reason;
 
 use super::connections::{CONNECTING_MILLIS, Connections};
-use super::now_of;
 use crate::report::bridge::{LinkHistory, Outage};
 use crate::report::status::{LinkSnapshot, Status};
 
@@ -96,7 +95,7 @@ impl Uplinks {
 impl Uplink {
     fn note_outage(&mut self, link: &LinkSnapshot, status: &Status, offline_ms: Option<u64>) {
         let has_reconnected = std::mem::replace(&mut self.reconnects, link.reconnects) < link.reconnects;
-        let connected_ms = link.connected_since.map_or(0, |since| now_of(status).saturating_sub(since));
+        let connected_ms = link.connected_since.map_or(0, |since| status.now().saturating_sub(since));
         let end = status.uptime_ms.saturating_sub(connected_ms);
         let error = link.last_error.as_deref().map(|error| reason(error).to_owned());
         if let Some(gap) = self.outages.front_mut().filter(|gap| gap.is_ongoing) {

@@ -17,7 +17,7 @@ use super::hours::{Hour, Hours};
 use super::losses::{dropped, local_drops};
 use super::trend::Trends;
 use super::uplinks::Uplinks;
-use super::{History, LinkView, QUEUES_SHOWN_MAX, Row, now_of, sum_of, waiting};
+use super::{History, LinkView, QUEUES_SHOWN_MAX, Row, waiting};
 use crate::report::status::{LinkSnapshot, Status};
 
 /// A day.
@@ -136,7 +136,7 @@ impl Watch {
     pub fn take_rows(&mut self, status: &Status) -> Vec<Row> {
         let every = if waiting(status).0 > 0 { ROWS_MILLIS.0 } else { ROWS_MILLIS.1 };
         let is_due = status.uptime_ms.saturating_sub(self.renewed) >= every;
-        let mut rows: Vec<Row> = self.connections.take_row(now_of(status), is_due).into_iter().collect();
+        let mut rows: Vec<Row> = self.connections.take_row(status.now(), is_due).into_iter().collect();
         if is_due || !rows.is_empty() {
             self.renewed = status.uptime_ms;
             rows.extend(self.day.take_rows());
@@ -175,7 +175,7 @@ impl Watch {
         };
         self.uplinks.look(status, &self.connections);
         self.peak = (self.peak.0.max(sample.waiting), self.peak.1 || sample.offline_millis > 0);
-        self.day.note(now_of(status), sample);
+        self.day.note(status.now(), sample);
     }
 
     /// Takes notice of a whole status.
@@ -217,7 +217,7 @@ impl Watch {
             sent: narrow(passed.sent),
             dropped: narrow(passed.dropped),
         };
-        self.hours.note(now_of(status), hour);
+        self.hours.note(status.now(), hour);
         let sample = Minute {
             used_kib: narrow(status.store.used_bytes >> 10),
             dropped: narrow(local_drops(status)),
@@ -299,7 +299,7 @@ impl Watch {
     }
 
     pub(crate) fn link_view(&self, link: &LinkSnapshot, status: &Status) -> LinkView {
-        let (known, now) = (self.connections.of(link), now_of(status));
+        let (known, now) = (self.connections.of(link), status.now());
         let is_up = link.connected_since.is_some();
         let bridge = status.bridges.iter().find(|bridge| bridge.name == link.bridge());
         let drain = match is_up {
@@ -338,7 +338,7 @@ impl Watch {
 fn sent(status: &Status) -> u64 {
     match status.links.is_empty() {
         true => status.traffic.messages_out.iter().sum(),
-        false => sum_of(status, |ledger| ledger.forwarded()),
+        false => status.sum_of(|ledger| ledger.forwarded()),
     }
 }
 

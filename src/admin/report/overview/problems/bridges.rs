@@ -1,0 +1,249 @@
+//! Problems of a bridge as a whole: its rules, its backlog and what it drops.
+
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::ledger::DropCause;
+use tidegate_model::text::{counted, messages, name, span, topic, waiting};
+
+use super::Rank::{Backlog, Blocked, DataAtRisk, NoRule, NothingMatches, Unreliable};
+use super::links::{self, LATE_MILLIS, last_rejection};
+use super::{Diagnosis, Fault, argument};
+use crate::report::ledger::{self, BridgeStatus, LastRefusal};
+use crate::report::overview::Severity::{Bad, Info, Warn};
+use crate::report::overview::trend::{Change, DROPS_MILLIS, Published};
+use crate::report::overview::{Facts, Watch};
+use crate::report::status::Status;
+
+/// Rules that have matched before are reported after this long without a match.
+const NO_MATCH_MILLIS: u64 = 3_600_000;
+/// Filters that a sentence names.
+const FILTERS_NAMED_MAX: usize = 4;
+
+#[derive(Debug)]
+pub(super) enum BridgeFault<'a> {
+    /// One for each cause of the last hour.
+    Dropped {
+        cause: DropCause,
+        since: u64,
+        last_ms: u64,
+    },
+    /// Messages wait for a bridge that is no longer configured.
+    Removed,
+    RuleRemoved(&'a ledger::NoRule),
+    /// Rejected messages stay in the bridge's queue.
+    DeadLettersFull(&'a LastRefusal),
+    DeletionsMissed,
+    Growing(Change),
+    /// Clients publish, and no `out` rule matches. `is_lost`: the messages have no other subscriber either.
+    NothingMatches {
+        count: u64,
+        millis: u64,
+        busiest: &'a str,
+        is_lost: bool,
+    },
+}
+
+/// The faults of a bridge and of its connections.
+pub(super) fn find<'a>(
+    bridge: &'a BridgeStatus,
+    status: &'a Status,
+    facts: &'a Facts,
+    watch: &Watch,
+) -> Vec<Fault<'a>> {
+    let own = |fault| Fault::Bridge(bridge, fault);
+    let drops = DropCause::ALL.into_iter().filter_map(|cause| dropped(cause, bridge, status, watch));
+    let mut found: Vec<Fault<'a>> = drops.map(own).collect();
+    if status.links_of(&bridge.name).next().is_none() {
+        found.extend((bridge.ledger.waiting > 0).then_some(own(BridgeFault::Removed)));
+        return found;
+    }
+    found.extend(links::find_blocked(bridge, status, facts, watch));
+    let faults = [
+        bridge.no_rule.as_ref().filter(|left| left.messages > 0).map(BridgeFault::RuleRemoved),
+        dead_letters_full(bridge, status),
+        (bridge.retained_deletions_missed > 0).then_some(BridgeFault::DeletionsMissed),
+        growing(bridge, status, watch),
+        nothing_matches(bridge, status, facts, watch),
+    ];
+    found.extend(faults.into_iter().flatten().map(own));
+    found
+}
+
+fn dropped<'a>(
+    cause: DropCause,
+    bridge: &BridgeStatus,
+    status: &Status,
+    watch: &Watch,
+) -> Option<BridgeFault<'a>> {
+    let drops = watch.trends.of(bridge)?.drops(cause.code())?;
+    let (since, last_ms) = (status.started_wall + drops.first, status.uptime_ms.saturating_sub(drops.last));
+    (last_ms < DROPS_MILLIS).then_some(BridgeFault::Dropped { cause, since, last_ms })
+}
+
+/// Before its first dead letter, a bridge sets messages aside only to try the ones behind them.
+fn dead_letters_full<'a>(bridge: &'a BridgeStatus, status: &'a Status) -> Option<BridgeFault<'a>> {
+    let links = status.links_of(&bridge.name);
+    let is_full = bridge.set_aside > 0 && links.clone().any(|link| link.parked > 0);
+    let rejections = links.filter_map(|link| link.progress.last_refusal.as_ref());
+    rejections.min_by_key(|last| last.age_ms).filter(|_| is_full).map(BridgeFault::DeadLettersFull)
+}
+
+fn growing<'a>(bridge: &BridgeStatus, status: &Status, watch: &Watch) -> Option<BridgeFault<'a>> {
+    let change = watch.trends.of(bridge)?.change().filter(|change| change.now > change.before)?;
+    let is_late = bridge.oldest_ms >= Some(LATE_MILLIS + status.pack_within_ms(&bridge.name));
+    let is_held = status.links_of(&bridge.name).any(|link| link.progress.subscriber_wait_ms.is_some());
+    (is_late && !is_held).then_some(BridgeFault::Growing(change))
+}
+
+fn nothing_matches<'a>(
+    bridge: &BridgeStatus,
+    status: &Status,
+    facts: &'a Facts,
+    watch: &Watch,
+) -> Option<BridgeFault<'a>> {
+    let trend = watch.trends.of(bridge).filter(|_| !bridge.filters.is_empty())?;
+    let (before, now) = (trend.last_match, Published::of(status));
+    let (count, millis) = (now.messages.saturating_sub(before.messages), now.at.saturating_sub(before.at));
+    let busiest = facts.busiest_unforwarded.as_deref()?;
+    let is_lost = now.unmatched > before.unmatched && !trend.has_matched;
+    (count > 0 && (!trend.has_matched || millis >= NO_MATCH_MILLIS)).then_some(BridgeFault::NothingMatches {
+        count,
+        millis,
+        busiest,
+        is_lost,
+    })
+}
+
+impl BridgeFault<'_> {
+    pub fn describe(&self, bridge: &BridgeStatus) -> Diagnosis {
+        let shown = name(&bridge.name);
+        let queue = |suffix: &str| argument(&format!("{LINK_PREFIX}{}{suffix}", bridge.name), "QUEUE");
+        match *self {
+            Self::Dropped { cause, since, last_ms } => {
+                let (code, severity, rank) = if is_qos0(cause) {
+                    ("qos0_dropped", Warn, Unreliable)
+                } else {
+                    ("dropping", Bad, DataAtRisk)
+                };
+                let (count, (why, remedy)) = (bridge.ledger.dropped_for(&[cause]), explain(cause));
+                let on = bridge.dropped_topics.get(cause.code()).map(|last| format!(" on {}", topic(last)));
+                Diagnosis::new(
+                    code,
+                    severity,
+                    rank,
+                    format!("The bridge {shown} has dropped {}", messages(count)),
+                )
+                .cause(format!(
+                    "{why}. The last one was{}, {} ago.",
+                    on.unwrap_or_default(),
+                    span(last_ms / 1000)
+                ))
+                .remedy(remedy)
+                .count(count)
+                .since(since)
+            }
+            Self::Removed => {
+                let headline = format!("{} for the removed bridge {shown}", waiting(bridge.ledger.waiting));
+                Diagnosis::new("bridge_removed", Warn, NoRule, headline)
+                    .remedy(format!(
+                        "Add the bridge again, or delete them: tidegate queue purge {}",
+                        queue("")
+                    ))
+                    .count(bridge.ledger.waiting)
+            }
+            Self::RuleRemoved(left) => {
+                let at_least = if left.at_least { "At least " } else { "" };
+                let headline = format!("{at_least}{} for a removed rule of {shown}", waiting(left.messages));
+                let queue = queue(":unmatched");
+                Diagnosis::new("no_rule", Warn, NoRule, headline)
+                    .cause(format!("They are sent when a rule for {} is restored.", listed(&left.filters)))
+                    .remedy(format!(
+                        "Restore the rule and reload, or delete them: tidegate queue purge {queue}"
+                    ))
+                    .count(left.messages)
+            }
+            Self::DeadLettersFull(last) => {
+                let headline = format!("{shown} is stuck with {}", messages(bridge.set_aside));
+                let last = last_rejection(last);
+                Diagnosis::new("link_stuck", Warn, Blocked, headline)
+                    .cause(format!(
+                        "The central broker rejects them, and the dead-letter queue is full. {last}"
+                    ))
+                    .remedy("Make room in the dead-letter queue or on the disk. The other messages are sent.")
+                    .count(bridge.set_aside)
+            }
+            Self::DeletionsMissed => {
+                let headline = format!("{shown} may retain values that were deleted here");
+                let count = bridge.retained_deletions_missed;
+                Diagnosis::new("retained_deletions_missed", Warn, Unreliable, headline)
+                    .cause(format!("{} could not be recorded for it.", counted(count, "deletion", "deletions")))
+                    .remedy("Compare the retained topics of both brokers, and delete the stale ones at the central broker.")
+                    .count(count)
+            }
+            Self::Growing(change) => {
+                let (growth, time) = (messages(change.now - change.before), span(change.millis / 1000));
+                Diagnosis::new("backlog_growing", Warn, Backlog, format!("The backlog for {shown} is growing"))
+                    .cause(format!("It has grown by {growth} in the last {time}."))
+                    .remedy("Messages are published faster than they are sent. Check the uplink, and rate_max, bytes_per_second_max and window of the bridge.")
+                    .count(bridge.backlog())
+            }
+            Self::NothingMatches { count, millis, busiest, is_lost } => {
+                let headline = format!("Nothing matches the rules of {shown}");
+                let (time, filters) = (span(millis.div_ceil(1000)), listed(&bridge.filters));
+                let (published, busiest) = (messages(count), topic(busiest));
+                Diagnosis::new("nothing_matches", if is_lost { Warn } else { Info }, NothingMatches, headline)
+                    .cause(format!("None of {published} in the last {time} matched {filters}. The busiest topic is {busiest}."))
+                    .remedy("Compare filter and local_prefix in [[bridge.out]] with that topic. Filters are case-sensitive.")
+                    .count(count)
+            }
+        }
+    }
+}
+
+pub(super) fn is_qos0(cause: DropCause) -> bool {
+    use DropCause::{Qos0Congested, Qos0DiskFull, Qos0Offline, Qos0Refused};
+    matches!(cause, Qos0Offline | Qos0Congested | Qos0Refused | Qos0DiskFull)
+}
+
+fn listed(filters: &[String]) -> String {
+    let mut shown: Vec<_> = filters.iter().take(FILTERS_NAMED_MAX).map(|filter| topic(filter)).collect();
+    shown.extend((filters.len() > FILTERS_NAMED_MAX).then(|| "…".into()));
+    shown.join(", ")
+}
+
+/// Why messages were dropped, and the key of the configuration that changes it.
+fn explain(cause: DropCause) -> (&'static str, &'static str) {
+    const KEEP: &str =
+        "To queue them, set keep_qos0 = true in the [[bridge.out]] rule, with qos = 1, and reload.";
+    match cause {
+        DropCause::Qos0Offline => ("They were not queued (QoS 0), and the bridge was offline", KEEP),
+        DropCause::Qos0Congested => ("They were not queued (QoS 0), and the uplink was too slow", KEEP),
+        DropCause::Qos0Refused => (
+            "They have QoS 0, and are too large for the central broker or make it close the connection",
+            "Check its ACL and its size limit. With keep_qos0 = true such messages become dead letters.",
+        ),
+        DropCause::Qos0DiskFull => {
+            ("The disk is too full for keep_qos0 messages", "Raise store.disk_max, or use a larger disk.")
+        }
+        DropCause::QueueFull => (
+            "Its queue is full",
+            "Raise messages_max and bytes_max of the queue, or set overflow = \"reject\".",
+        ),
+        DropCause::DiskFull => (
+            "Their share of the disk is full",
+            "Raise store.disk_max or the topic's disk_part, or set overflow = \"reject\".",
+        ),
+        DropCause::MemoryFull => (
+            "They are kept in memory only, and the memory for queues is full",
+            "To store them, change durability = \"memory\" in their [[topic_rule]].",
+        ),
+        DropCause::NoRule => (
+            "They were not stored, and their [[bridge.out]] rule was removed",
+            "QoS 0 messages without keep_qos0, and those of \"memory\" topics, are not kept for a removed rule.",
+        ),
+        DropCause::Refused => (
+            "The central broker rejected them, and they have no dead-letter queue",
+            "Only stored messages become dead letters: check dead_letter and the topic's durability.",
+        ),
+        DropCause::Denied => ("The ACL does not let the bridge read them", "Check access.acl_file."),
+    }
+}

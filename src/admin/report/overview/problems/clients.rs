@@ -1,0 +1,225 @@
+//! Problems of local clients: rejections, dead letters, undecided transactions and silent devices.
+
+use std::collections::BTreeSet;
+
+use tidegate_model::refusals::Cause;
+use tidegate_model::text::{counted, name, span};
+
+use super::Rank::{ClientsRejected, Listed};
+use super::{Diagnosis, argument};
+use crate::report::overview::Severity::{Info, Warn};
+use crate::report::overview::{Facts, RejectedClient, Silent};
+use crate::report::refused::Refused;
+use crate::report::status::Status;
+
+/// Rejected clients that are listed.
+const REJECTED_MAX: usize = 8;
+/// A client that has not retried for this long makes no headline.
+const HEADLINE_MILLIS: u64 = 600_000;
+/// A transaction that waits longer for its decision has been forgotten.
+const DECISION_MILLIS: u64 = 600_000;
+/// More silent devices than this have a common cause, and are one problem.
+const SILENT_MAX: usize = 3;
+
+#[derive(Debug)]
+pub(super) enum ClientFault<'a> {
+    Rejected(Rejection<'a>),
+    /// `by_bridge`: a bridge has made dead letters since the start.
+    DeadLetters {
+        queue: &'a str,
+        count: u64,
+        by_bridge: bool,
+    },
+    Undecided {
+        count: u64,
+        since: u64,
+    },
+    Silent(&'a Silent),
+    ManySilent(&'a [Silent]),
+}
+
+#[derive(Debug)]
+pub(super) struct Rejection<'a> {
+    refused: &'a Refused,
+    cause: Cause,
+    code: &'static str,
+    /// The client cannot connect at all.
+    locks_out: bool,
+}
+
+pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item = ClientFault<'a>> + use<'a> {
+    let rejected = facts.refused.iter().filter_map(Rejection::of).take(REJECTED_MAX);
+    let by_bridge = status.links.iter().any(|link| link.parked > 0);
+    let dead_letters = facts.dead_letters.iter().filter(|(_, count)| *count > 0);
+    let undecided =
+        facts.prepared_since.filter(|since| status.now().saturating_sub(*since) >= DECISION_MILLIS);
+    let count = status.work.transactions_prepared;
+    let silent = match facts.silent.len() {
+        0..=SILENT_MAX => facts.silent.iter().map(ClientFault::Silent).collect(),
+        _ => vec![ClientFault::ManySilent(&facts.silent)],
+    };
+    rejected
+        .map(ClientFault::Rejected)
+        .chain(dead_letters.map(move |&(ref queue, count)| ClientFault::DeadLetters {
+            queue,
+            count,
+            by_bridge,
+        }))
+        .chain(undecided.map(|since| ClientFault::Undecided { count, since }))
+        .chain(silent)
+}
+
+impl<'a> Rejection<'a> {
+    /// `None`: it is no problem of its own, as a port probe or a full disk, or it ended when the client
+    /// connected.
+    fn of(RejectedClient { refused, is_here }: &'a RejectedClient) -> Option<Self> {
+        use Cause::*;
+        let cause = *Cause::ALL.iter().find(|cause| cause.code() == refused.cause)?;
+        let (code, locks_out) = match cause {
+            WrongPassword | UnknownUser | Nobody | Token | Scram | Method => ("login_refused", true),
+            TooManyTries | LoginEnded | OtherUser | ClientId => ("login_refused", true),
+            SameClientId => ("same_client_id", false),
+            PlainOnTls | TlsOnPlain => ("not_tls", true),
+            TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate | Tls => {
+                ("tls_failed", true)
+            }
+            TooLarge => ("too_large", false),
+            Protocol | StompError | ForeignWildcard | BadPack => ("protocol", false),
+            TopicRefused | FilterRefused | WillRefused => ("protocol", false),
+            PublishDenied | SubscribeDenied | WillDenied => ("not_allowed", false),
+            Full | Busy => ("too_many", !is_here),
+            RetainedFull => ("too_many", false),
+            Stalled => ("client_stalled", false),
+            _ => return None,
+        };
+        (!(locks_out && *is_here)).then_some(Self { refused, cause, code, locks_out })
+    }
+}
+
+impl ClientFault<'_> {
+    pub fn describe(&self, now: u64) -> Diagnosis {
+        let silent_since = |device: &Silent| now.saturating_sub(u64::from(device.for_s) * 1000);
+        match *self {
+            // The headline is that of all rejections together: `rejections_headline`.
+            Self::Rejected(Rejection { refused, cause, code, .. }) => {
+                let Refused { client, user, address, count, .. } = refused;
+                let device = [client, user].into_iter().find(|name| !name.is_empty());
+                let during = span((refused.last.saturating_sub(refused.first) / 1000).max(1));
+                let times =
+                    (*count > 1).then(|| format!("{} in {during}. ", counted(*count, "time", "times")));
+                let diagnosis = Diagnosis::new(code, Warn, ClientsRejected, "")
+                    .text(&refused.text)
+                    .remedy(times.unwrap_or_default() + &refused.hint)
+                    .subject(device.or(address.as_ref()).map_or("", String::as_str))
+                    .count(*count)
+                    .since(refused.first);
+                match (cause, device) {
+                    (Cause::WrongPassword | Cause::UnknownUser, _) if !user.is_empty() => {
+                        diagnosis.button("Set password", "access", user)
+                    }
+                    (_, Some(device)) => diagnosis.button("Details", "device", device),
+                    (_, None) => diagnosis,
+                }
+            }
+            Self::DeadLetters { queue, count, by_bridge } => {
+                let (wait, word) =
+                    (counted(count, "dead letter waits", "dead letters wait"), argument(queue, "QUEUE"));
+                let code = if by_bridge { "link_parked" } else { "dead_letters" };
+                Diagnosis::new(code, Info, Listed, format!("{wait} in {}", name(queue)))
+                    .remedy(format!("To inspect them: tidegate queue peek {word}. To retry them after fixing the cause: tidegate queue move {word}"))
+                    .subject(queue)
+                    .count(count)
+                    .button("Details", "queue", queue)
+            }
+            Self::Undecided { count, since } => {
+                let wait = counted(count, "prepared transaction awaits", "prepared transactions await");
+                let age = span(now.saturating_sub(since) / 1000);
+                Diagnosis::new(
+                    "prepared",
+                    Warn,
+                    Listed,
+                    format!("{wait} commit or rollback, the oldest for {age}"),
+                )
+                .remedy("To list them: tidegate txn list")
+                .count(count)
+                .since(since)
+            }
+            Self::Silent(device) => {
+                let headline =
+                    format!("{} has been silent for {}", name(&device.client), span(device.for_s.into()));
+                Diagnosis::new("silent", Info, Listed, headline)
+                    .cause(format!("It sent every {} before.", interval(device.every_s)))
+                    .remedy("Check the device's power and network. This notice expires after a week.")
+                    .subject(&device.client)
+                    .since(silent_since(device))
+                    .button("Details", "device", &device.client)
+            }
+            Self::ManySilent(devices) => {
+                let names: Vec<_> = devices.iter().take(SILENT_MAX).map(|one| name(&one.client)).collect();
+                let (names, more) = (names.join(", "), devices.len() - SILENT_MAX);
+                let all = counted(devices.len() as u64, "device", "devices");
+                Diagnosis::new(
+                    "silent",
+                    Info,
+                    Listed,
+                    format!("{all} that send regularly are silent: {names} and {more} more"),
+                )
+                .remedy("Check what they share, such as a switch, a power supply or an access point.")
+                .count(devices.len() as u64)
+                .since(silent_since(&devices[0]))
+            }
+        }
+    }
+}
+
+/// The headline for devices that cannot connect, or else for clients whose requests are rejected, and the
+/// latest cause.
+pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, String)> {
+    let recent =
+        facts.refused.iter().filter(|client| now.saturating_sub(client.refused.last) < HEADLINE_MILLIS);
+    let (locked_out, others): (Vec<_>, Vec<_>) =
+        recent.filter_map(Rejection::of).partition(|one| one.locks_out);
+    let found = if locked_out.is_empty() { others } else { locked_out };
+    let latest = found.first()?;
+    let clients: BTreeSet<_> = found.iter().map(|one| (&one.refused.client, &one.refused.address)).collect();
+    let at_least = if facts.refused_more { "At least " } else { "" };
+    let headline = match clients.len() as u64 {
+        count if latest.locks_out => {
+            format!("{at_least}{} cannot connect", counted(count, "device", "devices"))
+        }
+        _ if latest.cause == Cause::Stalled => "A stalled client was disconnected".to_owned(),
+        1 => "This gateway rejects requests of a client".to_owned(),
+        _ => "This gateway rejects requests of several clients".to_owned(),
+    };
+    Some((headline, latest.refused.text.clone()))
+}
+
+/// Rounded for display.
+fn interval(seconds: u32) -> String {
+    match seconds {
+        0..90 => "minute".to_owned(),
+        3300..3900 => "hour".to_owned(),
+        _ => span(seconds.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::overview::{Watch, problems};
+
+    #[test]
+    fn many_silent_devices_are_one_problem() {
+        let found = |count: u32| {
+            let silent =
+                (0..count).map(|n| Silent { client: format!("<b>{n}"), for_s: 7200 + n, every_s: 60 });
+            let facts = Facts { silent: silent.collect(), ..Facts::default() };
+            problems(&Status { uptime_ms: 10_000_000, ..Status::default() }, &facts, &mut Watch::default())
+        };
+        let (many, one) = (found(12), found(1));
+        let text = "12 devices that send regularly are silent: <b>0, <b>1, <b>2 and 9 more.";
+        assert_eq!((many.len(), many[0].text.as_str(), many[0].since), (1, text, 2_800_000));
+        assert_eq!(one[0].text, "<b>0 has been silent for 2 h. It sent every minute before.");
+        assert_eq!(one[0].action.as_ref().unwrap().href, "#device/%3Cb%3E0");
+    }
+}

@@ -1,0 +1,158 @@
+//! Problems of the clock, and of certificates and tokens that expire.
+
+use tidegate_files::validity::{Urgency, Validity};
+use tidegate_model::text::{messages, name, span};
+
+use super::Diagnosis;
+use super::Rank::{self, Harmless, Listed};
+use crate::report::overview::Facts;
+use crate::report::overview::Severity::{Info, Warn};
+use crate::report::status::{LinkSnapshot, Status};
+
+const SET_THE_CLOCK: &str =
+    "Configure a reachable NTP server, or add a real-time clock. To check: timedatectl";
+
+/// A certificate that this gateway presents to others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CertificateEnd {
+    /// Who presents it, such as `the listener mqtts://0.0.0.0:8883`.
+    pub owner: String,
+    /// Its file.
+    pub file: String,
+    /// Its validity period.
+    pub validity: Validity,
+}
+
+#[derive(Debug)]
+pub(super) enum ClockFault<'a> {
+    SentWithoutTime { link: &'a str, count: u64 },
+    Unset,
+    CertificateExpires(&'a CertificateEnd, Expiry),
+    TokenExpires { link: &'a str, expiry: Expiry },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Expiry {
+    at: u64,
+    urgency: Urgency,
+}
+
+pub(super) fn find<'a>(status: &'a Status, facts: &'a Facts) -> Vec<ClockFault<'a>> {
+    let without_time = |link: &'a LinkSnapshot| {
+        let count = *link.progress.counters.get("without_time")?;
+        (count > 0).then_some(ClockFault::SentWithoutTime { link: &link.name, count })
+    };
+    let found = status.links.iter().filter_map(without_time);
+    if facts.clock.as_deref() == Some("unset") {
+        // Without the date, no expiry can be judged.
+        return found.chain([ClockFault::Unset]).collect();
+    }
+    let expiry =
+        |validity: Validity| Some(Expiry { at: validity.until, urgency: validity.urgency(status.now())? });
+    let certificate =
+        |end: &'a CertificateEnd| Some(ClockFault::CertificateExpires(end, expiry(end.validity)?));
+    let token = |link: &'a LinkSnapshot| {
+        let expiry = expiry(Validity { from: link.token_since.unwrap_or(0), until: link.token_expires? })?;
+        Some(ClockFault::TokenExpires { link: &link.name, expiry })
+    };
+    let found = found.chain(facts.certificates.iter().filter_map(certificate));
+    found.chain(status.links.iter().filter_map(token)).collect()
+}
+
+impl ClockFault<'_> {
+    pub fn describe(&self, status: &Status) -> Diagnosis {
+        match *self {
+            Self::SentWithoutTime { link, count } => {
+                let (shown, sent) = (name(link), messages(count));
+                let headline = format!("Bridge {shown} has sent {sent} without a timestamp: the clock was not set");
+                Diagnosis::new("time_unknown", Info, Listed, headline).remedy(SET_THE_CLOCK).subject(link).count(count)
+            }
+            Self::Unset => Diagnosis::new("clock_unset", Warn, Harmless, "The clock has not been set since the start")
+                .cause("Times are wrong, and TLS may fail.")
+                .remedy(SET_THE_CLOCK)
+                .since(status.started_wall),
+            Self::CertificateExpires(CertificateEnd { owner, file, .. }, expiry) => {
+                let what = format!("The certificate of {owner}");
+                let mut diagnosis = expiry.describe("certificate_ends", Harmless, &what, status.now());
+                diagnosis.problem.subject.clone_from(owner);
+                diagnosis.remedy(format!("Install a new one as {file}. New connections use it without a reload."))
+            }
+            Self::TokenExpires { link, expiry } => expiry
+                .describe("token_ends", Listed, &format!("The token of the bridge {}", name(link)), status.now())
+                .remedy("Write a new token to password_file, or renew it with password_command or azure_key_file. If one of these is set, the bridge's status says why renewal fails.")
+                .subject(link),
+        }
+    }
+}
+
+impl Expiry {
+    fn describe(self, code: &str, rank: Rank, what: &str, now: u64) -> Diagnosis {
+        let severity = match self.urgency {
+            Urgency::Notice => Info,
+            Urgency::Warning => Warn,
+        };
+        let time = span(self.at.abs_diff(now) / 1000);
+        match self.at >= now {
+            true => Diagnosis::new(code, severity, rank, format!("{what} expires in {time}")),
+            false => Diagnosis::new(code, severity, rank, format!("{what} expired {time} ago"))
+                .cause("Peers that verify it reject the connection."),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::overview::{Problem, Watch, problems};
+
+    const DAY: u64 = 86_400_000;
+    const NOW: u64 = 1000 * DAY;
+
+    fn problems_of(certificates: Vec<CertificateEnd>, links: Vec<LinkSnapshot>) -> Vec<Problem> {
+        let status = Status { started_wall: NOW, links, ..Status::default() };
+        problems(&status, &Facts { certificates, ..Facts::default() }, &mut Watch::default())
+    }
+
+    fn of_link(from: u64, until: u64) -> Vec<Problem> {
+        let validity = Validity { from, until };
+        problems_of(
+            vec![CertificateEnd { owner: "the bridge dc".into(), file: "/c.pem".into(), validity }],
+            vec![],
+        )
+    }
+
+    #[test]
+    fn a_certificate_is_a_problem_three_weeks_before_its_end() {
+        assert!(of_link(0, NOW + 21 * DAY).is_empty());
+        let said = |until| {
+            let found = of_link(0, until).remove(0);
+            (found.severity, found.text)
+        };
+        let expected = "The certificate of the bridge dc expires in 9 days.";
+        assert_eq!(said(NOW + 9 * DAY), (Info, expected.to_owned()));
+        let (severity, text) = said(NOW - 3 * DAY);
+        assert!(severity == Warn && text.contains("expired 3 days ago"), "{text}");
+    }
+
+    #[test]
+    fn a_certificate_for_six_days_is_no_problem_while_it_is_renewed_on_time() {
+        assert!(of_link(NOW - 4 * DAY, NOW + 2 * DAY).is_empty());
+        assert_eq!(of_link(NOW - 6 * DAY, NOW + DAY / 4)[0].severity, Warn);
+    }
+
+    #[test]
+    fn a_token_is_a_problem_by_the_same_shares() {
+        let found = |days_left: u64| {
+            let until = NOW + days_left * DAY;
+            let (token_since, token_expires) = (Some(until - 30 * DAY), Some(until));
+            problems_of(
+                vec![],
+                vec![LinkSnapshot { name: "dc".into(), token_since, token_expires, ..Default::default() }],
+            )
+        };
+        assert!(found(8).is_empty());
+        let problem = found(2).remove(0);
+        assert_eq!((&*problem.code, problem.severity), ("token_ends", Warn));
+        assert_eq!(problem.text, "The token of the bridge dc expires in 2 days.");
+    }
+}

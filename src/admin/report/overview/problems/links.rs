@@ -1,0 +1,294 @@
+//! Problems of one connection to a central broker.
+
+use tidegate_model::text::{cause, messages, name, span, topic};
+
+use super::Rank::{Blocked, Harmless, Listed, NoSubscribers, Offline, SomeRejected, Throttled, Unreliable};
+use super::{Diagnosis, Fault, LINK_AWAY, LINK_LOGIN, argument, join};
+use crate::report::ledger::{BridgeStatus, LastRefusal};
+use crate::report::overview::Severity::{Info, Warn};
+use crate::report::overview::connections::CONNECTING_MILLIS;
+use crate::report::overview::{Facts, Watch};
+use crate::report::status::{LinkSnapshot, Status};
+
+/// A message that has waited this long is late, and a connection without progress for this long is stuck.
+pub(crate) const LATE_MILLIS: u64 = 10_000;
+/// A rejection is reported for this long, even if other messages are acknowledged.
+const REJECTION_MILLIS: u64 = 600_000;
+/// Acknowledgements without a subscriber are reported for this long after the last one.
+const NO_SUBSCRIBERS_MILLIS: u64 = 3_600_000;
+
+#[derive(Debug)]
+pub(super) enum LinkFault<'a> {
+    /// `at_least`: the outage may have begun before this process.
+    Offline {
+        millis: u64,
+        at_least: bool,
+    },
+    AtStandby {
+        since: u64,
+    },
+    ShortLived,
+    /// The bridge keeps its messages, because the central broker has lost its subscribers.
+    AwaitsSubscriber {
+        left_ms: u64,
+    },
+    /// `blocks`: the central broker has acknowledged nothing since, or rejects the first message in flight.
+    Rejects {
+        last: &'a LastRefusal,
+        blocks: bool,
+    },
+    Stuck {
+        millis: u64,
+        by: StuckBy<'a>,
+    },
+    ReceiveMaximum(u16),
+    /// The bridge sends no faster than the central broker has taken its messages.
+    Throttled {
+        per_min: u64,
+    },
+    NoSubscribers {
+        count: u64,
+        age_ms: u64,
+        had_subscribers: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum StuckBy<'a> {
+    Unacknowledged { topic: &'a str },
+    Resharding,
+    Unknown,
+}
+
+/// The faults of connections that are offline or do not last.
+pub(super) fn find_disconnected<'a>(status: &'a Status, facts: &Facts, watch: &Watch) -> Vec<Fault<'a>> {
+    let offline = |link: &LinkSnapshot| {
+        let known = watch.connections.of(link);
+        let millis = known.offline_ms.unwrap_or(0);
+        // An outage may be older than this process, which has just begun to try.
+        let is_connecting = link.last_error.is_none() && millis.min(status.uptime_ms) < CONNECTING_MILLIS;
+        (link.connected_since.is_none() && !is_connecting)
+            .then_some(LinkFault::Offline { millis, at_least: known.is_lower_bound })
+    };
+    let at_standby = |link: &LinkSnapshot| {
+        link.connected_since.and(link.home_away_since).map(|since| LinkFault::AtStandby { since })
+    };
+    let short_lived =
+        |link: &LinkSnapshot| facts.short_lived.contains(&link.name).then_some(LinkFault::ShortLived);
+    check_each(status.links.iter(), &[&offline, &at_standby, &short_lived])
+}
+
+/// The faults of a bridge's connections that keep its messages from their consumers.
+pub(super) fn find_blocked<'a>(
+    bridge: &'a BridgeStatus,
+    status: &'a Status,
+    facts: &Facts,
+    watch: &Watch,
+) -> Vec<Fault<'a>> {
+    let blocked = |link: &'a LinkSnapshot| {
+        let wait = link.progress.subscriber_wait_ms.filter(|_| link.queue_messages > 0);
+        wait.map(|left_ms| LinkFault::AwaitsSubscriber { left_ms })
+            .or_else(|| rejects(link, bridge, facts))
+            .or_else(|| stuck(link, status, watch))
+    };
+    let receive_maximum = |link: &LinkSnapshot| {
+        let limit = link.progress.receive_maximum;
+        limit.filter(|limit| link.queue_messages > u64::from(*limit)).map(LinkFault::ReceiveMaximum)
+    };
+    let throttled =
+        |link: &LinkSnapshot| link.progress.throttled_per_min.map(|per_min| LinkFault::Throttled { per_min });
+    let no_subscribers = |link: &LinkSnapshot| no_subscribers(link, bridge);
+    check_each(status.links_of(&bridge.name), &[&blocked, &receive_maximum, &throttled, &no_subscribers])
+}
+
+type Check<'a, 'b> = &'b dyn Fn(&'a LinkSnapshot) -> Option<LinkFault<'a>>;
+
+/// The faults in the order of the checks.
+fn check_each<'a>(
+    links: impl Iterator<Item = &'a LinkSnapshot> + Clone,
+    checks: &[Check<'a, '_>],
+) -> Vec<Fault<'a>> {
+    let pairs = checks.iter().flat_map(|check| links.clone().map(move |link| (link, check)));
+    pairs.filter_map(|(link, check)| Some(Fault::Link(link, check(link)?))).collect()
+}
+
+fn rejects<'a>(link: &'a LinkSnapshot, bridge: &BridgeStatus, facts: &Facts) -> Option<LinkFault<'a>> {
+    let last = link.progress.last_refusal.as_ref()?;
+    let first = link.progress.unacknowledged.as_ref();
+    let is_first = first.is_some_and(|first| first.topic == last.topic && first.age_ms >= last.age_ms);
+    let has_dead_letters = link.parked > 0 && facts.dead_letters.iter().any(|(_, waiting)| *waiting > 0);
+    let blocks =
+        is_first || (last.acknowledged_since == 0 && (has_dead_letters || bridge.ledger.waiting > 0));
+    let is_recent = has_dead_letters && last.age_ms < REJECTION_MILLIS;
+    (blocks || is_recent).then_some(LinkFault::Rejects { last, blocks })
+}
+
+fn stuck<'a>(link: &'a LinkSnapshot, status: &Status, watch: &Watch) -> Option<LinkFault<'a>> {
+    let known = watch.connections.of(link);
+    if known.stalled_ms < LATE_MILLIS
+        || known.offline_ms >= Some(LATE_MILLIS)
+        || is_transmitting(link, status)
+    {
+        return None;
+    }
+    let pauses = status.upstreams.iter().any(|sharding| sharding.bridge == link.bridge() && sharding.pauses);
+    let (millis, by) = match &link.progress.unacknowledged {
+        Some(first) => (first.age_ms, StuckBy::Unacknowledged { topic: &first.topic }),
+        None => (known.stalled_ms, if pauses { StuckBy::Resharding } else { StuckBy::Unknown }),
+    };
+    Some(LinkFault::Stuck { millis, by })
+}
+
+/// The first message in flight was first sent on this connection, and its bytes still flow.
+fn is_transmitting(link: &LinkSnapshot, status: &Status) -> bool {
+    let first = link.progress.unacknowledged.as_ref().zip(link.connected_since);
+    link.progress.transmitted_ms.is_some_and(|millis| millis < LATE_MILLIS)
+        && first.is_some_and(|(first, since)| first.age_ms <= status.now().saturating_sub(since) + 1_000)
+}
+
+/// Everything that the central broker has acknowledged lately had no subscriber.
+fn no_subscribers(link: &LinkSnapshot, bridge: &BridgeStatus) -> Option<LinkFault<'static>> {
+    let last = link.progress.no_subscribers.as_ref().filter(|last| last.age_ms < NO_SUBSCRIBERS_MILLIS)?;
+    let (count, age_ms, had_subscribers) = (bridge.ledger.no_subscribers, last.age_ms, last.had_subscribers);
+    (count > 0 && last.routed_ms.is_none_or(|millis| millis >= LATE_MILLIS))
+        .then_some(LinkFault::NoSubscribers { count, age_ms, had_subscribers })
+}
+
+impl LinkFault<'_> {
+    pub fn describe(&self, link: &LinkSnapshot, status: &Status) -> Diagnosis {
+        let (shown, now) = (name(&link.name), status.now());
+        let why = |error: &Option<String>| {
+            error.as_ref().map_or_else(String::new, |error| format!(": {}", cause(error)))
+        };
+        match *self {
+            Self::Offline { millis, at_least } => {
+                let time = format!("{}{}", if at_least { "at least " } else { "" }, span(millis / 1000));
+                let (code, what) = match link.stage.as_deref() {
+                    Some("credentials") => (LINK_LOGIN, format!("No password for {shown}")),
+                    Some("login") => (LINK_LOGIN, format!("{shown} has rejected the login")),
+                    _ => (LINK_AWAY, format!("No connection to {shown}")),
+                };
+                Diagnosis::new(code, Warn, Offline, format!("No connection to {shown} for {time}"))
+                    .text(format!("{what} for {time}{}.", why(&link.last_error)))
+                    .remedy(offline_remedy(link.stage.as_deref()))
+                    .count(link.queue_messages)
+                    .since(now.saturating_sub(millis))
+            }
+            Self::AtStandby { since } => {
+                let headline = format!("{shown} uses the standby {}", cause(&link.address));
+                let time = span(now.saturating_sub(since) / 1000);
+                Diagnosis::new("link_at_standby", Warn, Harmless, headline)
+                    .cause(format!("Its primary has been offline for {time}{}.", why(&link.home_error)))
+                    .remedy("Messages get through, and the bridge fails back automatically. If the primary is retired, remove it from the configuration.")
+                    .since(since)
+            }
+            Self::ShortLived => Diagnosis::new(
+                "link_short_lived",
+                Warn,
+                Unreliable,
+                format!("The connection to {shown} keeps dropping"),
+            )
+            .remedy("Another client probably uses the same client ID. Give each gateway a unique client_id."),
+            Self::AwaitsSubscriber { left_ms } => {
+                let left = span(left_ms.div_ceil(1000));
+                Diagnosis::new("link_awaits_subscriber", Warn, Blocked, format!("Waiting for a subscriber at {shown}"))
+                    .cause(format!("The central broker has lost its sessions and would discard the messages, so they stay queued for up to {left} more."))
+                    .remedy("Start the consumer. To wait longer, raise subscriber_wait of the bridge and reload.")
+                    .count(link.queue_messages)
+            }
+            Self::Rejects { last, blocks } => {
+                let (severity, rank) = if blocks { (Warn, Blocked) } else { (Info, SomeRejected) };
+                Diagnosis::new("link_refused", severity, rank, format!("{shown} rejects messages"))
+                    .cause(last_rejection(last))
+                    .remedy("Check the ACL, the quotas and the size limit of the central broker.")
+                    .count(link.parked)
+            }
+            Self::Stuck { millis, by } => {
+                let (stuck_at, remedy) = by.explain();
+                let is_recent = link.connected_since.is_none_or(|since| now.saturating_sub(since) < millis);
+                let error = link.last_error.as_ref().filter(|_| is_recent);
+                let error = error.map(|error| format!("The last connection ended: {}.", cause(error)));
+                let headline = format!("{shown} has been stuck for {}", span(millis / 1000));
+                Diagnosis::new("link_stuck", Warn, Blocked, headline)
+                    .cause(join([&stuck_at, &error.unwrap_or_default()]))
+                    .remedy(remedy)
+                    .count(link.queue_messages)
+                    .since(now.saturating_sub(millis))
+            }
+            Self::ReceiveMaximum(limit) => {
+                let headline = format!("The central broker limits the throughput of {shown}");
+                Diagnosis::new("link_receive_maximum", Info, Listed, headline)
+                    .cause(format!("Its Receive Maximum allows {} in flight.", messages(limit.into())))
+                    .remedy("Raise it at the central broker. For Mosquitto: max_inflight_messages 1000")
+                    .count(link.queue_messages)
+            }
+            Self::Throttled { per_min } => {
+                let (count, unit) =
+                    if per_min < 600 { (per_min, "minute") } else { (per_min / 60, "second") };
+                let headline = format!("{shown} sends at most {} a {unit}", messages(count));
+                let bridge = argument(link.bridge(), "BRIDGE");
+                Diagnosis::new("link_throttled", Info, Throttled, headline)
+                    .cause("The central broker did not take more.")
+                    .remedy(format!("The bridge probes for more by itself. To end the limit now: tidegate queue retry {bridge}"))
+                    .count(link.queue_messages)
+            }
+            // That is normal for a central broker whose own rules consume the messages.
+            Self::NoSubscribers { count, age_ms, had_subscribers } => {
+                let (severity, ago) = (if had_subscribers { Warn } else { Info }, span(age_ms / 1000));
+                Diagnosis::new("link_no_subscribers", severity, NoSubscribers, format!("Nobody subscribes at {shown}"))
+                    .cause(format!("The central broker acknowledges messages with \"no matching subscribers\", the last one {ago} ago. It discards them, unless they are retained or its own rules consume them."))
+                    .remedy("Start the consumer with a persistent session, and compare its filter with the bridge's remote topics.")
+                    .count(count)
+            }
+        }
+    }
+}
+
+impl StuckBy<'_> {
+    /// Cause and remedy.
+    fn explain(self) -> (String, &'static str) {
+        match self {
+            Self::Unacknowledged { topic: on } => (
+                format!("The central broker has not acknowledged a message on {}.", topic(on)),
+                "Check the uplink, and the log of the central broker. The message is resent until it is acknowledged.",
+            ),
+            Self::Resharding => (
+                "Its messages wait until older ones are sent to another central broker.".to_owned(),
+                "The list of central brokers or the rules have changed. Check the other connections.",
+            ),
+            Self::Unknown => (
+                "It is connected and sends nothing.".to_owned(),
+                "Check rate_max and bytes_per_second_max of the bridge, and the disk of its queue.",
+            ),
+        }
+    }
+}
+
+pub(super) fn last_rejection(last: &LastRefusal) -> String {
+    let (on, ago) = (topic(&last.topic), span(last.age_ms / 1000));
+    format!("The last one was on {on}, {ago} ago: {}.", cause(&last.reason))
+}
+
+fn offline_remedy(stage: Option<&str>) -> &'static str {
+    match stage {
+        Some("credentials") => {
+            "Check password_file, azure_key_file or password_command as the service's user. The bridge reads it again at each attempt."
+        }
+        Some("lookup") => {
+            "The host name does not resolve. Check the bridge's url and the DNS settings of this gateway."
+        }
+        Some("connect") => {
+            "Check that the central broker is running, the port is correct, and no firewall blocks it."
+        }
+        Some("tls") => {
+            "Check the host name against the central broker's certificate, then ca_file and the clock: date"
+        }
+        Some("login") => {
+            "Check client_id, the user name and the password, here and at the central broker. password_file is read again at each attempt."
+        }
+        Some("subscribe") => {
+            "The central broker accepts the login but does not acknowledge the subscriptions. Check its log."
+        }
+        _ => "Messages are queued, and the bridge reconnects automatically.",
+    }
+}

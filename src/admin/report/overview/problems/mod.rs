@@ -1,0 +1,244 @@
+//! What needs attention, and what that makes of the gateway's health.
+//!
+//! Each subject has a file with an enum of its faults, a `find` that detects them, and one `match`,
+//! `describe`, that gives code, severity, rank, headline, cause and remedy. A new problem is a variant in one
+//! of these files. Codes are released and never change.
+
+mod bridges;
+mod clients;
+mod clock;
+mod links;
+mod store;
+
+use std::cmp::Reverse;
+
+use tidegate_model::refusals::text::word;
+use tidegate_model::text::name;
+use tidegate_model::text::url::encode_segment;
+
+use bridges::BridgeFault;
+use clients::ClientFault;
+pub(super) use clients::rejections_headline;
+pub use clock::CertificateEnd;
+use clock::ClockFault;
+pub(super) use links::LATE_MILLIS;
+use links::LinkFault;
+pub use store::StalledSession;
+use store::StoreFault;
+
+use super::{Action, Facts, Problem, Severity, Watch};
+use crate::report::ledger::BridgeStatus;
+use crate::report::status::{Health, HealthState, LinkSnapshot, Status};
+
+/// Problems that are listed.
+const PROBLEMS_MAX: usize = 20;
+/// The codes that readers of an overview or a fleet report act on.
+pub(crate) const DISK_FULL: &str = "disk_full";
+const LINK_AWAY: &str = "link_away";
+const LINK_LOGIN: &str = "link_login";
+
+/// What is wrong, with its data.
+#[derive(Debug)]
+enum Fault<'a> {
+    Store(StoreFault<'a>),
+    Link(&'a LinkSnapshot, LinkFault<'a>),
+    Bridge(&'a BridgeStatus, BridgeFault<'a>),
+    Client(ClientFault<'a>),
+    Clock(ClockFault<'a>),
+}
+
+/// The order in which problems make the headline, the most urgent first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    DataLost,
+    DataAtRisk,
+    Offline,
+    /// A bridge is connected, and its messages do not get through.
+    Blocked,
+    NoSubscribers,
+    NoRule,
+    /// The central broker rejects some messages and takes the others.
+    SomeRejected,
+    /// Makes the headline only while there is a backlog.
+    Throttled,
+    Backlog,
+    /// Messages may be lost that nobody has acknowledged.
+    Unreliable,
+    ClientsRejected,
+    NothingMatches,
+    /// Never makes the headline. A warning still rules out "All messages get through".
+    #[default]
+    Listed,
+    /// Never makes the headline, and messages get through all the same.
+    Harmless,
+}
+
+/// A fault in words.
+#[derive(Debug, Default)]
+pub(super) struct Diagnosis {
+    pub problem: Problem,
+    pub rank: Rank,
+    /// One sentence without its full stop.
+    pub headline: String,
+    /// Whole sentences that follow the headline.
+    pub cause: String,
+}
+
+/// A fault and its description.
+#[derive(Debug)]
+pub(super) struct Found<'a> {
+    fault: Fault<'a>,
+    pub diagnosis: Diagnosis,
+}
+
+/// The worst first, at most `PROBLEMS_MAX`. `watch` must have sampled the status.
+pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Problem> {
+    find(status, facts, watch).into_iter().map(|found| found.diagnosis.problem).collect()
+}
+
+/// The result of `/health`.
+pub fn health(problems: &[Problem]) -> Health {
+    let grave = problems.iter().filter(|problem| problem.severity > Severity::Info);
+    let reasons: Vec<String> = grave.map(|problem| problem.text.clone()).collect();
+    let state = if reasons.is_empty() { HealthState::Ready } else { HealthState::Degraded };
+    Health { state, reasons }
+}
+
+/// [`problems()`] with their faults.
+pub(super) fn find<'a>(status: &'a Status, facts: &'a Facts, watch: &mut Watch) -> Vec<Found<'a>> {
+    let mut faults: Vec<Fault<'a>> = store::find(status, facts, watch).map(Fault::Store).collect();
+    faults.extend(links::find_disconnected(status, facts, watch));
+    faults.extend(status.bridges.iter().flat_map(|bridge| bridges::find(bridge, status, facts, watch)));
+    faults.extend(clients::find(status, facts).map(Fault::Client));
+    faults.extend(clock::find(status, facts).into_iter().map(Fault::Clock));
+    let describe = |fault: Fault<'a>| {
+        let mut diagnosis = fault.describe(status);
+        let problem = &mut diagnosis.problem;
+        if problem.since == 0 {
+            problem.since = status.started_wall + watch.since(&problem.short(), status.uptime_ms);
+        }
+        Found { fault, diagnosis }
+    };
+    let mut found: Vec<Found<'a>> = faults.into_iter().map(describe).collect();
+    found.sort_by_key(|found| Reverse(found.diagnosis.problem.severity));
+    found.truncate(PROBLEMS_MAX);
+    found
+}
+
+impl Problem {
+    /// `code:subject`, for programs that want one word.
+    pub fn short(&self) -> String {
+        if self.subject.is_empty() { self.code.clone() } else { format!("{}:{}", self.code, self.subject) }
+    }
+
+    /// The disk or the disk budget is full.
+    pub fn is_disk_full(&self) -> bool {
+        self.code == DISK_FULL
+    }
+
+    /// This connection to a central broker is offline.
+    pub(crate) fn is_outage_of(&self, link: &str) -> bool {
+        [LINK_AWAY, LINK_LOGIN].contains(&self.code.as_str()) && self.subject == link
+    }
+}
+
+impl Fault<'_> {
+    fn describe(&self, status: &Status) -> Diagnosis {
+        match self {
+            Self::Store(fault) => fault.describe(),
+            Self::Link(link, fault) => fault.describe(link, status).subject(&link.name),
+            Self::Bridge(bridge, fault) => fault.describe(bridge).subject(&bridge.name),
+            Self::Client(fault) => fault.describe(status.now()),
+            Self::Clock(fault) => fault.describe(status),
+        }
+    }
+}
+
+impl Found<'_> {
+    pub fn is_stuck(&self) -> bool {
+        matches!(
+            self.fault,
+            Fault::Link(_, LinkFault::Stuck { .. }) | Fault::Bridge(_, BridgeFault::DeadLettersFull(_))
+        )
+    }
+
+    pub fn awaits_subscriber(&self) -> bool {
+        matches!(self.fault, Fault::Link(_, LinkFault::AwaitsSubscriber { .. }))
+    }
+
+    pub fn drops_qos0(&self) -> bool {
+        matches!(self.fault, Fault::Bridge(_, BridgeFault::Dropped { cause, .. }) if bridges::is_qos0(cause))
+    }
+
+    /// It reports a loss that no ledger counts.
+    pub fn is_uncounted_loss(&self) -> bool {
+        matches!(
+            self.fault,
+            Fault::Store(StoreFault::Damaged(_) | StoreFault::Stalled(_))
+                | Fault::Bridge(_, BridgeFault::DeletionsMissed)
+        )
+    }
+}
+
+impl Diagnosis {
+    /// The text of the problem is the headline as a sentence, followed by the cause.
+    fn new(code: &str, severity: Severity, rank: Rank, headline: impl Into<String>) -> Self {
+        let headline = headline.into();
+        let (code, text) = (code.to_owned(), format!("{headline}."));
+        let problem = Problem { code, severity, text, ..Problem::default() };
+        Self { problem, rank, headline, cause: String::new() }
+    }
+
+    fn cause(mut self, cause: impl Into<String>) -> Self {
+        self.cause = cause.into();
+        self.problem.text = join([&self.problem.text, &self.cause]);
+        self
+    }
+
+    /// For a problem that is listed in other words than its headline and cause.
+    fn text(mut self, text: impl Into<String>) -> Self {
+        self.problem.text = text.into();
+        self
+    }
+
+    fn remedy(mut self, remedy: impl Into<String>) -> Self {
+        self.problem.hint = remedy.into();
+        self
+    }
+
+    fn subject(mut self, subject: &str) -> Self {
+        self.problem.subject = name(subject).into();
+        self
+    }
+
+    fn count(mut self, count: u64) -> Self {
+        self.problem.count = count;
+        self
+    }
+
+    /// Without it, a problem begins when it is first seen.
+    fn since(mut self, since: u64) -> Self {
+        self.problem.since = since;
+        self
+    }
+
+    /// A button that opens `page` of the web UI, for the item `name` unless that is empty.
+    fn button(mut self, label: &str, page: &str, name: &str) -> Self {
+        let slash = if name.is_empty() { "" } else { "/" };
+        let href = format!("#{page}{slash}{}", encode_segment(name));
+        self.problem.action = Some(Action { label: label.to_owned(), href });
+        self
+    }
+}
+
+/// Sentences, without the empty ones.
+pub(super) fn join<const N: usize>(parts: [&str; N]) -> String {
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+/// A name as one word of a command, or `placeholder` if it cannot be typed.
+fn argument(name: &str, placeholder: &str) -> String {
+    let mut out = String::new();
+    word(name, placeholder, &mut out);
+    out
+}

@@ -1,0 +1,235 @@
+//! Problems of the store, its disk and the local queues.
+
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::text::{counted, messages, name, span, topic};
+use tidegate_model::topic::QUEUE_PREFIX;
+
+use super::Rank::{DataAtRisk, DataLost, Harmless, Listed, Unreliable};
+use super::{DISK_FULL, Diagnosis, join};
+use crate::report::overview::Severity::{Bad, Info, Warn};
+use crate::report::overview::losses::local_drops;
+use crate::report::overview::{DiskUsage, Facts, Problem, Watch};
+use crate::report::status::{BacklogSnapshot, Status, StoreCapacity, StoreStatus, dropped_when_full};
+
+/// A disk that will be full within this time is reported.
+const FULL_SOON_S: u64 = 7 * 86_400;
+/// Within this time it is a warning.
+const FULL_NOW_S: u64 = 86_400;
+/// More bytes a day than this wear out a small SD card within a few years.
+const WRITTEN_PER_DAY_BYTES_MAX: u64 = 2_000_000_000;
+/// Topic filters that are named as the cause of wear.
+const FILTERS_MAX: usize = 3;
+const MAKE_ROOM: &str =
+    "Use a larger disk, or raise store.disk_max if it is set. To find unused sessions: tidegate session list";
+
+/// A session that is offline or acknowledges nothing, and fills a disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StalledSession {
+    /// Its name, safe to show.
+    pub name: String,
+    /// Its name as one word of a command; `None`: it is a shared subscription.
+    pub word: Option<String>,
+    /// It has a connection.
+    pub is_connected: bool,
+    /// Messages that wait for it.
+    pub waiting: u64,
+    /// Messages that it has missed; `None`: `store.stalled_sessions_give_way` is not set.
+    pub missed: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(super) enum StoreFault<'a> {
+    /// No operator has acknowledged the damage yet.
+    Damaged(&'a Status),
+    DiskFull(Option<&'a DiskUsage>),
+    DiskFilling {
+        usage: &'a DiskUsage,
+        full_in_s: Option<u64>,
+    },
+    DiskFullSoon {
+        full_in_s: u64,
+    },
+    Wear {
+        bytes_per_day: u64,
+        facts: &'a Facts,
+    },
+    Stalled(&'a StalledSession),
+    BacklogUnavailable {
+        backlog: &'a BacklogSnapshot,
+        why: &'a str,
+    },
+    BacklogFull(&'a BacklogSnapshot),
+    QueueDrops {
+        queue: &'a str,
+        count: u64,
+        since: u64,
+    },
+}
+
+pub(super) fn find<'a>(
+    status: &'a Status,
+    facts: &'a Facts,
+    watch: &Watch,
+) -> impl Iterator<Item = StoreFault<'a>> + use<'a> {
+    let store = &status.store;
+    let damaged = (store.loss.is_some() || store.set_aside.is_some()).then_some(StoreFault::Damaged(status));
+    let wear = watch.written_per_day().filter(|bytes| *bytes > WRITTEN_PER_DAY_BYTES_MAX);
+    let backlog = |backlog: &'a BacklogSnapshot| match &backlog.away {
+        Some(why) => Some(StoreFault::BacklogUnavailable { backlog, why }),
+        None => backlog.is_full().then_some(StoreFault::BacklogFull(backlog)),
+    };
+    damaged
+        .into_iter()
+        .chain(disk(store, facts, watch))
+        .chain(wear.map(|bytes_per_day| StoreFault::Wear { bytes_per_day, facts }))
+        .chain(facts.stalled.iter().map(StoreFault::Stalled))
+        .chain(store.backlogs.iter().filter_map(backlog))
+        .chain(queue_drops(status, facts, watch))
+}
+
+fn disk<'a>(store: &StoreStatus, facts: &'a Facts, watch: &Watch) -> Option<StoreFault<'a>> {
+    let full_in_s = watch.full_in_s(store.room_bytes).filter(|seconds| *seconds < FULL_SOON_S);
+    match (store.capacity, &facts.crowding) {
+        (StoreCapacity::Full, usage) => Some(StoreFault::DiskFull(usage.as_ref())),
+        (StoreCapacity::Free, Some(usage)) => Some(StoreFault::DiskFilling { usage, full_in_s }),
+        (StoreCapacity::Free, None) => full_in_s.map(|full_in_s| StoreFault::DiskFullSoon { full_in_s }),
+    }
+}
+
+fn queue_drops<'a>(status: &'a Status, facts: &Facts, watch: &Watch) -> Option<StoreFault<'a>> {
+    let (count, since) = watch.dropped_lately(local_drops(status), status.now())?;
+    let local = status.queues.iter().filter(|queue| !queue.name.contains(LINK_PREFIX));
+    let drops = local.map(|queue| (&queue.name, dropped_when_full(&queue.dropped)));
+    let worst = drops.filter(|(_, dropped)| *dropped > 0).max_by_key(|(_, dropped)| *dropped);
+    let queue = worst.map_or("A queue", |(queue, _)| queue.strip_prefix(QUEUE_PREFIX).unwrap_or(queue));
+    // A stalled session that misses messages is not at a limit of its own, and is reported already.
+    let is_stalled = facts.stalled.iter().any(|one| one.missed.is_some() && *one.name == *name(queue));
+    (!is_stalled).then_some(StoreFault::QueueDrops { queue, count, since })
+}
+
+impl StoreFault<'_> {
+    pub fn describe(&self) -> Diagnosis {
+        let owners = |usage: &DiskUsage| format!("The largest backlogs belong to {}.", usage.owners);
+        let show_queues = |diagnosis: Diagnosis| diagnosis.button("Show queues", "queues", "");
+        match *self {
+            Self::Damaged(status) => {
+                let (loss, old_file) = (status.store.loss.as_ref(), status.store.set_aside.as_ref());
+                let code = if old_file.is_some() { "store_set_aside" } else { "store_damaged" };
+                // The status of an older gateway has only the path.
+                let text = loss.map_or("The store was damaged, and its file was renamed.", |loss| &loss.text);
+                let keep = old_file.map_or_else(String::new, |path| {
+                    format!("Keep the old file until you are sure that nothing is missing: {path}.")
+                });
+                let acknowledge = "This is shown until you run: tidegate store acknowledge";
+                Diagnosis::new(code, Bad, DataLost, "The store has lost data")
+                    .cause(text)
+                    .text(text)
+                    .remedy(join([loss.map_or("", |loss| &loss.remedy), &keep, acknowledge]))
+                    .count(loss.map_or(0, |loss| loss.messages))
+                    .since(status.started_wall)
+            }
+            Self::DiskFull(usage) => show_queues(Diagnosis::new(DISK_FULL, Bad, DataAtRisk, "The disk is full"))
+                .cause("New messages for long queues are rejected or dropped. Rejected QoS 1 and 2 messages stay with their publishers.")
+                .text("The disk or the disk budget is full: messages for long queues are rejected or dropped. Delivery continues.")
+                .remedy(join([&usage.map(owners).unwrap_or_default(), MAKE_ROOM])),
+            Self::DiskFilling { usage, full_in_s } => {
+                let (severity, rank, effect) = match usage.refuses {
+                    true => (Bad, DataAtRisk, ", and messages for long queues without a consumer are rejected"),
+                    false => (Warn, Harmless, ""),
+                };
+                let headline = format!("The disk is {} % full{effect}", usage.percent);
+                let soon = full_in_s.map(|seconds| format!("At this rate it will be full in {}.", span(seconds)));
+                show_queues(Diagnosis::new("disk_soon", severity, rank, headline))
+                    .remedy(join([&owners(usage), &soon.unwrap_or_default(), MAKE_ROOM]))
+            }
+            Self::DiskFullSoon { full_in_s } => {
+                let severity = if full_in_s < FULL_NOW_S { Warn } else { Info };
+                let headline = format!("At this rate the disk will be full in {}", span(full_in_s));
+                show_queues(Diagnosis::new("disk_soon", severity, Harmless, headline)).remedy(MAKE_ROOM)
+            }
+            // Only a notice: an SSD takes far more.
+            Self::Wear { bytes_per_day, facts } => {
+                let gb = bytes_per_day as f64 / 1e9;
+                let headline = format!("{gb:.1} GB a day are written to the disk, which wears out an SD card");
+                Diagnosis::new("disk_wear", Info, Listed, headline).cause(wear_cause(facts)).remedy(wear_remedy(facts))
+            }
+            Self::Stalled(session) => {
+                let state = if session.is_connected { "acknowledges nothing" } else { "is offline" };
+                let headline = format!("{} {state} and fills the disk with {}", session.name, messages(session.waiting));
+                let mut diagnosis = match session.missed.map(messages) {
+                    Some(missed) => Diagnosis::new("session_stalled", Bad, DataAtRisk, headline)
+                        .cause(format!("These are kept, but it gets no new ones and has missed {missed}."))
+                        .remedy(session.remedy()),
+                    None => Diagnosis::new("session_stalled", Warn, Unreliable, headline).remedy(format!(
+                        "Publishers of its topics are rejected when the disk is nearly full. With \
+                         store.stalled_sessions_give_way = true it misses new messages instead, and other \
+                         clients are not affected. {}",
+                        session.remedy()
+                    )),
+                };
+                diagnosis.problem.subject.clone_from(&session.name);
+                show_queues(diagnosis)
+            }
+            Self::BacklogUnavailable { backlog, why } => {
+                let headline = format!("The backlog {} is unavailable", name(&backlog.name));
+                let cause = match backlog.queues {
+                    0 => "It holds no messages.",
+                    _ => "Its messages are delivered when it is back.",
+                };
+                Diagnosis::new("backlog_away", Bad, DataAtRisk, headline).cause(cause).remedy(why).subject(&backlog.name)
+            }
+            Self::BacklogFull(backlog) => {
+                let effect = "new messages for its long queues are rejected or dropped";
+                let headline = format!("The backlog {} is full: {effect}", name(&backlog.name));
+                Diagnosis::new("backlog_full", Bad, DataAtRisk, headline)
+                    .remedy("Check their consumers, raise its disk_max, or use a larger disk.")
+                    .subject(&backlog.name)
+            }
+            Self::QueueDrops { queue, count, since } => {
+                Diagnosis::new("dropping", Bad, DataAtRisk, format!("{} is full and drops messages", name(queue)))
+                    .cause(format!("{} dropped in the last hour.", counted(count, "was", "were")))
+                    .remedy("Check its consumer. Unless the disk is full, raise messages_max and bytes_max in [queue] and restart the gateway.")
+                    .subject(queue)
+                    .count(count)
+                    .since(since)
+            }
+        }
+    }
+}
+
+impl StalledSession {
+    /// The problem and its remedy.
+    pub fn problem(&self) -> Problem {
+        StoreFault::Stalled(self).describe().problem
+    }
+
+    fn remedy(&self) -> String {
+        match &self.word {
+            Some(word) if self.is_connected => {
+                format!("Restart that client. For details: tidegate why {word}")
+            }
+            Some(word) => format!("If it will not reconnect: tidegate session end {word}"),
+            None => "Start one of its subscribers, or delete their sessions: tidegate session list".into(),
+        }
+    }
+}
+
+fn wear_cause(facts: &Facts) -> String {
+    let shares = facts.write_shares.iter().take(FILTERS_MAX);
+    let shares: Vec<_> = shares.map(|(filter, percent)| format!("{} ({percent} %)", topic(filter))).collect();
+    if shares.is_empty() { String::new() } else { format!("Most of it is for {}.", shares.join(", ")) }
+}
+
+fn wear_remedy(facts: &Facts) -> String {
+    if facts.hold_is_off {
+        return "Set durability.hold = \"auto\": messages then share their writes, and what all consumers \
+                acknowledge in time is not written."
+            .to_owned();
+    }
+    let filter = facts.write_shares.first().map_or_else(|| "#".into(), |(filter, _)| topic(filter));
+    format!(
+        "If a power cut may lose the last 10 seconds, add a [[topic_rule]] with filter = \"{filter}\", \
+         durability = \"relaxed\" and within = \"10s\". With durability = \"memory\" nothing is written. \
+         Otherwise put store.data_dir on an SSD."
+    )
+}
