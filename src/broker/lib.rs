@@ -225,7 +225,9 @@ impl Broker {
             C::Sync { tag } => dispatcher.sync(key, tag),
             C::Consume(request) => return dispatcher.consume(key, *request, now),
             C::Cancel { tag, consumer, requeue } => dispatcher.cancel(key, tag, consumer, requeue, now),
-            C::Retained(report) => dispatcher.take_retained_report(key, report, now),
+            C::Retained(report) => {
+                dispatcher.with_retained_sync(now, |sync, cx| sync.handle_report(key, report, cx))
+            }
 
             C::Begin { tag, transaction } => return transactions::begin(dispatcher, key, tag, transaction),
             C::Act { tag, transaction, action } => {
@@ -352,7 +354,7 @@ impl Broker {
     pub fn shutdown(&mut self, now: Now) {
         if self.phase == Phase::Running {
             self.phase = Phase::Stopping;
-            self.dispatcher.remove_retained_marker();
+            self.dispatcher.with_retained_sync(now, |sync, cx| sync.remove_marker(cx));
         }
         let mut keys: Vec<SessionKey> = self.dispatcher.sessions.by_conn().values().copied().collect();
         keys.sort_unstable();

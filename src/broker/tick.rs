@@ -17,14 +17,10 @@ impl Broker {
             return None;
         }
         // What a saturated broker defers is due again after a submission or a commit.
-        if self.dispatcher.retained.has_slices() && !self.is_saturated() {
-            return Some(Mono(0));
-        }
         Mono::earliest([
             self.dispatcher.timers.first().map(|(at, _)| *at).filter(|_| !self.is_saturated()),
             self.operate.pauses.deadline(),
-            self.dispatcher.retained.next_expiry(),
-            self.dispatcher.retained_sync.deadline(),
+            self.dispatcher.retained_deadline(|| !self.is_saturated()),
             self.dispatcher.journal.deadline(),
             self.transactions.next_move_is_due(&self.dispatcher).filter(|_| self.phase == Phase::Running),
             self.links.set_aside_check_at(),

@@ -59,7 +59,7 @@ impl Broker {
         session.held = 0;
         session.disconnected = now.wall;
         self.links.forget_rejected(key);
-        self.dispatcher.drop_unreported(key);
+        self.dispatcher.queues[self.dispatcher.sessions[key].queue].drop_unreported();
         self.transactions.abort_all(&mut self.dispatcher, key);
         let touched = self.return_deliveries(key, now);
         let session = &self.dispatcher.sessions[key];

@@ -202,7 +202,7 @@ impl Broker {
         if wanted {
             self.operate.sys.request_values(&self.dispatcher, key, filter, one_id(id));
         }
-        if wanted && !self.dispatcher.retained.values().is_empty() {
+        if wanted && !self.dispatcher.retained_values().is_empty() {
             let jobs = &mut self.dispatcher.sessions[key].retained_jobs;
             // A repeated subscription starts over; two rounds at a time would send everything twice.
             jobs.retain(|job| &*job.filter != filter);

@@ -298,7 +298,10 @@ impl Dispatcher {
     pub(crate) fn may_deliver(&self, key: SessionKey, message: &Message) -> bool {
         let session = &self.sessions[key];
         (!session.filtered || self.may_read(key, message.topic()))
-            && session.share.as_ref().is_none_or(|share| self.may_join(share, message.topic()))
+            && session
+                .share
+                .as_ref()
+                .is_none_or(|share| self.placements.may_join(share, message.topic(), &self.sessions))
     }
 
     /// Whether the session's client may read the topic. To be asked of a session that is filtered.

@@ -140,7 +140,9 @@ impl Dispatcher {
             }
         }
         self.run_retained(now);
-        self.forget_durable_commits();
+        if self.qos0_order.forget_durable(&self.journal) {
+            self.budget.make_room();
+        }
     }
 
     /// PUBACK, or a refusal.

@@ -203,7 +203,7 @@ impl Dispatcher {
                 Sink::Session(key) => {
                     !treatment.in_memory
                         && route.grant.qos != Qos::AtMostOnce
-                        && (has_qos || self.keeps_qos0(key, topic))
+                        && (has_qos || self.sessions[key].keeps_qos0(topic))
                 }
                 Sink::Group(key) => has_qos || self.groups[key].is_named(),
             };

@@ -49,9 +49,7 @@ impl Dispatcher {
         message: &Message,
         options: DeliveryOptions,
     ) {
-        if self.sessions[key].internal
-            && (self.count_unqueued(key, inflow, message) || self.defer_unqueued(key, message, &options))
-        {
+        if self.sessions[key].internal && self.intercept_unqueued(key, inflow, message, &options) {
             return;
         }
         let session = &mut self.sessions[key];
@@ -76,7 +74,7 @@ impl Dispatcher {
             consumer: None,
             redeliveries: 0,
         };
-        if let Some(after) = self.journal.whole().or(self.qos0_order.sending) {
+        if let Some(after) = self.journal.whole().or(self.qos0_order.leaves_at()) {
             self.qos0_order.note_delivery();
             return self.send_ordered(key, after, ClientEvent::Deliver(delivery));
         }
@@ -292,7 +290,7 @@ impl Dispatcher {
             let queue = QueueRef { key: own, serial: queue.serial() };
             let (seq, message, options) = (entry.seq, &entry.message, entry.options);
             if options.retain && seq < self.sessions[key].sent_below {
-                self.note_retained_repeat(key, message.topic(), now);
+                self.with_retained_sync(now, |sync, cx| sync.note_repeat(key, message.topic(), cx));
             }
             self.send(key, Outgoing { queue, seq, message, options, held: None, after });
         }
@@ -341,9 +339,10 @@ impl Dispatcher {
         self.stats.delivered_bytes += u64::from(out.message.size());
         let duplicate = parked.is_some() || repeated || redeliveries > 0;
         self.stats.redelivered += u64::from(duplicate);
-        let retain = out.options.retain && self.keeps_retain(key, out.message);
+        let retain = out.options.retain
+            && self.retained_sync.keeps_retain(&self.sessions[key], out.message, self.retained.values());
         if retain {
-            after = after.and(self.retained_leaves_at(key));
+            after = after.and(self.retained_sync.leaves_at(&self.sessions[key]));
         }
         let delivery = Delivery {
             id: Some(id),

@@ -14,13 +14,14 @@ pub(crate) mod access;
 pub(crate) mod acks;
 mod backlogs;
 pub(crate) mod backpressure;
+mod bridges;
 pub(crate) mod classes;
 mod deliver;
 pub(crate) mod effects;
 pub(crate) mod expiry;
 mod flow_control;
 mod full_disk;
-pub(crate) mod ids;
+mod ids;
 mod keep_qos0;
 mod ledgers;
 pub(crate) mod named;
@@ -32,12 +33,14 @@ pub(crate) mod publish;
 mod qos0_order;
 mod queues;
 mod refusals;
-mod retained;
+pub(crate) mod retained;
 mod retained_sync;
+mod retained_values;
+pub(crate) mod session_queues;
 pub(crate) mod space;
 mod spill;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tidegate_access::policy::AccessRules;
@@ -61,11 +64,11 @@ use observe::Observer;
 use observe::stats::Stats;
 use owners::Owners;
 use paging::Loads;
-use placement::Placement;
+use placement::Placements;
 use publish::Planned;
 use qos0_order::PendingQos0;
-use retained::RetainedState;
 use retained_sync::RetainedSync;
+use retained_values::RetainedValues;
 use space::Disk;
 
 /// Moves messages from publishers to consumers. The other parts of the broker borrow it for one call.
@@ -88,10 +91,11 @@ pub(crate) struct Dispatcher {
     blocked: BTreeSet<GroupKey>,
     /// When the newest named queue is durable.
     pub(crate) named_at: Moment,
-    pub(crate) retained: RetainedState,
-    pub(crate) retained_sync: RetainedSync,
-    /// One for each bridge with several central brokers.
-    pub(crate) placements: Vec<Placement>,
+    retained: RetainedValues,
+    /// Sessions that can take their next slice of retained messages, in order.
+    retained_ready: VecDeque<SessionKey>,
+    retained_sync: RetainedSync,
+    placements: Placements,
     pub(crate) budget: Budget,
     disk: Disk,
     pub(crate) journal: Journal,
@@ -146,9 +150,10 @@ impl Dispatcher {
             throttled: BTreeSet::new(),
             blocked: BTreeSet::new(),
             named_at: Moment::PAST,
-            retained: RetainedState::new(&limits),
+            retained: RetainedValues::new(&limits),
+            retained_ready: VecDeque::new(),
             retained_sync: RetainedSync::default(),
-            placements: Vec::new(),
+            placements: Placements::default(),
             budget: Budget::with_overshoot(limits.queue_memory_bytes_max, limits.overshoot_bytes_high()),
             disk: Disk::new(&limits),
             journal: Journal::new(limits.store_linger_millis, limits.answers_bytes_high()),

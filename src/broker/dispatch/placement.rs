@@ -11,7 +11,6 @@
 //! there.
 
 use std::cell::RefCell;
-use std::fmt::Debug;
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::glob::pattern_matches;
@@ -21,7 +20,6 @@ use tidegate_model::link::placement::Brokers;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::link::sharding::{BrokerList, ShardingConfig};
 
-use super::Dispatcher;
 use crate::queue::overflow::limits_for;
 use crate::session::share::Share;
 use crate::session::table::Sessions;
@@ -34,6 +32,10 @@ pub(crate) fn limits_of_client(limits: &Limits, name: &str) -> QueueLimits {
     let of_one = |rule: &&QueueRule| names.iter().any(|name| pattern_matches(&rule.client_pattern, name));
     limits.queue_rules.iter().find(of_one).map_or(limits.queue, |rule| rule.limits)
 }
+
+/// One placement for each bridge with several central brokers, at the index that its sessions' shares name.
+#[derive(Debug, Default)]
+pub(crate) struct Placements(Vec<Placement>);
 
 /// How the topics of one bridge are divided among its central brokers now.
 #[derive(Debug)]
@@ -78,68 +80,68 @@ impl Placement {
     }
 }
 
-impl Dispatcher {
-    /// The session `publisher` is `key`, or belongs to the same bridge.
-    #[inline]
-    pub(super) fn is_same_client(&self, publisher: Option<SessionKey>, key: SessionKey) -> bool {
-        let Some(publisher) = publisher else { return false };
-        let share = self.sessions[key].share.as_ref();
-        let is_shared =
-            |share: &Share| share.main_session == publisher || self.is_of_same_bridge(publisher, share);
-        publisher == key || share.is_some_and(|share| is_shared(share))
+impl Placements {
+    pub(crate) fn replace_all(&mut self, all: Vec<Placement>) {
+        self.0 = all;
     }
 
-    /// A message on this topic joins this queue of its bridge, not another one.
+    pub(crate) fn replace(&mut self, at: usize, placement: Placement) {
+        self.0[at] = placement;
+    }
+
+    /// A message on this topic joins the queue of the session with this share, and no other one of its bridge.
     #[inline(never)]
-    pub(super) fn may_join(&self, share: &Share, topic: &str) -> bool {
-        let of_main_session =
-            self.sessions.get(share.main_session).and_then(|session| session.share.as_ref());
-        share.has(topic, of_main_session.is_some_and(|share| share.leads)) && self.is_owner(share, topic)
-    }
-
-    /// Messages on this topic belong to the broker whose link has this share.
-    #[inline]
-    fn is_owner(&self, share: &Share, topic: &str) -> bool {
-        share.upstreams.is_none_or(|at| self.placements[at].owner(topic) == Some(share.main_session))
+    pub(super) fn may_join(&self, share: &Share, topic: &str, sessions: &Sessions) -> bool {
+        let main = sessions.get(share.main_session).and_then(|session| session.share.as_ref());
+        share.has(topic, main.is_some_and(|share| share.leads))
+            && share.upstreams.is_none_or(|at| self.0[at].owner(topic) == Some(share.main_session))
     }
 
     /// The list by which a bridge shares its topics. `None`: it has one broker.
     pub(super) fn list_in_force(&self, bridge: &str) -> Option<&BrokerList> {
-        self.placement_of(bridge).map(|placement| &placement.list)
+        self.of(bridge).map(|placement| &placement.list)
     }
 
     /// The client identifier of the link that gets a topic. `None`: the bridge has one broker.
-    pub(super) fn owner_of_topic(&self, bridge: &str, topic: &str) -> Option<&str> {
-        Some(&self.sessions.get(self.placement_of(bridge)?.owner(topic)?)?.client_id)
+    pub(super) fn link_for<'a>(&self, bridge: &str, topic: &str, sessions: &'a Sessions) -> Option<&'a str> {
+        Some(&sessions.get(self.of(bridge)?.owner(topic)?)?.client_id)
     }
 
-    /// An earlier `list`, of which `brokers` was made, gave the topic to the link that has it now. An empty
-    /// one stands for a bridge with one broker.
-    pub(super) fn had_same_broker(
+    /// An earlier `list`, ranked as `brokers`, gave the topic to the link that has it now. An empty list stands
+    /// for a bridge with one broker.
+    pub(super) fn had_same_link(
         &self,
         bridge: &str,
-        list: &BrokerList,
-        brokers: &Brokers,
+        (list, brokers): (&BrokerList, &Brokers),
         topic: &str,
+        sessions: &Sessions,
     ) -> bool {
-        let Some(placement) = self.placement_of(bridge) else {
+        let Some(Placement { config, .. }) = self.of(bridge) else {
             return list.iter().all(|(name, _)| name.is_empty());
         };
-        let (key, masters) = placement.config.keys.key(topic);
-        let master =
-            if list.is_empty() { None } else { brokers.master(key, masters, placement.config.gateway) };
-        self.owner_of_topic(bridge, topic) == Some(&queue_of(bridge, master.map_or("", |at| &list[at].0)))
+        let (key, masters) = config.keys.key(topic);
+        let master = if list.is_empty() { None } else { brokers.master(key, masters, config.gateway) };
+        self.link_for(bridge, topic, sessions) == Some(&queue_of(bridge, master.map_or("", |at| &list[at].0)))
     }
 
-    /// The session publishes for a link of the same bridge.
+    fn of(&self, bridge: &str) -> Option<&Placement> {
+        self.0.iter().find(|placement| *placement.config.bridge == *bridge)
+    }
+}
+
+impl Sessions {
+    /// The session `publisher` is `key`, or belongs to the same bridge.
+    #[inline]
+    pub(super) fn is_same_client(&self, publisher: Option<SessionKey>, key: SessionKey) -> bool {
+        let Some(publisher) = publisher else { return false };
+        publisher == key
+            || self[key].share.as_ref().is_some_and(|share| self.is_of_same_bridge(publisher, share))
+    }
+
     #[inline(never)]
     fn is_of_same_bridge(&self, publisher: SessionKey, share: &Share) -> bool {
-        let of_publisher = self.sessions[publisher].share.as_ref().and_then(|share| share.upstreams);
-        share.upstreams.is_some() && of_publisher == share.upstreams
-    }
-
-    fn placement_of(&self, bridge: &str) -> Option<&Placement> {
-        self.placements.iter().find(|placement| *placement.config.bridge == *bridge)
+        let of_publisher = || self[publisher].share.as_ref().and_then(|share| share.upstreams);
+        share.main_session == publisher || share.upstreams.is_some() && of_publisher() == share.upstreams
     }
 }
 
@@ -159,6 +161,11 @@ pub(crate) fn bridge_of(link: &str) -> &str {
     &link[..link.len() - name.len() + end]
 }
 
+/// The name of the bridge that a session belongs to: `dc` of `$bridge/dc/a:high`.
+pub(crate) fn bridge_name(client_id: &str) -> Option<&str> {
+    bridge_of(Priority::split(client_id)?.0).strip_prefix(LINK_PREFIX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -168,6 +175,7 @@ mod tests {
         for priority in Priority::ALL {
             let name = priority.queue_of("$bridge/dc/a");
             assert_eq!(Priority::split(&name), Some(("$bridge/dc/a", priority)), "{name}");
+            assert_eq!(bridge_name(&name), Some("dc"), "{name}");
         }
         assert_eq!(Priority::split("device:high"), None);
     }

@@ -16,9 +16,9 @@ use tidegate_model::storage::{Seq, Space, Targets};
 use tidegate_model::time::Now;
 use tidegate_model::topic;
 
-use super::Dispatcher;
 use super::classes::{Treatment, is_memory};
 use super::space::{Claim, Displacing, NoSpace, Shortage};
+use super::{Dispatcher, keep_qos0};
 use crate::journal::{AckPolicy, Moment, Place};
 use crate::queue::Queue;
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
@@ -114,7 +114,8 @@ impl Dispatcher {
             self.named_queue(topic)?;
         }
         let (routes, decides) = self.router.route_and_rule(topic);
-        let with_id = if self.ids.are_wanted() { self.with_id_for_routes(message, &routes) } else { None };
+        let with_id =
+            if self.ids.are_wanted() { self.ids.for_routes(message, &routes, &self.sessions) } else { None };
         let message = with_id.as_ref().unwrap_or(message);
         let treatment = self.treatment(decides);
         if treatment.in_memory {
@@ -151,11 +152,17 @@ impl Dispatcher {
             message.retain() && !to_queue && self.retain(message, decides, publisher.is_none(), now)?;
 
         let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
-        let ack_policy =
-            if is_kept { self.ack_policy_of_kept(decides, now) } else { self.ack_policy(decides, now) };
+        let kept_within = is_kept.then(|| keep_qos0::write_within_millis(self.rule(decides)));
+        let ack_policy = match kept_within {
+            Some(millis) => AckPolicy::Relaxed(millis, now.mono),
+            None => self.ack_policy(decides, now),
+        };
         let place = self.enqueue_planned(message, plan, ack_policy);
-        if is_kept && let Some(place) = place {
-            self.schedule_kept_write(place, ack_policy);
+        if let Some(millis) = kept_within
+            && place.is_some()
+        {
+            // If the disk is behind, the batch is written at once. There is no acknowledgement to hold back.
+            self.journal.write_within(place, millis, now.mono);
         }
         if message.retain() && !to_queue && !self.retained_sync.is_unused() {
             self.note_retained(message, publisher, plan, now);
@@ -344,7 +351,8 @@ impl Dispatcher {
         message: &Message,
         publisher: Option<SessionKey>,
     ) -> Option<&'a Grant> {
-        let grant = if self.is_same_client(publisher, key) { route.own.as_ref()? } else { &route.grant };
+        let grant =
+            if self.sessions.is_same_client(publisher, key) { route.own.as_ref()? } else { &route.grant };
         (self.may_deliver(key, message) && self.selects(key, message)).then_some(grant)
     }
 
@@ -369,7 +377,8 @@ impl Dispatcher {
                     let (sink, queue) = self.queue_of_session(key, treatment);
                     // An exactly-once handshake would have to be written.
                     let own_max = if treatment.in_memory { Qos::AtLeastOnce } else { qos_max };
-                    let is_kept = qos_max == Qos::AtMostOnce && self.keeps_qos0(key, message.topic());
+                    let is_kept =
+                        qos_max == Qos::AtMostOnce && self.sessions[key].keeps_qos0(message.topic());
                     let options = DeliveryOptions {
                         qos: if is_kept { Qos::AtLeastOnce } else { grant.qos.min(qos_max).min(own_max) },
                         retain: grant.retain_as_published && message.retain(),
@@ -547,7 +556,8 @@ impl Dispatcher {
     pub(super) fn admit(&mut self, queue: QueueKey, verdict: Verdict, message: &Message) -> bool {
         match verdict {
             Verdict::DropNew | Verdict::Refuse => {
-                self.drop_new(queue, self.cause_of_no_room(queue, message), message);
+                self.queues[queue].drop_new(message);
+                self.stats.dropped_new += 1;
                 return false;
             }
             Verdict::DropOldest => self.make_room(queue, message.size()),

@@ -2,8 +2,9 @@
 //!
 //! QoS 0 messages leave at once, but for those of a transaction, which leave when its commit is durable.
 //! Until then the client's next QoS 0 messages are given back, as if there were no room for them; if it
-//! cannot wait, they leave behind the commit as well. Nothing is asked of anybody else's message than whether
-//! the list is empty. Bounds: an entry for each client with such a commit on its way to the disk, and
+//! cannot wait, they leave behind the commit as well. Other messages pay one comparison.
+//!
+//! Bounds: an entry for each client with such a commit on its way to the disk, and
 //! [`BEHIND_BYTES_MAX`] of messages from clients that cannot wait; what exceeds it is dropped.
 
 use tidegate_model::api::PublishOutcome;
@@ -24,47 +25,83 @@ const BEHIND_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct PendingQos0 {
     /// Who has committed, and when the last such commit is durable.
     list: Vec<(SessionKey, Moment)>,
-    /// The commit in hand has delivered a QoS 0 message.
+    /// The current commit has delivered a QoS 0 message.
     delivered: bool,
-    /// The message in hand leaves after this moment.
-    pub(super) sending: Option<Moment>,
+    /// The current message leaves after this moment.
+    sending: Option<Moment>,
     /// Memory of what leaves behind the commits in the list.
     bytes: usize,
 }
 
 impl PendingQos0 {
+    /// The moment that the current message waits for.
+    #[inline]
+    pub(super) fn leaves_at(&self) -> Option<Moment> {
+        self.sending
+    }
+
     /// A QoS 0 message is delivered when a commit is durable.
-    pub(crate) fn note_delivery(&mut self) {
+    pub(super) fn note_delivery(&mut self) {
         self.delivered = true;
     }
 
-    /// The batch being built will not be submitted, since nothing is left of it: its commits wait for what
-    /// was before it alone.
-    pub(crate) fn bring_forward(&mut self, journal: &Journal) {
-        self.list.iter_mut().for_each(|(_, at)| journal.bring_forward(at));
+    /// Forgets the commits that are durable. `true`: there were some, so their clients may continue.
+    #[inline]
+    pub(super) fn forget_durable(&mut self, journal: &Journal) -> bool {
+        let before = self.list.len();
+        if before == 0 {
+            return false;
+        }
+        self.list.retain(|(_, at)| !journal.is_durable(*at));
+        if self.list.is_empty() {
+            self.bytes = 0;
+        }
+        self.list.len() < before
+    }
+
+    /// The message has QoS 0 while commits are pending, so it could overtake one.
+    #[inline]
+    fn concerns(&self, message: &Message) -> bool {
+        !self.list.is_empty() && message.qos() == Qos::AtMostOnce
     }
 
     fn durable_at(&self, key: SessionKey) -> Option<Moment> {
         self.list.iter().find(|(other, _)| *other == key).map(|(_, at)| *at)
     }
+
+    /// The client's message leaves behind its pending commit, if it has one.
+    fn start_message(&mut self, key: SessionKey, message: &Message) -> Result<(), PublishOutcome> {
+        let Some(commit) = self.durable_at(key) else { return Ok(()) };
+        if self.bytes + message.memory() > BEHIND_BYTES_MAX {
+            return Err(PublishOutcome::QuotaExceeded);
+        }
+        self.bytes += message.memory();
+        self.sending = Some(commit);
+        Ok(())
+    }
+
+    fn end_message(&mut self) {
+        (self.sending, self.delivered) = (None, false);
+    }
 }
 
 impl Dispatcher {
-    /// A commit of the client, if it is one's, has been carried out with the batch being built.
+    /// A commit has been carried out in the open batch. `client`: whose it is, if anybody's.
     pub(crate) fn note_commit(&mut self, client: Option<SessionKey>) {
-        let delivered = std::mem::take(&mut self.qos0_order.delivered);
-        if let Some(key) = client.filter(|_| delivered) {
-            self.qos0_order.list.retain(|(other, _)| *other != key);
-            self.qos0_order.list.push((key, self.journal.moment()));
+        let order = &mut self.qos0_order;
+        if std::mem::take(&mut order.delivered)
+            && let Some(key) = client
+        {
+            order.list.retain(|(other, _)| *other != key);
+            order.list.push((key, self.journal.moment()));
         }
     }
 
     /// The message would overtake its client's last commit, and the client can wait.
     #[inline]
     pub(crate) fn must_wait_for_commit(&self, key: SessionKey, message: &Message, may_wait: MayWait) -> bool {
-        !self.qos0_order.list.is_empty()
+        self.qos0_order.concerns(message)
             && may_wait != MayWait::No
-            && message.qos() == Qos::AtMostOnce
             && self.qos0_order.durable_at(key).is_some()
     }
 
@@ -78,19 +115,12 @@ impl Dispatcher {
         key: SessionKey,
         now: Now,
     ) -> Result<Distributed, PublishOutcome> {
-        if self.qos0_order.list.is_empty() || message.qos() != Qos::AtMostOnce {
+        if !self.qos0_order.concerns(message) {
             return self.distribute(message, topic, Some(key), now);
         }
-        self.qos0_order.sending = self.qos0_order.durable_at(key);
-        if self.qos0_order.sending.is_some() {
-            if self.qos0_order.bytes + message.memory() > BEHIND_BYTES_MAX {
-                self.qos0_order.sending = None;
-                return Err(PublishOutcome::QuotaExceeded);
-            }
-            self.qos0_order.bytes += message.memory();
-        }
+        self.qos0_order.start_message(key, message)?;
         let result = self.distribute(message, topic, Some(key), now);
-        (self.qos0_order.sending, self.qos0_order.delivered) = (None, false);
+        self.qos0_order.end_message();
         result
     }
 
@@ -110,28 +140,12 @@ impl Dispatcher {
         }
         self.qos0_order.sending = Some(joined);
         self.deliver_unqueued(key, message, options);
-        (self.qos0_order.sending, self.qos0_order.delivered) = (None, false);
+        self.qos0_order.end_message();
     }
 
-    /// Those whose commits are durable need not wait any longer.
-    #[inline]
-    pub(super) fn forget_durable_commits(&mut self) {
-        if self.qos0_order.list.is_empty() {
-            return;
-        }
-        let before = self.qos0_order.list.len();
-        self.qos0_order.list.retain(|(_, at)| !self.journal.is_durable(*at));
-        if self.qos0_order.list.len() < before {
-            self.budget.make_room();
-        }
-        if self.qos0_order.list.is_empty() {
-            self.qos0_order.bytes = 0;
-        }
-    }
-
-    /// Discards the batch being built, of which nothing is left to write.
+    /// Discards the open batch, of which nothing is left to write. Its commits wait only for earlier batches.
     pub(crate) fn discard_batch(&mut self) {
-        self.qos0_order.bring_forward(&self.journal);
+        self.qos0_order.list.iter_mut().for_each(|(_, at)| self.journal.bring_forward(at));
         self.journal.discard_batch();
     }
 }

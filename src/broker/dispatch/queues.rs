@@ -105,14 +105,6 @@ impl Dispatcher {
         }
     }
 
-    /// A message in front of `note` is still to be handed out.
-    pub(crate) fn waits_before(&self, queue: QueueKey, note: Seq) -> bool {
-        let queue = &self.queues[queue];
-        let first = if queue.is_volatile() { queue.next_matched() } else { queue.front() };
-        let first_waiting = first.map_or(queue.spilled_from(), |entry| entry.seq);
-        queue.messages() > queue.messages_aside() && first_waiting < note.min(queue.tail())
-    }
-
     /// Enters a new or recovered queue into the tables.
     pub(crate) fn add_queue(&mut self, name: &str, queue: Queue) -> QueueKey {
         let key = self.queues.insert(queue);

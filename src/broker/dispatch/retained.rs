@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 
 use tidegate_model::api::PublishOutcome;
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::limits::Limits;
-use tidegate_model::limits::{Hold, RETAINED_DEFER_MILLIS};
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::link::ledger::Inflow;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Space, Targets};
@@ -18,11 +17,10 @@ use tidegate_model::topic;
 
 use super::Dispatcher;
 use super::classes::Treatment;
-use super::observe::tap::{WatchError, message_filter};
 use super::publish::is_sys;
-use crate::Broker;
-use crate::journal::Moment;
-use crate::router::{Decides, Retained, RetainedSlice, SetOutcome, Sink};
+use super::retained_values::Write;
+use super::session_queues::SessionQueues;
+use crate::router::{Decides, Retained, RetainedSlice, Sink};
 use crate::session::RetainedJob;
 
 /// Messages of one slice.
@@ -34,116 +32,42 @@ const SLICES_PER_TURN_MAX: usize = 8;
 /// Unsettled messages of a session from which on its retained messages wait.
 const BACKLOG_MESSAGES_MAX: u64 = 1024;
 
-/// Retained messages that expire in one turn.
-const RETAINED_EXPIRED_PER_TURN_MAX: usize = 1024;
-
-/// The retained messages, and the work that is pending for them.
-#[derive(Debug)]
-pub(crate) struct RetainedState {
-    values: Retained,
-    /// When the last change of a retained row by a client's message is durable.
-    changed_at: Moment,
-    /// The store has retained messages that found no room in memory at the start.
-    store_has_more: bool,
-    next_expiry: Option<Mono>,
-    /// Sessions that can take their next slice, in order.
-    ready: VecDeque<SessionKey>,
-}
-
-impl RetainedState {
-    pub(super) fn new(limits: &Limits) -> Self {
-        Self {
-            values: Retained::new(limits),
-            changed_at: Moment::PAST,
-            store_has_more: false,
-            next_expiry: None,
-            ready: VecDeque::new(),
-        }
-    }
-
-    pub(crate) fn values(&self) -> &Retained {
-        &self.values
-    }
-
-    /// A session waits for its next slice.
-    #[inline]
-    pub(crate) fn has_slices(&self) -> bool {
-        !self.ready.is_empty()
-    }
-
-    #[inline]
-    pub(crate) fn next_expiry(&self) -> Option<Mono> {
-        self.next_expiry
-    }
-}
-
-impl Broker {
-    /// Some of the retained messages that `filter` matches, behind the topic `after`, for an operator. There
-    /// may be more even if it is none: see
-    /// [`Retained::matching_after`](crate::router::Retained::matching_after).
-    ///
-    /// # Errors
-    /// When it is no filter of messages.
-    pub fn peek_retained(
-        &self,
-        filter: &str,
-        after: Option<&str>,
-        messages_max: usize,
-        now: Now,
-    ) -> Result<RetainedSlice, WatchError> {
-        let filter = message_filter(filter, &self.dispatcher.limits)?;
-        let mut slice = self.dispatcher.retained.values().matching_after(&filter, after, messages_max.max(1));
-        slice.messages.retain(|message| !message.is_expired(&self.dispatcher.calendar, now.wall));
-        Ok(slice)
-    }
-}
-
 impl Dispatcher {
+    pub(crate) fn retained_values(&self) -> &Retained {
+        self.retained.values()
+    }
+
+    /// When retained messages need the next tick. `may_send`: slices for subscriptions count too.
+    #[inline]
+    pub(crate) fn retained_deadline(&self, may_send: impl FnOnce() -> bool) -> Option<Mono> {
+        if !self.retained_ready.is_empty() && may_send() {
+            return Some(Mono(0));
+        }
+        Mono::earliest([self.retained.next_expiry(), self.retained_sync.deadline()])
+    }
+
     /// The session may have retained messages to send, and may be able to take them.
     #[inline]
     pub(crate) fn wake_retained(&mut self, key: SessionKey) {
         let session = &self.sessions[key];
-        if session.retained_jobs.is_empty() || session.retained_queued || !self.takes_retained(key) {
-            return;
+        if !session.retained_jobs.is_empty()
+            && !session.retained_queued
+            && takes_slice(self.session_queues(), key, self.disk.store_is_full())
+        {
+            self.sessions[key].retained_queued = true;
+            self.retained_ready.push_back(key);
         }
-        self.sessions[key].retained_queued = true;
-        self.retained.ready.push_back(key);
-    }
-
-    fn takes_retained(&self, key: SessionKey) -> bool {
-        let session = &self.sessions[key];
-        let queue = &self.queues[session.queue];
-        let qos = session.retained_jobs.front().map_or(Qos::AtMostOnce, |job| job.qos);
-        let stored = qos != Qos::AtMostOnce;
-        session.ready().is_some()
-            && session.waiting == 0
-            && queue.messages_to_send() < BACKLOG_MESSAGES_MAX
-            && (self.memory_of_session(key) as u64) < SLICE_BYTES_MAX
-            && !(self.disk.store_is_full() && stored && !queue.is_volatile())
-            && self.slice_messages_max(key, qos) > 0
-    }
-
-    /// Messages of the next slice; 0: the client's queue is half full. If it is a quarter full, there is one
-    /// at a time: each acknowledgement makes room for one, and a look for more would be in vain.
-    pub(crate) fn slice_messages_max(&self, key: SessionKey, qos: Qos) -> usize {
-        let session = &self.sessions[key];
-        let in_memory = session.memory.map(|group| self.groups[group].queue());
-        let have_room = |times: u64| {
-            let mut queues = [Some(session.queue), in_memory].into_iter().flatten();
-            queues.all(|queue| self.queues[queue].has_room_to_spare(times, 0))
-        };
-        if qos == Qos::AtMostOnce || have_room(4) { SLICE_MESSAGES_MAX } else { usize::from(have_room(2)) }
     }
 
     /// Sends some slices; sessions take turns.
     pub(crate) fn run_retained(&mut self, now: Now) {
         for _ in 0..SLICES_PER_TURN_MAX {
-            let Some(key) = self.retained.ready.pop_front() else { return };
+            let Some(key) = self.retained_ready.pop_front() else { return };
             let Some(session) = self.sessions.get_mut(key) else { continue };
-            if !std::mem::take(&mut session.retained_queued) {
-                continue;
-            }
-            if self.takes_retained(key) && self.send_slice(key, now) {
+            if std::mem::take(&mut session.retained_queued)
+                && takes_slice(self.session_queues(), key, self.disk.store_is_full())
+                && self.send_slice(key, now)
+            {
                 self.wake_retained(key);
             }
         }
@@ -152,7 +76,7 @@ impl Dispatcher {
     /// Returns whether more may follow at once. Otherwise it waits until the client has taken something.
     fn send_slice(&mut self, key: SessionKey, now: Now) -> bool {
         let Some(mut job) = self.sessions[key].retained_jobs.pop_front() else { return true };
-        let most = self.slice_messages_max(key, job.qos).max(1);
+        let most = slice_messages_max(self.session_queues(), key, job.qos).max(1);
         let RetainedSlice { messages, mut resume } =
             self.retained.values().matching_after(&job.filter, job.after.as_deref(), most);
         let (mut bytes, mut has_room) = (0, true);
@@ -180,14 +104,13 @@ impl Dispatcher {
         has_room
     }
 
-    /// `false`: the client's queue is half full. The rest is for what is new, which would be refused or
-    /// dropped there.
+    /// `false`: the client's queue is half full. The other half is kept for new messages.
     fn send_retained(&mut self, key: SessionKey, message: &Message, job: &RetainedJob, now: Now) -> bool {
         if !self.may_deliver(key, message) {
             return true;
         }
         let sys = is_sys(message.topic());
-        let is_kept = message.qos() == Qos::AtMostOnce && self.keeps_qos0(key, message.topic());
+        let is_kept = message.qos() == Qos::AtMostOnce && self.sessions[key].keeps_qos0(message.topic());
         let published = if is_kept { Qos::AtLeastOnce } else { message.qos() };
         let qos = if sys { Qos::AtMostOnce } else { job.qos.min(published) };
         let options = DeliveryOptions { qos, retain: true, subscription_ids: job.ids.clone() };
@@ -242,57 +165,27 @@ impl Dispatcher {
         now: Now,
     ) -> Result<bool, PublishOutcome> {
         let stored = !is_sys(message.topic()) && !self.treatment(decides).in_memory;
-        let key: Box<[u8]> = message.topic_bytes().into();
         if message.payload().is_empty() {
-            let existed = self.retained.values.remove(message.topic()).is_some();
-            // What is gone already may be gone in memory alone, and what is not here may be in the store.
-            let changes = stored
-                && (existed
-                    || self.retained.store_has_more
-                    || !self.journal.is_durable(self.retained.changed_at));
-            if changes {
-                self.retained.changed_at = self.journal.moment();
-                self.journal.delete(Space::Retained, key);
-            }
-            return Ok(changes);
+            return Ok(self.retained.remove(message.topic(), stored, &mut self.journal));
         }
-        // A topic's last value takes the place of the one before, so it is kept while others find the disk
-        // full. And a will takes the place of its own row.
-        let finds_full = self.disk.store_is_full() && stored && !is_will;
-        let room = !(finds_full || stored && self.is_too_large_to_keep(message));
-        let is_deferred = !is_will && self.may_defer(message, decides);
-        if !room || matches!(self.retained.values.set(message.clone()), SetOutcome::Refused(_)) {
+        let can_refuse = !is_will && self.journal.whole().is_none();
+        let write = match stored {
+            false => Write::Never,
+            true if can_refuse && self.limits.hold == Hold::Auto && self.rule(decides).is_none() => {
+                Write::MayDefer
+            }
+            true => Write::Now,
+        };
+        // A value replaces the one before, so only a store that is entirely full refuses it. A will replaces
+        // its own row.
+        let lacks_room =
+            stored && (self.disk.store_is_full() && !is_will || is_too_large(message, &self.limits));
+        if lacks_room || !self.retained.set(message, write, &mut self.journal, now) {
             self.stats.retained_refused += 1;
-            let can_refuse = !is_will && self.journal.whole().is_none();
             return if can_refuse { Err(PublishOutcome::QuotaExceeded) } else { Ok(false) };
         }
-        if message.expires().is_some() {
-            self.plan_retained_expiry(now);
-        }
-        if stored {
-            let mut value = Vec::with_capacity(message.size() as usize);
-            message.encode(&mut value);
-            self.retained.changed_at = self.journal.moment();
-            if is_deferred {
-                self.journal.defer_rows(now.mono);
-                self.journal.put_latest(Space::Retained, key, Some(value.into()));
-            } else {
-                self.journal.put(Space::Retained, key, value.into());
-            }
-            self.stats.retained_stored += 1;
-        }
+        self.stats.retained_stored += u64::from(stored);
         Ok(stored)
-    }
-
-    /// Nobody waits for this value, and its topic changes often.
-    fn may_defer(&self, message: &Message, decides: Decides) -> bool {
-        let is_recent =
-            |last: &Message| message.published().millis_since(last.published()) < RETAINED_DEFER_MILLIS;
-        message.qos() == Qos::AtMostOnce
-            && self.limits.hold == Hold::Auto
-            && self.rule(decides).is_none()
-            && self.journal.whole().is_none()
-            && self.retained.values.get(message.topic()).is_some_and(is_recent)
     }
 
     /// The message can take its place among the retained ones, if it is to be one of them.
@@ -302,38 +195,46 @@ impl Dispatcher {
         !is_kept
             || !finds_full
                 && self.retained.values().has_room_for(message)
-                && !self.is_too_large_to_keep(message)
-    }
-
-    /// The store writes a retained message twice: for its consumers, and as the last value of its topic.
-    fn is_too_large_to_keep(&self, message: &Message) -> bool {
-        u64::from(message.size()) * 2 > self.limits.storable_bytes_max()
+                && !is_too_large(message, &self.limits)
     }
 
     pub(crate) fn expire_retained(&mut self, now: Now) {
-        if self.retained.next_expiry.is_some_and(|at| at <= now.mono) {
-            for topic in self.retained.values.expire(now.wall, RETAINED_EXPIRED_PER_TURN_MAX) {
+        if self.retained.next_expiry().is_some_and(|at| at <= now.mono) {
+            for topic in self.retained.expire(now) {
                 self.stats.retained_expired += 1;
                 if !is_sys(&topic) {
                     self.journal.delete_leftover(Space::Retained, topic.as_bytes().into());
                 }
-                self.note_retained_expiry(&topic);
+                self.retained_sync.note_expiry(&topic, &mut self.journal);
             }
-            self.plan_retained_expiry(now);
         }
-    }
-
-    /// Sets the deadline for the retained message that expires first.
-    pub(crate) fn plan_retained_expiry(&mut self, now: Now) {
-        let next = self.retained.values().next_expiry();
-        self.retained.next_expiry = next.map(|at| now.mono.plus_millis(at.millis_since(now.wall)));
     }
 
     /// Restores a retained message from the store.
-    pub(crate) fn restore_retained(&mut self, message: Message) {
-        if matches!(self.retained.values.restore(message), SetOutcome::Refused(_)) {
-            self.stats.retained_refused += 1;
-            self.retained.store_has_more = true;
-        }
+    pub(crate) fn restore_retained(&mut self, message: Message, now: Now) {
+        self.stats.retained_refused += u64::from(!self.retained.restore(message, now));
     }
+}
+
+/// Messages of the session's next slice. 0: its queue is half full. From a quarter on it is 1: each
+/// acknowledgement makes room for one message, so a search for more would be wasted.
+pub(crate) fn slice_messages_max(tables: SessionQueues<'_>, key: SessionKey, qos: Qos) -> usize {
+    let have_room = |times: u64| tables.of(key).all(|queue| queue.has_room_to_spare(times, 0));
+    if qos == Qos::AtMostOnce || have_room(4) { SLICE_MESSAGES_MAX } else { usize::from(have_room(2)) }
+}
+
+fn takes_slice(tables: SessionQueues<'_>, key: SessionKey, store_is_full: bool) -> bool {
+    let (session, queue) = (tables.session(key), tables.own(key));
+    let qos = session.retained_jobs.front().map_or(Qos::AtMostOnce, |job| job.qos);
+    session.ready().is_some()
+        && session.waiting == 0
+        && queue.messages_to_send() < BACKLOG_MESSAGES_MAX
+        && tables.in_memory(key).is_none_or(|queue| (queue.window_memory() as u64) < SLICE_BYTES_MAX)
+        && !(store_is_full && qos != Qos::AtMostOnce && !queue.is_volatile())
+        && slice_messages_max(tables, key, qos) > 0
+}
+
+/// The store writes a retained message twice: for its consumers, and as the last value of its topic.
+fn is_too_large(message: &Message, limits: &Limits) -> bool {
+    u64::from(message.size()) * 2 > limits.storable_bytes_max()
 }

@@ -14,6 +14,7 @@
 //! | `saved_state` | what a bridge needs at its next start |
 //! | [`remote_requests`] | requests of the central broker to the gateway itself |
 
+mod api;
 mod demand;
 
 pub mod remote_requests;

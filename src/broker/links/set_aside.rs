@@ -32,7 +32,7 @@ impl Links {
         message: &Message,
         now: Now,
     ) {
-        dispatcher.note_retained_refusal(key, message);
+        dispatcher.with_retained_sync(now, |sync, cx| sync.note_rejection(key, message, cx));
         let session = &dispatcher.sessions[key];
         // What the link has in memory alone has no dead letters.
         let is_stored = |slot: &Slot| slot.stage == Awaits::Ack && slot.held.is_none();

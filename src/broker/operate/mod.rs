@@ -9,6 +9,7 @@ mod import;
 mod link_queues;
 mod names;
 mod parts;
+mod retained;
 mod search;
 pub(crate) mod status;
 pub(crate) mod sys;

@@ -7,8 +7,9 @@
 //! path can skip the count.
 
 use tidegate_model::link::ledger::{DropCause, Inflow, Ledger, Outflow};
-use tidegate_model::message::Message;
+use tidegate_model::message::{Message, Qos};
 
+use super::overflow::Verdict;
 use super::{Discard, Queue};
 
 /// What only the queue of a bridge has.
@@ -47,7 +48,7 @@ impl Queue {
 
     /// The queue is about to be removed: all that it holds leaves as `outflow`. Returns the final ledger.
     pub fn close_ledger(&mut self, outflow: Outflow) -> Option<Ledger> {
-        self.unqueued_left(Outflow::Dropped(DropCause::Qos0Offline), u64::MAX);
+        self.drop_unreported();
         let mut ledger = self.counters.account.take()?.ledger;
         ledger.leave(outflow, self.messages);
         Some(ledger)
@@ -70,12 +71,28 @@ impl Queue {
         }
     }
 
-    /// A matched message is dropped before it joins.
-    pub fn count_dropped_new(&mut self, cause: DropCause, message: &Message) {
+    /// As [`unqueued_left`](Self::unqueued_left); `last` is the last of these messages.
+    pub fn unqueued_left_with(&mut self, outflow: Outflow, messages: u64, last: &Message) {
+        self.unqueued_left(outflow, messages);
+        self.note_topic(outflow, last);
+    }
+
+    /// The bridge's connection has ended: unqueued messages that it has not reported on are lost.
+    pub fn drop_unreported(&mut self) {
+        self.unqueued_left(Outflow::Dropped(DropCause::Qos0Offline), u64::MAX);
+    }
+
+    /// A matched message is dropped before it joins, because the queue or the disk is full.
+    #[inline(never)]
+    pub fn drop_new(&mut self, message: &Message) {
+        let cause = match (self.verdict(message.size()), message.qos()) {
+            (Verdict::Accept, Qos::AtMostOnce) => DropCause::Qos0DiskFull,
+            (Verdict::Accept, _) => DropCause::DiskFull,
+            _ => DropCause::QueueFull,
+        };
         self.counters.seldom().dropped_new += 1;
         self.unqueued_entered(Inflow::Matched);
-        self.unqueued_left(Outflow::Dropped(cause), 1);
-        self.note_topic(Outflow::Dropped(cause), message);
+        self.unqueued_left_with(Outflow::Dropped(cause), 1, message);
     }
 
     /// For a test that must notice it: the ledger does not hear of what `work` does.

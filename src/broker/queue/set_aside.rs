@@ -17,6 +17,13 @@ pub(super) struct Aside {
 }
 
 impl Queue {
+    /// A message in front of `seq` is still to be handed out. Those that were set aside do not count.
+    pub(crate) fn waits_before(&self, seq: Seq) -> bool {
+        let first = if self.is_volatile() { self.next_matched() } else { self.front() };
+        let first_waiting = first.map_or(self.spilled_from(), |entry| entry.seq);
+        self.messages() > self.messages_aside() && first_waiting < seq.min(self.tail())
+    }
+
     /// A message that was handed out stays in the queue. It is handed out again after the next
     /// [`rewind`](Self::rewind).
     pub fn set_aside(&mut self, seq: Seq) {

@@ -101,7 +101,7 @@ impl Broker {
             self.restore_row(&state, Space::InboundQos2, &key, &[])?;
         }
         if recovered.is_from_backup || salvage.is_some() {
-            self.dispatcher.retained_sync.note_lost_history(&mut self.dispatcher.journal);
+            self.dispatcher.with_retained_sync(now, |sync, cx| sync.note_lost_history(cx));
         }
         if recovered.is_from_backup {
             self.dispatcher.journal.delete(Space::Broker, FROM_BACKUP_KEY.into());
@@ -111,7 +111,6 @@ impl Broker {
         self.dispatcher.compare_rules(rules);
         self.dispatcher.define_queues();
         self.dispatcher.delete_unused_queues();
-        self.dispatcher.plan_retained_expiry(now);
         let keys: Vec<QueueKey> = self.dispatcher.queues.by_id().values().copied().collect();
         keys.into_iter().for_each(|key| self.dispatcher.note_absence(key, now));
         Ok(())
@@ -207,7 +206,7 @@ impl Broker {
                 }
             }
             Space::Retained => {
-                self.dispatcher.restore_retained(Message::decode(&Bytes::copy_from_slice(value))?);
+                self.dispatcher.restore_retained(Message::decode(&Bytes::copy_from_slice(value))?, state.now);
             }
             Space::Will => self.wills.restore(&mut self.dispatcher, text(space, key)?, value, state.now)?,
             Space::Decided => self.transactions.restore_decision(key, value)?,
@@ -216,7 +215,7 @@ impl Broker {
                 self.wills.restore_owner(&mut self.dispatcher, key, value);
                 self.transactions.restore_owner(key, value);
                 self.links.sharding.restore(key, value);
-                self.dispatcher.retained_sync.restore(key, value);
+                self.dispatcher.with_retained_sync(state.now, |sync, _| sync.restore(key, value));
                 self.dispatcher.restore_auto_delete(key);
                 if let Some(queue) = IndexedHeaders::queue_of(space, key) {
                     self.dispatcher.restore_indexed_headers(queue, value);

@@ -2,6 +2,7 @@ use tidegate_model::limits::{Overflow, QueueLimits};
 use tidegate_model::storage::Space;
 
 use super::*;
+use crate::dispatch::retained::slice_messages_max;
 
 fn subscribe(rig: &mut Rig, conn: ConnId, filter: &str, retain_handling: RetainHandling) {
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, retain_handling, ..SubscribeOptions::default() };
@@ -141,8 +142,8 @@ fn retained_messages_are_looked_for_only_as_far_as_the_queue_has_room() {
     let key = rig.broker.dispatcher.sessions.of_client("a").unwrap();
     for (tag, most) in [(1, 128), (2, 1), (3, 1), (4, 0)] {
         rig.publish(publisher, "t", "x", Qos::AtLeastOnce, tag);
-        assert_eq!(rig.broker.dispatcher.slice_messages_max(key, Qos::AtLeastOnce), most);
-        assert_eq!(rig.broker.dispatcher.slice_messages_max(key, Qos::AtMostOnce), 128);
+        assert_eq!(slice_messages_max(rig.broker.dispatcher.session_queues(), key, Qos::AtLeastOnce), most);
+        assert_eq!(slice_messages_max(rig.broker.dispatcher.session_queues(), key, Qos::AtMostOnce), 128);
     }
 }
 

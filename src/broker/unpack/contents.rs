@@ -246,7 +246,7 @@ impl Meter {
 /// Whether this broker retains the same value, or none for a deletion. A gateway that is in doubt, as after a
 /// crash, resends its retained values under new ids, since a newer value may have replaced one that was seen.
 fn is_retained_already(dispatcher: &Dispatcher, message: &Message, now: Wall) -> bool {
-    let value = dispatcher.retained.values().get(message.topic()).filter(|_| message.retain());
+    let value = dispatcher.retained_values().get(message.topic()).filter(|_| message.retain());
     let Some(value) = value else { return message.retain() && message.payload().is_empty() };
     let properties = |of: &Message| Properties { id: None, ..of.properties().cloned().unwrap_or_default() };
     let lasts_as_long = match (value.due(&dispatcher.calendar), message.expires()) {

@@ -176,12 +176,6 @@ impl Dispatcher {
         matches!(self.queues[key].owner(), Owner::Group(group) if is_memory(&self.groups[group]))
     }
 
-    /// Memory of what the session has there alone, in bytes.
-    pub(super) fn memory_of_session(&self, key: SessionKey) -> usize {
-        let group = self.sessions[key].memory;
-        group.map_or(0, |group| self.queues[self.groups[group].queue()].window_memory())
-    }
-
     /// The oldest messages of a queue in memory make room for one more, unless it is there once what the disk
     /// has too has left the memory.
     pub(super) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {

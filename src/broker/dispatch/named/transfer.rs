@@ -34,9 +34,12 @@ impl Dispatcher {
         options: &DeliveryOptions,
         now: Now,
     ) {
-        let with_id = self.with_id_for_queue(message, target);
-        let message = with_id.as_ref().unwrap_or(message);
         let owner = self.queues[target].owner();
+        let with_id = match owner {
+            Owner::Session(key) => self.ids.for_session(message, &self.sessions[key]),
+            Owner::Group(_) => None,
+        };
+        let message = with_id.as_ref().unwrap_or(message);
         let (qos, retain) = match owner {
             Owner::Group(_) => (options.qos, false),
             // The level at which bridges take everything that waits for them.

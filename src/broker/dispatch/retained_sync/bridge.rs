@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 use tidegate_model::link::placement::fnv;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::RetainedRule;
 use tidegate_model::link::sharding::BrokerList;
+use tidegate_model::message::Message;
 use tidegate_model::storage::Space;
-use tidegate_model::time::Wall;
+use tidegate_model::time::{Mono, Wall};
 
 use super::gaps::{CentralId, Change, Gaps};
 use super::prepare::target_of;
 use super::reports::Connection;
-use super::rows;
+use super::{Context, rows};
 use crate::journal::Journal;
+use crate::session::Session;
 
 /// A central broker that never resumes a session gets all values at most once in this time, in milliseconds.
 const SWEEP_PAUSE_MILLIS: u64 = 3_600_000;
@@ -21,7 +24,7 @@ const SWEEP_PAUSE_MILLIS: u64 = 3_600_000;
 const SWEEP_SKIPS_MAX: usize = 32_768;
 
 /// One bridge that forwards retained values.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Bridge {
     pub(super) name: Box<str>,
     pub(super) rules: Vec<RetainedRule>,
@@ -29,14 +32,19 @@ pub(super) struct Bridge {
     pub(super) list: BrokerList,
     pub(super) links: Vec<Link>,
     pub(super) gaps: Gaps,
+    /// Its share of the memory for gaps.
+    pub(super) gap_bytes_max: usize,
     /// Forwarded topics whose present value came in over this bridge.
     pub(super) inbound: BTreeSet<Box<str>>,
-    /// Hashes of the forwarded topics that have got a stored value of this gateway's in this run, and still
-    /// have one.
+    /// Hashes of the forwarded topics whose stored value was published locally in this run.
     pub(super) known: BTreeSet<u64>,
     pub(super) deletions_missed: u64,
     /// The bridge's row as the store has it.
     pub(super) stored: Box<[u8]>,
+    /// Numbers the messages that its links report as sent.
+    pub(super) serial: u64,
+    /// When it needs the next round.
+    pub(super) deadline: Option<Mono>,
 }
 
 /// One link of a bridge.
@@ -54,14 +62,14 @@ pub(super) struct Link {
 }
 
 /// A central broker as one link knows it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Target {
     pub(super) central: CentralId,
     /// It may lack any value of the link's topics.
     pub(super) sweep: Option<Sweep>,
     /// It has lost the session again, and gets its sweep when the pause is over.
     pub(super) is_deferred: bool,
-    /// It has resumed a session at some time, so a lost one is evidence.
+    /// It has resumed a session before, so a lost session means that it may have lost values too.
     pub(super) resumes: bool,
     /// When a lost session last caused a sweep.
     pub(super) swept_at: Option<Wall>,
@@ -70,7 +78,7 @@ pub(super) struct Target {
     /// A login got no answer. It may have made a new session, which the next one cannot tell from the old
     /// one. So a sweep starts at this time.
     pub(super) sweep_due: Option<Wall>,
-    /// Only the login in progress has set `sweep_due`, and its answer takes that back.
+    /// Only the login in progress has set `sweep_due`, so its answer clears it.
     pub(super) awaits_answer: bool,
 }
 
@@ -98,17 +106,7 @@ impl Sweep {
 impl Target {
     /// A central broker of which nothing is known.
     pub(super) fn new(central: CentralId) -> Self {
-        let sweep = Some(Sweep::default());
-        Self {
-            central,
-            sweep,
-            is_deferred: false,
-            resumes: false,
-            swept_at: None,
-            lacks_retain: false,
-            sweep_due: None,
-            awaits_answer: false,
-        }
+        Self { central, sweep: Some(Sweep::default()), ..Self::default() }
     }
 
     /// Every value is still to be sent.
@@ -161,6 +159,14 @@ impl Target {
 }
 
 impl Link {
+    pub(super) fn new(client_id: Box<str>, home: Target) -> Self {
+        Self { client_id, is_over: false, pack_within_millis: None, home, standby: None, connection: None }
+    }
+
+    pub(super) fn packs(&self) -> bool {
+        self.pack_within_millis.is_some()
+    }
+
     /// The central broker in use, or used last.
     pub(super) fn target(&self) -> &Target {
         self.standby.as_ref().unwrap_or(&self.home)
@@ -182,17 +188,28 @@ impl Link {
 
 impl Bridge {
     pub(super) fn new(name: &str) -> Self {
-        Self {
-            name: name.into(),
-            rules: Vec::new(),
-            list: Vec::new(),
-            links: Vec::new(),
-            gaps: Gaps::new(name),
-            inbound: BTreeSet::new(),
-            known: BTreeSet::new(),
-            deletions_missed: 0,
-            stored: Box::default(),
-        }
+        Self { name: name.into(), gaps: Gaps::new(name), ..Self::default() }
+    }
+
+    pub(super) fn wake_at(&mut self, at: Mono) {
+        self.deadline = Mono::earliest([self.deadline, Some(at)]);
+    }
+
+    /// The link that the session belongs to.
+    pub(super) fn link_of(&self, session: &Session) -> Option<usize> {
+        let (client_id, _) = Priority::split(&session.client_id)?;
+        self.links.iter().position(|link| *link.client_id == *client_id)
+    }
+
+    /// The link that forwards this topic now.
+    pub(super) fn owner(&self, topic: &str, cx: &Context<'_>) -> Option<usize> {
+        let owner = cx.placements.link_for(&self.name, topic, cx.queues.sessions);
+        self.links.iter().position(|link| owner.map_or(!link.is_over, |owner| *link.client_id == *owner))
+    }
+
+    /// The central broker that the link uses, or used last.
+    pub(super) fn central(&self, link: usize) -> CentralId {
+        self.links[link].target().central
     }
 
     /// Its rules forward the topic with RETAIN.
@@ -223,9 +240,62 @@ impl Bridge {
         }
     }
 
+    /// The value of a topic has changed for all central brokers that get it from the link `owner`.
+    pub(super) fn open_changed(
+        &mut self,
+        owner: usize,
+        message: &Message,
+        change: Change,
+        cx: &mut Context<'_>,
+    ) {
+        let (topic, has_room, in_use) = (message.topic(), self.has_room_for_gap(cx), self.central(owner));
+        for central in self.centrals_to_tell(owner, change.is_deletion) {
+            let change = Change { queue: change.queue.filter(|_| central == in_use), ..change };
+            self.open(central, topic, change, has_room, cx.journal);
+            self.gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.note_queued(message));
+        }
+        self.schedule_resend(owner, in_use, topic, cx.now.mono);
+    }
+
+    /// A central broker may hold something else than the present value, though that has not changed.
+    pub(super) fn reopen(&mut self, central: CentralId, topic: &str, cx: &mut Context<'_>) {
+        if !self.syncs(topic) {
+            return;
+        }
+        if self.gaps.get(central, topic).is_none() {
+            let is_deletion = cx.values.get(topic).is_none();
+            let change = Change { is_deletion, is_stored: cx.is_stored(topic), queue: None };
+            let has_room = self.has_room_for_gap(cx);
+            self.open(central, topic, change, has_room, cx.journal);
+        }
+        if let Some(owner) = self.owner(topic, cx) {
+            self.schedule_resend(owner, central, topic, cx.now.mono);
+        }
+    }
+
+    /// Nothing that the link has sent or queued so far shows what its central brokers retain on the topic.
+    pub(super) fn reopen_overtaken(&mut self, link: usize, topic: &str, cx: &mut Context<'_>) {
+        for central in self.links[link].targets().map(|target| target.central).collect::<Vec<_>>() {
+            self.reopen(central, topic, cx);
+            self.gaps.note_overtaken(central, topic, cx.journal);
+        }
+    }
+
+    /// Whether another gap may open. Beyond the bound the next round makes room.
+    pub(super) fn has_room_for_gap(&mut self, cx: &Context<'_>) -> bool {
+        let (bytes, bytes_max) = (self.gaps.bytes(), self.gap_bytes_max);
+        if bytes > bytes_max {
+            self.wake_at(cx.now.mono);
+        }
+        // A transaction must fit into one record of the store.
+        let fills_record =
+            cx.journal.whole().is_some() && cx.journal.memory() as u64 > cx.limits.ring_bytes / 2;
+        bytes <= bytes_max + bytes_max / 4 && !fills_record
+    }
+
     /// The central brokers that need a change on a topic of this link. Any other one gets a sweep before it
     /// is used for the topic, which brings values but no deletions.
-    pub(super) fn centrals_to_tell(&self, link: usize, is_deletion: bool) -> SmallVec<[CentralId; 4]> {
+    fn centrals_to_tell(&self, link: usize, is_deletion: bool) -> SmallVec<[CentralId; 4]> {
         let link = &self.links[link];
         let own = link.targets().filter(|target| !target.lacks_retain).map(|target| target.central);
         let is_other = |id: CentralId| link.targets().all(|target| target.central != id);
@@ -270,8 +340,8 @@ impl Bridge {
     /// Makes room for gaps. Those of topics without a rule go first. Then sweeps take the place of all
     /// values. Of the deletions those go first that wait in a queue anyway, then those for central brokers
     /// that are not in use.
-    pub(super) fn shrink(&mut self, bytes: usize, journal: &mut Journal) {
-        let rules = &self.rules;
+    pub(super) fn shrink(&mut self, journal: &mut Journal) {
+        let (rules, bytes) = (&self.rules, self.gap_bytes_max / 4 * 3);
         self.deletions_missed +=
             self.gaps.shed(bytes, journal, |_, topic, _| target_of(rules, topic).is_none());
         if self.gaps.bytes() <= bytes {

@@ -84,7 +84,7 @@ impl Gap {
     }
 }
 
-/// Half the size of a message's id, and as good to tell the messages of one topic apart.
+/// Half the size of a message's ID, and enough to tell the messages of one topic apart.
 fn id_digest(message: &Message) -> Option<NonZeroU64> {
     message.id().and_then(|id| NonZeroU64::new(id.run.rotate_left(32) ^ id.number))
 }
@@ -97,7 +97,7 @@ struct Central {
 }
 
 /// The gaps of one bridge.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Gaps {
     bridge: Box<str>,
     centrals: BTreeMap<CentralId, Central>,

@@ -14,6 +14,9 @@
 //!    session or may have, there are too many gaps, or an operator asks for it.
 //! 5. No change leaves that a crash could take without a trace (`write_ahead`).
 //!
+//! [`RetainedSync`] is told of changes and of the links' reports, and asked for the values to resend. It
+//! writes its rows to the journal and changes nothing else.
+//!
 //! Values are compared, not traced. So no path on which a message can be dropped or overtaken needs to know
 //! about retained values.
 //!
@@ -28,21 +31,28 @@ mod prepare;
 mod reports;
 mod resend;
 mod rows;
+#[cfg(test)]
+mod tests;
 mod write_ahead;
 
 use tidegate_model::api::table::SessionKey;
+use tidegate_model::limits::{Durability, Hold, Limits};
 use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageId, Properties};
-use tidegate_model::storage::QueueId;
+use tidegate_model::message::{Message, MessageId, Properties, Qos};
 use tidegate_model::time::{Mono, Now};
+use tidegate_model::topic;
 
-use super::Dispatcher;
-use super::publish::{Planned, is_sys};
-use crate::Broker;
-use crate::router::Sink;
+use super::placement::Placements;
+use super::publish::is_sys;
+use super::session_queues::SessionQueues;
+use crate::journal::Journal;
+use crate::router::Retained;
+use crate::session::Session;
 use bridge::Bridge;
 use gaps::Change;
+pub(super) use resend::Slice;
+pub(super) use write_ahead::Deferral;
 use write_ahead::WriteAhead;
 
 /// Memory for the gaps of all bridges, in bytes: about 25,000 topics.
@@ -52,229 +62,205 @@ const GAP_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct RetainedSync {
     bridges: Vec<Bridge>,
-    /// When [`Dispatcher::sync_retained`] has work.
+    /// When the write-ahead marker or an operator's request needs a round. Each bridge has its own deadline.
     deadline: Option<Mono>,
-    /// Numbers the messages that bridges report as sent.
-    serial: u64,
     write_ahead: WriteAhead,
+}
+
+/// What the retained sync reads during one call, and the journal for its rows.
+pub(crate) struct Context<'a> {
+    pub(super) values: &'a Retained,
+    pub(super) placements: &'a Placements,
+    pub(super) queues: SessionQueues<'a>,
+    pub(super) limits: &'a Limits,
+    pub(super) journal: &'a mut Journal,
+    pub(super) now: Now,
 }
 
 /// A link, by the index of its bridge and its index there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LinkAt {
+pub(super) struct LinkAt {
     bridge: usize,
     link: usize,
 }
 
 impl RetainedSync {
+    /// When the next [round](Self::start_round) is due.
+    #[inline]
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        self.deadline
+        self.bridges.iter().fold(self.deadline, |first, bridge| Mono::earliest([first, bridge.deadline]))
     }
 
     /// No bridge forwards retained values.
     #[inline]
-    pub(crate) fn is_unused(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         self.bridges.is_empty()
     }
 
-    /// The topics of a bridge are shared by another list of central brokers from now on.
-    pub(crate) fn list_changed(&mut self, name: &str, now: Mono) {
+    /// Deletions that a central broker may never get because too many were pending, by bridge.
+    pub(crate) fn deletions_missed(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.bridges.iter().map(|bridge| (&*bridge.name, bridge.deletions_missed))
+    }
+
+    /// Has the bridge with this name, or each one, send all its values again. Returns the names of those that
+    /// forward any.
+    pub(crate) fn sweep(&mut self, name: Option<&str>, cx: &mut Context<'_>) -> Vec<String> {
+        self.wake_at(cx.now.mono);
+        let named = self.bridges.iter_mut().filter(|bridge| name.is_none_or(|name| *bridge.name == *name));
+        named
+            .filter_map(|bridge| bridge.sweep_everywhere(cx.journal).then(|| bridge.name.to_string()))
+            .collect()
+    }
+
+    /// Another list of central brokers shares the topics of a bridge from now on.
+    pub(crate) fn note_new_list(&mut self, name: &str, now: Mono) {
         if let Some(bridge) = self.bridges.iter_mut().find(|bridge| *bridge.name == *name) {
             bridge.gaps.expect_strays_everywhere();
-            self.wake_at(now);
+            bridge.wake_at(now);
         }
     }
 
-    fn wake_at(&mut self, at: Mono) {
-        self.deadline = Mono::earliest([self.deadline, Some(at)]);
-    }
-
-    /// The link that has the queue with this name.
-    fn link_of(&self, queue: &str) -> Option<LinkAt> {
-        let (client_id, _) = Priority::split(queue)?;
-        self.bridges.iter().enumerate().find_map(|(bridge, state)| {
-            let link = state.links.iter().position(|link| *link.client_id == *client_id)?;
-            Some(LinkAt { bridge, link })
-        })
-    }
-
-    fn bytes_max(&self) -> usize {
-        GAP_BYTES_MAX / self.bridges.len().max(1)
-    }
-}
-
-impl Broker {
-    /// Has the bridge with this name, or each one, send all its retained values again, behind its backlog.
-    /// Returns the names of those that keep retained values equal, and so do that.
-    pub fn resend_retained(&mut self, name: Option<&str>, now: Now) -> Vec<String> {
-        let Dispatcher { retained_sync, journal, .. } = &mut self.dispatcher;
-        let mut names = Vec::new();
-        for bridge in &mut retained_sync.bridges {
-            if name.is_none_or(|name| *bridge.name == *name) && bridge.sweep_everywhere(journal) {
-                names.push(bridge.name.to_string());
-            }
-        }
-        retained_sync.wake_at(now.mono);
-        names
-    }
-
-    /// Deletions of retained values that a central broker may never get because too many were pending, by
-    /// bridge.
-    pub fn retained_deletions_missed(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.dispatcher.retained_sync.bridges.iter().map(|bridge| (&*bridge.name, bridge.deletions_missed))
-    }
-}
-
-impl Dispatcher {
-    /// A message with RETAIN was accepted, and has joined the queues of `plan`.
-    #[inline(never)]
-    pub(super) fn note_retained(
+    /// A message with RETAIN was accepted, and has joined the queues of the sessions `joined`.
+    pub(super) fn note_change<'a>(
         &mut self,
         message: &Message,
-        publisher: Option<SessionKey>,
-        plan: &[Planned],
-        now: Now,
+        publisher: Option<&Session>,
+        joined: impl Iterator<Item = &'a Session> + Clone,
+        cx: &mut Context<'_>,
     ) {
         // A will may have found no room among the retained values.
-        if !self.is_present_value(message) {
+        if !is_present_value(cx.values, message) {
             return;
         }
         let topic = message.topic();
-        let (is_deletion, is_stored) = (message.payload().is_empty(), self.is_stored_topic(topic));
-        let source = publisher.and_then(|key| self.retained_sync.link_of(&self.sessions[key].client_id));
-        for at in 0..self.retained_sync.bridges.len() {
-            let bridge = &mut self.retained_sync.bridges[at];
+        let (is_deletion, is_stored) = (message.payload().is_empty(), cx.is_stored(topic));
+        let source = publisher.and_then(|session| self.link_of(session));
+        for at in 0..self.bridges.len() {
+            let bridge = &mut self.bridges[at];
             let is_forwarded = bridge.forwards(topic);
             let is_inbound = source.is_some_and(|source| source.bridge == at);
-            let is_exempt = is_forwarded && is_inbound && !is_deletion;
-            bridge.set_inbound(topic, is_exempt, is_stored, &mut self.journal);
-            let (hash, has_own_value) =
-                (fnv(topic.as_bytes()), is_forwarded && is_stored && !is_inbound && !is_deletion);
+            bridge.set_inbound(topic, is_forwarded && is_inbound && !is_deletion, is_stored, cx.journal);
+            let has_own_value = is_forwarded && is_stored && !is_inbound && !is_deletion;
+            let hash = fnv(topic.as_bytes());
             let is_known =
                 if has_own_value { !bridge.known.insert(hash) } else { bridge.known.remove(&hash) };
             if is_inbound && (is_forwarded || is_deletion) {
-                bridge.close_everywhere(topic, &mut self.journal);
-            } else if is_forwarded && let Some(owner) = self.retained_owner(at, topic) {
-                let queue = self.queue_joined(owner, plan);
-                self.open_gaps(owner, message, Change { is_deletion, is_stored, queue }, now);
+                bridge.close_everywhere(topic, cx.journal);
+            } else if is_forwarded && let Some(owner) = bridge.owner(topic, cx) {
+                let of_owner = joined.clone().find(|session| bridge.link_of(session) == Some(owner));
+                let queue = of_owner.and_then(|session| session.number);
+                bridge.open_changed(owner, message, Change { is_deletion, is_stored, queue }, cx);
                 if is_stored {
-                    self.write_ahead(message, is_known, now);
+                    self.write_ahead(is_known && !cx.is_committed_at_once(message), cx);
                 }
             }
         }
     }
 
     /// A retained value has expired. A central broker that never got it may hold an older one, which does
-    /// not.
-    pub(super) fn note_retained_expiry(&mut self, topic: &str) {
-        for bridge in &mut self.retained_sync.bridges {
-            bridge.set_inbound(topic, false, false, &mut self.journal);
+    /// not expire.
+    pub(super) fn note_expiry(&mut self, topic: &str, journal: &mut Journal) {
+        for bridge in &mut self.bridges {
+            bridge.set_inbound(topic, false, false, journal);
             bridge.known.remove(&fnv(topic.as_bytes()));
-            bridge.gaps.turn_into_deletion(topic, &mut self.journal);
+            bridge.gaps.turn_into_deletion(topic, journal);
+        }
+    }
+
+    /// The central broker rejects a message of the session permanently. Resending it would only make another
+    /// dead letter. A message whose rule is gone was never offered, and its gap waits for the rule's return.
+    pub(crate) fn note_rejection(&mut self, key: SessionKey, message: &Message, cx: &mut Context<'_>) {
+        let Some(at) = self.link_of(cx.queues.session(key)) else { return };
+        let present = cx.values.get(message.topic()).map_or(&[][..], Message::payload);
+        let bridge = &mut self.bridges[at.bridge];
+        if message.retain() && message.payload() == present && bridge.forwards(message.topic()) {
+            bridge.close(bridge.central(at.link), message.topic(), cx.journal);
         }
     }
 
     /// Whether a message from the session's queue keeps its RETAIN flag. An outdated one does only while all
     /// newer ones on its topic are behind it in the same queue.
     #[inline(never)]
-    pub(super) fn keeps_retain(&self, key: SessionKey, message: &Message) -> bool {
-        let session = &self.sessions[key];
-        let Some(at) = self.retained_sync.link_of(&session.client_id) else { return true };
-        let (bridge, topic) = (&self.retained_sync.bridges[at.bridge], message.topic());
-        if self.is_present_value(message) || !bridge.syncs(topic) {
+    pub(super) fn keeps_retain(&self, session: &Session, message: &Message, values: &Retained) -> bool {
+        let Some(at) = self.link_of(session) else { return true };
+        let (bridge, topic) = (&self.bridges[at.bridge], message.topic());
+        if is_present_value(values, message) || !bridge.syncs(topic) {
             return true;
         }
-        // An unpacker cannot tell its duplicate after a restart, but drops those of the newer values behind
-        // it.
-        if message.id().is_none() && bridge.links[at.link].pack_within_millis.is_some() {
+        // After a restart an unpacker cannot recognize a duplicate without an ID, but it drops the duplicates
+        // of the newer values behind it.
+        if message.id().is_none() && bridge.links[at.link].packs() {
             return false;
         }
-        let gap = bridge.gaps.get(bridge.links[at.link].target().central, topic);
+        let gap = bridge.gaps.get(bridge.central(at.link), topic);
         gap.is_some_and(|gap| gap.queue().is_some() && gap.queue() == session.number)
     }
 
-    /// The central broker refuses a message of the session permanently. Sending it again would only make
-    /// another dead letter. A message whose rule is gone was never offered to it, and its gap waits for the
-    /// rule's return.
-    pub(crate) fn note_retained_refusal(&mut self, key: SessionKey, message: &Message) {
-        let Some(at) = self.retained_sync.link_of(&self.sessions[key].client_id) else { return };
-        let present = self.retained.values().get(message.topic()).map_or(&[][..], Message::payload);
-        let bridge = &mut self.retained_sync.bridges[at.bridge];
-        if message.retain() && message.payload() == present && bridge.forwards(message.topic()) {
-            let central = bridge.links[at.link].target().central;
-            bridge.close(central, message.topic(), &mut self.journal);
-        }
+    fn wake_at(&mut self, at: Mono) {
+        self.deadline = Mono::earliest([self.deadline, Some(at)]);
     }
 
-    /// A broker that takes `message` retains on its topic what this one does.
-    fn is_present_value(&self, message: &Message) -> bool {
-        let Some(value) = self.retained.values().get(message.topic()) else {
-            return message.payload().is_empty();
-        };
-        let has_properties = || {
-            value.properties() == message.properties()
-                || message.id().is_some_and(MessageId::is_resent)
-                    && properties_without_id(value) == properties_without_id(message)
-        };
-        value.address() == message.address()
-            || ((value.expires(), value.payload()) == (message.expires(), message.payload())
-                && has_properties())
+    /// The link that the session belongs to.
+    fn link_of(&self, session: &Session) -> Option<LinkAt> {
+        Priority::split(&session.client_id)?;
+        let mut bridges = self.bridges.iter().enumerate();
+        bridges.find_map(|(at, bridge)| Some(LinkAt { bridge: at, link: bridge.link_of(session)? }))
     }
 
-    fn is_stored_topic(&mut self, topic: &str) -> bool {
-        !is_sys(topic) && !self.treatment_of(topic).in_memory
+    /// The index of a bridge, which is added if it is unknown.
+    fn bridge_named(&mut self, name: &str) -> usize {
+        self.bridges.iter().position(|bridge| *bridge.name == *name).unwrap_or_else(|| {
+            self.bridges.push(Bridge::new(name));
+            self.divide_gap_memory();
+            self.bridges.len() - 1
+        })
     }
 
-    /// The link of a bridge that forwards this topic now.
-    fn retained_owner(&self, bridge: usize, topic: &str) -> Option<LinkAt> {
-        let state = &self.retained_sync.bridges[bridge];
-        let link = match self.owner_of_topic(&state.name, topic) {
-            Some(client_id) => state.links.iter().position(|link| *link.client_id == *client_id),
-            None => state.links.iter().position(|link| !link.is_over),
-        };
-        Some(LinkAt { bridge, link: link? })
-    }
-
-    /// The queue of the link that a message has joined.
-    fn queue_joined(&self, at: LinkAt, plan: &[Planned]) -> Option<QueueId> {
-        let mut sessions = plan.iter().filter(|planned| planned.joined()).filter_map(|planned| {
-            let key = match planned.sink {
-                Sink::Session(key) => key,
-                Sink::Group(group) => self.groups[group].members().first()?.session,
-            };
-            Some(&self.sessions[key])
-        });
-        sessions.find(|session| self.retained_sync.link_of(&session.client_id) == Some(at))?.number
-    }
-
-    /// The value of a topic has changed for all central brokers that get it from `owner`.
-    fn open_gaps(&mut self, owner: LinkAt, message: &Message, change: Change, now: Now) {
-        let (topic, has_room) = (message.topic(), self.has_room_for_gap(owner.bridge, now));
-        let bridge = &mut self.retained_sync.bridges[owner.bridge];
-        let link = &bridge.links[owner.link];
-        let in_use = link.target().central;
-        for central in bridge.centrals_to_tell(owner.link, change.is_deletion) {
-            let change = Change { queue: change.queue.filter(|_| central == in_use), ..change };
-            bridge.open(central, topic, change, has_room, &mut self.journal);
-            bridge.gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.note_queued(message));
-        }
-        self.schedule_resend(owner, in_use, topic, now);
-    }
-
-    /// Whether a bridge may open another gap. Beyond the bound the next tick makes room.
-    fn has_room_for_gap(&mut self, bridge: usize, now: Now) -> bool {
-        let (bytes, bytes_max) =
-            (self.retained_sync.bridges[bridge].gaps.bytes(), self.retained_sync.bytes_max());
-        if bytes > bytes_max {
-            self.retained_sync.wake_at(now.mono);
-        }
-        // A transaction must fit into one record of the store.
-        let fills_record =
-            self.journal.whole().is_some() && self.journal.memory() as u64 > self.limits.ring_bytes / 2;
-        bytes <= bytes_max + bytes_max / 4 && !fills_record
+    fn divide_gap_memory(&mut self) {
+        let share = GAP_BYTES_MAX / self.bridges.len().max(1);
+        self.bridges.iter_mut().for_each(|bridge| bridge.gap_bytes_max = share);
     }
 }
 
-fn properties_without_id(message: &Message) -> Properties {
-    Properties { id: None, ..message.properties().cloned().unwrap_or_default() }
+impl Context<'_> {
+    /// What the topic's rule says, if it has one.
+    fn durability(&self, topic: &str) -> Option<Durability> {
+        Some(self.limits.topic_rules.iter().find(|rule| topic::matches(&rule.filter, topic))?.durability)
+    }
+
+    /// The topic's value survives a restart.
+    fn is_stored(&self, topic: &str) -> bool {
+        !is_sys(topic) && !matches!(self.durability(topic), Some(Durability::Memory(_)))
+    }
+
+    /// The message's publisher waits for a commit that starts now.
+    fn is_committed_at_once(&self, message: &Message) -> bool {
+        message.qos() != Qos::AtMostOnce
+            && match (self.durability(message.topic()), self.limits.hold) {
+                (Some(durability), _) => durability == Durability::Sync,
+                (None, Hold::Auto) => self.journal.has_free_commit(self.now.mono),
+                (None, Hold::Millis(millis)) => millis == 0,
+            }
+    }
+
+    /// Visits the topic of each retained value, with a split point behind each.
+    fn for_each_topic(&mut self, mut visit: impl FnMut(&str, &mut Self)) {
+        for value in self.values.iter_after(None) {
+            visit(value.topic(), self);
+            self.journal.split_point();
+        }
+    }
+}
+
+/// A broker that takes `message` retains on its topic what this one does.
+fn is_present_value(values: &Retained, message: &Message) -> bool {
+    let Some(value) = values.get(message.topic()) else { return message.payload().is_empty() };
+    let without_id = |of: &Message| Properties { id: None, ..of.properties().cloned().unwrap_or_default() };
+    let has_same_properties = || {
+        value.properties() == message.properties()
+            || message.id().is_some_and(MessageId::is_resent) && without_id(value) == without_id(message)
+    };
+    value.address() == message.address()
+        || (value.expires(), value.payload()) == (message.expires(), message.payload())
+            && has_same_properties()
 }

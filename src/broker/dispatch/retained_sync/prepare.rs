@@ -8,217 +8,163 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::placement::Brokers;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
 use tidegate_model::link::sharding::BrokerList;
 use tidegate_model::storage::Space;
-use tidegate_model::time::Now;
 use tidegate_model::topic;
 
 use super::bridge::{Bridge, Link, Target};
 use super::gaps::{CentralId, Change};
-use super::{LinkAt, rows};
-use crate::Broker;
-use crate::dispatch::Dispatcher;
-use crate::dispatch::placement::bridge_of;
+use super::{Context, RetainedSync, rows};
+use crate::dispatch::placement::bridge_name;
 use crate::journal::Journal;
 
 /// Central brokers of a bridge that are remembered while no link uses them.
 const UNUSED_CENTRALS_MAX: usize = 32;
-/// Retained values that are compared at a time after a change.
-const SCAN_VALUES_MAX: usize = 1024;
 
 /// Where the rules send the retained value of a topic. `None`: nowhere.
 pub(super) fn target_of(rules: &[RetainedRule], topic: &str) -> Option<u64> {
     rules.iter().find(|rule| topic.starts_with(&*rule.prefix) && topic::matches(&rule.filter, topic))?.target
 }
 
-impl Broker {
-    /// Puts the configuration into force. To be called behind [`prepare_upstreams`](Self::prepare_upstreams).
-    pub fn prepare_retained(&mut self, wanted: Vec<RetainedBridge>, now: Now) {
-        self.dispatcher.prepare_retained(wanted, now);
-    }
-}
-
-impl Dispatcher {
-    fn prepare_retained(&mut self, wanted: Vec<RetainedBridge>, now: Now) {
-        let bridges = std::mem::take(&mut self.retained_sync.bridges);
+impl RetainedSync {
+    /// Puts the configuration into force, when the bridges have their sessions and placements.
+    pub(crate) fn configure(&mut self, wanted: Vec<RetainedBridge>, cx: &mut Context<'_>) {
         let is_wanted = |bridge: &Bridge| wanted.iter().any(|other| other.name == bridge.name);
-        let is_configured = |bridge: &Bridge| {
-            let clients = self.sessions.by_client().iter();
-            clients.filter(|(_, key)| self.sessions[**key].internal).any(|(client_id, _)| {
-                Priority::split(client_id)
-                    .is_some_and(|(link, _)| bridge_of(link).strip_prefix(LINK_PREFIX) == Some(&bridge.name))
-            })
-        };
-        let (kept, removed): (Vec<Bridge>, Vec<Bridge>) =
-            bridges.into_iter().partition(|bridge| is_wanted(bridge) || is_configured(bridge));
-        let without_rules: Vec<usize> = (0..kept.len()).filter(|at| !is_wanted(&kept[*at])).collect();
-        self.retained_sync.bridges = kept;
-        removed.into_iter().for_each(|bridge| self.delete_retained_rows(bridge));
+        self.bridges.retain_mut(|bridge| {
+            let mut links = cx.queues.sessions.iter().filter(|(_, session)| session.internal);
+            let stays = is_wanted(bridge)
+                || links.any(|(_, link)| bridge_name(&link.client_id) == Some(&bridge.name));
+            if !stays {
+                bridge.delete_rows(cx.journal);
+            }
+            stays
+        });
+        self.divide_gap_memory();
+        let without_rules: Vec<usize> =
+            (0..self.bridges.len()).filter(|at| !is_wanted(&self.bridges[*at])).collect();
         for RetainedBridge { name, rules, links } in wanted {
-            let at = self.retained_sync.bridge_named(&name);
-            self.prepare_retained_links(at, links, now);
-            let bridge = &mut self.retained_sync.bridges[at];
+            let at = self.bridge_named(&name);
+            let bridge = &mut self.bridges[at];
+            bridge.set_links(links, cx);
             bridge.inbound.retain(|topic| {
-                let exists = self.retained.values().get(topic).is_some();
+                let exists = cx.values.get(topic).is_some();
                 if !exists {
-                    self.journal.delete_leftover(Space::Broker, rows::inbound_key(&name, topic));
+                    cx.journal.delete_leftover(Space::Broker, rows::inbound_key(&name, topic));
                 }
                 exists
             });
-            self.follow_placement(at, Some(rules), now);
+            bridge.follow_placement(Some(rules), cx);
         }
-        without_rules.into_iter().for_each(|at| self.follow_placement(at, Some(Vec::new()), now));
-        self.resend_after_crash(now);
-    }
-
-    fn delete_retained_rows(&mut self, mut bridge: Bridge) {
-        self.journal.delete(Space::Broker, rows::bridge_key(&bridge.name));
-        bridge.gaps.retain(&mut self.journal, |_, _, _| false);
-        for topic in &bridge.inbound {
-            self.journal.delete_leftover(Space::Broker, rows::inbound_key(&bridge.name, topic));
-        }
-    }
-
-    fn prepare_retained_links(&mut self, at: usize, wanted: Vec<RetainedLink>, now: Now) {
-        let goes_on =
-            |old: &Link, new: &RetainedLink| old.client_id == new.client_id && old.home.central == new.home;
-        for link in 0..self.retained_sync.bridges[at].links.len() {
-            if !wanted.iter().any(|new| goes_on(&self.retained_sync.bridges[at].links[link], new)) {
-                self.on_down(LinkAt { bridge: at, link }, now);
-            }
-        }
-        let bridge = &mut self.retained_sync.bridges[at];
-        let mut old = std::mem::take(&mut bridge.links);
-        for new in wanted {
-            bridge.gaps.add_central(new.home, false);
-            let before = old.iter().position(|old| old.client_id == new.client_id).map(|at| old.remove(at));
-            let link = match before {
-                Some(before) if goes_on(&before, &new) => {
-                    Link { is_over: new.is_over, pack_within_millis: new.pack_within_millis, ..before }
-                }
-                before => {
-                    if let Some(before) = before.filter(|_| !new.is_over) {
-                        // The new address may be another way to the same broker.
-                        bridge.copy_deletions(before.home.central, new.home, &mut self.journal);
-                    }
-                    let RetainedLink { client_id, home, is_over, pack_within_millis } = new;
-                    Link {
-                        client_id,
-                        is_over,
-                        pack_within_millis,
-                        home: Target::new(home),
-                        standby: None,
-                        connection: None,
-                    }
-                }
-            };
-            bridge.links.push(link);
-        }
-        bridge.forget_unused_centrals(&mut self.journal);
-    }
-
-    /// Opens gaps for the values that other `rules`, or another list of central brokers, send elsewhere.
-    pub(super) fn follow_placement(&mut self, at: usize, rules: Option<Vec<RetainedRule>>, now: Now) {
-        let list = self.list_in_force(&self.retained_sync.bridges[at].name).cloned().unwrap_or_default();
-        let bridge = &mut self.retained_sync.bridges[at];
-        if rules.is_none() && bridge.list == list {
-            return;
-        }
-        let rules = rules.unwrap_or_else(|| bridge.rules.clone());
-        let old_rules = std::mem::replace(&mut bridge.rules, rules);
-        let old_list = std::mem::replace(&mut bridge.list, list);
-        // A new bridge has its sweeps.
-        if !bridge.stored.is_empty() && (old_rules != bridge.rules || old_list != bridge.list) {
-            bridge.gaps.expect_strays_everywhere();
-            self.open_gaps_of_moved(at, &old_rules, &old_list, now);
-        }
-        self.retained_sync.bridges[at].save(&mut self.journal);
-        self.drop_needless_gaps(at);
-        for link in 0..self.retained_sync.bridges[at].links.len() {
-            self.schedule_all(LinkAt { bridge: at, link }, now);
-        }
-    }
-
-    fn open_gaps_of_moved(&mut self, at: usize, old_rules: &[RetainedRule], old_list: &BrokerList, now: Now) {
-        let old_brokers = Brokers::new(old_list.iter().map(|(name, weight)| (&**name, *weight)));
-        self.for_each_retained_topic(|dispatcher, topic| {
-            let bridge = &dispatcher.retained_sync.bridges[at];
-            let (before, target) = (target_of(old_rules, topic), target_of(&bridge.rules, topic));
-            let has_other_broker = || {
-                *old_list != bridge.list
-                    && !dispatcher.had_same_broker(&bridge.name, old_list, &old_brokers, topic)
-            };
-            if before.is_some() && target.is_none() {
-                dispatcher.open_gaps_without_rule(at, topic, now);
-            } else if bridge.syncs(topic) && (before != target || has_other_broker()) {
-                dispatcher.open_gaps_at_owner(at, topic, now);
-            }
-        });
-    }
-
-    /// The work on each topic is followed by a split point.
-    pub(super) fn for_each_retained_topic(&mut self, mut work: impl FnMut(&mut Self, &str)) {
-        let mut after: Option<Box<str>> = None;
-        loop {
-            let values = self.retained.values().iter_after(after.as_deref()).take(SCAN_VALUES_MAX);
-            let mut topics: Vec<Box<str>> = values.map(|value| value.topic().into()).collect();
-            for topic in &topics {
-                work(self, topic);
-                self.journal.split_point();
-            }
-            after = topics.pop();
-            if after.is_none() {
-                return;
-            }
-        }
-    }
-
-    fn open_gaps_without_rule(&mut self, at: usize, topic: &str, now: Now) {
-        let change = Change { is_deletion: true, is_stored: self.is_stored_topic(topic), queue: None };
-        let has_room = self.has_room_for_gap(at, now);
-        let bridge = &mut self.retained_sync.bridges[at];
-        for (central, _) in bridge.gaps.centrals().collect::<Vec<_>>() {
-            bridge.open(central, topic, change, has_room, &mut self.journal);
-        }
-    }
-
-    fn open_gaps_at_owner(&mut self, at: usize, topic: &str, now: Now) {
-        let Some(owner) = self.retained_owner(at, topic) else { return };
-        let targets = self.retained_sync.bridges[at].links[owner.link].targets();
-        let lacking = targets.filter(|target| !target.awaits_everything()).map(|target| target.central);
-        for central in lacking.collect::<Vec<CentralId>>() {
-            self.reopen_gap(at, central, topic, now);
-        }
-    }
-
-    /// Drops the gaps for values at central brokers that do not get their topics now.
-    pub(super) fn drop_needless_gaps(&mut self, at: usize) {
-        let bridge = &self.retained_sync.bridges[at];
-        let is_needed = |central: CentralId, topic: &str| {
-            let owner = self.retained_owner(at, topic).filter(|_| bridge.forwards(topic));
-            owner.is_some_and(|owner| {
-                bridge.links[owner.link].targets().any(|target| target.central == central)
-            })
-        };
-        // A deletion is kept for any central broker, unless the topic has a value that is forwarded again.
-        let has_value = |topic: &str| bridge.forwards(topic) && self.retained.values().get(topic).is_some();
-        let needless = bridge.gaps.iter().filter(|(central, topic, gap)| {
-            (!gap.is_deletion() || has_value(topic)) && !is_needed(*central, topic)
-        });
-        for (central, topic) in
-            needless.map(|(central, topic, _)| (central, topic.clone())).collect::<Vec<_>>()
-        {
-            self.journal.split_point();
-            self.retained_sync.bridges[at].close(central, &topic, &mut self.journal);
-        }
+        without_rules.into_iter().for_each(|at| self.bridges[at].follow_placement(Some(Vec::new()), cx));
+        self.resend_after_crash(cx);
     }
 }
 
 impl Bridge {
+    /// Opens gaps for the values that other `rules`, or another list of central brokers, send elsewhere.
+    pub(super) fn follow_placement(&mut self, rules: Option<Vec<RetainedRule>>, cx: &mut Context<'_>) {
+        let list = cx.placements.list_in_force(&self.name).cloned().unwrap_or_default();
+        if rules.is_none() && self.list == list {
+            return;
+        }
+        let rules = rules.unwrap_or_else(|| self.rules.clone());
+        let old_rules = std::mem::replace(&mut self.rules, rules);
+        let old_list = std::mem::replace(&mut self.list, list);
+        // A new bridge has its sweeps.
+        if !self.stored.is_empty() && (old_rules != self.rules || old_list != self.list) {
+            self.gaps.expect_strays_everywhere();
+            self.open_moved(&old_rules, &old_list, cx);
+        }
+        self.save(cx.journal);
+        self.drop_needless_gaps(cx);
+        (0..self.links.len()).for_each(|link| self.schedule_all(link, cx));
+    }
+
+    /// Drops the gaps for values at central brokers that do not get their topics now.
+    pub(super) fn drop_needless_gaps(&mut self, cx: &mut Context<'_>) {
+        let is_needed = |central: CentralId, topic: &str| {
+            let owner = self.owner(topic, cx).filter(|_| self.forwards(topic));
+            owner.is_some_and(|owner| self.links[owner].targets().any(|target| target.central == central))
+        };
+        // A deletion is kept for any central broker, unless the topic has a value that is forwarded again.
+        let has_value = |topic: &str| self.forwards(topic) && cx.values.get(topic).is_some();
+        let needless = self.gaps.iter().filter(|(central, topic, gap)| {
+            (!gap.is_deletion() || has_value(topic)) && !is_needed(*central, topic)
+        });
+        let needless: Vec<_> = needless.map(|(central, topic, _)| (central, topic.clone())).collect();
+        for (central, topic) in needless {
+            cx.journal.split_point();
+            self.close(central, &topic, cx.journal);
+        }
+    }
+
+    fn delete_rows(&mut self, journal: &mut Journal) {
+        journal.delete(Space::Broker, rows::bridge_key(&self.name));
+        self.gaps.retain(journal, |_, _, _| false);
+        for topic in &self.inbound {
+            journal.delete_leftover(Space::Broker, rows::inbound_key(&self.name, topic));
+        }
+    }
+
+    fn set_links(&mut self, wanted: Vec<RetainedLink>, cx: &mut Context<'_>) {
+        let is_same =
+            |old: &Link, new: &RetainedLink| old.client_id == new.client_id && old.home.central == new.home;
+        for link in 0..self.links.len() {
+            if !wanted.iter().any(|new| is_same(&self.links[link], new)) {
+                self.on_down(link, cx);
+            }
+        }
+        let mut old = std::mem::take(&mut self.links);
+        for new in wanted {
+            self.gaps.add_central(new.home, false);
+            let before = old.iter().position(|old| old.client_id == new.client_id).map(|at| old.remove(at));
+            let link = match before {
+                Some(before) if is_same(&before, &new) => before,
+                before => {
+                    if let Some(before) = before.filter(|_| !new.is_over) {
+                        // The new address may be another way to the same broker.
+                        self.copy_deletions(before.home.central, new.home, cx.journal);
+                    }
+                    Link::new(new.client_id, Target::new(new.home))
+                }
+            };
+            self.links.push(Link {
+                is_over: new.is_over,
+                pack_within_millis: new.pack_within_millis,
+                ..link
+            });
+        }
+        self.forget_unused_centrals(cx.journal);
+    }
+
+    fn open_moved(&mut self, old_rules: &[RetainedRule], old_list: &BrokerList, cx: &mut Context<'_>) {
+        let old = (old_list, &Brokers::new(old_list.iter().map(|(name, weight)| (&**name, *weight))));
+        cx.for_each_topic(|topic, cx| {
+            let (before, target) = (target_of(old_rules, topic), target_of(&self.rules, topic));
+            let has_other_broker = || {
+                *old_list != self.list
+                    && !cx.placements.had_same_link(&self.name, old, topic, cx.queues.sessions)
+            };
+            if before.is_some() && target.is_none() {
+                let change = Change { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
+                let has_room = self.has_room_for_gap(cx);
+                for (central, _) in self.gaps.centrals().collect::<Vec<_>>() {
+                    self.open(central, topic, change, has_room, cx.journal);
+                }
+            } else if self.syncs(topic)
+                && (before != target || has_other_broker())
+                && let Some(owner) = self.owner(topic, cx)
+            {
+                let lacking = self.links[owner].targets().filter(|target| !target.awaits_everything());
+                for central in lacking.map(|target| target.central).collect::<Vec<_>>() {
+                    self.reopen(central, topic, cx);
+                }
+            }
+        });
+    }
+
     fn copy_deletions(&mut self, from: CentralId, to: CentralId, journal: &mut Journal) {
         let deletions = self.gaps.iter().filter(|(central, _, gap)| *central == from && gap.is_deletion());
         for topic in deletions.map(|(_, topic, _)| topic.clone()).collect::<Vec<_>>() {

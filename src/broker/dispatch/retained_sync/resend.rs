@@ -1,22 +1,25 @@
-//! Queues present values and deletions for the gaps that stay open, and all values for a sweep.
+//! Chooses what to resend: present values and deletions for gaps that stay open, all values for a sweep.
 //!
 //! They go a slice at a time, each behind everything that waited when the slice before was queued. So a gap
 //! gets its chance to close by itself, subscribers at the central broker see the present value last, and new
 //! messages are never held up for long.
+//!
+//! The order of calls: `start_round`; for each bridge `maintain`; for each of its links `start_slice`, then
+//! `next_value` and `note_queued` in turn, then `end_slice`.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
+use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::Seq;
-use tidegate_model::time::{Mono, Now};
-use tidegate_model::topic;
+use tidegate_model::time::{Calendar, Mono};
 
-use super::LinkAt;
+use super::bridge::Bridge;
 use super::gaps::CentralId;
-use crate::dispatch::Dispatcher;
+use super::{Context, LinkAt, RetainedSync};
+use crate::dispatch::session_queues::SessionQueues;
 use crate::queue::QueueRef;
 
 /// Time between two slices, in milliseconds.
@@ -25,8 +28,8 @@ const SLICE_PAUSE_MILLIS: u64 = 200;
 const SLICE_MESSAGES_MAX: usize = 1024;
 /// Bytes of one slice; one message is always queued.
 const SLICE_BYTES_MAX: u64 = 256 << 10;
-/// Scans of the retained table for one slice of a sweep.
-const SLICE_SCANS_MAX: usize = 16;
+/// Retained values that a sweep examines for one slice.
+const SLICE_SCANNED_MAX: usize = 16 * SLICE_MESSAGES_MAX;
 /// Time for a message that was not queued to reach the connection, in milliseconds. Its wait for a pack
 /// is added.
 const GRACE_MILLIS: u64 = 1_000;
@@ -44,8 +47,8 @@ pub(super) struct Schedule {
     /// To be queued from `due_at` on.
     due: BTreeSet<Arc<str>>,
     due_at: Mono,
-    /// The next slice waits until these queues have settled everything before these places.
-    tails: Vec<(SessionKey, QueueRef, Seq)>,
+    /// The next slice waits until everything before these is settled.
+    tails: Vec<Tail>,
     /// When the gaps that have reached [`RESENDS_MAX`] are scheduled again.
     retry_at: Option<Mono>,
 }
@@ -60,23 +63,62 @@ impl Schedule {
         self.recent.retain(|topic| keep(topic));
         self.due.retain(|topic| keep(topic));
     }
+}
 
-    fn retry_later(&mut self, topic: &str, now: Mono) {
-        self.remove(topic);
-        self.retry_at.get_or_insert(now.plus_millis(RETRY_MILLIS));
+/// Where a queue of a link ended when the last slice was queued.
+#[derive(Debug)]
+struct Tail {
+    session: SessionKey,
+    queue: QueueRef,
+    seq: Seq,
+}
+
+impl Tail {
+    /// The ends of those queues of the link in which messages wait.
+    fn all_of(link: &str, tables: SessionQueues<'_>) -> Vec<Self> {
+        let of_session = |session| {
+            let queues = tables.keys_of(session).map(move |key| (key, &tables.queues[key]));
+            queues.filter(|(_, queue)| queue.messages() > 0).map(move |(key, queue)| Self {
+                session,
+                queue: QueueRef { key, serial: queue.serial() },
+                seq: queue.tail(),
+            })
+        };
+        tables.sessions_of_link(link).flat_map(of_session).collect()
     }
 
-    fn postpone(&mut self, topic: Arc<str>) {
-        self.due.remove(&topic);
-        self.recent.insert(topic);
+    /// Nothing before it waits or is in flight. What was set aside does not count.
+    fn is_reached(&self, tables: SessionQueues<'_>) -> bool {
+        let queue = tables.queues.get(self.queue.key).filter(|queue| queue.serial() == self.queue.serial);
+        let (Some(queue), Some(session)) = (queue, tables.sessions.get(self.session)) else { return true };
+        !queue.waits_before(self.seq)
+            && !session.inflight.iter().any(|slot| slot.queue == self.queue && slot.seq < self.seq)
     }
 }
 
-/// What a slice has queued.
-#[derive(Debug, Default)]
-struct Slice {
+/// The values that one link resends in one round.
+#[derive(Debug)]
+pub(in crate::dispatch) struct Slice {
+    /// The link's client identifier.
+    pub(in crate::dispatch) link: Box<str>,
+    /// The link sends packs, so each value needs a new ID.
+    pub(in crate::dispatch) packs: bool,
+    at: LinkAt,
+    stage: Stage,
     messages: usize,
     bytes: u64,
+    /// Values that the sweep has examined.
+    scanned: usize,
+    /// When a sweep starts that is waiting for its time.
+    sweep_at: Option<Mono>,
+}
+
+/// Where the next value of a slice comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Gaps,
+    Sweep,
+    Done,
 }
 
 impl Slice {
@@ -85,230 +127,222 @@ impl Slice {
     }
 }
 
-impl Dispatcher {
-    /// Does what is due: follows changed lists of brokers, keeps the bound, queues slices.
-    pub(crate) fn sync_retained(&mut self, now: Now) {
-        if self.retained_sync.deadline.take_if(|at| *at <= now.mono).is_none() {
-            return;
+impl RetainedSync {
+    /// Starts the round that [`deadline`](Self::deadline) has asked for. Returns the indexes of the bridges.
+    pub(in crate::dispatch) fn start_round(&mut self, cx: &mut Context<'_>) -> Range<usize> {
+        self.deadline = None;
+        self.bridges.iter_mut().for_each(|bridge| bridge.deadline = None);
+        self.expire_marker(cx);
+        0..self.bridges.len()
+    }
+
+    /// Follows a changed list of central brokers, and keeps the bound of the gaps. Returns the bridge's links.
+    pub(in crate::dispatch) fn maintain(&mut self, at: usize, cx: &mut Context<'_>) -> Vec<LinkAt> {
+        let bridge = &mut self.bridges[at];
+        bridge.follow_placement(None, cx);
+        if bridge.gaps.bytes() > bridge.gap_bytes_max {
+            bridge.shrink(cx.journal);
         }
-        self.expire_marker(now);
-        let bytes_max = self.retained_sync.bytes_max();
-        for bridge in 0..self.retained_sync.bridges.len() {
-            self.follow_placement(bridge, None, now);
-            let state = &mut self.retained_sync.bridges[bridge];
-            if state.gaps.bytes() > bytes_max {
-                state.shrink(bytes_max / 4 * 3, &mut self.journal);
+        (0..bridge.links.len()).map(|link| LinkAt { bridge: at, link }).collect()
+    }
+
+    /// `None`: the link resends nothing in this round.
+    pub(in crate::dispatch) fn start_slice(
+        &mut self,
+        at: LinkAt,
+        store_is_full: bool,
+        cx: &mut Context<'_>,
+    ) -> Option<Slice> {
+        let (bridge, now) = (&mut self.bridges[at.bridge], cx.now);
+        let link = &mut bridge.links[at.link];
+        let connection = link.connection.as_ref().filter(|_| !link.is_over)?;
+        if cx.queues.sessions.of_conn(connection.conn).is_none() {
+            bridge.on_down(at.link, cx);
+        } else if connection.schedule.retry_at.is_some_and(|at| at <= now.mono) {
+            bridge.schedule_all(at.link, cx);
+        } else if store_is_full || !connection.schedule.tails.iter().all(|tail| tail.is_reached(cx.queues)) {
+            bridge.wake_at(now.mono.plus_millis(SLICE_PAUSE_MILLIS));
+        } else {
+            let sweep_at =
+                link.target_mut().start_deferred(now.wall).map(|millis| now.mono.plus_millis(millis));
+            let (link, packs) = (link.client_id.clone(), link.packs());
+            return Some(Slice {
+                link,
+                packs,
+                at,
+                stage: Stage::Gaps,
+                messages: 0,
+                bytes: 0,
+                scanned: 0,
+                sweep_at,
+            });
+        }
+        None
+    }
+
+    /// The next value or deletion that is to join the link's queue. `None`: the slice is complete.
+    pub(in crate::dispatch) fn next_value(
+        &mut self,
+        slice: &mut Slice,
+        calendar: &Calendar,
+        cx: &mut Context<'_>,
+    ) -> Option<Message> {
+        let bridge = &mut self.bridges[slice.at.bridge];
+        if slice.stage == Stage::Gaps {
+            if !slice.is_full()
+                && let Some(value) = bridge.next_due(slice.at.link, calendar, cx)
+            {
+                return Some(value);
             }
-            for link in 0..state.links.len() {
-                if let Some(at) = self.sync_link(LinkAt { bridge, link }, now) {
-                    self.retained_sync.wake_at(at);
-                }
-            }
+            slice.stage = Stage::Sweep;
+        }
+        if slice.stage == Stage::Sweep { bridge.next_of_sweep(slice, calendar, cx) } else { None }
+    }
+
+    /// `value` has joined the link's queue as `copy`. `None`: the queue has no room now.
+    pub(in crate::dispatch) fn note_queued(
+        &mut self,
+        slice: &mut Slice,
+        value: &Message,
+        copy: Option<&Message>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(copy) = copy else {
+            slice.stage = if slice.stage == Stage::Gaps { Stage::Sweep } else { Stage::Done };
+            return;
+        };
+        cx.journal.split_point();
+        slice.messages += 1;
+        slice.bytes += u64::from(value.size());
+        let (bridge, link, topic) = (&mut self.bridges[slice.at.bridge], slice.at.link, value.topic());
+        let central = bridge.central(link);
+        if slice.stage == Stage::Gaps {
+            bridge.schedule_resend(link, central, topic, cx.now.mono);
+        } else {
+            // The message may still be purged, or go to a standby.
+            bridge.reopen(central, topic, cx);
+            bridge.advance_sweep(link, value);
+        }
+        if let Some(gap) = bridge.gaps.get_mut(central, topic) {
+            gap.resends += u8::from(slice.stage == Stage::Gaps);
+            gap.note_queued(copy);
         }
     }
 
-    /// The link is to close this gap if it is connected to `central`.
-    pub(super) fn schedule_resend(&mut self, at: LinkAt, central: CentralId, topic: &str, now: Now) {
-        let bridge = &mut self.retained_sync.bridges[at.bridge];
-        let link = &mut bridge.links[at.link];
-        let is_there = link.target().central == central;
-        let Some(connection) = link.connection.as_mut().filter(|_| is_there) else { return };
-        if let Some(topic) = bridge.gaps.topic(central, topic) {
-            connection.schedule.postpone(topic);
+    /// Plans the link's next slice.
+    pub(in crate::dispatch) fn end_slice(&mut self, slice: &Slice, cx: &mut Context<'_>) {
+        let (bridge, now) = (&mut self.bridges[slice.at.bridge], cx.now.mono);
+        bridge.save(cx.journal);
+        let link = &mut bridge.links[slice.at.link];
+        let is_sweeping = link.target().sweep.is_some();
+        let Some(schedule) = link.connection.as_mut().map(|open| &mut open.schedule) else { return };
+        if schedule.due.is_empty() {
+            schedule.due = std::mem::take(&mut schedule.recent);
+            schedule.due_at = now.plus_millis(GRACE_MILLIS + link.pack_within_millis.unwrap_or(0));
         }
-        self.retained_sync.wake_at(now.mono.plus_millis(GRACE_MILLIS));
+        let soon = now.plus_millis(SLICE_PAUSE_MILLIS);
+        let due = (!schedule.due.is_empty()).then_some(schedule.due_at.max(soon));
+        let next = Mono::earliest([is_sweeping.then_some(soon), due]);
+        schedule.tails = next.map_or_else(Vec::new, |_| Tail::all_of(&slice.link, cx.queues));
+        if let Some(at) = next.or(Mono::earliest([slice.sweep_at, schedule.retry_at])) {
+            bridge.wake_at(at);
+        }
+    }
+}
+
+impl Bridge {
+    /// The link is to close this gap if it is connected to `central`.
+    pub(super) fn schedule_resend(&mut self, link: usize, central: CentralId, topic: &str, now: Mono) {
+        let is_there = self.central(link) == central;
+        let Some(connection) = self.links[link].connection.as_mut().filter(|_| is_there) else { return };
+        if let Some(topic) = self.gaps.topic(central, topic) {
+            connection.schedule.due.remove(&topic);
+            connection.schedule.recent.insert(topic);
+        }
+        self.wake_at(now.plus_millis(GRACE_MILLIS));
     }
 
     /// The link is to close all gaps of its topics at the central broker in use, behind what waits now.
-    pub(super) fn schedule_all(&mut self, at: LinkAt, now: Now) {
-        let bridge = &self.retained_sync.bridges[at.bridge];
-        let central = bridge.links[at.link].target().central;
-        let here = bridge.gaps.iter().filter(|(id, topic, _)| *id == central && bridge.forwards(topic));
-        let own = here.filter(|(_, topic, _)| self.retained_owner(at.bridge, topic) == Some(at));
+    pub(super) fn schedule_all(&mut self, at: usize, cx: &Context<'_>) {
+        let central = self.central(at);
+        let here = self.gaps.iter().filter(|(id, topic, _)| *id == central && self.forwards(topic));
+        let own = here.filter(|(_, topic, _)| self.owner(topic, cx) == Some(at));
         let due: BTreeSet<Arc<str>> = own.map(|(_, topic, _)| topic.clone()).collect();
-        let gaps = &mut self.retained_sync.bridges[at.bridge].gaps;
-        due.iter().for_each(|topic| gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.resends = 0));
-        let tails = self.tails_of(at);
-        if let Some(connection) = self.connection_mut(at) {
-            connection.schedule = Schedule { due, due_at: now.mono, tails, ..Schedule::default() };
-            self.retained_sync.wake_at(now.mono.plus_millis(SLICE_PAUSE_MILLIS));
+        for topic in &due {
+            self.gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.resends = 0);
+        }
+        let link = &mut self.links[at];
+        if let Some(connection) = &mut link.connection {
+            let tails = Tail::all_of(&link.client_id, cx.queues);
+            connection.schedule = Schedule { due, due_at: cx.now.mono, tails, ..Schedule::default() };
+            self.wake_at(cx.now.mono.plus_millis(SLICE_PAUSE_MILLIS));
         }
     }
 
-    /// Queues a slice if it is time. Returns when to come back.
-    fn sync_link(&mut self, at: LinkAt, now: Now) -> Option<Mono> {
-        let link = &self.retained_sync.bridges[at.bridge].links[at.link];
-        let connection = link.connection.as_ref().filter(|_| !link.is_over)?;
-        if !self.sessions.by_conn().contains_key(&connection.conn) {
-            self.on_down(at, now);
-            return None;
-        }
-        if connection.schedule.retry_at.is_some_and(|at| at <= now.mono) {
-            self.schedule_all(at, now);
-            return None;
-        }
-        let grace_millis = GRACE_MILLIS + link.pack_within_millis.unwrap_or(0);
-        let mut tails = connection.schedule.tails.iter();
-        if self.disk.store_is_full()
-            || !tails.all(|(key, queue, tail)| self.has_settled_before(*key, *queue, *tail))
-        {
-            return Some(now.mono.plus_millis(SLICE_PAUSE_MILLIS));
-        }
-        let target = self.retained_sync.bridges[at.bridge].links[at.link].target_mut();
-        let deferred = target.start_deferred(now.wall).map(|millis| now.mono.plus_millis(millis));
-        let mut slice = Slice::default();
-        self.resend_due(at, &mut slice, now);
-        let is_sweeping = self.sweep(at, &mut slice, now);
-        self.retained_sync.bridges[at.bridge].save(&mut self.journal);
-        let tails = self.tails_of(at);
-        let schedule = &mut self.connection_mut(at)?.schedule;
-        if schedule.due.is_empty() {
-            schedule.due = std::mem::take(&mut schedule.recent);
-            schedule.due_at = now.mono.plus_millis(grace_millis);
-        }
-        let soon = now.mono.plus_millis(SLICE_PAUSE_MILLIS);
-        let due = (!schedule.due.is_empty()).then_some(schedule.due_at.max(soon));
-        let next = Mono::earliest([is_sweeping.then_some(soon), due]);
-        schedule.tails = if next.is_some() { tails } else { Vec::new() };
-        next.or(Mono::earliest([deferred, schedule.retry_at]))
-    }
-
-    fn resend_due(&mut self, at: LinkAt, slice: &mut Slice, now: Now) {
-        while !slice.is_full()
-            && let Some(Schedule { due, due_at, .. }) = self.connection_mut(at).map(|open| &mut open.schedule)
-            && *due_at <= now.mono
-            && let Some(topic) = due.first().cloned()
-        {
-            if !self.resend(at, &topic, slice, now) {
-                return;
-            }
-        }
-    }
-
-    /// Takes a topic off the due ones, queueing its value if need be. `false`: its queue has no room now.
-    fn resend(&mut self, at: LinkAt, topic: &str, slice: &mut Slice, now: Now) -> bool {
-        let bridge = &self.retained_sync.bridges[at.bridge];
-        let central = bridge.links[at.link].target().central;
-        let gap = bridge.gaps.get(central, topic).copied().filter(|_| !bridge.inbound.contains(topic));
-        let message = self.retained.values().get(topic).cloned().or_else(|| {
-            let head = MessageHead {
-                qos: Qos::AtLeastOnce,
-                retain: true,
-                published: now.wall,
-                ..MessageHead::default()
+    /// The value of the first due gap that needs one. The gaps before it are closed or postponed.
+    fn next_due(&mut self, link: usize, calendar: &Calendar, cx: &mut Context<'_>) -> Option<Message> {
+        let (central, now) = (self.central(link), cx.now);
+        loop {
+            let schedule = &mut self.links[link].connection.as_mut()?.schedule;
+            let topic = schedule.due.first().filter(|_| schedule.due_at <= now.mono)?.clone();
+            let gap = self.gaps.get(central, &topic).filter(|_| !self.inbound.contains(&*topic));
+            let deletion = || {
+                let head = MessageHead {
+                    qos: Qos::AtLeastOnce,
+                    retain: true,
+                    published: now.wall,
+                    ..MessageHead::default()
+                };
+                gap.filter(|gap| gap.is_deletion()).map(|_| Message::new(&topic, b"", head))
             };
-            gap.filter(|gap| gap.is_deletion()).map(|_| Message::new(topic, b"", head))
-        });
-        let (Some(gap), Some(message)) = (gap, message) else {
-            self.retained_sync.bridges[at.bridge].close(central, topic, &mut self.journal);
-            return true;
-        };
-        if gap.in_flight.is_none() && gap.resends >= RESENDS_MAX {
-            self.connection_mut(at).into_iter().for_each(|open| open.schedule.retry_later(topic, now.mono));
-            return true;
-        }
-        if gap.in_flight.is_none() && !message.is_expired(&self.calendar, now.wall) {
-            let Some(copy) = self.queue_value(at, &message, slice, now) else { return false };
-            if let Some(gap) = self.retained_sync.bridges[at.bridge].gaps.get_mut(central, topic) {
-                gap.resends += 1;
-                gap.note_queued(&copy);
-            }
-        }
-        self.schedule_resend(at, central, topic, now);
-        true
-    }
-
-    /// Continues with the link's sweep. `false`: there is none, or it is complete.
-    fn sweep(&mut self, at: LinkAt, slice: &mut Slice, now: Now) -> bool {
-        for _ in 0..SLICE_SCANS_MAX {
-            let Some(sweep) = &self.retained_sync.bridges[at.bridge].links[at.link].target().sweep else {
-                return false;
+            let Some((gap, value)) = gap.zip(cx.values.get(&topic).cloned().or_else(deletion)) else {
+                self.close(central, &topic, cx.journal);
+                continue;
             };
-            let values: Vec<Message> = self
-                .retained
-                .values()
-                .iter_after(sweep.after.as_deref())
-                .take(SLICE_MESSAGES_MAX)
-                .cloned()
-                .collect();
-            let done = values.iter().take_while(|value| self.sweep_value(at, value, slice, now)).count();
-            let sweep = &mut self.retained_sync.bridges[at.bridge].links[at.link].target_mut().sweep;
-            if values.is_empty() {
-                *sweep = None;
-            } else if let (Some(sweep), Some(last)) = (sweep, values[..done].last()) {
-                sweep.after = Some(last.topic().into());
-            }
-            if done < values.len() {
-                break;
+            if gap.in_flight.is_none() && gap.resends >= RESENDS_MAX {
+                schedule.remove(&topic);
+                schedule.retry_at.get_or_insert(now.mono.plus_millis(RETRY_MILLIS));
+            } else if gap.in_flight.is_none() && !value.is_expired(calendar, now.wall) {
+                return Some(value);
+            } else {
+                self.schedule_resend(link, central, &topic, now.mono);
             }
         }
-        true
     }
 
-    /// Queues a value if the central broker needs it from the sweep. `false`: not in this slice.
-    fn sweep_value(&mut self, at: LinkAt, value: &Message, slice: &mut Slice, now: Now) -> bool {
-        let (bridge, topic) = (&self.retained_sync.bridges[at.bridge], value.topic());
-        let target = bridge.links[at.link].target();
-        let central = target.central;
-        let is_needed = bridge.syncs(topic)
-            && bridge.gaps.get(central, topic).is_none()
-            && !target.sweep.as_ref().is_some_and(|sweep| sweep.is_confirmed(topic))
-            && !value.is_expired(&self.calendar, now.wall)
-            && self.retained_owner(at.bridge, topic) == Some(at);
-        if !is_needed {
-            return true;
-        }
-        if slice.is_full() || !self.has_room_for_gap(at.bridge, now) {
-            return false;
-        }
-        let Some(copy) = self.queue_value(at, value, slice, now) else { return false };
-        // The message may still be purged, or go to a standby.
-        self.reopen_gap(at.bridge, central, topic, now);
-        let gaps = &mut self.retained_sync.bridges[at.bridge].gaps;
-        gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.note_queued(&copy));
-        true
-    }
-
-    /// Returns the copy of the message that has joined the link's queue for its topic. `None`: that has no
-    /// room now.
-    fn queue_value(&mut self, at: LinkAt, message: &Message, slice: &mut Slice, now: Now) -> Option<Message> {
-        let takes = |key: &SessionKey| {
-            let mut filters = self.sessions[*key].subscriptions.keys();
-            filters.any(|filter| topic::matches(filter, message.topic())) && self.may_deliver(*key, message)
+    /// The next value that the central broker needs from the link's sweep, if the slice has room for it.
+    fn next_of_sweep(&mut self, slice: &mut Slice, calendar: &Calendar, cx: &Context<'_>) -> Option<Message> {
+        let link = slice.at.link;
+        let (central, sweep) = (self.central(link), self.links[link].target().sweep.as_ref()?);
+        let mut values = cx.values.iter_after(sweep.after.as_deref());
+        let mut skipped = None;
+        let needed = loop {
+            if slice.scanned == SLICE_SCANNED_MAX {
+                break None;
+            }
+            let Some(value) = values.next() else {
+                self.links[link].target_mut().sweep = None;
+                return None;
+            };
+            slice.scanned += 1;
+            let topic = value.topic();
+            let is_needed = self.syncs(topic)
+                && self.gaps.get(central, topic).is_none()
+                && !sweep.is_confirmed(topic)
+                && !value.is_expired(calendar, cx.now.wall)
+                && self.owner(topic, cx) == Some(link);
+            if is_needed {
+                break Some(value);
+            }
+            skipped = Some(value);
         };
-        let key = self.sessions_of(at).find(takes);
-        let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids: None };
-        let packs = self.retained_sync.bridges[at.bridge].links[at.link].pack_within_millis.is_some();
-        let copy = if packs { self.ids.resent_copy(message) } else { message.clone() };
-        if key.is_some_and(|key| !self.enqueue_retained(key, &copy, options, now)) {
-            return None;
+        skipped.into_iter().for_each(|value| self.advance_sweep(link, value));
+        needed.filter(|_| !slice.is_full() && self.has_room_for_gap(cx)).cloned()
+    }
+
+    fn advance_sweep(&mut self, link: usize, done: &Message) {
+        if let Some(sweep) = &mut self.links[link].target_mut().sweep {
+            sweep.after = Some(done.topic().into());
         }
-        self.journal.split_point();
-        slice.messages += 1;
-        slice.bytes += u64::from(message.size());
-        Some(copy)
-    }
-
-    fn sessions_of(&self, at: LinkAt) -> impl Iterator<Item = SessionKey> {
-        let link = &self.retained_sync.bridges[at.bridge].links[at.link];
-        Priority::ALL
-            .into_iter()
-            .filter_map(|priority| self.link_session(&priority.queue_of(&link.client_id)))
-    }
-
-    /// The ends of the link's queues in which messages wait.
-    fn tails_of(&self, at: LinkAt) -> Vec<(SessionKey, QueueRef, Seq)> {
-        let queues =
-            self.sessions_of(at).flat_map(|key| self.queues_of_session(key).map(move |queue| (key, queue)));
-        let queues = queues.filter(|(_, queue)| self.queues[*queue].messages() > 0);
-        queues.map(|(key, queue)| (key, self.queue_ref(queue), self.queues[queue].tail())).collect()
-    }
-
-    /// Nothing before `tail` waits or is in flight. What was set aside does not count.
-    fn has_settled_before(&self, key: SessionKey, queue: QueueRef, tail: Seq) -> bool {
-        let exists = self.queues.get(queue.key).is_some_and(|state| state.serial() == queue.serial);
-        let Some(session) = self.sessions.get(key).filter(|_| exists) else { return true };
-        !self.waits_before(queue.key, tail)
-            && !session.inflight.iter().any(|slot| slot.queue == queue && slot.seq < tail)
     }
 }

@@ -96,14 +96,6 @@ impl RetainedSync {
         }
         Some(())
     }
-
-    /// The index of a bridge, which is added if it is unknown.
-    pub(super) fn bridge_named(&mut self, name: &str) -> usize {
-        self.bridges.iter().position(|bridge| *bridge.name == *name).unwrap_or_else(|| {
-            self.bridges.push(Bridge::new(name));
-            self.bridges.len() - 1
-        })
-    }
 }
 
 fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
@@ -115,9 +107,8 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
     let list = take_list(input, |input| Some((take_text(input)?, take_varint(input)?.try_into().ok()?)))?;
     let centrals = take_list(input, |input| Some((take_varint(input)?, take_varint(input)? != 0)))?;
     bridge.links = take_list(input, |input| {
-        let (client_id, home) = (take_text(input)?, take_target(input)?);
-        let standby = take_list(input, take_target)?.pop();
-        Some(Link { client_id, is_over: false, pack_within_millis: None, home, standby, connection: None })
+        let link = Link::new(take_text(input)?, take_target(input)?);
+        Some(Link { standby: take_list(input, take_target)?.pop(), ..link })
     })?;
     // The rows of older programs end here.
     for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {

@@ -1,6 +1,6 @@
 //! A central broker must not keep a change of a retained value that a crash takes from this one.
 //!
-//! So a message with RETAIN leaves for a bridge only when a restart would find its topic doubtful:
+//! So a message with RETAIN leaves for a bridge only when a restart would resend its topic:
 //!
 //! - A restart may know nothing of a topic, so its first change in a run waits for the commit. So does one
 //!   after a deletion, and one that is committed at once anyway.
@@ -12,18 +12,13 @@
 //!
 //! Bound: [`DEFERRED_BYTES_MAX`] of QoS 0 messages that wait with such a change.
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientEvent, Delivery};
-use tidegate_model::limits::{Durability, Hold};
-use tidegate_model::link::is_answer;
-use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::message::Message;
 use tidegate_model::storage::Space;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::Mono;
 
-use super::{RetainedSync, rows};
-use crate::dispatch::Dispatcher;
+use super::{Context, RetainedSync, rows};
 use crate::journal::{Journal, Moment};
+use crate::session::Session;
 
 /// The marker is removed after so long without a change that needs it.
 const QUIET_MILLIS: u64 = 600_000;
@@ -54,123 +49,99 @@ impl Default for WriteAhead {
     }
 }
 
+/// What becomes of a QoS 0 message that may have to wait for a commit.
+#[derive(Debug)]
+pub(in crate::dispatch) enum Deferral {
+    /// It leaves when this moment has come, and behind the session's earlier deliveries.
+    Until(Moment),
+    /// Too many wait already.
+    Dropped,
+}
+
 impl RetainedSync {
     /// The store lacks changes that any central broker may have got. To be called when all rows are restored.
-    pub(crate) fn note_lost_history(&mut self, journal: &mut Journal) {
+    pub(crate) fn note_lost_history(&mut self, cx: &mut Context<'_>) {
         if self.is_unused() {
             return;
         }
         self.bridges.iter_mut().for_each(|bridge| bridge.gaps.expect_strays_everywhere());
         self.write_ahead.was_interrupted = true;
-        journal.put(Space::Broker, rows::MARKER.into(), [rows::VERSION].into());
+        cx.journal.put(Space::Broker, rows::MARKER.into(), [rows::VERSION].into());
     }
-}
 
-impl Dispatcher {
-    /// A retained value that a bridge forwards has changed, and the change is in the batch being built.
-    /// `is_known`: a restart would find an earlier value of the topic.
-    pub(super) fn write_ahead(&mut self, message: &Message, is_known: bool, now: Now) {
-        let (_, decides) = self.router.route_and_rule(message.topic());
-        let is_sync = match (self.rule(decides), self.limits.hold) {
-            (Some(rule), _) => rule.durability == Durability::Sync,
-            (None, Hold::Auto) => self.journal.has_free_commit(now.mono),
-            (None, Hold::Millis(millis)) => millis == 0,
-        };
-        let is_awaited = is_sync && message.qos() != Qos::AtMostOnce;
-        if is_known && !is_awaited {
-            let until = now.mono.plus_millis(QUIET_MILLIS);
-            if self.retained_sync.write_ahead.marked_until.replace(until).is_some() {
-                return;
-            }
-            self.journal.put(Space::Broker, rows::MARKER.into(), [rows::VERSION].into());
-            self.retained_sync.wake_at(until);
+    /// Removes the marker. All changes so far are written before that.
+    pub(crate) fn remove_marker(&mut self, cx: &mut Context<'_>) {
+        if self.write_ahead.marked_until.take().is_some() {
+            cx.journal.delete(Space::Broker, rows::MARKER.into());
         }
-        self.retained_sync.write_ahead.leaves_at = self.journal.all();
     }
 
     /// When a message with RETAIN may leave for the session.
-    #[inline(never)]
-    pub(in crate::dispatch) fn retained_leaves_at(&self, key: SessionKey) -> Moment {
-        if self.sessions[key].internal { self.retained_sync.write_ahead.leaves_at } else { Moment::PAST }
-    }
-
-    /// Takes over a QoS 0 message for a bridge if it has to wait for a commit, or behind a delivery that
-    /// does. `false`: it is delivered as usual.
     #[inline]
-    pub(in crate::dispatch) fn defer_unqueued(
-        &mut self,
-        key: SessionKey,
-        message: &Message,
-        options: &DeliveryOptions,
-    ) -> bool {
-        let waits = self.sessions[key].held > 0
-            || options.retain && !self.journal.is_durable(self.retained_sync.write_ahead.leaves_at);
-        waits && self.defer(key, message, options)
+    pub(in crate::dispatch) fn leaves_at(&self, session: &Session) -> Moment {
+        if session.internal { self.write_ahead.leaves_at } else { Moment::PAST }
     }
 
-    #[inline(never)]
-    fn defer(&mut self, key: SessionKey, message: &Message, options: &DeliveryOptions) -> bool {
-        let is_synced = self.retained_sync.link_of(&self.sessions[key].client_id).is_some();
+    /// Whether a QoS 0 message for a bridge has to wait for a commit, or behind a delivery that does. `None`:
+    /// it is delivered as usual.
+    #[inline]
+    pub(in crate::dispatch) fn defer(
+        &mut self,
+        session: &Session,
+        message: &Message,
+        retain: bool,
+        journal: &Journal,
+    ) -> Option<Deferral> {
+        let waits = session.held > 0 || retain && !journal.is_durable(self.write_ahead.leaves_at);
         // A transaction's messages wait for their commit anyway.
-        if !is_synced || is_answer(message) || self.journal.whole().is_some() {
-            return false;
+        if !waits || self.link_of(session).is_none() || journal.whole().is_some() {
+            return None;
         }
-        let state = &mut self.retained_sync.write_ahead;
-        let (bytes, until) = state.deferred;
-        let bytes = if self.journal.is_durable(until) { 0 } else { bytes };
+        let (bytes, until) = self.write_ahead.deferred;
+        let bytes = if journal.is_durable(until) { 0 } else { bytes };
         if bytes > DEFERRED_BYTES_MAX {
-            self.stats.dropped_congested += 1;
-            self.unqueued_left(key, Outflow::Dropped(DropCause::Qos0Congested), 1, message);
-            return true;
+            return Some(Deferral::Dropped);
         }
-        state.deferred = (bytes + message.memory(), self.journal.all());
-        let after = state.leaves_at.and(self.qos0_order.sending.unwrap_or(Moment::PAST));
-        self.stats.delivered[0] += 1;
-        self.stats.delivered_bytes += u64::from(message.size());
-        let delivery = Delivery {
-            id: None,
-            message: message.clone(),
-            qos: Qos::AtMostOnce,
-            retain: options.retain,
-            duplicate: false,
-            subscription_ids: options.subscription_ids.clone(),
-            consumer: None,
-            redeliveries: 0,
-        };
-        self.send_ordered(key, after, ClientEvent::Deliver(delivery));
-        true
+        self.write_ahead.deferred = (bytes + message.memory(), journal.all());
+        Some(Deferral::Until(self.write_ahead.leaves_at))
+    }
+
+    /// A forwarded value has changed in the open batch. `uses_marker`: it need not wait for its own commit.
+    pub(super) fn write_ahead(&mut self, uses_marker: bool, cx: &mut Context<'_>) {
+        if uses_marker {
+            let until = cx.now.mono.plus_millis(QUIET_MILLIS);
+            if self.write_ahead.marked_until.replace(until).is_some() {
+                return;
+            }
+            cx.journal.put(Space::Broker, rows::MARKER.into(), [rows::VERSION].into());
+            self.wake_at(until);
+        }
+        self.write_ahead.leaves_at = cx.journal.all();
     }
 
     /// Removes the marker if its time is over.
-    pub(super) fn expire_marker(&mut self, now: Now) {
-        match self.retained_sync.write_ahead.marked_until {
-            Some(until) if until > now.mono => self.retained_sync.wake_at(until),
-            _ => self.remove_retained_marker(),
-        }
-    }
-
-    /// All changes so far are written before this is.
-    pub(crate) fn remove_retained_marker(&mut self) {
-        if self.retained_sync.write_ahead.marked_until.take().is_some() {
-            self.journal.delete(Space::Broker, rows::MARKER.into());
+    pub(super) fn expire_marker(&mut self, cx: &mut Context<'_>) {
+        match self.write_ahead.marked_until {
+            Some(until) if until > cx.now.mono => self.wake_at(until),
+            _ => self.remove_marker(cx),
         }
     }
 
     /// After a start that has found the marker: any value may differ at the central brokers that get it.
-    pub(super) fn resend_after_crash(&mut self, now: Now) {
-        if !std::mem::take(&mut self.retained_sync.write_ahead.was_interrupted) {
+    pub(super) fn resend_after_crash(&mut self, cx: &mut Context<'_>) {
+        if !std::mem::take(&mut self.write_ahead.was_interrupted) {
             return;
         }
-        for at in 0..self.retained_sync.bridges.len() {
+        for bridge in &mut self.bridges {
             // Gaps and not a sweep: a value that expires meanwhile needs its deletion.
-            self.for_each_retained_topic(|dispatcher, topic| {
-                if let Some(owner) = dispatcher.retained_owner(at, topic) {
-                    dispatcher.reopen_overtaken(owner, topic, now);
+            cx.for_each_topic(|topic, cx| {
+                if let Some(owner) = bridge.owner(topic, cx) {
+                    bridge.reopen_overtaken(owner, topic, cx);
                 }
             });
         }
-        if self.retained_sync.write_ahead.marked_until.is_none() {
-            self.journal.delete(Space::Broker, rows::MARKER.into());
+        if self.write_ahead.marked_until.is_none() {
+            cx.journal.delete(Space::Broker, rows::MARKER.into());
         }
     }
 }

@@ -194,9 +194,9 @@ impl Sharding {
         sharded.state.list.clone_from(&sharded.wanted.list);
         sharded.state.since = now.wall;
         sharded.flow.millis = 0;
-        dispatcher.retained_sync.list_changed(&sharded.wanted.bridge, now.mono);
-        dispatcher.placements[at] =
-            Placement::new(&sharded.wanted, &sharded.state.list, &dispatcher.sessions);
+        dispatcher.with_retained_sync(now, |sync, _| sync.note_new_list(&sharded.wanted.bridge, now.mono));
+        let placement = Placement::new(&sharded.wanted, &sharded.state.list, &dispatcher.sessions);
+        dispatcher.placements_mut().replace(at, placement);
         true
     }
 
@@ -247,7 +247,7 @@ impl Sharding {
 /// Everything in front of `note` has left the queue. What its broker refuses and no queue of dead letters
 /// takes does not count.
 fn has_left(dispatcher: &Dispatcher, queue: QueueKey, note: Seq) -> bool {
-    dispatcher.queues[queue].unsettled() == 0 && !dispatcher.waits_before(queue, note)
+    dispatcher.queues[queue].unsettled() == 0 && !dispatcher.queues[queue].waits_before(note)
 }
 
 fn priority_of(queue: &str) -> Priority {

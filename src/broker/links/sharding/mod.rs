@@ -139,9 +139,10 @@ impl Sharding {
             }
         }
         let placements = self.running.iter();
-        dispatcher.placements = placements
+        let placements = placements
             .map(|bridge| Placement::new(&bridge.wanted, &bridge.state.list, &dispatcher.sessions))
             .collect();
+        dispatcher.placements_mut().replace_all(placements);
         for at in 0..self.running.len() {
             self.enter_members(dispatcher, at);
             self.renew_holds(dispatcher, at);

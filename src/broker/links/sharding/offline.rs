@@ -76,6 +76,6 @@ fn offline_millis(
 /// Whether the session's link is up, and since when. `None`: it has not said.
 fn link_state(dispatcher: &Dispatcher, key: SessionKey) -> Option<(bool, Wall)> {
     let (link, _) = Priority::split(&dispatcher.sessions[key].client_id)?;
-    let said = dispatcher.retained.values().get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
+    let said = dispatcher.retained_values().get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
     Some((said.payload() == b"1", said.published()))
 }

@@ -1,0 +1,173 @@
+//! Where the path of a message asks the parts that serve bridges: the retained sync and the ledgers.
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::{Account, ClientEvent, Delivery};
+use tidegate_model::link::is_answer;
+use tidegate_model::link::ledger::{DropCause, Inflow, Outflow};
+use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::time::Now;
+use tidegate_model::topic;
+
+use super::Dispatcher;
+use super::acks::AckOutcome;
+use super::ids::Ids;
+use super::ledgers::Ledgers;
+use super::placement::Placements;
+use super::publish::Planned;
+use super::retained_sync::{Context, Deferral, RetainedSync, Slice};
+use super::session_queues::SessionQueues;
+use crate::journal::Moment;
+use crate::router::Sink;
+
+impl Dispatcher {
+    #[inline]
+    pub(crate) fn session_queues(&self) -> SessionQueues<'_> {
+        SessionQueues { sessions: &self.sessions, groups: &self.groups, queues: &self.queues }
+    }
+
+    pub(crate) fn ledgers(&self) -> &Ledgers {
+        &self.ledgers
+    }
+
+    pub(crate) fn ids_mut(&mut self) -> &mut Ids {
+        &mut self.ids
+    }
+
+    pub(crate) fn placements_mut(&mut self) -> &mut Placements {
+        &mut self.placements
+    }
+
+    #[inline]
+    pub(crate) fn retained_sync(&self) -> &RetainedSync {
+        &self.retained_sync
+    }
+
+    /// Calls the retained sync with what it reads.
+    pub(crate) fn with_retained_sync<T>(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut RetainedSync, &mut Context<'_>) -> T,
+    ) -> T {
+        let Self { retained_sync, retained, placements, sessions, groups, queues, limits, journal, .. } =
+            self;
+        let (values, queues) = (retained.values(), SessionQueues { sessions, groups, queues });
+        call(retained_sync, &mut Context { values, placements, queues, limits, journal, now })
+    }
+
+    /// A message with RETAIN was accepted, and has joined the queues of `plan`.
+    #[inline(never)]
+    pub(super) fn note_retained(
+        &mut self,
+        message: &Message,
+        publisher: Option<SessionKey>,
+        plan: &[Planned],
+        now: Now,
+    ) {
+        self.with_retained_sync(now, |sync, cx| {
+            let SessionQueues { sessions, groups, .. } = cx.queues;
+            let joined =
+                plan.iter().filter(|planned| planned.joined()).filter_map(|planned| match planned.sink {
+                    Sink::Session(key) => Some(&sessions[key]),
+                    Sink::Group(group) => Some(&sessions[groups[group].members().first()?.session]),
+                });
+            sync.note_change(message, publisher.map(|key| &sessions[key]), joined, cx);
+        });
+    }
+
+    /// Queues the retained values that are due for a central broker.
+    pub(crate) fn sync_retained(&mut self, now: Now) {
+        if self.retained_sync.deadline().is_none_or(|at| at > now.mono) {
+            return;
+        }
+        for bridge in self.with_retained_sync(now, RetainedSync::start_round) {
+            for link in self.with_retained_sync(now, |sync, cx| sync.maintain(bridge, cx)) {
+                let is_full = self.disk.store_is_full();
+                if let Some(slice) =
+                    self.with_retained_sync(now, |sync, cx| sync.start_slice(link, is_full, cx))
+                {
+                    self.resend_slice(slice, now);
+                }
+            }
+        }
+    }
+
+    fn resend_slice(&mut self, mut slice: Slice, now: Now) {
+        let calendar = self.calendar.clone();
+        while let Some(value) =
+            self.with_retained_sync(now, |sync, cx| sync.next_value(&mut slice, &calendar, cx))
+        {
+            let takes_it = |key: &SessionKey| {
+                let mut filters = self.sessions[*key].subscriptions.keys();
+                filters.any(|filter| topic::matches(filter, value.topic())) && self.may_deliver(*key, &value)
+            };
+            let key = self.session_queues().sessions_of_link(&slice.link).find(takes_it);
+            let copy = if slice.packs { self.ids.resent_copy(&value) } else { value.clone() };
+            let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids: None };
+            let queued =
+                key.is_none_or(|key| self.enqueue_retained(key, &copy, options, now)).then_some(&copy);
+            self.with_retained_sync(now, |sync, cx| sync.note_queued(&mut slice, &value, queued, cx));
+        }
+        self.with_retained_sync(now, |sync, cx| sync.end_slice(&slice, cx));
+    }
+
+    /// Enters a QoS 0 message that joins no queue into its bridge's ledger. `true`: it was dropped, or waits
+    /// for a commit. `false`: it is to be delivered as usual.
+    #[inline(never)]
+    pub(super) fn intercept_unqueued(
+        &mut self,
+        key: SessionKey,
+        inflow: Inflow,
+        message: &Message,
+        options: &DeliveryOptions,
+    ) -> bool {
+        let session = &self.sessions[key];
+        let queue = &mut self.queues[session.queue];
+        if is_answer(message) || queue.ledger().is_none() {
+            return false;
+        }
+        queue.unqueued_entered(inflow);
+        if session.ready().is_none() {
+            let cause = if session.congested { DropCause::Qos0Congested } else { DropCause::Qos0Offline };
+            queue.unqueued_left_with(Outflow::Dropped(cause), 1, message);
+            return true;
+        }
+        match self.retained_sync.defer(session, message, options.retain, &self.journal) {
+            None => return false,
+            Some(Deferral::Dropped) => {
+                self.stats.dropped_congested += 1;
+                queue.unqueued_left_with(Outflow::Dropped(DropCause::Qos0Congested), 1, message);
+            }
+            Some(Deferral::Until(at)) => {
+                self.stats.delivered[0] += 1;
+                self.stats.delivered_bytes += u64::from(message.size());
+                let delivery = Delivery {
+                    id: None,
+                    message: message.clone(),
+                    qos: Qos::AtMostOnce,
+                    retain: options.retain,
+                    duplicate: false,
+                    subscription_ids: options.subscription_ids.clone(),
+                    consumer: None,
+                    redeliveries: 0,
+                };
+                let after = at.and(self.qos0_order.leaves_at().unwrap_or(Moment::PAST));
+                self.send_ordered(key, after, ClientEvent::Deliver(delivery));
+            }
+        }
+        true
+    }
+
+    /// A bridge reports what became of messages that the central broker did not acknowledge.
+    #[inline(never)]
+    pub(crate) fn account(&mut self, key: SessionKey, account: &Account, now: Now) -> AckOutcome {
+        let Account { delivery, outflow, messages, last } = account;
+        self.stats.expired_in_bridge += if *outflow == Outflow::Expired { u64::from(*messages) } else { 0 };
+        let queue = &mut self.queues[self.sessions[key].queue];
+        let Some(id) = delivery else {
+            queue.unqueued_left_with(*outflow, (*messages).into(), last);
+            return AckOutcome::Other;
+        };
+        queue.note_topic(*outflow, last);
+        self.settle_as(key, *id, *outflow, now)
+    }
+}

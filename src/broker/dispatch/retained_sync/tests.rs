@@ -1,0 +1,138 @@
+//! The retained sync without a dispatcher.
+
+use tidegate_model::api::{ConnId, RetainedReport};
+use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
+use tidegate_model::message::MessageHead;
+use tidegate_model::time::Calendar;
+
+use super::*;
+use crate::pools::Pools;
+use crate::queue::table::{Groups, Queues};
+use crate::queue::{Owner, Queue};
+use crate::session::table::Sessions;
+
+const LINK: &str = "$bridge/dc";
+
+/// One connected link that forwards `t/#`, and whose first sweep is over.
+struct Rig {
+    sync: RetainedSync,
+    values: Retained,
+    tables: (Sessions, Groups, Queues),
+    journal: Journal,
+    link: SessionKey,
+    now: Now,
+}
+
+impl Rig {
+    fn new() -> Self {
+        let limits = Limits::default();
+        let (pools, mut sessions, mut queues) = (Pools::new(&limits), Sessions::default(), Queues::default());
+        let link = sessions.next_key();
+        let queue = queues.insert(Queue::new(Owner::Session(link), 1, None, limits.queue));
+        sessions.insert(Session { internal: true, ..Session::new(LINK.into(), queue, None, &pools) });
+        sessions.attach(link, ConnId(1));
+        let tables = (sessions, Groups::new(&pools.subscriptions), queues);
+        let (values, journal) = (Retained::new(&limits), Journal::new(0, u64::MAX));
+        let mut rig =
+            Self { sync: RetainedSync::default(), values, tables, journal, link, now: Now::default() };
+        let bridge = RetainedBridge {
+            name: "dc".into(),
+            rules: vec![RetainedRule { filter: "t/#".into(), prefix: "".into(), target: Some(1) }],
+            links: vec![RetainedLink {
+                client_id: LINK.into(),
+                home: 1,
+                is_over: false,
+                pack_within_millis: None,
+            }],
+        };
+        rig.call(|sync, cx| sync.configure(vec![bridge], cx));
+        rig.report(RetainedReport::Up { standby: None, retains: true });
+        assert_eq!(rig.first_resent(), None);
+        rig
+    }
+
+    fn call<T>(&mut self, call: impl FnOnce(&mut RetainedSync, &mut Context<'_>) -> T) -> T {
+        let (sessions, groups, queues) = &self.tables;
+        let mut cx = Context {
+            values: &self.values,
+            placements: &Placements::default(),
+            queues: SessionQueues { sessions, groups, queues },
+            limits: &Limits::default(),
+            journal: &mut self.journal,
+            now: self.now,
+        };
+        call(&mut self.sync, &mut cx)
+    }
+
+    fn report(&mut self, report: RetainedReport) {
+        let link = self.link;
+        self.call(|sync, cx| sync.handle_report(link, report, cx));
+    }
+
+    fn publish(&mut self, topic: &str, payload: &[u8]) -> Message {
+        let message = Message::new(topic, payload, MessageHead { retain: true, ..MessageHead::default() });
+        self.values.remove(topic);
+        if !payload.is_empty() {
+            let _ = self.values.set(message.clone());
+        }
+        self.call(|sync, cx| sync.note_change(&message, None, std::iter::empty(), cx));
+        message
+    }
+
+    fn confirm(&mut self, message: Message) {
+        self.report(RetainedReport::Sent(message));
+        self.report(RetainedReport::Confirmed { messages: 1 });
+    }
+
+    /// Runs rounds until a value is due, and returns its payload. `None`: no work is left.
+    fn first_resent(&mut self) -> Option<Vec<u8>> {
+        (0..10).find_map(|_| {
+            self.now.mono = self.sync.deadline()?;
+            self.call(|sync, cx| {
+                assert_eq!(sync.start_round(cx), 0..1);
+                let link = sync.maintain(0, cx)[0];
+                let mut slice = sync.start_slice(link, false, cx)?;
+                let value = sync.next_value(&mut slice, &Calendar::default(), cx);
+                sync.end_slice(&slice, cx);
+                Some(value?.payload().to_vec())
+            })
+        })
+    }
+}
+
+#[test]
+fn a_value_that_is_confirmed_or_not_forwarded_is_not_resent() {
+    let mut rig = Rig::new();
+    let value = rig.publish("t/a", b"1");
+    rig.confirm(value);
+    rig.publish("other", b"2");
+    assert_eq!(rig.first_resent(), None);
+}
+
+#[test]
+fn the_present_value_is_resent_when_an_older_one_arrived_last() {
+    let mut rig = Rig::new();
+    let (old, new) = (rig.publish("t/a", b"1"), rig.publish("t/a", b"2"));
+    rig.confirm(new);
+    rig.confirm(old);
+    assert_eq!(rig.first_resent(), Some(b"2".to_vec()));
+}
+
+#[test]
+fn a_deletion_that_was_in_flight_at_a_disconnect_is_resent() {
+    let mut rig = Rig::new();
+    let deletion = rig.publish("t/a", b"");
+    rig.report(RetainedReport::Sent(deletion));
+    rig.report(RetainedReport::Down);
+    rig.report(RetainedReport::Up { standby: None, retains: true });
+    assert_eq!(rig.first_resent(), Some(Vec::new()));
+}
+
+#[test]
+fn a_sweep_resends_a_confirmed_value() {
+    let mut rig = Rig::new();
+    let value = rig.publish("t/a", b"1");
+    rig.confirm(value);
+    assert_eq!(rig.call(|sync, cx| sync.sweep(None, cx)), ["dc"]);
+    assert_eq!(rig.first_resent(), Some(b"1".to_vec()));
+}

@@ -1,0 +1,133 @@
+//! The retained values with their rows in the store, and when they expire.
+
+use tidegate_model::limits::{Limits, RETAINED_DEFER_MILLIS};
+use tidegate_model::message::{Message, Qos};
+use tidegate_model::storage::Space;
+use tidegate_model::time::{Mono, Now, Wall};
+
+use crate::journal::{Journal, Moment};
+use crate::router::{Retained, SetOutcome};
+
+/// Values that expire in one turn.
+const EXPIRED_PER_TURN_MAX: usize = 1024;
+
+/// The last value of each topic.
+#[derive(Debug)]
+pub(crate) struct RetainedValues {
+    values: Retained,
+    /// When the last change of a row by a client's message is durable.
+    changed_at: Moment,
+    /// The store has values that found no room in memory at the start.
+    store_has_more: bool,
+    next_expiry: Option<Mono>,
+}
+
+/// How a value is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Write {
+    Never,
+    Now,
+    /// Late, if nobody waits for it and its topic changes often.
+    MayDefer,
+}
+
+impl RetainedValues {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            values: Retained::new(limits),
+            changed_at: Moment::PAST,
+            store_has_more: false,
+            next_expiry: None,
+        }
+    }
+
+    pub(crate) fn values(&self) -> &Retained {
+        &self.values
+    }
+
+    #[inline]
+    pub(crate) fn next_expiry(&self) -> Option<Mono> {
+        self.next_expiry
+    }
+
+    /// Makes the message its topic's value. `false`: there is no room.
+    pub(super) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
+        let is_recent =
+            |last: &Message| message.published().millis_since(last.published()) < RETAINED_DEFER_MILLIS;
+        let is_deferred = write == Write::MayDefer
+            && message.qos() == Qos::AtMostOnce
+            && self.values.get(message.topic()).is_some_and(is_recent);
+        if matches!(self.values.set(message.clone()), SetOutcome::Refused(_)) {
+            return false;
+        }
+        if message.expires().is_some() {
+            self.plan_expiry(now);
+        }
+        if write != Write::Never {
+            let mut row = Vec::with_capacity(message.size() as usize);
+            message.encode(&mut row);
+            self.changed_at = journal.moment();
+            if is_deferred {
+                journal.defer_rows(now.mono);
+                journal.put_latest(Space::Retained, message.topic_bytes().into(), Some(row.into()));
+            } else {
+                journal.put(Space::Retained, message.topic_bytes().into(), row.into());
+            }
+        }
+        true
+    }
+
+    /// Removes the topic's value. `true`: its row is deleted in the open batch.
+    pub(super) fn remove(&mut self, topic: &str, is_stored: bool, journal: &mut Journal) -> bool {
+        let existed = self.values.remove(topic).is_some();
+        // The store may have a value that memory lacks: it found no room, or its deletion is not durable yet.
+        let has_row = is_stored && (existed || self.store_has_more || !journal.is_durable(self.changed_at));
+        if has_row {
+            self.changed_at = journal.moment();
+            journal.delete(Space::Retained, topic.as_bytes().into());
+        }
+        has_row
+    }
+
+    /// Takes a value from the store. `false`: there is no room.
+    pub(super) fn restore(&mut self, message: Message, now: Now) -> bool {
+        let has_room = !matches!(self.values.restore(message), SetOutcome::Refused(_));
+        self.store_has_more |= !has_room;
+        self.plan_expiry(now);
+        has_room
+    }
+
+    /// Removes some values whose time is over, and returns their topics. Their rows stay.
+    pub(super) fn expire(&mut self, now: Now) -> Vec<Box<str>> {
+        let topics = self.values.expire(now.wall, EXPIRED_PER_TURN_MAX);
+        self.plan_expiry(now);
+        topics
+    }
+
+    fn plan_expiry(&mut self, now: Now) {
+        let deadline = |at: Wall| now.mono.plus_millis(at.millis_since(now.wall));
+        self.next_expiry = self.values.next_expiry().map(deadline);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_is_written_only_if_the_store_may_have_the_value() {
+        let (mut retained, mut journal) =
+            (RetainedValues::new(&Limits::default()), Journal::new(0, u64::MAX));
+        let value = Message::new("t", b"1", MessageHead { retain: true, ..MessageHead::default() });
+        assert!(!retained.remove("t", true, &mut journal));
+        assert!(retained.set(&value, Write::Never, &mut journal, Now::default()));
+        assert!(!retained.remove("t", false, &mut journal));
+        assert_eq!(journal.memory(), 0);
+
+        assert!(retained.set(&value, Write::Now, &mut journal, Now::default()));
+        assert!(retained.remove("t", true, &mut journal));
+        assert!(retained.remove("t", true, &mut journal), "the first deletion is not durable yet");
+    }
+}

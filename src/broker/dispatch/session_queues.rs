@@ -1,0 +1,47 @@
+//! Finds the queues of a session: its own, and the one for what it has in memory alone.
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::link::priority::Priority;
+
+use crate::queue::Queue;
+use crate::queue::table::{Groups, Queues};
+use crate::session::Session;
+use crate::session::table::Sessions;
+
+/// A read-only view of the sessions with their queues.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SessionQueues<'a> {
+    pub(crate) sessions: &'a Sessions,
+    pub(crate) groups: &'a Groups,
+    pub(crate) queues: &'a Queues,
+}
+
+impl<'a> SessionQueues<'a> {
+    pub(crate) fn session(self, key: SessionKey) -> &'a Session {
+        &self.sessions[key]
+    }
+
+    /// The sessions of a link, one for each priority in use.
+    pub(crate) fn sessions_of_link(self, link: &str) -> impl Iterator<Item = SessionKey> {
+        Priority::ALL
+            .into_iter()
+            .filter_map(move |priority| self.sessions.of_client(&priority.queue_of(link)))
+    }
+
+    pub(crate) fn own(self, key: SessionKey) -> &'a Queue {
+        &self.queues[self.sessions[key].queue]
+    }
+
+    pub(crate) fn in_memory(self, key: SessionKey) -> Option<&'a Queue> {
+        self.sessions[key].memory.map(|group| &self.queues[self.groups[group].queue()])
+    }
+
+    pub(crate) fn keys_of(self, key: SessionKey) -> impl Iterator<Item = QueueKey> + use<> {
+        let session = &self.sessions[key];
+        std::iter::once(session.queue).chain(session.memory.map(|group| self.groups[group].queue()))
+    }
+
+    pub(crate) fn of(self, key: SessionKey) -> impl Iterator<Item = &'a Queue> {
+        std::iter::once(self.own(key)).chain(self.in_memory(key))
+    }
+}
