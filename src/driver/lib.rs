@@ -144,9 +144,9 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
 
     let tools = store.tools();
     let mut hub = Hub::new(broker, settings.limits.clone());
-    hub.set_login_seed(&random_seed()?);
+    hub.logins_mut().set_seed(&random_seed()?);
     let login_threads = reactor::logins::threads();
-    hub.set_login_threads(login_threads);
+    hub.logins_mut().set_threads(login_threads);
     hub.set_access(access, clock.now());
     let reactor = Rc::new(Reactor::new(hub, store, clock, settings.limits.store_queue_bytes_max));
     let (port_tx, port_rx) = mpsc::channel(PORT_REQUESTS_MAX);

@@ -230,7 +230,7 @@ async fn wait_for_answer(reactor: &Reactor, id: ConnId, read: &ReadHalf) -> Wait
     let mut is_broken = false;
     while reactor.hub.borrow().is_blocked(id) {
         // What waits for an answer has it soon, and what came behind it before the end is to count.
-        if is_broken && reactor.hub.borrow().is_held(id) {
+        if is_broken && reactor.hub.borrow().slots().is_held(id) {
             return Waited::Broken;
         }
         tokio::select! {

@@ -71,7 +71,7 @@ pub fn flush_now(reactor: &Rc<Reactor>) {
     if hub.broker().has_decisions() {
         log_decisions(&mut hub);
     }
-    if hub.has_login_jobs() {
+    if hub.logins().has_jobs() {
         reactor.logins.notify_one();
     }
     reactor.watch_deadlines(&hub);

@@ -51,7 +51,7 @@ pub async fn serve(reactor: Rc<Reactor>) {
             let now = reactor.now();
             let (job, more) = {
                 let mut hub = reactor.hub.borrow_mut();
-                (hub.next_login_job(now), hub.has_login_jobs())
+                (hub.next_login_job(now), hub.logins().has_jobs())
             };
             reactor.flush.wake();
             let Some(job) = job else { break };
@@ -70,18 +70,18 @@ pub async fn serve(reactor: Rc<Reactor>) {
 /// Checks the password of a web UI user, as long as the caller waits.
 pub async fn check_operator(reactor: Rc<Reactor>, login: Login, mut reply: oneshot::Sender<Verdict>) {
     let now = reactor.now();
-    let number = reactor.hub.borrow_mut().check_operator(login, now.mono);
+    let number = reactor.hub.borrow_mut().logins_mut().check_operator(login, now.mono);
     reactor.flush.wake();
     loop {
         let flushed = reactor.drained.notified();
-        let verdict = reactor.hub.borrow_mut().take_verdict(number);
+        let verdict = reactor.hub.borrow_mut().logins_mut().take_verdict(number);
         if let Some(verdict) = verdict {
             let _ = reply.send(verdict);
             return;
         }
         tokio::select! {
             () = flushed => {}
-            () = reply.closed() => return reactor.hub.borrow_mut().forget_operator(number),
+            () = reply.closed() => return reactor.hub.borrow_mut().logins_mut().forget_operator(number),
         }
     }
 }

@@ -101,7 +101,7 @@ impl Reloader {
     async fn try_run(&mut self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
         let load = Arc::clone(&self.reload.load);
         let certificates = self.certificates.clone();
-        let old = reactor.hub.borrow().operators();
+        let old = reactor.hub.borrow().logins().operators();
         let read = move || -> Result<(Loaded, Access, Renewal), RequestError> {
             let loaded = load().map_err(RequestError::rejected)?;
             let access = loaded.settings.read_access_again(&old).map_err(RequestError::rejected)?;
@@ -127,7 +127,7 @@ impl Reloader {
                 settings.access.exposed_files(),
                 settings.access.empty_files(&access),
                 self.waiting(settings),
-                losses(reactor.hub.borrow().users().as_deref(), access.policy.users.as_deref()),
+                losses(reactor.hub.borrow().logins().users(), access.policy.users.as_deref()),
             ]
             .concat(),
         };

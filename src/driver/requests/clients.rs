@@ -29,7 +29,7 @@ pub fn handle(
     reply: Reply<ClientEnvelope>,
 ) {
     let now = reactor.now();
-    reactor.hub.borrow().sample_senders(now.mono);
+    reactor.hub.borrow().slots().sample_rates(now.mono);
     let (mut next, mut total) = (None, None);
     let result = match request {
         ClientRequest::Refused => Ok(ClientResponse::Refused(refused(&reactor.hub.borrow(), |_| true))),
@@ -110,7 +110,7 @@ fn hint(entry: &Entry, connected: &BTreeMap<&str, u64>) -> String {
 /// A page of clients, and their total.
 fn clients<'a>(hub: &'a Hub, query: &ClientListQuery, now: Now) -> Result<Page<'a>, RequestError> {
     let rank = |session: &SessionStatus<'_>| {
-        let sent = session.conn.and_then(|conn| hub.sent_by(conn));
+        let sent = session.conn.and_then(|conn| hub.slots().sent_by(conn));
         match query.sort {
             Sort::Waiting => u64::MAX - session.queued_bytes,
             Sort::Messages => u64::MAX - session.queued,
@@ -134,7 +134,7 @@ fn clients<'a>(hub: &'a Hub, query: &ClientListQuery, now: Now) -> Result<Page<'
 }
 
 fn matches(hub: &Hub, query: &ClientListQuery, session: &SessionStatus<'_>) -> bool {
-    let from = || address(hub.origin(session.conn?)?);
+    let from = || address(hub.slots().origin(session.conn?)?);
     query.connected.is_none_or(|connected| connected == session.conn.is_some())
         && query.link.is_none_or(|link| link == session.internal)
         && query.user.as_deref().is_none_or(|user| session.user == Some(user))
@@ -148,15 +148,18 @@ fn published_qos(session: &SessionStatus<'_>) -> impl Iterator<Item = u8> + use<
 }
 
 fn client(hub: &Hub, listeners: &[Listener], session: &SessionStatus<'_>, now: Now) -> Client {
-    let connection = session.conn.and_then(|conn| hub.connection_details(conn));
+    let connection = session.conn.and_then(|conn| hub.slots().details(conn));
     let listener = connection.as_ref().and_then(|connection| listeners.get(usize::from(connection.listener)));
-    let origin = session.conn.and_then(|conn| hub.origin(conn));
-    let sent = session.conn.and_then(|conn| hub.sent_by(conn)).unwrap_or_default();
+    let origin = session.conn.and_then(|conn| hub.slots().origin(conn));
+    let sent = session.conn.and_then(|conn| hub.slots().sent_by(conn)).unwrap_or_default();
     Client {
         client: session.client_id.to_owned(),
         connected: session.conn.is_some(),
         address: origin.and_then(address),
-        protocol: session.conn.and_then(|conn| hub.protocol(conn)).map(|protocol| protocol.to_string()),
+        protocol: session
+            .conn
+            .and_then(|conn| hub.slots().protocol(conn))
+            .map(|protocol| protocol.to_string()),
         user: session.user.map(str::to_owned),
         link: session.internal,
         away_since: (session.conn.is_none() && session.disconnected > Wall(0))

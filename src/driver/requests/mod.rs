@@ -55,7 +55,7 @@ pub async fn serve(
             Request::Login(login, reply) => {
                 tokio::task::spawn_local(logins::check_operator(Rc::clone(&reactor), login, reply));
             }
-            Request::Operators(reply) => drop(reply.send(reactor.hub.borrow().operators())),
+            Request::Operators(reply) => drop(reply.send(reactor.hub.borrow().logins().operators())),
         }
     }
 }

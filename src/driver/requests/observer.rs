@@ -98,7 +98,7 @@ impl Observer {
     }
 
     fn facts(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Facts {
-        hub.sample_senders(Mono(status.uptime_ms * 1000));
+        hub.slots().sample_rates(Mono(status.uptime_ms * 1000));
         let broker = hub.broker();
         let own = links.iter().map(|link| format!("{LINK_PREFIX}{}", link.snapshot().name));
         let sessions = own.flat_map(|link| broker.queues_of_link(&link));
@@ -158,12 +158,12 @@ impl Observer {
 }
 
 fn senders(hub: &Hub) -> Vec<Sender> {
-    let top = hub.top_senders(SENDERS_SHOWN_MAX).into_iter();
+    let top = hub.slots().top_senders(SENDERS_SHOWN_MAX).into_iter();
     let named = top.filter_map(|(conn, sent)| Some((conn, hub.broker().client_id(conn)?, sent)));
     named
         .map(|(conn, client, sent)| Sender {
             client: client.to_string(),
-            address: hub.origin(conn).and_then(clients::address),
+            address: hub.slots().origin(conn).and_then(clients::address),
             per_s: hundredth(sent.per_s),
             bytes_per_s: hundredth(sent.bytes_per_s),
         })

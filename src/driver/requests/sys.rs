@@ -12,7 +12,7 @@ use crate::reactor::Reactor;
 
 /// Publishes to all subscribers at most every `interval`.
 pub async fn run(reactor: Rc<Reactor>, reporter: Rc<Reporter>, interval: Duration) {
-    reactor.hub.borrow_mut().enable_sys();
+    reactor.hub.borrow_mut().broker_mut().enable_sys();
     let mut topics = SysTopics::default();
     // The first subscriptions are answered anyway.
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);

@@ -1,63 +1,139 @@
-//! Closing connections.
+//! Closing connections. One first *ends*: its input is ignored, and its last bytes are written. Then the
+//! driver closes its socket.
 
 use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId};
+use tidegate_model::refusals::Cause;
 use tidegate_model::time::Now;
 
-use super::{ENDING_MILLIS_MAX, Hub};
+use super::Hub;
+use crate::origin::PeerAddress;
+
+/// How long the last bytes to a connection that ends may take, in milliseconds.
+const ENDING_MILLIS_MAX: u64 = 5_000;
 
 impl Hub {
     /// The peer closed its side, or the socket failed.
     pub fn lost(&mut self, id: ConnId, now: Now) {
-        if let Some(key) = self.key(id)
-            && !self.half_closed(key, now)
-        {
-            self.note_early_end(key, now);
-            self.end_as_lost(key, now);
-            self.finish_turn(now);
-        }
-    }
-
-    /// Stops reading the connection, and tells the broker that it is lost.
-    pub(super) fn end_as_lost(&mut self, key: usize, now: Now) {
-        self.forget_input(key);
-        self.release_reservation(key, now);
-        self.end_branches(key, now);
-        self.forget_waiting(key);
-        self.forget_login(self.slots[key].id);
+        let Some(key) = self.slots.key(id) else { return };
         let slot = &mut self.slots[key];
-        slot.ending = true;
-        let (id, attached) = (slot.id, std::mem::take(&mut slot.attached));
-        self.list_deadline(key, now.mono.plus_millis(ENDING_MILLIS_MAX));
-        self.mark_dirty(key);
-        if attached {
-            self.broker.handle(id, ClientCommand::Lost, now);
+        let is_between_packets = !slot.ending && slot.input.bytes().is_empty();
+        let awaits_receipts = is_between_packets && slot.peer.stomp().is_some_and(|it| it.half_close(now));
+        self.deadlines.follow_peer(&mut self.slots, key);
+        if awaits_receipts {
+            return;
+        }
+        let slot = &self.slots[key];
+        let is_tls = slot.origin.as_ref().is_some_and(|from| from.secure && from.peer != PeerAddress::Local);
+        if is_tls && is_between_packets && !slot.peer.is_open() && !self.logins.is_undecided(slot) {
+            // Such a peer has often rejected the certificate.
+            self.rejections.note_peer(
+                slot,
+                &self.broker,
+                Cause::TlsLeft,
+                "right after the TLS handshake",
+                now,
+            );
+        }
+        self.end_as_lost(key, now);
+        self.finish_turn(now);
+    }
+
+    /// Its socket is gone in both directions.
+    pub fn abandon(&mut self, id: ConnId, now: Now) {
+        if let Some(key) = self.slots.key(id).filter(|key| !self.slots[*key].ending) {
+            self.end_as_lost(key, now);
+        }
+        self.write_failed(id, now);
+    }
+
+    /// An operator ends a client's connection. Its session stays.
+    pub fn disconnect(&mut self, id: ConnId, now: Now) -> bool {
+        let is_client = |key: &usize| !self.slots[*key].ending && self.slots[*key].origin.is_some();
+        let Some(key) = self.slots.key(id).filter(is_client) else { return false };
+        self.end_as_lost(key, now);
+        self.finish_turn(now);
+        true
+    }
+
+    /// The process stops: every client is told so.
+    pub fn shutdown(&mut self, now: Now) {
+        self.broker.shutdown(now);
+        self.finish_turn(now);
+        let left = self.slots.iter().filter(|(_, slot)| !slot.ending && slot.peer.parent().is_none());
+        for key in left.map(|(key, _)| key).collect::<Vec<_>>() {
+            self.end_as_lost(key, now);
         }
     }
 
+    /// Disconnects a peer whose partial packet takes too much memory or time.
+    #[cold]
+    pub(super) fn close_for_read_buffers(&mut self, key: usize, now: Now) {
+        self.traffic.read_buffer_limit += 1;
+        self.rejections.note_peer(&self.slots[key], &self.broker, Cause::Slow, "", now);
+        self.close_with(key, CloseReason::QuotaExceeded, now);
+    }
+
+    /// Tells the client the reason, and ends its connection as lost.
     pub(super) fn close_with(&mut self, key: usize, reason: CloseReason, now: Now) {
         let id = self.slots[key].id;
         self.deliver(id, ClientEvent::Close(reason), now);
-        if let Some(key) = self.key(id) {
+        if let Some(key) = self.slots.key(id) {
             self.slots[key].attached = true;
             self.end_as_lost(key, now);
         }
     }
 
+    /// Stops reading the connection, and tells the broker that it is lost.
+    pub(super) fn end_as_lost(&mut self, key: usize, now: Now) {
+        let id = self.slots[key].id;
+        self.discard_input(key, now);
+        self.end_branches(key, now);
+        self.logins.forget(id);
+        self.await_last_bytes(key, now);
+        if std::mem::take(&mut self.slots[key].attached) {
+            self.broker.handle(id, ClientCommand::Lost, now);
+        }
+    }
+
+    /// Discards the connection's buffered packets and its held command.
+    pub(super) fn discard_input(&mut self, key: usize, now: Now) {
+        self.buffers.take(&mut self.slots[key].input);
+        self.buffers.release_reservation(&mut self.slots, key, now.mono);
+        self.forget_waiting(key);
+    }
+
+    pub(super) fn await_last_bytes(&mut self, key: usize, now: Now) {
+        self.slots[key].ending = true;
+        self.deadlines.set(&mut self.slots, key, now.mono.plus_millis(ENDING_MILLIS_MAX));
+        self.outboxes.mark_dirty(&mut self.slots[key]);
+    }
+
+    /// The connection ends, whether its bytes went out or not.
+    pub fn is_ending(&self, id: ConnId) -> bool {
+        self.slots.get(id).is_none_or(|slot| slot.ending)
+    }
+
+    /// The connection ends and all its bytes went out: close the socket.
+    #[inline]
+    pub fn is_finished(&self, id: ConnId) -> bool {
+        self.slots.get(id).is_none_or(|slot| slot.ending && slot.outbox.is_empty())
+    }
+
+    /// Connections that must be closed now, because their last bytes were not written in time.
+    pub fn take_finished(&mut self) -> Vec<ConnId> {
+        self.deadlines.take_finished()
+    }
+
     /// The socket is closed: the connection is forgotten.
     pub fn closed(&mut self, id: ConnId, now: Now) {
-        let Some(key) = self.key(id) else { return };
+        let Some(key) = self.slots.key(id) else { return };
         self.end_branches(key, now);
-        self.forget_waiting(key);
-        self.forget_login(id);
-        self.release_reservation(key, now);
+        self.discard_input(key, now);
+        self.logins.forget(id);
         self.was_read(id);
-        let mut slot = self.slots.remove(key);
+        self.outboxes.remove(&mut self.slots[key]);
         self.traffic.closed += 1;
-        self.outbox_bytes -= slot.outbox.len() as u64;
-        self.read_bytes -= slot.partial.capacity() as u64;
-        self.holding_up -= usize::from(slot.high && !slot.slow);
-        slot.outbox.clear(&mut self.pool);
-        if slot.attached {
+        if self.slots.remove(id).is_some_and(|slot| slot.attached) {
             self.broker.handle(id, ClientCommand::Lost, now);
             self.finish_turn(now);
         }

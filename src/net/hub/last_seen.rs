@@ -1,55 +1,49 @@
 //! When clients last connected or published, for detecting silent ones.
 //!
-//! Bound: [`ARRIVALS_MAX`] connects between two calls of [`Hub::take_last_seen`].
+//! Bound: [`LOGINS_MAX`] logins between two calls of [`LastSeen::take`].
 
-use tidegate_model::time::Now;
+use std::sync::Arc;
 
-use super::Hub;
+use tidegate_model::api::ConnId;
+use tidegate_model::time::Mono;
 
-/// Connects that are remembered.
-pub const ARRIVALS_MAX: usize = 1024;
-/// Bytes of their names from which on only short ones are noted.
+const LOGINS_MAX: usize = 1024;
+/// Once their names take so many bytes, only short ones are added.
 const NAMES_BYTES_MAX: usize = 128 << 10;
 
-/// Activity since the last call.
+/// Activity since the last call. Times are in seconds since the start.
 #[derive(Debug, Default)]
 pub(super) struct LastSeen {
-    /// Client identifiers, and when they came, in seconds since the start.
-    arrivals: Vec<(Box<str>, u32)>,
-    asked_s: u32,
+    logins: Vec<(Box<str>, u32)>,
+    taken_s: u32,
 }
 
-impl Hub {
-    /// Notes the login of a client with its own client identifier.
-    pub(super) fn note_arrival(&mut self, client: &str, now: Now) {
-        let arrivals = &mut self.heard.arrivals;
-        let names_bytes = || arrivals.iter().map(|(name, _)| name.len()).sum::<usize>();
+impl LastSeen {
+    /// Notes the login of a client, if it has its own client identifier.
+    pub(super) fn note_login(&mut self, client: &str, now: Mono) {
+        let names_bytes = || self.logins.iter().map(|(name, _)| name.len()).sum::<usize>();
         let fits =
-            client.len() <= NAMES_BYTES_MAX / ARRIVALS_MAX || names_bytes() + client.len() <= NAMES_BYTES_MAX;
-        if arrivals.len() < ARRIVALS_MAX && !client.is_empty() && fits {
-            arrivals.push((client.into(), seconds(now)));
+            client.len() <= NAMES_BYTES_MAX / LOGINS_MAX || names_bytes() + client.len() <= NAMES_BYTES_MAX;
+        if self.logins.len() < LOGINS_MAX && !client.is_empty() && fits {
+            self.logins.push((client.into(), seconds(now)));
         }
     }
 
-    /// Clients that came or sent a message since the last call, and when, in seconds since the start. One may
-    /// be named twice.
-    pub fn take_last_seen(&mut self, now: Now) -> Vec<(Box<str>, u32)> {
-        let mut found = std::mem::take(&mut self.heard.arrivals);
-        let since = std::mem::replace(&mut self.heard.asked_s, seconds(now));
-        for (_, slot) in &self.slots {
-            let spoke = slot.sent.get().published_s();
-            if spoke > 0
-                && spoke >= since
-                && slot.origin.is_some()
-                && let Some(client) = self.broker.client_id(slot.id)
-            {
-                found.push(((*client).into(), spoke));
-            }
-        }
-        found
+    /// The logins since the last call, and those of `published` whose last message came since then.
+    pub(super) fn take(
+        &mut self,
+        published: impl Iterator<Item = (ConnId, u32)>,
+        client_id: impl Fn(ConnId) -> Option<Arc<str>>,
+        now: Mono,
+    ) -> Vec<(Box<str>, u32)> {
+        let mut seen = std::mem::take(&mut self.logins);
+        let since = std::mem::replace(&mut self.taken_s, seconds(now)).max(1);
+        let recent = published.filter(|(_, at)| *at >= since);
+        seen.extend(recent.filter_map(|(id, at)| Some(((*client_id(id)?).into(), at))));
+        seen
     }
 }
 
-fn seconds(now: Now) -> u32 {
-    (now.mono.as_millis() / 1000) as u32
+fn seconds(now: Mono) -> u32 {
+    (now.as_millis() / 1000) as u32
 }

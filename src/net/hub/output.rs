@@ -1,121 +1,287 @@
-//! What waits to be written, and to whom.
+//! The end of a turn: the broker's effects become bytes in outboxes, and the driver writes them.
 
-use tidegate_model::api::{ClientEvent, ConnId};
+use std::io::IoSlice;
+
+use tidegate_broker::Effect;
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
 use tidegate_model::message::Message;
+use tidegate_model::refusals::Who;
 use tidegate_model::time::Now;
 
-use super::{Hub, Output};
+use super::Hub;
+use super::connections::Slot;
+use crate::adapter::{Encoded, Writer};
+
+/// What is to be written to a connection.
+#[derive(Debug)]
+pub enum Output<'a> {
+    /// Several runs of bytes, at most `WRITE_SEGMENTS_MAX`.
+    Many(Vec<IoSlice<'a>>),
+    /// One run of bytes.
+    Single(&'a [u8]),
+}
 
 impl Hub {
-    #[inline]
-    pub(super) fn mark_dirty(&mut self, key: usize) {
-        let slot = &mut self.slots[key];
-        if !slot.dirty {
-            slot.dirty = true;
-            self.dirty.push_back(slot.id);
+    /// Ends a turn of commands or store events: effects become bytes, and what waited is tried again.
+    pub fn finish_turn(&mut self, now: Now) {
+        if self.broker.observer().has_notices() {
+            self.note_notices(now);
         }
+        self.carry_out_effects(now);
+        let any_waits = !self.held.is_empty() || !self.paused.is_empty() || !self.read_order.is_empty();
+        if any_waits && self.resume_waiting(now) {
+            self.carry_out_effects(now);
+        }
+    }
+
+    /// Sends topics of the broker's own and their payloads; see
+    /// [`Broker::publish_sys`](tidegate_broker::Broker::publish_sys).
+    pub fn publish_sys<'a>(
+        &mut self,
+        mut values: impl Iterator<Item = (&'a str, &'a str)>,
+        to_everybody: bool,
+        now: Now,
+    ) {
+        while !self.broker.publish_sys(&mut values, to_everybody, now) {
+            self.write_effects(now);
+        }
+        self.finish_turn(now);
+    }
+
+    /// Records what the broker has refused in this turn.
+    #[cold]
+    fn note_notices(&mut self, now: Now) {
+        for notice in self.broker.observer_mut().take_notices() {
+            let address = self.slots.get(notice.conn).and_then(Slot::address);
+            let who = Who { client: Some(&notice.client), user: notice.user.as_deref(), address };
+            self.rejections.note(notice.cause, who, &notice.detail, notice.count, now);
+        }
+    }
+
+    #[inline]
+    fn carry_out_effects(&mut self, now: Now) {
+        while self.broker.has_effects() || !self.followups.is_empty() || !self.answered.is_empty() {
+            self.carry_out_present_effects(now);
+        }
+    }
+
+    /// They may cause new ones.
+    #[inline(never)]
+    fn carry_out_present_effects(&mut self, now: Now) {
+        self.write_effects(now);
+        for (id, command) in std::mem::take(&mut self.followups) {
+            self.handle_for_any(id, command, now);
+        }
+        for id in std::mem::take(&mut self.answered) {
+            self.resume_blocked(id, now);
+        }
+    }
+
+    /// To be called between the commands of one turn.
+    #[inline]
+    pub(super) fn bound_effects(&mut self, now: Now) {
+        if self.broker.has_many_effects() {
+            self.write_effects(now);
+        }
+    }
+
+    /// Writes the broker's effects to the outboxes. It reads no input, so it may run in the middle of a read.
+    #[inline(never)]
+    fn write_effects(&mut self, now: Now) {
+        self.broker.take_effects(&mut self.effects);
+        let mut effects = std::mem::take(&mut self.effects);
+        for effect in effects.drain(..) {
+            match effect {
+                Effect::Load(request) => self.loads.push(request),
+                Effect::Client(id, event) => self.deliver(id, event, now),
+            }
+        }
+        self.effects = effects;
+    }
+
+    pub(super) fn deliver(&mut self, id: ConnId, event: ClientEvent, now: Now) {
+        let Some(mut key) = self.slots.key(id) else { return };
+        let mut branch = 0;
+        if let Some((parent, number)) = self.slots[key].peer.parent() {
+            let Some(parent) = self.slots.key(parent) else { return };
+            (key, branch) = (parent, number);
+        }
+        let slot = &mut self.slots[key];
+        if slot.ending && !slot.peer.is_answered_to_the_end() {
+            return;
+        }
+        match event {
+            ClientEvent::Deliver(_) => slot.sent.get_mut().note_delivered(),
+            ClientEvent::DeliverRelease { .. } => {}
+            ClientEvent::Connected(_) | ClientEvent::Close(_) | ClientEvent::Refused(_) => {
+                return self.open_or_close(key, branch, event, now);
+            }
+            _ => self.note_answered(key),
+        }
+        if !self.write_event(key, branch, event, now) {
+            return self.end_as_lost(key, now);
+        }
+        self.outboxes.mark_dirty(&mut self.slots[key]);
+        self.check_marks(key, now);
+    }
+
+    /// Delivers the event that accepts, refuses or ends a connection, or a branch of it.
+    #[cold]
+    fn open_or_close(&mut self, key: usize, branch: u32, mut event: ClientEvent, now: Now) {
+        let id = self.slots[key].id;
+        let opens = matches!(event, ClientEvent::Connected(_));
+        if let ClientEvent::Connected(connected) = &mut event {
+            connected.authentication_data = self.logins.take_last_message(id);
+        }
+        self.note_answered(key);
+        if !self.write_event(key, branch, event, now) {
+            if opens {
+                // A client that was never accepted leaves no will.
+                self.slots[key].attached = false;
+                self.broker.handle(id, ClientCommand::Disconnect { with_will: false, expiry: None }, now);
+            }
+            return self.end_as_lost(key, now);
+        }
+        if opens {
+            if let Some(at) = self.slots[key].peer.deadline() {
+                self.deadlines.set(&mut self.slots, key, at);
+            }
+        } else if branch == 0 {
+            self.slots[key].attached = false;
+            self.discard_input(key, now);
+            self.await_last_bytes(key, now);
+        }
+        self.outboxes.mark_dirty(&mut self.slots[key]);
+        self.check_marks(key, now);
+    }
+
+    /// Encodes an event into the outbox. `false`: the connection must be closed.
+    #[inline(always)]
+    fn write_event(&mut self, key: usize, branch: u32, event: ClientEvent, now: Now) -> bool {
+        let (slot, calendar, traffic) = (&mut self.slots[key], self.broker.calendar(), &mut self.traffic);
+        let encoded = self.outboxes.append(slot, |slot, pool| {
+            slot.peer.encode(branch, event, Writer { now, calendar, outbox: &mut slot.outbox, pool, traffic })
+        });
+        match encoded {
+            Encoded::Done => {}
+            Encoded::TooLarge(settle) => self.followups.extend(settle.map(|command| (slot.id, command))),
+            Encoded::MustClose => return false,
+        }
+        slot.peer.take_commands(slot.id, &mut self.followups);
+        self.deadlines.follow_peer(&mut self.slots, key);
+        true
+    }
+
+    /// A connection that waits for a reply is resumed at the end of the turn.
+    #[inline]
+    fn note_answered(&mut self, key: usize) {
+        let slot = &self.slots[key];
+        if slot.blocked && self.answered.last() != Some(&slot.id) {
+            self.answered.push(slot.id);
+        }
+    }
+
+    /// Handles the packets that waited for a reply.
+    fn resume_blocked(&mut self, id: ConnId, now: Now) {
+        let Some(key) = self.slots.key(id) else { return };
+        let slot = &mut self.slots[key];
+        if !std::mem::take(&mut slot.blocked) || slot.ending || slot.held {
+            return;
+        }
+        let received = self.traffic.received();
+        self.feed_partial(key, now);
+        self.slots[key].sent.get_mut().note_read(received, self.traffic.received(), now.mono);
+        self.note_misbehavior(key, now);
+        if !self.slots[key].blocked && !self.slots[key].held {
+            self.slots.unblock(id);
+        }
+    }
+
+    #[inline]
+    fn check_marks(&mut self, key: usize, now: Now) {
+        if self.outboxes.is_at_a_mark(&self.slots[key], self.slots.count()) {
+            self.follow_marks(key, now);
+        }
+    }
+
+    #[inline(never)]
+    fn follow_marks(&mut self, key: usize, now: Now) {
+        let connections = self.slots.count();
+        let slot = &mut self.slots[key];
+        let (id, crossed) = (slot.id, self.outboxes.follow_marks(slot, connections));
+        if let Some(congested) = crossed.congested {
+            let branches = slot.peer.stomp().into_iter().flat_map(|adapter| adapter.branches().values());
+            for id in std::iter::once(&id).chain(branches) {
+                self.broker.set_congested(*id, congested, now);
+            }
+        }
+        if crossed.resumes_reading {
+            self.slots.unblock(id);
+            self.reading_is_paused(now);
+        }
+    }
+
+    /// Some peer is above its high mark and still given time to drain.
+    pub fn is_congested(&self) -> bool {
+        self.outboxes.any_is_waited_for()
+    }
+
+    /// Marks all peers above the high mark as slow, so that publishers no longer wait for them.
+    pub fn stop_waiting(&mut self) {
+        self.outboxes.stop_waiting(&mut self.slots);
+    }
+
+    /// The number of connections with something to write.
+    #[inline]
+    pub fn dirty_len(&self) -> usize {
+        self.outboxes.dirty_count()
     }
 
     /// The next connection with something to write.
     #[inline]
     pub fn next_dirty(&mut self) -> Option<ConnId> {
-        while let Some(id) = self.dirty.pop_front() {
-            if let Some(key) = self.key(id) {
-                self.slots[key].dirty = false;
-                return Some(id);
-            }
-        }
-        None
-    }
-
-    /// Connections with something to write.
-    #[must_use]
-    #[inline]
-    pub fn dirty_len(&self) -> usize {
-        self.dirty.len()
+        self.outboxes.next_dirty(&mut self.slots)
     }
 
     /// Lists the connection as dirty again, after a write that was blocked.
     pub fn touch(&mut self, id: ConnId) {
-        if let Some(key) = self.key(id) {
-            self.mark_dirty(key);
+        if let Some(slot) = self.slots.get_mut(id) {
+            self.outboxes.mark_dirty(slot);
         }
     }
 
-    /// Its socket is gone in both directions.
-    pub fn abandon(&mut self, id: ConnId, now: Now) {
-        if let Some(key) = self.key(id).filter(|key| !self.slots[*key].ending) {
-            self.end_as_lost(key, now);
-        }
-        self.write_failed(id, now);
+    /// What to write to a connection; `None` when nothing waits.
+    pub fn output(&self, id: ConnId) -> Option<Output<'_>> {
+        let outbox = &self.slots.get(id).filter(|slot| !slot.outbox.is_empty())?.outbox;
+        Some(outbox.single().map_or_else(|| Output::Many(outbox.slices()), Output::Single))
+    }
+
+    /// `n` bytes went out.
+    pub fn wrote(&mut self, id: ConnId, n: usize, now: Now) {
+        let Some(key) = self.slots.key(id) else { return };
+        let slot = &mut self.slots[key];
+        self.outboxes.advance(slot, n);
+        self.traffic.bytes_out += n as u64;
+        slot.peer.wrote(n);
+        slot.peer.take_commands(id, &mut self.followups);
+        self.check_marks(key, now);
     }
 
     /// A write has failed, and so will all that follow. What waits to be written is dropped, and nothing is
     /// settled by it. The connection ends when its input does: a DISCONNECT may be waiting there.
     pub fn write_failed(&mut self, id: ConnId, now: Now) {
-        let Some(key) = self.key(id) else { return };
-        let slot = &mut self.slots[key];
-        self.outbox_bytes -= slot.outbox.len() as u64;
-        slot.outbox.clear(&mut self.pool);
+        let Some(key) = self.slots.key(id) else { return };
+        self.outboxes.clear(&mut self.slots[key]);
         self.check_marks(key, now);
-    }
-
-    /// Something is to be written, or to be handed to the store.
-    #[must_use]
-    #[inline]
-    pub fn has_work(&self) -> bool {
-        !self.dirty.is_empty()
-            || !self.loads.is_empty()
-            || self.broker.has_batch()
-            || self.waiting.has_untried() && !self.broker.is_saturated()
-    }
-
-    /// What to write to a connection; `None` when nothing waits.
-    #[must_use]
-    pub fn output(&self, id: ConnId) -> Option<Output<'_>> {
-        let slot = &self.slots[self.key(id)?];
-        if slot.outbox.is_empty() {
-            return None;
-        }
-        if let Some(bytes) = slot.outbox.single() {
-            return Some(Output::Single(bytes));
-        }
-        Some(Output::Many(slot.outbox.slices()))
     }
 
     /// The next event for a port.
     pub fn next_port_event(&mut self, id: ConnId) -> Option<ClientEvent> {
-        let key = self.key(id)?;
-        self.slots[key].peer.next_event()
+        self.slots.get_mut(id)?.peer.next_event()
     }
 
-    /// Counts a QoS 0 message that a link had no room for.
+    /// Counts a QoS 0 message that a bridge had no room for.
     pub fn count_port_drop(&mut self, id: ConnId, message: &Message) {
         self.broker.count_undelivered(id, message);
-    }
-
-    /// `n` bytes went out.
-    pub fn wrote(&mut self, id: ConnId, n: usize, now: Now) {
-        let Some(key) = self.key(id) else { return };
-        let slot = &mut self.slots[key];
-        slot.outbox.advance(n, &mut self.pool);
-        slot.peer.wrote(n);
-        self.outbox_bytes -= n as u64;
-        self.traffic.bytes_out += n as u64;
-        self.gather_commands(key);
-        self.check_marks(key, now);
-    }
-
-    /// The connection ends and all its bytes went out: close the socket.
-    #[must_use]
-    #[inline]
-    pub fn is_finished(&self, id: ConnId) -> bool {
-        self.key(id).is_none_or(|key| self.slots[key].ending && self.slots[key].outbox.is_empty())
-    }
-
-    /// The connection ends, whether its bytes went out or not.
-    #[must_use]
-    pub fn is_ending(&self, id: ConnId) -> bool {
-        self.key(id).is_none_or(|key| self.slots[key].ending)
     }
 }

@@ -23,7 +23,7 @@ pub(super) enum Peer {
         parent: ConnId,
         number: u32,
     },
-    /// A link inside this process, and what waits for it.
+    /// A bridge inside this process, and what waits for it.
     Port(VecDeque<ClientEvent>),
 }
 
@@ -45,7 +45,7 @@ impl Peer {
         }
     }
 
-    /// For a link inside this process.
+    /// For a bridge inside this process.
     pub(super) fn port() -> Self {
         Self::Port(VecDeque::new())
     }
@@ -75,7 +75,7 @@ impl Peer {
     }
 
     /// Takes the packet at the front of `input`; answers that need no broker go to `answers`. `shared` is the
-    /// buffer that holds `input`, if a large message may share it. `None`: a link, which sends no bytes.
+    /// buffer that holds `input`, if a large message may share it. `None`: a bridge, which sends no bytes.
     #[inline]
     pub(super) fn next(
         &mut self,
@@ -93,7 +93,7 @@ impl Peer {
         }
     }
 
-    /// Puts the event, which may be one of a branch, into the outbox as the protocol says it. A link gets it
+    /// Puts the event, which may be one of a branch, into the outbox as the protocol says it. A bridge gets it
     /// as it is.
     #[inline]
     pub(super) fn encode(&mut self, branch: u32, event: ClientEvent, mut to: Writer<'_>) -> Encoded {
@@ -108,7 +108,23 @@ impl Peer {
         }
     }
 
-    /// The next event for a link.
+    /// Moves the commands that the last event or write has caused to `commands`. `id` is the peer's own.
+    #[inline]
+    pub(super) fn take_commands(&mut self, id: ConnId, commands: &mut Vec<(ConnId, ClientCommand)>) {
+        /// Out of line, so that other peers pay one comparison.
+        #[inline(never)]
+        fn take(adapter: &mut stomp::Adapter, own: ConnId, commands: &mut Vec<(ConnId, ClientCommand)>) {
+            while let Some((branch, command)) = adapter.take_command() {
+                let id = if branch == 0 { Some(own) } else { adapter.branches().get(&branch).copied() };
+                commands.extend(id.map(|id| (id, command)));
+            }
+        }
+        if let Self::Stomp(adapter) = self {
+            take(adapter, id, commands);
+        }
+    }
+
+    /// The next event for a bridge.
     pub(super) fn next_event(&mut self) -> Option<ClientEvent> {
         match self {
             Self::Port(events) => events.pop_front(),
@@ -183,7 +199,7 @@ impl Peer {
         }
     }
 
-    /// `None` for a link or a branch.
+    /// `None` for a bridge or a branch.
     pub(super) fn protocol(&self) -> Option<Protocol> {
         match self {
             Self::Mqtt(_) => Some(Protocol::Mqtt),
@@ -192,7 +208,7 @@ impl Peer {
         }
     }
 
-    /// The protocol version, and the keep-alive in milliseconds. `None` for a link, a branch, or before the
+    /// The protocol version, and the keep-alive in milliseconds. `None` for a bridge, a branch, or before the
     /// login.
     pub(super) fn negotiated(&self) -> Option<(String, u32)> {
         match self {

@@ -1,149 +1,169 @@
 //! Admission to reading, when many publishers send at once.
 //!
 //! A read brings up to 16 KiB, or 64 KiB of large packets while there is room. Its bytes stay in memory if
-//! they end within a packet or a consumer has to catch up. When small packets exceed their share of memory,
-//! new publishers and recently held ones are queued unread. Logins and other publishers are read as usual up
-//! to three times that share. A client that owes acknowledgements is never queued.
+//! they end within a packet or a consumer has to catch up; `kept` is that memory. When it exceeds the share
+//! of small packets, new publishers and recently held ones are queued unread. Logins and other publishers
+//! are read as usual up to three times that share. A client that owes acknowledgements is never queued.
 //!
-//! Invariants: a connection that is [`Entry::Queued`] is in the list once; `ReadOrder::let_in` counts those
-//! that are [`Entry::LetIn`]. Bounds: the list by the number of connections, and each wait by
-//! [`QUEUED_MILLIS_MAX`].
+//! Invariants: a connection that is `Queued` is in the list once; `admitted` counts those that are
+//! `Admitted`. Bounds: the list by the number of connections, and each wait by [`QUEUED_MILLIS_MAX`].
 
 use std::collections::VecDeque;
 
 use tidegate_model::api::ConnId;
 use tidegate_model::limits::SMALL_PACKETS_PART;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::Mono;
 
-use super::Hub;
+use super::connections::{Connections, Slot};
 
 /// The longest wait in the queue, in milliseconds; a client may be waiting for its PINGRESP.
 const QUEUED_MILLIS_MAX: u64 = 2_000;
 /// Connections that are admitted at a time.
-const LET_IN_MAX: usize = 64;
+const ADMITTED_PER_TURN_MAX: usize = 64;
 /// What a read brings at most: larger ones fill outboxes faster than peers drain them, smaller ones cost
 /// system calls.
 const READ_BYTES_MAX: u64 = 16 << 10;
 /// The same for packets that are so large that few would share an acknowledgement's packet and a write.
 pub const COARSE_READ_BYTES_MAX: usize = 64 << 10;
 
-/// A connection's admission to reading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Entry {
+enum State {
     /// It has sent nothing since its login.
     #[default]
     New,
-    /// It waits in the queue.
     Queued,
-    /// Its next read is admitted.
-    LetIn,
+    /// It has left the queue, and its read is still to come.
+    Admitted,
     /// It has sent something.
     Known,
 }
 
-/// Connections that are read when there is room.
+/// A connection's admission to reading.
 #[derive(Debug, Default)]
+pub(super) struct Admission(State);
+
+impl Admission {
+    pub(super) fn is_queued(&self) -> bool {
+        self.0 == State::Queued
+    }
+
+    /// The client has sent something after its login.
+    pub(super) fn note_input(&mut self) {
+        if self.0 == State::New {
+            self.0 = State::Known;
+        }
+    }
+}
+
+/// What other parts know of a connection that wants to be read.
+pub(super) struct Sender {
+    pub(super) owes_acknowledgements: bool,
+    /// It was held for a consumer recently.
+    pub(super) is_busy: bool,
+    /// Some commands are held for consumers now.
+    pub(super) others_are_held: bool,
+}
+
+/// Connections that are read when there is room.
+#[derive(Debug)]
 pub(super) struct ReadOrder {
-    list: VecDeque<(ConnId, Mono)>,
-    /// Connections whose read is still to come.
-    let_in: u64,
+    queue: VecDeque<(ConnId, Mono)>,
+    admitted: u64,
+    /// A quarter of the share of small packets.
+    quarter_bytes: u64,
 }
 
 impl ReadOrder {
+    pub(super) fn new(buffers_bytes_max: u64) -> Self {
+        Self {
+            queue: VecDeque::new(),
+            admitted: 0,
+            quarter_bytes: buffers_bytes_max / SMALL_PACKETS_PART / 4,
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.list.is_empty()
+        self.queue.is_empty()
     }
 
-    /// When the first one has queued up for too long.
-    pub(super) fn next_end(&self) -> Option<Mono> {
-        self.list.front().map(|(_, since)| since.plus_millis(QUEUED_MILLIS_MAX))
-    }
-}
-
-impl Hub {
-    /// Whether buffered small packets take more than `quarters` of their share of memory.
-    pub(super) fn exceeds_share(&self, quarters: u64) -> bool {
-        let to_come = self.waiting.read_order.let_in * READ_BYTES_MAX;
-        let kept = self.read_bytes.saturating_sub(self.reservations.bytes());
-        let small = kept + self.waiting.held_back.bytes() + to_come;
-        small > self.limits.read_buffers_bytes_max / SMALL_PACKETS_PART / 4 * quarters
+    /// When the first one has waited for too long.
+    pub(super) fn next_timeout(&self) -> Option<Mono> {
+        self.queue.front().map(|(_, since)| since.plus_millis(QUEUED_MILLIS_MAX))
     }
 
-    /// How much one read of the connection may bring.
     #[inline]
-    #[must_use]
-    pub fn read_bytes_max(&self, id: ConnId) -> usize {
-        let is_coarse = self.key(id).is_some_and(|key| self.slots[key].packet_sizes.is_coarse);
-        if is_coarse && !self.exceeds_share(1) { COARSE_READ_BYTES_MAX } else { READ_BYTES_MAX as usize }
+    fn exceeds(&self, kept: u64, quarters: u64) -> bool {
+        kept + self.admitted * READ_BYTES_MAX > self.quarter_bytes * quarters
     }
 
-    /// Whether the connection must wait in the queue. [`take_unblocked`](Self::take_unblocked) names it when
-    /// its turn comes.
+    /// Whether small packets take more than their share of memory.
     #[inline]
-    pub fn queues_up(&mut self, id: ConnId, now: impl FnOnce() -> Now) -> bool {
-        self.is_queue_needed() && self.must_queue_up(id, now())
+    pub(super) fn exceeds_share(&self, kept: u64) -> bool {
+        self.exceeds(kept, 4)
     }
 
-    /// Whether small packets take too much memory, or others are queued already.
-    pub(super) fn is_queue_needed(&self) -> bool {
-        !self.waiting.read_order.is_empty() || self.exceeds_share(4)
+    /// The same, or others are queued already.
+    #[inline]
+    pub(super) fn is_needed(&self, kept: u64) -> bool {
+        !self.queue.is_empty() || self.exceeds_share(kept)
     }
 
-    fn must_queue_up(&mut self, id: ConnId, now: Now) -> bool {
-        let Some(key) = self.key(id) else { return false };
-        let (owes, is_full) = (self.broker.owes_acknowledgements(id), self.exceeds_share(12));
-        let slot = &mut self.slots[key];
-        // A partial packet may be completed, unless whole ones are held back.
-        let has_begun = !slot.partial.is_empty() && self.waiting.held_back.is_empty();
-        let is_busy = is_full || self.waiting.held_back.is_busy(id, now.mono);
-        let is_known = slot.entry == Entry::Known && !is_busy;
-        if !slot.attached || slot.ending || owes || has_begun || is_known || slot.entry == Entry::LetIn {
+    #[inline]
+    pub(super) fn read_bytes_max(&self, is_coarse: bool, kept: u64) -> usize {
+        if is_coarse && !self.exceeds(kept, 1) { COARSE_READ_BYTES_MAX } else { READ_BYTES_MAX as usize }
+    }
+
+    /// Queues the connection unless it is exempt. Returns whether it is queued.
+    pub(super) fn queue(&mut self, slot: &mut Slot, sender: Sender, kept: u64, now: Mono) -> bool {
+        // A partial packet may be completed, unless whole ones are held.
+        let has_begun = !slot.input.bytes().is_empty() && !sender.others_are_held;
+        let has_turn = match slot.admission.0 {
+            State::Known => !sender.is_busy && !self.exceeds(kept, 12),
+            state => state == State::Admitted,
+        };
+        if !slot.attached || slot.ending || sender.owes_acknowledgements || has_begun || has_turn {
             return false;
         }
-        slot.entry = Entry::Queued;
-        self.waiting.read_order.list.push_back((id, now.mono));
+        slot.admission.0 = State::Queued;
+        self.queue.push_back((slot.id, now));
         true
     }
 
-    /// Notes that the connection was read or has ended.
+    /// The connection was read or has ended.
     #[inline]
-    pub fn was_read(&mut self, id: ConnId) {
-        if self.waiting.read_order.let_in > 0
-            && let Some(key) = self.key(id)
-            && self.slots[key].entry == Entry::LetIn
+    pub(super) fn note_read(&mut self, slots: &mut Connections, id: ConnId) {
+        if self.admitted > 0
+            && let Some(slot) = slots.get_mut(id).filter(|slot| slot.admission.0 == State::Admitted)
         {
-            self.slots[key].entry = Entry::Known;
-            self.waiting.read_order.let_in -= 1;
+            slot.admission.0 = State::Known;
+            self.admitted -= 1;
         }
     }
 
     /// Admits connections while there is room, and one in each turn that has waited too long.
-    pub(super) fn let_in(&mut self, now: Now) {
-        for _ in 0..LET_IN_MAX {
-            let Some(at) = self.next_to_let_in() else { break };
-            self.admit(at);
+    pub(super) fn admit(&mut self, slots: &mut Connections, kept: u64, others_are_held: bool, now: Mono) {
+        for _ in 0..ADMITTED_PER_TURN_MAX {
+            let has_begun = |id: ConnId| slots.get(id).is_none_or(|slot| !slot.input.bytes().is_empty());
+            let next = match (self.exceeds(kept, 2), others_are_held) {
+                (false, _) => self.queue.front().map(|_| 0),
+                (true, false) => self.queue.iter().position(|(id, _)| has_begun(*id)),
+                (true, true) => None,
+            };
+            let Some(at) = next else { break };
+            self.admit_one(slots, at);
         }
-        if self.waiting.read_order.next_end().is_some_and(|end| end <= now.mono) {
-            self.admit(0);
+        if self.next_timeout().is_some_and(|at| at <= now) {
+            self.admit_one(slots, 0);
         }
     }
 
-    fn admit(&mut self, at: usize) {
-        if let Some((id, _)) = self.waiting.read_order.list.remove(at)
-            && let Some(key) = self.key(id)
+    fn admit_one(&mut self, slots: &mut Connections, at: usize) {
+        if let Some((id, _)) = self.queue.remove(at)
+            && let Some(slot) = slots.get_mut(id)
         {
-            self.slots[key].entry = Entry::LetIn;
-            self.waiting.read_order.let_in += 1;
-            self.unblocked.push(id);
+            slot.admission.0 = State::Admitted;
+            self.admitted += 1;
+            slots.unblock(id);
         }
-    }
-
-    fn next_to_let_in(&self) -> Option<usize> {
-        if !self.exceeds_share(2) {
-            return (!self.waiting.read_order.is_empty()).then_some(0);
-        }
-        let has_begun = |id: ConnId| self.key(id).is_none_or(|key| !self.slots[key].partial.is_empty());
-        let mut list = self.waiting.read_order.list.iter();
-        if self.waiting.held_back.is_empty() { list.position(|(id, _)| has_begun(*id)) } else { None }
     }
 }

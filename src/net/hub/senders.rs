@@ -1,9 +1,9 @@
 //! Message rates of connections. Only counters are kept; rates are computed on request.
 
+use std::cell::Cell;
+
 use tidegate_model::api::ConnId;
 use tidegate_model::time::{Mono, Now};
-
-use super::Hub;
 
 /// Requests within this time share their result.
 const SAMPLE_MILLIS_MIN: u64 = 2000;
@@ -33,6 +33,17 @@ pub struct Sent {
 }
 
 impl Sent {
+    /// Counts a read, from the messages and bytes of all connections before and after it.
+    #[inline]
+    pub(super) fn note_read(&mut self, before: (u64, u64), after: (u64, u64), now: Mono) {
+        self.messages = self.messages.saturating_add((after.0 - before.0) as u32);
+        self.bytes = self.bytes.saturating_add((after.1 - before.1) as u32);
+        self.heard_s = (now.as_millis() / 1000) as u32;
+        if after.0 != before.0 {
+            self.published_s = self.heard_s;
+        }
+    }
+
     /// A message goes to the connection.
     #[inline]
     pub(super) fn note_delivered(&mut self) {
@@ -71,66 +82,31 @@ impl Sent {
     }
 }
 
-impl Hub {
-    /// Updates the counters after a read; `before` is the hub's total until then.
-    #[inline]
-    pub(super) fn note_sent(&mut self, key: usize, before: (u64, u64), now: Now) {
-        let (messages, bytes) = self.traffic.received();
-        let sent = self.slots[key].sent.get_mut();
-        sent.messages = sent.messages.saturating_add((messages - before.0) as u32);
-        sent.bytes = sent.bytes.saturating_add((bytes - before.1) as u32);
-        sent.heard_s = (now.mono.as_millis() / 1000) as u32;
-        if messages != before.0 {
-            sent.published_s = sent.heard_s;
+/// Ends the sample of all connections that began at `sampled`, unless it would be too short.
+pub(super) fn sample<'a>(all: impl Iterator<Item = &'a Cell<Sent>>, sampled: &Cell<Mono>, now: Mono) {
+    let millis = now.millis_since(sampled.get());
+    if millis < SAMPLE_MILLIS_MIN {
+        return;
+    }
+    sampled.set(now);
+    for cell in all {
+        let mut sent = cell.get();
+        sent.sample(millis);
+        cell.set(sent);
+    }
+}
+
+/// The `most` connections with the highest message rates.
+pub(super) fn top(all: impl Iterator<Item = (ConnId, Sent)>, most: usize) -> Vec<(ConnId, Sent)> {
+    let mut top: Vec<(ConnId, Sent)> = Vec::with_capacity(most + 1);
+    for (id, sent) in all.filter(|(_, sent)| sent.per_s > 0.0) {
+        let at = top.partition_point(|(_, other)| other.per_s >= sent.per_s);
+        if at < most {
+            top.insert(at, (id, sent));
+            top.truncate(most);
         }
     }
-
-    /// Samples the rates since the previous sample, or since the start.
-    pub fn sample_senders(&self, now: Mono) {
-        let millis = now.millis_since(self.sampled.get());
-        if millis < SAMPLE_MILLIS_MIN {
-            return;
-        }
-        self.sampled.set(now);
-        for (_, slot) in &self.slots {
-            let mut sent = slot.sent.get();
-            sent.sample(millis);
-            slot.sent.set(sent);
-        }
-    }
-
-    /// What a connection sends; `None`: it is over.
-    #[must_use]
-    pub fn sent_by(&self, id: ConnId) -> Option<Sent> {
-        self.key(id).map(|key| self.slots[key].sent.get())
-    }
-
-    /// The `most` connections with the highest message rates.
-    #[must_use]
-    pub fn top_senders(&self, most: usize) -> Vec<(ConnId, Sent)> {
-        let mut top: Vec<(ConnId, Sent)> = Vec::with_capacity(most + 1);
-        let senders = self.slots.iter().map(|(_, slot)| (slot.id, slot.sent.get()));
-        for (id, sent) in senders.filter(|(_, sent)| sent.per_s > 0.0) {
-            let at = top.partition_point(|(_, other)| other.per_s >= sent.per_s);
-            if at < most {
-                top.insert(at, (id, sent));
-                top.truncate(most);
-            }
-        }
-        top
-    }
-
-    /// An operator ends a connection. Its session stays.
-    pub fn disconnect(&mut self, id: ConnId, now: Now) -> bool {
-        let Some(key) =
-            self.key(id).filter(|key| !self.slots[*key].ending && self.slots[*key].origin.is_some())
-        else {
-            return false;
-        };
-        self.end_as_lost(key, now);
-        self.finish_turn(now);
-        true
-    }
+    top
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //! may come back. A fuzzer can drive the one for STOMP.
 
 #[cfg(test)]
+mod authentication;
+#[cfg(test)]
 mod mqtt_machine;
 pub(super) mod rig;
 #[cfg(test)]

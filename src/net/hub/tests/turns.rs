@@ -7,9 +7,10 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_model::storage::{BatchId, Committed, StoreEvent};
-use tidegate_model::time::{Timeline, Wall};
+use tidegate_model::time::{Mono, Timeline, Wall};
 
 use super::rig::packet;
+use crate::hub::connections::index;
 use crate::hub::*;
 use crate::origin::PeerAddress;
 use tidegate_access::policy::Access;
@@ -246,7 +247,7 @@ fn connections_that_come_and_go_leave_no_deadlines_behind() {
         rig.receive(id, &DISCONNECT);
         rig.hub.closed(id, rig.now());
     }
-    assert!(rig.hub.deadlines.len() < 300, "{} deadlines", rig.hub.deadlines.len());
+    assert!(rig.hub.deadlines.entries() < 300, "{} deadlines", rig.hub.deadlines.entries());
 }
 
 #[test]
@@ -411,7 +412,7 @@ fn what_waits_for_an_answer_is_handled_in_order_and_completely() {
     }
     let (now, later) = bytes.split_at(bytes.len() - 3);
     assert_eq!(rig.receive(id, now), Turn::Blocked);
-    assert_eq!(rig.hub.buffered().1 as usize, rig.hub.slots[index(id)].partial.capacity());
+    assert_eq!(rig.hub.buffered().1 as usize, rig.hub.slots[index(id)].input.capacity());
     for _ in 0..10 {
         rig.commit();
     }
@@ -512,7 +513,7 @@ fn the_login_timeout_spares_a_client_that_waits_for_a_hash_but_not_a_silent_one(
         rig.pass(1_000);
     }
     assert!(rig.hub.take_finished().contains(&silent));
-    assert_eq!((rig.hub.traffic().login_timeouts, rig.hub.logins_waiting()), (1, 4));
+    assert_eq!((rig.hub.traffic().login_timeouts, rig.hub.logins.counts()[0]), (1, 4));
     while let Some(job) = rig.hub.next_login_job(rig.now()) {
         rig.hub.login_done(job.run(0, &mut tidegate_access::password::HashMemory::default()), rig.now());
         // What is decided waits for the store, which has its time too.

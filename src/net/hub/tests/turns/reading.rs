@@ -65,7 +65,7 @@ fn whatever_follows_packets_of_one_length_arrives_whole_and_in_order() {
             at += read(&mut rig, publisher, &bytes[at..end]).0;
         }
         assert!(rig.take(subscriber) == bytes, "{arriving} at a time");
-        assert_eq!((rig.hub.buffered(), rig.hub.reservations.bytes()), ((0, 0), 0));
+        assert_eq!((rig.hub.buffered(), rig.hub.buffers.reserved_bytes()), ((0, 0), 0));
     }
 }
 
@@ -102,7 +102,7 @@ fn many_publishers_are_served_in_turn_and_from_memory() {
             let (taken, turn) = read(&mut rig, publisher.id, &publisher.left);
             publisher.left.drain(..taken);
             publisher.waits = turn == Turn::Blocked;
-            assert!(rig.hub.buffered().1 + rig.hub.waiting.held_back.bytes() <= BUFFERS);
+            assert!(rig.hub.buffered().1 + rig.hub.held.bytes_for_consumers() <= BUFFERS);
         }
         // The subscriber takes a few in each round.
         arrived.extend(rig.take(subscriber));

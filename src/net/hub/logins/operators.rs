@@ -1,8 +1,8 @@
 //! Logins of operators to the web UI. They have no connection here, but pass the same checks and rate limit
 //! as clients.
 //!
-//! [`Hub::check_operator`] returns a number, and [`Hub::take_verdict`] later returns its verdict, once.
-//! [`Hub::forget_operator`] cancels the login. Bound: [`OPERATOR_LOGINS_MAX`].
+//! [`Logins::check_operator`] returns a number, and [`Logins::take_verdict`] later returns its verdict, once.
+//! [`Logins::forget_operator`] cancels the login. Bound: [`OPERATOR_LOGINS_MAX`].
 
 use std::collections::HashMap;
 
@@ -11,10 +11,10 @@ use tidegate_access::roles::Operators;
 use tidegate_access::{Denied, Login};
 use tidegate_model::time::Mono;
 
-use super::Hub;
+use super::Logins;
 
 /// Concurrent logins of operators.
-pub const OPERATOR_LOGINS_MAX: usize = 16;
+const OPERATOR_LOGINS_MAX: usize = 16;
 /// The low half of an operator's number. No connection has this slot index.
 const NO_SLOT: u64 = u32::MAX as u64;
 
@@ -34,40 +34,40 @@ impl OperatorLogins {
     }
 }
 
-impl Hub {
+impl Logins {
     /// The current roles, users and groups.
     #[must_use]
     pub fn operators(&self) -> Operators {
-        self.logins.operators.clone()
+        self.operators.clone()
     }
 
     /// Starts an operator's login. The driver then runs login jobs, as for clients.
     pub fn check_operator(&mut self, login: Login, now: Mono) -> u64 {
-        let operator_logins = &mut self.logins.operator_logins;
+        let operator_logins = &mut self.operator_logins;
         operator_logins.asked = operator_logins.asked.wrapping_add(1);
         let number = u64::from(operator_logins.asked) << 32 | NO_SLOT;
         let verdict = match operator_logins.verdicts.len() {
             OPERATOR_LOGINS_MAX.. => Some(Err(Denied::Busy)),
-            _ => match self.logins.gate.begin_operator(number, login, now) {
+            _ => match self.gate.begin_operator(number, login, now) {
                 Begin::Done(verdict) => Some(verdict),
                 Begin::Wait => None,
             },
         };
-        self.logins.operator_logins.verdicts.insert(number, verdict);
+        self.operator_logins.verdicts.insert(number, verdict);
         number
     }
 
     /// Takes the verdict, if there is one yet.
     pub fn take_verdict(&mut self, number: u64) -> Option<Verdict> {
-        let verdict = self.logins.operator_logins.verdicts.get_mut(&number)?.take()?;
-        self.logins.operator_logins.verdicts.remove(&number);
+        let verdict = self.operator_logins.verdicts.get_mut(&number)?.take()?;
+        self.operator_logins.verdicts.remove(&number);
         Some(verdict)
     }
 
     /// Cancels an operator's login.
     pub fn forget_operator(&mut self, number: u64) {
-        if self.logins.operator_logins.verdicts.remove(&number).is_some() {
-            self.logins.gate.forget(number);
+        if self.operator_logins.verdicts.remove(&number).is_some() {
+            self.gate.forget(number);
         }
     }
 }

@@ -155,7 +155,7 @@ impl World {
             assert!(dirty == id || sent.is_empty(), "{dirty:?} hears of what another one did");
             read.extend(sent);
         }
-        let over = self.hub.key(id).is_none_or(|key| self.hub.slots[key].ending);
+        let over = self.hub.is_ending(id);
         (said(&read), over)
     }
 
@@ -314,13 +314,9 @@ fn whatever_clients_say_in_an_exchange_leads_to_what_it_may_lead_to() {
     let mut world = World::new(seed);
     for _ in 0..steps {
         world.step();
-        assert!(
-            world.hub.logins.reauthentications.len() <= 2 * super::REAUTHENTICATIONS_MIN,
-            "renewals are listed without end"
-        );
+        assert!(world.hub.logins.counts()[3] <= 128, "re-authentications are listed without end");
     }
     let clients = std::mem::take(&mut world.clients);
     clients.into_values().for_each(|(id, _)| world.hub.closed(id, world.now()));
-    assert_eq!(world.hub.logins.gate.challenged(), 0, "challenges are left over");
-    assert!(world.hub.logins.waiting.is_empty() && world.hub.logins.last_messages.is_empty());
+    assert_eq!(world.hub.logins.counts()[..3], [0; 3], "logins are left over");
 }

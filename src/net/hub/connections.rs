@@ -1,0 +1,222 @@
+//! The table of connections.
+//!
+//! A [`ConnId`] is a serial number and a key of the table, so an identifier that is out of date finds
+//! nothing. Bound: `connections_max`, plus ports and the branches of STOMP connections.
+
+use std::cell::Cell;
+use std::net::IpAddr;
+use std::ops::{Index, IndexMut};
+
+use slab::Slab;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::time::{Mono, Wall};
+
+use super::outboxes::Marks;
+use super::peer::Peer;
+use super::read_buffers::Input;
+use super::read_order::Admission;
+use super::senders::{self, Sent};
+use crate::origin::Origin;
+use crate::outbox::Outbox;
+
+/// One connection. `input`, `admission` and `marks` are private to their parts.
+#[derive(Debug)]
+pub struct Slot {
+    pub(super) id: ConnId,
+    pub(super) peer: Peer,
+    /// `None`: a bridge or a branch.
+    pub(super) origin: Option<Origin>,
+    /// When its login was accepted.
+    pub(super) logged_in: Wall,
+    pub(super) input: Input,
+    pub(super) admission: Admission,
+    pub(super) outbox: Outbox,
+    pub(super) marks: Marks,
+    /// Its current deadline. Other entries for it in the list of deadlines are stale.
+    pub(super) deadline: Mono,
+    /// Its next packet waits for the reply to an earlier one.
+    pub(super) blocked: bool,
+    /// Its last command waits for room or for a consumer, or it is paused.
+    pub(super) held: bool,
+    /// The broker knows it and has not been told of its end.
+    pub(super) attached: bool,
+    /// Its input is ignored; it closes when its outbox is empty.
+    pub(super) ending: bool,
+    pub(super) sent: Cell<Sent>,
+}
+
+impl Slot {
+    /// Whether the connection must not be read now.
+    pub(super) fn must_wait(&self) -> bool {
+        self.blocked || self.is_unread()
+    }
+
+    /// Whether its packets may be waiting unread in its socket.
+    pub(super) fn is_unread(&self) -> bool {
+        self.held
+            || self.marks.stops_reading()
+            || self.input.awaits_reservation()
+            || self.admission.is_queued()
+    }
+
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.origin.as_ref()?.peer.ip()
+    }
+}
+
+/// The parameters of a client's connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionDetails {
+    /// The version of its protocol, such as `3.1.1`.
+    pub version: String,
+    /// Its MQTT keep-alive or the interval of its STOMP heart-beats, in milliseconds; 0: none.
+    pub keep_alive_millis: u32,
+    /// Which of the configured listeners accepted it, counted from 0.
+    pub listener: u16,
+    /// When its login was accepted.
+    pub since: Wall,
+}
+
+/// All connections. A question about one that is closed is answered with `None`.
+#[derive(Debug, Default)]
+pub struct Connections {
+    slots: Slab<Slot>,
+    opened: u32,
+    /// Connections that may be read again, until the driver takes them.
+    unblocked: Vec<ConnId>,
+    /// When the rates were last computed.
+    sampled: Cell<Mono>,
+}
+
+impl Connections {
+    /// Where a connection comes from; `None` for a bridge.
+    pub fn origin(&self, id: ConnId) -> Option<&Origin> {
+        self.get(id)?.origin.as_ref()
+    }
+
+    /// A connection's protocol; `None` for a bridge.
+    pub fn protocol(&self, id: ConnId) -> Option<Protocol> {
+        self.get(id)?.peer.protocol()
+    }
+
+    /// What a client has negotiated. For a branch, what its STOMP connection has.
+    pub fn details(&self, id: ConnId) -> Option<ConnectionDetails> {
+        let slot = self.get(self.carrier(id))?;
+        let (version, keep_alive_millis) = slot.peer.negotiated()?;
+        let listener = slot.origin.as_ref()?.listener;
+        Some(ConnectionDetails { version, keep_alive_millis, listener, since: slot.logged_in })
+    }
+
+    /// The connection's last command waits, or it is paused.
+    pub fn is_held(&self, id: ConnId) -> bool {
+        self.get(id).is_some_and(|slot| slot.held)
+    }
+
+    /// Computes the rates since the previous sample, or since the start.
+    pub fn sample_rates(&self, now: Mono) {
+        senders::sample(self.slots.iter().map(|(_, slot)| &slot.sent), &self.sampled, now);
+    }
+
+    /// The rates of a connection.
+    pub fn sent_by(&self, id: ConnId) -> Option<Sent> {
+        self.get(id).map(|slot| slot.sent.get())
+    }
+
+    /// The `most` connections with the highest message rates.
+    pub fn top_senders(&self, most: usize) -> Vec<(ConnId, Sent)> {
+        senders::top(self.slots.iter().map(|(_, slot)| (slot.id, slot.sent.get())), most)
+    }
+
+    pub(super) fn add(&mut self, peer: Peer, origin: Option<Origin>) -> ConnId {
+        self.opened = self.opened.wrapping_add(1);
+        let entry = self.slots.vacant_entry();
+        let id = ConnId(u64::from(self.opened) << 32 | entry.key() as u64);
+        entry.insert(Slot {
+            id,
+            peer,
+            origin,
+            logged_in: Wall(0),
+            input: Input::default(),
+            admission: Admission::default(),
+            outbox: Outbox::default(),
+            marks: Marks::default(),
+            deadline: Mono(0),
+            blocked: false,
+            held: false,
+            attached: false,
+            ending: false,
+            sent: Cell::default(),
+        });
+        id
+    }
+
+    pub(super) fn remove(&mut self, id: ConnId) -> Option<Slot> {
+        self.key(id).map(|key| self.slots.remove(key))
+    }
+
+    #[inline]
+    pub(super) fn count(&self) -> usize {
+        self.slots.len()
+    }
+
+    #[inline]
+    pub(super) fn key(&self, id: ConnId) -> Option<usize> {
+        self.get(id).map(|_| index(id))
+    }
+
+    #[inline]
+    pub(super) fn get(&self, id: ConnId) -> Option<&Slot> {
+        self.slots.get(index(id)).filter(|slot| slot.id == id)
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut Slot> {
+        self.slots.get_mut(index(id)).filter(|slot| slot.id == id)
+    }
+
+    /// The connection that carries `id`: the parent of a branch, else `id` itself.
+    pub(super) fn carrier(&self, id: ConnId) -> ConnId {
+        self.get(id).and_then(|slot| slot.peer.parent()).map_or(id, |(parent, _)| parent)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Slot)> {
+        self.slots.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Slot> {
+        self.slots.iter_mut().map(|(_, slot)| slot)
+    }
+
+    /// Tells the driver to read the connection again.
+    pub(super) fn unblock(&mut self, id: ConnId) {
+        self.unblocked.push(id);
+    }
+
+    #[inline]
+    pub(super) fn take_unblocked(&mut self) -> impl Iterator<Item = ConnId> + '_ {
+        self.unblocked.drain(..)
+    }
+}
+
+impl Index<usize> for Connections {
+    type Output = Slot;
+
+    #[inline]
+    fn index(&self, key: usize) -> &Slot {
+        &self.slots[key]
+    }
+}
+
+impl IndexMut<usize> for Connections {
+    #[inline]
+    fn index_mut(&mut self, key: usize) -> &mut Slot {
+        &mut self.slots[key]
+    }
+}
+
+/// The key in an identifier.
+#[inline]
+pub(super) fn index(id: ConnId) -> usize {
+    (id.0 & u64::from(u32::MAX)) as usize
+}

@@ -1,0 +1,260 @@
+//! Commands that cannot run yet. Their connections are not read until they have.
+//!
+//! A command waits for *room* (in a queue, on the disk or in the store's queue), at most for
+//! `publisher_wait`; or for a *consumer* whose queue exceeds its share of memory, until the broker releases
+//! it.
+//!
+//! Invariants: a connection has at most one command here. Those that wait for room stand first, in the order
+//! of their timeouts; the others follow in order of arrival. Bound: [`HeldCommands::fits`].
+
+use std::collections::VecDeque;
+
+use tidegate_broker::NotNow;
+use tidegate_broker::queue::flow_control::Wait;
+use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_model::time::Mono;
+
+/// The commands of each reason may take this fraction of the read buffers.
+const HELD_SHARE: u64 = 2;
+
+/// What a command waits for.
+#[derive(Debug)]
+pub(super) enum Reason {
+    Room { until: Mono },
+    Consumer(Wait),
+}
+
+#[derive(Debug)]
+struct Held {
+    id: ConnId,
+    command: Box<ClientCommand>,
+    bytes: u64,
+    reason: Reason,
+}
+
+/// The held commands. A position is valid until the next change.
+#[derive(Debug, Default)]
+pub(super) struct HeldCommands {
+    list: VecDeque<Held>,
+    /// How many wait for room.
+    for_room: usize,
+    bytes_for_room: u64,
+    bytes_for_consumers: u64,
+    buffers_bytes_max: u64,
+    /// The broker's count of room made, when the last round of retries began.
+    room_seen: u64,
+    /// Of that round, so many from the position `next` on are still to be retried.
+    untried: usize,
+    next: usize,
+    /// The broker's count of consumers' progress, when all their commands were last looked at.
+    progress_seen: u64,
+    /// Some of those are still to be looked at.
+    has_more: bool,
+}
+
+impl HeldCommands {
+    pub(super) fn new(buffers_bytes_max: u64) -> Self {
+        Self { buffers_bytes_max, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    pub(super) fn for_room(&self) -> usize {
+        self.for_room
+    }
+
+    pub(super) fn for_consumers(&self) -> usize {
+        self.list.len() - self.for_room
+    }
+
+    pub(super) fn bytes_for_consumers(&self) -> u64 {
+        self.bytes_for_consumers
+    }
+
+    /// Whether one more command of `bytes` may wait, beside `buffered` bytes in read buffers.
+    pub(super) fn fits(&self, reason: &Reason, bytes: u64, buffered: u64) -> bool {
+        let (own, other) = match reason {
+            Reason::Room { .. } => (self.bytes_for_room + bytes, 0),
+            Reason::Consumer(_) => (self.bytes_for_consumers + bytes, self.bytes_for_room),
+        };
+        own <= self.buffers_bytes_max / HELD_SHARE && buffered + other + own <= self.buffers_bytes_max
+    }
+
+    /// `room_made` is the broker's count now.
+    pub(super) fn add(
+        &mut self,
+        id: ConnId,
+        command: Box<ClientCommand>,
+        bytes: u64,
+        reason: Reason,
+        room_made: u64,
+    ) {
+        let mut at = self.list.len();
+        if let Reason::Room { .. } = reason {
+            if self.for_room == 0 {
+                self.room_seen = room_made;
+            }
+            at = self.for_room;
+            self.for_room += 1;
+        }
+        self.list.insert(at, Held { id, command, bytes, reason });
+        *self.bytes_of(at) += bytes;
+    }
+
+    fn bytes_of(&mut self, at: usize) -> &mut u64 {
+        if at < self.for_room { &mut self.bytes_for_room } else { &mut self.bytes_for_consumers }
+    }
+
+    /// Takes a command out for a retry. Its place is kept until [`put_back`](Self::put_back) or
+    /// [`give_up_place`](Self::give_up_place).
+    pub(super) fn take(&mut self, at: usize) -> (ConnId, ClientCommand) {
+        *self.bytes_of(at) -= self.list[at].bytes;
+        let held = &mut self.list[at];
+        (held.id, std::mem::replace(&mut *held.command, ClientCommand::Lost))
+    }
+
+    /// The command must wait again. It keeps its place if the reason is the same; else it is returned.
+    pub(super) fn put_back(&mut self, at: usize, later: NotNow) -> Option<NotNow> {
+        let held = &mut self.list[at];
+        match (&mut held.reason, &later.consumer) {
+            (Reason::Room { .. }, None) => self.next = at + 1,
+            (Reason::Consumer(wait), Some(new)) => *wait = wait.renewed(new),
+            _ => {
+                self.give_up_place(at);
+                return Some(later);
+            }
+        }
+        held.command = later.command;
+        *self.bytes_of(at) += self.list[at].bytes;
+        None
+    }
+
+    /// The command that was taken waits no longer.
+    pub(super) fn give_up_place(&mut self, at: usize) {
+        self.list.remove(at);
+        if at < self.for_room {
+            self.for_room -= 1;
+            self.next -= usize::from(at < self.next);
+            self.untried = self.untried.min(self.for_room);
+        }
+    }
+
+    /// Discards the command of a connection that ends.
+    pub(super) fn forget(&mut self, id: ConnId) {
+        if let Some(at) = self.list.iter().position(|held| held.id == id) {
+            self.take(at);
+            self.give_up_place(at);
+        }
+    }
+
+    /// A turn has ended before all that may go on were retried.
+    pub(super) fn has_untried(&self) -> bool {
+        self.untried > 0 || self.has_more
+    }
+
+    /// When the wait of the first command, at position 0, times out.
+    pub(super) fn next_timeout(&self) -> Option<Mono> {
+        match self.list.front()?.reason {
+            Reason::Room { until } => Some(until),
+            Reason::Consumer(_) => None,
+        }
+    }
+
+    pub(super) fn retry_all_for_room(&mut self) {
+        self.untried = self.for_room;
+    }
+
+    /// Begins a new round of retries if the broker has made room since the last one.
+    pub(super) fn note_room(&mut self, room_made: u64) {
+        if std::mem::replace(&mut self.room_seen, room_made) != room_made {
+            self.retry_all_for_room();
+        }
+    }
+
+    pub(super) fn has_untried_for_room(&self) -> bool {
+        self.untried > 0
+    }
+
+    /// The position of the round's next command. The round goes on where the last one stopped.
+    pub(super) fn next_for_room(&mut self) -> usize {
+        self.untried -= 1;
+        if self.next >= self.for_room {
+            self.next = 0;
+        }
+        self.next
+    }
+
+    /// Whether the commands that wait for consumers are to be looked at now.
+    pub(super) fn note_progress(&mut self, progress: u64) -> bool {
+        let has_moved = std::mem::replace(&mut self.progress_seen, progress) != progress;
+        std::mem::take(&mut self.has_more) || has_moved
+    }
+
+    /// They are to be looked at again in the next turn.
+    pub(super) fn postpone(&mut self) {
+        self.has_more = true;
+    }
+
+    /// The `nth` command that waits for a consumer: its position, connection and wait.
+    pub(super) fn for_consumer(&self, nth: usize) -> Option<(usize, ConnId, &Wait)> {
+        let at = self.for_room + nth;
+        match self.list.get(at)? {
+            Held { id, reason: Reason::Consumer(wait), .. } => Some((at, *id, wait)),
+            Held { reason: Reason::Room { .. }, .. } => None,
+        }
+    }
+}
+
+/// The memory of a command while it is held.
+pub(super) fn memory(command: &ClientCommand) -> u64 {
+    match command {
+        ClientCommand::Publish(request) => request.message.memory() as u64,
+        // A commit's messages are counted where they are.
+        _ => size_of::<ClientCommand>() as u64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Connections 1 to 3 wait for room, with 10 bytes each, until the time of their number.
+    fn three() -> HeldCommands {
+        let mut held = HeldCommands::new(80);
+        for id in 1..=3 {
+            held.add(ConnId(id), Box::new(ClientCommand::Lost), 10, Reason::Room { until: Mono(id) }, 0);
+        }
+        held
+    }
+
+    /// Retries the next command, which finds no room.
+    fn retry(held: &mut HeldCommands) -> u64 {
+        let at = held.next_for_room();
+        let (id, command) = held.take(at);
+        assert!(held.put_back(at, NotNow { command: Box::new(command), consumer: None }).is_none());
+        id.0
+    }
+
+    #[test]
+    fn a_new_round_goes_on_where_the_last_one_stopped() {
+        let mut held = three();
+        held.note_room(0);
+        assert!(!held.has_untried());
+        held.note_room(1);
+        assert_eq!(retry(&mut held), 1);
+        held.note_room(2);
+        assert_eq!([(); 3].map(|()| retry(&mut held)), [2, 3, 1]);
+        assert!(!held.has_untried());
+    }
+
+    #[test]
+    fn a_connection_that_ends_frees_its_memory_and_its_timeout() {
+        let (mut held, room) = (three(), Reason::Room { until: Mono(9) });
+        assert!(held.fits(&room, 10, 0) && !held.fits(&room, 20, 0) && !held.fits(&room, 10, 41));
+        held.forget(ConnId(1));
+        assert!(held.fits(&room, 20, 0));
+        assert_eq!((held.for_room(), held.next_timeout()), (2, Some(Mono(2))));
+    }
+}

@@ -1,0 +1,370 @@
+//! From a read to commands: packets are put together, decoded, and handed to the broker.
+
+use bytes::Bytes;
+use tidegate_broker::{Handled, NotNow};
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, PublishOutcome};
+use tidegate_model::time::Now;
+
+use super::Hub;
+use super::read_order::Sender;
+use crate::adapter::{Credentials, Step};
+
+/// Packets from this size on are handed on as they lie in the buffer that they were received into.
+const SHARED_PACKET_BYTES_MIN: usize = 8 << 10;
+
+/// What the reader of a connection does after a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    /// Read on.
+    Continue,
+    /// This turn has filled an outbox above its high mark; let it drain first.
+    Congested,
+    /// It waits for a reply, for a reservation, or for its outbox to drain. Read again when
+    /// [`Hub::take_unblocked`] names it.
+    Blocked,
+    /// The connection ends; read no more.
+    End,
+}
+
+/// The result of executing a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Executed {
+    /// The next command may follow.
+    Continue,
+    /// It is held, and all that follows it waits.
+    Waits,
+    /// The connection has ended.
+    Ended,
+}
+
+impl Hub {
+    /// Whether the connection must not be read until [`take_unblocked`](Self::take_unblocked) names it.
+    pub fn is_blocked(&self, id: ConnId) -> bool {
+        self.slots.get(id).is_some_and(|slot| slot.must_wait() && !slot.ending)
+    }
+
+    /// Connections that may be read again after [`Turn::Blocked`].
+    #[inline]
+    pub fn take_unblocked(&mut self) -> impl Iterator<Item = ConnId> + '_ {
+        self.slots.take_unblocked()
+    }
+
+    /// Whether the connection must wait its turn to be read. [`take_unblocked`](Self::take_unblocked) names
+    /// it when that comes.
+    #[inline]
+    pub fn queues_up(&mut self, id: ConnId, now: impl FnOnce() -> Now) -> bool {
+        let kept = self.small_packet_bytes();
+        self.read_order.is_needed(kept)
+            && self.slots.get_mut(id).is_some_and(|slot| {
+                let now = now().mono;
+                let sender = Sender {
+                    owes_acknowledgements: self.broker.owes_acknowledgements(id),
+                    is_busy: self.busy.contains(id, now),
+                    others_are_held: self.held.for_consumers() > 0,
+                };
+                self.read_order.queue(slot, sender, kept, now)
+            })
+    }
+
+    /// Memory of buffered packets without a reservation, and of commands that wait for consumers.
+    #[inline]
+    pub(super) fn small_packet_bytes(&self) -> u64 {
+        self.buffers.unreserved_bytes() + self.held.bytes_for_consumers()
+    }
+
+    /// How much one read of the connection may bring.
+    #[inline]
+    pub fn read_bytes_max(&self, id: ConnId) -> usize {
+        let is_coarse = self.slots.get(id).is_some_and(|slot| slot.input.is_coarse());
+        self.read_order.read_bytes_max(is_coarse, self.small_packet_bytes())
+    }
+
+    /// How many bytes the connection may deliver in one turn.
+    #[inline]
+    pub fn turn_bytes_max(&self, id: ConnId) -> usize {
+        self.read_bytes_max(id) * self.slots.get(id).map_or(1, |slot| slot.input.reads_per_turn())
+    }
+
+    /// Notes that the connection was read, also if that brought nothing.
+    #[inline]
+    pub fn was_read(&mut self, id: ConnId) {
+        self.read_order.note_read(&mut self.slots, id);
+    }
+
+    /// Handles the bytes of one read.
+    pub fn received(&mut self, id: ConnId, input: &[u8], now: Now) -> Turn {
+        self.receive(id, input.len(), now, |hub, key| hub.handle_input(key, input, now))
+    }
+
+    /// Lends the buffer of the connection's large packet, with the number of missing bytes. It must come back
+    /// through [`received_in_place`](Self::received_in_place) or [`return_buffer`](Self::return_buffer)
+    /// before any other call.
+    #[inline]
+    pub fn lend_buffer(&mut self, id: ConnId) -> Option<(Vec<u8>, usize)> {
+        let key = self.slots.key(id).filter(|key| self.slots[*key].input.is_read_in_place())?;
+        let has_small_room = !self.read_order.is_needed(self.small_packet_bytes());
+        self.buffers.lend(&mut self.slots[key], has_small_room)
+    }
+
+    /// Nothing was read into the buffer.
+    pub fn return_buffer(&mut self, id: ConnId, buffer: Vec<u8>) {
+        self.was_read(id);
+        self.buffers.take_back(self.slots.get_mut(id), buffer);
+    }
+
+    /// One read has put `bytes` more into the buffer.
+    pub fn received_in_place(&mut self, id: ConnId, buffer: Vec<u8>, bytes: usize, now: Now) -> Turn {
+        self.return_buffer(id, buffer);
+        self.receive(id, bytes, now, |hub, key| {
+            hub.buffers.note_read_in_place(&mut hub.slots[key], now.mono);
+            if hub.slots[key].input.missing() == 0 {
+                hub.feed_partial(key, now);
+            }
+        })
+    }
+
+    /// A port's command. None is to follow while the broker
+    /// [is saturated](tidegate_broker::Broker::is_saturated).
+    pub fn command(&mut self, id: ConnId, command: ClientCommand, now: Now) {
+        let Some(slot) = self.slots.get_mut(id).filter(|slot| !slot.ending) else { return };
+        slot.ending = matches!(command, ClientCommand::Lost | ClientCommand::Disconnect { .. });
+        slot.attached = !slot.ending;
+        self.broker.handle(id, command, now);
+        if slot.ending {
+            self.outboxes.mark_dirty(slot);
+        }
+        self.bound_effects(now);
+    }
+
+    /// One turn.
+    #[inline]
+    fn receive(
+        &mut self,
+        id: ConnId,
+        bytes: usize,
+        now: Now,
+        handle_input: impl FnOnce(&mut Self, usize),
+    ) -> Turn {
+        let Some(key) = self.slots.key(id) else { return Turn::End };
+        self.traffic.bytes_in += bytes as u64;
+        self.outboxes.begin_turn();
+        self.was_read(id);
+        let slot = &mut self.slots[key];
+        if slot.ending {
+            return Turn::End;
+        }
+        if slot.attached {
+            slot.admission.note_input();
+        }
+        self.busy.note_read(id, bytes, now.mono);
+        slot.peer.heard(now);
+        let (packets, received) = (self.packets, self.traffic.received());
+        handle_input(self, key);
+        let slot = &mut self.slots[key];
+        slot.sent.get_mut().note_read(received, self.traffic.received(), now.mono);
+        slot.input.note_read(bytes, self.packets - packets);
+        self.deadlines.follow_peer(&mut self.slots, key);
+        self.note_misbehavior(key, now);
+        self.buffers.update_reservation(&mut self.slots, key, &mut self.traffic, now.mono);
+        while let Some(largest) = self.buffers.over_limit(&self.slots) {
+            self.close_for_read_buffers(largest, now);
+        }
+        self.finish_turn(now);
+        let connections = self.slots.count();
+        let Some(slot) = self.slots.get_mut(id) else { return Turn::End };
+        self.outboxes.stop_reading_if_full(slot, connections);
+        match slot {
+            _ if slot.ending => Turn::End,
+            _ if slot.must_wait() => Turn::Blocked,
+            _ if self.outboxes.turn_is_congested() => Turn::Congested,
+            _ => Turn::Continue,
+        }
+    }
+
+    /// Completes the packet that has begun, then handles what follows it.
+    fn handle_input(&mut self, key: usize, mut input: &[u8], now: Now) {
+        while !input.is_empty() {
+            let slot = &mut self.slots[key];
+            if slot.ending {
+                return;
+            }
+            if slot.blocked || slot.held {
+                return self.buffers.append(&mut slot.input, input);
+            }
+            if slot.input.bytes().is_empty() {
+                let used = self.feed(key, input, None, now);
+                return self.buffers.keep(&mut self.slots[key], &input[used..], now.mono);
+            }
+            let mut missing = slot.input.missing().max(1);
+            if !slot.peer.lacks_exactly(missing) {
+                missing = input.len();
+            }
+            let (part, rest) = input.split_at(missing.min(input.len()));
+            input = rest;
+            self.buffers.append(&mut slot.input, part);
+            if slot.input.missing() == 0 {
+                self.feed_partial(key, now);
+            }
+        }
+    }
+
+    /// Handles the buffered packets. A large one shares its buffer with the message, unless the buffer is
+    /// much longer: only the message's length is accounted.
+    pub(super) fn feed_partial(&mut self, key: usize, now: Now) {
+        let (kept, need) = self.buffers.take(&mut self.slots[key].input);
+        let fits = kept.capacity() - kept.len() <= kept.len() / 8;
+        let unused = if kept.len() < SHARED_PACKET_BYTES_MIN || !fits {
+            match self.feed(key, &kept, None, now) {
+                0 => kept,
+                used => {
+                    self.buffers.keep(&mut self.slots[key], &kept[used..], now.mono);
+                    return self.buffers.keep_spare(kept);
+                }
+            }
+        } else {
+            let shared = Bytes::from(kept);
+            match self.feed(key, &shared, Some(&shared), now) {
+                0 => shared.into(),
+                used => {
+                    if need > 0 || used < shared.len() {
+                        self.slots[key].input.note_packet(need);
+                    }
+                    return self.buffers.keep(&mut self.slots[key], &shared[used..], now.mono);
+                }
+            }
+        };
+        self.buffers.put_back(&mut self.slots[key].input, unused);
+    }
+
+    /// Handles every whole packet at the front of `bytes`; says how many bytes that were.
+    /// `shared` is the buffer that holds them, if messages may share it.
+    fn feed(&mut self, key: usize, bytes: &[u8], shared: Option<&Bytes>, now: Now) -> usize {
+        let mut at = 0;
+        loop {
+            let slot = &mut self.slots[key];
+            if slot.ending {
+                // The login was refused; what follows it is ignored.
+                return bytes.len();
+            }
+            if self.broker.is_saturated() && at < bytes.len() {
+                self.pause(key);
+                return at;
+            }
+            self.packets += 1;
+            let (calendar, answers) = (self.broker.calendar(), self.outboxes.answers());
+            let step = slot.peer.next(&bytes[at..], shared, now, calendar, answers, &mut self.traffic);
+            let Some(step) = step else { return bytes.len() };
+            self.outboxes.send_answers(slot);
+            match step {
+                Step::Command { used, command: ClientCommand::Connect(request) } => {
+                    at += used;
+                    self.log_in(key, Credentials::default(), request, now);
+                }
+                Step::Login { used, credentials, request } => {
+                    at += used;
+                    self.log_in(key, credentials, request, now);
+                }
+                Step::Command { used, command } => {
+                    at += used;
+                    match self.execute(key, command, now) {
+                        Executed::Continue => self.bound_effects(now),
+                        Executed::Ended => return bytes.len(),
+                        Executed::Waits => {
+                            self.slots[key].input.expect(0);
+                            return at;
+                        }
+                    }
+                }
+                Step::Branch { used, branch, command } => {
+                    at += used;
+                    self.branch_command(key, branch, command, now);
+                }
+                Step::Authenticate { used, begins, message } => {
+                    at += used;
+                    self.authentication_message(key, begins, message, now);
+                }
+                Step::Answered { used } => at += used,
+                Step::Incomplete { need } => {
+                    slot.input.expect(need);
+                    return at;
+                }
+                Step::Blocked => {
+                    slot.blocked = true;
+                    slot.input.expect(0);
+                    return at;
+                }
+                Step::End => {
+                    self.note_misbehavior(key, now);
+                    self.end_as_lost(key, now);
+                    return bytes.len();
+                }
+            }
+            if self.broker.take_over_mark().is_some_and(|cause| self.pause_for_answers(key, cause)) {
+                return at;
+            }
+        }
+    }
+
+    /// Hands a client's command to the broker, or holds it.
+    fn execute(&mut self, key: usize, command: ClientCommand, now: Now) -> Executed {
+        let slot = &mut self.slots[key];
+        let last = matches!(command, ClientCommand::Disconnect { .. });
+        slot.attached = !last;
+        slot.ending = last;
+        match self.carry_out(key, command, true, now) {
+            Ok(_) if last => {
+                self.await_last_bytes(key, now);
+                Executed::Ended
+            }
+            Ok(executed) => executed,
+            Err(later) => self.hold(key, later, now),
+        }
+    }
+
+    /// The broker carries out a command. `Err`: its client is to wait.
+    #[inline(always)]
+    pub(super) fn carry_out(
+        &mut self,
+        key: usize,
+        command: ClientCommand,
+        may_wait: bool,
+        now: Now,
+    ) -> Result<Executed, NotNow> {
+        if self.store_is_behind && may_wait && self.waits_for_store(&command) {
+            return Err(NotNow { command: Box::new(command), consumer: None });
+        }
+        let slot = &self.slots[key];
+        let (id, always_waits) = (slot.id, slot.peer.always_waits());
+        let closes = slot.peer.closes_to_refuse(&command);
+        let handled = if may_wait {
+            self.broker.handle_or_wait(id, command, always_waits, now)
+        } else {
+            self.broker.handle(id, command, now)
+        };
+        match handled {
+            Handled::NotNow(later) => return Err(later),
+            Handled::Refused(refusal) if always_waits => self.refuse(key, &refusal, now),
+            Handled::Refused(refusal) if closes && is_quota_refusal(&refusal) => {
+                // Later messages must not overtake the one that the client will resend.
+                self.end_as_lost(key, now);
+                return Ok(Executed::Ended);
+            }
+            Handled::Refused(_) | Handled::Done => {}
+        }
+        Ok(Executed::Continue)
+    }
+
+    /// Records the client's mistake, if the adapter has found one.
+    #[inline]
+    pub(super) fn note_misbehavior(&mut self, key: usize, now: Now) {
+        let slot = &mut self.slots[key];
+        if let Some(mistake) = slot.peer.take_misbehavior() {
+            self.rejections.note_peer(slot, &self.broker, mistake.cause, &mistake.detail, now);
+        }
+    }
+}
+
+/// A queue or the disk was full.
+fn is_quota_refusal(refusal: &ClientEvent) -> bool {
+    matches!(refusal, ClientEvent::Published { outcome: PublishOutcome::QuotaExceeded, .. })
+}

@@ -1,0 +1,130 @@
+//! From a client's credentials to a session or a refusal: the hub asks [`Logins`](super::Logins), and acts on
+//! its answer.
+
+use tidegate_access::Denied;
+use tidegate_access::logins::{Done, Job};
+use tidegate_access::policy::Access;
+use tidegate_model::api::{ClientEvent, CloseReason, ConnectRequest, Refusal};
+use tidegate_model::refusals::Who;
+use tidegate_model::time::Now;
+
+use super::Hub;
+use super::logins::{Decision, Progress};
+use crate::adapter::Credentials;
+
+impl Hub {
+    /// Applies new access settings, and ends connections whose login is no longer valid.
+    pub fn set_access(&mut self, access: Access, now: Now) {
+        self.rejections.set_password_file(access.password_file.clone());
+        let clients = self.broker.logins().filter_map(|(id, who)| Some((id, self.slots.origin(id)?, who)));
+        let (rules, invalid) = self.logins.set_access(access, clients);
+        self.broker.set_access_and_end(rules, &invalid, now);
+        self.finish_turn(now);
+    }
+
+    pub(super) fn log_in(
+        &mut self,
+        key: usize,
+        credentials: Credentials,
+        request: Box<ConnectRequest>,
+        now: Now,
+    ) {
+        let progress = self.logins.begin(&self.slots[key], credentials, request, now.mono);
+        self.advance_login(key, progress, now);
+    }
+
+    /// The client has sent a message of an extended authentication. `begins`: it starts a re-authentication.
+    pub(super) fn authentication_message(&mut self, key: usize, begins: bool, message: Box<[u8]>, now: Now) {
+        let slot = &self.slots[key];
+        let progress = if begins {
+            let user = self.broker.identity(slot.id).user;
+            self.logins.reauthenticate(slot, user, message, self.slots.count(), now.mono)
+        } else {
+            self.logins.respond(slot.id, &message, now.mono)
+        };
+        self.advance_login(key, progress, now);
+    }
+
+    /// The next login to check on another thread, if one more job may run. Logins that need no check any more
+    /// are completed at once.
+    pub fn next_login_job(&mut self, now: Now) -> Option<Job> {
+        let (job, decisions) = self.logins.next_job(now.mono);
+        decisions.into_iter().for_each(|decision| self.decide(decision, now));
+        self.finish_turn(now);
+        job
+    }
+
+    /// A job has ended.
+    pub fn login_done(&mut self, done: Done, now: Now) {
+        if let Some(decision) = self.logins.finish_job(done, now.mono) {
+            self.decide(decision, now);
+            self.finish_turn(now);
+        }
+    }
+
+    fn advance_login(&mut self, key: usize, progress: Progress, now: Now) {
+        let slot = &mut self.slots[key];
+        match progress {
+            Progress::Waits => {}
+            Progress::Decided(decision) => self.decide(decision, now),
+            Progress::Send { message, is_last } => {
+                self.traffic.packets_out += 1;
+                let fits = slot.peer.authenticate(&message, is_last, self.outboxes.answers());
+                self.outboxes.send_answers(slot);
+                if !fits {
+                    // Its Maximum Packet Size is too small.
+                    self.end_as_lost(key, now);
+                }
+            }
+            Progress::ReauthenticationDenied(denied) => {
+                let (client, user) = (self.broker.client_id(slot.id), self.broker.identity(slot.id).user);
+                self.note_denied(key, client.as_deref().unwrap_or_default(), user.as_deref(), denied, now);
+                self.close_with(key, CloseReason::NotAuthorized, now);
+            }
+            Progress::OutOfOrder => self.close_with(key, CloseReason::ProtocolViolation, now),
+        }
+    }
+
+    fn decide(&mut self, decision: Decision, now: Now) {
+        let Decision { id, request, user, verdict } = decision;
+        let Some(key) = self.slots.key(id).filter(|key| !self.slots[*key].ending) else { return };
+        let client = &request.client_id;
+        match verdict {
+            // It may publish its earlier will, and unlike a packet it cannot be paused any more.
+            Ok(_) if self.broker.is_saturated() && self.broker.will_of(client).is_some() => {
+                self.deliver(id, ClientEvent::Refused(Refusal::Busy), now);
+            }
+            Ok(identity) => {
+                self.logins.note_accepted(id, &identity, now.mono);
+                if let Some(old) = self.broker.connection_of(client).and_then(|old| self.slots.get(old)) {
+                    self.rejections.note_takeover(client, [old.address(), self.slots[key].address()], now);
+                }
+                self.last_seen.note_login(client, now.mono);
+                self.slots[key].attached = true;
+                self.slots[key].logged_in = now.wall;
+                self.broker.connect_as(id, *request, identity, now);
+                self.bound_effects(now);
+            }
+            Err(denied) => {
+                self.note_denied(key, client, user.as_deref(), denied, now);
+                self.deliver(id, ClientEvent::Refused(refusal(denied)), now);
+            }
+        }
+    }
+
+    fn note_denied(&mut self, key: usize, client: &str, user: Option<&str>, denied: Denied, now: Now) {
+        self.traffic.denied_logins += 1;
+        let exists = user.zip(self.logins.users()).is_some_and(|(user, users)| users.find(user).is_some());
+        let who = Who { client: Some(client), user, address: self.slots[key].address() };
+        self.rejections.note_denied(who, denied, exists, now);
+    }
+}
+
+fn refusal(denied: Denied) -> Refusal {
+    match denied {
+        Denied::Anonymous | Denied::Exchange(_) | Denied::OtherUser => Refusal::NotAuthorized,
+        Denied::Method => Refusal::BadMethod,
+        Denied::Credentials | Denied::Token(_) => Refusal::BadCredentials,
+        Denied::TooManyFailures | Denied::Busy => Refusal::Busy,
+    }
+}

@@ -1,0 +1,280 @@
+//! Logins in progress: each is checked by the [`Gate`], with its connection's [`Origin`].
+//!
+//! A password that must be hashed waits for a job that the driver runs on another thread. The login timeout
+//! is suspended meanwhile, because a client that timed out would only rejoin the end of the queue. Packets
+//! behind the login wait unread.
+//!
+//! Bounds: those of the [`Gate`], which accounts for each connection's request.
+
+mod exchange;
+mod operators;
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tidegate_access::logins::{Begin, Done, Job, Verdict, address_key};
+use tidegate_access::policy::{Access, AccessRules};
+use tidegate_access::roles::Operators;
+use tidegate_access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
+use tidegate_model::api::{ConnId, ConnectRequest};
+use tidegate_model::limits::Limits;
+use tidegate_model::time::Mono;
+
+use super::connections::{Connections, Slot};
+use crate::adapter::Credentials;
+use crate::origin::Origin;
+use operators::OperatorLogins;
+
+/// What a pair of texts takes beside them.
+const PAIR_BYTES: usize = size_of::<(Box<str>, Box<str>)>();
+/// A list of deadlines is pruned above this many entries, plus two for each connection.
+const DEADLINES_MIN: usize = 64;
+
+/// A connection request that is not authenticated yet.
+#[derive(Debug)]
+struct Pending {
+    request: Box<ConnectRequest>,
+    /// The user name that it gives.
+    user: Option<Box<str>>,
+}
+
+impl Pending {
+    fn decided(self, id: ConnId, verdict: Verdict) -> Decision {
+        Decision { id, request: self.request, user: self.user, verdict }
+    }
+}
+
+/// A connection request that was accepted or denied.
+pub(super) struct Decision {
+    pub(super) id: ConnId,
+    pub(super) request: Box<ConnectRequest>,
+    pub(super) user: Option<Box<str>>,
+    pub(super) verdict: Verdict,
+}
+
+/// What follows a client's step in its login.
+pub(super) enum Progress {
+    /// Nothing yet.
+    Waits,
+    Decided(Decision),
+    /// A challenge, or the last message of a re-authentication.
+    Send {
+        message: Vec<u8>,
+        is_last: bool,
+    },
+    ReauthenticationDenied(Denied),
+    /// A response without a challenge, or a new start during an exchange.
+    OutOfOrder,
+}
+
+/// Who may log in, and the logins of clients and operators that are in progress.
+#[derive(Debug)]
+pub struct Logins {
+    gate: Gate,
+    /// For each listener, whether it takes anonymous clients.
+    anonymous: Vec<bool>,
+    /// Connection requests whose login waits for a job, or for the client's next message.
+    pending: HashMap<ConnId, Pending>,
+    /// The last messages of extended authentications that have passed, until the CONNACK takes them.
+    last_messages: HashMap<ConnId, Vec<u8>>,
+    /// Start times of re-authentications, oldest first; finished ones may still be listed.
+    reauthentications: VecDeque<(Mono, ConnId)>,
+    reauthentication_millis_max: u64,
+    /// When the tokens of connections expire; closed ones may still be listed.
+    expiries: BinaryHeap<Reverse<(Mono, ConnId)>>,
+    operator_logins: OperatorLogins,
+    operators: Operators,
+}
+
+impl Logins {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            gate: Gate::new(Policy::default(), &[0; 32]),
+            anonymous: Vec::new(),
+            pending: HashMap::new(),
+            last_messages: HashMap::new(),
+            reauthentications: VecDeque::new(),
+            reauthentication_millis_max: limits.login_millis_max.into(),
+            expiries: BinaryHeap::new(),
+            operator_logins: OperatorLogins::default(),
+            operators: Operators::default(),
+        }
+    }
+
+    /// Sets the random, secret key of the password cache. Must precede the first login.
+    pub fn set_seed(&mut self, seed: &[u8; 32]) {
+        self.gate = Gate::new(self.gate.policy().clone(), seed);
+    }
+
+    /// So many jobs may be in progress at a time; 1 at first.
+    pub fn set_threads(&mut self, threads: usize) {
+        self.gate.set_threads(threads);
+    }
+
+    /// The current users.
+    pub fn users(&self) -> Option<&Users> {
+        self.gate.policy().users.as_deref()
+    }
+
+    /// Whether logins wait for a job.
+    #[inline]
+    pub fn has_jobs(&self) -> bool {
+        self.gate.waiting() > 0
+    }
+
+    /// Takes new settings. Returns their ACL, and those of `clients` whose login is no longer valid, in order.
+    pub(super) fn set_access<'a>(
+        &mut self,
+        access: Access,
+        clients: impl Iterator<Item = (ConnId, &'a Origin, Option<&'a Identity>)>,
+    ) -> (AccessRules, Vec<ConnId>) {
+        let Access { policy, rules, anonymous, password_file, roles } = access;
+        let users = policy.users.clone();
+        self.operators = Operators { roles, users, rules: rules.rules.clone(), password_file };
+        self.anonymous = anonymous;
+        let invalid = clients.filter(|(_, origin, identity)| !self.stays_valid(origin, *identity, &policy));
+        let mut invalid: Vec<ConnId> = invalid.map(|(id, ..)| id).collect();
+        invalid.sort_unstable();
+        self.gate.set_policy(policy);
+        (rules, invalid)
+    }
+
+    fn stays_valid(&self, origin: &Origin, identity: Option<&Identity>, new: &Policy) -> bool {
+        let old = self.gate.policy();
+        let stored = |policy: &Policy, user: &str| policy.users.as_ref()?.find(user).cloned();
+        match identity.map_or((Method::Anonymous, None), |it| (it.method, it.user.as_deref())) {
+            (Method::Password | Method::Scram, Some(user)) => stored(old, user) == stored(new, user),
+            (Method::Token, _) => old.tokens == new.tokens,
+            (Method::Certificate, _) => true,
+            (Method::Anonymous | Method::Password | Method::Scram, _) => self.takes_anonymous(origin),
+        }
+    }
+
+    fn takes_anonymous(&self, origin: &Origin) -> bool {
+        self.anonymous.get(usize::from(origin.listener)).copied().unwrap_or(true)
+    }
+
+    /// A client wants to log in.
+    pub(super) fn begin(
+        &mut self,
+        slot: &Slot,
+        credentials: Credentials,
+        request: Box<ConnectRequest>,
+        now: Mono,
+    ) -> Progress {
+        if let Some((method, message)) = credentials.extended {
+            return self.begin_exchange(slot, method, message, request, now);
+        }
+        let pending = Pending { request, user: credentials.user.clone() };
+        let login = Login {
+            user: credentials.user,
+            password: credentials.password,
+            certificate_user: certificate_user(slot),
+            address: address_of(slot),
+            anonymous_allowed: slot.origin.as_ref().is_none_or(|origin| self.takes_anonymous(origin)),
+        };
+        match self.gate.begin(slot.id.0, login, kept_bytes(&pending), now) {
+            Begin::Done(verdict) => Progress::Decided(pending.decided(slot.id, verdict)),
+            Begin::Wait => {
+                self.pending.insert(slot.id, pending);
+                Progress::Waits
+            }
+        }
+    }
+
+    /// The next job, if one more may run, and the logins that need none any more.
+    pub(super) fn next_job(&mut self, now: Mono) -> (Option<Job>, Vec<Decision>) {
+        let mut ready = Vec::new();
+        let job = self.gate.next_job(&mut ready, now);
+        (job, ready.into_iter().filter_map(|(number, verdict)| self.decide(number, verdict)).collect())
+    }
+
+    pub(super) fn finish_job(&mut self, done: Done, now: Mono) -> Option<Decision> {
+        let (number, verdict) = self.gate.finish(done, now)?;
+        self.decide(number, verdict)
+    }
+
+    /// `None`: the login was an operator's, or its connection is closed.
+    fn decide(&mut self, number: u64, verdict: Verdict) -> Option<Decision> {
+        let Some(pending) = self.pending.remove(&ConnId(number)) else {
+            self.operator_logins.decide(number, verdict);
+            return None;
+        };
+        Some(pending.decided(ConnId(number), verdict))
+    }
+
+    /// Whether the client has sent its whole login, and waits for a hash or the store.
+    pub(super) fn is_undecided(&self, slot: &Slot) -> bool {
+        let awaits_job =
+            || self.pending.contains_key(&slot.id) && self.gate.challenged_since(slot.id.0).is_none();
+        !slot.peer.is_open() && (slot.attached || awaits_job())
+    }
+
+    pub(super) fn note_accepted(&mut self, id: ConnId, identity: &Identity, now: Mono) {
+        if let Some(seconds) = identity.lasts_secs {
+            self.expiries.push(Reverse((now.plus_millis(seconds.saturating_mul(1000)), id)));
+        }
+    }
+
+    /// The connection ends.
+    pub(super) fn forget(&mut self, id: ConnId) {
+        let waited = !self.pending.is_empty() && self.pending.remove(&id).is_some();
+        if waited || self.gate.challenged() > 0 {
+            self.gate.forget(id.0);
+        }
+        self.last_messages.remove(&id);
+    }
+
+    /// When the next token expires, or a re-authentication times out.
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        Mono::earliest([
+            self.expiries.peek().map(|Reverse((at, _))| *at),
+            self.next_reauthentication_timeout(),
+        ])
+    }
+
+    pub(super) fn next_expired_token(&mut self, slots: &Connections, now: Mono) -> Option<ConnId> {
+        // Connections with tokens come and go long before these expire.
+        if self.expiries.len() > DEADLINES_MIN + 2 * slots.count() {
+            self.expiries.retain(|Reverse((_, id))| slots.key(*id).is_some());
+        }
+        self.expiries.peek().filter(|Reverse((at, _))| *at <= now)?;
+        self.expiries.pop().map(|Reverse((_, id))| id)
+    }
+
+    /// Pending logins, open challenges, last messages and listed re-authentications.
+    #[cfg(test)]
+    pub(super) fn counts(&self) -> [usize; 4] {
+        [self.pending.len(), self.gate.challenged(), self.last_messages.len(), self.reauthentications.len()]
+    }
+}
+
+fn certificate_user(slot: &Slot) -> Option<Arc<str>> {
+    slot.origin.as_ref()?.user.as_deref().map(Arc::from)
+}
+
+fn address_of(slot: &Slot) -> AddressKey {
+    match slot.address().map(|address| address.to_canonical()) {
+        Some(IpAddr::V4(ip)) => address_key(&ip.octets()),
+        Some(IpAddr::V6(ip)) => address_key(&ip.octets()),
+        None => AddressKey(None),
+    }
+}
+
+/// What a request takes in memory while it waits.
+fn kept_bytes(pending: &Pending) -> usize {
+    let request = &pending.request;
+    let will = request.will.as_ref().map_or(0, |will| {
+        let texts = will.properties.iter().flat_map(|properties| {
+            let pairs = properties.user.iter().map(|(name, value)| name.len() + value.len() + PAIR_BYTES);
+            let single = [&properties.content_type, &properties.response_topic];
+            let single = single.into_iter().flatten().map(|text| text.len());
+            pairs.chain(single).chain(properties.correlation_data.iter().map(|data| data.len()))
+        });
+        will.topic.len() + will.payload.len() + texts.sum::<usize>()
+    });
+    let user = pending.user.as_ref().map_or(0, |user| user.len());
+    size_of::<ConnectRequest>() + request.client_id.len() + user + will
+}

@@ -1,0 +1,229 @@
+//! The outboxes of all connections: their memory, which of them are to be written, and their marks.
+//!
+//! Above its *high mark* an outbox makes publishers wait for a moment. A peer that stays above it is *slow*,
+//! and is not waited for. Above its *bound* it is *congested*, and the broker sends it nothing. If its own
+//! requests add another high mark to that, it is not read. Once all outboxes together are at their bound,
+//! each has a share of it.
+//!
+//! Invariants: an outbox that waits is listed as dirty exactly once; `bytes` is the sum over all of them.
+
+use std::collections::VecDeque;
+
+use tidegate_model::api::ConnId;
+use tidegate_model::limits::Limits;
+
+use super::connections::{Connections, Slot};
+use crate::outbox::BufferPool;
+
+/// The state of one connection's outbox.
+#[derive(Debug, Default)]
+pub(super) struct Marks {
+    is_dirty: bool,
+    is_high: bool,
+    is_slow: bool,
+    is_congested: bool,
+    stops_reading: bool,
+}
+
+impl Marks {
+    pub(super) fn stops_reading(&self) -> bool {
+        self.stops_reading
+    }
+}
+
+/// What has changed for a connection whose outbox has grown or shrunk.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Crossed {
+    /// It has become congested, or is so no longer.
+    pub(super) congested: Option<bool>,
+    /// It may be read again.
+    pub(super) resumes_reading: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outboxes {
+    pool: BufferPool,
+    /// What an adapter answers without the broker.
+    answers: Vec<u8>,
+    dirty: VecDeque<ConnId>,
+    bytes: u64,
+    /// Outboxes above the high mark that are not slow.
+    waited_for: usize,
+    turn_is_congested: bool,
+    high_bytes: usize,
+    each_bytes_max: usize,
+    all_bytes_max: u64,
+}
+
+impl Outboxes {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            high_bytes: limits.outbox_high_bytes as usize,
+            each_bytes_max: limits.outbox_bytes_max as usize,
+            all_bytes_max: limits.outboxes_bytes_max,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// An empty buffer for an adapter's own answers. [`send_answers`](Self::send_answers) must follow.
+    #[inline(always)]
+    pub(super) fn answers(&mut self) -> &mut Vec<u8> {
+        self.answers.clear();
+        &mut self.answers
+    }
+
+    #[inline(always)]
+    pub(super) fn send_answers(&mut self, slot: &mut Slot) {
+        if !self.answers.is_empty() {
+            self.bytes += self.answers.len() as u64;
+            slot.outbox.writer(&mut self.pool).extend_from_slice(&self.answers);
+            self.mark_dirty(slot);
+        }
+    }
+
+    /// Accounts what `encode` appends to the connection's outbox.
+    #[inline(always)]
+    pub(super) fn append<T>(
+        &mut self,
+        slot: &mut Slot,
+        encode: impl FnOnce(&mut Slot, &mut BufferPool) -> T,
+    ) -> T {
+        let before = slot.outbox.len();
+        let encoded = encode(slot, &mut self.pool);
+        self.bytes += (slot.outbox.len() - before) as u64;
+        slot.outbox.release_unused(&mut self.pool);
+        encoded
+    }
+
+    /// The socket took so many bytes.
+    pub(super) fn advance(&mut self, slot: &mut Slot, bytes: usize) {
+        slot.outbox.advance(bytes, &mut self.pool);
+        self.bytes -= bytes as u64;
+    }
+
+    pub(super) fn clear(&mut self, slot: &mut Slot) {
+        self.bytes -= slot.outbox.len() as u64;
+        slot.outbox.clear(&mut self.pool);
+    }
+
+    /// The connection is closed.
+    pub(super) fn remove(&mut self, slot: &mut Slot) {
+        self.clear(slot);
+        self.waited_for -= usize::from(slot.marks.is_high && !slot.marks.is_slow);
+    }
+
+    #[inline]
+    pub(super) fn mark_dirty(&mut self, slot: &mut Slot) {
+        if !slot.marks.is_dirty {
+            slot.marks.is_dirty = true;
+            self.dirty.push_back(slot.id);
+        }
+    }
+
+    #[inline]
+    pub(super) fn dirty_count(&self) -> usize {
+        self.dirty.len()
+    }
+
+    #[inline]
+    pub(super) fn next_dirty(&mut self, slots: &mut Connections) -> Option<ConnId> {
+        while let Some(id) = self.dirty.pop_front() {
+            if let Some(slot) = slots.get_mut(id) {
+                slot.marks.is_dirty = false;
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    pub(super) fn begin_turn(&mut self) {
+        self.turn_is_congested = false;
+    }
+
+    /// Since the turn began, an outbox that is waited for has grown above its high mark.
+    pub(super) fn turn_is_congested(&self) -> bool {
+        self.turn_is_congested
+    }
+
+    pub(super) fn any_is_waited_for(&self) -> bool {
+        self.waited_for > 0
+    }
+
+    /// All peers above the high mark are slow from now on.
+    pub(super) fn stop_waiting(&mut self, slots: &mut Connections) {
+        slots.iter_mut().filter(|slot| slot.marks.is_high).for_each(|slot| slot.marks.is_slow = true);
+        self.waited_for = 0;
+    }
+
+    /// The high mark and the bound of each outbox.
+    #[inline]
+    fn marks(&self, connections: usize) -> (usize, usize) {
+        if self.bytes <= self.all_bytes_max {
+            return (self.high_bytes, self.each_bytes_max);
+        }
+        let share = self.all_bytes_max / (2 * connections.max(1) as u64);
+        let share = usize::try_from(share).unwrap_or(usize::MAX);
+        (share.min(self.high_bytes), share.min(self.each_bytes_max))
+    }
+
+    /// To be called after the connection's own turn.
+    pub(super) fn stop_reading_if_full(&self, slot: &mut Slot, connections: usize) {
+        let (high, bound) = self.marks(connections);
+        slot.marks.stops_reading |= slot.outbox.len() > bound + high;
+    }
+
+    /// The outbox is above a mark, or it was: [`follow_marks`](Self::follow_marks) is due.
+    #[inline]
+    pub(super) fn is_at_a_mark(&self, slot: &Slot, connections: usize) -> bool {
+        slot.marks.is_high || slot.marks.stops_reading || slot.outbox.len() > self.marks(connections).0
+    }
+
+    pub(super) fn follow_marks(&mut self, slot: &mut Slot, connections: usize) -> Crossed {
+        let (high, bound) = self.marks(connections);
+        let (marks, bytes) = (&mut slot.marks, slot.outbox.len());
+        let was_congested = marks.is_congested;
+        if bytes > high {
+            self.waited_for += usize::from(!std::mem::replace(&mut marks.is_high, true));
+            self.turn_is_congested |= !marks.is_slow;
+            marks.is_congested |= bytes > bound;
+        } else if marks.is_high && bytes <= high / 2 {
+            self.waited_for -= usize::from(!marks.is_slow);
+            (marks.is_high, marks.is_slow, marks.is_congested) = (false, false, false);
+        }
+        Crossed {
+            congested: (marks.is_congested != was_congested).then_some(marks.is_congested),
+            resumes_reading: bytes <= bound / 2 && std::mem::take(&mut marks.stops_reading),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::peer::Peer;
+    use super::*;
+
+    #[test]
+    fn an_outbox_is_congested_from_its_bound_down_to_half_its_high_mark() {
+        let limits = Limits { outbox_high_bytes: 100, outbox_bytes_max: 200, ..Limits::default() };
+        let (mut outboxes, mut slots) = (Outboxes::new(&limits), Connections::default());
+        slots.add(Peer::port(), None);
+        let slot = &mut slots[0];
+        outboxes.answers().resize(301, 0);
+        outboxes.send_answers(slot);
+        outboxes.stop_reading_if_full(slot, 1);
+        assert_eq!(outboxes.follow_marks(slot, 1), Crossed { congested: Some(true), resumes_reading: false });
+        outboxes.advance(slot, 201);
+        assert_eq!(outboxes.follow_marks(slot, 1), Crossed { congested: None, resumes_reading: true });
+        assert!(outboxes.any_is_waited_for());
+        outboxes.advance(slot, 50);
+        assert_eq!(
+            outboxes.follow_marks(slot, 1),
+            Crossed { congested: Some(false), resumes_reading: false }
+        );
+        assert_eq!((outboxes.any_is_waited_for(), outboxes.bytes()), (false, 50));
+    }
+}

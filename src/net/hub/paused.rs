@@ -1,0 +1,54 @@
+//! Connections that are not read until the store has caught up.
+//!
+//! The answers that wait for the store have two marks. Above the first, a connection that adds one is paused
+//! until that answer is durable, or the answers are few again. The command has been carried out, so a pause
+//! needs no timeout and ends with a commit, also on a full disk. A consumer's PUBACK and a QoS 0 message have
+//! no answer, and pause nobody. Above the second mark no socket is read.
+//!
+//! One read can cause thousands of copies for each of its messages. So a connection is also paused in front
+//! of its next packet while the broker [is saturated](tidegate_broker::Broker::is_saturated).
+
+use std::collections::VecDeque;
+
+use tidegate_broker::Moment;
+use tidegate_model::api::ConnId;
+
+/// The paused connections. Each is here once.
+#[derive(Debug, Default)]
+pub(super) struct Paused {
+    /// With the moment at which its answers are durable, the oldest first.
+    list: VecDeque<(ConnId, Moment)>,
+    /// The first one may be resumed, and the last turn had no time for it.
+    has_more: bool,
+}
+
+impl Paused {
+    pub(super) fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    pub(super) fn add(&mut self, id: ConnId, until: Moment) {
+        self.list.push_back((id, until));
+    }
+
+    /// What the first one waits for.
+    pub(super) fn first(&self) -> Option<Moment> {
+        self.list.front().map(|(_, until)| *until)
+    }
+
+    pub(super) fn take_first(&mut self) -> Option<ConnId> {
+        self.list.pop_front().map(|(id, _)| id)
+    }
+
+    pub(super) fn has_more(&self) -> bool {
+        self.has_more && !self.list.is_empty()
+    }
+
+    pub(super) fn set_has_more(&mut self, has_more: bool) {
+        self.has_more = has_more;
+    }
+
+    pub(super) fn forget(&mut self, id: ConnId) {
+        self.list.retain(|(other, _)| *other != id);
+    }
+}

@@ -1,0 +1,328 @@
+//! The buffers of packets that have not arrived whole.
+//!
+//! A large packet needs a [reservation](reservations), and is then read without a copy: the driver reads into
+//! the packet's own buffer, which becomes the message. After two large packets of the same length the next
+//! one is expected to match, and is read at once into a buffer of that length.
+//!
+//! Invariant: `bytes` is the capacity of all buffers, those that are lent included. Bounds:
+//! `read_buffers_bytes_max`, and one spare buffer of at most [`EXPECTED_BYTES_MAX`].
+
+mod reservations;
+
+use tidegate_model::api::ConnId;
+use tidegate_model::limits::SMALL_PACKETS_PART;
+use tidegate_model::time::Mono;
+
+use super::connections::{Connections, Slot};
+use crate::traffic::Traffic;
+use reservations::Reservations;
+
+/// A buffer grows beyond this only with what arrives: the length in a header allocates nothing, unless the
+/// packet has a reservation.
+const UNRESERVED_BYTES_MAX: usize = 4 << 10;
+/// Packets from this size on need a reservation.
+const LARGE_BYTES_MIN: usize = 64 << 10;
+/// Packets that do not fit into a usual read are worth a buffer of their own.
+const EXPECTED_BYTES_MIN: usize = 16 << 10;
+/// Longer packets come in several reads anyway.
+const EXPECTED_BYTES_MAX: usize = 256 << 10;
+/// Packets that are read in place cost little for their size, so a turn may read this many times as much.
+const IN_PLACE_READS: usize = 4;
+/// Packets of this length on average are worth larger reads. Of smaller ones a usual read brings enough, and
+/// more would fill the outboxes of their readers beyond what the processor's cache holds.
+const COARSE_BYTES_MIN: u64 = 1 << 10;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Reserved {
+    #[default]
+    No,
+    /// The connection is not read until it gets a reservation.
+    Waiting,
+    Yes,
+}
+
+/// The buffered input of one connection, and the sizes of its recent packets.
+#[derive(Debug, Default)]
+pub(super) struct Input {
+    /// The start of a packet whose end has not arrived, or packets that must wait.
+    partial: Vec<u8>,
+    /// Length of that packet, once known.
+    need: usize,
+    reserved: Reserved,
+    /// The last read brought few packets for its length.
+    is_coarse: bool,
+    /// Length of the last large packet; 0: the last one was small.
+    last_length: u32,
+    /// The one before was as long.
+    is_steady: bool,
+}
+
+impl Input {
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.partial
+    }
+
+    #[cfg(test)]
+    pub(super) fn capacity(&self) -> usize {
+        self.partial.capacity()
+    }
+
+    /// Bytes that the first packet is known to lack.
+    pub(super) fn missing(&self) -> usize {
+        self.need.saturating_sub(self.partial.len())
+    }
+
+    /// The input must reach this length before it is decoded again.
+    pub(super) fn expect(&mut self, bytes: usize) {
+        self.need = bytes;
+    }
+
+    pub(super) fn has_reservation(&self) -> bool {
+        self.reserved == Reserved::Yes
+    }
+
+    pub(super) fn awaits_reservation(&self) -> bool {
+        self.reserved == Reserved::Waiting
+    }
+
+    /// Whether the next read may go into a buffer of the packet's own.
+    #[inline]
+    pub(super) fn is_read_in_place(&self) -> bool {
+        if self.partial.is_empty() { self.is_steady } else { self.has_reservation() && self.missing() > 0 }
+    }
+
+    pub(super) fn is_coarse(&self) -> bool {
+        self.is_coarse
+    }
+
+    pub(super) fn reads_per_turn(&self) -> usize {
+        if self.is_steady { IN_PLACE_READS } else { 1 }
+    }
+
+    /// Notes a read of `bytes` with this many packets.
+    pub(super) fn note_read(&mut self, bytes: usize, packets: u64) {
+        self.is_coarse = bytes as u64 >= packets * COARSE_BYTES_MIN;
+    }
+
+    /// A buffered packet of so many bytes is complete.
+    pub(super) fn note_packet(&mut self, bytes: usize) {
+        let is_large = (EXPECTED_BYTES_MIN..=EXPECTED_BYTES_MAX).contains(&bytes);
+        let length = if is_large { bytes as u32 } else { 0 };
+        self.is_steady = is_large && length == self.last_length;
+        self.last_length = length;
+    }
+}
+
+/// The memory of all connections' [`Input`].
+#[derive(Debug)]
+pub(super) struct ReadBuffers {
+    bytes: u64,
+    bytes_max: u64,
+    reservations: Reservations,
+    /// A buffer for the next large packet.
+    spare: Vec<u8>,
+}
+
+impl ReadBuffers {
+    pub(super) fn new(bytes_max: u64) -> Self {
+        let reservations = Reservations::new(bytes_max - bytes_max / SMALL_PACKETS_PART);
+        Self { bytes: 0, bytes_max, reservations, spare: Vec::new() }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    #[inline]
+    pub(super) fn unreserved_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.reservations.bytes())
+    }
+
+    #[cfg(test)]
+    pub(super) fn reserved_bytes(&self) -> u64 {
+        self.reservations.bytes()
+    }
+
+    pub(super) fn append(&mut self, input: &mut Input, bytes: &[u8]) {
+        let (before, len) = (input.partial.capacity(), input.partial.len());
+        let wanted = len + bytes.len();
+        if wanted > before {
+            let room = input.need.min((before * 2).max(UNRESERVED_BYTES_MAX));
+            // Allocate a reserved packet at once, because growing might copy it.
+            let room = if input.has_reservation() { input.need } else { room }.max(wanted);
+            input.partial.reserve_exact(room - len);
+        }
+        input.partial.extend_from_slice(bytes);
+        self.bytes += (input.partial.capacity() - before) as u64;
+    }
+
+    /// Buffers what is left of a read.
+    #[inline]
+    pub(super) fn keep(&mut self, slot: &mut Slot, rest: &[u8], now: Mono) {
+        if !rest.is_empty() && !slot.ending {
+            if slot.input.partial.is_empty() {
+                self.reserve_early(slot, slot.input.need, now);
+            }
+            self.append(&mut slot.input, rest);
+        }
+    }
+
+    /// Takes a connection's buffer, with the length of its first packet if that is known.
+    pub(super) fn take(&mut self, input: &mut Input) -> (Vec<u8>, usize) {
+        self.bytes -= input.partial.capacity() as u64;
+        (std::mem::take(&mut input.partial), input.need)
+    }
+
+    /// Undoes [`take`](Self::take).
+    pub(super) fn put_back(&mut self, input: &mut Input, buffer: Vec<u8>) {
+        self.bytes += buffer.capacity() as u64;
+        input.partial = buffer;
+    }
+
+    /// Keeps a buffer that was taken for the next large packet.
+    pub(super) fn keep_spare(&mut self, mut buffer: Vec<u8>) {
+        if self.spare.capacity() == 0
+            && (EXPECTED_BYTES_MIN..=EXPECTED_BYTES_MAX).contains(&buffer.capacity())
+        {
+            buffer.clear();
+            self.spare = buffer;
+        }
+    }
+
+    /// The buffer for a connection that [is read in place](Input::is_read_in_place), and the bytes that it
+    /// lacks. `has_small_room`: a packet too small for a reservation may be read now.
+    #[inline(never)]
+    pub(super) fn lend(&mut self, slot: &mut Slot, has_small_room: bool) -> Option<(Vec<u8>, usize)> {
+        if slot.ending || slot.must_wait() {
+            return None;
+        }
+        let input = &mut slot.input;
+        if !input.partial.is_empty() {
+            let (missing, before) = (input.missing(), input.partial.capacity());
+            input.partial.reserve_exact(missing);
+            self.bytes += (input.partial.capacity() - before) as u64;
+            return Some((std::mem::take(&mut input.partial), missing));
+        }
+        let bytes = input.last_length as usize;
+        if !if bytes < LARGE_BYTES_MIN { has_small_room } else { self.reservations.has_room(bytes) } {
+            return None;
+        }
+        let mut buffer = std::mem::take(&mut self.spare);
+        if buffer.capacity() != bytes {
+            buffer = Vec::with_capacity(bytes);
+        }
+        input.need = 0;
+        self.bytes += buffer.capacity() as u64;
+        Some((buffer, bytes))
+    }
+
+    /// Takes back a buffer that was lent.
+    pub(super) fn take_back(&mut self, slot: Option<&mut Slot>, buffer: Vec<u8>) {
+        if buffer.is_empty() {
+            self.bytes -= buffer.capacity() as u64;
+            self.spare = buffer;
+        } else if let Some(slot) = slot {
+            slot.input.partial = buffer;
+        }
+    }
+
+    /// A packet that was only expected gets its reservation once it has begun.
+    pub(super) fn note_read_in_place(&mut self, slot: &mut Slot, now: Mono) {
+        if slot.input.need == 0 {
+            self.reserve_early(slot, slot.input.partial.len(), now);
+        }
+    }
+
+    /// Reserves room at the start of a large packet if possible, which saves a copy later.
+    fn reserve_early(&mut self, slot: &mut Slot, bytes: usize, now: Mono) {
+        let may_ask = slot.input.reserved == Reserved::No && !slot.ending;
+        if self.needs_reservation(bytes) && may_ask && self.reservations.has_room(bytes) {
+            slot.input.reserved = Reserved::Yes;
+            self.reservations.grant(slot.id, bytes, 0, now);
+        }
+    }
+
+    /// A packet above the bound needs none: it will reach the bound by itself.
+    #[inline]
+    fn needs_reservation(&self, bytes: usize) -> bool {
+        bytes >= LARGE_BYTES_MIN && bytes as u64 <= self.bytes_max
+    }
+
+    /// Requests, updates or releases the connection's reservation after a read.
+    pub(super) fn update_reservation(
+        &mut self,
+        slots: &mut Connections,
+        key: usize,
+        traffic: &mut Traffic,
+        now: Mono,
+    ) {
+        let Slot { id, ref input, ending, held, .. } = slots[key];
+        let (arrived, bytes) = (input.partial.len(), input.need);
+        let is_large = arrived > 0 && !ending && self.needs_reservation(bytes);
+        match (input.reserved, is_large) {
+            (Reserved::No, false) | (Reserved::Waiting, true) => return,
+            // The packet is complete, and its command is held.
+            (Reserved::Yes, _) if held => return,
+            (Reserved::Yes, true) if self.reservations.note_progress(id, bytes, arrived, now) => return,
+            _ => self.release_reservation(slots, key, now),
+        }
+        if is_large && self.reservations.has_room(bytes) {
+            slots[key].input.reserved = Reserved::Yes;
+            self.reservations.grant(id, bytes, arrived, now);
+        } else if is_large {
+            slots[key].input.reserved = Reserved::Waiting;
+            self.reservations.enqueue(id, bytes);
+            traffic.large_packets_held_back += 1;
+        }
+    }
+
+    /// Releases the connection's reservation, and grants waiting ones.
+    pub(super) fn release_reservation(&mut self, slots: &mut Connections, key: usize, now: Mono) {
+        if std::mem::take(&mut slots[key].input.reserved) == Reserved::No {
+            return;
+        }
+        self.reservations.remove(slots[key].id);
+        while let Some((id, bytes)) = self.reservations.next_that_fits() {
+            let input = &mut slots.get_mut(id).expect("a closed connection does not wait").input;
+            input.reserved = Reserved::Yes;
+            self.reservations.grant(id, bytes, input.partial.len(), now);
+            slots.unblock(id);
+        }
+    }
+
+    /// When the first reservation times out.
+    pub(super) fn next_timeout(&self) -> Option<Mono> {
+        self.reservations.next_timeout()
+    }
+
+    /// Connections that have sent their packet too slowly while others wait. A connection that was not read
+    /// is not to blame, and its time begins again.
+    pub(super) fn overdue(
+        &mut self,
+        slots: &Connections,
+        reading_was_paused: bool,
+        now: Mono,
+    ) -> Vec<ConnId> {
+        if self.next_timeout().is_none_or(|at| at > now) {
+            return Vec::new();
+        }
+        self.reservations.overdue(now, |id, is_overdue| reading_was_paused || is_overdue && slots.is_held(id))
+    }
+
+    /// While the buffers exceed their bound: the connection with the largest one that has no reservation.
+    #[inline]
+    pub(super) fn over_limit(&self, slots: &Connections) -> Option<usize> {
+        if self.bytes > self.bytes_max { self.largest_unreserved(slots) } else { None }
+    }
+
+    #[cold]
+    fn largest_unreserved(&self, slots: &Connections) -> Option<usize> {
+        let reserved = self.reservations.holders().filter_map(|id| slots.get(id));
+        let reserved: u64 = reserved.map(|slot| slot.input.partial.capacity() as u64).sum();
+        if reserved > 0 && self.bytes - reserved <= self.bytes_max / SMALL_PACKETS_PART {
+            return None;
+        }
+        let others = slots.iter().filter(|(_, slot)| !slot.input.has_reservation());
+        others.max_by_key(|(_, slot)| slot.input.partial.capacity()).map(|(key, _)| key)
+    }
+}

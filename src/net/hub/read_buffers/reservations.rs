@@ -1,0 +1,152 @@
+//! Reservations of read buffers for large packets.
+//!
+//! The buffer of a large packet becomes the message, so its body is in memory once. All reservations fit into
+//! the bound on read buffers. A connection that gets none is not read until it does, in order of arrival, so
+//! a packet with a reservation can always complete. A peer that sends too slowly while others wait is
+//! disconnected. Streaming bodies to the disk would save this memory, but a slow publisher would hold up
+//! every commit.
+//!
+//! Bounds: reservations by `bytes_max`, waiters by the number of connections.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tidegate_model::api::ConnId;
+use tidegate_model::time::Mono;
+
+/// How long a peer may send nothing of its packet while others wait, in milliseconds.
+const SILENCE_MILLIS_MAX: u64 = 10_000;
+/// How long a packet may take while others wait: this many milliseconds, plus one for each
+/// `PACKET_BYTES_PER_MILLI`.
+const PACKET_MILLIS: u64 = 30_000;
+const PACKET_BYTES_PER_MILLI: u64 = 32;
+
+#[derive(Debug)]
+struct Reservation {
+    /// Length of the packet.
+    bytes: usize,
+    /// What has arrived of it.
+    arrived: usize,
+    granted: Mono,
+    heard: Mono,
+}
+
+impl Reservation {
+    /// When it times out if others wait.
+    fn timeout(&self) -> Mono {
+        let whole = self.granted.plus_millis(PACKET_MILLIS + self.bytes as u64 / PACKET_BYTES_PER_MILLI);
+        whole.min(self.heard.plus_millis(SILENCE_MILLIS_MAX))
+    }
+}
+
+/// The reservations, and the connections that wait for one.
+#[derive(Debug, Default)]
+pub(super) struct Reservations {
+    granted: BTreeMap<ConnId, Reservation>,
+    waiting: VecDeque<(ConnId, usize)>,
+    /// Sum of the packets' lengths.
+    bytes: u64,
+    /// A single packet may exceed it.
+    bytes_max: u64,
+}
+
+impl Reservations {
+    pub(super) fn new(bytes_max: u64) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn holders(&self) -> impl Iterator<Item = ConnId> {
+        self.granted.keys().copied()
+    }
+
+    /// Whether a new packet of `bytes` gets a reservation at once.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        self.waiting.is_empty() && self.fits(bytes)
+    }
+
+    fn fits(&self, bytes: usize) -> bool {
+        self.granted.is_empty() || self.bytes + bytes as u64 <= self.bytes_max
+    }
+
+    pub(super) fn grant(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) {
+        self.bytes += bytes as u64;
+        self.granted.insert(id, Reservation { bytes, arrived, granted: now, heard: now });
+    }
+
+    pub(super) fn enqueue(&mut self, id: ConnId, bytes: usize) {
+        self.waiting.push_back((id, bytes));
+    }
+
+    /// Takes the first waiting connection, if its packet fits now.
+    pub(super) fn next_that_fits(&mut self) -> Option<(ConnId, usize)> {
+        self.waiting.front().filter(|(_, bytes)| self.fits(*bytes))?;
+        self.waiting.pop_front()
+    }
+
+    /// More of a packet has arrived. `false`: it is another packet than the reserved one.
+    pub(super) fn note_progress(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) -> bool {
+        let same = self.granted.get_mut(&id).filter(|it| it.bytes == bytes && it.arrived <= arrived);
+        same.map(|it| (it.arrived, it.heard) = (arrived, now)).is_some()
+    }
+
+    /// Removes the connection's reservation, or its request for one.
+    pub(super) fn remove(&mut self, id: ConnId) {
+        match self.granted.remove(&id) {
+            Some(reservation) => self.bytes -= reservation.bytes as u64,
+            None => self.waiting.retain(|(waiting, _)| *waiting != id),
+        }
+    }
+
+    /// `None` while nobody waits.
+    pub(super) fn next_timeout(&self) -> Option<Mono> {
+        if self.waiting.is_empty() { None } else { self.granted.values().map(Reservation::timeout).min() }
+    }
+
+    /// The reservations that have timed out. `restarts` is told whether one has, and says whether its time
+    /// begins again instead.
+    pub(super) fn overdue(&mut self, now: Mono, restarts: impl Fn(ConnId, bool) -> bool) -> Vec<ConnId> {
+        let mut overdue = Vec::new();
+        for (id, reservation) in &mut self.granted {
+            let is_overdue = reservation.timeout() <= now;
+            if restarts(*id, is_overdue) {
+                (reservation.granted, reservation.heard) = (now, now);
+            } else if is_overdue {
+                overdue.push(*id);
+            }
+        }
+        overdue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packets_get_their_reservations_in_order_of_arrival() {
+        let mut all = Reservations::new(100);
+        assert!(all.has_room(150), "a single packet always fits");
+        all.grant(ConnId(1), 80, 0, Mono(0));
+        all.enqueue(ConnId(2), 90);
+        assert!(!all.has_room(10), "it would fit, but another waits");
+        assert_eq!(all.next_that_fits(), None);
+        all.remove(ConnId(1));
+        assert_eq!((all.next_that_fits(), all.bytes()), (Some((ConnId(2), 90)), 0));
+    }
+
+    #[test]
+    fn a_silent_peer_times_out_only_while_another_waits() {
+        let mut all = Reservations::new(100);
+        all.grant(ConnId(1), 80, 0, Mono(0));
+        assert_eq!(all.next_timeout(), None);
+        all.enqueue(ConnId(2), 80);
+        let timeout = Mono(0).plus_millis(SILENCE_MILLIS_MAX);
+        assert_eq!(all.next_timeout(), Some(timeout));
+        assert_eq!(all.overdue(timeout, |_, _| false), [ConnId(1)]);
+        assert_eq!(all.overdue(timeout, |_, _| true), []);
+        assert_eq!(all.next_timeout(), Some(timeout.plus_millis(SILENCE_MILLIS_MAX)));
+    }
+}

@@ -1,0 +1,92 @@
+//! What happens when time passes.
+
+use tidegate_model::api::CloseReason;
+use tidegate_model::time::{Mono, Now};
+
+use super::Hub;
+
+/// How often a connection that waits for us is looked at again, in milliseconds.
+const RECHECK_MILLIS: u64 = 1_000;
+
+impl Hub {
+    /// Suspends keep-alive timeouts, because the driver is not reading sockets.
+    pub fn reading_is_paused(&mut self, now: Now) {
+        self.deadlines.begin_grace(now.mono);
+    }
+
+    /// When [`tick`](Self::tick) is next due.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        Mono::earliest([
+            self.deadlines.next(),
+            self.logins.next_deadline(),
+            self.buffers.next_timeout(),
+            self.held.next_timeout().filter(|_| !self.broker.is_saturated()),
+            self.read_order.next_timeout(),
+            self.broker.next_flow_control_check(),
+            self.broker.next_deadline(),
+        ])
+    }
+
+    /// Handles all deadlines that have passed.
+    pub fn tick(&mut self, now: Now) {
+        while let Some(key) = self.deadlines.next_passed(&self.slots, now.mono) {
+            if let Some(at) = self.check_silence(key, now) {
+                self.deadlines.set(&mut self.slots, key, at);
+            }
+        }
+        while let Some(id) = self.logins.next_expired_token(&self.slots, now.mono) {
+            self.broker.end_login(id, now);
+        }
+        while let Some(id) = self.logins.next_late_reauthentication(now.mono) {
+            self.traffic.login_timeouts += 1;
+            if let Some(key) = self.slots.key(id) {
+                self.close_with(key, CloseReason::NotAuthorized, now);
+            }
+        }
+        for id in self.buffers.overdue(&self.slots, self.deadlines.is_in_grace(now.mono), now.mono) {
+            if let Some(key) = self.slots.key(id) {
+                self.close_for_read_buffers(key, now);
+            }
+        }
+        self.refuse_overdue(now);
+        self.broker.check_flow_control(now);
+        self.broker.tick(now);
+        self.finish_turn(now);
+    }
+
+    /// Ends a connection that was silent for too long. Else returns when to look again, if at all.
+    fn check_silence(&mut self, key: usize, now: Now) -> Option<Mono> {
+        let (slot, recheck) = (&mut self.slots[key], now.mono.plus_millis(RECHECK_MILLIS));
+        if self.logins.is_undecided(slot) {
+            return Some(recheck);
+        }
+        // What it has sent may wait unread.
+        let is_excused = slot.is_unread() || self.deadlines.is_in_grace(now.mono);
+        // While it waits for a reply its silence does not count. It does again later.
+        let (is_blocked, if_blocked) = (slot.blocked, slot.blocked.then_some(recheck));
+        if let Some(adapter) = slot.peer.stomp() {
+            let answers = self.outboxes.answers();
+            let goes_on = adapter.check_deadline(is_excused || is_blocked, now, answers, &mut self.traffic);
+            let next = adapter.deadline();
+            self.outboxes.send_answers(slot);
+            if goes_on {
+                return next.or(if_blocked);
+            }
+            self.note_misbehavior(key, now);
+        } else {
+            slot.peer.note_partial(slot.input.bytes().len(), now);
+            match slot.peer.deadline() {
+                Some(later) if later > now.mono => return Some(later),
+                Some(_) if is_excused => return Some(recheck),
+                Some(_) if slot.peer.is_open() => self.traffic.keep_alive_timeouts += 1,
+                Some(_) => self.traffic.login_timeouts += 1,
+                None => return if_blocked,
+            }
+            self.rejections.note_silence(slot, &self.broker, self.limits.login_millis_max, now);
+            slot.peer.expire(self.outboxes.answers());
+            self.outboxes.send_answers(slot);
+        }
+        self.end_as_lost(key, now);
+        None
+    }
+}

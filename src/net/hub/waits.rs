@@ -1,0 +1,256 @@
+//! When a connection stops being read, and when it goes on: [held](super::held) commands and
+//! [paused](super::paused) connections. A connection is `held` exactly as long as it is in one of the two.
+//!
+//! A disk that stalls holds up only the clients that feed the store. Once half of the store's queue is full,
+//! a command that would add messages to it waits like one that finds no room. Everybody else is served:
+//! pings, logins, acknowledgements and messages that are not stored. The other half of the queue is for the
+//! little that they write, and for messages that find no memory to wait in. Only when that is full too does
+//! the driver stop reading altogether.
+
+use tidegate_broker::NotNow;
+use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_model::time::Now;
+
+use super::Hub;
+use super::busy::PASSING_MICROS;
+use super::deadlines::GRACE_MILLIS;
+use super::held::{Reason, memory};
+use super::input::Executed;
+
+/// Connections that go on in one turn, for each reason. Their later input is handled too.
+const RESUMED_PER_TURN_MAX: usize = 64;
+
+/// The result of retrying a held command.
+#[derive(PartialEq, Eq)]
+enum Retried {
+    /// It waits as before, and keeps its place.
+    Stays,
+    /// It waits for something else now.
+    Moved,
+    Done,
+}
+
+impl Hub {
+    /// Connections that are not read because their last command waits for room.
+    pub fn waiting_for_room(&self) -> usize {
+        self.held.for_room()
+    }
+
+    /// The store is behind. Whether this command waits for it.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn waits_for_store(&mut self, command: &ClientCommand) -> bool {
+        let waits =
+            !self.read_order.exceeds_share(self.small_packet_bytes()) && self.broker.feeds_store(command);
+        if waits {
+            // What the store has must not linger.
+            self.broker.write_at_once();
+        }
+        waits
+    }
+
+    /// Holds a command that cannot run yet. Without memory for that, it passes its consumer, whose queue
+    /// spills to disk if it must; and it is refused if it finds no room.
+    pub(super) fn hold(&mut self, key: usize, later: NotNow, now: Now) -> Executed {
+        let NotNow { mut command, consumer } = later;
+        if let Some(mut wait) = consumer {
+            let slot = &mut self.slots[key];
+            // Its branches' acknowledgements wait behind this command too.
+            wait.owes = slot.peer.stomp().is_some_and(|adapter| !adapter.branches().is_empty());
+            // A large packet is accounted by its reservation.
+            let bytes = if slot.input.has_reservation() { 0 } else { memory(&command) };
+            let is_late = self.busy.note_hold(slot.id, slot.peer.deadline().is_some(), now.mono);
+            let reason = Reason::Consumer(wait);
+            if !is_late && self.held.fits(&reason, bytes, self.buffers.bytes()) {
+                slot.held = true;
+                self.held.add(slot.id, command, bytes, reason, self.broker.room_made());
+                return Executed::Waits;
+            }
+            self.broker.let_through(slot.id, if is_late { PASSING_MICROS } else { 1 }, now);
+            match self.carry_out(key, *command, true, now) {
+                Ok(executed) => return executed,
+                Err(later) => command = later.command,
+            }
+        }
+        let (bytes, millis) = (memory(&command), self.limits.publisher_wait_millis_max);
+        let reason = Reason::Room { until: now.mono.plus_millis(millis.into()) };
+        if millis == 0 || !self.held.fits(&reason, bytes, self.buffers.bytes()) {
+            return self.carry_out(key, *command, false, now).unwrap_or(Executed::Continue);
+        }
+        self.slots[key].held = true;
+        self.held.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
+        self.traffic.waited_for_room += u64::from(!self.store_is_behind);
+        Executed::Waits
+    }
+
+    /// `cause` has added an answer above the high mark. Pauses the connection at `key` if it is that one, or
+    /// carries it as a branch.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn pause_for_answers(&mut self, key: usize, cause: ConnId) -> bool {
+        let slot = &self.slots[key];
+        // The rest of its read would stay in a buffer.
+        let has_room = !self.read_order.exceeds_share(self.small_packet_bytes()) || self.answers_are_full();
+        let pauses = self.slots.carrier(cause) == slot.id
+            && !slot.ending
+            && has_room
+            && self.broker.has_many_answers();
+        if pauses {
+            self.pause(key);
+        }
+        pauses
+    }
+
+    /// The rest of the connection's input waits for the store, which writes what it has at once.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn pause(&mut self, key: usize) {
+        let slot = &mut self.slots[key];
+        slot.held = true;
+        slot.input.expect(0);
+        self.paused.add(slot.id, self.broker.write_at_once());
+    }
+
+    /// Resumes the connections that need not wait any longer. Returns whether there were any.
+    pub(super) fn resume_waiting(&mut self, now: Now) -> bool {
+        let kept = self.small_packet_bytes();
+        self.read_order.admit(&mut self.slots, kept, self.held.for_consumers() > 0, now.mono);
+        let released = self.retry_for_consumers(now);
+        let found_room = self.held.for_room() > 0 && self.retry_for_room(now);
+        let resumed = !self.paused.is_empty() && self.resume_paused(now);
+        released || found_room || resumed
+    }
+
+    /// Retries commands whose consumers have caught up or are no longer waited for.
+    fn retry_for_consumers(&mut self, now: Now) -> bool {
+        if !self.held.note_progress(self.broker.paces_moved()) {
+            return false;
+        }
+        let (mut nth, mut released) = (0, 0);
+        while let Some((at, id, wait)) = self.held.for_consumer(nth) {
+            if self.broker.keeps_waiting(id, wait, now) {
+                nth += 1;
+            } else if released == RESUMED_PER_TURN_MAX || self.has_to_submit_first() {
+                self.held.postpone();
+                break;
+            } else {
+                released += 1;
+                nth += usize::from(self.retry(at, true, now) == Retried::Stays);
+            }
+        }
+        released > 0
+    }
+
+    fn retry_for_room(&mut self, now: Now) -> bool {
+        self.held.note_room(self.broker.room_made());
+        let mut any_done = false;
+        for _ in 0..RESUMED_PER_TURN_MAX {
+            if !self.held.has_untried_for_room() || self.has_to_submit_first() {
+                break;
+            }
+            let at = self.held.next_for_room();
+            any_done |= self.retry(at, true, now) == Retried::Done;
+        }
+        any_done
+    }
+
+    /// Refuses commands that have waited for room too long. No wait ends while the broker is saturated.
+    pub(super) fn refuse_overdue(&mut self, now: Now) {
+        while self.held.next_timeout().is_some_and(|at| at <= now.mono) && !self.broker.is_saturated() {
+            self.retry(0, false, now);
+        }
+    }
+
+    fn retry(&mut self, at: usize, may_wait: bool, now: Now) -> Retried {
+        let (id, command) = self.held.take(at);
+        let Some(key) = self.slots.key(id) else {
+            self.held.give_up_place(at);
+            return Retried::Done;
+        };
+        self.slots[key].held = false;
+        let executed = match self.carry_out(key, command, may_wait, now) {
+            Err(later) if may_wait => match self.held.put_back(at, later) {
+                Some(later) => self.hold(key, later, now),
+                None => {
+                    self.slots[key].held = true;
+                    return Retried::Stays;
+                }
+            },
+            done => {
+                self.held.give_up_place(at);
+                done.unwrap_or(Executed::Continue)
+            }
+        };
+        if executed == Executed::Waits {
+            return Retried::Moved;
+        }
+        self.resume_reading(id, executed, now);
+        Retried::Done
+    }
+
+    /// Resumes the connections whose pause is over, in order.
+    #[inline(never)]
+    fn resume_paused(&mut self, now: Now) -> bool {
+        self.paused.set_has_more(false);
+        let mut resumed = 0;
+        while let Some(durable) = self.paused.first()
+            && !self.answers_are_full()
+            && (!self.broker.has_many_answers() || self.broker.is_written(durable))
+        {
+            if resumed == RESUMED_PER_TURN_MAX || self.has_to_submit_first() {
+                self.paused.set_has_more(true);
+                break;
+            }
+            if let Some(slot) = self.paused.take_first().and_then(|id| self.slots.get_mut(id)) {
+                slot.held = false;
+                let id = slot.id;
+                self.resume_reading(id, Executed::Continue, now);
+            }
+            resumed += 1;
+        }
+        resumed > 0
+    }
+
+    /// The batch being built has to go, or the store has to catch up, before anybody else goes on.
+    fn has_to_submit_first(&mut self) -> bool {
+        let is_large = self.batch_is_large() || self.broker.is_saturated();
+        if is_large {
+            // It may be held for its consumers, and whoever waits here would wait with it.
+            self.broker.write_at_once();
+        }
+        is_large
+    }
+
+    /// Handles the input of a connection that is no longer held.
+    fn resume_reading(&mut self, id: ConnId, executed: Executed, now: Now) {
+        self.bound_effects(now);
+        let Some(key) = self.slots.key(id) else { return };
+        // What it has sent meanwhile is still to be read: its silence begins now.
+        let slot = &mut self.slots[key];
+        let (goes_on, times_out) = (!slot.ending, slot.peer.deadline().is_some());
+        slot.peer.heard(now);
+        if goes_on && times_out && !slot.peer.keeps_time() {
+            self.deadlines.set(&mut self.slots, key, now.mono.plus_millis(GRACE_MILLIS));
+        }
+        if executed == Executed::Continue && goes_on && !self.slots[key].blocked {
+            self.feed_partial(key, now);
+            self.note_misbehavior(key, now);
+        }
+        let Some(key) = self.slots.key(id) else { return };
+        // A large packet has kept its reservation while it waited.
+        self.buffers.update_reservation(&mut self.slots, key, &mut self.traffic, now.mono);
+        if !self.slots[key].must_wait() {
+            self.slots.unblock(id);
+        }
+    }
+
+    /// Discards what a connection that ends has waiting.
+    pub(super) fn forget_waiting(&mut self, key: usize) {
+        let slot = &mut self.slots[key];
+        self.busy.forget(slot.id);
+        if std::mem::take(&mut slot.held) {
+            self.paused.forget(slot.id);
+            self.held.forget(slot.id);
+        }
+    }
+}
