@@ -52,7 +52,7 @@ mod wills;
 
 use tidegate_access::Identity;
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId};
+use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId, LinkCommand};
 use tidegate_model::limits::Limits;
 use tidegate_model::storage::{Batch, Space};
 use tidegate_model::time::Now;
@@ -196,7 +196,7 @@ impl Broker {
         now: Now,
     ) -> Handled {
         use ClientCommand as C;
-        let Self { dispatcher, transactions, links, .. } = self;
+        let Self { dispatcher, transactions, .. } = self;
         match command {
             C::Publish(request) => return self.publish(key, request, may_wait, now),
             C::Subscribe { tag, subscription_id, filters } => {
@@ -218,16 +218,12 @@ impl Broker {
             }
             C::Received { delivery } => self.acknowledge(key, now, |d| d.received(key, delivery, now)),
             C::Completed { delivery } => self.acknowledge(key, now, |d| d.completed(key, delivery, now)),
-            C::Account(account) => self.acknowledge(key, now, |d| d.account(key, &account, now)),
 
             C::Release { tag } => dispatcher.release_inbound(key, tag),
             C::NoAutoHold => dispatcher.end_auto_hold(key),
             C::Sync { tag } => dispatcher.sync(key, tag),
             C::Consume(request) => return dispatcher.consume(key, *request, now),
             C::Cancel { tag, consumer, requeue } => dispatcher.cancel(key, tag, consumer, requeue, now),
-            C::Retained(report) => {
-                dispatcher.with_retained_sync(now, |sync, cx| sync.handle_report(key, report, cx))
-            }
 
             C::Begin { tag, transaction } => return transactions::begin(dispatcher, key, tag, transaction),
             C::Act { tag, transaction, action } => {
@@ -244,17 +240,30 @@ impl Broker {
             }
             C::Abort { tag, transaction } => return transactions.abort(dispatcher, key, tag, transaction),
 
-            C::DeadLetter { delivery, message } => {
-                links.reject_poison(dispatcher, key, delivery, &message, now)
-            }
-            C::Watch { filters } => links.demand.watch(dispatcher, key, &filters),
-            C::Remember { about, texts } => links.notes.set(dispatcher, key, about, texts),
-            C::OfferAgain => links.forget_rejected(key),
-            C::Lead { live } => self.lead(key, live),
-            C::Window { messages } => links::window::resize(dispatcher, key, messages, now),
-            C::SetAside { delivery } => links::window::deliver_past(dispatcher, key, delivery, now),
+            C::Link(command) => self.execute_for_link(key, command, now),
         }
         Handled::Done
+    }
+
+    #[inline(never)]
+    fn execute_for_link(&mut self, key: SessionKey, command: LinkCommand, now: Now) {
+        use LinkCommand as L;
+        let Self { dispatcher, links, .. } = self;
+        match command {
+            L::DeadLetter { delivery, message } => {
+                links.reject_poison(dispatcher, key, delivery, &message, now)
+            }
+            L::SetAside { delivery } => links::window::deliver_past(dispatcher, key, delivery, now),
+            L::Account(account) => self.acknowledge(key, now, |d| d.account(key, &account, now)),
+            L::Retained(report) => {
+                dispatcher.with_retained_sync(now, |sync, cx| sync.handle_report(key, report, cx))
+            }
+            L::Watch { filters } => links.demand.watch(dispatcher, key, &filters),
+            L::OfferAgain => links.forget_rejected(key),
+            L::Remember { about, texts } => links.notes.set(dispatcher, key, about, texts),
+            L::Lead { live } => self.lead(key, live),
+            L::Window { messages } => links::window::resize(dispatcher, key, messages, now),
+        }
     }
 
     /// Keeps a row of the driver's, which is worth no write of its own: it goes with the next one.

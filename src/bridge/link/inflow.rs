@@ -2,8 +2,8 @@
 //! the local commit and back to its acknowledgement.
 
 use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnectRequest, Note, PublishOutcome, PublishRequest, ReplyTag,
-    SessionExpiry, SubscribeOutcome, Will,
+    ClientCommand, ClientEvent, ConnectRequest, LinkCommand, Note, PublishOutcome, PublishRequest, ReplyTag,
+    SessionExpiry, SessionKind, SubscribeOutcome, Will,
 };
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageHead, Qos};
@@ -29,7 +29,7 @@ impl Link {
                 expiry: SessionExpiry::Never,
                 receive_max: self.config.window,
                 will: (priority == Priority::Normal).then(|| self.will()),
-                internal: true,
+                kind: SessionKind::Bridge,
             };
             self.locals.push_back((priority, ClientCommand::Connect(Box::new(connect))));
         }
@@ -118,7 +118,7 @@ impl Link {
             rules.map(|rule| format!("{}{}", rule.local_prefix, rule.filter).into()).collect();
         let is_needed = !filters.is_empty();
         if is_needed {
-            self.locals.push_back((Priority::Normal, ClientCommand::Watch { filters }));
+            self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::Watch { filters })));
         }
         is_needed
     }
@@ -145,8 +145,10 @@ impl Link {
 
     /// The upstream is to be asked for these filters, or may have them already.
     pub fn remember(&mut self, filters: Box<[Box<str>]>) {
-        self.locals
-            .push_back((Priority::Normal, ClientCommand::Remember { about: Note::Asked, texts: filters }));
+        self.locals.push_back((
+            Priority::Normal,
+            ClientCommand::Link(LinkCommand::Remember { about: Note::Asked, texts: filters }),
+        ));
         self.await_durable();
     }
 
@@ -154,8 +156,10 @@ impl Link {
     #[inline]
     pub(super) fn remember_subscribers(&mut self) {
         let Some(NoteUpdate { texts, is_urgent }) = self.subscribers.take_note() else { return };
-        self.locals
-            .push_back((Priority::Normal, ClientCommand::Remember { about: Note::Subscribers, texts }));
+        self.locals.push_back((
+            Priority::Normal,
+            ClientCommand::Link(LinkCommand::Remember { about: Note::Subscribers, texts }),
+        ));
         if is_urgent {
             self.await_durable();
         }

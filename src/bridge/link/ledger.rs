@@ -2,7 +2,7 @@
 //!
 //! Bound: reports on unqueued messages that follow each other are merged, one for each queue and outflow.
 
-use tidegate_model::api::{Account, ClientCommand, DeliveryId};
+use tidegate_model::api::{Account, ClientCommand, DeliveryId, LinkCommand};
 use tidegate_model::link::is_answer;
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::priority::Priority;
@@ -32,7 +32,7 @@ impl Link {
         let earlier = if delivery.is_none() { self.take_unsent_account(priority, outflow) } else { 0 };
         let account =
             Account { delivery, outflow, messages: earlier.saturating_add(1), last: message.clone() };
-        self.locals.push_back((priority, ClientCommand::Account(account)));
+        self.locals.push_back((priority, ClientCommand::Link(LinkCommand::Account(account))));
     }
 
     /// The message that was just reported as sent with QoS 0 could not be written.
@@ -40,7 +40,10 @@ impl Link {
         if is_answer(message) {
             return;
         }
-        let Some((priority, ClientCommand::Account(account))) = self.locals.back_mut() else { return };
+        let Some((priority, ClientCommand::Link(LinkCommand::Account(account)))) = self.locals.back_mut()
+        else {
+            return;
+        };
         let (priority, delivery, message) = (*priority, account.delivery, account.last.clone());
         account.messages -= 1;
         if account.messages == 0 {
@@ -53,7 +56,9 @@ impl Link {
     fn take_unsent_account(&mut self, priority: Priority, outflow: Outflow) -> u32 {
         let mut reports =
             self.locals.iter().enumerate().rev().map_while(|(at, (of, command))| match command {
-                ClientCommand::Account(account) if account.delivery.is_none() => Some((at, *of, account)),
+                ClientCommand::Link(LinkCommand::Account(account)) if account.delivery.is_none() => {
+                    Some((at, *of, account))
+                }
                 _ => None,
             });
         let same = reports.find(|(_, of, account)| *of == priority && account.outflow == outflow);

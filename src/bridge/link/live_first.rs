@@ -4,7 +4,7 @@
 //! queue, and so it stays if little waits when the upstream is back: that leaves at once. Otherwise what is
 //! published from then on joins the other queue, which leaves first.
 
-use tidegate_model::api::ClientCommand;
+use tidegate_model::api::{ClientCommand, LinkCommand};
 use tidegate_model::link::priority::Priority;
 
 use super::Link;
@@ -51,6 +51,6 @@ impl Link {
     }
 
     fn lead(&mut self, live: bool) {
-        self.locals.push_back((Priority::Normal, ClientCommand::Lead { live }));
+        self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::Lead { live })));
     }
 }

@@ -50,7 +50,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use heapless::Deque;
-use tidegate_model::api::{ClientCommand, CloseReason, Delivery, Note, Refusal};
+use tidegate_model::api::{ClientCommand, CloseReason, Delivery, LinkCommand, Note, Refusal};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::text::units::duration;
 use tidegate_model::time::{Calendar, Mono, Now};
@@ -419,7 +419,7 @@ impl Link {
     fn offer_held(&mut self, now: Now) {
         let refused = self.inbound.retry(now.mono);
         if !refused.is_empty() {
-            self.locals.push_back((Priority::Normal, ClientCommand::OfferAgain));
+            self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::OfferAgain)));
         }
         for (tag, message) in refused {
             self.publish_local(tag, message);
@@ -485,7 +485,10 @@ impl Link {
     pub fn poll_local(&mut self) -> Option<(Priority, ClientCommand)> {
         if let Some(note) = self.home.take_note() {
             let texts = note.map(Into::into).into_iter().collect();
-            self.locals.push_back((Priority::Normal, ClientCommand::Remember { about: Note::Apart, texts }));
+            self.locals.push_back((
+                Priority::Normal,
+                ClientCommand::Link(LinkCommand::Remember { about: Note::Apart, texts }),
+            ));
         }
         self.remember_subscribers();
         self.locals.pop_front()

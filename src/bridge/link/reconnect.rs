@@ -1,7 +1,7 @@
 //! How attempts begin and how connections end: what the end means, which address comes next, and after which
 //! pause.
 
-use tidegate_model::api::{ClientCommand, RetainedReport};
+use tidegate_model::api::{ClientCommand, LinkCommand, RetainedReport};
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
@@ -217,7 +217,7 @@ impl Link {
         self.restart_window();
         if self.inbound.connection_ended() {
             // What found no room comes first on the next connection too.
-            self.locals.push_back((Priority::Normal, ClientCommand::OfferAgain));
+            self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::OfferAgain)));
         }
         self.resume_at = None;
         let ended = std::mem::take(&mut self.connection);

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::{ClientCommand, Delivery, RetainedReport};
+use tidegate_model::api::{ClientCommand, Delivery, LinkCommand, RetainedReport};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 
@@ -112,7 +112,7 @@ impl Link {
 
     pub(super) fn report_retained(&mut self, report: RetainedReport) {
         if self.config.kind == Kind::Mqtt {
-            self.locals.push_back((Priority::Normal, ClientCommand::Retained(report)));
+            self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::Retained(report))));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The link machine alone, driven by hand.
 
 use bytes::Bytes;
-use tidegate_model::api::{ClientEvent, DeliveryId, PublishOutcome, ReplyTag};
+use tidegate_model::api::{ClientEvent, DeliveryId, LinkCommand, PublishOutcome, ReplyTag};
 use tidegate_model::message::{Message, MessageHead, Properties, Qos};
 use tidegate_model::time::Wall;
 
@@ -91,8 +91,8 @@ fn deliver(link: &mut Link, n: u16) {
 fn settled(link: &mut Link) -> Vec<(u16, bool)> {
     let settle = |command| match command {
         ClientCommand::Settle { delivery, accepted } => Some((delivery.get(), accepted)),
-        ClientCommand::DeadLetter { delivery, .. } => Some((delivery.get(), false)),
-        ClientCommand::Account(account) => Some((account.delivery?.get(), true)),
+        ClientCommand::Link(LinkCommand::DeadLetter { delivery, .. }) => Some((delivery.get(), false)),
+        ClientCommand::Link(LinkCommand::Account(account)) => Some((account.delivery?.get(), true)),
         _ => None,
     };
     locals(link).into_iter().filter_map(settle).collect()
@@ -443,7 +443,8 @@ fn what_found_no_room_is_new_here_when_the_next_connection_brings_it_again() {
     let refused = ClientEvent::Published { tag, qos: Qos::AtLeastOnce, outcome };
     link.handle_event(Priority::Normal, refused, at(0)).unwrap();
     lost(&mut link, "gone", 1);
-    let offers_again = |command: &ClientCommand| matches!(command, ClientCommand::OfferAgain);
+    let offers_again =
+        |command: &ClientCommand| matches!(command, ClientCommand::Link(LinkCommand::OfferAgain));
     assert!(locals(&mut link).iter().any(offers_again));
 }
 

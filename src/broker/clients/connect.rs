@@ -49,7 +49,7 @@ impl Broker {
         identity: Identity,
         now: Now,
     ) -> Handled {
-        if !request.internal {
+        if request.kind.has_client_limits() {
             request.expiry = self.granted_expiry(request.expiry);
         }
         let assigned = request.client_id.is_empty().then(|| self.make_client_id());
@@ -134,7 +134,7 @@ impl Broker {
             return Err(Refusal::ClientIdInvalid);
         }
         if let Some(will) = &request.will
-            && !self.will_is_valid(will, client_id, request.internal)
+            && !self.will_is_valid(will, client_id, request.kind.may_publish_reserved())
         {
             return Err(Refusal::WillInvalid);
         }
@@ -144,7 +144,7 @@ impl Broker {
             return Ok(());
         }
         let others = self.dispatcher.sessions.len() - usize::from(old.is_some());
-        if (others >= self.dispatcher.limits.sessions_max as usize && !request.internal)
+        if (others >= self.dispatcher.limits.sessions_max as usize && request.kind.has_client_limits())
             || (kept && self.dispatcher.disk().store_is_full() && !old.is_some_and(Session::is_durable))
         {
             return Err(Refusal::QuotaExceeded);
@@ -163,7 +163,8 @@ impl Broker {
         let will = request.will.as_ref().map_or(0, |will| will_bytes(client_id, will, Some(identity)));
         // Rights take long to work out, and little memory: they count only when the pool is half full.
         let pool = &dispatcher.pools.clients;
-        if request.internal || pool.has_room_above(will + identity_bytes(client_id, Some(identity), None), 2)
+        if !request.kind.has_client_limits()
+            || pool.has_room_above(will + identity_bytes(client_id, Some(identity), None), 2)
         {
             return Ok(());
         }
@@ -174,10 +175,10 @@ impl Broker {
         if pool.has_room(new.saturating_sub(old)) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
     }
 
-    fn will_is_valid(&self, will: &Will, client_id: &str, internal: bool) -> bool {
+    fn will_is_valid(&self, will: &Will, client_id: &str, may_be_reserved: bool) -> bool {
         let is_own =
             is_own_state(client_id, &will.topic) && is_state(&will.payload, will.properties.as_deref());
-        self.dispatcher.topic_is_valid(&will.topic, internal || is_own)
+        self.dispatcher.topic_is_valid(&will.topic, may_be_reserved || is_own)
     }
 
     /// Another connection with the same client identifier ends. Its will is published at once when there is
@@ -207,10 +208,14 @@ impl Broker {
     }
 
     fn attach(&mut self, key: SessionKey, conn: ConnId, request: &ConnectRequest) {
-        let window = if request.internal { u16::MAX } else { self.dispatcher.limits.inflight_messages_max }
-            .min(WINDOW_MESSAGES_MAX);
+        let window = if !request.kind.has_client_limits() {
+            u16::MAX
+        } else {
+            self.dispatcher.limits.inflight_messages_max
+        }
+        .min(WINDOW_MESSAGES_MAX);
         let session = &mut self.dispatcher.sessions[key];
-        session.internal = request.internal;
+        session.kind = request.kind;
 
         session.open = false;
         session.congested = false;
@@ -270,7 +275,7 @@ impl Broker {
             authentication_data: None,
             expiry: session.expiry,
             unreleased: session.inbound.durable_tags(&self.dispatcher.journal),
-            subscribers_note: match session.internal {
+            subscribers_note: match session.kind.is_bridge() {
                 true => self.links.notes.of(Note::Subscribers, &session.client_id),
                 false => Box::default(),
             },

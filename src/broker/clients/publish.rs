@@ -52,7 +52,7 @@ impl Broker {
     /// Whether the client may publish the message now.
     #[inline(always)]
     fn authorize(&self, key: SessionKey, message: &Message, topic: &str) -> Result<(), PublishOutcome> {
-        let may_be_sys = self.dispatcher.sessions[key].internal
+        let may_be_sys = self.dispatcher.sessions[key].kind.may_publish_reserved()
             || is_sys(topic)
                 && self.is_own_state_topic(key, topic)
                 && is_state(message.payload(), message.properties());
@@ -101,7 +101,7 @@ impl Broker {
         if qos == Qos::AtMostOnce {
             return Handled::Done;
         }
-        if outcome == PublishOutcome::QuotaExceeded && self.dispatcher.sessions[key].internal {
+        if outcome == PublishOutcome::QuotaExceeded && self.dispatcher.sessions[key].kind.is_bridge() {
             self.links.note_rejected(key, message.topic());
         }
         let event = ClientEvent::Published { tag: *tag, qos, outcome };

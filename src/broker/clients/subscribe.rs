@@ -130,8 +130,7 @@ impl Broker {
             + if is_new_group { group_bytes(group) } else { 0 };
         let session = &self.dispatcher.sessions[key];
         let own_max = self.dispatcher.limits.subscriptions_per_session_max as usize;
-        // The rules of bridges are bounded by the configuration, and clients must not take their place.
-        session.internal
+        !session.kind.has_client_limits()
             || session.subscriptions.len() < own_max
                 && self.dispatcher.subscriptions < self.dispatcher.limits.subscriptions_max as usize
                 && self.dispatcher.has_room_to_subscribe(&filter.filter, bytes)

@@ -143,7 +143,7 @@ impl Dispatcher {
         identity: &Identity,
         client_id: &str,
     ) -> Result<(), Refusal> {
-        if request.internal {
+        if !request.kind.has_access_control() {
             return Ok(());
         }
         if client_id.starts_with(LINK_PREFIX) {
@@ -185,7 +185,7 @@ impl Dispatcher {
     pub(crate) fn set_identity(&mut self, key: SessionKey, identity: Identity) {
         let is_known = identity.method != Method::Anonymous || self.access.rules.is_some();
         let session = &mut self.sessions[key];
-        if !is_known || session.internal {
+        if !is_known || !session.kind.has_access_control() {
             session.set_access(None);
             session.filtered = false;
             return;
@@ -218,7 +218,7 @@ impl Dispatcher {
     /// Works out what a session may do, after it or the rules have changed.
     fn refresh_rights(&mut self, key: SessionKey) {
         let session = &self.sessions[key];
-        if session.access.is_none() && (self.access.rules.is_none() || session.internal) {
+        if session.access.is_none() && (self.access.rules.is_none() || !session.kind.has_access_control()) {
             return;
         }
         let identity = session.access.as_ref().map(|access| access.identity.clone()).unwrap_or_default();
@@ -338,7 +338,7 @@ impl Dispatcher {
     pub(crate) fn will_owner(&self, key: SessionKey) -> Option<WillOwner> {
         let session = &self.sessions[key];
         let owner = session.access.as_ref().map(|access| WillOwner::of(&access.identity));
-        (!session.internal).then(|| owner.unwrap_or_default())
+        (session.kind.has_access_control()).then(|| owner.unwrap_or_default())
     }
 
     /// Whether a will may still be published. One without an owner was checked when its client connected.

@@ -204,7 +204,7 @@ impl Dispatcher {
             self.stats.settled_refused += 1;
         }
         queue.settle(slot.size, outflow, &mut self.budget);
-        let is_part = self.journal.whole().is_some() || (!accepted && slot.held.is_some());
+        let is_part = self.journal.atomic_step().is_some() || (!accepted && slot.held.is_some());
         let leaves_batch = !is_part && queue.settle_in(&mut self.journal, slot.seq, slot.size);
         if is_part {
             // What its end is a part of, or the dead letter that takes its place, is not durable yet.
@@ -301,7 +301,7 @@ impl Dispatcher {
     #[inline]
     pub(crate) fn lacks_room_for_identifier(&self, key: SessionKey, message: &Message) -> bool {
         message.qos() == Qos::ExactlyOnce
-            && !self.sessions[key].internal
+            && self.sessions[key].kind.has_client_limits()
             && !self.sessions[key].inbound.has_room()
     }
 

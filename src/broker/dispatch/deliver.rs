@@ -49,7 +49,7 @@ impl Dispatcher {
         message: &Message,
         options: DeliveryOptions,
     ) {
-        if self.sessions[key].internal && self.intercept_unqueued(key, inflow, message, &options) {
+        if self.sessions[key].kind.is_bridge() && self.intercept_unqueued(key, inflow, message, &options) {
             return;
         }
         let session = &mut self.sessions[key];
@@ -74,7 +74,7 @@ impl Dispatcher {
             consumer: None,
             redeliveries: 0,
         };
-        if let Some(after) = self.journal.whole().or(self.qos0_order.leaves_at()) {
+        if let Some(after) = self.journal.atomic_step().or(self.qos0_order.leaves_at()) {
             self.qos0_order.note_delivery();
             return self.send_ordered(key, after, ClientEvent::Deliver(delivery));
         }
@@ -86,8 +86,8 @@ impl Dispatcher {
     pub(super) fn offer(&mut self, key: SessionKey, seq: Seq, message: &Message, options: DeliveryOptions) {
         let session = &self.sessions[key];
         let queue = &mut self.queues[session.queue];
-        if let Some(whole) = self.journal.whole() {
-            queue.joins(seq, whole);
+        if let Some(step) = self.journal.atomic_step() {
+            queue.joins(seq, step);
         }
         let is_next = queue.window_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.held_from();
         if is_next && session.takes(message.size(), self.limits.inflight_bytes_max) {
@@ -354,7 +354,7 @@ impl Dispatcher {
             consumer,
             redeliveries,
         };
-        let after = after.and(self.journal.whole().unwrap_or(Moment::PAST));
+        let after = after.and(self.journal.atomic_step().unwrap_or(Moment::PAST));
         self.send_ordered(key, after, ClientEvent::Deliver(delivery));
     }
 

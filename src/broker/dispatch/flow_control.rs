@@ -111,7 +111,7 @@ impl Dispatcher {
     fn has_client(&self, owner: Owner) -> bool {
         let is_client = |key: SessionKey| {
             let session = &self.sessions[key];
-            session.conn.is_some() && !session.internal
+            session.conn.is_some() && session.kind.is_client()
         };
         match owner {
             Owner::Session(key) => is_client(key),
@@ -309,7 +309,7 @@ impl Dispatcher {
         // With small windows the disk serves less at a time.
         let enough = DISK_BOUND_BYTES.min(u64::from(self.limits.queue_window_bytes_max) * DISK_BOUND_WINDOWS);
         let flow = &mut self.queues[key].flow;
-        if flow.clocks().hunger(settled, is_waiting_for_disk) >= enough
+        if flow.clocks().disk_bound_bytes(settled, is_waiting_for_disk) >= enough
             && flow.is_rested(now)
             && self.has_client(self.queues[key].owner())
         {

@@ -65,11 +65,10 @@ impl Ids {
 
     /// The message with an ID, if it lacks one and needs it in the session's queue.
     pub(super) fn for_session(&mut self, message: &Message, session: &Session) -> Option<Message> {
-        (session.internal && message.id().is_none() && self.wanted_by.contains(&session.client_id)).then(
-            || {
+        (session.kind.is_bridge() && message.id().is_none() && self.wanted_by.contains(&session.client_id))
+            .then(|| {
                 self.last.number += 1;
                 message.with_id(self.last)
-            },
-        )
+            })
     }
 }

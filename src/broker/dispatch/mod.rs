@@ -186,9 +186,9 @@ impl Dispatcher {
 
     /// Does work that becomes durable together or not at all. Nothing that it causes leaves before that.
     pub(crate) fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let outer = self.journal.begin_whole();
+        let outer = self.journal.begin_atomic();
         let done = work(self);
-        self.journal.end_whole(outer);
+        self.journal.end_atomic(outer);
         done
     }
 

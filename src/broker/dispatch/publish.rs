@@ -280,8 +280,8 @@ impl Dispatcher {
         }
     }
 
-    pub(crate) fn topic_is_valid(&self, topic: &str, internal: bool) -> bool {
-        topic::check_name(topic, &self.limits).is_ok() && (internal || !is_reserved(topic))
+    pub(crate) fn topic_is_valid(&self, topic: &str, may_be_reserved: bool) -> bool {
+        topic::check_name(topic, &self.limits).is_ok() && (may_be_reserved || !is_reserved(topic))
     }
 
     /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the
@@ -414,7 +414,7 @@ impl Dispatcher {
         treatment: Treatment,
         can_refuse: bool,
     ) -> Result<(), PublishOutcome> {
-        let whole = self.journal.whole();
+        let step = self.journal.atomic_step();
         let is_urgent = !can_refuse
             || plan.iter().any(|planned| self.owners().is_high_priority(&self.queues[planned.queue]));
         let mut is_missed = false;
@@ -435,11 +435,11 @@ impl Dispatcher {
             }
             is_missed |= lack == NoSpace::Stalled;
             let queue = &self.queues[planned.queue];
-            let has_begun = |whole| queue.has_joined_since(self.moving_since.unwrap_or(whole));
+            let has_begun = |step| queue.has_joined_since(self.moving_since.unwrap_or(step));
             planned.verdict = match verdict_on_full_disk(queue, shortage) {
                 // Nothing of a commit is refused any more, and a queue gets all of it or nothing.
-                Verdict::Refuse if whole.is_some() => Verdict::Accept,
-                Verdict::DropNew if whole.is_some_and(has_begun) => Verdict::Accept,
+                Verdict::Refuse if step.is_some() => Verdict::Accept,
+                Verdict::DropNew if step.is_some_and(has_begun) => Verdict::Accept,
                 Verdict::Refuse if planned.is_kept || !can_refuse && lack == NoSpace::Part => {
                     Verdict::DropNew
                 }
@@ -447,7 +447,7 @@ impl Dispatcher {
                 verdict => verdict,
             };
         }
-        let is_promised = can_refuse && whole.is_none() && message.qos() != Qos::AtMostOnce;
+        let is_promised = can_refuse && step.is_none() && message.qos() != Qos::AtMostOnce;
         if is_missed && is_promised && !message.retain() && !plan.iter().any(|planned| self.takes(planned)) {
             return Err(PublishOutcome::QuotaExceeded);
         }
@@ -481,10 +481,12 @@ impl Dispatcher {
         message: &Message,
         can_refuse: bool,
     ) -> Result<Verdict, PublishOutcome> {
-        let Some(whole) = self.journal.whole() else { return self.verdict_alone(queue, message, can_refuse) };
+        let Some(step) = self.journal.atomic_step() else {
+            return self.verdict_alone(queue, message, can_refuse);
+        };
         // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets
         // all of it or nothing.
-        let since = self.moving_since.unwrap_or(whole);
+        let since = self.moving_since.unwrap_or(step);
         match self.verdict_alone(queue, message, true) {
             Err(_) => Ok(Verdict::Accept),
             Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),

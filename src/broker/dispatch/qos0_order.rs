@@ -135,7 +135,7 @@ impl Dispatcher {
         options: DeliveryOptions,
     ) {
         let waits = self.sessions[key].held > 0 || !self.journal.is_durable(joined);
-        if self.journal.whole().is_some() || !waits {
+        if self.journal.atomic_step().is_some() || !waits {
             return self.deliver_unqueued(key, message, options);
         }
         self.qos0_order.sending = Some(joined);

@@ -25,7 +25,7 @@ impl Dispatcher {
     /// A session's client is refused something. `why` is not called for a repetition.
     #[cold]
     pub(crate) fn notice(&mut self, key: SessionKey, about: &str, why: impl FnOnce(&Self) -> Why) {
-        if !self.sessions[key].internal {
+        if self.sessions[key].kind.is_client() {
             self.notice_any(key, about, why);
         }
     }
@@ -147,7 +147,7 @@ impl Dispatcher {
         identity: &Identity,
         refused: Refusal,
     ) {
-        if request.internal {
+        if !request.kind.is_client() {
             return;
         }
         let will = request.will.as_ref().map_or("", |will| &will.topic);

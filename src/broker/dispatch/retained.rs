@@ -168,7 +168,7 @@ impl Dispatcher {
         if message.payload().is_empty() {
             return Ok(self.retained.remove(message.topic(), stored, &mut self.journal));
         }
-        let can_refuse = !is_will && self.journal.whole().is_none();
+        let can_refuse = !is_will && self.journal.atomic_step().is_none();
         let write = match stored {
             false => Write::Never,
             true if can_refuse && self.limits.hold == Hold::Auto && self.rule(decides).is_none() => {

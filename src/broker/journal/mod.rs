@@ -152,17 +152,17 @@ impl Journal {
     /// An atomic step is in progress, and is durable at this moment. Nothing that it causes leaves earlier.
     #[must_use]
     #[inline]
-    pub fn whole(&self) -> Option<Moment> {
+    pub fn atomic_step(&self) -> Option<Moment> {
         self.atomic
     }
 
-    /// Begins an atomic step. Returns the one around it, for [`end_whole`](Self::end_whole).
-    pub fn begin_whole(&mut self) -> Option<Moment> {
+    /// Begins an atomic step. Returns the one around it, for [`end_atomic`](Self::end_atomic).
+    pub fn begin_atomic(&mut self) -> Option<Moment> {
         self.atomic.replace(Moment(self.open))
     }
 
     /// Ends an atomic step.
-    pub fn end_whole(&mut self, outer: Option<Moment>) {
+    pub fn end_atomic(&mut self, outer: Option<Moment>) {
         self.atomic = outer;
     }
 

@@ -97,9 +97,9 @@ mod tests {
     #[test]
     fn a_transaction_has_no_split_point() {
         let mut journal = large();
-        let outer = journal.begin_whole();
+        let outer = journal.begin_atomic();
         journal.split_point();
-        journal.end_whole(outer);
+        journal.end_atomic(outer);
         assert_eq!(journal.take_batch(Now::default()).unwrap().ops.len(), 1);
     }
 }

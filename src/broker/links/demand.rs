@@ -128,7 +128,8 @@ impl Demand {
     /// A bridge wants to know who wants what below `filters`. The first answer of a connection comes at once,
     /// each other one when there is news.
     pub(crate) fn watch(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, filters: &[Box<str>]) {
-        let Some(conn) = dispatcher.sessions[key].conn.filter(|_| dispatcher.sessions[key].internal) else {
+        let Some(conn) = dispatcher.sessions[key].conn.filter(|_| dispatcher.sessions[key].kind.is_bridge())
+        else {
             return;
         };
         match self.watchers.iter_mut().find(|watcher| watcher.conn == conn) {
@@ -173,7 +174,7 @@ impl Demand {
         subscription: &str,
         note: fn(&mut Watched, &str) -> bool,
     ) {
-        if self.watchers.is_empty() || dispatcher.sessions[key].internal {
+        if self.watchers.is_empty() || dispatcher.sessions[key].kind.is_bridge() {
             return;
         }
         for watcher in &mut self.watchers {
@@ -251,7 +252,7 @@ impl Demand {
 /// Goes through all subscriptions but those of bridges, and through what named queues are bound to.
 fn collect_demand(dispatcher: &Dispatcher, filter: &str) -> Watched {
     let mut watched = Watched::new(filter);
-    let clients = dispatcher.sessions.iter().filter(|(_, session)| !session.internal);
+    let clients = dispatcher.sessions.iter().filter(|(_, session)| !session.kind.is_bridge());
     for subscription in clients.flat_map(|(_, session)| session.subscriptions.keys()) {
         watched.add(proper(subscription));
     }

@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{CloseReason, RetainHandling, SessionExpiry, SubscribeFilter};
+use tidegate_model::api::{CloseReason, RetainHandling, SessionExpiry, SessionKind, SubscribeFilter};
 use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::link::{LINK_PREFIX, is_looping, is_own_state};
@@ -83,7 +83,7 @@ pub struct LinkSession {
     pub filters: Vec<SubscribeFilter>,
     /// What these filters match joins the queue of another session of the bridge.
     pub others: Vec<Box<str>>,
-    /// It gets what is new while the bridge has [said so](tidegate_model::api::ClientCommand::Lead) (`true`),
+    /// It gets what is new while the bridge has [said so](tidegate_model::api::LinkCommand::Lead) (`true`),
     /// or otherwise. `None`: always.
     pub live: Option<bool>,
     /// The topics on which QoS 0 messages join its queue. `None`: they never do.
@@ -147,7 +147,7 @@ impl Broker {
     fn prepare_link(&mut self, link: &LinkSession) {
         let known = self.dispatcher.sessions.of_client(&link.client_id);
         let key = known.unwrap_or_else(|| self.create_session(&link.client_id, SessionExpiry::Never));
-        self.dispatcher.sessions[key].internal = true;
+        self.dispatcher.sessions[key].kind = SessionKind::Bridge;
         self.dispatcher.sessions[key].keep_qos0 = link.keep_qos0.clone().map(Arc::new);
         self.never_expire(key, known.is_none());
         for asked in &link.filters {
@@ -196,7 +196,7 @@ impl Broker {
         let key = *self.dispatcher.sessions.by_client().get(&client_id)?;
         self.close(key, CloseReason::Administrative, now);
         self.unsubscribe_all_but(key, &[], now);
-        self.dispatcher.sessions[key].internal = false;
+        self.dispatcher.sessions[key].kind = SessionKind::Client;
         self.dispatcher.sessions[key].share = None;
         let messages = self
             .dispatcher
@@ -247,7 +247,7 @@ impl Links {
     /// Bridges check the path of their messages themselves.
     #[inline]
     pub(crate) fn intercepts(&mut self, dispatcher: &Dispatcher, key: SessionKey, message: &Message) -> bool {
-        if dispatcher.sessions[key].internal {
+        if !dispatcher.sessions[key].kind.is_client() {
             return self.requests.take_request(dispatcher, key, message);
         }
         let (Some(own), Some(properties)) = (&self.gateway, message.properties()) else { return false };

@@ -54,7 +54,7 @@ impl Broker {
             .sessions
             .by_client()
             .get(link)
-            .filter(|key| self.dispatcher.sessions[**key].internal)
+            .filter(|key| self.dispatcher.sessions[**key].kind.is_bridge())
         {
             self.dispatcher.deliver_unqueued(key, answer, DeliveryOptions::default());
         }

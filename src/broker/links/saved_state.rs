@@ -87,7 +87,7 @@ impl LinkNotes {
         texts: Box<[Box<str>]>,
     ) {
         let session = &dispatcher.sessions[key];
-        let is_link = session.internal || session.client_id.starts_with(LINK_PREFIX);
+        let is_link = session.kind.is_bridge() || session.client_id.starts_with(LINK_PREFIX);
         if !is_link || texts.len() > TEXTS_MAX {
             return;
         }

@@ -8,14 +8,14 @@ use tidegate_model::time::Now;
 use crate::dispatch::Dispatcher;
 use crate::session::inflight::{Slot, WINDOW_MESSAGES_MAX};
 
-/// See [`ClientCommand::Window`](tidegate_model::api::ClientCommand::Window).
+/// See [`LinkCommand::Window`](tidegate_model::api::LinkCommand::Window).
 pub(crate) fn resize(dispatcher: &mut Dispatcher, key: SessionKey, messages: u16, now: Now) {
     let session = &mut dispatcher.sessions[key];
     session.window_max = messages.clamp(1, WINDOW_MESSAGES_MAX).max(session.inflight.count());
     dispatcher.pump_session(key, now);
 }
 
-/// See [`ClientCommand::SetAside`](tidegate_model::api::ClientCommand::SetAside).
+/// See [`LinkCommand::SetAside`](tidegate_model::api::LinkCommand::SetAside).
 pub(crate) fn deliver_past(dispatcher: &mut Dispatcher, key: SessionKey, id: DeliveryId, now: Now) {
     if take_out(dispatcher, key, id) {
         dispatcher.pump_session(key, now);

@@ -62,7 +62,7 @@ impl Broker {
     pub fn delete_link_queue(&mut self, name: &str, now: Now) -> Option<Result<u64, OperateError>> {
         let selection = self.select_queues(name).ok().filter(|selection| !selection.sessions.is_empty())?;
         if selection.only_unmatched
-            || selection.sessions.iter().any(|key| self.dispatcher.sessions[*key].internal)
+            || selection.sessions.iter().any(|key| self.dispatcher.sessions[*key].kind.is_bridge())
         {
             return Some(Err(OperateError::OfLink));
         }

@@ -87,7 +87,7 @@ impl Broker {
     /// messages come from.
     pub(super) fn target_link(&self, name: &str, from: Option<QueueKey>) -> Option<String> {
         let is_other_bridge = |selection: Selection| {
-            selection.sessions.iter().any(|key| self.dispatcher.sessions[*key].internal)
+            selection.sessions.iter().any(|key| self.dispatcher.sessions[*key].kind.is_bridge())
                 && selection.keys().all(|key| Some(key) != from)
         };
         let is_link = name.starts_with(LINK_PREFIX) || self.select_queues(name).is_ok_and(is_other_bridge);

@@ -183,7 +183,7 @@ impl Broker {
             client_id: &session.client_id,
             conn: session.conn,
             durable: session.is_durable(),
-            internal: session.internal,
+            internal: !session.kind.is_client(),
             expiry: session.expiry,
             disconnected: session.disconnected,
             subscriptions: session.subscriptions.len(),

@@ -21,10 +21,10 @@ const DEBT_MICROS: u64 = 50_000;
 const CHECK_GAP_MICROS_MAX: u64 = 20_000;
 /// Nobody waits for so long for a consumer that was waited for in vain; twice as long each time.
 const REST_MICROS: u64 = 200_000;
-/// How often that time doubles: to some seconds, since it may have come to its senses.
+/// How often that time doubles: to some seconds, since it may have become faster.
 const LAPSES_MAX: u32 = 4;
 /// A consumer that has kept up for so long since its last rest begins anew.
-const FORGIVEN_MICROS: u64 = 60_000_000;
+const BACKOFF_RESET_MICROS: u64 = 60_000_000;
 
 /// Who waits for whom.
 #[derive(Debug, Default)]
@@ -93,9 +93,8 @@ pub struct Clocks {
     pub asked: bool,
     /// Another queue that the same publishers feed.
     pub other: Option<QueueRef>,
-    /// What it had settled at the last check at its hunger, and what it has settled hungry, less what it has
-    /// settled with more to do.
-    hunger: Option<(u64, u64)>,
+    /// Settled bytes at the last call of [`disk_bound_bytes`](Self::disk_bound_bytes), and its result.
+    disk_bound: Option<(u64, u64)>,
     /// It is in the broker's list.
     pub listed: bool,
     /// Since when publishers wait, and what had been settled then.
@@ -137,7 +136,7 @@ impl FlowControl {
     pub fn caught_up(&mut self) {
         self.state = ConsumerState::KeepsUp;
         if let Some(clocks) = &mut self.clocks {
-            (clocks.waiting, clocks.hunger) = (None, None);
+            (clocks.waiting, clocks.disk_bound) = (None, None);
         }
     }
 
@@ -180,23 +179,23 @@ impl Clocks {
         true
     }
 
-    /// The consumer has settled so much so far, and `is_waiting_for_disk` if the disk gives it less than it
-    /// takes. Says how much more it has settled hungry than otherwise.
-    pub fn hunger(&mut self, settled: u64, is_waiting_for_disk: bool) -> u64 {
-        let (seen, hungry) = self.hunger.unwrap_or((settled, 0));
+    /// Bytes that the consumer has settled while it waited for the disk, minus those that it has settled
+    /// while it did not; at least 0. It grows if the consumer is faster than the disk. `settled` is a total.
+    pub fn disk_bound_bytes(&mut self, settled: u64, is_waiting_for_disk: bool) -> u64 {
+        let (seen, bytes) = self.disk_bound.unwrap_or((settled, 0));
         let more = settled - seen;
-        let hungry = if is_waiting_for_disk { hungry + more } else { hungry.saturating_sub(more) };
-        self.hunger = Some((settled, hungry));
-        hungry
+        let bytes = if is_waiting_for_disk { bytes + more } else { bytes.saturating_sub(more) };
+        self.disk_bound = Some((settled, bytes));
+        bytes
     }
 
     fn rest(&mut self, now: Mono) {
-        if now.0.saturating_sub(self.paused_until.0) > FORGIVEN_MICROS {
+        if now.0.saturating_sub(self.paused_until.0) > BACKOFF_RESET_MICROS {
             self.lapses = 0;
         }
         self.paused_until = Mono(now.0 + (REST_MICROS << self.lapses));
         self.lapses = (self.lapses + 1).min(LAPSES_MAX);
-        (self.waiting, self.pending, self.hunger) = (None, 0, None);
+        (self.waiting, self.pending, self.disk_bound) = (None, 0, None);
     }
 }
 
@@ -252,13 +251,16 @@ mod tests {
     }
 
     #[test]
-    fn who_mostly_has_nothing_to_do_is_hungry_and_who_always_has_something_is_not() {
+    fn only_a_consumer_that_mostly_waits_for_the_disk_is_disk_bound() {
         let (mut quick, mut slow) = (Clocks::default(), Clocks::default());
         for settled in (0..100_000).step_by(1000) {
-            quick.hunger(settled, settled % 4000 > 0);
-            slow.hunger(settled, settled % 4000 == 0);
+            quick.disk_bound_bytes(settled, settled % 4000 > 0);
+            slow.disk_bound_bytes(settled, settled % 4000 == 0);
         }
-        assert_eq!((quick.hunger(100_000, false), slow.hunger(100_000, false)), (50_000, 0));
+        assert_eq!(
+            (quick.disk_bound_bytes(100_000, false), slow.disk_bound_bytes(100_000, false)),
+            (50_000, 0)
+        );
     }
 
     #[test]

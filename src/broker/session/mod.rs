@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tidegate_model::api::table::{GroupKey, QueueKey};
-use tidegate_model::api::{ConnId, ConsumerId, DeliveryId, SessionExpiry, SubscribeOptions};
+use tidegate_model::api::{ConnId, ConsumerId, DeliveryId, SessionExpiry, SessionKind, SubscribeOptions};
 use tidegate_model::memory::Charge;
 use tidegate_model::message::Qos;
 use tidegate_model::selector::Selector;
@@ -69,8 +69,8 @@ pub struct RetainedJob {
 pub struct Session {
     /// Who.
     pub client_id: Arc<str>,
-    /// Part of this process.
-    pub internal: bool,
+    /// A client, a bridge or an operator.
+    pub kind: SessionKind,
     /// Its queue's place.
     pub queue: QueueKey,
     /// What it has in memory alone, if there ever was any.
@@ -160,7 +160,7 @@ impl Session {
         identity_charge.set(identity_bytes(&client_id, None, None));
         Self {
             client_id,
-            internal: false,
+            kind: SessionKind::Client,
             queue,
             memory: None,
             older_to: 0,
@@ -242,10 +242,9 @@ impl Session {
     #[must_use]
     #[inline]
     pub fn takes(&self, size: u32, bytes_max: u32) -> bool {
-        // The windows of bridges are bounded by the configuration.
         self.ready().is_some()
             && self.inflight.has_room(size, self.window_max, bytes_max)
-            && (self.inflight.has_slot() || self.internal)
+            && (self.inflight.has_slot() || !self.kind.has_client_limits())
     }
 }
 

@@ -41,7 +41,7 @@ impl Rig {
             expiry: if durable { SessionExpiry::Never } else { SessionExpiry::WithConnection },
             receive_max: 100,
             will: None,
-            internal: false,
+            kind: SessionKind::Client,
         };
         change(&mut request);
         self.broker.connect_as(conn, request, identity(user), self.now());
@@ -56,7 +56,7 @@ impl Rig {
 
     /// A bridge, which no rule holds back.
     fn operator(&mut self) -> ConnId {
-        self.connect_with("$bridge/operator", |request| request.internal = true)
+        self.connect_with("$bridge/operator", |request| request.kind = SessionKind::Bridge)
     }
 
     fn outcome(&mut self, conn: ConnId, filter: &str) -> SubscribeOutcome {

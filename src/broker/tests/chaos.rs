@@ -169,7 +169,10 @@ impl Chaos {
                 requeue: self.random.chance(2),
             },
             15 if self.random.chance(2) => ClientCommand::Sync { tag },
-            15 => ClientCommand::DeadLetter { delivery: self.delivery(), message: self.message() },
+            15 => ClientCommand::Link(LinkCommand::DeadLetter {
+                delivery: self.delivery(),
+                message: self.message(),
+            }),
             _ => self.transaction(),
         }
     }

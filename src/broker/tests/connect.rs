@@ -183,7 +183,7 @@ fn a_second_connect_on_a_connection_ends_it() {
         expiry: SessionExpiry::Never,
         receive_max: 1,
         will: None,
-        internal: false,
+        kind: SessionKind::Client,
     };
     rig.send(conn, ClientCommand::Connect(Box::new(request)));
     assert!(matches!(rig.heard(conn)[..], [ClientEvent::Close(CloseReason::ProtocolViolation)]));

@@ -204,7 +204,7 @@ fn expired_messages_are_dead_letters_where_it_is_defined() {
 #[test]
 fn what_a_link_can_never_pass_on_is_a_dead_letter() {
     let mut rig = Rig::new();
-    let link = rig.connect_with("$bridge/up", |request| request.internal = true);
+    let link = rig.connect_with("$bridge/up", |request| request.kind = SessionKind::Bridge);
     rig.heard(link);
     rig.subscribe(link, "t", Qos::AtLeastOnce);
     let publisher = rig.transient("p");
@@ -212,7 +212,7 @@ fn what_a_link_can_never_pass_on_is_a_dead_letter() {
     rig.publish(publisher, "t", "good", Qos::AtLeastOnce, 2);
     let sent = rig.deliveries(link);
     let (delivery, message) = (sent[0].id.unwrap(), sent[0].message.clone());
-    rig.send(link, ClientCommand::DeadLetter { delivery, message });
+    rig.send(link, ClientCommand::Link(LinkCommand::DeadLetter { delivery, message }));
     rig.ack(link, sent[1].id.unwrap());
     rig.kill_and_restart(1);
     assert_eq!(rig.queue("$bridge/up").messages, 0);
@@ -229,7 +229,7 @@ fn what_a_link_can_never_pass_on_is_a_dead_letter() {
     assert_eq!(rig.broker.move_some(letters, None, now).map(|progress| progress.done), Ok(1));
     rig.turn();
     assert_eq!((rig.queue("$bridge/up").messages, rig.queue("$queue/dead-letters").messages), (1, 0));
-    let link = rig.connect_with("$bridge/up", |request| request.internal = true);
+    let link = rig.connect_with("$bridge/up", |request| request.kind = SessionKind::Bridge);
     let again = rig.deliveries(link);
     assert_eq!((payload(&again[0]), again[0].message.topic()), ("poison".into(), "t"));
     assert!(again[0].message.properties().is_none(), "the story of its death is over");
@@ -246,7 +246,7 @@ fn link_beside_full_letters() -> (Rig, ConnId) {
 
 fn attach(rig: &mut Rig) -> ConnId {
     let link = rig.connect_with("$bridge/up", |request| {
-        request.internal = true;
+        request.kind = SessionKind::Bridge;
         request.receive_max = 4;
     });
     rig.settle_store();
@@ -265,7 +265,10 @@ fn pass_on(rig: &mut Rig, link: ConnId) -> Vec<String> {
         for delivery in sent {
             let (id, text) = (delivery.id.unwrap(), payload(&delivery));
             match text.starts_with("bad") {
-                true => rig.send(link, ClientCommand::DeadLetter { delivery: id, message: delivery.message }),
+                true => rig.send(
+                    link,
+                    ClientCommand::Link(LinkCommand::DeadLetter { delivery: id, message: delivery.message }),
+                ),
                 false => rig.ack(link, id),
             }
             seen.push(text);

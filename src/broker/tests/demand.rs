@@ -8,13 +8,13 @@ const LINK: &str = "$bridge/up";
 impl Rig {
     /// A bridge that watches `cmd/#`.
     fn watcher(&mut self, name: &str) -> ConnId {
-        let link = self.connect_with(name, |request| request.internal = true);
+        let link = self.connect_with(name, |request| request.kind = SessionKind::Bridge);
         self.watch(link);
         link
     }
 
     fn watch(&mut self, link: ConnId) {
-        self.send(link, ClientCommand::Watch { filters: ["cmd/#".into()].into() });
+        self.send(link, ClientCommand::Link(LinkCommand::Watch { filters: ["cmd/#".into()].into() }));
     }
 
     /// The answer to the last question, if there is one; asks again.
@@ -42,7 +42,7 @@ fn a_link_hears_what_clients_and_queues_want_and_nothing_of_other_links() {
     let (away, _) = rig.durable("away");
     rig.subscribe(away, "+/valve", Qos::AtLeastOnce);
     rig.lose(away);
-    let other = rig.connect_with("$bridge/other", |request| request.internal = true);
+    let other = rig.connect_with("$bridge/other", |request| request.kind = SessionKind::Bridge);
     rig.subscribe(other, "#", Qos::AtLeastOnce);
     let link = rig.watcher(LINK);
     assert_eq!(rig.wanted(link), some(&["cmd/jobs/+", "cmd/valve"]));
@@ -89,9 +89,11 @@ fn too_many_filters_are_not_named_until_few_are_left() {
 #[test]
 fn what_a_link_has_noted_is_known_after_a_kill_and_goes_with_the_link() {
     let mut rig = Rig::new();
-    let remember = |about: Note, texts: &[&str]| ClientCommand::Remember {
-        about,
-        texts: texts.iter().map(|text| (*text).into()).collect(),
+    let remember = |about: Note, texts: &[&str]| {
+        ClientCommand::Link(LinkCommand::Remember {
+            about,
+            texts: texts.iter().map(|text| (*text).into()).collect(),
+        })
     };
     let link = rig.watcher(LINK);
     rig.send(link, remember(Note::Asked, &["site/cmd/a", "site/cmd/b"]));

@@ -48,7 +48,7 @@ impl World {
             expiry,
             receive_max: 1000,
             will: None,
-            internal: false,
+            kind: SessionKind::Client,
         };
         self.command(conn, ClientCommand::Connect(Box::new(request)));
         self.commit();

@@ -44,7 +44,7 @@ impl Rig {
     }
 
     fn link(&mut self) -> ConnId {
-        self.connect_with(UP, |request| request.internal = true)
+        self.connect_with(UP, |request| request.kind = SessionKind::Bridge)
     }
 
     /// The payloads of all that a search without conditions shows.
@@ -92,14 +92,17 @@ fn a_message_keeps_its_id_on_each_link_through_a_restart_and_the_dead_letters() 
     rig.kill_and_restart(1);
     rig.broker.give_ids_for([UP.into()]);
     rig.prepare(&links);
-    let other = rig.connect_with(OTHER, |request| request.internal = true);
+    let other = rig.connect_with(OTHER, |request| request.kind = SessionKind::Bridge);
     rig.settle_store();
     let ids: Vec<_> = rig.deliveries(other).iter().map(|delivery| delivery.message.id()).collect();
     assert_eq!(ids.iter().map(|id| id.map(|id| id.number)).collect::<Vec<_>>(), [Some(1), None, Some(2)]);
     let link = rig.link();
     rig.settle_store();
     let first = rig.deliveries(link).remove(0);
-    rig.send(link, ClientCommand::DeadLetter { delivery: first.id.unwrap(), message: first.message });
+    rig.send(
+        link,
+        ClientCommand::Link(LinkCommand::DeadLetter { delivery: first.id.unwrap(), message: first.message }),
+    );
     rig.lose(link);
     rig.settle_store();
     assert_eq!(
@@ -280,7 +283,7 @@ fn a_message_joins_one_queue_of_its_link_whichever_rules_match_it() {
     rig.publish_to(&["a", "b/x", "b", "c"]);
     assert_eq!((rig.queue(UP).messages, rig.queue("$bridge/up:high").messages), (2, 2));
     let link = rig.link();
-    let urgent = rig.connect_with("$bridge/up:high", |request| request.internal = true);
+    let urgent = rig.connect_with("$bridge/up:high", |request| request.kind = SessionKind::Bridge);
     assert_eq!(
         (rig.drain(urgent), rig.drain(link)),
         (vec!["1".into(), "2".into()], vec!["0".into(), "3".into()])
@@ -318,16 +321,16 @@ fn what_is_new_joins_the_queue_that_its_link_has_chosen() {
     let link = rig.link();
     let counts = |rig: &Rig| (rig.queue(UP).messages, rig.queue("$bridge/up:live").messages);
     rig.publish_to(&["a"]);
-    rig.send(link, ClientCommand::Lead { live: true });
+    rig.send(link, ClientCommand::Link(LinkCommand::Lead { live: true }));
     rig.publish_to(&["a", "a"]);
     // The configuration is read again while the bridge continues.
     rig.prepare(&sessions);
     rig.publish_to(&["a"]);
     assert_eq!(counts(&rig), (1, 3));
-    rig.send(link, ClientCommand::Lead { live: false });
+    rig.send(link, ClientCommand::Link(LinkCommand::Lead { live: false }));
     rig.publish_to(&["a"]);
     assert_eq!(counts(&rig), (2, 3));
-    rig.send(link, ClientCommand::Lead { live: true });
+    rig.send(link, ClientCommand::Link(LinkCommand::Lead { live: true }));
     rig.kill_and_restart(1);
     rig.prepare(&sessions);
     rig.publish_to(&["a"]);
@@ -339,20 +342,21 @@ fn a_link_resizes_its_window_and_what_it_sets_aside_comes_back_in_order() {
     let mut rig = Rig::new();
     rig.prepare(&[session(UP, &["a"])]);
     rig.publish_to(&["a"; 5]);
-    let attach =
-        |rig: &mut Rig| rig.connect_with(UP, |request| (request.internal, request.receive_max) = (true, 2));
+    let attach = |rig: &mut Rig| {
+        rig.connect_with(UP, |request| (request.kind, request.receive_max) = (SessionKind::Bridge, 2))
+    };
     let link = attach(&mut rig);
     rig.settle_store();
     let first = rig.deliveries(link);
     assert_eq!(first.iter().map(payload).collect::<Vec<_>>(), ["0", "1"]);
-    rig.send(link, ClientCommand::Window { messages: 3 });
+    rig.send(link, ClientCommand::Link(LinkCommand::Window { messages: 3 }));
     rig.settle_store();
     assert_eq!(rig.payloads(link), ["2"]);
-    rig.send(link, ClientCommand::SetAside { delivery: first[0].id.unwrap() });
+    rig.send(link, ClientCommand::Link(LinkCommand::SetAside { delivery: first[0].id.unwrap() }));
     rig.settle_store();
     let behind = rig.deliveries(link);
     assert_eq!(behind.iter().map(payload).collect::<Vec<_>>(), ["3"]);
-    rig.send(link, ClientCommand::Window { messages: 1 });
+    rig.send(link, ClientCommand::Link(LinkCommand::Window { messages: 1 }));
     rig.ack(link, behind[0].id.unwrap());
     rig.goodbye(link);
     let link = attach(&mut rig);

@@ -214,7 +214,7 @@ impl Rig {
             expiry: SessionExpiry::Never,
             receive_max: 100,
             will: None,
-            internal: false,
+            kind: SessionKind::Client,
         };
         change(&mut request);
         self.send(conn, ClientCommand::Connect(Box::new(request)));

@@ -131,7 +131,7 @@ impl World {
             expiry: if transient { SessionExpiry::WithConnection } else { SessionExpiry::Never },
             receive_max,
             will: None,
-            internal: false,
+            kind: SessionKind::Client,
         };
         self.rig.send(conn, ClientCommand::Connect(Box::new(request)));
         conn

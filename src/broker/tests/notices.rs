@@ -43,7 +43,7 @@ fn the_last_room_on_the_disk_is_for_those_who_are_there() {
     rig.lose(forgotten);
     let (present, _) = rig.durable("present");
     rig.subscribe(present, "new", Qos::AtLeastOnce);
-    let link = rig.connect_with("$bridge/dc", |request| request.internal = true);
+    let link = rig.connect_with("$bridge/dc", |request| request.kind = SessionKind::Bridge);
     rig.subscribe(link, "up", Qos::AtLeastOnce);
     rig.lose(link);
     let publisher = rig.transient("p");

@@ -207,7 +207,7 @@ fn a_small_transient_queue_gets_memory_from_the_largest_one() {
 fn commands_that_find_no_room_keep_their_order() {
     let mut rig = Rig::with(bounded(2, Overflow::Reject));
     away(&mut rig, "small");
-    let link = rig.connect_with("$bridge/up", |request| request.internal = true);
+    let link = rig.connect_with("$bridge/up", |request| request.kind = SessionKind::Bridge);
     rig.heard(link);
     let offer = |rig: &mut Rig, n: u16| {
         rig.publish(link, "t", &n.to_string(), Qos::AtLeastOnce, n);
@@ -218,7 +218,7 @@ fn commands_that_find_no_room_keep_their_order() {
     assert_eq!(rig.drain(conn), ["1", "2"]);
     // There is room again, but the third one comes first.
     assert_eq!(offer(&mut rig, 4), PublishOutcome::QuotaExceeded);
-    rig.send(link, ClientCommand::OfferAgain);
+    rig.send(link, ClientCommand::Link(LinkCommand::OfferAgain));
     assert_eq!([3, 4].map(|n| offer(&mut rig, n)), [PublishOutcome::Accepted; 2]);
     assert_eq!(rig.drain(conn), ["3", "4"]);
 }
@@ -226,7 +226,7 @@ fn commands_that_find_no_room_keep_their_order() {
 #[test]
 fn a_message_that_is_not_answered_holds_up_no_command_of_its_link() {
     let mut rig = Rig::with(Limits { retained_messages_max: 1, ..Limits::default() });
-    let link = rig.connect_with("$bridge/up", |request| request.internal = true);
+    let link = rig.connect_with("$bridge/up", |request| request.kind = SessionKind::Bridge);
     ["a", "b"].iter().for_each(|topic| rig.retain(link, topic, "x", Qos::AtMostOnce));
     assert_eq!(rig.broker.stats().refused_quota, 1);
     rig.heard(link);
@@ -238,7 +238,7 @@ fn a_message_that_is_not_answered_holds_up_no_command_of_its_link() {
 fn a_command_that_finds_no_room_holds_up_no_other_topic() {
     let mut rig = Rig::with(bounded(1, Overflow::Reject));
     away(&mut rig, "small");
-    let link = rig.connect_with("$bridge/up", |request| request.internal = true);
+    let link = rig.connect_with("$bridge/up", |request| request.kind = SessionKind::Bridge);
     rig.heard(link);
     let outcomes = ["t", "t", "other", "t"].map(|topic| {
         rig.publish(link, topic, "x", Qos::AtLeastOnce, 1);

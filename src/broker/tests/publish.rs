@@ -104,7 +104,7 @@ fn topics_of_the_brokers_own_are_delivered_and_never_stored() {
     let (subscriber, _) = rig.durable("s");
     rig.subscribe(subscriber, "$SYS/#", Qos::AtLeastOnce);
     let inside = rig.connect_with("broker", |request| {
-        request.internal = true;
+        request.kind = SessionKind::Bridge;
         request.clean_start = true;
         request.expiry = SessionExpiry::WithConnection;
     });

@@ -99,7 +99,7 @@ impl Rig {
     }
 
     fn attach(&mut self, broker: &str) -> ConnId {
-        self.connect_with(&queue(broker), |request| request.internal = true)
+        self.connect_with(&queue(broker), |request| request.kind = SessionKind::Bridge)
     }
 
     /// Its link is there, and says whether it is up.
@@ -321,7 +321,8 @@ fn an_alarm_does_not_wait_for_readings_when_the_list_changes() {
     rig.share("a b c", 0);
     rig.say("alarm/1", 0..1);
     let owner = master("a b c", "alarm/1");
-    let urgent = rig.connect_with(&format!("{}:high", queue(&owner)), |request| request.internal = true);
+    let urgent =
+        rig.connect_with(&format!("{}:high", queue(&owner)), |request| request.kind = SessionKind::Bridge);
     assert_eq!(rig.drain(urgent), ["0"]);
 }
 

@@ -39,7 +39,9 @@ impl Site {
 
     /// A persistent session, or a bridge's, that subscribes.
     fn consumer(&mut self, name: &str, filter: &str) -> ConnId {
-        let conn = self.rig.connect_with(name, |request| request.internal = name.starts_with('$'));
+        let conn = self.rig.connect_with(name, |request| {
+            request.kind = if name.starts_with('$') { SessionKind::Bridge } else { SessionKind::Client }
+        });
         self.rig.subscribe(conn, filter, Qos::AtLeastOnce);
         conn
     }

@@ -310,8 +310,8 @@ fn checked_action(
 ) -> Result<Action, TransactOutcome> {
     Ok(match action {
         TransactionAction::Publish(message) => {
-            let internal = dispatcher.sessions[key].internal;
-            if !dispatcher.topic_is_valid(message.topic(), internal) {
+            let may_be_reserved = dispatcher.sessions[key].kind.may_publish_reserved();
+            if !dispatcher.topic_is_valid(message.topic(), may_be_reserved) {
                 return Err(TransactOutcome::Refused(PublishOutcome::TopicInvalid));
             }
             if !dispatcher.may_publish_to(key, message.topic()) {

@@ -69,7 +69,7 @@ impl Unpack {
         let (total, done_before) = (entries.len(), self.cursors.of(arrival.message));
         let sorted = self.sort(dispatcher, arrival, head, entries, done_before);
         for Line { message, .. } in &sorted.new {
-            let room = match dispatcher.sessions[arrival.publisher].internal {
+            let room = match dispatcher.sessions[arrival.publisher].kind.is_bridge() {
                 true => dispatcher.check_room_without_no_local(message, arrival.publisher),
                 false => dispatcher.check_room(message, Some(arrival.publisher)),
             };
@@ -183,7 +183,8 @@ impl Unpack {
                 dispatcher.atomically(|dispatcher| self.publish_part(dispatcher, arrival, head, lines));
             (lines, bytes) = (&lines[count..], bytes + part_bytes);
         }
-        dispatcher.note_commit(Some(arrival.publisher).filter(|key| !dispatcher.sessions[*key].internal));
+        dispatcher
+            .note_commit(Some(arrival.publisher).filter(|key| !dispatcher.sessions[*key].kind.is_bridge()));
         dispatcher.journal.split_point();
         self.unsynced.add(&mut dispatcher.journal, bytes);
         lines.first().map(|line| line.at)
@@ -198,7 +199,7 @@ impl Unpack {
         lines: &[Line],
     ) -> (usize, u64) {
         // What a bridge brings in a pack counts as published here, so the same bridge may take it back.
-        let publisher = Some(arrival.publisher).filter(|key| !dispatcher.sessions[*key].internal);
+        let publisher = Some(arrival.publisher).filter(|key| !dispatcher.sessions[*key].kind.is_bridge());
         let (mut meter, mut count) = (Meter::start(&dispatcher.journal), 0);
         for Line { id, message, .. } in lines.iter().take(PART_MESSAGES_MAX) {
             if count > 0 && meter.bytes(&dispatcher.journal) + u64::from(message.size()) > PART_BYTES_MAX {

@@ -272,8 +272,8 @@ impl Unpack {
             Setback::Busy | Setback::Overtakes => {}
         }
         // A bridge offers its pack again after a pause, which is its way to wait.
-        let is_pause =
-            dispatcher.sessions[publisher].internal && matches!(setback, Setback::Busy | Setback::Overtakes);
+        let is_pause = !dispatcher.sessions[publisher].kind.is_client()
+            && matches!(setback, Setback::Busy | Setback::Overtakes);
         self.stats.refused += u64::from(!is_pause);
         if let Some(place) = place.filter(|_| !matches!(setback, Setback::Overtakes)) {
             self.barriers.raise(place, now.mono);

@@ -43,7 +43,7 @@ impl Place {
     pub(super) fn of(dispatcher: &Dispatcher, arrival: &Arrival<'_>, pack: &Pack) -> Option<Self> {
         let session = &dispatcher.sessions[arrival.publisher];
         let is_resent = arrival.message.qos() != Qos::AtMostOnce;
-        let conn = session.conn.filter(|_| is_resent && !session.internal)?;
+        let conn = session.conn.filter(|_| is_resent && !session.kind.is_bridge())?;
         let stream = (conn, digest((arrival.message.topic(), &pack.head.queue)));
         let offset = pack.piece.map_or(0, |piece| piece.offset);
         Some(Self { stream, first: digest_of_entry(pack.entries.first()?), offset })

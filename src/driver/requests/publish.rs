@@ -1,4 +1,4 @@
-//! Publishes an operator's message through a temporary internal client, so that it takes the ordinary path.
+//! Publishes an operator's message through a temporary session, so that it takes the ordinary path.
 
 use std::rc::Rc;
 
@@ -7,6 +7,7 @@ use tidegate_bridge::io::port::port;
 use tidegate_broker::Broker;
 use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnectRequest, PublishOutcome, PublishRequest, ReplyTag, SessionExpiry,
+    SessionKind,
 };
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tokio::sync::oneshot;
@@ -36,7 +37,7 @@ async fn published(reactor: &Rc<Reactor>, body: &PublishBody) -> Option<PublishO
         receive_max: 1,
         will: None,
         // Who may publish what was decided before.
-        internal: true,
+        kind: SessionKind::Operator,
     };
     port.commands.send(ClientCommand::Connect(Box::new(connect))).await.ok()?;
     let ClientEvent::Connected(_) = port.events.recv().await? else { return None };

@@ -12,6 +12,8 @@
 //! and end with their connection.
 
 mod account;
+mod kind;
+mod link;
 mod note;
 mod outcome;
 pub mod protocol;
@@ -30,6 +32,8 @@ use crate::time::Wall;
 pub use outcome::{CloseReason, ConsumeOutcome, PublishOutcome, Refusal, SubscribeOutcome, TransactOutcome};
 
 pub use account::Account;
+pub use kind::SessionKind;
+pub use link::LinkCommand;
 pub use note::Note;
 pub use retained::RetainedReport;
 pub use subscribe::{RetainHandling, SubscribeFilter, SubscribeOptions};
@@ -167,9 +171,8 @@ pub struct ConnectRequest {
     pub receive_max: u16,
     /// Last will.
     pub will: Option<Will>,
-    /// Part of this process (a bridge link): may publish below `$SYS/`, and its session is not subject to
-    /// client limits.
-    pub internal: bool,
+    /// Who connects.
+    pub kind: SessionKind,
 }
 
 /// A message from a client.
@@ -234,34 +237,6 @@ pub enum ClientCommand {
         /// Return it to its position in the queue. Without this, or after too many redeliveries, it becomes a
         /// dead letter.
         requeue: bool,
-    },
-    /// Settles a delivery that the client can never accept, and moves `message` to the dead-letter queue in
-    /// the same commit, if that has room.
-    DeadLetter {
-        /// The delivery.
-        delivery: DeliveryId,
-        /// As it was delivered.
-        message: Message,
-    },
-    /// A bridge reports messages that left it without an acknowledgement of the central broker.
-    Account(Account),
-    /// A bridge reports which retained values its central broker has received.
-    Retained(RetainedReport),
-    /// A link asks what local sessions subscribe to below these filters, which are the same each time.
-    /// Answered with `Wanted`: at once the first time, later when that changes.
-    Watch {
-        /// Local topic filters.
-        filters: Box<[Box<str>]>,
-    },
-    /// A link resends what was refused for lack of room. Until then later messages on the same topic are
-    /// refused too, to keep the order.
-    OfferAgain,
-    /// A link stores a note for its next start.
-    Remember {
-        /// The kind of note.
-        about: Note,
-        /// Replaces the previous note of this kind; empty deletes it.
-        texts: Box<[Box<str>]>,
     },
     /// Starts a consumer. Answered with `Consuming`, before its first delivery.
     Consume(Box<ConsumeRequest>),
@@ -348,22 +323,8 @@ pub enum ClientCommand {
         /// Echoed in the reply.
         tag: ReplyTag,
     },
-    /// Chooses the queue of a link that new messages join.
-    Lead {
-        /// `true`: its queue of live messages; `false`: its normal queue.
-        live: bool,
-    },
-    /// Of a bridge: replaces the `receive_max` of its `Connect`. What it holds already stays with it.
-    Window {
-        /// Deliveries that may be unsettled.
-        messages: u16,
-    },
-    /// Of a bridge: the delivery stays in its queue and leaves the window, so that those behind it are handed
-    /// out. It comes again with the next attachment.
-    SetAside {
-        /// The browsing consumer.
-        delivery: DeliveryId,
-    },
+    /// A command that only bridges send.
+    Link(LinkCommand),
     /// A deliberate end. The last command of a connection, as is `Lost`.
     Disconnect {
         /// Publish the will all the same (MQTT 5.0 reason 0x04).

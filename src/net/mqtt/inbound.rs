@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use bytes::Bytes;
 use tidegate_model::api::{
     ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, RetainHandling, SessionExpiry,
-    SubscribeFilter, SubscribeOptions, Will,
+    SessionKind, SubscribeFilter, SubscribeOptions, Will,
 };
 use tidegate_model::message::{Message, MessageHead, Properties};
 use tidegate_model::time::{Now, Wall};
@@ -110,7 +110,7 @@ impl Adapter {
             expiry,
             receive_max: self.connection.client_receive_maximum(),
             will: connect.will.as_ref().map(will),
-            internal: false,
+            kind: SessionKind::Client,
         }
     }
 }

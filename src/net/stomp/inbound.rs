@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use tidegate_model::api::{
     ClientCommand, ConnectRequest, ConsumeRequest, ConsumerId, PublishRequest, ReplyTag, SessionExpiry,
-    SubscribeFilter, SubscribeOptions,
+    SessionKind, SubscribeFilter, SubscribeOptions,
 };
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::selector::Selector;
@@ -146,7 +146,7 @@ impl Adapter {
             expiry: SessionExpiry::WithConnection,
             receive_max: u16::MAX,
             will: None,
-            internal: false,
+            kind: SessionKind::Client,
         });
         self.login = Some(Box::new((credentials, request)));
     }
@@ -291,7 +291,7 @@ impl Adapter {
             expiry: SessionExpiry::Never,
             receive_max: u16::MAX,
             will: None,
-            internal: false,
+            kind: SessionKind::Client,
         };
         self.tables.commands.push_back((branch, ClientCommand::Connect(Box::new(request))));
         self.tables.commands.push_back((branch, ClientCommand::Select { selector }));

@@ -1,16 +1,17 @@
 //! The commands of a client that talks to the broker without a protocol.
 
 use tidegate_model::api::{
-    ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, SessionExpiry, SubscribeFilter,
-    SubscribeOptions,
+    ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, SessionExpiry, SessionKind,
+    SubscribeFilter, SubscribeOptions,
 };
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::Now;
 
 /// Resumes the session if there is one. A name that begins with `$` is a bridge's.
 pub fn login(name: &str, expiry: SessionExpiry, receive_max: u16) -> ConnectRequest {
-    let (client_id, internal) = (name.into(), name.starts_with('$'));
-    ConnectRequest { client_id, clean_start: false, expiry, receive_max, will: None, internal }
+    let client_id = name.into();
+    let kind = if name.starts_with('$') { SessionKind::Bridge } else { SessionKind::Client };
+    ConnectRequest { client_id, clean_start: false, expiry, receive_max, will: None, kind }
 }
 
 pub fn connect(request: ConnectRequest) -> ClientCommand {

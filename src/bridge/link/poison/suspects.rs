@@ -14,7 +14,7 @@
 //!
 //! Bounds: the window, and [`TOPICS_MAX`] topics while looking ahead.
 
-use tidegate_model::api::ClientCommand;
+use tidegate_model::api::{ClientCommand, LinkCommand};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::time::Mono;
 
@@ -256,7 +256,10 @@ impl Link {
             if entry.is_deferred || entry.is_quarantined {
                 self.suspects.aside.push(entry.message.topic().into());
             }
-            self.locals.push_back((entry.priority, ClientCommand::SetAside { delivery: entry.delivery }));
+            self.locals.push_back((
+                entry.priority,
+                ClientCommand::Link(LinkCommand::SetAside { delivery: entry.delivery }),
+            ));
         }
         if self.suspects.aside.len() >= TOPICS_MAX {
             self.suspects.aside.truncate(TOPICS_MAX);
@@ -279,9 +282,10 @@ impl Link {
             outdone.swap_remove(at);
             (entry.was_deferred, entry.is_outdone) = (true, true);
         } else if aside.iter().any(|known| **known == *topic) && !self.suspects.may_pass(now) {
-            return self
-                .locals
-                .push_back((entry.priority, ClientCommand::SetAside { delivery: entry.delivery }));
+            return self.locals.push_back((
+                entry.priority,
+                ClientCommand::Link(LinkCommand::SetAside { delivery: entry.delivery }),
+            ));
         }
         self.window.push(entry);
     }

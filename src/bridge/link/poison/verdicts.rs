@@ -8,7 +8,7 @@
 //! What the central broker refuses never fills the window. If the dead-letter queue is full, the local broker
 //! keeps the message in the bridge's queue, outside of the window, and hands it out again when there is room.
 
-use tidegate_model::api::ClientCommand;
+use tidegate_model::api::{ClientCommand, LinkCommand};
 use tidegate_model::message::Message;
 use tidegate_model::message::dead_letter::{DETAIL, UPSTREAM};
 use tidegate_model::time::{Mono, Now};
@@ -232,8 +232,10 @@ impl Link {
         self.counters.parked += 1;
         let upstream = self.config.url(self.address);
         let message = with_cause(&entry.message, &upstream.unwrap_or_default(), why);
-        self.locals
-            .push_back((entry.priority, ClientCommand::DeadLetter { delivery: entry.delivery, message }));
+        self.locals.push_back((
+            entry.priority,
+            ClientCommand::Link(LinkCommand::DeadLetter { delivery: entry.delivery, message }),
+        ));
     }
 }
 

@@ -5,7 +5,7 @@
 //! of reach of the queue's bounds and expiry, so it holds no more than `window` on an uplink that needs no
 //! more.
 
-use tidegate_model::api::ClientCommand;
+use tidegate_model::api::{ClientCommand, LinkCommand};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
@@ -75,7 +75,7 @@ impl Link {
         };
         if std::mem::replace(&mut self.local_window, messages) != messages {
             for priority in self.config.priorities() {
-                self.locals.push_back((priority, ClientCommand::Window { messages }));
+                self.locals.push_back((priority, ClientCommand::Link(LinkCommand::Window { messages })));
             }
         }
     }

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use tidegate_model::api::{ClientCommand, ClientEvent, PublishOutcome, PublishRequest, ReplyTag};
+use tidegate_model::api::{
+    ClientCommand, ClientEvent, LinkCommand, PublishOutcome, PublishRequest, ReplyTag,
+};
 use tidegate_model::message::{Properties, Qos};
 use tidegate_model::time::{Mono, Now, Wall};
 
@@ -110,7 +112,7 @@ impl Rig {
                 ClientCommand::Publish(request) if request.message.qos() != Qos::AtMostOnce => {
                     self.store(&request)
                 }
-                ClientCommand::OfferAgain => self.rejected = [false; TOPICS],
+                ClientCommand::Link(LinkCommand::OfferAgain) => self.rejected = [false; TOPICS],
                 _ => {}
             }
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 use tidegate_model::api::{
-    Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, Note, SubscribeOutcome,
+    Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, LinkCommand, Note, SubscribeOutcome,
 };
 use tidegate_model::link::ledger::Outflow;
 use tidegate_model::link::priority::Priority;
@@ -456,12 +456,14 @@ impl World {
                 let subscribers_note = self.notes.last().cloned().unwrap_or_default();
                 ClientEvent::Connected(Box::new(Connected { subscribers_note, ..Connected::default() }))
             }
-            ClientCommand::Remember { about: Note::Subscribers, texts } => return self.notes.push(texts),
-            ClientCommand::Account(Account {
+            ClientCommand::Link(LinkCommand::Remember { about: Note::Subscribers, texts }) => {
+                return self.notes.push(texts);
+            }
+            ClientCommand::Link(LinkCommand::Account(Account {
                 delivery: Some(delivery),
                 outflow: Outflow::NoSubscribers,
                 ..
-            }) => {
+            })) => {
                 self.unrouted += 1;
                 return self.settle(priority, delivery);
             }
@@ -470,15 +472,15 @@ impl World {
                 ClientEvent::Subscribed { tag, outcomes }
             }
             ClientCommand::Sync { tag } => ClientEvent::Synced { tag },
-            ClientCommand::Lead { live } => {
+            ClientCommand::Link(LinkCommand::Lead { live }) => {
                 self.is_live = live;
                 return;
             }
-            ClientCommand::Window { messages } => {
+            ClientCommand::Link(LinkCommand::Window { messages }) => {
                 self.queue(priority).window = messages.into();
                 return self.deliver(priority);
             }
-            ClientCommand::SetAside { delivery } => {
+            ClientCommand::Link(LinkCommand::SetAside { delivery }) => {
                 let queue = self.queue(priority);
                 queue.aside.extend(queue.unsettled.remove(&delivery.get()));
                 return self.deliver(priority);
@@ -488,10 +490,10 @@ impl World {
                 return self.attach();
             }
             ClientCommand::Settle { delivery, .. }
-            | ClientCommand::Account(Account { delivery: Some(delivery), .. }) => {
+            | ClientCommand::Link(LinkCommand::Account(Account { delivery: Some(delivery), .. })) => {
                 return self.settle(priority, delivery);
             }
-            ClientCommand::DeadLetter { delivery, message } => {
+            ClientCommand::Link(LinkCommand::DeadLetter { delivery, message }) => {
                 let user = &message.properties().unwrap().user;
                 let detail = user.iter().find(|(name, _)| &**name == DETAIL).unwrap().1.to_string();
                 let number = u32::from_be_bytes(*message.payload().first_chunk().unwrap());

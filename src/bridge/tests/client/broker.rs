@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use tidegate_model::api::{
-    ClientCommand, ClientEvent, CloseReason, ConnectRequest, Connected, Delivery, DeliveryId, PublishOutcome,
-    PublishRequest, ReplyTag, SubscribeFilter, SubscribeOutcome,
+    ClientCommand, ClientEvent, CloseReason, ConnectRequest, Connected, Delivery, DeliveryId, LinkCommand,
+    PublishOutcome, PublishRequest, ReplyTag, SubscribeFilter, SubscribeOutcome,
 };
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tokio::sync::{mpsc, watch};
@@ -171,17 +171,20 @@ impl State {
                 self.send(ClientEvent::Subscribed { tag, outcomes });
             }
             ClientCommand::Publish(request) => self.on_publish(request),
-            ClientCommand::OfferAgain => {}
-            ClientCommand::Window { messages } => {
+            ClientCommand::Link(LinkCommand::OfferAgain) => {}
+            ClientCommand::Link(LinkCommand::Window { messages }) => {
                 self.window = usize::from(messages);
                 self.deliver();
             }
             ClientCommand::Settle { delivery, accepted } => self.on_settled(delivery.get(), accepted),
-            ClientCommand::DeadLetter { delivery, .. } => self.on_settled(delivery.get(), false),
-            ClientCommand::Account(account) => {
+            ClientCommand::Link(LinkCommand::DeadLetter { delivery, .. }) => {
+                self.on_settled(delivery.get(), false)
+            }
+            ClientCommand::Link(LinkCommand::Account(account)) => {
                 account.delivery.into_iter().for_each(|delivery| self.on_settled(delivery.get(), true));
             }
-            ClientCommand::Remember { .. } | ClientCommand::Retained(_) => {}
+            ClientCommand::Link(LinkCommand::Remember { .. })
+            | ClientCommand::Link(LinkCommand::Retained(_)) => {}
             ClientCommand::Sync { tag } => {
                 self.send(ClientEvent::Synced { tag });
             }

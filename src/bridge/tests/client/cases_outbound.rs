@@ -46,7 +46,7 @@ async fn the_session_is_durable_and_asks_for_no_echo() {
     link.broker.with(|b| {
         let connect = &b.connects[0];
         assert_eq!(
-            (&*connect.client_id, connect.clean_start, connect.internal),
+            (&*connect.client_id, connect.clean_start, connect.kind.is_bridge()),
             ("$bridge/cloud", false, true)
         );
         assert_eq!(connect.receive_max, 20);

@@ -156,8 +156,8 @@ impl Dispatcher {
         now: Now,
     ) {
         let queue = self.groups[key].queue();
-        if let Some(whole) = self.journal.whole() {
-            self.queues[queue].joins(seq, whole);
+        if let Some(step) = self.journal.atomic_step() {
+            self.queues[queue].joins(seq, step);
         }
         let online = self.group_is_connected(key);
         self.keep_or_spill(queue, seq, message, options, online);

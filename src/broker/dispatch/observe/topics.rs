@@ -79,7 +79,7 @@ impl Topics {
         let place = &mut set[way];
         if known.is_none() {
             let sent = SentTo { topic: plain(topic, TOPIC_BYTES_MAX), ..SentTo::default() };
-            *place = TopicSlot { client, hash, is_of_bridge: session.internal, sent };
+            *place = TopicSlot { client, hash, is_of_bridge: !session.kind.is_client(), sent };
         }
         place.sent.count = place.sent.count.saturating_add(1);
         (place.sent.last, place.sent.qos) = (now, qos as u8);

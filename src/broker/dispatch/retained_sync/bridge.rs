@@ -289,7 +289,7 @@ impl Bridge {
         }
         // A transaction must fit into one record of the store.
         let fills_record =
-            cx.journal.whole().is_some() && cx.journal.memory() as u64 > cx.limits.ring_bytes / 2;
+            cx.journal.atomic_step().is_some() && cx.journal.memory() as u64 > cx.limits.ring_bytes / 2;
         bytes <= bytes_max + bytes_max / 4 && !fills_record
     }
 

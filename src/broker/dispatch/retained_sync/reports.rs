@@ -42,7 +42,8 @@ impl RetainedSync {
     /// The link with the session `key` says how its connection stands, or what it has sent.
     pub(crate) fn handle_report(&mut self, key: SessionKey, report: RetainedReport, cx: &mut Context<'_>) {
         let session = cx.queues.session(key);
-        let (Some(at), Some(conn)) = (self.link_of(session).filter(|_| session.internal), session.conn)
+        let (Some(at), Some(conn)) =
+            (self.link_of(session).filter(|_| session.kind.is_bridge()), session.conn)
         else {
             return;
         };

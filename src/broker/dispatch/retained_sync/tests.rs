@@ -1,6 +1,6 @@
 //! The retained sync without a dispatcher.
 
-use tidegate_model::api::{ConnId, RetainedReport};
+use tidegate_model::api::{ConnId, RetainedReport, SessionKind};
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
 use tidegate_model::message::MessageHead;
 use tidegate_model::time::Calendar;
@@ -29,7 +29,8 @@ impl Rig {
         let (pools, mut sessions, mut queues) = (Pools::new(&limits), Sessions::default(), Queues::default());
         let link = sessions.next_key();
         let queue = queues.insert(Queue::new(Owner::Session(link), 1, None, limits.queue));
-        sessions.insert(Session { internal: true, ..Session::new(LINK.into(), queue, None, &pools) });
+        sessions
+            .insert(Session { kind: SessionKind::Bridge, ..Session::new(LINK.into(), queue, None, &pools) });
         sessions.attach(link, ConnId(1));
         let tables = (sessions, Groups::new(&pools.subscriptions), queues);
         let (values, journal) = (Retained::new(&limits), Journal::new(0, u64::MAX));

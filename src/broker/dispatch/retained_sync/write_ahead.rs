@@ -79,7 +79,7 @@ impl RetainedSync {
     /// When a message with RETAIN may leave for the session.
     #[inline]
     pub(in crate::dispatch) fn leaves_at(&self, session: &Session) -> Moment {
-        if session.internal { self.write_ahead.leaves_at } else { Moment::PAST }
+        if session.kind.is_bridge() { self.write_ahead.leaves_at } else { Moment::PAST }
     }
 
     /// Whether a QoS 0 message for a bridge has to wait for a commit, or behind a delivery that does. `None`:
@@ -94,7 +94,7 @@ impl RetainedSync {
     ) -> Option<Deferral> {
         let waits = session.held > 0 || retain && !journal.is_durable(self.write_ahead.leaves_at);
         // A transaction's messages wait for their commit anyway.
-        if !waits || self.link_of(session).is_none() || journal.whole().is_some() {
+        if !waits || self.link_of(session).is_none() || journal.atomic_step().is_some() {
             return None;
         }
         let (bytes, until) = self.write_ahead.deferred;

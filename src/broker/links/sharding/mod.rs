@@ -21,6 +21,7 @@ mod row;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
+use tidegate_model::api::SessionKind;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
@@ -214,7 +215,7 @@ impl Sharding {
             dispatcher
                 .sessions
                 .of_client(link)
-                .filter(|main_session| dispatcher.sessions[*main_session].internal)
+                .filter(|main_session| dispatcher.sessions[*main_session].kind.is_bridge())
         };
         // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in
         // the order.
@@ -223,7 +224,7 @@ impl Sharding {
         let main_sessions: BTreeMap<SessionKey, SessionKey> = sessions.collect();
         for (key, main_session) in &main_sessions {
             let session = &mut dispatcher.sessions[*key];
-            session.internal = true;
+            session.kind = SessionKind::Bridge;
             session.share.get_or_insert_with(|| Box::new(Share::of(*main_session))).upstreams = Some(at);
         }
         let members = main_sessions.into_keys().collect();

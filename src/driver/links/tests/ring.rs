@@ -15,7 +15,7 @@ use tidegate_bridge::status::LinkSnapshot;
 use tidegate_bridge::uplink::Uplink;
 use tidegate_broker::{Broker, Effect};
 use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnId, ConnectRequest, PublishRequest, ReplyTag, SessionExpiry,
+    ClientCommand, ClientEvent, ConnId, ConnectRequest, PublishRequest, ReplyTag, SessionExpiry, SessionKind,
 };
 use tidegate_model::limits::Limits;
 use tidegate_model::link::placement::backups;
@@ -159,7 +159,7 @@ impl World {
             expiry: SessionExpiry::WithConnection,
             receive_max: WINDOW,
             will: None,
-            internal: false,
+            kind: SessionKind::Client,
         };
         self.broker.handle(PUBLISHER, ClientCommand::Connect(Box::new(request)), now);
     }

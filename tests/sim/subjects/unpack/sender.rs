@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::{ClientCommand, ConnId, PublishOutcome};
+use tidegate_model::api::{ClientCommand, ConnId, LinkCommand, PublishOutcome};
 use tidegate_model::message::{Message, MessageId, Qos};
 use tidegate_model::pack::{self, Head, Item, Writer};
 use tidegate_model::time::Now;
@@ -111,7 +111,7 @@ impl Sender {
         let (broker, now) = (&mut core.broker, core.now);
         if self.was_refused && self.in_flight.is_empty() {
             (self.sent, self.was_refused) = (self.acknowledged, false);
-            broker.handle(self.conn, ClientCommand::OfferAgain, now);
+            broker.handle(self.conn, ClientCommand::Link(LinkCommand::OfferAgain), now);
         }
         let may_send = !self.was_refused && self.in_flight.len() < WINDOW && self.sent.0 < self.queue.len();
         let command = match self.waiting.take_if(|(_, room)| *room != broker.room_made()) {

@@ -16,7 +16,7 @@ use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::link::backoff::Jitter;
 use tidegate_bridge::targets::sharding;
 use tidegate_model::api::{
-    ClientCommand, ConnId, ConnectRequest, PublishRequest, ReplyTag, SessionExpiry, Will,
+    ClientCommand, ConnId, ConnectRequest, PublishRequest, ReplyTag, SessionExpiry, SessionKind, Will,
 };
 use tidegate_model::limits::{Limits, Overflow, QueueLimits};
 use tidegate_model::link::placement::backups;
@@ -76,8 +76,14 @@ impl World {
     fn connect(&mut self, client_id: &str, will: Option<Will>) -> ConnId {
         let (conn, now) = (ConnId(self.fresh()), self.at());
         let (client_id, expiry) = (client_id.into(), SessionExpiry::WithConnection);
-        let request =
-            ConnectRequest { client_id, clean_start: true, expiry, receive_max: 10, will, internal: false };
+        let request = ConnectRequest {
+            client_id,
+            clean_start: true,
+            expiry,
+            receive_max: 10,
+            will,
+            kind: SessionKind::Client,
+        };
         self.broker.handle(conn, ClientCommand::Connect(Box::new(request)), now);
         conn
     }

@@ -1,7 +1,7 @@
 //! Whatever causes a copy for many sessions takes bounded memory, and is complete once the store has caught
 //! up.
 
-use tidegate_model::api::{ConnectRequest, PublishRequest, ReplyTag, SessionExpiry};
+use tidegate_model::api::{ConnectRequest, PublishRequest, ReplyTag, SessionExpiry, SessionKind};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::Op;
 use tidegate_model::storage::fake::FakeStore;
@@ -206,7 +206,7 @@ fn deliveries_of_a_port_and_of_sys_topics_do_not_gather_outside_the_outboxes() {
         expiry: SessionExpiry::WithConnection,
         receive_max: 1,
         will: None,
-        internal: true,
+        kind: SessionKind::Bridge,
     };
     rig.hub.command(port, ClientCommand::Connect(Box::new(request)), now);
     let head = || MessageHead { qos: Qos::AtMostOnce, ..MessageHead::default() };

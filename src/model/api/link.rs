@@ -1,0 +1,53 @@
+//! The commands that only bridges send.
+
+use super::{Account, DeliveryId, Note, RetainedReport};
+use crate::message::Message;
+
+/// A command from a link of a bridge to the broker.
+#[derive(Clone, Debug)]
+pub enum LinkCommand {
+    /// Settles a delivery that the central broker will never accept, and moves `message` to the dead-letter
+    /// queue in the same commit, if that has room.
+    DeadLetter {
+        /// The delivery.
+        delivery: DeliveryId,
+        /// As it was delivered.
+        message: Message,
+    },
+    /// The delivery leaves the window and stays in its queue, so that later messages are delivered. It is
+    /// delivered again when the link next attaches.
+    SetAside {
+        /// The delivery.
+        delivery: DeliveryId,
+    },
+    /// Reports messages that left the bridge without an acknowledgement of the central broker.
+    Account(Account),
+    /// Reports which retained values the central broker has received.
+    Retained(RetainedReport),
+    /// Asks what local sessions subscribe to below these filters, which are the same each time. Answered with
+    /// `Wanted`: at once the first time, later when that changes.
+    Watch {
+        /// Local topic filters.
+        filters: Box<[Box<str>]>,
+    },
+    /// The link now resends what was refused for lack of room. Until then later messages on the same topic
+    /// are refused too, to keep the order.
+    OfferAgain,
+    /// Stores a note for the link's next start.
+    Remember {
+        /// The kind of note.
+        about: Note,
+        /// Replaces the previous note of this kind; empty deletes it.
+        texts: Box<[Box<str>]>,
+    },
+    /// Chooses the queue of the link that new messages join.
+    Lead {
+        /// `true`: its queue of live messages; `false`: its normal queue.
+        live: bool,
+    },
+    /// Replaces the `receive_max` of the link's `Connect`. Deliveries in flight stay in flight.
+    Window {
+        /// Deliveries that may be unsettled.
+        messages: u16,
+    },
+}
