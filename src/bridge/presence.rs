@@ -19,9 +19,9 @@ use tidegate_model::topic::{TopicError, check_name, matches};
 pub const REPORT_BYTES_MAX: usize = 4096;
 /// The central broker may take so long to answer before messages flow all the same, in milliseconds.
 pub const ANSWER_MILLIS_MAX: u64 = 5_000;
-/// What the first topic says while the bridge is up.
+/// The payload of the `online` topic while the bridge is up.
 const ONLINE: &[u8] = b"1";
-/// What the will, or the end, makes of it.
+/// Its payload after the will, or after a shutdown.
 pub const OFFLINE: &[u8] = b"0";
 
 /// The topics at the central broker.
@@ -126,16 +126,16 @@ impl PresenceReporter {
     pub fn begin(&mut self, wants_answers: bool, now: Mono) -> Vec<PresenceUpdate> {
         self.refused.clear();
         self.is_pending = true;
-        let news = self.news();
-        self.awaited = news.iter().map(|news| news.about).filter(|_| wants_answers).collect();
+        let updates = self.updates();
+        self.awaited = updates.iter().map(|update| update.about).filter(|_| wants_answers).collect();
         let waits = !self.awaited.is_empty() && !self.is_unresponsive;
         self.answer_by = waits.then(|| now.plus_millis(ANSWER_MILLIS_MAX));
-        news
+        updates
     }
 
     /// What the central broker should be told now, if there is something new. That the gateway is there is
     /// repeated: the central broker may have found the connection before this one dead only now.
-    pub fn news(&mut self) -> Vec<PresenceUpdate> {
+    pub fn updates(&mut self) -> Vec<PresenceUpdate> {
         if !std::mem::take(&mut self.is_pending) {
             return Vec::new();
         }
@@ -143,8 +143,8 @@ impl PresenceReporter {
         let online = Some((About::Online, &topics.online, Bytes::from_static(ONLINE)));
         let health = topics.health.as_ref().zip(self.report.clone());
         let health = health.map(|(topic, report)| (About::Health, topic, report));
-        let taken = |(about, ..): &(About, &String, Bytes)| !self.refused.contains(about);
-        let all = online.into_iter().chain(health).filter(taken);
+        let is_allowed = |(about, ..): &(About, &String, Bytes)| !self.refused.contains(about);
+        let all = online.into_iter().chain(health).filter(is_allowed);
         all.map(|(about, topic, payload)| PresenceUpdate { about, topic: topic.clone(), payload }).collect()
     }
 
@@ -155,13 +155,13 @@ impl PresenceReporter {
     }
 
     /// The central broker has answered. `Some`: it refuses this topic.
-    pub fn answered(&mut self, about: About, is_taken: bool) -> Option<&str> {
+    pub fn answered(&mut self, about: About, is_accepted: bool) -> Option<&str> {
         self.awaited.retain(|awaited| *awaited != about);
         self.is_unresponsive = false;
         if self.awaited.is_empty() {
             self.answer_by = None;
         }
-        if is_taken {
+        if is_accepted {
             return None;
         }
         self.refused.push(about);
@@ -204,8 +204,8 @@ mod tests {
         }))
     }
 
-    fn told(news: &[PresenceUpdate]) -> Vec<(&str, &[u8])> {
-        news.iter().map(|news| (news.topic.as_str(), &news.payload[..])).collect()
+    fn told(updates: &[PresenceUpdate]) -> Vec<(&str, &[u8])> {
+        updates.iter().map(|updates| (updates.topic.as_str(), &updates.payload[..])).collect()
     }
 
     #[test]
@@ -216,9 +216,9 @@ mod tests {
         }
         let all: [(&str, &[u8]); 2] = [("t/g/online", b"1"), ("t/g/health", b"new")];
         assert_eq!(told(&presence_reporter.begin(true, Mono(0))), all);
-        assert_eq!(presence_reporter.news(), []);
+        assert_eq!(presence_reporter.updates(), []);
         presence_reporter.report("newer".into());
-        assert_eq!(told(&presence_reporter.news())[1], ("t/g/health", &b"newer"[..]));
+        assert_eq!(told(&presence_reporter.updates())[1], ("t/g/health", &b"newer"[..]));
         assert_eq!(
             told(&presence_reporter.begin(true, Mono(0)))[1].1,
             b"newer",
@@ -249,7 +249,7 @@ mod tests {
         presence_reporter.begin(true, Mono(0));
         assert_eq!(presence_reporter.answered(About::Health, false), Some("t/g/health"));
         presence_reporter.report("ill".into());
-        assert_eq!(told(&presence_reporter.news()), [("t/g/online", &b"1"[..])]);
+        assert_eq!(told(&presence_reporter.updates()), [("t/g/online", &b"1"[..])]);
         assert_eq!(presence_reporter.begin(true, Mono(0)).len(), 2);
     }
 

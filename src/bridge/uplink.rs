@@ -80,7 +80,7 @@ impl Uplink {
         self.link.handle_connected(now);
         self.redactor = Redactor::new(&[&login.password]);
         self.link.report_login_started();
-        self.session.stay(self.link.stay(), now.mono);
+        self.session.set_session_terms(self.link.stay(), now.mono);
         if let Err(error) = self.session.open(self.link.address(), login, now.mono) {
             self.link.handle_outcome(Outcome::over(Cause::LoginRefused, error.to_string()), now);
         }

@@ -1,5 +1,5 @@
 //! The driver of a link: moves bytes, commands and events between the link machine, the local broker's port
-//! and the upstream's socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the order of
+//! and the central broker's socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the order of
 //! calls.
 //!
 //! Bounds: `EVENTS_PER_TURN` broker events in one turn, `WRITE_BUFFER_BYTES_HIGH` plus one packet in the
@@ -49,7 +49,7 @@ use dial::{DialStep, Dialer, Dialing, advance};
 use logins::Logins;
 use port::PortRequests;
 use ports::Ports;
-use probe::{ProbeError, Prober, Probing, part};
+use probe::{ProbeError, Prober, Probing};
 use socket::{Socket, Turn};
 use tunnel::Step;
 
@@ -57,7 +57,7 @@ use tunnel::Step;
 const EVENTS_PER_TURN: usize = 512;
 /// Time to wait for acknowledgements before the link stops, in milliseconds.
 const SHUTDOWN_DRAIN_MILLIS_MAX: u64 = 500;
-/// Time to say goodbye on both sides, in milliseconds.
+/// Time to disconnect on both sides, in milliseconds.
 const SHUTDOWN_FLUSH_MILLIS_MAX: u64 = 1_000;
 /// Pause before another attachment after the local broker ended one, in milliseconds.
 const ATTACH_PAUSE_MILLIS: u64 = 1_000;
@@ -114,8 +114,8 @@ enum Wake {
     Dialed(DialStep),
     Probed(Box<Prober>, Result<(), ProbeError>),
     Renewed(Result<(), CredentialsError>),
-    Parted,
-    Socket(std::io::Result<Turn>),
+    Closed,
+    Socket(Turn),
     Timer,
     Retry,
     News,
@@ -128,7 +128,7 @@ pub(crate) struct LinkTask {
     lookup: Lookup,
     dialer: Dialer,
     logins: Logins,
-    /// Looks at home; `None` while it does, and where there is no other address.
+    /// Probes home; `None` while a probe runs, and where there is no other address.
     prober: Option<Box<Prober>>,
     probing: Option<Probing>,
     status: Arc<LinkStatus>,
@@ -137,8 +137,8 @@ pub(crate) struct LinkTask {
     date_due: Mono,
     socket: Option<Box<Socket>>,
     dialing: Option<Dialing>,
-    /// The last connection, which takes leave.
-    parting: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// The connection before, until it is closed gracefully.
+    closing: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     events: Vec<ClientEvent>,
 }
 
@@ -156,7 +156,7 @@ impl LinkTask {
                 .then(|| Box::new(Prober::new(config.clone(), lookup.clone(), clock))),
             lookup,
             probing: None,
-            parting: None,
+            closing: None,
             config,
             status,
             clock,
@@ -190,18 +190,18 @@ impl LinkTask {
     async fn attached(&mut self, mut ports: Ports, shutdown: &mut watch::Receiver<bool>) -> Ended {
         self.uplink.link.handle_attached();
         let mut timer = pin!(sleep_until(Instant::now().into()));
-        let mut closing: Option<Instant> = None;
+        let mut stop_by: Option<Instant> = None;
         loop {
             self.pump(&mut ports);
-            if closing.is_some_and(|at| self.uplink.link.is_quiet() || at <= Instant::now()) {
-                self.say_goodbye(&mut ports).await;
+            if stop_by.is_some_and(|at| self.uplink.link.is_quiet() || at <= Instant::now()) {
+                self.disconnect(&mut ports).await;
                 return Ended::Stopped;
             }
-            self.arm(timer.as_mut(), closing);
-            let wake = self.wait(&mut ports, shutdown, timer.as_mut(), closing.is_none()).await;
+            self.arm(timer.as_mut(), stop_by);
+            let wake = self.wait(&mut ports, shutdown, timer.as_mut(), stop_by.is_none()).await;
             if let Wake::Shutdown = wake {
                 self.uplink.link.begin_shutdown();
-                closing = Some(Instant::now() + Duration::from_millis(SHUTDOWN_DRAIN_MILLIS_MAX));
+                stop_by = Some(Instant::now() + Duration::from_millis(SHUTDOWN_DRAIN_MILLIS_MAX));
             }
             if let Err(why) = self.handle(wake) {
                 self.uplink.link.handle_detached(self.clock.now());
@@ -225,7 +225,7 @@ impl LinkTask {
             step = done(&mut self.dialing) => Wake::Dialed(step),
             (prober, seen) = done(&mut self.probing) => Wake::Probed(prober, seen),
             result = self.logins.renewed() => Wake::Renewed(result),
-            () = done(&mut self.parting) => Wake::Parted,
+            () = done(&mut self.closing) => Wake::Closed,
             turn = socket_turn(&mut self.socket, wants_read) => Wake::Socket(turn),
             () = timer => Wake::Timer,
             () = self.status.retry_asked() => Wake::Retry,
@@ -236,10 +236,10 @@ impl LinkTask {
 
     /// Sets the timer to the link's next deadline. An earlier setting may stay: waking for nothing is
     /// harmless and rarer than deadlines that move.
-    fn arm(&self, mut timer: Pin<&mut Sleep>, closing: Option<Instant>) {
+    fn arm(&self, mut timer: Pin<&mut Sleep>, stop_by: Option<Instant>) {
         let link = self.uplink.next_deadline().map(|at| self.clock.instant(at));
         let far = Instant::now() + Duration::from_secs(3600);
-        let wanted = link.into_iter().chain(closing).fold(far, Instant::min).into();
+        let wanted = link.into_iter().chain(stop_by).fold(far, Instant::min).into();
         if timer.is_elapsed() || wanted < timer.deadline() {
             timer.as_mut().reset(wanted);
         }
@@ -267,13 +267,10 @@ impl LinkTask {
                 let remark = Outcome::Remark(format!("the token cannot be renewed: {error}"));
                 self.uplink.link.handle_outcome(remark, now);
             }
-            Wake::Parted => self.parting = None,
-            Wake::Socket(Ok(Turn::Read)) => self.on_input(now),
-            Wake::Socket(Ok(Turn::Written)) | Wake::Room | Wake::Shutdown => {}
-            Wake::Socket(Ok(Turn::Closed)) => {
-                self.uplink.handle_lost("the central broker closed the connection".to_owned(), now)
-            }
-            Wake::Socket(Err(e)) => self.uplink.handle_lost(format!("the connection broke: {e}"), now),
+            Wake::Closed => self.closing = None,
+            Wake::Socket(Turn::Read) => self.on_input(now),
+            Wake::Socket(Turn::Written) | Wake::Room | Wake::Shutdown => {}
+            Wake::Socket(Turn::Lost(why)) => self.uplink.handle_lost(why, now),
             Wake::Timer => self.uplink.handle_timeout(now),
             Wake::Retry => self.uplink.link.handle_retry(now),
             Wake::News => {
@@ -369,14 +366,16 @@ impl LinkTask {
     }
 
     fn change_connection(&mut self) {
-        while let Some(wish) = self.uplink.poll_transport() {
+        while let Some(transport) = self.uplink.poll_transport() {
             self.logins.closed();
             match self.socket.take() {
-                Some(socket) if wish == Transport::Leave => self.parting = Some(Box::pin(part(*socket))),
+                Some(socket) if transport == Transport::Leave => {
+                    self.closing = Some(Box::pin(socket.close()))
+                }
                 Some(socket) => socket.abort(),
                 None => {}
             }
-            self.dialing = match wish {
+            self.dialing = match transport {
                 Transport::Close | Transport::Leave => None,
                 Transport::Connect(index) => Some(self.begin_attempt(index)),
             };
@@ -391,16 +390,14 @@ impl LinkTask {
         }
     }
 
-    /// Says goodbye on both sides, within a bound.
-    async fn say_goodbye(&mut self, ports: &mut Ports) {
+    /// Disconnects on both sides, within a bound.
+    async fn disconnect(&mut self, ports: &mut Ports) {
         self.uplink.link.finish_shutdown(self.status.ends_for_good(), self.clock.now());
         self.pump(ports);
         let flush = async {
             ports.commands.tell_all(|| self.uplink.link.poll_local()).await;
-            while let Some(socket) = self.socket.as_mut().filter(|socket| !socket.is_flushed()) {
-                if socket.turn(false).await.is_err() {
-                    break;
-                }
+            if let Some(socket) = &mut self.socket {
+                socket.flush().await;
             }
         };
         let is_late = timeout(Duration::from_millis(SHUTDOWN_FLUSH_MILLIS_MAX), flush).await.is_err();
@@ -495,7 +492,7 @@ async fn done<T>(task: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -> 
     }
 }
 
-async fn socket_turn(socket: &mut Option<Box<Socket>>, want_read: bool) -> std::io::Result<Turn> {
+async fn socket_turn(socket: &mut Option<Box<Socket>>, want_read: bool) -> Turn {
     match socket {
         Some(socket) => socket.turn(want_read).await,
         None => std::future::pending().await,

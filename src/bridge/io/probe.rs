@@ -20,10 +20,8 @@ use crate::redact::Redactor;
 use crate::targets::ProbeDepth;
 use crate::upstream::probe::{LoginProbe, ProbeResult};
 
-/// Login modes that one probe tries.
-const LOGINS_MAX: usize = 6;
-/// Time for a graceful close.
-const CLOSE_MAX: Duration = Duration::from_secs(1);
+/// Login modes that one probe or test tries.
+pub const LOGINS_MAX: usize = 6;
 
 /// Why the first address is not usable yet.
 #[derive(Debug, thiserror::Error)]
@@ -104,22 +102,12 @@ impl Prober {
         loop {
             let Socket { input, output, .. } = &mut socket;
             if let Some(answer) = login_probe.receive(input, now(), output) {
-                part(socket).await;
+                socket.close().await;
                 return answer;
             }
-            match socket.turn(true).await {
-                Ok(Turn::Read | Turn::Written) => {}
-                Ok(Turn::Closed) => {
-                    return login_probe.lost("the central broker closed the connection".to_owned(), now());
-                }
-                Err(e) => return login_probe.lost(format!("the connection broke: {e}"), now()),
+            if let Turn::Lost(why) = socket.turn(true).await {
+                return login_probe.lost(why, now());
             }
         }
     }
-}
-
-/// Flushes the socket and closes it gracefully, within [`CLOSE_MAX`].
-pub async fn part(socket: Socket) {
-    // An error means that the peer has closed already.
-    drop(timeout(CLOSE_MAX, socket.part()).await);
 }

@@ -1,4 +1,4 @@
-//! Bytes in and out of an open upstream connection.
+//! Bytes in and out of an open connection to a central broker.
 //!
 //! Bounds: one packet and [`READ_BYTES`] in the read buffer.
 
@@ -6,14 +6,18 @@ use std::future::poll_fn;
 use std::io::{self, Cursor};
 use std::pin::pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
+use tokio::time::timeout;
 
 use super::tcp::TcpHandle;
 
 /// Bytes that one read takes.
 pub const READ_BYTES: usize = 16 << 10;
+/// Time for a graceful close.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection, whatever it goes through.
 pub trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -29,14 +33,14 @@ pub fn unread(bytes: Vec<u8>, stream: Box<dyn Wire>) -> Box<dyn Wire> {
 }
 
 /// What happened on a socket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum Turn {
     /// Bytes were appended to the input.
     Read,
     /// Bytes of the output were written.
     Written,
-    /// The peer has closed its side.
-    Closed,
+    /// The connection is over, for this reason.
+    Lost(String),
 }
 
 /// An open connection with its buffers.
@@ -66,33 +70,38 @@ impl Socket {
         Some(self.tcp.unacked_bytes()? + self.output.len())
     }
 
-    /// Gives the connection up: what has not arrived is not sent any more.
+    /// Aborts the connection: what has not arrived is not sent any more.
     pub fn abort(self) {
         self.tcp.abort();
     }
 
     /// Writes what is there and reads once if `want_read`; returns after something happened. May be dropped
     /// at any point.
-    pub async fn turn(&mut self, want_read: bool) -> io::Result<Turn> {
+    pub async fn turn(&mut self, want_read: bool) -> Turn {
         let Self { stream, input, output, unflushed, .. } = self;
-        poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await
+        let turn = poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await;
+        turn.unwrap_or_else(|error| Turn::Lost(format!("the connection broke: {error}")))
     }
 
-    /// Writes what is there, and waits until the peer has closed the connection. A peer may drop what it has
-    /// not read when we close first.
-    pub async fn part(mut self) -> io::Result<()> {
-        while !self.is_flushed() {
-            self.turn(false).await?;
+    /// Writes all output. `false`: the connection has ended before.
+    pub async fn flush(&mut self) -> bool {
+        while !self.output.is_empty() || self.unflushed {
+            if let Turn::Lost(_) = self.turn(false).await {
+                return false;
+            }
         }
-        self.stream.shutdown().await?;
-        let mut rest = [0; 1024];
-        while self.stream.read(&mut rest).await? > 0 {}
-        Ok(())
+        true
     }
 
-    /// Everything is with the kernel.
-    pub fn is_flushed(&self) -> bool {
-        self.output.is_empty() && !self.unflushed
+    /// Writes all output and waits until the peer has closed the connection, for at most [`CLOSE_MAX`]. A peer
+    /// may drop what it has not read when we close first.
+    pub async fn close(mut self) {
+        let close = async {
+            if self.flush().await && self.stream.shutdown().await.is_ok() {
+                while self.stream.read(&mut [0; 1024]).await.is_ok_and(|bytes| bytes > 0) {}
+            }
+        };
+        _ = timeout(CLOSE_MAX, close).await;
     }
 }
 
@@ -111,7 +120,8 @@ fn poll_turn(
         input.reserve(READ_BYTES);
         let mut space = (&mut *input).limit(READ_BYTES);
         if let Poll::Ready(read) = pin!(stream.read_buf(&mut space)).poll(cx) {
-            return Poll::Ready(read.map(|n| if n == 0 { Turn::Closed } else { Turn::Read }));
+            let closed = || Turn::Lost("the central broker closed the connection".to_owned());
+            return Poll::Ready(read.map(|n| if n == 0 { closed() } else { Turn::Read }));
         }
     }
     if wrote? { Poll::Ready(Ok(Turn::Written)) } else { Poll::Pending }

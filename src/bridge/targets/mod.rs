@@ -37,15 +37,15 @@ use crate::orders::{Memory, SessionTerms};
 pub const BACK_AFTER_MILLIS_MAX: u64 = 3_600_000;
 /// Messages went last to an address that is in the list no more.
 const GONE: usize = usize::MAX;
-/// A home that has worked for so many times `back_after` is one that lasts.
+/// After so many times `back_after` at home, `back_after` is as configured again.
 const LASTING: u64 = 10;
 
 /// What the end of an attempt or of a connection says about the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It did not take the login.
+    /// It did not accept the login.
     Unreached,
-    /// It took the login, and was of no use after it.
+    /// It accepted the login, and nothing after it.
     Useless,
     /// It worked.
     Worked,
@@ -70,7 +70,7 @@ enum Stage {
     Home,
     /// Home is asked once more, since this standby has answered.
     Asking(usize),
-    /// A standby is tried. `is_sure`: the way out works, and home does not.
+    /// A standby is tried. `is_sure`: the uplink works, and home does not.
     Trying { is_sure: bool },
     /// A standby is in use.
     Standby(Watch),
@@ -91,7 +91,7 @@ pub struct Home {
     address: usize,
     stage: Stage,
     /// Home has not worked since then.
-    away_since: Option<Mono>,
+    down_since: Option<Mono>,
     /// It has time until then to come back.
     failover_at: Option<Mono>,
     /// Home has known the link's session at that time.
@@ -123,7 +123,7 @@ impl Home {
             session_millis: u64::from(config.session_expiry_secs) * 1000,
             address: 0,
             stage: Stage::Home,
-            away_since: None,
+            down_since: None,
             failover_at: None,
             known_at: None,
             are_apart: config.standbys == Standbys::Others || is_noted,
@@ -174,10 +174,10 @@ impl Home {
     /// Home has not worked since then.
     #[must_use]
     pub fn away_since(&self) -> Option<Mono> {
-        self.away_since
+        self.down_since
     }
 
-    /// How the upstream at the address is to treat the link.
+    /// How the central broker at the address is to treat the link.
     #[must_use]
     pub fn stay(&self) -> SessionTerms {
         match self.standbys {
@@ -210,14 +210,14 @@ impl Home {
     fn home_ended(&mut self, end: End, now: Mono) -> Next {
         let has_worked = matches!(end, End::Worked | End::TakenOver);
         if has_worked {
-            (self.away_since, self.failover_at) = (None, None);
+            (self.down_since, self.failover_at) = (None, None);
             self.known_at = self.known_at.map(|_| now);
         }
-        self.away_since.get_or_insert(now);
+        self.down_since.get_or_insert(now);
         let until = *self.failover_at.get_or_insert(now.plus_millis(self.down_after_millis));
         match self.stage {
             Stage::Asking(standby) => self.turn_to(standby, Stage::Trying { is_sure: true }),
-            // A home that takes logins, and nothing else, shows that the way out works.
+            // A home that takes logins, and nothing else, shows that the uplink works.
             _ if now >= until && self.addresses > 1 => {
                 self.turn_to(1, Stage::Trying { is_sure: end == End::Useless })
             }
@@ -238,8 +238,8 @@ impl Home {
         if matches!(end, End::Worked | End::TakenOver) {
             return Next::Again;
         }
-        if watch.is_home_well() {
-            // It was the way out that broke.
+        if watch.is_home_healthy() {
+            // It was the uplink that broke.
             self.failover_at = None;
         }
         self.start_anew()
@@ -255,7 +255,7 @@ impl Home {
         Next::Home
     }
 
-    /// The upstream has taken the login, and knows so much of the link. `false`: another address is tried
+    /// The central broker has accepted the login, with this state of the session. `false`: another address is tried
     /// now.
     pub fn arrived(&mut self, memory: Memory, now: Mono) -> bool {
         if self.address == 0 {
@@ -308,9 +308,7 @@ impl Home {
         self.in_use = self.address;
         is_other
     }
-}
 
-impl Home {
     /// Home is to be probed now, beside the connection in use. [`probed`](Self::probed) wants the answer.
     pub fn poll_probe(&mut self, now: Mono) -> Option<ProbeDepth> {
         let Stage::Standby(watch) = &mut self.stage else { return None };
@@ -318,9 +316,9 @@ impl Home {
     }
 
     /// What a probe of home has shown.
-    pub fn probed(&mut self, is_well: bool, now: Mono) {
+    pub fn probed(&mut self, is_healthy: bool, now: Mono) {
         let Stage::Standby(watch) = &mut self.stage else { return };
-        if watch.probed(is_well, self.back_after_millis, now) {
+        if watch.probed(is_healthy, self.back_after_millis, now) {
             self.back_after_millis = (2 * self.back_after_millis).min(BACK_AFTER_MILLIS_MAX);
         }
     }
@@ -344,7 +342,7 @@ impl Home {
         parting
     }
 
-    /// The standby has given a sign of life. `is_idle`: nothing has come from it meanwhile.
+    /// The standby has answered a probe. `is_idle`: nothing has come from it meanwhile.
     pub fn is_alive(&mut self, is_idle: bool) {
         let Stage::Standby(watch) = &mut self.stage else { return };
         // A login at home has not ended this connection.

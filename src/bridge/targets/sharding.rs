@@ -56,7 +56,7 @@ impl LinkConfig {
         self.upstream.as_ref().is_some_and(|upstream| upstream.is_over)
     }
 
-    /// It takes in what waits at a central broker that knows this gateway by another name now.
+    /// It receives what waits in a session under the client identifier that this gateway had before.
     #[must_use]
     pub fn drains_old_session(&self) -> bool {
         self.is_over() && !self.inbound.is_empty()
@@ -68,14 +68,14 @@ impl LinkConfig {
         self.upstream.as_ref().is_some_and(|upstream| upstream.is_quiet)
     }
 
-    /// What its central broker calls it, and where that is: messages for it may wait there. Nothing: none do.
+    /// Its client identifier and the URL of its home, if inbound messages may wait there. Otherwise empty.
     #[must_use]
     pub fn known_as(&self) -> Vec<String> {
         let url = self.url(0).filter(|_| !self.inbound.is_empty());
         url.map_or_else(Vec::new, |url| vec![self.client_id.clone(), url])
     }
 
-    /// The link that its central broker knows from now on.
+    /// The link that has taken its place at its central broker.
     fn next<'a>(&self, links: &'a [Self]) -> Option<&'a Self> {
         let is_it = |other: &&Self| {
             !other.is_over() && other.bridge() == self.bridge() && other.place(0) == self.place(0)
@@ -83,8 +83,8 @@ impl LinkConfig {
         links.iter().find(is_it)
     }
 
-    /// Another one of `links` is called the same at a central broker that this link goes to. Then the session
-    /// there is the other one's, and a second login would throw it out.
+    /// Another one of `links` has the same client ID at a central broker that this link goes to. Then the session
+    /// there is the other one's, and a second login would disconnect that one.
     #[must_use]
     pub fn has_namesake(&self, links: &[Self]) -> bool {
         links.iter().any(|other| !other.is_over() && other.client_id == self.client_id && self.meets(other))
@@ -103,8 +103,8 @@ impl LinkConfig {
         Some((self.addresses.get(index)?, path))
     }
 
-    /// The link can go on as `new`: its central broker is the same, and only its part among the others is
-    /// not, or who stands in for it.
+    /// The link can go on as `new` without a restart: its home is the same, and only its share of the
+    /// bridge or its standbys differ.
     #[must_use]
     pub fn can_become(&self, new: &Self) -> bool {
         let is_same_cluster = || (&self.addresses, &self.websockets) == (&new.addresses, &new.websockets);
@@ -115,7 +115,7 @@ impl LinkConfig {
             && self.with_part_of(new) == *new
     }
 
-    /// The same link with the part that `new` has among the central brokers of its bridge.
+    /// The same link with the addresses and the share of the bridge that `new` has.
     #[must_use]
     pub fn with_part_of(&self, new: &Self) -> Self {
         Self {

@@ -1,7 +1,7 @@
 //! While a standby is in use: probes of home, and the return.
 //!
 //! A link that does not know whether its addresses are one cluster finds out on the way back, while nothing
-//! is in flight: it logs in at home and asks the standby for a sign of life. If that comes, each has sessions
+//! is in flight: it logs in at home and asks the standby for a PINGRESP. If that comes, each has sessions
 //! of its own.
 
 use tidegate_model::time::Mono;
@@ -12,7 +12,7 @@ const PROBE_PAUSE_MILLIS_MAX: u64 = 15_000;
 const PROBE_PAUSE_MILLIS_MIN: u64 = 50;
 /// Probes in the time that home must answer.
 const PROBES: u64 = 4;
-/// So many times longer grows the pause while home is down.
+/// While home is down, the pause grows by up to this factor.
 const OFFLINE_BACKOFF_FACTOR: u64 = 4;
 /// The standby may take so long to send what it has, before the link leaves all the same, in milliseconds.
 const PARTING_MILLIS_MAX: u64 = 10_000;
@@ -34,27 +34,27 @@ pub enum ProbeDepth {
 pub enum Parting {
     /// Nothing yet.
     Wait,
-    /// Ask the standby for a sign of life.
+    /// Ask the standby for a PINGRESP.
     Ask,
-    /// Leave the standby. `forget`: it is to forget the link.
+    /// Leave the standby.
     Go {
-        /// See above.
+        /// It is to forget the link's session.
         forget: bool,
     },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Phase {
     /// The standby is in use.
-    Here,
+    InUse,
     /// Nothing new is sent.
-    Resting,
+    Draining,
     /// Home is logged in at, to see whether that ends the connection in use.
-    Proving,
-    /// The standby was asked for a sign of life. What it had to send has come by then.
+    TestingLogin,
+    /// The standby was asked for a PINGRESP. What it had to send has come by then.
     Asking,
     /// It has answered.
-    Free,
+    Drained,
 }
 
 #[derive(Clone, Debug)]
@@ -64,13 +64,13 @@ pub struct Watch {
     pause_millis: u64,
     probe_at: Mono,
     /// This probe is in progress.
-    looking: Option<ProbeDepth>,
+    running: Option<ProbeDepth>,
     /// The last login at home has ended then.
     logged_in_at: Option<Mono>,
     /// Home has answered since then.
-    well_since: Option<Mono>,
-    way: Way,
-    /// Home has taken a login while nothing was in progress here.
+    healthy_since: Option<Mono>,
+    phase: Phase,
+    /// Home has accepted a login while nothing was in flight here.
     is_proven: bool,
     leave_by: Option<Mono>,
 }
@@ -83,96 +83,96 @@ impl Watch {
             shortest_millis,
             pause_millis: shortest_millis,
             probe_at: now.plus_millis(shortest_millis),
-            looking: None,
+            running: None,
             logged_in_at: None,
-            well_since: None,
-            way: Way::Here,
+            healthy_since: None,
+            phase: Phase::InUse,
             is_proven: false,
             leave_by: None,
         }
     }
 
-    pub fn is_home_well(&self) -> bool {
-        self.well_since.is_some()
+    pub fn is_home_healthy(&self) -> bool {
+        self.healthy_since.is_some()
     }
 
     pub fn is_returning(&self) -> bool {
-        self.way != Way::Here
+        self.phase != Phase::InUse
     }
 
     /// A login at home is in progress, or was a moment ago.
     pub fn has_just_logged_in(&self, now: Mono) -> bool {
-        let was_it = self.logged_in_at.is_some_and(|at| now.millis_since(at) < TAKEOVER_MILLIS);
-        was_it || self.looking == Some(ProbeDepth::Login)
+        let is_recent = self.logged_in_at.is_some_and(|at| now.millis_since(at) < TAKEOVER_MILLIS);
+        is_recent || self.running == Some(ProbeDepth::Login)
     }
 
     pub fn next_deadline(&self) -> Option<Mono> {
-        match self.way {
-            Way::Here | Way::Proving => Some(self.probe_at).filter(|_| self.looking.is_none()),
-            Way::Resting | Way::Asking => self.leave_by,
-            Way::Free => None,
+        match self.phase {
+            Phase::InUse | Phase::TestingLogin => Some(self.probe_at).filter(|_| self.running.is_none()),
+            Phase::Draining | Phase::Asking => self.leave_by,
+            Phase::Drained => None,
         }
     }
 
     pub fn poll_probe(&mut self, are_apart: bool, now: Mono) -> Option<ProbeDepth> {
-        let is_due = matches!(self.way, Way::Here | Way::Proving) && self.probe_at <= now;
-        if self.looking.is_some() || !is_due {
+        let is_due = matches!(self.phase, Phase::InUse | Phase::TestingLogin) && self.probe_at <= now;
+        if self.running.is_some() || !is_due {
             return None;
         }
-        let is_whole = are_apart || self.way == Way::Proving;
-        self.looking = Some(if is_whole { ProbeDepth::Login } else { ProbeDepth::Knock });
-        self.looking
+        let needs_login = are_apart || self.phase == Phase::TestingLogin;
+        self.running = Some(if needs_login { ProbeDepth::Login } else { ProbeDepth::Knock });
+        self.running
     }
 
-    /// `true`: home was to be used and is not ready for it.
-    pub fn probed(&mut self, is_well: bool, back_after_millis: u64, now: Mono) -> bool {
-        if self.looking.take() == Some(ProbeDepth::Login) {
+    /// `true`: the probe has failed during the return, which is called off.
+    pub fn probed(&mut self, is_healthy: bool, back_after_millis: u64, now: Mono) -> bool {
+        if self.running.take() == Some(ProbeDepth::Login) {
             self.logged_in_at = Some(now);
         }
-        if !is_well {
-            self.well_since = None;
+        if !is_healthy {
+            self.healthy_since = None;
             self.probe_at = now.plus_millis(self.pause_millis);
             self.pause_millis = (2 * self.pause_millis).min(OFFLINE_BACKOFF_FACTOR * self.shortest_millis);
-            return std::mem::replace(&mut self.way, Way::Here) != Way::Here;
+            return std::mem::replace(&mut self.phase, Phase::InUse) != Phase::InUse;
         }
         self.pause_millis = self.shortest_millis;
         self.probe_at = now.plus_millis(self.pause_millis);
-        let since = *self.well_since.get_or_insert(now);
-        match self.way {
-            Way::Proving => {
-                (self.way, self.is_proven, self.leave_by) = (Way::Resting, true, None);
+        let since = *self.healthy_since.get_or_insert(now);
+        match self.phase {
+            Phase::TestingLogin => {
+                (self.phase, self.is_proven, self.leave_by) = (Phase::Draining, true, None);
             }
-            Way::Here if now.millis_since(since) >= back_after_millis => {
-                (self.way, self.is_proven, self.leave_by) = (Way::Resting, false, None);
+            Phase::InUse if now.millis_since(since) >= back_after_millis => {
+                (self.phase, self.is_proven, self.leave_by) = (Phase::Draining, false, None);
             }
             _ => {}
         }
         false
     }
 
-    /// `is_known`: whether the addresses are one cluster.
+    /// The next step of the return. `is_known`: it is known whether the addresses are one cluster.
     pub fn part(&mut self, is_idle: bool, is_known: bool, now: Mono) -> Parting {
         let leave_by = *self.leave_by.get_or_insert(now.plus_millis(PARTING_MILLIS_MAX));
-        match self.way {
-            Way::Free => Parting::Go { forget: true },
-            Way::Resting | Way::Asking if now >= leave_by => Parting::Go { forget: false },
-            Way::Resting if is_idle && (is_known || self.is_proven) => {
-                self.way = Way::Asking;
+        match self.phase {
+            Phase::Drained => Parting::Go { forget: true },
+            Phase::Draining | Phase::Asking if now >= leave_by => Parting::Go { forget: false },
+            Phase::Draining if is_idle && (is_known || self.is_proven) => {
+                self.phase = Phase::Asking;
                 Parting::Ask
             }
-            Way::Resting if is_idle => {
-                (self.way, self.probe_at) = (Way::Proving, now);
+            Phase::Draining if is_idle => {
+                (self.phase, self.probe_at) = (Phase::TestingLogin, now);
                 Parting::Wait
             }
             _ => Parting::Wait,
         }
     }
 
-    /// `true`: although home has taken a login.
+    /// The standby has answered. `true`: it has done so after a login at home, so the two are no cluster.
     pub fn is_alive(&mut self, is_idle: bool) -> bool {
-        let was_asked = self.way == Way::Asking;
+        let was_asked = self.phase == Phase::Asking;
         if was_asked {
-            self.way = if is_idle { Way::Free } else { Way::Resting };
+            self.phase = if is_idle { Phase::Drained } else { Phase::Draining };
         }
         was_asked && self.is_proven
     }

@@ -39,8 +39,8 @@ pub trait Conversation: Debug + Send {
     /// The local broker hands out the bridge's messages anew. Some that the bridge had may be gone.
     fn attached(&mut self) {}
 
-    /// The next central broker is to treat the bridge like this. Without sessions there is nothing to say.
-    fn stay(&mut self, _stay: SessionTerms, _now: Mono) {}
+    /// The session to ask for at the next login, if the protocol has sessions.
+    fn set_session_terms(&mut self, _terms: SessionTerms, _now: Mono) {}
 
     /// The bridge has closed the connection.
     fn close(&mut self);
@@ -106,79 +106,5 @@ pub fn begin(config: &LinkConfig) -> Box<dyn Conversation> {
         Kind::Mqtt => Box::new(mqtt::Session::new(config.clone())),
         Kind::Stomp => Box::new(stomp::session(config)),
         Kind::Nats => Box::new(nats::session(config)),
-    }
-}
-
-impl Conversation for mqtt::Session {
-    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
-        self.open(address, login, now)
-    }
-
-    fn stay(&mut self, stay: SessionTerms, now: Mono) {
-        self.stay(stay, now);
-    }
-
-    fn close(&mut self) {
-        self.close();
-    }
-
-    fn take_output(&mut self, out: &mut BytesMut) {
-        self.take_output(out);
-    }
-
-    fn output_bytes(&self) -> usize {
-        self.output_bytes()
-    }
-
-    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
-        self.send(order, now, out)
-    }
-
-    fn heard(&mut self, now: Mono) {
-        self.heard(now);
-    }
-
-    fn is_half_way(&self, input: &BytesMut) -> bool {
-        self.is_half_way(input)
-    }
-
-    fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome> {
-        self.receive(input, now)
-    }
-
-    fn lost(&mut self, why: String, now: Mono) {
-        self.lost(why, now);
-    }
-
-    fn handle_timeout(&mut self, now: Mono) {
-        self.handle_timeout(now);
-    }
-
-    fn excuse(&mut self, now: Mono) {
-        self.excuse(now);
-    }
-
-    fn next_deadline(&self) -> Option<Mono> {
-        self.next_deadline()
-    }
-
-    fn want(&mut self, wanted: &[DemandFilters], now: Mono) {
-        self.want(wanted, now);
-    }
-
-    fn is_subscribe_due(&self) -> bool {
-        self.is_subscribe_due()
-    }
-
-    fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
-        self.take_note()
-    }
-
-    fn report(&mut self, report: Bytes) {
-        self.report(report);
-    }
-
-    fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
-        self.relist(new, places);
     }
 }

@@ -9,7 +9,6 @@ use tokio::time::timeout;
 
 use super::{ClientId, Failure, Fault, Progress, Report, Step, no_answer};
 use crate::config::LinkConfig;
-use crate::io::probe::part;
 use crate::io::socket::{Socket, Turn, Wire};
 use crate::orders::{Cause, Credentials, Memory, Order, OutMessage, Outcome, Stamps, Tag};
 use crate::upstream::{self, Conversation};
@@ -88,7 +87,7 @@ impl<'a> Exchange<'a> {
         // A session that the test has made would hide from the bridge that its own was lost.
         let forget = self.client_id == ClientId::Test || !connection.is_resumed;
         if self.session.send(&Order::Leave { forget }, self.now(), &mut connection.socket.output).is_ok() {
-            part(connection.socket).await;
+            connection.socket.close().await;
         }
         result
     }
@@ -134,13 +133,10 @@ impl<'a> Exchange<'a> {
                 None if connection.is_lost => return Outcome::over(Cause::Closed, "the connection ended"),
                 None => {}
             }
-            let why = match connection.socket.turn(true).await {
-                Ok(Turn::Read | Turn::Written) => continue,
-                Ok(Turn::Closed) => "the central broker closed the connection".to_owned(),
-                Err(error) => format!("the connection broke: {error}"),
-            };
-            connection.is_lost = true;
-            self.session.lost(why, self.now());
+            if let Turn::Lost(why) = connection.socket.turn(true).await {
+                connection.is_lost = true;
+                self.session.lost(why, self.now());
+            }
         }
     }
 

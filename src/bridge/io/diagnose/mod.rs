@@ -17,6 +17,7 @@ use super::connect::system_lookup;
 use super::credentials::fetch;
 use super::dial::{DialStep, Dialer};
 use super::error::{ConnectError, DialError, LookupError};
+use super::probe::LOGINS_MAX;
 use super::socket::Wire;
 use super::tls::{Distrust, TlsClient};
 use super::tunnel::{self, Tunnel};
@@ -30,8 +31,6 @@ use exchange::Exchange;
 
 /// Takes the place of a wildcard in the topic of the test message.
 pub const TEST_LEVEL: &str = "tidegate-test";
-/// Login modes that one test tries.
-const LOGINS_MAX: usize = 6;
 
 /// A step of a test, in the order in which they run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

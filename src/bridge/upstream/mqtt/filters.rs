@@ -2,7 +2,7 @@
 //! at. Sans-IO.
 //!
 //! Some central brokers end the connection at a filter that is forbidden, and say nothing. Then the filters
-//! of that SUBSCRIBE are asked for one by one. A filter that ends [`STRIKES_MAX`] connections by itself is
+//! of that SUBSCRIBE are asked for one by one. A filter that ends [`CLOSES_MAX`] connections by itself is
 //! left out for [`RETRY_MILLIS`].
 //!
 //! Which filters are wanted may change at any time. New ones are asked for first, and then the central broker
@@ -22,7 +22,7 @@ use super::packets::{FAILURE, reason_text};
 /// Filters of one SUBSCRIBE. The strictest central broker that we know takes so many.
 pub const FILTERS_PER_SUBSCRIBE_MAX: usize = 8;
 /// Connections that may end at one filter.
-const STRIKES_MAX: u8 = 2;
+const CLOSES_MAX: u8 = 2;
 
 /// What to tell the central broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,14 +43,14 @@ struct Filter {
     is_held: bool,
     /// The central broker has ended a connection at this filter, or at one that was asked for with it.
     is_suspect: bool,
-    strikes: u8,
+    closes: u8,
     left_out_at: Option<Mono>,
 }
 
 impl Filter {
     fn new(name: &str, qos: Qos) -> Self {
         let name = name.to_owned();
-        Self { name, qos, is_asked: false, is_held: false, is_suspect: false, strikes: 0, left_out_at: None }
+        Self { name, qos, is_asked: false, is_held: false, is_suspect: false, closes: 0, left_out_at: None }
     }
 
     /// It has to be asked for.
@@ -66,7 +66,7 @@ pub struct Filters {
     /// Asked for and not answered.
     asked: Vec<String>,
     /// The central broker may have them, and nobody wants them.
-    over: BTreeSet<String>,
+    unwanted: BTreeSet<String>,
     /// The central broker was told to forget them, and has not answered.
     unsubscribing: Vec<String>,
 }
@@ -75,7 +75,7 @@ impl Filters {
     /// Nothing is known about them. The central broker may have those of `before`.
     pub fn new(filters: &[(String, Qos)], before: &[String]) -> Self {
         let all = filters.iter().map(|(name, qos)| Filter::new(name, *qos)).collect();
-        let mut new = Self { all, asked: Vec::new(), over: BTreeSet::new(), unsubscribing: Vec::new() };
+        let mut new = Self { all, asked: Vec::new(), unwanted: BTreeSet::new(), unsubscribing: Vec::new() };
         new.may_have(before.iter().map(String::as_str));
         new
     }
@@ -83,12 +83,12 @@ impl Filters {
     /// The central broker may have these from another time.
     pub fn may_have<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
         let others = names.filter(|name| !self.all.iter().any(|filter| filter.name == **name));
-        self.over.extend(others.map(str::to_owned));
+        self.unwanted.extend(others.map(str::to_owned));
     }
 
     /// All that the central broker has, may have or is to have.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.all.iter().map(|filter| &*filter.name).chain(self.over.iter().map(String::as_str))
+        self.all.iter().map(|filter| &*filter.name).chain(self.unwanted.iter().map(String::as_str))
     }
 
     /// From now on these are wanted and no others. [`next`](Self::next) says what follows from that.
@@ -97,7 +97,7 @@ impl Filters {
             if filters.iter().any(|(name, _)| *name == filter.name) {
                 self.all.push(filter);
             } else if filter.is_held || self.asked.contains(&filter.name) {
-                self.over.insert(filter.name);
+                self.unwanted.insert(filter.name);
             }
         }
         for (name, qos) in filters {
@@ -105,7 +105,7 @@ impl Filters {
                 Some(filter) if filter.qos == *qos => {}
                 Some(filter) => (filter.qos, filter.is_asked) = (*qos, false),
                 None => {
-                    let is_held = self.over.remove(name) && !self.unsubscribing.contains(name);
+                    let is_held = self.unwanted.remove(name) && !self.unsubscribing.contains(name);
                     self.unsubscribing.retain(|other| other != name);
                     self.all.push(Filter { is_held, ..Filter::new(name, *qos) });
                 }
@@ -119,7 +119,7 @@ impl Filters {
         self.asked.clear();
         self.unsubscribing.clear();
         if !is_resumed {
-            self.over.clear();
+            self.unwanted.clear();
         }
         for filter in &mut self.all {
             filter.is_asked = false;
@@ -127,7 +127,7 @@ impl Filters {
             if filter.left_out_at.is_some_and(|at| now.millis_since(at) >= RETRY_MILLIS) {
                 // One more connection is enough to know it again.
                 filter.left_out_at = None;
-                filter.strikes = STRIKES_MAX - 1;
+                filter.closes = CLOSES_MAX - 1;
             }
         }
         self.all.iter().filter(|f| f.left_out_at.is_some()).map(|f| f.name.clone()).collect()
@@ -145,7 +145,7 @@ impl Filters {
             self.all.iter_mut().filter(|filter| filter.name == name).for_each(|filter| filter.is_held = true);
         }
         for name in std::mem::take(&mut self.unsubscribing) {
-            self.over.remove(&name);
+            self.unwanted.remove(&name);
         }
         let asked = self.ask();
         if !asked.is_empty() {
@@ -157,9 +157,10 @@ impl Filters {
     }
 
     fn ask(&mut self) -> Vec<(String, Qos)> {
-        let held = self.over.len() + self.all.iter().filter(|filter| filter.is_held).count();
+        let held = self.unwanted.len() + self.all.iter().filter(|filter| filter.is_held).count();
         // A configuration may have more rules. Then it is the central broker's to say so.
-        let mut room = if self.over.is_empty() { usize::MAX } else { SUBSCRIPTIONS_MAX.saturating_sub(held) };
+        let mut room =
+            if self.unwanted.is_empty() { usize::MAX } else { SUBSCRIPTIONS_MAX.saturating_sub(held) };
         let mut asked = Vec::new();
         for filter in self.all.iter_mut().filter(|filter| filter.is_due()) {
             let is_full = asked.len() == FILTERS_PER_SUBSCRIBE_MAX || (room == 0 && !filter.is_held);
@@ -181,7 +182,7 @@ impl Filters {
     fn obsolete(&self) -> Vec<String> {
         let due: Vec<&Filter> = self.all.iter().filter(|filter| filter.is_due()).collect();
         let is_free = |name: &&String| !due.iter().any(|filter| topic::overlap(&filter.name, name));
-        let (free, others): (Vec<&String>, Vec<&String>) = self.over.iter().partition(is_free);
+        let (free, others): (Vec<&String>, Vec<&String>) = self.unwanted.iter().partition(is_free);
         let next = if free.is_empty() { others } else { free };
         next.into_iter().take(FILTERS_PER_SUBSCRIBE_MAX).cloned().collect()
     }
@@ -192,7 +193,7 @@ impl Filters {
         let mut refused = Vec::new();
         for (name, code) in std::mem::take(&mut self.asked).into_iter().zip(codes) {
             if let Some(filter) = self.all.iter_mut().find(|filter| filter.name == name) {
-                (filter.is_suspect, filter.strikes, filter.is_held) = (false, 0, *code < FAILURE);
+                (filter.is_suspect, filter.closes, filter.is_held) = (false, 0, *code < FAILURE);
             }
             if *code >= FAILURE {
                 refused.push((name, reason_text(*code)));
@@ -208,8 +209,8 @@ impl Filters {
         let mut asked: Vec<&mut Filter> = self.all.iter_mut().filter(|f| asked.contains(&f.name)).collect();
         asked.iter_mut().for_each(|filter| filter.is_suspect = true);
         let [alone] = &mut asked[..] else { return None };
-        alone.strikes += 1;
-        if alone.strikes < STRIKES_MAX {
+        alone.closes += 1;
+        if alone.closes < CLOSES_MAX {
             return None;
         }
         alone.left_out_at = Some(now);

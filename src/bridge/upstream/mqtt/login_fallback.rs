@@ -16,7 +16,7 @@ use tidegate_model::time::Mono;
 use crate::config::Protocol;
 use crate::targets::AddressMap;
 
-/// The wanted way is tried again after so many milliseconds.
+/// The configured login mode is tried again after so many milliseconds.
 pub const RETRY_MILLIS: u64 = 3_600_000;
 /// For so long a central broker must end each login silently before one is tried that deletes the session
 /// there.
@@ -24,7 +24,7 @@ const SILENCE_MILLIS: u64 = 60_000;
 /// And so often.
 const SILENCES_MIN: u32 = 5;
 /// Connections in a row that may end while the central broker is told about the gateway.
-const STRIKES_MAX: u8 = 2;
+const CLOSES_MAX: u8 = 2;
 
 /// One login mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Rounds {
         self.count = self.count.saturating_add(1);
     }
 
-    /// Whether so much speaks against a session that a login may be tried which deletes it.
+    /// Whether a clean session may be tried, which deletes the one that is stored there.
     fn may_forget(&self, how: Refusal, now: Mono) -> bool {
         let lasts = |millis| self.count >= SILENCES_MIN && now.millis_since(self.since) >= millis;
         match self.stored {
@@ -109,11 +109,11 @@ struct AddressState {
     since: Mono,
     rounds: Rounds,
     /// Connections in a row that ended while the central broker was told about the gateway.
-    strikes: u8,
+    closes: u8,
 }
 
 impl AddressState {
-    fn nothing(wanted: LoginMode) -> Self {
+    fn new(wanted: LoginMode) -> Self {
         let since = Mono::default();
         let rounds = Rounds { stored: Stored::Perhaps, count: 0, since };
         Self {
@@ -123,7 +123,7 @@ impl AddressState {
             fallback: None,
             since,
             rounds,
-            strikes: 0,
+            closes: 0,
         }
     }
 }
@@ -144,11 +144,11 @@ pub struct LoginFallback {
 impl LoginFallback {
     /// Everything is tried as `wanted` first.
     pub fn new(wanted: LoginMode, needs_v5: bool, addresses: usize) -> Self {
-        let known = vec![AddressState::nothing(wanted); addresses.max(1)];
+        let known = vec![AddressState::new(wanted); addresses.max(1)];
         Self { wanted, needs_v5, needs_session: false, has_presence_at_standbys: true, known }
     }
 
-    /// The bridge is there only for what waits at the central broker: a login that deletes it is none.
+    /// The bridge is there only for what waits at the central broker: no login may delete that.
     pub fn keep_session(&mut self) {
         self.needs_session = true;
     }
@@ -173,8 +173,7 @@ impl LoginFallback {
 
     /// There are so many addresses now, and those that were there before have these places.
     pub fn relist(&mut self, addresses: usize, places: &AddressMap) {
-        let known =
-            (0..addresses.max(1)).map(|address| AddressState::nothing(self.wanted(address))).collect();
+        let known = (0..addresses.max(1)).map(|address| AddressState::new(self.wanted(address))).collect();
         for (before, known) in std::mem::replace(&mut self.known, known).into_iter().enumerate() {
             if let Some(now) = places.now(before) {
                 self.known[now] = known;
@@ -264,21 +263,21 @@ impl LoginFallback {
     /// The connection ended before the central broker had answered for what it was told about the gateway.
     pub fn closed_at_presence(&mut self, address: usize, now: Mono) {
         let known = &mut self.known[address];
-        known.strikes += 1;
-        if known.strikes >= STRIKES_MAX {
+        known.closes += 1;
+        if known.closes >= CLOSES_MAX {
             let rounds = known.rounds;
             *known = AddressState {
                 is_proven: true,
                 since: now,
                 rounds,
-                ..AddressState::nothing(known.login_mode.without_presence())
+                ..AddressState::new(known.login_mode.without_presence())
             };
         }
     }
 
-    /// The central broker has answered for it, whatever it said.
+    /// The central broker has answered the presence message, even if with an error.
     pub fn presence_acknowledged(&mut self, address: usize) {
-        self.known[address].strikes = 0;
+        self.known[address].closes = 0;
     }
 }
 

@@ -4,6 +4,7 @@
 //!
 //! | file | owns |
 //! |---|---|
+//! | `conversation` | what the bridge calls |
 //! | `packets` | decoded packets, independent of the codec; the meaning of reason codes |
 //! | `codec` | encoding and decoding |
 //! | `login_fallback` | which version and which kind of session the central broker accepts |
@@ -13,14 +14,11 @@
 //! | `presence` | the gateway's state and health, published before messages flow |
 //! | `remarks` | what the status says about the central broker |
 //!
-//! A driver calls [`Session::open`] when a connection is open, then [`Session::receive`] with what was read
-//! until it says `None`, [`Session::handle_timeout`] at [`Session::next_deadline`], and [`Session::lost`]
-//! when the connection is gone. What the session writes by itself waits in [`Session::take_output`].
-//!
 //! Packet identifiers follow from tags, so that a message keeps its identifier when it is sent again: the
 //! tags in flight lie within [`WINDOW_MAX`](crate::config::WINDOW_MAX) of each other.
 
 mod codec;
+mod conversation;
 mod demand;
 mod filters;
 mod login_fallback;
@@ -37,16 +35,14 @@ use std::num::NonZeroU16;
 use bytes::BytesMut;
 
 use codec::Codec;
-use tidegate_model::text::units::duration;
 use tidegate_model::time::Mono;
 
 use crate::config::rules::{Direction, RuleSet, remote_filters_overlap};
 use crate::config::standbys::Standbys;
 use crate::config::{LinkConfig, Protocol};
-use crate::orders::{Cause, Credentials, Memory, Order, OutMessage, Outcome, SessionTerms, Tag, Terms};
+use crate::orders::{Cause, Memory, Outcome, SessionTerms, Tag, Terms};
 use crate::presence::{Presence, PresenceReporter};
-use crate::targets::AddressMap;
-use crate::upstream::EncodeError;
+use crate::upstream::Conversation;
 use demand::Demand;
 use filters::{Filters, Request};
 use login_fallback::{LoginFallback, LoginMode, Refusal};
@@ -85,19 +81,19 @@ pub struct Session {
     filters: Filters,
     /// Those of the session at home while the bridge is elsewhere, or the other way round.
     other_session_filters: Filters,
-    stay: SessionTerms,
+    session_terms: SessionTerms,
     /// Filters that the local broker remembers for the next run of the bridge.
     noted: BTreeSet<Box<str>>,
-    /// They may be others now.
+    /// The filters may differ from `noted`.
     is_changed: bool,
     /// The central broker has accepted a login.
     is_known: bool,
     /// Filters of an earlier run, until the first address has been asked to drop those that are not wanted.
     inherited: Vec<String>,
-    /// A login that was given up has made a new session at this address.
+    /// An aborted login has made a new session at this address.
     renewed_at: Option<usize>,
     presence_reporter: PresenceReporter,
-    /// The central broker takes only messages without an answer.
+    /// The central broker supports only QoS 0.
     is_qos0: bool,
     address: usize,
     stage: Stage,
@@ -115,7 +111,7 @@ pub struct Session {
     keep_alive: KeepAlive,
 }
 
-/// When a connection was heard of last.
+/// When bytes last went in each direction.
 #[derive(Clone, Debug, Default)]
 struct KeepAlive {
     keep_alive_millis: u64,
@@ -146,7 +142,7 @@ impl Session {
         if config.drains_old_session() {
             login_fallback.keep_session();
         }
-        // A bridge that is over wants nothing. What it has asked for is given up once it is quiet.
+        // A link whose broker is no longer configured wants no filters, and unsubscribes once it is quiet.
         let wanted_rules = if config.is_over() { &[][..] } else { &config.inbound };
         let demand = Demand::new(wanted_rules, &config.asked_before);
         let mut filters = Filters::new(demand.fixed(), &config.asked_before);
@@ -159,7 +155,7 @@ impl Session {
             login_mode: wanted,
             filters,
             other_session_filters: Filters::new(&[], &[]),
-            stay: SessionTerms::Long,
+            session_terms: SessionTerms::Long,
             demand,
             noted: config.asked_before.iter().map(|name| name.as_str().into()).collect(),
             is_changed: false,
@@ -182,112 +178,8 @@ impl Session {
         }
     }
 
-    /// The bridge goes on as `new`, and its addresses have other places.
-    pub fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
-        self.config = self.config.with_part_of(new);
-        self.login_fallback.relist(new.addresses.len(), places);
-        self.address = places.now(self.address).unwrap_or(0);
-    }
-
-    /// A connection to the address with this index is open: logs in.
-    ///
-    /// # Errors
-    /// The login cannot be encoded.
-    pub fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
-        self.close();
-        self.address = address;
-        self.login_mode = self.login_fallback.choose(address, now);
-        self.codec = Codec::new(&self.config, self.login_mode.protocol);
-        let config = self.config_here();
-        self.codec.connect(&config, self.login_mode, login, &mut self.output)?;
-        self.stage = Stage::Login;
-        self.keep_alive = KeepAlive { sent_at: now, received_at: now, ..KeepAlive::default() };
-        Ok(())
-    }
-
-    /// The bridge has closed the connection.
-    pub fn close(&mut self) {
-        self.stage = Stage::Closed;
-        self.outcomes.clear();
-        self.output.clear();
-        self.answer_by = None;
-        self.presence_reporter.closed();
-    }
-
-    /// Bytes that the session wants to send by itself.
-    pub fn take_output(&mut self, out: &mut BytesMut) {
-        if !self.output.is_empty() {
-            out.extend_from_slice(&self.output);
-            self.output.clear();
-        }
-    }
-
-    /// Bytes that [`take_output`](Self::take_output) would give.
-    #[must_use]
-    pub fn output_bytes(&self) -> usize {
-        self.output.len()
-    }
-
-    /// Appends what the bridge has to send to `out`.
-    ///
-    /// # Errors
-    /// The message cannot be sent to this central broker. Nothing was appended.
-    pub fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
-        match order {
-            Order::Send(message) => self.send_message(message, out)?,
-            Order::Accept(receipt) => self.codec.accept(*receipt, out),
-            Order::Probe => {
-                self.keep_alive.pongs += 1;
-                self.codec.ping(out);
-            }
-            Order::Goodbye => {
-                self.publish_offline(out);
-                self.codec.disconnect(out);
-            }
-            Order::Leave { forget } => self.leave(*forget, out),
-        }
-        self.keep_alive.sent_at = now;
-        Ok(())
-    }
-
-    fn send_message(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), EncodeError> {
-        self.codec.publish(message, message.tag.map(packet_id), self.packet_bytes_max, out)?;
-        if let Some(Tag(tag)) = message.tag {
-            self.newest = self.newest.max(tag);
-        }
-        Ok(())
-    }
-
-    /// Bytes were received. A large packet may take longer than the keep-alive interval.
-    pub fn heard(&mut self, now: Mono) {
-        self.keep_alive.received_at = now;
-        self.keep_alive.ping_at = None;
-    }
-
-    /// The rest of a packet has to come, and `input` is what is there of it.
-    #[must_use]
-    pub fn is_half_way(&self, input: &BytesMut) -> bool {
-        !input.is_empty() || self.codec.is_skipping()
-    }
-
-    /// What the central broker says next; `None`: more bytes are needed.
-    pub fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome> {
-        loop {
-            if let Some(outcome) = self.outcomes.pop_front() {
-                return Some(outcome);
-            }
-            if self.stage == Stage::Closed {
-                return None;
-            }
-            match self.codec.decode(input) {
-                Ok(Some(packet)) => self.on_packet(packet, now),
-                Ok(None) => return None,
-                Err(error) => self.end(Cause::Nonsense, error.to_string()),
-            }
-        }
-    }
-
     fn on_packet(&mut self, packet: Incoming, now: Mono) {
+        let awaited = self.answer_by.map(|_| MESSAGE_IDS as u16 + self.subscribe_id);
         match (self.stage, packet) {
             (Stage::Login, Incoming::ConnAck(ack)) => self.on_connack(ack, now),
             (Stage::Login, other) => {
@@ -305,11 +197,13 @@ impl Session {
                 self.outcomes.push_back(Outcome::Unfit { receipt, topic, why });
             }
             (_, Incoming::PubRel { id }) => self.codec.complete(id, &mut self.output),
-            (_, Incoming::SubAck { id, codes }) => self.on_suback(id, &codes, now),
-            (_, Incoming::UnsubAck { id }) => self.on_unsuback(id, now),
+            (_, Incoming::SubAck { id, codes }) if Some(id) == awaited => self.on_suback(&codes, now),
+            (_, Incoming::UnsubAck { id }) if Some(id) == awaited => self.subscribe(now),
             (_, Incoming::Disconnect { reason }) => self.on_disconnect(reason, now),
             (_, Incoming::Pong) => self.on_pong(),
-            (_, Incoming::Stray) => self.outcomes.push_back(Outcome::Stray),
+            (_, Incoming::SubAck { .. } | Incoming::UnsubAck { .. } | Incoming::Stray) => {
+                self.outcomes.push_back(Outcome::Stray)
+            }
         }
     }
 
@@ -356,7 +250,7 @@ impl Session {
     }
 
     fn login_mode_text(&self) -> &'static str {
-        if self.is_quiet() {
+        if self.lacks_presence() {
             return "a login without a will";
         }
         match (self.login_mode.protocol, self.login_mode.keeps_session) {
@@ -417,21 +311,11 @@ impl Session {
         }
     }
 
-    fn on_suback(&mut self, id: u16, codes: &[u8], now: Mono) {
-        if self.answer_by.is_none() || id != MESSAGE_IDS as u16 + self.subscribe_id {
-            return self.outcomes.push_back(Outcome::Stray);
-        }
+    fn on_suback(&mut self, codes: &[u8], now: Mono) {
         self.is_unresponsive = false;
         for (filter, why) in self.filters.answered(codes) {
             let outcome = self.on_filter_refused(filter, why, now);
             self.outcomes.push_back(outcome);
-        }
-        self.subscribe(now);
-    }
-
-    fn on_unsuback(&mut self, id: u16, now: Mono) {
-        if self.answer_by.is_none() || id != MESSAGE_IDS as u16 + self.subscribe_id {
-            return self.outcomes.push_back(Outcome::Stray);
         }
         self.subscribe(now);
     }
@@ -459,13 +343,12 @@ impl Session {
     fn on_disconnect(&mut self, reason: u8, now: Mono) {
         let why = format!("the central broker ended the connection: {}", reason_text(reason));
         let cause = disconnection(reason);
-        if matches!(cause, Cause::Closed | Cause::MessageRefused) && self.stage == Stage::Subscribing {
-            return self.on_closed_at_filters(why, now);
+        match (cause, self.stage) {
+            (Cause::Closed | Cause::MessageRefused, Stage::Subscribing | Stage::Announcing) => {
+                self.lost(why, now)
+            }
+            _ => self.end(cause, why),
         }
-        if matches!(cause, Cause::Closed | Cause::MessageRefused) && self.stage == Stage::Announcing {
-            return self.on_closed_at_presence(&why, now);
-        }
-        self.end(cause, why);
     }
 
     fn on_closed_at_filters(&mut self, why: String, now: Mono) {
@@ -484,82 +367,12 @@ impl Session {
         }
     }
 
-    /// The central broker closed the connection, or it broke. [`receive`](Self::receive) says what that
-    /// means.
-    pub fn lost(&mut self, why: String, now: Mono) {
-        match self.stage {
-            Stage::Closed => {}
-            Stage::Login => {
-                let cause = match self.login_fallback.refused(self.address, Refusal::Silent, now) {
-                    true => Cause::OtherLogin,
-                    false => Cause::LoginRefused,
-                };
-                self.end(cause, format!("{why}, instead of answering CONNECT"));
-            }
-            Stage::Subscribing => self.on_closed_at_filters(why, now),
-            Stage::Announcing => self.on_closed_at_presence(&why, now),
-            Stage::Open => self.end(Cause::Closed, why),
-        }
-    }
-
-    /// A deadline may have passed.
-    pub fn handle_timeout(&mut self, now: Mono) {
-        if self.demand.next_deadline().is_some_and(|at| at <= now) {
-            self.update_filters(now);
-        }
-        let millis = self.config.ack_timeout_millis;
-        if self.answer_by.is_some_and(|at| at <= now) {
-            self.is_unresponsive = true;
-            let text = format!(
-                "the central broker did not answer SUBSCRIBE within {}: messages are forwarded anyway",
-                duration(millis)
-            );
-            self.outcomes.push_back(Outcome::Remark(text));
-            self.subscribe(now);
-        }
-        if self.presence_reporter.waits_until().is_some_and(|at| at <= now) {
-            self.presence_reporter.abandon();
-            self.end_announcing();
-        }
-        if !self.is_logged_in() {
-            return;
-        }
-        if let Some(sent) = self.keep_alive.ping_at {
-            if sent.plus_millis(millis) <= now {
-                let why = format!("the central broker did not answer PINGREQ within {}", duration(millis));
-                self.end(Cause::Silent, why);
-            }
-        } else if self.ping_due() <= now {
-            self.keep_alive.ping_at = Some(now);
-            self.keep_alive.sent_at = now;
-            self.keep_alive.pongs += 1;
-            self.codec.ping(&mut self.output);
-        }
-    }
-
-    /// While the central broker is not read, its answers may lie unread: that wait is ours and does not count
-    /// against it.
-    pub fn excuse(&mut self, now: Mono) {
-        self.keep_alive.received_at = now;
-        self.keep_alive.ping_at = self.keep_alive.ping_at.map(|_| now);
-    }
-
-    /// When [`handle_timeout`](Self::handle_timeout) has something to do.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Mono> {
-        let live = self.is_logged_in();
-        let pong = self.keep_alive.ping_at.map(|at| at.plus_millis(self.config.ack_timeout_millis));
-        let ping = live.then(|| pong.unwrap_or_else(|| self.ping_due()));
-        let others = [self.answer_by, self.presence_reporter.waits_until(), self.demand.next_deadline()];
-        ping.into_iter().chain(others.into_iter().flatten()).min()
-    }
-
     fn is_logged_in(&self) -> bool {
         matches!(self.stage, Stage::Subscribing | Stage::Announcing | Stage::Open)
     }
 
-    /// A ping is due when either direction was silent for three quarters of the keep-alive interval: the one
-    /// side keeps the central broker content, the other finds out that it is gone.
+    /// A ping is due when either direction was silent for three quarters of the keep-alive interval: sending
+    /// satisfies the central broker's keep-alive, and the answer shows that it is still there.
     fn ping_due(&self) -> Mono {
         let since = self.keep_alive.sent_at.min(self.keep_alive.received_at);
         since.plus_millis(self.keep_alive.keep_alive_millis / 4 * 3)

@@ -5,7 +5,7 @@
 
 use std::num::NonZeroU16;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use tidegate_model::message::{Message, MessageHead};
 use tidegate_model::time::Mono;
 
@@ -23,22 +23,14 @@ pub fn about(id: u16) -> Option<About> {
 }
 
 impl Session {
-    /// There is a newer report of the gateway's health.
-    pub fn report(&mut self, report: Bytes) {
-        self.presence_reporter.report(report);
-        if self.stage == Stage::Open {
-            self.publish_presence_updates();
-        }
-    }
-
-    /// The central broker hears of the gateway first.
+    /// Publishes the presence before any other message.
     pub(super) fn announce(&mut self, now: Mono) {
         self.stage = Stage::Announcing;
         if self.login_mode.presence {
-            let news = self.presence_reporter.begin(!self.is_qos0, now);
-            for news in news {
-                let id = IDS.iter().find(|(_, about)| *about == news.about).map(|(id, _)| *id);
-                self.publish_presence(&news, id.and_then(NonZeroU16::new).filter(|_| !self.is_qos0));
+            let updates = self.presence_reporter.begin(!self.is_qos0, now);
+            for update in updates {
+                let id = IDS.iter().find(|(_, about)| *about == update.about).map(|(id, _)| *id);
+                self.publish_presence(&update, id.and_then(NonZeroU16::new).filter(|_| !self.is_qos0));
             }
         }
         self.end_announcing();
@@ -53,16 +45,16 @@ impl Session {
         }
     }
 
-    fn publish_presence_updates(&mut self) {
+    pub(super) fn publish_presence_updates(&mut self) {
         if self.login_mode.presence {
-            for news in self.presence_reporter.news() {
-                self.publish_presence(&news, None);
+            for update in self.presence_reporter.updates() {
+                self.publish_presence(&update, None);
             }
         }
     }
 
-    fn publish_presence(&mut self, news: &PresenceUpdate, id: Option<NonZeroU16>) {
-        let message = retained_message(&news.topic, &news.payload);
+    fn publish_presence(&mut self, update: &PresenceUpdate, id: Option<NonZeroU16>) {
+        let message = retained_message(&update.topic, &update.payload);
         // A central broker whose packets are that small is told nothing.
         let _too_large = self.codec.publish(&message, id, self.packet_bytes_max, &mut self.output);
     }
@@ -98,12 +90,12 @@ impl Session {
     }
 
     /// The central broker is not told about the gateway, although it should be.
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(super) fn lacks_presence(&self) -> bool {
         self.login_fallback.wanted(self.address).presence && !self.login_mode.presence
     }
 
     pub(super) fn remark_on_presence(&mut self) {
-        if let Some(topics) = self.config.presence.as_ref().filter(|_| self.is_quiet()) {
+        if let Some(topics) = self.config.presence.as_ref().filter(|_| self.lacks_presence()) {
             let text = format!(
                 "the central broker does not let this gateway publish to {}: subscribers there cannot see whether it is online",
                 topics.online

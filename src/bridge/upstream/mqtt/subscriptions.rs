@@ -2,10 +2,7 @@
 //!
 //! At a standby the bridge has a separate session. The filters of the session at home are kept meanwhile.
 
-use std::collections::BTreeSet;
-
 use bytes::{BufMut, BytesMut};
-use tidegate_model::api::DemandFilters;
 use tidegate_model::time::Mono;
 
 use super::filters::Request;
@@ -22,12 +19,6 @@ const LAST_ID: u16 = 65_503;
 const DISCONNECT_FOR_GOOD: [u8; 9] = [0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0];
 
 impl Session {
-    /// The local broker says what is wanted of each rule with `on_demand`.
-    pub fn want(&mut self, wanted: &[DemandFilters], now: Mono) {
-        self.demand.receive(wanted, now);
-        self.update_filters(now);
-    }
-
     pub(super) fn update_filters(&mut self, now: Mono) {
         self.filters.want(&self.demand.filters(now));
         self.is_changed = true;
@@ -36,36 +27,13 @@ impl Session {
         }
     }
 
-    /// A wanted filter waits for the answer to an earlier request. Nothing waits for a central broker that
-    /// never answers.
-    #[must_use]
-    pub fn is_subscribe_due(&self) -> bool {
-        self.answer_by.is_some() && !self.is_unresponsive && self.filters.is_due()
-    }
-
-    /// The filters that the central broker may have, if the local broker does not remember them yet. A later
-    /// run unsubscribes from those whose rule is gone.
-    pub fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
-        if !std::mem::take(&mut self.is_changed) {
-            return None;
-        }
-        let inherited = self.inherited.iter().map(String::as_str);
-        let names = self.filters.names().chain(self.other_session_filters.names()).chain(inherited);
-        let names: BTreeSet<Box<str>> = names.map(Into::into).collect();
-        if names == self.noted {
-            return None;
-        }
-        self.noted = names;
-        Some(self.noted.iter().cloned().collect())
-    }
-
     pub(super) fn begin_filters(&mut self, is_resumed: bool, now: Mono) {
         if is_resumed && !self.is_known {
             // The rule may have got its `on_demand` since then.
             self.filters.may_have(self.demand.wholes());
         }
         self.is_known = true;
-        if self.stay != SessionTerms::Silent {
+        if self.session_terms != SessionTerms::Silent {
             self.filters.may_have(self.inherited.iter().map(String::as_str));
         }
         for filter in self.filters.begin(is_resumed, now) {
@@ -84,18 +52,9 @@ impl Session {
         ))
     }
 
-    /// The next central broker is to treat the bridge like this.
-    pub fn stay(&mut self, stay: SessionTerms, now: Mono) {
-        if (stay == SessionTerms::Long) != (self.stay == SessionTerms::Long) {
-            std::mem::swap(&mut self.filters, &mut self.other_session_filters);
-            self.filters.want(&self.demand.filters(now));
-        }
-        self.stay = stay;
-    }
-
-    /// What the login says of the session.
+    /// The configuration, with the session expiry that this address is asked for.
     pub(super) fn config_here(&self) -> LinkConfig {
-        let most = match (self.stay, self.login_mode.protocol) {
+        let most = match (self.session_terms, self.login_mode.protocol) {
             (SessionTerms::Long, _) => u32::MAX,
             // This version knows only sessions that end with the connection, and others that never do.
             (_, Protocol::V4) => 0,
@@ -115,7 +74,7 @@ impl Session {
             Protocol::V5 if forget => out.put_slice(&DISCONNECT_FOR_GOOD),
             _ => {
                 let names: Vec<String> = self.filters.names().map(str::to_owned).collect();
-                if forget && self.stay == SessionTerms::Long && !names.is_empty() {
+                if forget && self.session_terms == SessionTerms::Long && !names.is_empty() {
                     // They were written before, in SUBSCRIBE.
                     let _too_long = self.codec.unsubscribe(LAST_ID, &names, out);
                 }
@@ -127,6 +86,10 @@ impl Session {
     /// What to tell the central broker about filters next.
     pub(super) fn next_request(&mut self) -> Option<Request> {
         let is_left_as_it_is = self.config.drains_old_session() && !self.config.is_quiet();
-        if self.stay == SessionTerms::Silent || is_left_as_it_is { None } else { self.filters.next() }
+        if self.session_terms == SessionTerms::Silent || is_left_as_it_is {
+            None
+        } else {
+            self.filters.next()
+        }
     }
 }

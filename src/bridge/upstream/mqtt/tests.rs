@@ -6,7 +6,7 @@ use tidegate_model::message::{Message, MessageHead};
 use super::*;
 use crate::config::Rule;
 use crate::config::address::Address;
-use crate::orders::Refused;
+use crate::orders::{Credentials, Order, OutMessage, Refused};
 
 const SECOND: u64 = 1_000_000;
 /// The first answer to a bridge.

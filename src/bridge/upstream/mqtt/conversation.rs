@@ -1,0 +1,205 @@
+//! What the bridge calls: MQTT as a [`Conversation`].
+
+use std::collections::BTreeSet;
+
+use bytes::{Bytes, BytesMut};
+use tidegate_model::api::DemandFilters;
+use tidegate_model::text::units::duration;
+use tidegate_model::time::Mono;
+
+use super::codec::Codec;
+use super::login_fallback::Refusal;
+use super::{KeepAlive, Session, Stage, packet_id};
+use crate::config::LinkConfig;
+use crate::orders::{Cause, Credentials, Order, Outcome, SessionTerms};
+use crate::targets::AddressMap;
+use crate::upstream::{Conversation, EncodeError};
+
+impl Conversation for Session {
+    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
+        self.close();
+        self.address = address;
+        self.login_mode = self.login_fallback.choose(address, now);
+        self.codec = Codec::new(&self.config, self.login_mode.protocol);
+        let config = self.config_here();
+        self.codec.connect(&config, self.login_mode, login, &mut self.output)?;
+        self.stage = Stage::Login;
+        self.keep_alive = KeepAlive { sent_at: now, received_at: now, ..KeepAlive::default() };
+        Ok(())
+    }
+
+    fn set_session_terms(&mut self, terms: SessionTerms, now: Mono) {
+        if (terms == SessionTerms::Long) != (self.session_terms == SessionTerms::Long) {
+            std::mem::swap(&mut self.filters, &mut self.other_session_filters);
+            self.filters.want(&self.demand.filters(now));
+        }
+        self.session_terms = terms;
+    }
+
+    fn close(&mut self) {
+        self.stage = Stage::Closed;
+        self.outcomes.clear();
+        self.output.clear();
+        self.answer_by = None;
+        self.presence_reporter.closed();
+    }
+
+    fn take_output(&mut self, out: &mut BytesMut) {
+        if !self.output.is_empty() {
+            out.extend_from_slice(&self.output);
+            self.output.clear();
+        }
+    }
+
+    fn output_bytes(&self) -> usize {
+        self.output.len()
+    }
+
+    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
+        match order {
+            Order::Send(message) => {
+                self.codec.publish(message, message.tag.map(packet_id), self.packet_bytes_max, out)?;
+                self.newest = self.newest.max(message.tag.map_or(0, |tag| tag.0));
+            }
+            Order::Accept(receipt) => self.codec.accept(*receipt, out),
+            Order::Probe => {
+                self.keep_alive.pongs += 1;
+                self.codec.ping(out);
+            }
+            Order::Goodbye => {
+                self.publish_offline(out);
+                self.codec.disconnect(out);
+            }
+            Order::Leave { forget } => self.leave(*forget, out),
+        }
+        self.keep_alive.sent_at = now;
+        Ok(())
+    }
+
+    /// A large packet may take longer than the keep-alive interval, so each part of it counts.
+    fn heard(&mut self, now: Mono) {
+        self.keep_alive.received_at = now;
+        self.keep_alive.ping_at = None;
+    }
+
+    fn is_half_way(&self, input: &BytesMut) -> bool {
+        !input.is_empty() || self.codec.is_skipping()
+    }
+
+    fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome> {
+        loop {
+            if let Some(outcome) = self.outcomes.pop_front() {
+                return Some(outcome);
+            }
+            if self.stage == Stage::Closed {
+                return None;
+            }
+            match self.codec.decode(input) {
+                Ok(Some(packet)) => self.on_packet(packet, now),
+                Ok(None) => return None,
+                Err(error) => self.end(Cause::Nonsense, error.to_string()),
+            }
+        }
+    }
+
+    fn lost(&mut self, why: String, now: Mono) {
+        match self.stage {
+            Stage::Closed => {}
+            Stage::Login => {
+                let cause = match self.login_fallback.refused(self.address, Refusal::Silent, now) {
+                    true => Cause::OtherLogin,
+                    false => Cause::LoginRefused,
+                };
+                self.end(cause, format!("{why}, instead of answering CONNECT"));
+            }
+            Stage::Subscribing => self.on_closed_at_filters(why, now),
+            Stage::Announcing => self.on_closed_at_presence(&why, now),
+            Stage::Open => self.end(Cause::Closed, why),
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Mono) {
+        if self.demand.next_deadline().is_some_and(|at| at <= now) {
+            self.update_filters(now);
+        }
+        let millis = self.config.ack_timeout_millis;
+        if self.answer_by.is_some_and(|at| at <= now) {
+            self.is_unresponsive = true;
+            let text = format!(
+                "the central broker did not answer SUBSCRIBE within {}: messages are forwarded anyway",
+                duration(millis)
+            );
+            self.outcomes.push_back(Outcome::Remark(text));
+            self.subscribe(now);
+        }
+        if self.presence_reporter.waits_until().is_some_and(|at| at <= now) {
+            self.presence_reporter.abandon();
+            self.end_announcing();
+        }
+        if !self.is_logged_in() {
+            return;
+        }
+        if let Some(sent) = self.keep_alive.ping_at {
+            if sent.plus_millis(millis) <= now {
+                let why = format!("the central broker did not answer PINGREQ within {}", duration(millis));
+                self.end(Cause::Silent, why);
+            }
+        } else if self.ping_due() <= now {
+            self.keep_alive.ping_at = Some(now);
+            self.keep_alive.sent_at = now;
+            self.keep_alive.pongs += 1;
+            self.codec.ping(&mut self.output);
+        }
+    }
+
+    fn excuse(&mut self, now: Mono) {
+        self.keep_alive.received_at = now;
+        self.keep_alive.ping_at = self.keep_alive.ping_at.map(|_| now);
+    }
+
+    fn next_deadline(&self) -> Option<Mono> {
+        let live = self.is_logged_in();
+        let pong = self.keep_alive.ping_at.map(|at| at.plus_millis(self.config.ack_timeout_millis));
+        let ping = live.then(|| pong.unwrap_or_else(|| self.ping_due()));
+        let others = [self.answer_by, self.presence_reporter.waits_until(), self.demand.next_deadline()];
+        ping.into_iter().chain(others.into_iter().flatten()).min()
+    }
+
+    fn want(&mut self, wanted: &[DemandFilters], now: Mono) {
+        self.demand.receive(wanted, now);
+        self.update_filters(now);
+    }
+
+    /// Nothing waits for a central broker that never answers.
+    fn is_subscribe_due(&self) -> bool {
+        self.answer_by.is_some() && !self.is_unresponsive && self.filters.is_due()
+    }
+
+    /// A later run unsubscribes from those whose rule is gone.
+    fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
+        if !std::mem::take(&mut self.is_changed) {
+            return None;
+        }
+        let inherited = self.inherited.iter().map(String::as_str);
+        let names = self.filters.names().chain(self.other_session_filters.names()).chain(inherited);
+        let names: BTreeSet<Box<str>> = names.map(Into::into).collect();
+        if names == self.noted {
+            return None;
+        }
+        self.noted = names;
+        Some(self.noted.iter().cloned().collect())
+    }
+
+    fn report(&mut self, report: Bytes) {
+        self.presence_reporter.report(report);
+        if self.stage == Stage::Open {
+            self.publish_presence_updates();
+        }
+    }
+
+    fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
+        self.config = self.config.with_part_of(new);
+        self.login_fallback.relist(new.addresses.len(), places);
+        self.address = places.now(self.address).unwrap_or(0);
+    }
+}
