@@ -126,7 +126,7 @@ impl Wills {
     fn distribute(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         let Some(pending) = self.pending.get(client_id) else { return };
         let message = will_message(&pending.will, now.wall);
-        if !dispatcher.may_publish_will(client_id, pending.owner.as_ref(), message.topic()) {
+        if !dispatcher.access().may_publish_will(client_id, pending.owner.as_ref(), message.topic()) {
             dispatcher.stats.denied_publishes += 1;
             return self.remove(dispatcher, client_id);
         }
@@ -140,7 +140,7 @@ impl Wills {
     /// Returns whether the will has a row: it has none where its message would be in memory alone.
     pub(crate) fn keep(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, will: Will) -> bool {
         let client_id = dispatcher.sessions[key].client_id.clone();
-        let owner = dispatcher.will_owner(key);
+        let owner = dispatcher.sessions[key].will_owner();
         let has_row = !dispatcher.treatment_of(&will.topic).in_memory;
         if has_row {
             dispatcher.journal.put(

@@ -59,7 +59,14 @@ impl Broker {
         }
         let checked = self
             .check_connect(&request, &client_id)
-            .and_then(|()| self.dispatcher.check_login(&request, &identity, &client_id))
+            .and_then(|()| {
+                self.dispatcher.access().check_login(
+                    &request,
+                    &identity,
+                    &client_id,
+                    &self.dispatcher.sessions,
+                )
+            })
             .and_then(|()| self.check_memory(&request, &identity, &client_id));
         if let Err(refusal) = checked {
             self.dispatcher.stats.connects_refused += 1;
@@ -168,7 +175,8 @@ impl Broker {
         {
             return Ok(());
         }
-        let rights = dispatcher.rights_of(identity.user.as_deref(), client_id, identity.rules.as_ref());
+        let rights =
+            dispatcher.access().rights_of(identity.user.as_deref(), client_id, identity.rules.as_ref());
         let new = will + identity_bytes(client_id, Some(identity), rights.as_ref());
         let session = dispatcher.sessions.of_client(client_id).map(|key| &dispatcher.sessions[key]);
         let old = wills.memory_of(client_id) + session.map_or(0, |session| session.identity_charge.bytes());
@@ -253,7 +261,7 @@ impl Broker {
             connected: session.conn.is_some(),
             disconnected: session.disconnected,
             sent_below: session.sent_below,
-            owner: self.dispatcher.owner_of(key),
+            owner: self.dispatcher.sessions[key].owner(),
         };
         self.dispatcher.journal.put(Space::Session, session.client_id.as_bytes().into(), row.encode());
     }
@@ -270,7 +278,10 @@ impl Broker {
         let connected = Connected {
             session_present,
             assigned_client_id,
-            response_information: self.dispatcher.response_information(key),
+            response_information: self
+                .dispatcher
+                .access()
+                .response_information(&self.dispatcher.sessions[key]),
             gateway: self.links.gateway(),
             authentication_data: None,
             expiry: session.expiry,

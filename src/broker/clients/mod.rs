@@ -6,6 +6,8 @@
 mod acks;
 mod connect;
 mod disconnect;
+mod logins;
 mod publish;
 mod select;
 pub(crate) mod subscribe;
+mod waiting;

@@ -58,7 +58,7 @@ impl Broker {
                 && is_state(message.payload(), message.properties());
         if !self.dispatcher.topic_is_valid(topic, may_be_sys) {
             Err(PublishOutcome::TopicInvalid)
-        } else if !self.dispatcher.may_publish_to(key, topic) {
+        } else if !self.dispatcher.sessions[key].may_publish_to(topic) {
             Err(PublishOutcome::NotAuthorized)
         } else if message.qos() != Qos::AtMostOnce
             && (self.links.follows_rejected(key, topic)

@@ -1,25 +1,26 @@
 //! Publishers that wait for room instead of being refused.
 //!
 //! A command that finds a queue or the disk full comes back ([`Handled::NotNow`]), as if it had never come;
-//! the hub keeps it, does not read its connection meanwhile, and tries again when [`Broker::room_made`] has
-//! changed. How long and how much is kept that way is the hub's to bound: whoever calls [`Broker::handle`]
-//! takes the refusal.
+//! the hub keeps it, does not read its connection meanwhile, and tries again when room was made. The
+//! hub bounds how long and how much is kept that way. A message for a consumer that is behind comes back too
+//! ([`flow_control`](super::flow_control)).
 //!
 //! A command of a few bytes can cause a copy for every session. So work is bounded by its result, not by its
-//! input: while the broker [is saturated](Broker::is_saturated) the hub passes it no command, and its own
+//! input: while the broker [is saturated](Dispatcher::is_saturated) the hub passes it no command, and its own
 //! work waits: wills, timers and retained messages. The bounds are exceeded by one command at most.
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, PublishRequest};
 use tidegate_model::limits::Overflow;
 use tidegate_model::message::{Message, Qos};
+use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic;
 
 use super::Dispatcher;
-use super::classes::Treatment;
+use super::flow_control::Receivers;
+use super::owners::Owners;
 use super::publish::verdict_on_full_disk;
 use super::space::{Claim, Displacing};
-use crate::Broker;
 use crate::queue::flow_control::Wait;
 use crate::queue::overflow::Verdict;
 use crate::router::{Route, Sink};
@@ -64,7 +65,7 @@ impl Handled {
 /// A command to be tried again.
 #[derive(Debug)]
 pub struct NotNow {
-    /// It.
+    /// The command, unchanged.
     pub command: Box<ClientCommand>,
     /// The consumer that it waits for; `None`: it waits for room.
     pub consumer: Option<Wait>,
@@ -81,73 +82,14 @@ pub(crate) enum MayWait {
     Always,
 }
 
-impl Broker {
-    /// Changes whenever a queue or the disk gets room. Compare it with the last value to know when to try
-    /// again.
-    #[must_use]
-    pub fn room_made(&self) -> u64 {
-        self.dispatcher.budget.room_made()
-    }
-
-    /// So many bytes of submitted batches wait for the store's writer.
-    #[inline]
-    pub fn set_store_backlog(&mut self, bytes: u64) {
-        self.dispatcher.journal.set_store_queue_full(bytes > self.dispatcher.limits.store_queue_bytes_max);
-    }
-
-    /// The open batch, the store's queue or the answers that wait for it are at their bound. No command is to
-    /// follow until a submission or a commit has changed that.
-    #[must_use]
-    #[inline]
-    pub fn is_saturated(&self) -> bool {
-        self.dispatcher.is_saturated()
-    }
-
-    /// The effects are to be [taken](Self::take_effects) before the next command. Otherwise a turn would hold
-    /// its messages times their subscribers.
-    #[must_use]
-    #[inline]
-    pub fn has_many_effects(&self) -> bool {
-        self.dispatcher.has_many_effects()
-    }
-
-    /// Memory of the answers that wait for the store, in bytes.
-    #[must_use]
-    #[inline]
-    pub fn answers_memory(&self) -> u64 {
-        self.dispatcher.journal.answers_memory()
-    }
-
-    /// That memory is above [`answers_bytes_high`](tidegate_model::limits::Limits::answers_bytes_high).
-    #[must_use]
-    pub fn has_many_answers(&self) -> bool {
-        self.dispatcher.journal.has_many_answers()
-    }
-
-    /// The connection that has last added an answer above that mark. Said once.
-    #[inline]
-    pub fn take_over_mark(&mut self) -> Option<ConnId> {
-        self.dispatcher.journal.take_over_mark()
-    }
-
-    /// The command would add messages to what the store has to write.
-    pub fn feeds_store(&mut self, command: &ClientCommand) -> bool {
-        match command {
-            ClientCommand::Publish(request) => self.dispatcher.would_store(&request.message),
-            ClientCommand::Commit { .. } => true,
-            _ => false,
-        }
-    }
-}
-
 impl Dispatcher {
-    /// See [`Broker::is_saturated`].
+    /// The open batch, the store's queue or the answers that wait for it are at their bound.
     #[inline]
     pub(crate) fn is_saturated(&self) -> bool {
         self.journal.is_full() || self.journal.answers_memory() > self.limits.answers_bytes_max()
     }
 
-    /// See [`Broker::has_many_effects`].
+    /// The effects are to be taken before the next message is published.
     #[inline]
     pub(crate) fn has_many_effects(&self) -> bool {
         self.effects.len() > EFFECTS_HIGH
@@ -173,9 +115,9 @@ impl Dispatcher {
         }
         let mut waits = false;
         let (routes, decides) = self.router.route_and_rule(topic);
-        let treatment = self.treatment(decides);
+        let treatment = self.classes.treatment(decides);
         for route in routes.iter() {
-            let key = self.queue_of_sink(route.sink, treatment);
+            let key = self.owners().queue_of(route.sink, treatment).1;
             let queue = &self.queues[key];
             let lack = self.disk_shortage(key, Claim::new(message.size(), treatment.disk_part));
             let lack = lack.filter(|lack| verdict_on_full_disk(queue, *lack) == Verdict::Refuse);
@@ -194,10 +136,10 @@ impl Dispatcher {
     }
 
     /// The message would be retained in the store, or join a queue that has a copy there.
-    fn would_store(&mut self, message: &Message) -> bool {
+    pub(crate) fn would_store(&mut self, message: &Message) -> bool {
         let (topic, has_qos) = (message.topic(), message.qos() != Qos::AtMostOnce);
         let (routes, decides) = self.router.route_and_rule(topic);
-        let treatment = self.treatment(decides);
+        let treatment = self.classes.treatment(decides);
         let is_stored = |route: &Route| {
             let joins = match route.sink {
                 Sink::Session(key) => {
@@ -207,15 +149,76 @@ impl Dispatcher {
                 }
                 Sink::Group(key) => has_qos || self.groups[key].is_named(),
             };
-            joins && !self.queues[self.queue_of_sink(route.sink, treatment)].is_volatile()
+            joins && !self.queues[self.owners().queue_of(route.sink, treatment).1].is_volatile()
         };
         message.retain() && !treatment.in_memory || routes.iter().any(is_stored)
     }
 
-    fn queue_of_sink(&self, sink: Sink, treatment: Treatment) -> QueueKey {
-        match sink {
-            Sink::Session(key) => self.queue_of_session(key, treatment).1,
-            Sink::Group(key) => self.groups[key].queue(),
+    /// The consumer that the publisher of a message has to wait for.
+    #[inline(always)]
+    pub(crate) fn waits_for_consumers(
+        &mut self,
+        conn: ConnId,
+        command: &ClientCommand,
+        now: Now,
+    ) -> Option<Wait> {
+        let ClientCommand::Publish(PublishRequest { message, .. }) = command else { return None };
+        if self.flow.is_clear_for(message, &self.budget) {
+            return None;
         }
+        let is_queued = message.qos() != Qos::AtMostOnce || topic::is_queue(message.topic());
+        let publisher = self.sessions.of_conn(conn).filter(|_| is_queued)?;
+        self.find_awaited(publisher, message, now.mono)
+    }
+
+    #[inline(never)]
+    fn find_awaited(&mut self, publisher: SessionKey, message: &Message, now: Mono) -> Option<Wait> {
+        if self.flow.is_exempt(publisher, now) {
+            return None;
+        }
+        let (routes, decides) = self.router.route_and_rule(message.topic());
+        let (treatment, owners) = (self.classes.treatment(decides), self.owners());
+        let may_wait_for = |route: &&Route| match route.sink {
+            Sink::Session(key) => key != publisher && route.grant.qos != Qos::AtMostOnce,
+            Sink::Group(key) => !self.groups[key].has_member(publisher),
+        };
+        let mut receivers = Receivers::default();
+        // The routes take turns in coming first, since only one other receiver is watched at a time.
+        let first = usize::try_from(now.0).unwrap_or(0) % routes.len().max(1);
+        for route in routes[first..].iter().chain(&routes[..first]).filter(may_wait_for) {
+            let (_, key) = owners.queue_of(route.sink, treatment);
+            let would_spill = || self.is_short_of_memory(key, message);
+            match self.flow.is_behind(&self.queues[key], message.size(), owners, would_spill) {
+                true => receivers.behind.get_or_insert(key),
+                false => receivers.other.get_or_insert(key),
+            };
+        }
+        self.flow.wait_for(publisher, receivers, &mut self.queues, now)
+    }
+
+    /// Whether the publisher on this connection has to go on waiting for a consumer.
+    pub(crate) fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
+        let Some(key) = self.sessions.of_conn(conn) else { return false };
+        let owes = wait.owes || self.sessions[key].inflight.count() > 0;
+        self.flow.keeps_waiting(key, Wait { owes, ..*wait }, &mut self.queues, now.mono)
+    }
+
+    /// The client waits for no consumer for so many microseconds.
+    pub(crate) fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
+        if let Some(key) = self.sessions.of_conn(conn) {
+            self.flow.let_through(key, micros, now.mono);
+        }
+    }
+
+    /// Checks the progress of the awaited queues, if that is due.
+    pub(crate) fn check_flow_control(&mut self, now: Now) {
+        self.flow.check(&mut self.queues, &self.budget, Owners::new(&self.sessions, &self.groups), now.mono);
+    }
+
+    /// The queue's consumer has settled or taken something.
+    #[inline]
+    pub(super) fn consumer_moved(&mut self, key: QueueKey, now: Now) {
+        let owners = Owners::new(&self.sessions, &self.groups);
+        self.flow.note_progress((key, &mut self.queues[key]), &self.budget, owners, now.mono);
     }
 }

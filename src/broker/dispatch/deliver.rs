@@ -11,6 +11,7 @@ use tidegate_model::time::Now;
 use super::Dispatcher;
 use super::classes::is_memory;
 use super::effects::Effect;
+use super::owners::Owners;
 use crate::journal::Moment;
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
 use crate::queue::window::{added_memory, entry_memory};
@@ -112,12 +113,12 @@ impl Dispatcher {
     ) {
         let queue = &mut self.queues[key];
         if queue.is_volatile() {
-            if self.is_in_memory(key) {
+            if self.owners().is_in_memory(&self.queues[key]) {
                 self.make_room_in_memory(key, message);
             } else if !self.disk.store_is_full() && self.is_short_of_memory(key, message) {
                 self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
                 self.spill_queue(key, true);
-                return self.lags_behind(key);
+                return self.flow.note_spill(&mut self.queues[key]);
             }
             if !self.make_volatile_room(key, added_memory(message)) {
                 self.queues[key].drop_appended(seq, message, &mut self.budget);
@@ -130,14 +131,15 @@ impl Dispatcher {
             let own = queue.window_memory() + entry_memory(message);
             if !is_next
                 || !self.budget.has_room(added_memory(message))
-                || own > self.window_max(&self.queues[key])
+                || own > self.flow.window_max(&self.queues[key], self.owners())
             {
                 return;
             }
         }
         self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
         if online {
-            self.note_fill(key);
+            let owners = Owners::new(&self.sessions, &self.groups);
+            self.flow.note_fill(key, &mut self.queues[key], &self.budget, owners);
         }
     }
 
@@ -227,7 +229,7 @@ impl Dispatcher {
     /// Delivers what waits for the session while its window is free. Its own queue and its shared
     /// subscriptions take turns in coming first, but what is to be resent comes before everything else.
     pub(crate) fn pump_session(&mut self, key: SessionKey, now: Now) {
-        let has_older_first = self.has_older_first(key);
+        let has_older_first = self.sessions[key].has_older_first(&self.queues);
         let session = &mut self.sessions[key];
         if session.groups.is_empty() {
             self.pump_own(key, now);
@@ -279,7 +281,7 @@ impl Dispatcher {
             }
             if session.filtered {
                 let topic = front.message.topic().to_owned();
-                if !self.may_read(key, &topic) {
+                if !self.sessions[key].may_read(&topic) {
                     self.drop_denied_front(key);
                     continue;
                 }

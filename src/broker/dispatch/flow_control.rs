@@ -1,375 +1,394 @@
-//! Consumers that are there are served from memory: who publishes to them goes at their pace.
+//! Flow control: publishers go at the pace of connected consumers, so that these are served from memory.
+//! [`FlowControl`] is asked whether a publisher may go on, and answers yes or what it waits for.
 //!
 //! A queue whose consumer is connected may fill a part of the memory that no other queue needs just now. Once
 //! it holds more, it is *awaited*: messages for it are given back, and their connections are not read, until
 //! it is well below that again. So nothing is written for the sake of a consumer that keeps up, however fast
-//! its publishers are. One that does not get on, or keeps others waiting, *lags*: nobody waits for it, and
-//! its queue goes to disk as if it were offline, until it has caught up.
+//! its publishers are. One that makes no progress, or keeps others idle, *lags*: nobody waits for it, and its
+//! queue goes to disk as if it were offline, until it has caught up.
 //!
 //! Nobody waits for a bridge, nor for a queue that the own connection consumes. Bridges and wills never wait.
-//! Who owes acknowledgements waits only a moment at a time, since they stand behind what it publishes: two
-//! clients that flood each other would otherwise stop each other.
+//! A publisher that owes acknowledgements waits only a moment at a time, since they stand behind what it
+//! publishes: two clients that flood each other would otherwise stop each other.
 //!
 //! Bounds: the awaited queues and their publishers, by the sessions; how long anybody waits is in
-//! `queue::flow`.
+//! `queue::flow_control`.
 
+use hashbrown::HashMap;
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::api::{ClientCommand, ConnId, PublishRequest};
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::{Mono, Now};
-use tidegate_model::topic;
+use tidegate_model::limits::Limits;
+use tidegate_model::message::Message;
+use tidegate_model::time::Mono;
 
-use super::Dispatcher;
-use super::classes::Treatment;
-use crate::Broker;
+use super::owners::Owners;
 use crate::queue::flow_control::{ConsumerState, FlowCheck, Wait};
-use crate::queue::window::entry_memory;
-use crate::queue::{Owner, Queue, QueueRef};
-use crate::router::{Route, Sink};
+use crate::queue::table::Queues;
+use crate::queue::window::{Budget, entry_memory};
+use crate::queue::{Queue, QueueRef};
 
 /// A queue may fill this part of the memory that is free.
 const MEMORY_SHARE_PART: usize = 4;
 /// A consumer that has lagged has caught up when only this part of that is left.
 const LITTLE_PART: usize = 8;
-/// Messages above this part of all memory for queues are looked at one by one: a queue that keeps up may hold
+/// Messages above this part of all memory for queues are checked one by one: a queue that keeps up may hold
 /// a tenth of it, and goes to disk with an eighth.
 const LARGE_PART: usize = 64;
-/// Time between two checks at those who are waited for.
+/// Time between two checks of the awaited queues.
 const CHECK_MILLIS: u64 = 10;
 /// How long a publisher that owes acknowledgements waits, and how long it does not wait after that.
 const OWING_MICROS_MAX: u64 = 20_000;
 const OWING_FREE_MICROS: u64 = 200_000;
-/// What a publisher has fed so lately it feeds still.
+/// A publisher counts as feeding a queue for so long after its last message to it.
 const FED_MICROS: u64 = 1_000_000;
-/// What a consumer of a queue on disk settles while it mostly has nothing more to do, until its publishers
-/// wait for it to come back to memory: more than fills its window.
+/// Once a consumer has settled so much while it waited for the disk, its publishers wait until it is served
+/// from memory again. More than fills its window.
 const DISK_BOUND_BYTES: u64 = 2 << 20;
 /// The same in windows, if that is less.
 const DISK_BOUND_WINDOWS: u64 = 8;
 
-impl Broker {
-    /// Whoever sent the command that waits continues waiting.
-    pub fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
-        self.dispatcher.keeps_waiting(conn, wait, now)
-    }
+/// Which publishers wait for which queues.
+#[derive(Debug, Default)]
+pub(crate) struct FlowControl {
+    /// Queues that are awaited, or were at the last check.
+    list: Vec<QueueRef>,
+    /// The number of queues that are awaited now.
+    awaited: usize,
+    publishers: HashMap<SessionKey, Publisher>,
+    check_at: Option<Mono>,
+    changes: u64,
+    window_bytes_max: usize,
+    /// That bound is configured, and not the default.
+    window_is_set: bool,
+    inflight_bytes_max: u32,
+}
 
-    /// The client waits for nobody's consumers for so long, in microseconds.
-    pub fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
-        self.dispatcher.let_through(conn, micros, now);
-    }
+/// What is known of a publisher while any queue is awaited.
+#[derive(Clone, Copy, Debug, Default)]
+struct Publisher {
+    /// The last queue that it fed without waiting, and when.
+    fed: Option<(QueueRef, Mono)>,
+    /// It does not wait before.
+    free_until: Mono,
+}
 
-    /// Checks whether those who are waited for get on, if it is time.
-    pub fn check_flow_control(&mut self, now: Now) {
-        self.dispatcher.check_flow_control(now);
-    }
+/// Two of the queues that a message would join.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Receivers {
+    /// One whose consumer [is behind](FlowControl::is_behind).
+    pub(super) behind: Option<QueueKey>,
+    /// One whose consumer is not.
+    pub(super) other: Option<QueueKey>,
+}
 
-    /// When [`check_flow_control`](Self::check_flow_control) has to be called next.
-    #[must_use]
-    pub fn next_flow_control_check(&self) -> Option<Mono> {
-        self.dispatcher.budget.waits.check_at
-    }
-
-    /// Another number than before: somebody may wait no longer, or has to say again that it does.
-    #[must_use]
-    pub fn paces_moved(&self) -> u64 {
-        self.dispatcher.budget.waits.moved
-    }
-
-    /// Deliveries are in flight to the client.
-    #[must_use]
-    pub fn owes_acknowledgements(&self, conn: ConnId) -> bool {
-        self.dispatcher
-            .sessions
-            .by_conn()
-            .get(&conn)
-            .is_some_and(|key| self.dispatcher.sessions[*key].inflight.count() > 0)
+impl Publisher {
+    fn feeds(&self, now: Mono) -> Option<QueueRef> {
+        self.fed.filter(|(_, at)| now.0 - at.0 < FED_MICROS).map(|(queue, _)| queue)
     }
 }
 
-impl Dispatcher {
-    /// Memory that the queue may fill while its consumer keeps up. It shrinks as others fill theirs.
-    fn memory_share(&self, queue: &Queue) -> usize {
-        let memory_share = self.budget.free(!queue.is_lasting()) / MEMORY_SHARE_PART;
-        // Whoever has set a bound for each queue has its publishers wait in time.
-        let bound = if self.limits.queue_window_is_set() {
-            self.limits.queue_window_bytes_max as usize / 2
-        } else {
-            memory_share
+impl FlowControl {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            window_bytes_max: limits.queue_window_bytes_max as usize,
+            window_is_set: limits.queue_window_is_set(),
+            inflight_bytes_max: limits.inflight_bytes_max,
+            ..Self::default()
+        }
+    }
+
+    /// When [`check`](Self::check) is due.
+    #[inline]
+    pub(crate) fn next_check(&self) -> Option<Mono> {
+        self.check_at
+    }
+
+    /// Changes whenever a wait may be over, or has to be confirmed by [`keeps_waiting`](Self::keeps_waiting).
+    #[inline]
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// The message may go on, whoever publishes and whoever gets it.
+    #[inline(always)]
+    pub(super) fn is_clear_for(&self, message: &Message, budget: &Budget) -> bool {
+        let memory = entry_memory(message);
+        self.awaited == 0 && memory <= budget.bytes_max() / LARGE_PART && budget.has_volatile_room(memory)
+    }
+
+    /// The publisher was [let through](Self::let_through).
+    pub(super) fn is_exempt(&self, publisher: SessionKey, now: Mono) -> bool {
+        self.publishers.get(&publisher).is_some_and(|publisher| now < publisher.free_until)
+    }
+
+    /// The queue's consumer has to catch up before a message of `size` bytes joins. `would_spill`: the message
+    /// would send a volatile queue to disk.
+    pub(super) fn is_behind(
+        &self,
+        queue: &Queue,
+        size: u32,
+        owners: Owners<'_>,
+        would_spill: impl FnOnce() -> bool,
+    ) -> bool {
+        let is_behind = match queue.flow.state {
+            ConsumerState::Lags => false,
+            ConsumerState::Awaited => true,
+            ConsumerState::KeepsUp => {
+                queue.is_volatile()
+                    && (queue.window_len() > 0 || !owners.takes(queue, size, self.inflight_bytes_max))
+                    && would_spill()
+            }
         };
-        memory_share.min(bound)
+        is_behind && owners.has_client(queue)
+    }
+
+    /// What the publisher of a message for these `receivers` waits for. `None`: it may go on.
+    pub(super) fn wait_for(
+        &mut self,
+        publisher: SessionKey,
+        receivers: Receivers,
+        queues: &mut Queues,
+        now: Mono,
+    ) -> Option<Wait> {
+        let other = receivers.other.map(|key| QueueRef { key, serial: queues[key].serial() });
+        self.check_at.get_or_insert(now.plus_millis(CHECK_MILLIS));
+        let Some(key) = receivers.behind else {
+            if let Some(other) = other {
+                self.publishers.entry(publisher).or_default().fed = Some((other, now));
+            }
+            return None;
+        };
+        let queue = &mut queues[key];
+        self.await_queue(key, queue);
+        let clocks = queue.flow.clocks();
+        clocks.asked = true;
+        clocks.other = other.or_else(|| self.publishers.get(&publisher)?.feeds(now));
+        Some(Wait { queue: QueueRef { key, serial: queue.serial() }, since: now, owes: false })
+    }
+
+    /// Whether the publisher has to go on waiting.
+    pub(super) fn keeps_waiting(
+        &mut self,
+        publisher: SessionKey,
+        wait: Wait,
+        queues: &mut Queues,
+        now: Mono,
+    ) -> bool {
+        let queue = find(queues, wait.queue).filter(|queue| queue.flow.state == ConsumerState::Awaited);
+        let Some(queue) = queue else { return false };
+        queue.flow.clocks().asked = true;
+        let is_over = wait.owes && now.0 - wait.since.0 >= OWING_MICROS_MAX;
+        if is_over {
+            self.let_through(publisher, OWING_FREE_MICROS, now);
+        }
+        !is_over
+    }
+
+    /// The publisher waits for no consumer for so many microseconds.
+    pub(super) fn let_through(&mut self, publisher: SessionKey, micros: u64, now: Mono) {
+        self.publishers.entry(publisher).or_default().free_until = Mono(now.0 + micros);
     }
 
     /// What the queue may hold in memory if the store has a copy of it.
-    pub(super) fn window_max(&self, queue: &Queue) -> usize {
-        let is_lent = queue.flow.state == ConsumerState::KeepsUp
-            && !self.limits.queue_window_is_set()
-            && self.has_client(queue.owner());
-        if is_lent { usize::MAX } else { self.limits.queue_window_bytes_max as usize }
-    }
-
-    /// A client on site consumes the queue now.
-    fn has_client(&self, owner: Owner) -> bool {
-        let is_client = |key: SessionKey| {
-            let session = &self.sessions[key];
-            session.conn.is_some() && session.kind.is_client()
-        };
-        match owner {
-            Owner::Session(key) => is_client(key),
-            Owner::Group(key) => self.groups[key].members().iter().any(|member| is_client(member.session)),
-        }
-    }
-
-    /// A consumer of the queue takes a message of `size` bytes now.
-    fn takes_now(&self, owner: Owner, size: u32) -> bool {
-        let takes = |key: SessionKey| self.sessions[key].takes(size, self.limits.inflight_bytes_max);
-        match owner {
-            Owner::Session(key) => takes(key),
-            Owner::Group(key) => self.groups[key].members().iter().any(|member| takes(member.session)),
-        }
+    #[inline]
+    pub(super) fn window_max(&self, queue: &Queue, owners: Owners<'_>) -> usize {
+        let is_lent =
+            queue.flow.state == ConsumerState::KeepsUp && !self.window_is_set && owners.has_client(queue);
+        if is_lent { usize::MAX } else { self.window_bytes_max }
     }
 
     /// A message has joined the queue and waits in memory.
     #[inline]
-    pub(super) fn note_fill(&mut self, key: QueueKey) {
-        let queue = &self.queues[key];
-        if queue.flow.state == ConsumerState::KeepsUp
-            && queue.window_memory() > self.memory_share(queue)
-            && self.has_client(queue.owner())
-        {
-            self.await_queue(key);
-        }
-    }
-
-    fn await_queue(&mut self, key: QueueKey) {
-        let queue_ref = self.queue_ref(key);
-        let flow = &mut self.queues[key].flow;
-        if flow.state != ConsumerState::Awaited {
-            flow.state = ConsumerState::Awaited;
-            self.budget.waits.awaited += 1;
-        }
-        if !std::mem::replace(&mut flow.clocks().listed, true) {
-            self.budget.waits.list.push(queue_ref);
-        }
-    }
-
-    /// The consumer that the publisher of a message has to wait for.
-    #[inline(always)]
-    pub(crate) fn waits_for_consumers(
+    pub(super) fn note_fill(
         &mut self,
-        conn: ConnId,
-        command: &ClientCommand,
-        now: Now,
-    ) -> Option<Wait> {
-        let ClientCommand::Publish(PublishRequest { message, .. }) = command else { return None };
-        let memory = entry_memory(message);
-        let is_easy = memory <= self.budget.bytes_max() / LARGE_PART && self.budget.has_volatile_room(memory);
-        if self.budget.waits.awaited == 0 && is_easy {
-            return None;
+        key: QueueKey,
+        queue: &mut Queue,
+        budget: &Budget,
+        owners: Owners<'_>,
+    ) {
+        if queue.flow.state == ConsumerState::KeepsUp
+            && queue.window_memory() > self.memory_share(queue, budget)
+            && owners.has_client(queue)
+        {
+            self.await_queue(key, queue);
         }
-        let is_queued = message.qos() != Qos::AtMostOnce || topic::is_queue(message.topic());
-        let key = *self.sessions.by_conn().get(&conn).filter(|_| is_queued)?;
-        self.find_awaited(key, message, now.mono)
-    }
-
-    #[inline(never)]
-    fn find_awaited(&mut self, key: SessionKey, message: &Message, now: Mono) -> Option<Wait> {
-        if self.budget.waits.publishers.get(&key).is_some_and(|publisher| now < publisher.free_until) {
-            return None;
-        }
-        let (routes, decides) = self.router.route_and_rule(message.topic());
-        let treatment = self.treatment(decides);
-        let (mut awaited, mut other) = (None, None);
-        // Of several others one at a time is looked at.
-        let first = usize::try_from(now.0).unwrap_or(0) % routes.len().max(1);
-        for route in routes[first..].iter().chain(&routes[..first]) {
-            let Some(queue) = self.queue_to_wait_for(key, route, treatment) else { continue };
-            if self.has_to_catch_up(queue, message) {
-                awaited = awaited.or(Some(queue));
-            } else {
-                other = other.or(Some(queue));
-            }
-        }
-        let other = other.map(|queue| self.queue_ref(queue));
-        self.budget.waits.check_at.get_or_insert(now.plus_millis(CHECK_MILLIS));
-        let Some(queue) = awaited else {
-            if let Some(queue) = other {
-                self.budget.waits.publishers.entry(key).or_default().fed = Some((queue, now));
-            }
-            return None;
-        };
-        let fed = self.budget.waits.publishers.get(&key).and_then(|publisher| publisher.fed);
-        let fed = fed.filter(|(_, at)| now.0 - at.0 < FED_MICROS).map(|(queue, _)| queue);
-        self.await_queue(queue);
-        let clocks = self.queues[queue].flow.clocks();
-        (clocks.asked, clocks.other) = (true, other.or(fed));
-        Some(Wait { queue: self.queue_ref(queue), since: now, owes: false })
-    }
-
-    /// The queue that the message joins on this route, if its publisher may wait for the consumer.
-    fn queue_to_wait_for(
-        &self,
-        publisher: SessionKey,
-        route: &Route,
-        treatment: Treatment,
-    ) -> Option<QueueKey> {
-        match route.sink {
-            Sink::Session(key) if key == publisher || route.grant.qos == Qos::AtMostOnce => None,
-            Sink::Session(key) => Some(self.queue_of_session(key, treatment).1),
-            Sink::Group(key) => {
-                let group = &self.groups[key];
-                (!group.has_member(publisher)).then(|| group.queue())
-            }
-        }
-    }
-
-    fn has_to_catch_up(&self, key: QueueKey, message: &Message) -> bool {
-        let queue = &self.queues[key];
-        match queue.flow.state {
-            ConsumerState::Lags => false,
-            ConsumerState::Awaited => self.has_client(queue.owner()),
-            ConsumerState::KeepsUp => {
-                queue.is_volatile()
-                    && (queue.window_len() > 0 || !self.takes_now(queue.owner(), message.size()))
-                    && self.is_short_of_memory(key, message)
-                    && self.has_client(queue.owner())
-            }
-        }
-    }
-
-    pub(crate) fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
-        let Some(session) = self.sessions.of_conn(conn) else { return false };
-        let queue = self.queues.get_mut(wait.queue.key);
-        let queue = queue.filter(|queue| queue.serial() == wait.queue.serial);
-        let Some(queue) = queue.filter(|queue| queue.flow.state == ConsumerState::Awaited) else {
-            return false;
-        };
-        queue.flow.clocks().asked = true;
-        let owes = wait.owes || self.sessions[session].inflight.count() > 0;
-        if owes && now.mono.0 - wait.since.0 >= OWING_MICROS_MAX {
-            self.let_through(conn, OWING_FREE_MICROS, now);
-            return false;
-        }
-        true
-    }
-
-    fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
-        if let Some(session) = self.sessions.of_conn(conn) {
-            self.budget.waits.publishers.entry(session).or_default().free_until = Mono(now.mono.0 + micros);
-        }
-    }
-
-    /// The queue's consumer has settled or taken something.
-    #[inline]
-    pub(super) fn consumer_moved(&mut self, key: QueueKey, now: Now) {
-        let queue = &self.queues[key];
-        if queue.is_spilled() && queue.flow.state != ConsumerState::Awaited {
-            self.may_return_to_memory(key, now.mono);
-        } else if queue.flow.state != ConsumerState::KeepsUp {
-            self.may_have_caught_up(key, now.mono);
-        }
-    }
-
-    #[inline(never)]
-    fn may_have_caught_up(&mut self, key: QueueKey, now: Mono) {
-        let queue = &self.queues[key];
-        let lags = queue.flow.state == ConsumerState::Lags;
-        let part = if lags { LITTLE_PART } else { 2 };
-        let is_behind = queue.is_spilled() || queue.window_memory() > self.memory_share(queue) / part;
-        if !is_behind && (!lags || queue.flow.is_rested(now)) {
-            self.caught_up(key);
-        }
-    }
-
-    fn caught_up(&mut self, key: QueueKey) {
-        self.waits_no_longer(key);
-        self.queues[key].flow.caught_up();
     }
 
     /// The queue goes to disk for lack of memory, though its publishers should have waited: some of them
     /// cannot.
-    pub(super) fn lags_behind(&mut self, key: QueueKey) {
-        self.waits_no_longer(key);
-        self.queues[key].flow.state = ConsumerState::Lags;
+    pub(super) fn note_spill(&mut self, queue: &mut Queue) {
+        self.end_wait(queue);
+        queue.flow.state = ConsumerState::Lags;
     }
 
-    fn waits_no_longer(&mut self, key: QueueKey) {
-        if self.queues[key].flow.state == ConsumerState::Awaited {
-            self.budget.waits.awaited -= 1;
-            self.budget.waits.moved += 1;
+    /// The queue's consumer has settled or taken something.
+    #[inline(always)]
+    pub(super) fn note_progress(
+        &mut self,
+        (key, queue): (QueueKey, &mut Queue),
+        budget: &Budget,
+        owners: Owners<'_>,
+        now: Mono,
+    ) {
+        if queue.is_spilled() && queue.flow.state != ConsumerState::Awaited {
+            self.await_if_disk_bound(key, queue, owners, now);
+        } else if queue.flow.state != ConsumerState::KeepsUp {
+            self.release_if_caught_up(queue, budget, now);
+        }
+    }
+
+    /// Checks the progress of the awaited queues, if that is due.
+    pub(super) fn check(&mut self, queues: &mut Queues, budget: &Budget, owners: Owners<'_>, now: Mono) {
+        if self.check_at.is_none_or(|at| at > now) {
+            return;
+        }
+        self.changes += 1;
+        let mut list = std::mem::take(&mut self.list);
+        list.retain(|&awaited| {
+            let Some(queue) = find(queues, awaited) else { return false };
+            self.review(queue, budget, owners, now);
+            stays_awaited(awaited.key, queues, owners, now)
+        });
+        (self.awaited, self.list) = (list.len(), list);
+        self.publishers.retain(|_, publisher| publisher.feeds(now).is_some() || now < publisher.free_until);
+        let is_over = self.list.is_empty() && self.publishers.is_empty();
+        self.check_at = (!is_over).then(|| now.plus_millis(CHECK_MILLIS));
+    }
+
+    /// Ends the wait for a queue whose consumer has left or caught up.
+    fn review(&mut self, queue: &mut Queue, budget: &Budget, owners: Owners<'_>, now: Mono) {
+        if queue.flow.state != ConsumerState::Awaited {
+            return;
+        }
+        // A publisher waits behind what is in flight: a large message, say. Only its consumer can change
+        // that.
+        let is_all_in_flight = queue.window_len() == 0 && queue.unsettled() > 0 && queue.flow.clocks().asked;
+        if !owners.has_client(queue) {
+            self.end_wait(queue);
+            queue.flow.caught_up();
+        } else if !is_all_in_flight {
+            self.release_if_caught_up(queue, budget, now);
         }
     }
 
     /// The queue is on disk, at least in part. If its consumer keeps asking for more than the disk gives, its
     /// publishers may as well wait until it is served from memory again.
     #[inline(never)]
-    fn may_return_to_memory(&mut self, key: QueueKey, now: Mono) {
-        let queue = &self.queues[key];
-        let is_waiting_for_disk = queue.window_len() == 0 && self.takes_now(queue.owner(), 0);
+    fn await_if_disk_bound(&mut self, key: QueueKey, queue: &mut Queue, owners: Owners<'_>, now: Mono) {
+        let is_waiting_for_disk = queue.window_len() == 0 && owners.takes(queue, 0, self.inflight_bytes_max);
         let settled = queue.settled_bytes();
         // With small windows the disk serves less at a time.
-        let enough = DISK_BOUND_BYTES.min(u64::from(self.limits.queue_window_bytes_max) * DISK_BOUND_WINDOWS);
-        let flow = &mut self.queues[key].flow;
-        if flow.clocks().disk_bound_bytes(settled, is_waiting_for_disk) >= enough
-            && flow.is_rested(now)
-            && self.has_client(self.queues[key].owner())
+        let enough = DISK_BOUND_BYTES.min(self.window_bytes_max as u64 * DISK_BOUND_WINDOWS);
+        if queue.flow.clocks().disk_bound_bytes(settled, is_waiting_for_disk) >= enough
+            && queue.flow.is_backoff_over(now)
+            && owners.has_client(queue)
         {
-            self.await_queue(key);
+            self.await_queue(key, queue);
         }
     }
 
-    pub(crate) fn check_flow_control(&mut self, now: Now) {
-        if self.budget.waits.check_at.is_none_or(|at| at > now.mono) {
-            return;
+    #[inline(never)]
+    fn release_if_caught_up(&mut self, queue: &mut Queue, budget: &Budget, now: Mono) {
+        let lags = queue.flow.state == ConsumerState::Lags;
+        let part = if lags { LITTLE_PART } else { 2 };
+        let is_behind = queue.is_spilled() || queue.window_memory() > self.memory_share(queue, budget) / part;
+        if !is_behind && (!lags || queue.flow.is_backoff_over(now)) {
+            self.end_wait(queue);
+            queue.flow.caught_up();
         }
-        self.budget.waits.moved += 1;
-        let mut list = std::mem::take(&mut self.budget.waits.list);
-        list.retain(|queue| self.check_consumer(*queue, now.mono));
-        self.budget.waits.awaited = list.len();
-        self.budget.waits.list = list;
-        self.budget.waits.publishers.retain(|_, publisher| {
-            let feeds = publisher.fed.is_some_and(|(_, at)| now.mono.0 - at.0 < FED_MICROS);
-            feeds || now.mono < publisher.free_until
-        });
-        let is_over = self.budget.waits.list.is_empty() && self.budget.waits.publishers.is_empty();
-        self.budget.waits.check_at = (!is_over).then(|| now.mono.plus_millis(CHECK_MILLIS));
     }
 
-    /// `false`: nobody waits for the queue any more.
-    fn check_consumer(&mut self, queue_ref: QueueRef, now: Mono) -> bool {
-        let key = queue_ref.key;
-        let queue = self.queues.get_mut(key).filter(|queue| queue.serial() == queue_ref.serial);
-        let Some(queue) = queue else { return false };
-        // A publisher waits behind what is in flight: a large message, say. Only its consumer can change
-        // that.
-        let is_all_in_flight = queue.window_len() == 0 && queue.unsettled() > 0 && queue.flow.clocks().asked;
+    /// Memory that the queue may fill while its consumer keeps up. It shrinks as others fill theirs.
+    fn memory_share(&self, queue: &Queue, budget: &Budget) -> usize {
+        let share = budget.free(!queue.is_lasting()) / MEMORY_SHARE_PART;
+        // With a configured bound for each queue, publishers wait before it is reached.
+        if self.window_is_set { share.min(self.window_bytes_max / 2) } else { share }
+    }
+
+    fn await_queue(&mut self, key: QueueKey, queue: &mut Queue) {
+        if std::mem::replace(&mut queue.flow.state, ConsumerState::Awaited) != ConsumerState::Awaited {
+            self.awaited += 1;
+        }
+        if !std::mem::replace(&mut queue.flow.clocks().listed, true) {
+            self.list.push(QueueRef { key, serial: queue.serial() });
+        }
+    }
+
+    fn end_wait(&mut self, queue: &Queue) {
         if queue.flow.state == ConsumerState::Awaited {
-            let owner = queue.owner();
-            if !self.has_client(owner) {
-                self.caught_up(key);
-            } else if !is_all_in_flight {
-                self.may_have_caught_up(key, now);
-            }
+            self.awaited -= 1;
+            self.changes += 1;
         }
-        let queue = &mut self.queues[key];
-        let look = FlowCheck {
-            now,
-            settled: queue.settled_bytes(),
-            on_disk: if queue.is_spilled() { queue.bytes() } else { 0 },
-            others_are_idle: false,
-        };
-        let other = queue.flow.clocks().other;
-        let others_are_idle = other.is_some_and(|other| self.is_idle_consumer(other));
-        let queue = &mut self.queues[key];
-        let stays = queue.flow.state == ConsumerState::Awaited
-            && queue.flow.look(FlowCheck { others_are_idle, ..look });
-        queue.flow.clocks().listed = stays;
-        stays
+    }
+}
+
+/// The queue is awaited, and its consumer makes enough progress for that to continue.
+fn stays_awaited(key: QueueKey, queues: &mut Queues, owners: Owners<'_>, now: Mono) -> bool {
+    let other = queues[key].flow.clocks().other.and_then(|other| find(queues, other));
+    let others_are_idle = other.is_some_and(|other| other.messages() == 0 && owners.has_client(other));
+    let queue = &mut queues[key];
+    let on_disk = if queue.is_spilled() { queue.bytes() } else { 0 };
+    let check = FlowCheck { now, settled: queue.settled_bytes(), on_disk, others_are_idle };
+    let stays = queue.flow.state == ConsumerState::Awaited && queue.flow.check(check);
+    queue.flow.clocks().listed = stays;
+    stays
+}
+
+fn find(queues: &mut Queues, queue: QueueRef) -> Option<&mut Queue> {
+    queues.get_mut(queue.key).filter(|found| found.serial() == queue.serial)
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::limits::Overflow;
+
+    use super::*;
+    use crate::dispatch::owners::fixture::Tables;
+
+    /// A publisher has begun to wait, at the time 0, for a connected consumer with a backlog.
+    fn waiting() -> (FlowControl, Tables, [SessionKey; 2], Wait) {
+        let (mut flow, mut tables) = (FlowControl::new(&Limits::default()), Tables::new());
+        let (publisher, _) = tables.add("publisher", Overflow::Reject, 0);
+        let (consumer, queue) = tables.add("consumer", Overflow::Reject, 1000);
+        tables.connect(consumer);
+        let receivers = Receivers { behind: Some(queue), other: None };
+        let wait = flow.wait_for(publisher, receivers, &mut tables.queues, Mono(0)).unwrap();
+        (flow, tables, [publisher, consumer], wait)
     }
 
-    /// The queue is there, and its consumer has nothing to do.
-    fn is_idle_consumer(&self, queue_ref: QueueRef) -> bool {
-        let queue = self.queues.get(queue_ref.key);
-        let queue = queue.filter(|queue| queue.serial() == queue_ref.serial && queue.messages() == 0);
-        queue.is_some_and(|queue| self.has_client(queue.owner()))
+    /// After how many milliseconds the wait is over.
+    fn wait_out(
+        flow: &mut FlowControl,
+        tables: &mut Tables,
+        publisher: SessionKey,
+        wait: Wait,
+    ) -> Option<u64> {
+        let owners = Owners::new(&tables.sessions, &tables.groups);
+        (10..5000).step_by(10).find(|millis| {
+            let now = Mono(millis * 1000);
+            flow.check(&mut tables.queues, &Budget::new(1 << 20), owners, now);
+            !flow.keeps_waiting(publisher, wait, &mut tables.queues, now)
+        })
+    }
+
+    #[test]
+    fn a_publisher_waits_a_second_for_a_stalled_consumer_which_then_lags() {
+        let (mut flow, mut tables, [publisher, _], wait) = waiting();
+        assert_eq!(wait_out(&mut flow, &mut tables, publisher, wait), Some(1010));
+        assert_eq!(tables.queues[wait.queue.key].flow.state, ConsumerState::Lags);
+        assert_eq!(flow.next_check(), None);
+    }
+
+    #[test]
+    fn a_wait_ends_at_the_next_check_when_the_consumer_disconnects() {
+        let (mut flow, mut tables, [publisher, consumer], wait) = waiting();
+        tables.sessions.detach(consumer);
+        assert_eq!(wait_out(&mut flow, &mut tables, publisher, wait), Some(10));
+    }
+
+    #[test]
+    fn a_publisher_that_owes_acknowledgements_waits_briefly_and_is_then_exempt() {
+        let (mut flow, mut tables, [publisher, _], wait) = waiting();
+        assert_eq!(wait_out(&mut flow, &mut tables, publisher, Wait { owes: true, ..wait }), Some(20));
+        assert!(flow.is_exempt(publisher, Mono(219_000)) && !flow.is_exempt(publisher, Mono(220_000)));
     }
 }

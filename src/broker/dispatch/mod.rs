@@ -24,6 +24,7 @@ mod full_disk;
 mod ids;
 mod keep_qos0;
 mod ledgers;
+mod memory_queues;
 pub(crate) mod named;
 pub(crate) mod observe;
 mod owners;
@@ -36,6 +37,7 @@ mod refusals;
 pub(crate) mod retained;
 mod retained_sync;
 mod retained_values;
+mod rights;
 pub(crate) mod session_queues;
 pub(crate) mod space;
 mod spill;
@@ -43,7 +45,6 @@ mod spill;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use tidegate_access::policy::AccessRules;
 use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::limits::Limits;
 use tidegate_model::memory::Charge;
@@ -56,7 +57,10 @@ use crate::queue::table::{Groups, Queues};
 use crate::queue::window::Budget;
 use crate::router::{ROUTE_CACHE_TOPICS_MAX, Router};
 use crate::session::table::Sessions;
+use access::Access;
+use classes::Classes;
 use effects::Effect;
+use flow_control::FlowControl;
 use ids::Ids;
 use ledgers::Ledgers;
 use named::auto_delete::Unused;
@@ -98,12 +102,14 @@ pub(crate) struct Dispatcher {
     placements: Placements,
     pub(crate) budget: Budget,
     disk: Disk,
+    flow: FlowControl,
+    classes: Classes,
     pub(crate) journal: Journal,
     pub(crate) calendar: Arc<Calendar>,
     pub(crate) timers: BTreeSet<(Mono, Timer)>,
     pub(crate) effects: Vec<Effect>,
     pub(crate) stats: Stats,
-    access: AccessRules,
+    access: Access,
     /// The copies of the message being published. Empty between messages, and kept for its allocation.
     plan: Vec<Planned>,
     /// When the transaction was committed of which a page is being published, if one is.
@@ -156,12 +162,14 @@ impl Dispatcher {
             placements: Placements::default(),
             budget: Budget::with_overshoot(limits.queue_memory_bytes_max, limits.overshoot_bytes_high()),
             disk: Disk::new(&limits),
+            flow: FlowControl::new(&limits),
+            classes: Classes::new(&limits),
             journal: Journal::new(limits.store_linger_millis, limits.answers_bytes_high()),
             calendar: Arc::default(),
             timers: BTreeSet::new(),
             effects: Vec::new(),
             stats: Stats::default(),
-            access: AccessRules::default(),
+            access: Access::default(),
             plan: Vec::new(),
             moving_since: None,
             qos0_order: PendingQos0::default(),
@@ -177,6 +185,15 @@ impl Dispatcher {
     #[inline]
     pub(crate) fn disk(&self) -> &Disk {
         &self.disk
+    }
+
+    #[inline]
+    pub(crate) fn flow(&self) -> &FlowControl {
+        &self.flow
+    }
+
+    pub(crate) fn access(&self) -> &Access {
+        &self.access
     }
 
     #[inline]

@@ -1,12 +1,14 @@
 //! Who consumes a queue. Disk space and flow control decide by it, and change nothing of it.
 
 use tidegate_model::api::SessionExpiry;
-use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 
+use super::classes::{Treatment, is_memory};
 use crate::queue::table::Groups;
 use crate::queue::{Owner, Queue};
+use crate::router::Sink;
 use crate::session::Session;
 use crate::session::table::Sessions;
 
@@ -23,9 +25,41 @@ impl<'a> Owners<'a> {
         Self { sessions, groups }
     }
 
+    /// The queue that a message for `sink` joins, and its owner. For a `memory` topic that is the session's
+    /// queue in memory.
+    #[inline]
+    pub(crate) fn queue_of(self, sink: Sink, treatment: Treatment) -> (Sink, QueueKey) {
+        let group = match sink {
+            Sink::Group(group) => group,
+            Sink::Session(key) => {
+                let session = &self.sessions[key];
+                let Some(group) = session.memory.filter(|_| treatment.in_memory) else {
+                    return (sink, session.queue);
+                };
+                group
+            }
+        };
+        (Sink::Group(group), self.groups[group].queue())
+    }
+
     /// The queue has a consumer.
     pub(crate) fn is_connected(self, queue: &Queue) -> bool {
         self.any_consumer(queue, |session| session.conn.is_some())
+    }
+
+    /// A local client, not a bridge, consumes the queue now.
+    pub(crate) fn has_client(self, queue: &Queue) -> bool {
+        self.any_consumer(queue, |session| session.conn.is_some() && session.kind.is_client())
+    }
+
+    /// A consumer of the queue takes a message of `size` bytes now.
+    pub(crate) fn takes(self, queue: &Queue, size: u32, inflight_bytes_max: u32) -> bool {
+        self.any_consumer(queue, |session| session.takes(size, inflight_bytes_max))
+    }
+
+    /// The queue is a session's queue for `memory` topics, and never written.
+    pub(crate) fn is_in_memory(self, queue: &Queue) -> bool {
+        matches!(queue.owner(), Owner::Group(group) if is_memory(&self.groups[group]))
     }
 
     /// The queue is one of a bridge's.
@@ -80,7 +114,6 @@ impl<'a> Owners<'a> {
 #[cfg(test)]
 pub(super) mod fixture {
     use tidegate_model::api::ConnId;
-    use tidegate_model::api::table::QueueKey;
     use tidegate_model::limits::{Limits, Overflow, QueueLimits};
     use tidegate_model::link::ledger::Inflow;
     use tidegate_model::time::Wall;

@@ -117,7 +117,7 @@ impl Dispatcher {
         let with_id =
             if self.ids.are_wanted() { self.ids.for_routes(message, &routes, &self.sessions) } else { None };
         let message = with_id.as_ref().unwrap_or(message);
-        let treatment = self.treatment(decides);
+        let treatment = self.classes.treatment(decides);
         if treatment.in_memory {
             self.make_memory_queues(&routes);
         }
@@ -152,10 +152,10 @@ impl Dispatcher {
             message.retain() && !to_queue && self.retain(message, decides, publisher.is_none(), now)?;
 
         let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
-        let kept_within = is_kept.then(|| keep_qos0::write_within_millis(self.rule(decides)));
+        let kept_within = is_kept.then(|| keep_qos0::write_within_millis(self.classes.rule(decides)));
         let ack_policy = match kept_within {
             Some(millis) => AckPolicy::Relaxed(millis, now.mono),
-            None => self.ack_policy(decides, now),
+            None => self.classes.ack_policy(decides, now.mono),
         };
         let place = self.enqueue_planned(message, plan, ack_policy);
         if let Some(millis) = kept_within
@@ -209,7 +209,7 @@ impl Dispatcher {
         routes: &[Route],
         decides: Decides,
     ) -> Result<(), PublishOutcome> {
-        let treatment = self.treatment(decides);
+        let treatment = self.classes.treatment(decides);
         if treatment.in_memory {
             self.make_memory_queues(routes);
         }
@@ -374,7 +374,7 @@ impl Dispatcher {
             let mut planned = match route.sink {
                 Sink::Session(key) => {
                     let Some(grant) = self.grant_for(key, route, message, publisher) else { continue };
-                    let (sink, queue) = self.queue_of_session(key, treatment);
+                    let (sink, queue) = self.owners().queue_of(Sink::Session(key), treatment);
                     // An exactly-once handshake would have to be written.
                     let own_max = if treatment.in_memory { Qos::AtLeastOnce } else { qos_max };
                     let is_kept =

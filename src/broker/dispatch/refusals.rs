@@ -34,7 +34,7 @@ impl Dispatcher {
     pub(crate) fn notice_any(&mut self, key: SessionKey, about: &str, why: impl FnOnce(&Self) -> Why) {
         let session = &self.sessions[key];
         if let Some(conn) = session.conn.filter(|conn| self.observer.is_new_refusal(*conn, about)) {
-            let who = (session.client_id.clone(), self.user_of(key).cloned());
+            let who = (session.client_id.clone(), self.sessions[key].user().cloned());
             self.observer.refused(conn, who, about, why(self));
         }
     }
@@ -45,8 +45,7 @@ impl Dispatcher {
         let (routes, decides) = self.router.route_and_rule(topic);
         self.notice(key, topic, |dispatcher| match refused {
             PublishOutcome::NotAuthorized => {
-                let access = dispatcher.sessions[key].access.as_ref();
-                let rights = access.and_then(|access| access.rights.as_ref());
+                let rights = dispatcher.sessions[key].rights();
                 let why = rights.map(|rights| in_short(rights, &rights.write(topic))).unwrap_or_default();
                 (Cause::PublishDenied, format!("{topic}{why}"))
             }
@@ -62,8 +61,8 @@ impl Dispatcher {
     /// Which queue has no room for a message that was refused.
     fn why_no_room(&self, message: &Message, routes: &[Route], decides: Decides) -> Why {
         let topic = message.topic();
-        let claim = Claim::new(message.size(), self.treatment(decides).disk_part);
-        let filter = self.rule(decides).map_or("", |rule| &rule.filter);
+        let claim = Claim::new(message.size(), self.classes.treatment(decides).disk_part);
+        let filter = self.classes.rule(decides).map_or("", |rule| &rule.filter);
         let mut stalled = None;
         for route in routes {
             let key = match route.sink {
@@ -112,8 +111,7 @@ impl Dispatcher {
     pub(crate) fn notice_subscribe(&mut self, key: SessionKey, filter: &str, refused: SubscribeOutcome) {
         self.notice(key, filter, |dispatcher| match refused {
             SubscribeOutcome::NotAuthorized => {
-                let access = dispatcher.sessions[key].access.as_ref();
-                let rights = access.and_then(|access| access.rights.as_ref());
+                let rights = dispatcher.sessions[key].rights();
                 let parsed = Filter::parse(filter, &dispatcher.limits).ok();
                 let why = rights.zip(parsed).map(|(rights, filter)| {
                     let shared = filter.is_shared() || topic::is_queue(&filter.filter);
@@ -151,8 +149,7 @@ impl Dispatcher {
             return;
         }
         let will = request.will.as_ref().map_or("", |will| &will.topic);
-        let owner = self.sessions.of_client(&request.client_id).and_then(|key| self.user_of(key));
-        let is_of_another = self.access.owned_sessions && owner.is_some() && owner != identity.user.as_ref();
+        let is_of_another = self.access.is_owned_by_another(&request.client_id, identity, &self.sessions);
         let why = match refused {
             Refusal::ClientIdInvalid if request.client_id.starts_with('$') => {
                 (Cause::ClientId, "begins with $bridge/, which is reserved for bridges".to_owned())

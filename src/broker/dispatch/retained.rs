@@ -136,7 +136,7 @@ impl Dispatcher {
             self.make_memory_queue(key);
             options.qos = Qos::AtLeastOnce;
         }
-        let (sink, queue) = self.queue_of_session(key, treatment);
+        let (sink, queue) = self.owners().queue_of(Sink::Session(key), treatment);
         if !self.queues[queue].has_room_to_spare(2, message.size()) {
             return false;
         }
@@ -164,14 +164,14 @@ impl Dispatcher {
         is_will: bool,
         now: Now,
     ) -> Result<bool, PublishOutcome> {
-        let stored = !is_sys(message.topic()) && !self.treatment(decides).in_memory;
+        let stored = !is_sys(message.topic()) && !self.classes.treatment(decides).in_memory;
         if message.payload().is_empty() {
             return Ok(self.retained.remove(message.topic(), stored, &mut self.journal));
         }
         let can_refuse = !is_will && self.journal.atomic_step().is_none();
         let write = match stored {
             false => Write::Never,
-            true if can_refuse && self.limits.hold == Hold::Auto && self.rule(decides).is_none() => {
+            true if can_refuse && self.limits.hold == Hold::Auto && self.classes.rule(decides).is_none() => {
                 Write::MayDefer
             }
             true => Write::Now,

@@ -1,52 +1,28 @@
 //! How a queue's consumer keeps up with those who publish to it, and how long they wait for it. What the
 //! broker makes of it is in `dispatch::flow_control`.
 //!
-//! Bounds: publishers wait `PATIENCE_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES`
-//! meanwhile; others that the same publishers feed go without for `DEBT_MICROS` and a tenth of the time.
+//! Bounds: publishers wait `PROGRESS_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES`
+//! meanwhile. Other consumers of the same publishers are idle for `IDLE_MICROS_MAX` and a tenth of the time.
 
-use hashbrown::HashMap;
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::time::Mono;
 
 use super::QueueRef;
 
-/// How long publishers wait for a consumer before it has to show that it gets on.
-const PATIENCE_MICROS: u64 = 1_000_000;
+/// How long publishers wait for a consumer before it has to show progress.
+const PROGRESS_MICROS: u64 = 1_000_000;
 /// What it must settle in that time. Less than this, and what a publisher sends behind a full socket buffer,
-/// a PINGREQ for instance, would be heard too late.
+/// a PINGREQ for instance, would be read too late.
 const PROGRESS_BYTES: u64 = 512 << 10;
 /// How long other consumers may have nothing to do for its sake, beside a tenth of the time.
-const DEBT_MICROS: u64 = 50_000;
+const IDLE_MICROS_MAX: u64 = 50_000;
 /// Time between two checks that counts at most as such: nobody checked, or the process did not run.
 const CHECK_GAP_MICROS_MAX: u64 = 20_000;
 /// Nobody waits for so long for a consumer that was waited for in vain; twice as long each time.
-const REST_MICROS: u64 = 200_000;
+const BACKOFF_MICROS: u64 = 200_000;
 /// How often that time doubles: to some seconds, since it may have become faster.
-const LAPSES_MAX: u32 = 4;
-/// A consumer that has kept up for so long since its last rest begins anew.
+const DOUBLINGS_MAX: u32 = 4;
+/// The backoff starts over for a consumer that has kept up for so long.
 const BACKOFF_RESET_MICROS: u64 = 60_000_000;
-
-/// Who waits for whom.
-#[derive(Debug, Default)]
-pub(crate) struct Waits {
-    /// Queues that are awaited, or were at the last check.
-    pub(crate) list: Vec<QueueRef>,
-    /// Queues that are awaited now.
-    pub(crate) awaited: usize,
-    pub(crate) publishers: HashMap<SessionKey, Publisher>,
-    /// What the command in hand waits for.
-    pub(crate) check_at: Option<Mono>,
-    pub(crate) moved: u64,
-}
-
-/// What is known of a publisher while anybody is waited for.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Publisher {
-    /// The last queue that it fed without waiting, and when.
-    pub(crate) fed: Option<(QueueRef, Mono)>,
-    /// It does not wait before.
-    pub(crate) free_until: Mono,
-}
 
 /// What a publisher that is not read waits for.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +55,7 @@ pub enum ConsumerState {
 
 /// What a queue knows of its consumer's pace.
 #[derive(Debug, Default)]
-pub struct FlowControl {
+pub struct Pace {
     /// How it keeps up.
     pub state: ConsumerState,
     /// Most queues never need them.
@@ -95,14 +71,14 @@ pub struct Clocks {
     pub other: Option<QueueRef>,
     /// Settled bytes at the last call of [`disk_bound_bytes`](Self::disk_bound_bytes), and its result.
     disk_bound: Option<(u64, u64)>,
-    /// It is in the broker's list.
+    /// It is in the list of awaited queues.
     pub listed: bool,
     /// Since when publishers wait, and what had been settled then.
     waiting: Option<(Mono, u64)>,
-    looked: Mono,
-    /// How long others went without, less a tenth of the time.
-    pending: u64,
-    lapses: u32,
+    checked_at: Mono,
+    /// How long other consumers were idle for its sake, less a tenth of the time.
+    others_idle_micros: u64,
+    doublings: u32,
     /// Nobody waits for it before.
     paused_until: Mono,
 }
@@ -120,7 +96,7 @@ pub struct FlowCheck {
     pub others_are_idle: bool,
 }
 
-impl FlowControl {
+impl Pace {
     /// The clocks, which start now if there were none.
     pub fn clocks(&mut self) -> &mut Clocks {
         self.clocks.get_or_insert_default()
@@ -128,7 +104,7 @@ impl FlowControl {
 
     /// Publishers may wait for the consumer, as far as the past tells.
     #[must_use]
-    pub fn is_rested(&self, now: Mono) -> bool {
+    pub fn is_backoff_over(&self, now: Mono) -> bool {
         self.clocks.as_ref().is_none_or(|clocks| now >= clocks.paused_until)
     }
 
@@ -141,8 +117,8 @@ impl FlowControl {
     }
 
     /// Checks whether waiting continues; `false`: the consumer lags.
-    pub fn look(&mut self, look: FlowCheck) -> bool {
-        let goes_on = self.clocks().look(look);
+    pub fn check(&mut self, check: FlowCheck) -> bool {
+        let goes_on = self.clocks().check(check);
         if !goes_on {
             self.state = ConsumerState::Lags;
         }
@@ -151,30 +127,30 @@ impl FlowControl {
 }
 
 impl Clocks {
-    fn look(&mut self, look: FlowCheck) -> bool {
-        let elapsed = look.now.0.saturating_sub(self.looked.0);
-        self.looked = look.now;
-        self.pending = self.pending.saturating_sub(elapsed / 10);
+    fn check(&mut self, check: FlowCheck) -> bool {
+        let elapsed = check.now.0.saturating_sub(self.checked_at.0);
+        self.checked_at = check.now;
+        self.others_idle_micros = self.others_idle_micros.saturating_sub(elapsed / 10);
         if !std::mem::take(&mut self.asked) {
             self.waiting = None;
             return true;
         }
         let Some((since, mark)) = self.waiting else {
-            self.waiting = Some((look.now, look.settled));
+            self.waiting = Some((check.now, check.settled));
             return true;
         };
-        if look.others_are_idle {
-            self.pending += elapsed.min(CHECK_GAP_MICROS_MAX);
+        if check.others_are_idle {
+            self.others_idle_micros += elapsed.min(CHECK_GAP_MICROS_MAX);
         }
-        let is_over = look.now.0.saturating_sub(since.0) >= PATIENCE_MICROS;
+        let is_over = check.now.0.saturating_sub(since.0) >= PROGRESS_MICROS;
         // What is on disk is worth waiting for if that is soon over.
-        let gets_on = look.settled - mark >= PROGRESS_BYTES.max(look.on_disk / 2);
-        if self.pending > DEBT_MICROS || (is_over && !gets_on) {
-            self.rest(look.now);
+        let makes_progress = check.settled - mark >= PROGRESS_BYTES.max(check.on_disk / 2);
+        if self.others_idle_micros > IDLE_MICROS_MAX || (is_over && !makes_progress) {
+            self.back_off(check.now);
             return false;
         }
         if is_over {
-            self.waiting = Some((look.now, look.settled));
+            self.waiting = Some((check.now, check.settled));
         }
         true
     }
@@ -189,13 +165,13 @@ impl Clocks {
         bytes
     }
 
-    fn rest(&mut self, now: Mono) {
+    fn back_off(&mut self, now: Mono) {
         if now.0.saturating_sub(self.paused_until.0) > BACKOFF_RESET_MICROS {
-            self.lapses = 0;
+            self.doublings = 0;
         }
-        self.paused_until = Mono(now.0 + (REST_MICROS << self.lapses));
-        self.lapses = (self.lapses + 1).min(LAPSES_MAX);
-        (self.waiting, self.pending, self.disk_bound) = (None, 0, None);
+        self.paused_until = Mono(now.0 + (BACKOFF_MICROS << self.doublings));
+        self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
+        (self.waiting, self.others_idle_micros, self.disk_bound) = (None, 0, None);
     }
 }
 
@@ -206,7 +182,7 @@ mod tests {
     const MILLI: u64 = 1000;
 
     struct Consumer {
-        flow: FlowControl,
+        flow: Pace,
         now: u64,
         settled: u64,
         on_disk: u64,
@@ -214,7 +190,7 @@ mod tests {
 
     impl Consumer {
         fn new() -> Self {
-            let flow = FlowControl { state: ConsumerState::Awaited, clocks: None };
+            let flow = Pace { state: ConsumerState::Awaited, clocks: None };
             Self { flow, now: 100_000_000, settled: 0, on_disk: 0 }
         }
 
@@ -224,7 +200,7 @@ mod tests {
             for at in (0..=millis).step_by(10) {
                 self.flow.clocks().asked = true;
                 let (now, settled) = (Mono(self.now), self.settled);
-                if !self.flow.look(FlowCheck { now, settled, on_disk: self.on_disk, others_are_idle }) {
+                if !self.flow.check(FlowCheck { now, settled, on_disk: self.on_disk, others_are_idle }) {
                     return Some(at);
                 }
                 self.now += 10 * MILLI;
@@ -235,19 +211,19 @@ mod tests {
     }
 
     #[test]
-    fn who_stands_still_is_waited_for_once_and_then_rests_for_longer_each_time() {
+    fn the_backoff_for_a_stalled_consumer_doubles() {
         let mut consumer = Consumer::new();
-        for rest in [200, 400, 800] {
+        for backoff in [200, 400, 800] {
             assert_eq!(consumer.wait(5000, 0, false), Some(1000));
             assert_eq!(consumer.flow.state, ConsumerState::Lags);
-            assert!(!consumer.flow.is_rested(Mono(consumer.now + (rest - 1) * MILLI)));
-            consumer.now += rest * MILLI;
-            assert!(consumer.flow.is_rested(Mono(consumer.now)));
+            assert!(!consumer.flow.is_backoff_over(Mono(consumer.now + (backoff - 1) * MILLI)));
+            consumer.now += backoff * MILLI;
+            assert!(consumer.flow.is_backoff_over(Mono(consumer.now)));
             consumer.flow.state = ConsumerState::Awaited;
         }
         consumer.now += 100_000 * MILLI;
         consumer.wait(1000, 0, false);
-        assert!(consumer.flow.is_rested(Mono(consumer.now + 200 * MILLI)), "long ago is forgotten");
+        assert!(consumer.flow.is_backoff_over(Mono(consumer.now + 200 * MILLI)), "long ago is forgotten");
     }
 
     #[test]
@@ -264,13 +240,13 @@ mod tests {
     }
 
     #[test]
-    fn who_gets_on_is_waited_for_as_long_as_it_takes() {
+    fn a_consumer_that_makes_progress_is_waited_for_without_end() {
         assert_eq!(Consumer::new().wait(60_000, 600 << 10, false), None);
         assert_eq!(Consumer::new().wait(60_000, 400 << 10, false), Some(1000));
     }
 
     #[test]
-    fn who_makes_others_starve_is_not_waited_for() {
+    fn a_consumer_that_keeps_others_idle_is_not_waited_for() {
         assert_eq!(Consumer::new().wait(5000, 100 << 20, true), Some(60));
         let mut now_and_then = Consumer::new();
         for _ in 0..1000 {
@@ -291,8 +267,8 @@ mod tests {
     fn time_in_which_nobody_waits_does_not_count() {
         let mut consumer = Consumer::new();
         assert_eq!(consumer.wait(900, 0, false), None);
-        let look = FlowCheck { now: Mono(consumer.now), settled: 0, on_disk: 0, others_are_idle: true };
-        assert!(consumer.flow.look(look));
+        let check = FlowCheck { now: Mono(consumer.now), settled: 0, on_disk: 0, others_are_idle: true };
+        assert!(consumer.flow.check(check));
         consumer.now += 10 * MILLI;
         assert_eq!(consumer.wait(900, 0, false), None);
     }

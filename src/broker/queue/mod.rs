@@ -43,7 +43,7 @@ use ahead::Ahead;
 use counters::Counts;
 pub use counters::QueueCounters;
 use expiry::Pass;
-use flow_control::FlowControl;
+use flow_control::Pace;
 use overflow::Verdict;
 use set_aside::Aside;
 use window::{Budget, Entry, Window};
@@ -121,7 +121,7 @@ pub struct Queue {
     unsettled: u32,
     settled_bytes: u64,
     /// How its consumer keeps up.
-    pub(crate) flow: FlowControl,
+    pub(crate) flow: Pace,
     /// Waiting messages below this place do not make room for those that find the disk full sooner.
     pub(crate) spares_below: Seq,
     load: Load,
@@ -159,7 +159,7 @@ impl Queue {
             bytes: 0,
             unsettled: 0,
             settled_bytes: 0,
-            flow: FlowControl::default(),
+            flow: Pace::default(),
             spares_below: 0,
             load: Load::Idle,
             ahead: None,

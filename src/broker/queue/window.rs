@@ -12,8 +12,6 @@ use tidegate_model::memory::ids_bytes;
 use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::Seq;
 
-use super::flow_control::Waits;
-
 /// One message of a queue, waiting to be handed out.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -64,8 +62,6 @@ pub struct Budget {
     ceiling: usize,
     /// Counts whatever makes room in a queue or on the disk.
     room: u64,
-    /// Who waits until others need less of it.
-    pub(crate) waits: Waits,
 }
 
 impl Budget {
@@ -88,7 +84,6 @@ impl Budget {
             pending_deliveries: BTreeMap::new(),
             ceiling: usize::try_from(bytes_max.saturating_add(overshoot_bytes)).unwrap_or(usize::MAX),
             room: 0,
-            waits: Waits::default(),
         }
     }
 

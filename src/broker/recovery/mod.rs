@@ -156,7 +156,7 @@ impl Broker {
 
         state.sessions.insert(row.queue, key);
         if let Some(owner) = owner {
-            self.dispatcher.restore_owner(key, owner);
+            self.dispatcher.sessions[key].restore_owner(owner);
         }
         if row.connected {
             self.put_session_row(key);

@@ -5,6 +5,10 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tidegate_access::{Identity, Method, Rights, RuleSet};
 use tidegate_model::api::table::GroupKey;
+use tidegate_model::link::is_own_state;
+
+use super::Session;
+use super::rows::Owner;
 
 /// What a session knows about its client.
 #[derive(Clone, Debug)]
@@ -17,8 +21,59 @@ pub struct SessionAccess {
     pub suspended: SmallVec<[GroupKey; 1]>,
 }
 
+impl Session {
+    /// Who its client is; `None`: anonymous.
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        self.access.as_ref().map(|access| &access.identity)
+    }
+
+    /// The user of its client; `None`: anonymous.
+    pub(crate) fn user(&self) -> Option<&Arc<str>> {
+        self.identity()?.user.as_ref()
+    }
+
+    /// What its client may do; `None`: everything.
+    #[inline(always)]
+    pub(crate) fn rights(&self) -> Option<&Rights> {
+        self.access.as_ref()?.rights.as_ref()
+    }
+
+    #[inline(always)]
+    pub(crate) fn may_publish_to(&self, topic: &str) -> bool {
+        self.rights().is_none_or(|rights| rights.write(topic).allowed || is_own_state(&self.client_id, topic))
+    }
+
+    /// To be asked of a session that is filtered.
+    #[cold]
+    pub(crate) fn may_read(&self, topic: &str) -> bool {
+        self.rights().is_none_or(|rights| rights.read(topic).allowed)
+    }
+
+    /// Whose it is, for its row.
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        Some(Owner { user: self.user()?.clone(), by_token: self.identity()?.method == Method::Token })
+    }
+
+    /// It was found in the store, with this owner.
+    pub(crate) fn restore_owner(&mut self, owner: Owner) {
+        let method = if owner.by_token { Method::Token } else { Method::Password };
+        let identity = Identity { user: Some(owner.user), method, ..Identity::default() };
+        self.set_access(Some(SessionAccess::without_rights(identity)));
+    }
+
+    /// Whose will it is that its client leaves; `None`: a bridge's.
+    pub(crate) fn will_owner(&self) -> Option<WillOwner> {
+        self.kind.has_access_control().then(|| self.identity().map(WillOwner::of).unwrap_or_default())
+    }
+}
+
 impl SessionAccess {
-    /// Its part in the group rests.
+    /// Of a client to which no rules apply, or none yet.
+    pub(crate) fn without_rights(identity: Identity) -> Self {
+        Self { identity, rights: None, suspended: SmallVec::new() }
+    }
+
+    /// It gets no messages of the group.
     #[must_use]
     pub fn is_suspended(&self, group: GroupKey) -> bool {
         self.suspended.contains(&group)

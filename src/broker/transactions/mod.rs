@@ -314,7 +314,7 @@ fn checked_action(
             if !dispatcher.topic_is_valid(message.topic(), may_be_reserved) {
                 return Err(TransactOutcome::Refused(PublishOutcome::TopicInvalid));
             }
-            if !dispatcher.may_publish_to(key, message.topic()) {
+            if !dispatcher.sessions[key].may_publish_to(message.topic()) {
                 return Err(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
             }
             Action::Publish(message)

@@ -42,7 +42,7 @@ pub(super) struct Owners {
 
 impl Owners {
     pub(super) fn add(&mut self, dispatcher: &mut Dispatcher, number: u32, key: SessionKey) {
-        let Some(user) = dispatcher.user_of(key).cloned() else { return };
+        let Some(user) = dispatcher.sessions[key].user().cloned() else { return };
         dispatcher.journal.put(Space::Broker, transaction_key(number), transaction_row(&user));
         self.users.insert(number, user);
     }
@@ -63,7 +63,7 @@ impl Owners {
     ) {
         if self.decisions.len() < DECISIONS_MAX {
             let (client, user) =
-                (dispatcher.sessions[key].client_id.clone(), dispatcher.user_of(key).cloned());
+                (dispatcher.sessions[key].client_id.clone(), dispatcher.sessions[key].user().cloned());
             self.decisions.push(ClientDecision { xid: xid.into(), client, user, commit, is_allowed });
         }
     }
@@ -94,7 +94,7 @@ impl Transactions {
     ) -> bool {
         let Some(prepared) = self.prepared.open.get(xid) else { return true };
         let owner = self.owners.users.get(&prepared.number);
-        if owner.is_some() && owner != dispatcher.user_of(key) {
+        if owner.is_some() && owner != dispatcher.sessions[key].user() {
             return false;
         }
         let rights = dispatcher.sessions[key].access.as_ref().and_then(|access| access.rights.as_ref());

@@ -268,7 +268,7 @@ fn check(dispatcher: &Dispatcher, arrival: &Arrival<'_>, topic: &str, bytes: u64
         });
     }
     topic::check_name(topic, limits).map_err(|error| format!("the topic {error}: {topic}"))?;
-    if !dispatcher.may_publish_to(arrival.publisher, topic) {
+    if !dispatcher.sessions[arrival.publisher].may_publish_to(topic) {
         return Err(format!("the ACL does not let the publisher of the pack write to {topic}"));
     }
     let bytes_max = message_bytes_max(limits);

@@ -5,13 +5,19 @@
 //! other rules each session that has messages gets those first, and the mark says that they are mixed, until
 //! a start finds no messages.
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::limits::{Durability, TopicRule};
 use tidegate_model::link::placement::fnv;
 use tidegate_model::storage::{Row, Space};
 
-use crate::dispatch::Dispatcher;
+use super::{Classes, is_memory_rule};
+use crate::journal::Journal;
 use crate::queue::Load;
+use crate::queue::table::Queues;
+use crate::router::{Retained, Router};
+use crate::session::Session;
+use crate::session::table::Sessions;
+
+/// Retained messages that are checked in one go.
+const SLICE_MESSAGES_MAX: usize = 128;
 
 /// The row with the mark.
 const KEY: &[u8] = b"memory-topics";
@@ -19,46 +25,68 @@ const KEY: &[u8] = b"memory-topics";
 /// Messages were stored under several rules.
 const MIXED: u64 = 0;
 
-impl Dispatcher {
-    /// Tells which topics are in memory alone; `None`: none are.
-    fn mark_of_rules(&self) -> Option<u64> {
-        let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));
-        let rules = &self.limits.topic_rules;
-        let text = rules.iter().flat_map(|rule| rule.filter.bytes().chain([0, is_memory(rule).into()]));
-        rules.iter().any(is_memory).then(|| fnv(&text.collect::<Vec<u8>>()).max(MIXED + 1))
-    }
-
-    /// Sees whether the rules are those of `rows`, after everything was restored.
-    pub(crate) fn compare_rules(&mut self, stored: Option<u64>) {
-        let now = self.mark_of_rules();
-        let Some(mark) = now.filter(|_| now != stored) else {
-            if now != stored {
-                self.journal.delete(Space::Broker, KEY.into());
-            }
-            return;
+impl Classes {
+    /// Compares the rules with the [stored mark](stored_mark), after everything was restored.
+    pub(crate) fn compare_rules(
+        &self,
+        stored: Option<u64>,
+        sessions: &mut Sessions,
+        queues: &Queues,
+        journal: &mut Journal,
+    ) {
+        let mut mark = match self.mark() {
+            mark if mark == stored => return,
+            None => return journal.delete(Space::Broker, KEY.into()),
+            Some(mark) => mark,
         };
-        let mut is_mixed = false;
-        for (_, session) in self.sessions.iter_mut() {
-            let queue = &self.queues[session.queue];
+        for (_, session) in sessions.iter_mut() {
+            let queue = &queues[session.queue];
             if queue.messages() > 0 {
-                (session.older_to, is_mixed) = (queue.tail(), true);
+                (session.older_to, mark) = (queue.tail(), MIXED);
             }
         }
-        let mark = if is_mixed { MIXED } else { mark };
-        self.journal.put_with_next(Space::Broker, KEY.into(), mark.to_le_bytes().into());
+        journal.put_with_next(Space::Broker, KEY.into(), mark.to_le_bytes().into());
     }
 
-    /// The oldest messages of the session are on the disk, and may be of topics that are in memory alone by
-    /// now.
-    pub(crate) fn has_older_first(&self, key: SessionKey) -> bool {
-        let session = &self.sessions[key];
-        if session.older_to == 0 {
+    /// Deletes the stored retained messages of topics that are in memory alone by now. They stay in memory
+    /// until this process ends.
+    pub(crate) fn forget_stored_values(&self, values: &Retained, router: &mut Router, journal: &mut Journal) {
+        for rule in self.rules.iter().filter(|rule| is_memory_rule(rule)) {
+            let mut after: Option<Box<str>> = None;
+            loop {
+                let slice = values.matching_after(&rule.filter, after.as_deref(), SLICE_MESSAGES_MAX);
+                for message in &slice.messages {
+                    if self.treatment_of(message.topic(), router).in_memory {
+                        journal.delete_leftover(Space::Retained, message.topic_bytes().into());
+                    }
+                }
+                after = slice.resume;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// A hash that tells which topics are in memory alone; `None`: none are.
+    fn mark(&self) -> Option<u64> {
+        let text =
+            self.rules.iter().flat_map(|rule| rule.filter.bytes().chain([0, is_memory_rule(rule).into()]));
+        self.rules.iter().any(is_memory_rule).then(|| fnv(&text.collect::<Vec<u8>>()).max(MIXED + 1))
+    }
+}
+
+impl Session {
+    /// Its oldest messages are on the disk, and may be of topics that are in memory alone by now.
+    #[inline]
+    pub(crate) fn has_older_first(&self, queues: &Queues) -> bool {
+        if self.older_to == 0 {
             return false;
         }
-        let queue = &self.queues[session.queue];
+        let queue = &queues[self.queue];
         let first = queue.front().map_or(queue.spilled_from(), |entry| entry.seq);
         // A file that is unavailable may never come back.
-        first < session.older_to && (queue.window_len() > 0 || queue.load() != Load::Unavailable)
+        first < self.older_to && (queue.window_len() > 0 || queue.load() != Load::Unavailable)
     }
 }
 

@@ -1,9 +1,11 @@
 //! Consumers of named queues, and what clients do not take.
 
+use tidegate_model::api::SubscribeOutcome;
 use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::api::{ClientEvent, ConsumeOutcome, ConsumeRequest, ConsumerId, DeliveryId, ReplyTag};
 use tidegate_model::message::Qos;
 use tidegate_model::time::Now;
+use tidegate_model::topic::Filter;
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::acks::AckOutcome;
@@ -42,7 +44,8 @@ impl Dispatcher {
         {
             return Err(ConsumeOutcome::QuotaExceeded);
         }
-        if !self.may_consume(key, &request.queue) {
+        if !self.may_subscribe_to(key, &Filter { share: None, filter: (&*request.queue).into() }, true) {
+            self.notice_subscribe(key, &request.queue, SubscribeOutcome::NotAuthorized);
             return Err(ConsumeOutcome::NotAuthorized);
         }
         let is_new = !self.groups.by_name().contains_key(&request.queue);

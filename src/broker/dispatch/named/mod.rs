@@ -122,7 +122,7 @@ impl Dispatcher {
     /// Makes the queues that are defined, and binds their filters. What cannot be made now is made on first
     /// use. Topics that are in memory alone leave the store.
     pub(crate) fn define_queues(&mut self) {
-        self.forget_stored_values();
+        self.classes.forget_stored_values(self.retained.values(), &mut self.router, &mut self.journal);
         let defs = self.limits.queue_defs.clone();
         for def in defs.iter().filter(|def| !def.name.contains('*')) {
             let Ok(key) = self.named_queue(&format!("{QUEUE_PREFIX}{}", def.name)) else { continue };

@@ -1,0 +1,68 @@
+//! Logins: who the clients are, and which access rules are in force.
+
+use std::sync::Arc;
+
+use tidegate_access::Identity;
+use tidegate_access::policy::AccessRules;
+use tidegate_model::api::{CloseReason, ConnId};
+use tidegate_model::refusals::Cause;
+use tidegate_model::time::Now;
+
+use crate::Broker;
+
+impl Broker {
+    /// Other rules are in force from now on.
+    pub fn set_access(&mut self, access: AccessRules, now: Now) {
+        self.set_access_and_end(access, &[], now);
+    }
+
+    /// The same, and the logins of these connections end. Their wills, and what they give back, are handled
+    /// under the new rules.
+    pub fn set_access_and_end(&mut self, access: AccessRules, ended: &[ConnId], now: Now) {
+        self.dispatcher.set_access(access);
+        for conn in ended {
+            self.end_login(*conn, now);
+        }
+        self.dispatcher.pump_all_groups(now);
+    }
+
+    /// The rules in force.
+    pub fn access(&self) -> &AccessRules {
+        self.dispatcher.access().rules()
+    }
+
+    /// Ends a connection whose login no longer counts; `false` when it is over already.
+    pub fn end_login(&mut self, conn: ConnId, now: Now) -> bool {
+        let Some(key) = self.dispatcher.sessions.of_conn(conn) else { return false };
+        self.dispatcher.stats.logins_ended += 1;
+        self.dispatcher.notice(key, "", |_| (Cause::LoginEnded, String::new()));
+        self.close(key, CloseReason::NotAuthorized, now)
+    }
+
+    /// Who the client of a connection is.
+    pub fn identity(&self, conn: ConnId) -> Identity {
+        let sessions = &self.dispatcher.sessions;
+        sessions.of_conn(conn).and_then(|key| sessions[key].identity().cloned()).unwrap_or_default()
+    }
+
+    /// The client identifier of a connection's session; `None`: it has none.
+    pub fn client_id(&self, conn: ConnId) -> Option<Arc<str>> {
+        let sessions = &self.dispatcher.sessions;
+        sessions.of_conn(conn).map(|key| sessions[key].client_id.clone())
+    }
+
+    /// Every connection and who its client is; `None`: anonymous.
+    pub fn logins(&self) -> impl Iterator<Item = (ConnId, Option<&Identity>)> {
+        let sessions = &self.dispatcher.sessions;
+        sessions.by_conn().iter().map(|(conn, key)| (*conn, sessions[*key].identity()))
+    }
+
+    /// The access rules that apply to a client, with their places, and whether everything else is allowed.
+    /// `None`: there are no rules.
+    pub fn rules_about(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
+        let sessions = &self.dispatcher.sessions;
+        let of_session = sessions.of_client(client_id).and_then(|key| sessions[key].rights().cloned());
+        let rights = of_session.or_else(|| self.dispatcher.access().rights_of(user, client_id, None))?;
+        Some((rights.texts(), rights.default_allow()))
+    }
+}

@@ -1,0 +1,92 @@
+//! What the hub asks to make clients wait: for room, for the store, or for consumers that are behind.
+
+use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_model::time::{Mono, Now};
+
+use crate::Broker;
+use crate::queue::flow_control::Wait;
+
+impl Broker {
+    /// Changes whenever a queue or the disk gets room. Compare it with the last value to know when to try
+    /// again.
+    pub fn room_made(&self) -> u64 {
+        self.dispatcher.budget.room_made()
+    }
+
+    /// So many bytes of submitted batches wait for the store's writer.
+    #[inline]
+    pub fn set_store_backlog(&mut self, bytes: u64) {
+        self.dispatcher.journal.set_store_queue_full(bytes > self.dispatcher.limits.store_queue_bytes_max);
+    }
+
+    /// The open batch, the store's queue or the answers that wait for it are at their bound. No command is to
+    /// follow until a submission or a commit has changed that.
+    #[inline]
+    pub fn is_saturated(&self) -> bool {
+        self.dispatcher.is_saturated()
+    }
+
+    /// The effects are to be [taken](Self::take_effects) before the next command. Otherwise a turn would hold
+    /// its messages times their subscribers.
+    #[inline]
+    pub fn has_many_effects(&self) -> bool {
+        self.dispatcher.has_many_effects()
+    }
+
+    /// Memory of the answers that wait for the store, in bytes.
+    #[inline]
+    pub fn answers_memory(&self) -> u64 {
+        self.dispatcher.journal.answers_memory()
+    }
+
+    /// That memory is above [`answers_bytes_high`](tidegate_model::limits::Limits::answers_bytes_high).
+    pub fn has_many_answers(&self) -> bool {
+        self.dispatcher.journal.has_many_answers()
+    }
+
+    /// The connection that has last added an answer above that mark. Said once.
+    #[inline]
+    pub fn take_over_mark(&mut self) -> Option<ConnId> {
+        self.dispatcher.journal.take_over_mark()
+    }
+
+    /// The command would add messages to what the store has to write.
+    pub fn feeds_store(&mut self, command: &ClientCommand) -> bool {
+        match command {
+            ClientCommand::Publish(request) => self.dispatcher.would_store(&request.message),
+            ClientCommand::Commit { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Whether a publisher whose command came back has to go on waiting for its consumer.
+    pub fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
+        self.dispatcher.keeps_waiting(conn, wait, now)
+    }
+
+    /// The client waits for no consumer for so many microseconds.
+    pub fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
+        self.dispatcher.let_through(conn, micros, now);
+    }
+
+    /// Checks the progress of the consumers that publishers wait for, if that is due.
+    pub fn check_flow_control(&mut self, now: Now) {
+        self.dispatcher.check_flow_control(now);
+    }
+
+    /// When [`check_flow_control`](Self::check_flow_control) has to be called next.
+    pub fn next_flow_control_check(&self) -> Option<Mono> {
+        self.dispatcher.flow().next_check()
+    }
+
+    /// Changes whenever a wait for a consumer may be over, or has to be confirmed.
+    pub fn paces_moved(&self) -> u64 {
+        self.dispatcher.flow().changes()
+    }
+
+    /// Deliveries are in flight to the client.
+    pub fn owes_acknowledgements(&self, conn: ConnId) -> bool {
+        let sessions = &self.dispatcher.sessions;
+        sessions.of_conn(conn).is_some_and(|key| sessions[key].inflight.count() > 0)
+    }
+}

@@ -1,0 +1,179 @@
+//! The queues for topics of the class `memory`, whose messages are never written.
+//!
+//! Each session that gets such messages has one more queue for them: a group with the session as its only
+//! member. It is bounded like any other queue without a copy in the store, and where those go to disk, it
+//! drops its oldest messages. It ends with the session, or with the process. A named queue and a shared
+//! subscription keep one order for all their messages, so they store these like others.
+
+use tidegate_model::api::SubscribeOptions;
+use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
+use tidegate_model::limits::{Overflow, QueueLimits};
+use tidegate_model::link::ledger::DropCause;
+use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::storage::Seq;
+use tidegate_model::time::Now;
+
+use super::Dispatcher;
+use super::classes::Treatment;
+use super::deliver::Outgoing;
+use crate::queue::group::{Group, Member};
+use crate::queue::window::{Entry, added_memory};
+use crate::queue::{Discard, Owner, Queue};
+use crate::router::{Route, Sink};
+use crate::session::inflight::Held;
+
+/// The queue in memory of a client is called so in figures, with its client identifier behind.
+const MEMORY_PREFIX: &str = "$memory/";
+
+impl Dispatcher {
+    /// Where the messages on this topic may go.
+    pub(crate) fn treatment_of(&mut self, topic: &str) -> Treatment {
+        self.classes.treatment_of(topic, &mut self.router)
+    }
+
+    /// See [`Classes::compare_rules`](super::classes::Classes::compare_rules).
+    pub(crate) fn compare_rules(&mut self, stored: Option<u64>) {
+        self.classes.compare_rules(stored, &mut self.sessions, &self.queues, &mut self.journal);
+    }
+
+    /// Each session that would queue a message with these routes gets a queue in memory.
+    pub(super) fn make_memory_queues(&mut self, routes: &[Route]) {
+        for route in routes {
+            if let Sink::Session(key) = route.sink
+                && route.grant.qos != Qos::AtMostOnce
+            {
+                self.make_memory_queue(key);
+            }
+        }
+    }
+
+    /// The session gets a queue for what it is to have in memory alone, unless it has one.
+    pub(super) fn make_memory_queue(&mut self, session: SessionKey) {
+        if self.sessions[session].memory.is_some() {
+            return;
+        }
+        let name = format!("{MEMORY_PREFIX}{}", self.sessions[session].client_id);
+        let own = self.limits_of_queue(&self.sessions[session].client_id);
+        let limits = QueueLimits { overflow: Overflow::DropHead, ..own };
+        let key = self.groups.next_key();
+        let serial = self.queues.new_serial();
+        let queue = self.queues.insert(Queue::new(Owner::Group(key), serial, None, limits));
+        self.ledgers.open(&self.sessions[session].client_id, queue, &mut self.queues[queue]);
+        let key = self.groups.insert_unlisted(Group::new(&name, "", queue));
+        let all = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
+        let member = Member {
+            session,
+            qos: all.qos,
+            retain_as_published: true,
+            subscription_id: None,
+            consumer: None,
+        };
+        self.enter_group(key, member);
+        self.sessions[session].memory = Some(key);
+    }
+
+    /// The session ends, and what only it had.
+    pub(crate) fn end_memory_queue(&mut self, key: SessionKey, now: Now) {
+        if let Some(group) = self.sessions[key].memory.take() {
+            self.leave_group(key, group, None, now);
+        }
+    }
+
+    /// Messages wait for the session, on the disk or in memory.
+    pub(crate) fn has_backlog(&self, key: SessionKey) -> bool {
+        self.queues_of_session(key).any(|queue| self.queues[queue].messages() > 0)
+    }
+
+    /// The oldest messages of a queue in memory make room for one more, unless it is there once what the disk
+    /// has too has left the memory.
+    pub(super) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
+        let added = added_memory(message);
+        if !self.budget.has_room(added) {
+            self.reclaim(added);
+        }
+        while self.is_short_of_memory(key, message) && self.drop_oldest(key, DropCause::MemoryFull) {}
+    }
+
+    /// The newest message of a queue in memory.
+    pub(super) fn offer_in_memory(
+        &mut self,
+        key: GroupKey,
+        seq: Seq,
+        message: &Message,
+        options: DeliveryOptions,
+        now: Now,
+    ) {
+        let queue = self.groups[key].queue();
+        if let Some(step) = self.journal.atomic_step() {
+            self.queues[queue].joins(seq, step);
+        }
+        let online = self.group_is_connected(key);
+        self.keep_or_spill(queue, seq, message, options, online);
+        if online {
+            self.pump_memory(key, now);
+        }
+    }
+
+    /// Delivers what waits in memory for a session while its window is free.
+    pub(super) fn pump_memory(&mut self, key: GroupKey, now: Now) {
+        let group = &self.groups[key];
+        let Some(session) = group.members().first().map(|member| member.session) else { return };
+        let queue = group.queue();
+        let share = self.sessions[session].share.as_ref();
+        let held_from = if self.sessions[session].has_older_first(&self.queues) {
+            0
+        } else {
+            share.map_or(Seq::MAX, |share| share.memory_held_from)
+        };
+        while let Some(front) = self.queues[queue].front() {
+            if front.message.is_expired(&self.calendar, now.wall) {
+                self.drop_expired_front(queue, now);
+                continue;
+            }
+            let Some(front) = self.queues[queue].next_matched() else { break };
+            let takes = self.sessions[session].takes(front.message.size(), self.limits.inflight_bytes_max);
+            if front.seq >= held_from || !takes {
+                break;
+            }
+            // What has joined leaves from here, whichever queue of its bridge gets what is new.
+            if self.sessions[session].filtered && !self.sessions[session].may_read(front.message.topic()) {
+                self.stats.dropped_denied += 1;
+                self.queues[queue].discard(&mut self.budget, Discard::Denied, |_| true);
+                continue;
+            }
+            self.hand_out_in_memory(session, queue);
+        }
+        self.consumer_moved(queue, now);
+    }
+
+    /// The message in front goes to the session, which keeps it until it is settled or comes back.
+    fn hand_out_in_memory(&mut self, session: SessionKey, key: QueueKey) {
+        let queue = self.queue_ref(key);
+        let handed_to = self.queues[key].handed_to();
+        let Some(Entry { seq, message, options }) = self.queues[key].hand_out_matched(&mut self.budget)
+        else {
+            return;
+        };
+        let redeliveries = u32::from(seq < handed_to);
+        let held = Held { message: message.clone(), options: options.clone(), consumer: None, redeliveries };
+        self.budget.add_unsettled(held.memory());
+        let (held, after) = (Some(Box::new(held)), self.queues[key].joined(seq));
+        self.send(session, Outgoing { queue, seq, message: &message, options, held, after });
+    }
+
+    /// Memory for other queues is taken from the one that has most of it, if that is one which is never
+    /// written: its oldest messages go.
+    pub(super) fn reclaim_in_memory(&mut self) -> bool {
+        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
+        let largest = volatile.map(|(key, queue)| (queue.window_memory(), key)).max();
+        let Some((held, key)) =
+            largest.filter(|(held, key)| *held > 0 && self.owners().is_in_memory(&self.queues[*key]))
+        else {
+            return false;
+        };
+        while self.queues[key].window_memory() > held / 4 * 3 && self.drop_oldest(key, DropCause::MemoryFull)
+        {
+        }
+        true
+    }
+}

@@ -1,0 +1,92 @@
+//! Applies what [`access`](super::access) decides to sessions and their queues.
+
+use tidegate_access::Identity;
+use tidegate_access::policy::AccessRules;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::message::Message;
+use tidegate_model::storage::Space;
+use tidegate_model::time::Now;
+use tidegate_model::topic::Filter;
+
+use super::Dispatcher;
+use super::access::Access;
+use super::classes::is_memory;
+use crate::queue::Discard;
+use crate::session::rows::qos2_key;
+
+impl Dispatcher {
+    /// Other rules are in force: every session gets new rights.
+    pub(crate) fn set_access(&mut self, rules: AccessRules) {
+        self.access = Access::new(rules);
+        for key in self.sessions.by_client().values().copied().collect::<Vec<_>>() {
+            let has_backlog = self.has_backlog(key);
+            self.access.refresh(&mut self.sessions[key], has_backlog, &self.groups, &self.limits);
+        }
+    }
+
+    /// Members that were suspended may get messages again.
+    pub(crate) fn pump_all_groups(&mut self, now: Now) {
+        let mut keys: Vec<SessionKey> = self.sessions.by_client().values().copied().collect();
+        keys.sort_unstable();
+        for key in keys {
+            for group in self.sessions[key].groups.clone() {
+                if is_memory(&self.groups[group]) {
+                    self.pump_memory(group, now);
+                } else {
+                    self.pump_group(group, now);
+                }
+            }
+        }
+    }
+
+    /// A client has connected: who it is.
+    pub(crate) fn set_identity(&mut self, key: SessionKey, identity: Identity) {
+        let has_backlog = self.has_backlog(key);
+        let session = &mut self.sessions[key];
+        if self.access.log_in(session, identity) {
+            self.access.refresh(session, has_backlog, &self.groups, &self.limits);
+        }
+    }
+
+    /// Whether the session's client may subscribe; what it may not read of the filter is kept from it message
+    /// by message.
+    pub(crate) fn may_subscribe_to(&mut self, key: SessionKey, filter: &Filter, competing: bool) -> bool {
+        let session = &mut self.sessions[key];
+        let Some(rights) = session.rights() else { return true };
+        if !rights.subscribe(&filter.filter, competing).allowed {
+            self.stats.denied_subscribes += 1;
+            return false;
+        }
+        session.filtered |= !competing && !rights.reads_all(&filter.filter);
+        true
+    }
+
+    /// Whether the message may go to the session's client, and joins no other queue of the same bridge
+    /// instead.
+    #[inline(always)]
+    pub(crate) fn may_deliver(&self, key: SessionKey, message: &Message) -> bool {
+        let session = &self.sessions[key];
+        (!session.filtered || session.may_read(message.topic()))
+            && session
+                .share
+                .as_ref()
+                .is_none_or(|share| self.placements.may_join(share, message.topic(), &self.sessions))
+    }
+
+    /// The message in front of the session's queue may no longer go to its client: it leaves the queue.
+    pub(super) fn drop_denied_front(&mut self, key: SessionKey) {
+        let session = &mut self.sessions[key];
+        let own = session.queue;
+        let queue = &mut self.queues[own];
+        let Some(entry) = queue.discard(&mut self.budget, Discard::Denied, |_| true) else { return };
+        if let Some(id) = session.resend.remove(&entry.seq)
+            && let Some(slot) = session.inflight.remove(id)
+            && slot.has_row
+            && let Some(number) = session.number
+        {
+            self.journal.delete(Space::OutboundQos2, qos2_key(number, id.get()));
+        }
+        self.stats.dropped_denied += 1;
+        queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
+    }
+}
