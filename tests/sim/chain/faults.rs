@@ -3,7 +3,7 @@
 use super::model::{Excuses, Kind};
 use super::setup::{Brokers, Unpacker};
 use super::world::{Role, World};
-use crate::kit::gateway::{Clock, End};
+use crate::kit::gateway::{self, Clock, End};
 use crate::kit::scripted::Protocol;
 use crate::kit::{SECOND, trace};
 
@@ -172,7 +172,7 @@ impl World {
         let (new, host) = (self.setup.draw_bridge(&mut self.random), self.setup.sites[index].host);
         let config = self.setup.gateway_config(index, &new);
         trace(self.net.now, host, format_args!("is configured: {new:?}"));
-        self.gateways[index].reload(&config);
+        self.gateways[index].reload(gateway::load(&config));
         let site = &mut self.sites[index];
         let old = std::mem::replace(&mut site.bridge, new.clone());
         let is_sharded = |brokers| matches!(brokers, Brokers::Sharded(_));
@@ -209,8 +209,8 @@ impl World {
             site.backed_up_at = Some(self.net.now);
             return Some("operator: backup");
         }
-        gateway.restore(micros, &self.net);
-        site.is_restoring = true;
+        gateway.end(End::Orderly, micros, &self.net);
+        (gateway.restores, site.is_restoring) = (true, true);
         Some("operator: restore")
     }
 }

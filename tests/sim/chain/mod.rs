@@ -14,6 +14,7 @@ use faults::Fault;
 use model::Kind;
 use world::{Role, World};
 
+use crate::kit::link::Planted;
 use crate::kit::{NEVER, SECOND, Tally, Verdict, seeds, trace};
 
 /// Seeds that every run of the tests repeats.
@@ -74,11 +75,11 @@ impl World {
     }
 }
 
-/// `settles_early` plants a fault in the bridges of the sites.
-fn run(seed: u64, settles_early: bool) -> Result<Tally, String> {
+/// The fault is planted in the bridges of the sites.
+fn run(seed: u64, planted: Option<Planted>) -> Result<Tally, String> {
     let mut world = World::new(seed);
     let sites = world.sites.len();
-    world.gateways[..sites].iter_mut().for_each(|gateway| gateway.settles_early = settles_early);
+    world.gateways[..sites].iter_mut().for_each(|gateway| gateway.faults.planted = planted);
     trace(0, "world", format_args!("{:?}", world.setup));
     let played = seeds::catch(|| world.play());
     played.map_err(|what| format!("chain, seed {seed}, at {} s: {what}", world.net.now / SECOND))?;
@@ -91,7 +92,7 @@ fn run(seed: u64, settles_early: bool) -> Result<Tally, String> {
 }
 
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Tally {
-    seeds::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, false))
+    seeds::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, None))
 }
 
 #[test]
@@ -127,11 +128,15 @@ fn any_seeds() {
 #[test]
 fn a_seed_repeats_itself() {
     for seed in 1..4 {
-        assert_eq!(run(seed, false), run(seed, false));
+        assert_eq!(run(seed, None), run(seed, None));
     }
 }
 
 #[test]
 fn a_message_that_is_settled_before_its_acknowledgement_is_noticed() {
-    assert!(FIXED.into_iter().any(|seed| run(seed, true).is_err_and(|what| what.contains(": lost: "))));
+    assert!(
+        FIXED
+            .into_iter()
+            .any(|seed| run(seed, Some(Planted::SettlesEarly)).is_err_and(|what| what.contains(": lost: ")))
+    );
 }

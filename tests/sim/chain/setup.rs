@@ -274,5 +274,6 @@ fn habits(random: &mut Random, needs_mqtt: bool) -> Habits {
         when_too_fast: *random.pick(&[Discard, PubAck(0x97), Disconnect(0x96), Close]),
         when_full: *random.pick(&[PubAck(0x97), PubAck(0x97), PubAck(0x83), PubAckAndClose(0x97), Close]),
         when_forbidden: *random.pick(&[Close, PubAck(0x87), PubAckAndClose(0x87), Disconnect(0x87)]),
+        ..Habits::default()
     }
 }

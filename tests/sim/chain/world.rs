@@ -7,7 +7,7 @@ use tidegate_admin::Overview;
 use super::model::{Excuses, Kind, Model};
 use super::setup::{Bridge, Setup, Unpacker};
 use crate::kit::client::{Client, Seen};
-use crate::kit::gateway::{Clock, Gateway};
+use crate::kit::gateway::{self, Clock, Gateway};
 use crate::kit::mqtt::Publish;
 use crate::kit::net::{Host, Net, THIN};
 use crate::kit::scripted::{Fate, Scripted};
@@ -149,7 +149,7 @@ impl World {
 
     fn add_gateway(&mut self, host: Host, config: &str, clock: Clock) {
         trace(0, host, format_args!("is configured:\n{config}"));
-        self.gateways.push(Gateway::new(host, config, clock, Random(self.random.next())));
+        self.gateways.push(Gateway::new(host, gateway::load(config), clock, Random(self.random.next())));
     }
 
     /// The version of MQTT in which a client speaks to `host`.

@@ -79,8 +79,12 @@ impl Core {
 
     /// Time passes, and the broker handles its deadlines.
     pub fn pass(&mut self, millis: u64) {
-        self.now = Now { mono: self.now.mono.plus_millis(millis), wall: Wall(self.now.wall.0 + millis) };
+        self.advance_clock(millis);
         self.broker.tick(self.now);
+    }
+
+    pub fn advance_clock(&mut self, millis: u64) {
+        self.now = Now { mono: self.now.mono.plus_millis(millis), wall: Wall(self.now.wall.0 + millis) };
     }
 
     /// Hands the broker's batch and page requests to the store. Returns whether the broker had any output.

@@ -8,6 +8,7 @@ use tidegate_settings::{Environment, Overrides, Settings};
 use tidegate_store::simulation::{InlineStore, SimMedia};
 
 use super::disk::{self, Disks};
+use super::link::LinkFaults;
 use super::net::{Host, Net};
 use super::process::Process;
 use super::{Random, SECOND};
@@ -48,12 +49,12 @@ pub struct Gateway {
     pub process: Option<Process>,
     /// The status of each process at its end, until somebody takes it.
     pub last_statuses: Vec<Overview>,
-    /// Planted fault; see [`Process::settles_early`].
-    pub settles_early: bool,
+    pub faults: LinkFaults,
+    /// The last backup is restored before the next process starts.
+    pub restores: bool,
     settings: Settings,
     disks: Disks,
     backup: Option<Arc<SimMedia>>,
-    restores: bool,
     random: Random,
     clock: Clock,
     /// The system's date minus the true one, in milliseconds.
@@ -68,14 +69,13 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    pub fn new(host: Host, config: &str, clock: Clock, random: Random) -> Self {
-        let settings = load(config);
+    pub fn new(host: Host, settings: Settings, clock: Clock, random: Random) -> Self {
         let disks = Disks::new(disk::options(&settings.limits));
         Self {
             host,
             process: None,
             last_statuses: Vec::new(),
-            settles_early: false,
+            faults: LinkFaults::default(),
             settings,
             disks,
             backup: None,
@@ -96,9 +96,9 @@ impl Gateway {
         self.process.is_some() && self.ending.is_none()
     }
 
-    /// Changes the file, and reloads it. Only bridges take effect without a restart.
-    pub fn reload(&mut self, config: &str) {
-        self.settings = load(config);
+    /// Reloads a changed configuration. Only bridges take effect without a restart.
+    pub fn reload(&mut self, settings: Settings) {
+        self.settings = settings;
         self.process.iter_mut().for_each(|process| process.reload(self.settings.bridges.clone()));
     }
 
@@ -123,12 +123,6 @@ impl Gateway {
         self.backup = Some(store.back_up(&self.disks.options).unwrap());
     }
 
-    /// Stops the process, and restores the last backup before the next one starts.
-    pub fn restore(&mut self, micros: u64, net: &Net) {
-        self.restores = true;
-        self.end(End::Orderly, micros, net);
-    }
-
     pub fn next_deadline(&self) -> u64 {
         let Some(process) = &self.process else { return self.start_at };
         self.ending.iter().map(|(_, at, _)| *at).fold(process.next_deadline(), u64::min)
@@ -140,7 +134,7 @@ impl Gateway {
         }
         let date = self.date(net);
         let Some(process) = &mut self.process else { return };
-        process.step(net, date);
+        process.step(net, date, &mut self.faults);
         let is_off = self.disks.own.is_off();
         assert!(
             is_off || process.failure.is_none(),
@@ -179,7 +173,7 @@ impl Gateway {
         let clocks = Start { mono: Mono(0), system: self.date(net), boot_id: self.boots, uptime_millis };
         let random = Random(self.random.next());
         let process = Process::start((self.host, net), self.settings.clone(), opened, clocks, random);
-        self.process.insert(process).settles_early = self.settles_early;
+        self.process = Some(process);
     }
 
     fn finish(&mut self, how: End, net: &mut Net) {
@@ -202,8 +196,8 @@ impl Gateway {
     }
 }
 
-/// Reads a configuration as the program does.
-fn load(config: &str) -> Settings {
+/// Reads a configuration as the program does, and makes its limits small.
+pub fn load(config: &str) -> Settings {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("tidegate.toml");
     std::fs::write(&file, config).unwrap();

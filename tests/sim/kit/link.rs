@@ -1,6 +1,6 @@
 //! Drives one real link as `bridge/io` does, on the simulated network and a hub in the same thread.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -17,13 +17,32 @@ use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now};
 use tidegate_net::hub::Hub;
 
-use super::HOSTS;
 use super::net::{Host, Net, Read, Socket};
+use super::{HOSTS, commands};
 
 /// Time for acknowledgements before a link stops, in milliseconds.
 const DRAIN_MILLIS: u64 = 500;
 /// Pause before a link attaches again, in milliseconds.
 const ATTACH_PAUSE_MILLIS: u64 = 1_000;
+
+/// A fault that a check must notice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Planted {
+    /// Each delivery is settled as soon as the link has it.
+    SettlesEarly,
+    /// The next delivery is settled, and not sent.
+    SettlesUnsent,
+    /// The next QoS 0 message is dropped, and not counted.
+    ForgetsQos0,
+}
+
+/// What is wrong with the links of a gateway.
+#[derive(Default)]
+pub struct LinkFaults {
+    pub planted: Option<Planted>,
+    /// By a link's name in the list of brokers: what it writes arrives so many microseconds later.
+    pub lags: BTreeMap<&'static str, u64>,
+}
 
 /// What a link works with in one step.
 pub struct Io<'a> {
@@ -31,6 +50,7 @@ pub struct Io<'a> {
     pub net: &'a mut Net,
     pub hub: &'a mut Hub,
     pub now: Now,
+    pub faults: &'a mut LinkFaults,
     /// The store is behind, so the hub takes no commands.
     pub is_stalled: bool,
 }
@@ -46,9 +66,7 @@ struct Dialed {
 pub struct LinkDriver {
     pub config: LinkConfig,
     pub uplink: Uplink,
-    /// Planted fault: a delivery is settled as soon as the link has it.
-    pub settles_early: bool,
-    status: Arc<LinkStatus>,
+    pub status: Arc<LinkStatus>,
     ports: Vec<(Priority, ConnId)>,
     attach_at: Mono,
     events: VecDeque<(Priority, ClientEvent)>,
@@ -66,7 +84,6 @@ impl LinkDriver {
             uplink: Uplink::new(config.clone(), seed),
             login_probe: LoginProbe::new(&config),
             config,
-            settles_early: false,
             status,
             ports: Vec::new(),
             attach_at: Mono(0),
@@ -149,10 +166,8 @@ impl LinkDriver {
     fn handle_events(&mut self, io: &mut Io) -> bool {
         let has_events = !self.events.is_empty();
         while let Some((priority, event)) = self.events.pop_front() {
-            if let ClientEvent::Deliver(Delivery { id: Some(delivery), .. }) = &event
-                && self.settles_early
-            {
-                self.command(priority, ClientCommand::Settle { delivery: *delivery, accepted: true }, io);
+            if self.plant_fault(priority, &event, io) {
+                continue;
             }
             if self.uplink.handle_event(priority, event, io.now).is_err() {
                 self.detach(io);
@@ -163,6 +178,19 @@ impl LinkDriver {
             self.detach(io);
         }
         has_events || is_closed
+    }
+
+    /// Returns whether the event is to be kept from the link.
+    fn plant_fault(&self, priority: Priority, event: &ClientEvent, io: &mut Io) -> bool {
+        let ClientEvent::Deliver(Delivery { id, .. }) = event else { return false };
+        match (io.faults.planted, id) {
+            (Some(Planted::SettlesEarly | Planted::SettlesUnsent), Some(id)) => {
+                self.command(priority, commands::settle(*id), io)
+            }
+            (Some(Planted::ForgetsQos0), None) => {}
+            _ => return false,
+        }
+        io.faults.planted.take_if(|fault| *fault != Planted::SettlesEarly).is_some()
     }
 
     fn detach(&mut self, io: &mut Io) {
@@ -254,7 +282,9 @@ impl LinkDriver {
     fn dial(&self, index: usize, io: &mut Io) -> Dialed {
         let to = HOSTS.into_iter().find(|host| *host == self.config.addresses[index].host).unwrap();
         let deadline = Some(io.now.mono.plus_millis(self.config.connect_timeout_millis));
-        Dialed { socket: io.net.dial(io.host, to), deadline, input: BytesMut::new() }
+        let socket = io.net.dial(io.host, to);
+        io.net.add_lag(socket, io.faults.lags.get(self.config.broker()).copied().unwrap_or(0));
+        Dialed { socket, deadline, input: BytesMut::new() }
     }
 
     /// Goes on with the probe of the first address.

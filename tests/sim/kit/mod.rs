@@ -10,10 +10,10 @@ pub mod core;
 pub mod disk;
 pub mod gateway;
 pub mod hub;
-mod link;
+pub mod link;
 pub mod mqtt;
 pub mod net;
-mod process;
+pub mod process;
 mod random;
 pub mod scripted;
 pub mod seeds;
@@ -29,7 +29,7 @@ pub const SECOND: u64 = 1_000_000;
 /// Later than any run ends.
 pub const NEVER: u64 = 1 << 50;
 /// The hosts that a bridge may name.
-pub const HOSTS: [net::Host; 3] = ["a", "b", "unpacker"];
+pub const HOSTS: [net::Host; 5] = ["a", "b", "c", "d", "unpacker"];
 
 /// Prints what happens, if `TIDEGATE_SIM_TRACE` is set.
 pub fn trace(now: u64, who: &str, what: std::fmt::Arguments) {

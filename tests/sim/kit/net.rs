@@ -45,6 +45,12 @@ pub enum Read {
     Closed,
 }
 
+pub struct Captured {
+    pub socket: Socket,
+    pub is_written: bool,
+    pub bytes: Vec<u8>,
+}
+
 /// What travels to one end.
 #[derive(Default)]
 struct Pipe {
@@ -56,6 +62,8 @@ struct Pipe {
     free_at: u64,
     /// When the end of the stream arrives.
     ends_at: Option<u64>,
+    /// It takes so much longer than half a round trip.
+    lag: u64,
 }
 
 struct Connection {
@@ -75,7 +83,6 @@ struct Connection {
 
 struct Uplink {
     shape: Shape,
-    cut_until: u64,
     black_hole_until: u64,
 }
 
@@ -84,7 +91,11 @@ struct Uplink {
 pub struct Net {
     /// In microseconds.
     pub now: u64,
+    /// If it is `Some`, what the dialing ends write and read is added.
+    pub capture: Option<Vec<Captured>>,
     uplinks: BTreeMap<Host, Uplink>,
+    /// No connection across an uplink from or to the host works before.
+    cut_until: BTreeMap<Host, u64>,
     listening: BTreeSet<Host>,
     connections: BTreeMap<u64, Connection>,
     dialed: u64,
@@ -95,7 +106,7 @@ pub struct Net {
 impl Net {
     /// From now on, connections from `host` to others cross an uplink.
     pub fn add_uplink(&mut self, host: Host, shape: Shape) {
-        self.uplinks.insert(host, Uplink { shape, cut_until: 0, black_hole_until: 0 });
+        self.uplinks.insert(host, Uplink { shape, black_hole_until: 0 });
     }
 
     pub fn listen(&mut self, host: Host) {
@@ -121,7 +132,8 @@ impl Net {
             uplink: uplink.map(|_| from),
             shape,
             open_at,
-            is_refused: !self.listening.contains(to) || uplink.is_some_and(|up| up.cut_until > self.now),
+            is_refused: !self.listening.contains(to)
+                || uplink.is_some() && (self.is_cut(from) || self.is_cut(to)),
             is_accepted: false,
             stalled_until: 0,
             pipes: Default::default(),
@@ -131,6 +143,11 @@ impl Net {
         self.dialed += 1;
         self.connections.insert(self.dialed, connection);
         Socket { connection: self.dialed, side: 0 }
+    }
+
+    /// What is written to the socket arrives so much later.
+    pub fn add_lag(&mut self, socket: Socket, micros: u64) {
+        self.connections.get_mut(&socket.connection).unwrap().pipes[1 - socket.side].lag = micros;
     }
 
     /// Whether a dial has succeeded. `None`: it has no answer yet.
@@ -152,6 +169,7 @@ impl Net {
     }
 
     pub fn write(&mut self, socket: Socket, bytes: &[u8]) {
+        self.record(socket, true, bytes);
         let connection = self.connections.get_mut(&socket.connection).unwrap();
         let (Shape { rtt_micros, bytes_per_second, .. }, peer) = (connection.shape, 1 - socket.side);
         let pipe = &mut connection.pipes[peer];
@@ -161,8 +179,9 @@ impl Net {
             pipe.free_at = pipe.free_at.max(start) + micros;
             pipe.unacked.push_back((pipe.free_at + rtt_micros, segment.len()));
             if pipe.ends_at.is_none() {
-                pipe.segments.push_back((pipe.free_at + rtt_micros / 2, segment.to_vec()));
-                self.arrivals.insert((pipe.free_at + rtt_micros / 2, connection.hosts[peer]));
+                let arrives = pipe.free_at + rtt_micros / 2 + pipe.lag;
+                pipe.segments.push_back((arrives, segment.to_vec()));
+                self.arrivals.insert((arrives, connection.hosts[peer]));
             }
         }
     }
@@ -171,9 +190,19 @@ impl Net {
     pub fn read(&mut self, socket: Socket) -> Read {
         let pipe = &mut self.connections.get_mut(&socket.connection).unwrap().pipes[socket.side];
         match pipe.segments.front() {
-            Some((at, _)) if *at <= self.now => Read::Bytes(pipe.segments.pop_front().unwrap().1),
+            Some((at, _)) if *at <= self.now => {
+                let (_, bytes) = pipe.segments.pop_front().unwrap();
+                self.record(socket, false, &bytes);
+                Read::Bytes(bytes)
+            }
             _ if pipe.ends_at.is_some_and(|at| at <= self.now) => Read::Closed,
             _ => Read::Nothing,
+        }
+    }
+
+    fn record(&mut self, socket: Socket, is_written: bool, bytes: &[u8]) {
+        if let Some(capture) = self.capture.as_mut().filter(|_| socket.side == 0 && !bytes.is_empty()) {
+            capture.push(Captured { socket, is_written, bytes: bytes.to_vec() });
         }
     }
 
@@ -198,7 +227,8 @@ impl Net {
     /// What has left by `last` arrives, and the end of the stream `delay` later.
     fn end(&mut self, socket: Socket, last: u64, delay: u64) {
         let connection = self.connections.get_mut(&socket.connection).unwrap();
-        let (peer, arrives) = (1 - socket.side, last + connection.shape.rtt_micros / 2);
+        let peer = 1 - socket.side;
+        let arrives = last + connection.shape.rtt_micros / 2 + connection.pipes[peer].lag;
         let (pipe, ends_at) = (&mut connection.pipes[peer], (arrives + delay).max(connection.stalled_until));
         pipe.segments.retain(|(at, _)| *at <= arrives);
         pipe.ends_at = Some(pipe.ends_at.map_or(ends_at, |at| at.min(ends_at)));
@@ -223,11 +253,14 @@ impl Net {
         }
     }
 
-    /// The uplink is down for a while. Both ends notice, and what is in flight is lost.
+    /// The uplink of `host`, or the way to it from all uplinks, is down for a while. Both ends notice, and what is
+    /// in flight is lost.
     pub fn cut(&mut self, host: Host, micros: u64) {
-        let (now, uplink) = (self.now, self.uplinks.get_mut(host).unwrap());
-        uplink.cut_until = uplink.cut_until.max(now + micros);
-        for connection in self.connections.values_mut().filter(|crossing| crossing.uplink == Some(host)) {
+        let (now, until) = (self.now, self.cut_until.entry(host).or_default());
+        *until = (now + micros).max(*until);
+        for connection in
+            self.connections.values_mut().filter(|one| one.uplink.is_some() && one.hosts.contains(&host))
+        {
             let noticed = now + connection.shape.rtt_micros;
             for (pipe, reader) in connection.pipes.iter_mut().zip(connection.hosts) {
                 pipe.segments.retain(|(at, _)| *at <= now);
@@ -258,6 +291,10 @@ impl Net {
 
     /// The uplink is neither cut nor a black hole.
     pub fn passes(&self, host: Host) -> bool {
-        self.uplinks[host].cut_until.max(self.uplinks[host].black_hole_until) <= self.now
+        !self.is_cut(host) && self.uplinks[host].black_hole_until <= self.now
+    }
+
+    fn is_cut(&self, host: Host) -> bool {
+        self.cut_until.get(host).is_some_and(|until| *until > self.now)
     }
 }

@@ -1,7 +1,7 @@
 //! One process of the real program: store, hub, broker, links, reloads and status. Only what the crate
 //! `driver` does with sockets, threads and timers is written again here.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -14,8 +14,8 @@ use tidegate_broker::Broker;
 use tidegate_driver::Reporter;
 use tidegate_driver::links::tasks::{Order, links_channel};
 use tidegate_driver::links::{self, RunningLinks};
-use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
+use tidegate_model::api::{ClientEvent, ConnId};
 use tidegate_model::storage::Recovered;
 use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
 use tidegate_net::hub::Hub;
@@ -24,14 +24,14 @@ use tidegate_settings::Settings;
 use tidegate_store::simulation::InlineStore;
 use tokio::sync::{mpsc, oneshot};
 
-use super::link::{Io, LinkDriver};
+use super::link::{Io, LinkDriver, LinkFaults};
 use super::net::{Host, Net, Read, Socket};
 use super::{Random, hub};
 
 /// How long a batch that nobody waits for may linger, in milliseconds.
 const LINGER_MILLIS: u64 = 500;
 /// The longest commit, in microseconds.
-const COMMIT_MICROS_MAX: u64 = 30_000;
+pub const COMMIT_MICROS_MAX: u64 = 30_000;
 /// Rounds at one instant after which the process counts as spinning.
 const ROUNDS_MAX: usize = 100_000;
 
@@ -44,8 +44,8 @@ enum Reloader {
 pub struct Process {
     pub store: InlineStore,
     pub links: Vec<LinkDriver>,
-    /// Planted fault; see [`LinkDriver::settles_early`].
-    pub settles_early: bool,
+    /// Events for the ports that a simulation has opened itself, until it takes them.
+    pub port_events: Vec<ClientEvent>,
     /// The store has failed, for this reason.
     pub failure: Option<String>,
     host: Host,
@@ -90,7 +90,7 @@ impl Process {
         Self {
             store,
             links: Vec::new(),
-            settles_early: false,
+            port_events: Vec::new(),
             failure: None,
             host,
             hub: Rc::new(RefCell::new(Hub::new(broker, settings.limits))),
@@ -114,6 +114,10 @@ impl Process {
         self.timeline.at(Mono(net.now - self.started))
     }
 
+    pub fn hub(&self) -> RefMut<'_, Hub> {
+        self.hub.borrow_mut()
+    }
+
     /// What `tidegate status` shows.
     pub fn overview(&self, net: &Net) -> Overview {
         let hub = self.hub.borrow();
@@ -124,6 +128,10 @@ impl Process {
     /// What `tidegate reload` does with bridges.
     pub fn reload(&mut self, bridges: Vec<LinkConfig>) {
         self.reload = Some(bridges);
+    }
+
+    pub fn is_reloading(&self) -> bool {
+        self.reload.is_some() || matches!(self.reloader, Some(Reloader::Busy(_)))
     }
 
     /// SIGTERM.
@@ -161,14 +169,14 @@ impl Process {
     }
 
     /// Does all that can be done at this instant.
-    pub fn step(&mut self, net: &mut Net, system: SystemDate) {
+    pub fn step(&mut self, net: &mut Net, system: SystemDate, faults: &mut LinkFaults) {
         let now = self.now(net);
         self.now.set(now);
         self.handle_time(system, now);
         for _ in 0..ROUNDS_MAX {
             if !(self.reconfigure(now)
                 | self.read(net, now)
-                | self.step_links(net, now)
+                | self.step_links(net, now, faults)
                 | self.flush(net, now))
             {
                 return;
@@ -274,13 +282,12 @@ impl Process {
         has_read
     }
 
-    fn step_links(&mut self, net: &mut Net, now: Now) -> bool {
+    fn step_links(&mut self, net: &mut Net, now: Now, faults: &mut LinkFaults) -> bool {
         let hub = &mut *self.hub.borrow_mut();
         let is_stalled = hub.is_store_behind_at(self.store.pending_memory());
-        let mut io = Io { host: self.host, net, hub, now, is_stalled };
+        let mut io = Io { host: self.host, net, hub, now, faults, is_stalled };
         let mut is_busy = false;
         for link in &mut self.links {
-            link.settles_early = self.settles_early;
             is_busy |= link.step(&mut io);
         }
         self.links.retain(|link| !link.has_stopped());
@@ -298,6 +305,7 @@ impl Process {
             if let Some(link) = self.links.iter_mut().find(|link| link.has_port(id)) {
                 link.take_events(id, &mut hub);
             }
+            self.port_events.extend(std::iter::from_fn(|| hub.next_port_event(id)));
             let Some(socket) = self.sockets.get(&id) else { continue };
             while let Some(bytes) = hub::write(&mut hub, id, usize::MAX, now) {
                 net.write(*socket, &bytes);

@@ -16,6 +16,11 @@ impl Random {
         self.next() % n.max(1)
     }
 
+    /// Both ends are included.
+    pub fn between(&mut self, low: u64, high: u64) -> u64 {
+        low + self.below(high - low + 1)
+    }
+
     pub fn chance(&mut self, one_in: u64) -> bool {
         self.below(one_in) == 0
     }

@@ -29,6 +29,9 @@ pub struct Habits {
     pub protocol: Protocol,
     /// The highest version of MQTT, 4 or 5.
     pub version: u8,
+    pub version_min: u8,
+    /// It answers 0x10 for a message without a subscriber.
+    pub reports_no_subscribers: bool,
     /// The session of a gateway outlives its connection.
     pub keeps_sessions: bool,
     pub receive_max: u16,
@@ -37,6 +40,23 @@ pub struct Habits {
     pub when_too_fast: Rejection,
     pub when_full: Rejection,
     pub when_forbidden: Rejection,
+}
+
+impl Default for Habits {
+    fn default() -> Self {
+        Self {
+            protocol: Protocol::Mqtt,
+            version: 5,
+            version_min: 4,
+            reports_no_subscribers: true,
+            keeps_sessions: true,
+            receive_max: u16::MAX,
+            rate_max: None,
+            when_too_fast: Rejection::Discard,
+            when_full: Rejection::PubAck(0x97),
+            when_forbidden: Rejection::PubAck(0x87),
+        }
+    }
 }
 
 /// What became of a message.
@@ -78,6 +98,10 @@ pub struct Scripted {
     pub habits: Habits,
     /// It accepts nothing from bridges before.
     pub full_until: u64,
+    /// One more topic that is forbidden.
+    pub forbidden: Option<&'static str>,
+    /// Logins with Clean Start.
+    pub clean_starts: u64,
     /// Each with the client that it came from, until somebody takes them.
     pub fates: Vec<(String, Publish, Fate)>,
     down_until: Option<u64>,
@@ -94,6 +118,8 @@ impl Scripted {
             host,
             habits,
             full_until: 0,
+            forbidden: None,
+            clean_starts: 0,
             fates: Vec::new(),
             down_until: Some(0),
             connections: BTreeMap::new(),
@@ -120,6 +146,11 @@ impl Scripted {
                 .for_each(|client| self.end_session(client));
             self.retained.clear();
         }
+    }
+
+    /// The subscriptions of a client that has a session.
+    pub fn filters(&self, client: &str) -> Option<&BTreeSet<String>> {
+        self.sessions.get(client).map(|session| &session.filters)
     }
 
     pub fn next_deadline(&self) -> u64 {
@@ -215,7 +246,7 @@ impl Scripted {
 
     fn log_in(&mut self, socket: Socket, mut fields: Fields, net: &mut Net) {
         let (_, version, flags, _) = (fields.text(), fields.byte(), fields.byte(), fields.u16());
-        if version > self.habits.version {
+        if !(self.habits.version_min..=self.habits.version).contains(&version) {
             net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &[&[0, 1]]));
             return self.close(socket, net);
         }
@@ -228,6 +259,7 @@ impl Scripted {
             self.close(old, net);
         }
         if flags & 2 != 0 {
+            self.clean_starts += 1;
             self.end_session(&client);
         }
         let is_present = self.sessions.contains_key(&client);
@@ -292,7 +324,7 @@ impl Scripted {
                 receivers.push(receiver.clone());
             }
         }
-        let reason = if receivers.is_empty() { 0x10 } else { 0 };
+        let reason = if receivers.is_empty() && self.habits.reports_no_subscribers { 0x10 } else { 0 };
         self.fates.push((client.to_owned(), message, Fate::Accepted { receivers, is_told: has_reasons }));
         Ok(reason)
     }
@@ -305,7 +337,7 @@ impl Scripted {
         *count = if std::mem::replace(second, now / SECOND) == now / SECOND { *count + 1 } else { 1 };
         let cases = [
             (self.habits.rate_max.is_some_and(|max| *count > max), self.habits.when_too_fast),
-            (topic.ends_with(FORBIDDEN), self.habits.when_forbidden),
+            (topic.ends_with(FORBIDDEN) || self.forbidden == Some(topic), self.habits.when_forbidden),
             (now < self.full_until, self.habits.when_full),
         ];
         cases.into_iter().find_map(|(applies, rejection)| applies.then_some(rejection))

@@ -180,7 +180,7 @@ impl Site {
 
     /// A tenth of a second: consumers acknowledge, and the store does all of its work or a part.
     fn round(&mut self, all: bool) {
-        self.core.pass(100);
+        self.core.advance_clock(100);
         for consumer in &mut self.consumers {
             let most = match consumer.pace {
                 Pace::KeepsUp => consumer.in_flight.len(),
@@ -193,6 +193,7 @@ impl Site {
                 self.core.send(consumer.conn.unwrap(), commands::settle(delivery));
             }
         }
+        self.core.broker.tick(self.core.now);
         self.turn(all);
         if self.core.now.mono.as_millis().is_multiple_of(5000) {
             self.core.store.check_disk();

@@ -1,42 +1,15 @@
 //! Single situations, each with exactly what the central broker may get.
 
 use tidegate_bridge::config::template::Template;
-use tidegate_model::api::{SubscribeFilter, SubscribeOptions};
 
 use super::*;
 
-const QOS0: Qos = Qos::AtMostOnce;
-const QOS1: Qos = Qos::AtLeastOnce;
-
-/// A site whose bridge is up, and a device there.
-pub fn site(hosts: &str, bridge: &LinkConfig) -> (World, ConnId) {
-    let mut world = World::new(1, Limits::default(), links(hosts, bridge));
-    let device = world.connect("device", None);
-    world.run(MINUTE);
-    (world, device)
-}
-
-impl World {
-    /// What a central broker has got since the last call, a minute from now. `!` marks RETAIN.
-    pub fn arrivals(&mut self, host: &str) -> Vec<String> {
-        self.run(MINUTE);
-        let received = std::mem::take(&mut self.central(host).received);
-        let line = |(topic, payload, retain)| format!("{topic}={payload}{}", if retain { "!" } else { "" });
-        received.into_iter().map(line).collect()
-    }
-
-    pub fn kill(&mut self) -> ConnId {
-        self.restart(configured(&self.configs()));
-        self.connect("device", None)
-    }
-}
-
 #[test]
 fn a_broker_that_has_forgotten_nothing_gets_nothing_again() {
-    let (mut world, device) = site("a", &bridge());
-    world.retain(device, "s/1", "one", QOS1);
+    let mut world = site("a", &bridge());
+    world.retain("s/1", "one", QOS1);
     world.run(SECOND);
-    world.retain(device, "s/2", "two", QOS0);
+    world.retain("s/2", "two", QOS0);
     assert_eq!(world.arrivals("a"), ["s/1=one!", "s/2=two!"]);
     world.cut(None, SECOND);
     assert_eq!(world.arrivals("a"), [""; 0], "after a cut");
@@ -44,16 +17,15 @@ fn a_broker_that_has_forgotten_nothing_gets_nothing_again() {
     assert_eq!(world.arrivals("a"), [""; 0], "after a kill");
     let mut other = bridge();
     other.out[0].priority = Priority::High;
-    world.reload(&links("a", &LinkConfig { live_first: true, ..other }));
+    world.reload(links("a", &LinkConfig { live_first: true, ..other }));
     assert_eq!(world.arrivals("a"), [""; 0], "after a reload");
 }
 
 #[test]
 fn a_plain_backlog_arrives_once_and_keeps_retain_also_after_a_kill() {
-    let mut world = World::new(1, Limits::default(), links("a", &bridge()));
+    let mut world = World::new(1, limits(), links("a", &bridge()));
     world.cut(None, 20 * SECOND);
-    let device = world.connect("device", None);
-    ["1", "", "3"].into_iter().for_each(|value| world.retain(device, "s/1", value, QOS1));
+    ["1", "", "3"].into_iter().for_each(|value| world.retain("s/1", value, QOS1));
     world.run(SECOND);
     world.kill();
     assert_eq!(world.arrivals("a"), ["s/1=1!", "s/1=!", "s/1=3!"]);
@@ -61,14 +33,14 @@ fn a_plain_backlog_arrives_once_and_keeps_retain_also_after_a_kill() {
 
 #[test]
 fn what_an_outage_has_dropped_follows_the_backlog_also_after_a_kill() {
-    let (mut world, device) = site("a", &bridge());
-    world.retain(device, "s/old", "x", QOS1);
+    let mut world = site("a", &bridge());
+    world.retain("s/old", "x", QOS1);
     world.arrivals("a");
     world.cut(None, 20 * SECOND);
     world.run(SECOND);
-    world.retain(device, "s/lwt", "Offline", QOS1);
-    world.retain(device, "s/lwt", "Online", QOS0);
-    world.retain(device, "s/old", "", QOS0);
+    world.retain("s/lwt", "Offline", QOS1);
+    world.retain("s/lwt", "Online", QOS0);
+    world.retain("s/old", "", QOS0);
     world.run(2 * SECOND);
     world.kill();
     assert_eq!(world.arrivals("a"), ["s/lwt=Offline", "s/lwt=Online!", "s/old=!"]);
@@ -78,16 +50,12 @@ fn what_an_outage_has_dropped_follows_the_backlog_also_after_a_kill() {
 fn an_overtaken_message_does_not_replace_the_newer_value() {
     // The first one is with the link already, the second one still in the queue.
     for place in [1, 30] {
-        let (mut world, device) = site("a", &LinkConfig { window: 10, rate_max: Some(2), ..bridge() });
+        let mut world = site("a", &LinkConfig { window: 10, rate_max: Some(2), ..bridge() });
         world.cut(None, SECOND);
-        (0..place + 5).for_each(|_| {
-            world.publish(device, "t/x", "", MessageHead { qos: QOS1, ..MessageHead::default() })
-        });
-        world.retain(device, "s/1", "old", QOS1);
-        while world.messages_received() == 0 {
-            world.run(SECOND / 10);
-        }
-        world.retain(device, "s/1", "new", QOS0);
+        world.add_backlog("t/x", place + 5);
+        world.retain("s/1", "old", QOS1);
+        world.run_until_received();
+        world.retain("s/1", "new", QOS0);
         let mut arrivals = world.arrivals("a");
         arrivals.retain(|line| line.starts_with("s/"));
         assert_eq!(arrivals, ["s/1=new!", "s/1=old"], "behind {place}");
@@ -98,18 +66,15 @@ fn an_overtaken_message_does_not_replace_the_newer_value() {
 fn with_live_first_the_backlog_replaces_no_newer_value_and_brings_the_others_also_across_a_reload() {
     let bridge = LinkConfig { live_first: true, window: 10, rate_max: Some(10), ..bridge() };
     for is_reloaded in [false, true] {
-        let (mut world, device) = site("a", &bridge);
+        let mut world = site("a", &bridge);
         world.cut(None, SECOND);
-        let head = MessageHead { qos: QOS1, ..MessageHead::default() };
-        (0..60).for_each(|_| world.publish(device, "t/x", "", head.clone()));
-        world.retain(device, "s/1", "old", QOS1);
-        world.retain(device, "s/2", "only", QOS1);
-        while world.messages_received() == 0 {
-            world.run(SECOND / 10);
-        }
-        world.retain(device, "s/1", "new", QOS1);
+        world.add_backlog("t/x", 60);
+        world.retain("s/1", "old", QOS1);
+        world.retain("s/2", "only", QOS1);
+        world.run_until_received();
+        world.retain("s/1", "new", QOS1);
         world.run(2 * SECOND);
-        world.reload(&links("a", &LinkConfig { live_first: !is_reloaded, ..bridge.clone() }));
+        world.reload(links("a", &LinkConfig { live_first: !is_reloaded, ..bridge.clone() }));
         let mut arrivals = world.arrivals("a");
         arrivals.retain(|line| line.starts_with("s/"));
         assert_eq!(arrivals, ["s/1=new!", "s/1=old", "s/2=only!"], "reloaded: {is_reloaded}");
@@ -118,13 +83,13 @@ fn with_live_first_the_backlog_replaces_no_newer_value_and_brings_the_others_als
 
 #[test]
 fn a_broker_that_never_resumes_a_session_gets_the_values_once_an_hour() {
-    let (mut world, device) = site("a", &bridge());
-    world.retain(device, "s/1", "one", QOS1);
+    let mut world = site("a", &bridge());
+    world.retain("s/1", "one", QOS1);
     world.arrivals("a");
     let mut minutes = Vec::new();
     for minute in 0..70 {
         world.cut(None, SECOND);
-        world.central("a").forget();
+        world.forget("a");
         if minute == 30 {
             world.kill();
         }
@@ -137,41 +102,41 @@ fn a_broker_that_never_resumes_a_session_gets_the_values_once_an_hour() {
 
 #[test]
 fn a_broker_that_has_resumed_before_gets_the_values_each_time_it_forgets() {
-    let (mut world, device) = site("a", &bridge());
-    world.retain(device, "s/1", "one", QOS1);
+    let mut world = site("a", &bridge());
+    world.retain("s/1", "one", QOS1);
     world.arrivals("a");
     world.cut(None, SECOND);
     world.run(MINUTE);
     for _ in 0..3 {
         world.cut(None, SECOND);
-        world.central("a").forget();
+        world.forget("a");
         assert_eq!(world.arrivals("a"), ["s/1=one!"]);
     }
 }
 
 #[test]
 fn a_spare_gets_all_values_and_the_main_broker_only_what_it_has_missed() {
-    let (mut world, device) = site("a,b", &bridge());
-    ["s/1", "s/2", "s/3"].into_iter().for_each(|topic| world.retain(device, topic, "x", QOS1));
+    let mut world = site("a,b", &bridge());
+    ["s/1", "s/2", "s/3"].into_iter().for_each(|topic| world.retain(topic, "x", QOS1));
     world.arrivals("a");
     world.cut(Some("a"), 90 * SECOND);
     assert_eq!(world.arrivals("b"), ["s/1=x!", "s/2=x!", "s/3=x!"]);
-    world.retain(device, "s/1", "y", QOS1);
-    world.retain(device, "s/2", "", QOS0);
+    world.retain("s/1", "y", QOS1);
+    world.retain("s/2", "", QOS0);
     world.run(2 * MINUTE);
     assert_eq!(world.arrivals("a"), ["s/1=y!", "s/2=!"]);
-    world.retain(device, "s/3", "", QOS1);
+    world.retain("s/3", "", QOS1);
     world.arrivals("b");
-    world.cut(Some("a"), u64::MAX);
+    world.cut(Some("a"), NEVER);
     assert_eq!(world.arrivals("b"), ["s/3=!", "s/1=y!"]);
 }
 
 #[test]
 fn only_the_values_of_a_broker_that_leaves_the_ring_are_sent_again() {
-    let (mut world, device) = site("a b c", &bridge());
-    (0..30).for_each(|number| world.retain(device, &format!("s/{number}"), "x", QOS1));
+    let mut world = site("a b c", &bridge());
+    (0..30).for_each(|number| world.retain(&format!("s/{number}"), "x", QOS1));
     let [_, _, mut of_c] = ["a", "b", "c"].map(|host| world.arrivals(host));
-    world.reload(&links("a b", &bridge()));
+    world.reload(links("a b", &bridge()));
     let mut again = [world.arrivals("a"), world.arrivals("b")].concat();
     again.sort();
     of_c.sort();
@@ -183,31 +148,25 @@ fn a_new_rule_brings_its_values_once_and_exempt_rules_bring_none_again() {
     let plain = Rule { retain: false, ..rule("plain/#") };
     let many = Rule { remote_topic: Some(Template::parse("all").unwrap()), ..rule("many/#") };
     let mut bridge = LinkConfig { out: vec![plain, many, rule("s/#")], ..bridge() };
-    let (mut world, device) = site("a", &bridge);
-    ["plain/1", "many/1", "s/1", "t/1"].into_iter().for_each(|topic| world.retain(device, topic, "x", QOS1));
+    let mut world = site("a", &bridge);
+    ["plain/1", "many/1", "s/1", "t/1"].into_iter().for_each(|topic| world.retain(topic, "x", QOS1));
     assert_eq!(world.arrivals("a"), ["plain/1=x", "all=x", "s/1=x!"]);
     bridge.out.push(rule("t/#"));
-    world.reload(&links("a", &bridge));
+    world.reload(links("a", &bridge));
     assert_eq!(world.arrivals("a"), ["t/1=x!"]);
     world.cut(None, SECOND);
-    world.central("a").forget();
+    world.forget("a");
     assert_eq!(world.arrivals("a"), ["s/1=x!", "t/1=x!"]);
 }
 
 #[test]
 fn a_value_that_has_expired_in_an_outage_takes_the_older_one_with_it() {
-    let (mut world, device) = site("a", &bridge());
-    world.retain(device, "s/1", "for ever", QOS1);
+    let mut world = site("a", &bridge());
+    world.retain("s/1", "for ever", QOS1);
     world.arrivals("a");
     world.cut(None, 20 * SECOND);
     world.run(SECOND);
-    let expires = Some(world.at().wall.plus_secs(5));
-    world.publish(
-        device,
-        "s/1",
-        "short",
-        MessageHead { qos: QOS1, retain: true, expires, ..MessageHead::default() },
-    );
+    world.send_expiring("s/1", "short", MessageHead { qos: QOS1, retain: true, ..MessageHead::default() }, 5);
     assert_eq!(world.arrivals("a"), ["s/1=!"]);
 }
 
@@ -215,19 +174,17 @@ fn a_value_that_has_expired_in_an_outage_takes_the_older_one_with_it() {
 fn past_the_bound_all_values_are_sent_again_and_missed_deletions_are_counted() {
     // Long topics reach the bound with few messages.
     let topic = |number: usize| format!("s/{number}/{}", "x".repeat(20_000));
-    let limits = Limits { topic_bytes_max: u16::MAX, ..Limits::default() };
-    let mut world = World::new(1, limits, links("a", &bridge()));
-    let device = world.connect("device", None);
+    let mut world = World::new(1, Limits { topic_bytes_max: u16::MAX, ..limits() }, links("a", &bridge()));
     let outage = |world: &mut World, payload: &str| {
         world.run(MINUTE);
         world.cut(None, 30 * SECOND);
         world.run(SECOND);
         for number in 0..300 {
-            world.retain(device, &topic(number), payload, QOS0);
+            world.retain(&topic(number), payload, QOS0);
             world.run(1_000);
         }
         world.run(2 * MINUTE);
-        let missed = world.broker.retained_deletions_missed().map(|(_, count)| count).sum::<u64>();
+        let missed = world.broker().retained_deletions_missed().map(|(_, count)| count).sum::<u64>();
         (world.central("a").retained.len() as u64, missed)
     };
     assert_eq!(outage(&mut world, "x"), (300, 0));
@@ -239,28 +196,20 @@ fn past_the_bound_all_values_are_sent_again_and_missed_deletions_are_counted() {
 fn a_subscribe_on_demand_leaves_before_what_is_published_after_it() {
     for (priority, qos) in [(Priority::Normal, QOS1), (Priority::High, QOS1), (Priority::Normal, QOS0)] {
         let inbound = vec![Rule { on_demand: true, ..rule("answers/#") }];
-        let (mut world, _) =
+        let mut world =
             site("a", &LinkConfig { out: vec![Rule { priority, ..rule("ask") }], inbound, ..bridge() });
         let mut asked = 0;
         for step in 0..600 {
             if step < 100 && step % 5 == 0 {
                 let (conn, filter) =
                     (world.connect(&format!("program{step}"), None), format!("answers/{step}"));
-                let filters = vec![SubscribeFilter {
-                    filter: filter.as_str().into(),
-                    options: SubscribeOptions::default(),
-                }];
-                let subscribe = ClientCommand::Subscribe { tag: ReplyTag(1), subscription_id: None, filters };
-                world.broker.handle(conn, subscribe, world.at());
+                world.command(conn, commands::subscribe(1, &[&filter], QOS0));
                 world.publish(conn, "ask", &filter, MessageHead { qos, ..MessageHead::default() });
             }
             world.run(1_000);
-            let central = world.central("a");
-            for (_, filter, _) in std::mem::take(&mut central.received) {
-                assert!(
-                    central.sessions["gateway"].filters.contains(&filter),
-                    "{filter} comes after its request"
-                );
+            for request in std::mem::take(&mut world.arrived) {
+                let filters = world.centrals["a"].broker.filters("gateway").unwrap();
+                assert!(filters.contains(&request.payload), "{} comes after its request", request.payload);
                 asked += 1;
             }
         }
@@ -273,28 +222,19 @@ fn a_changed_list_and_then_a_changed_priority_keep_the_order_of_what_waits() {
     let with = |priority| LinkConfig { out: vec![Rule { priority, ..rule("s/#") }], window: 4, ..bridge() };
     let priorities = [Priority::High, Priority::Normal, Priority::Low];
     for (before, after) in priorities.into_iter().flat_map(|before| priorities.map(|after| (before, after))) {
-        let (mut world, device) = site("a b", &with(before));
-        let say = |world: &mut World, round: u32| {
-            let head = MessageHead { qos: QOS1, ..MessageHead::default() };
-            (0..30).for_each(|topic| {
-                world.publish(device, &format!("s/{topic}"), &round.to_string(), head.clone())
-            });
+        let mut world = site("a b", &with(before));
+        let publish = |world: &mut World, round: u32| {
+            (0..30).for_each(|topic| world.send(&format!("s/{topic}"), &round.to_string(), QOS1));
             world.run(SECOND);
         };
         world.cut(None, 10 * SECOND);
-        say(&mut world, 1);
-        world.reload(&links("a b c", &with(before)));
-        say(&mut world, 2);
-        world.reload(&links("a b c", &with(after)));
+        publish(&mut world, 1);
+        world.reload(links("a b c", &with(before)));
+        publish(&mut world, 2);
+        world.reload(links("a b c", &with(after)));
         let mut seen: BTreeMap<String, String> = BTreeMap::new();
-        for _ in 0..3_000 {
-            world.run(10_000);
-            for (topic, round, _) in
-                world.centrals.values_mut().flat_map(|central| central.received.drain(..))
-            {
-                *seen.entry(topic).or_default() += &round;
-            }
-        }
+        world.run(30 * SECOND);
+        world.arrived.drain(..).for_each(|one| *seen.entry(one.topic).or_default() += &one.payload);
         assert!(
             seen.len() == 30 && seen.values().all(|rounds| rounds == "12"),
             "{before:?}, {after:?}: {seen:?}"
@@ -307,19 +247,13 @@ fn a_change_that_a_kill_takes_does_not_stay_at_the_central_broker() {
     let changes = [("s/1", "two"), ("s/1", ""), ("s/new", "x"), ("s/short", "for ever")];
     for ((topic, payload), qos) in changes.into_iter().flat_map(|change| [(change, QOS0), (change, QOS1)]) {
         for changes_before in 0..3 {
-            let (mut world, device) = site("a", &bridge());
-            let expires = Some(world.at().wall.plus_secs(30));
-            world.publish(
-                device,
-                "s/short",
-                "x",
-                MessageHead { retain: true, expires, ..MessageHead::default() },
-            );
+            let mut world = site("a", &bridge());
+            world.send_expiring("s/short", "x", MessageHead { retain: true, ..MessageHead::default() }, 30);
             for _ in 0..=changes_before {
-                world.retain(device, "s/1", "one", qos);
+                world.retain("s/1", "one", qos);
                 world.run(2 * SECOND);
             }
-            world.retain(device, topic, payload, qos);
+            world.retain(topic, payload, qos);
             world.run(0);
             world.kill();
             world.run(2 * MINUTE);
@@ -334,9 +268,9 @@ fn a_change_that_a_kill_takes_does_not_stay_at_the_central_broker() {
 #[test]
 fn a_kill_costs_no_resend_where_every_change_was_stored_before_it_left() {
     for (qos, quiet) in [(QOS1, 0), (QOS0, 11 * MINUTE)] {
-        let (mut world, device) = site("a", &bridge());
+        let mut world = site("a", &bridge());
         for value in ["one", "two"] {
-            world.retain(device, "s/1", value, qos);
+            world.retain("s/1", value, qos);
             world.arrivals("a");
         }
         world.run(quiet);
@@ -347,23 +281,21 @@ fn a_kill_costs_no_resend_where_every_change_was_stored_before_it_left() {
 
 #[test]
 fn a_message_that_waits_for_the_store_is_not_overtaken() {
-    let (mut world, device) = site("a", &bridge());
-    world.retain(device, "s/1", "first", QOS0);
-    world.publish(device, "s/1", "second", MessageHead { qos: QOS0, ..MessageHead::default() });
+    let mut world = site("a", &bridge());
+    world.retain("s/1", "first", QOS0);
+    world.send("s/1", "second", QOS0);
     assert_eq!(world.arrivals("a"), ["s/1=first!", "s/1=second"]);
 }
 
 #[test]
 fn a_lost_session_is_made_up_for_though_its_connack_is_lost() {
     for is_killed in [false, true] {
-        let (mut world, device) = site("a", &bridge());
-        world.retain(device, "s/1", "one", QOS1);
+        let mut world = site("a", &bridge());
+        world.retain("s/1", "one", QOS1);
         world.arrivals("a");
         world.cut(None, SECOND);
-        world.central("a").forget();
-        while world.central("a").sessions.is_empty() {
-            world.run(1_000);
-        }
+        world.forget("a");
+        world.run_until(|world| world.centrals["a"].broker.filters("gateway").is_some());
         if is_killed {
             world.kill();
         } else {
@@ -380,42 +312,42 @@ fn a_lost_session_is_made_up_for_though_its_connack_is_lost() {
 #[test]
 fn a_deletion_without_a_rule_is_sent_when_the_rule_is_back() {
     for other in [rule("t/#"), Rule { retain: false, ..rule("t/#") }] {
-        let (mut world, device) = site("a", &bridge());
-        ["s/1", "s/2"].into_iter().for_each(|topic| world.retain(device, topic, "x", QOS1));
+        let mut world = site("a", &bridge());
+        ["s/1", "s/2"].into_iter().for_each(|topic| world.retain(topic, "x", QOS1));
         world.arrivals("a");
-        world.reload(&links("a", &LinkConfig { out: vec![other], ..bridge() }));
-        world.retain(device, "s/1", "", QOS1);
+        world.reload(links("a", &LinkConfig { out: vec![other], ..bridge() }));
+        world.retain("s/1", "", QOS1);
         assert_eq!(world.arrivals("a"), [""; 0]);
         world.kill();
-        world.reload(&links("a", &bridge()));
+        world.reload(links("a", &bridge()));
         assert_eq!(world.arrivals("a"), ["s/1=!", "s/2=x!"]);
     }
 }
 
 #[test]
 fn a_deletion_that_waits_when_its_rule_is_removed_is_sent_when_the_rule_is_back() {
-    let (mut world, device) = site("a", &bridge());
-    world.retain(device, "s/1", "x", QOS1);
+    let mut world = site("a", &bridge());
+    world.retain("s/1", "x", QOS1);
     world.arrivals("a");
     world.cut(None, 20 * SECOND);
     world.run(SECOND);
-    world.retain(device, "s/1", "", QOS1);
+    world.retain("s/1", "", QOS1);
     world.run(SECOND);
-    world.reload(&links("a", &LinkConfig { out: vec![rule("t/#")], ..bridge() }));
+    world.reload(links("a", &LinkConfig { out: vec![rule("t/#")], ..bridge() }));
     assert_eq!(world.arrivals("a"), [""; 0]);
-    world.reload(&links("a", &bridge()));
+    world.reload(links("a", &bridge()));
     assert_eq!(world.arrivals("a"), ["s/1=!"]);
 }
 
 #[test]
 fn a_filter_at_a_former_main_address_is_unsubscribed_when_that_is_the_main_one_again() {
     let with = |filter| LinkConfig { inbound: vec![rule(filter)], ..bridge() };
-    let (mut world, _) = site("a", &with("in/old"));
+    let mut world = site("a", &with("in/old"));
     for hosts in ["b", "c", "a"] {
-        world.reload(&links(hosts, &with("in/new")));
+        world.reload(links(hosts, &with("in/new")));
         world.run(MINUTE);
         world.kill();
         world.run(MINUTE);
-        assert_eq!(world.central(hosts).sessions["gateway"].filters, BTreeSet::from(["in/new".to_owned()]));
+        assert_eq!(world.central(hosts).broker.filters("gateway"), Some(&["in/new".to_owned()].into()));
     }
 }

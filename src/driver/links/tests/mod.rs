@@ -1,5 +1,0 @@
-//! The broker and its bridges together, in virtual time.
-
-mod plan;
-mod retained;
-mod ring;
