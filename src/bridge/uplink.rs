@@ -1,4 +1,4 @@
-//! Joins the link machine with the protocol of its upstream: bytes in, bytes out. Pure.
+//! Joins the link machine with the protocol of the central broker: bytes in, bytes out. Pure.
 //!
 //! A driver calls a `handle_*` for whatever happened, then [`Uplink::poll_transport`] until it says `None`,
 //! [`Uplink::fill`] while a connection is open, and what else [`Link`] asks for. A driver that can read the
@@ -20,7 +20,7 @@ use crate::upstream::{self, Conversation};
 /// While more bytes than this are crossing, the answer to a keep-alive behind them cannot be expected.
 const BUSY_BYTES: usize = 4 << 10;
 
-/// A link with its upstream's protocol.
+/// A link with the central broker's protocol.
 #[derive(Debug)]
 pub struct Uplink {
     /// The link machine. Its `handle_outcome` and `poll_send` belong to this type.
@@ -54,7 +54,7 @@ impl Uplink {
         self.link.handle_event(priority, event, now)
     }
 
-    /// Has the local broker remember what the upstream was asked for.
+    /// Has the local broker remember what the central broker was asked for.
     fn note(&mut self) {
         if let Some(filters) = self.session.take_note() {
             self.link.remember(filters);
@@ -70,7 +70,7 @@ impl Uplink {
         }
     }
 
-    /// There is a new report of the gateway's health for the upstream.
+    /// There is a new report of the gateway's health for the central broker.
     pub fn handle_report(&mut self, report: Option<Bytes>) {
         report.into_iter().for_each(|report| self.session.report(report));
     }
@@ -159,13 +159,13 @@ impl Uplink {
 
     /// What to do with the connection.
     pub fn poll_transport(&mut self) -> Option<Transport> {
-        let wish = self.link.poll_transport()?;
+        let transport = self.link.poll_transport()?;
         self.session.close();
         self.held = BytesMut::new();
-        Some(wish)
+        Some(transport)
     }
 
-    /// More from the upstream can be taken now.
+    /// There is room for more input from the central broker.
     #[must_use]
     pub fn wants_read(&self) -> bool {
         self.link.wants_read() && self.session.output_bytes() < WRITE_BUFFER_BYTES_HIGH

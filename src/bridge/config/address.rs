@@ -8,7 +8,7 @@ use super::kind::Kind;
 /// What a WebSocket is asked for when the URL has no path.
 const PATH_DEFAULT: &str = "/mqtt";
 
-/// One upstream address.
+/// One address of a central broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// Name or IP address, without brackets.

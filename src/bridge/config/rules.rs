@@ -159,7 +159,7 @@ pub(super) fn remote_filter(rule: &Rule) -> String {
     }
 }
 
-/// What the path of a message from upstream says.
+/// Whether an inbound message has been here before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
     /// It may enter.
@@ -168,7 +168,7 @@ pub enum Path {
     Loop,
 }
 
-/// Judges the path of a message from upstream for the gateway `own_id`.
+/// Checks the path of an inbound message for the gateway `own_id`.
 #[must_use]
 pub fn path(properties: &Properties, own_id: &str) -> Path {
     if is_looping(properties, own_id) { Path::Loop } else { Path::Fresh }

@@ -10,7 +10,7 @@ pub enum Standbys {
     Unknown,
     /// They are the nodes of one cluster.
     Cluster,
-    /// The standbys belong to other links, which bring in what is sent there.
+    /// The standbys belong to other links, which receive the inbound messages there.
     Others,
 }
 

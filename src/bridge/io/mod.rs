@@ -1,6 +1,6 @@
 //! The driver of a link: moves bytes, commands and events between the link machine, the local broker's port
-//! and the central broker's socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the order of
-//! calls.
+//! and the central broker's socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the
+//! order of calls.
 //!
 //! Bounds: `EVENTS_PER_TURN` broker events in one turn, `WRITE_BUFFER_BYTES_HIGH` plus one packet in the
 //! write buffer.
@@ -484,7 +484,7 @@ impl LinkTask {
     }
 }
 
-/// Ends when there is a task and it is done. Then it must be taken away.
+/// Ends when there is a task and it is done. The caller must then clear `task`.
 async fn done<T>(task: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -> T {
     match task {
         Some(task) => task.await,

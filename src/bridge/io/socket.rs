@@ -93,8 +93,8 @@ impl Socket {
         true
     }
 
-    /// Writes all output and waits until the peer has closed the connection, for at most [`CLOSE_MAX`]. A peer
-    /// may drop what it has not read when we close first.
+    /// Writes all output and waits until the peer has closed the connection, for at most [`CLOSE_MAX`]. A
+    /// peer may drop what it has not read when we close first.
     pub async fn close(mut self) {
         let close = async {
             if self.flush().await && self.stream.shutdown().await.is_ok() {

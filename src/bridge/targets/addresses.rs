@@ -1,5 +1,4 @@
-//! Another list of addresses for a link that goes on: home is the same, and the standbys have other places in
-//! it.
+//! A running link gets a new list of addresses: home is the same, and the standbys have other indexes.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +16,7 @@ impl AddressMap {
         Self((0..old.addresses.len()).map(place).collect())
     }
 
-    /// The place of an address now. `None`: it is gone.
+    /// The new index of an address. `None`: it was removed.
     #[must_use]
     pub fn now(&self, before: usize) -> Option<usize> {
         self.0.get(before).copied().flatten()

@@ -134,7 +134,7 @@ impl Home {
         }
     }
 
-    /// The standbys are others now, or have other places. `false`: the one in use, or tried, is gone, and
+    /// The list of standbys has changed. `false`: the one in use, or tried, was removed, and
     /// home is tried in its place.
     pub fn relist(&mut self, config: &LinkConfig, places: &AddressMap) -> bool {
         self.addresses = config.addresses.len();
@@ -255,8 +255,8 @@ impl Home {
         Next::Home
     }
 
-    /// The central broker has accepted the login, with this state of the session. `false`: another address is tried
-    /// now.
+    /// The central broker has accepted the login, with this state of the session. `false`: another address is
+    /// tried now.
     pub fn arrived(&mut self, memory: Memory, now: Mono) -> bool {
         if self.address == 0 {
             self.stage = Stage::Home;

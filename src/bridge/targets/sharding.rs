@@ -83,8 +83,8 @@ impl LinkConfig {
         links.iter().find(is_it)
     }
 
-    /// Another one of `links` has the same client ID at a central broker that this link goes to. Then the session
-    /// there is the other one's, and a second login would disconnect that one.
+    /// Another one of `links` has the same client ID at a central broker that this link goes to. Then the
+    /// session there is the other one's, and a second login would disconnect that one.
     #[must_use]
     pub fn has_namesake(&self, links: &[Self]) -> bool {
         links.iter().any(|other| !other.is_over() && other.client_id == self.client_id && self.meets(other))
@@ -203,7 +203,7 @@ pub fn draining_links(
             let inbound = link.inbound.iter().map(|rule| Rule { on_demand: false, ..rule.clone() }).collect();
             let client_id = link.client_id.clone();
             // New messages wait for what it holds, so that another broker takes that at once if its own is
-            // away.
+            // offline.
             let late =
                 LinkConfig { client_id, inbound, down_after_millis: 0, ..next.in_place_of(link.broker()) };
             found.extend(Some(late).filter(|late| !late.has_namesake(new)));

@@ -60,7 +60,7 @@ pub trait Conversation: Debug + Send {
     /// Bytes were received.
     fn heard(&mut self, now: Mono);
 
-    /// The rest of something has to come, and `input` is what is there of it.
+    /// A packet has arrived only in part. `input` holds what was not decoded.
     fn is_half_way(&self, input: &BytesMut) -> bool;
 
     /// What the central broker says next; `None`: more bytes are needed.
@@ -95,7 +95,7 @@ pub trait Conversation: Debug + Send {
     /// There is a newer report of the gateway's health.
     fn report(&mut self, _report: Bytes) {}
 
-    /// The bridge goes on as `new`, and its addresses have other places.
+    /// The bridge goes on as `new`. `places` maps the old indexes of its addresses to the new ones.
     fn relist(&mut self, _new: &LinkConfig, _places: &AddressMap) {}
 }
 

@@ -30,7 +30,7 @@ const CHECK_MILLIS: u64 = 1_000;
 
 /// The encoding of one protocol.
 pub trait Dialect: Debug + Send {
-    /// A connection to the address with this index is open. Appends what the central broker hears first.
+    /// A connection to the address with this index is open. Appends what the protocol sends first.
     ///
     /// # Errors
     /// The login cannot be encoded.
@@ -87,9 +87,9 @@ pub enum Received {
 /// Heartbeat intervals, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heartbeats {
-    /// After so long silently a side has to send one; `None`: it need not.
+    /// One is sent after so long without traffic; `None`: never.
     pub every: Option<u64>,
-    /// A central broker that is silent for so long is gone; `None`: it may be silent.
+    /// A central broker that is silent for so long counts as disconnected; `None`: no limit.
     pub silence_max: Option<u64>,
 }
 
@@ -161,7 +161,7 @@ impl<D: Dialect> Session<D> {
         }
     }
 
-    /// When a heartbeat is due: one side was silent for long, and no other sign was sent since.
+    /// When a heartbeat is due: one side was silent for long, and no heartbeat was sent since.
     fn heartbeat_due(&self) -> Option<Mono> {
         let since = self.sent_at.min(self.received_at).max(self.heartbeat_at);
         self.heartbeats.every.map(|millis| since.plus_millis(millis))
@@ -277,7 +277,7 @@ impl<D: Dialect> Conversation for Session<D> {
     }
 
     fn next_deadline(&self) -> Option<Mono> {
-        self.heartbeat_due().into_iter().chain(self.silence_deadline()).chain(self.check_at).min()
+        Mono::earliest([self.heartbeat_due(), self.silence_deadline(), self.check_at])
     }
 }
 

@@ -35,7 +35,7 @@ use crate::upstream::{DecodeError, EncodeError};
 
 /// Longest text or byte string in an MQTT packet, in bytes.
 const TEXT_BYTES_MAX: usize = 65_535;
-/// Bytes of a topic that are shown when its message cannot be taken in.
+/// Bytes of a topic that are shown when its message is dropped.
 const TOPIC_SHOWN_BYTES: usize = 128;
 /// Added to the packet identifier in the receipt of a message of QoS 2.
 const RECEIPT_QOS2: u32 = 1 << 16;

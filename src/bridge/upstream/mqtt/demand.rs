@@ -2,9 +2,9 @@
 //! what sessions here want of it. Sans-IO.
 //!
 //! A new filter is asked for at once. One that nobody wants any more stays for [`LINGER_MILLIS`], so that a
-//! client that comes and goes costs nothing upstream. Filters that overlap become one, so that no message
-//! comes twice. Where a rule has too many of them, or where the central broker refuses one, the rule's own
-//! filter takes their place. If that is refused, the single ones are asked for again.
+//! client that comes and goes causes no traffic on the uplink. Filters that overlap become one, so that no
+//! message comes twice. Where a rule has too many of them, or where the central broker refuses one, the
+//! rule's own filter takes their place. If that is refused, the single ones are asked for again.
 //!
 //! Bounds: [`SUBSCRIPTIONS_MAX`] less [`SPARE`] filters of the whole bridge, unless it has more rules;
 //! [`RECENT_MAX`] and one answer of the local broker for each rule.

@@ -64,7 +64,7 @@ pub enum Incoming {
     },
     /// PUBLISH.
     Publish(InMessage),
-    /// PUBLISH that cannot be taken in.
+    /// PUBLISH that is too large or malformed.
     Unfit {
         /// To be answered all the same, or it comes again. `None`: QoS 0.
         receipt: Option<Receipt>,

@@ -9,9 +9,10 @@
 //! | no stream takes the subject, or the stream is full | waits, and tries again. It is never the message's fault. |
 //! | the message is too large, or its subject forbidden | the message is refused |
 //!
-//! While the bridge waits, each connection begins with the one message that no stream took. The bridge hears
-//! of the connection when a stream has taken it, and then sends it as well: the stream knows it by its name.
-//! A standby that takes it says nothing of the stream at home, so home is asked with the same message.
+//! While the bridge waits, each connection begins with the one message that no stream took. The link gets its
+//! `Welcome` only when a stream has stored that message. It then sends the message again, and the stream
+//! drops it by its id. A standby that stores it proves nothing about the stream at home, so home is tested
+//! with the same message.
 //!
 //! Bounds: those of the codec; the messages in flight, and one that waits.
 
@@ -78,7 +79,7 @@ pub struct Nats {
 struct StreamAck {
     /// Its name.
     stream: Option<String>,
-    /// The place of the message in it.
+    /// The sequence number of the message in it.
     seq: Option<u64>,
     error: Option<ApiError>,
 }
@@ -92,7 +93,7 @@ struct ApiError {
 }
 
 impl StreamAck {
-    /// Somebody else may answer too. Only a stream speaks of a place, or of what is wrong with it.
+    /// Other subscribers may answer too. Only a stream names a sequence number or an error.
     fn is_of_stream(&self) -> bool {
         self.error.is_some() || (self.stream.is_some() && self.seq.is_some())
     }
@@ -172,7 +173,7 @@ impl Nats {
         };
         codec::connect(&connect, out);
         codec::subscribe(&format!("{}*", self.inbox), REPLY_SID, out);
-        // Its answer comes behind whatever is wrong with the login.
+        // An error of the login comes before the PONG.
         codec::ping(out);
         Received::Nothing
     }
@@ -194,8 +195,7 @@ impl Nats {
         Received::Welcome(Heartbeats { every: Some(every), silence_max }, Vec::new())
     }
 
-    /// Before the bridge knows of the connection, any verdict about the message that has waited is a reason
-    /// to go on.
+    /// Before `Welcome`, any answer for the waiting message shows that a stream is there.
     fn report(&mut self, outcome: Outcome) -> Received {
         match outcome {
             Outcome::Taken(_) | Outcome::Refused { .. } if !self.is_open => {
@@ -325,7 +325,7 @@ impl Dialect for Nats {
             }
             // The server lives while its stream is slow, so only `ack_timeout` counts.
             Order::Probe => self.heartbeat(out),
-            // NATS has no word for the end, and nothing comes from it that could be accepted.
+            // NATS has no DISCONNECT, and the bridge receives no messages from it.
             Order::Goodbye | Order::Leave { .. } | Order::Accept(_) => {}
         }
         Ok(())
