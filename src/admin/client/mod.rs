@@ -5,7 +5,6 @@
 pub mod follow;
 
 use std::io::{self, Read, Write};
-
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -54,33 +53,21 @@ impl ClientError {
 }
 
 /// Sends `GET path` and returns the body.
-///
-/// # Errors
-/// See [`ClientError`].
 pub fn get(socket: &Path, path: &str) -> Result<String, ClientError> {
     send(socket, "GET", path, "")
 }
 
 /// Sends `POST path` without a body.
-///
-/// # Errors
-/// See [`ClientError`].
 pub fn post(socket: &Path, path: &str) -> Result<String, ClientError> {
     send(socket, "POST", path, "")
 }
 
 /// Sends `POST path` with a JSON body.
-///
-/// # Errors
-/// See [`ClientError`].
 pub fn post_text(socket: &Path, path: &str, body: &str) -> Result<String, ClientError> {
     send(socket, "POST", path, body)
 }
 
 /// Sends `DELETE path`.
-///
-/// # Errors
-/// See [`ClientError`].
 pub fn delete(socket: &Path, path: &str) -> Result<String, ClientError> {
     send(socket, "DELETE", path, "")
 }

@@ -20,14 +20,21 @@ use tokio::task::JoinHandle;
 /// Values that may wait to be taken.
 const RECEIVED_MAX: usize = 256;
 
-/// A connection to the broker, over all interruptions.
+/// A connection to the broker, which reconnects by itself.
 #[derive(Debug)]
 pub struct Subscriber {
     /// How the connection is.
     pub status: Arc<LinkStatus>,
     received: mpsc::Receiver<Message>,
+    link: StandaloneLink,
+}
+
+/// A bridge outside a gateway: the caller acts as its local broker.
+#[derive(Debug)]
+pub(super) struct StandaloneLink {
+    pub status: Arc<LinkStatus>,
     stop: watch::Sender<bool>,
-    link: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
 /// Seconds since 1970.
@@ -47,18 +54,28 @@ pub fn listen(config: LinkConfig, topic: &str) -> Subscriber {
         ..Rule::default()
     };
     let config = LinkConfig { out: Vec::new(), inbound: vec![rule("online"), rule("health")], ..config };
-    let status = Arc::new(LinkStatus::new(&config.name));
-    let clock = LinkClock {
-        system: None,
-        started: Instant::now(),
-        timeline: Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0)),
-    };
-    let (ports, attaching) = mpsc::channel(1);
+    let (link, attaching) = StandaloneLink::start(config);
     let (sender, received) = mpsc::channel(RECEIVED_MAX);
-    let (stop, stopped) = watch::channel(false);
     tokio::spawn(receive_from_link(attaching, sender));
-    let link = tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, stopped));
-    Subscriber { status, received, stop, link }
+    Subscriber { status: Arc::clone(&link.status), received, link }
+}
+
+impl StandaloneLink {
+    /// Also returns the ports on which it attaches to the local broker.
+    pub fn start(config: LinkConfig) -> (Self, mpsc::Receiver<PortPeer>) {
+        let status = Arc::new(LinkStatus::new(&config.name));
+        let timeline = Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0));
+        let clock = LinkClock { system: None, started: Instant::now(), timeline };
+        let (ports, attaching) = mpsc::channel(1);
+        let (stop, stopped) = watch::channel(false);
+        let task = tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, stopped));
+        (Self { status, stop, task }, attaching)
+    }
+
+    pub async fn stop(self) {
+        let _link_is_gone = self.stop.send(true);
+        let _stopped = self.task.await;
+    }
 }
 
 impl Subscriber {
@@ -70,8 +87,7 @@ impl Subscriber {
     /// Disconnects.
     pub async fn close(self) {
         drop(self.received);
-        let _link_is_gone = self.stop.send(true);
-        let _stopped = self.link.await;
+        self.link.stop().await;
     }
 }
 
@@ -85,7 +101,7 @@ async fn receive_from_link(mut attaching: mpsc::Receiver<PortPeer>, sender: mpsc
                     // Fails only if the bridge has ended.
                     let _gone = peer.events.send(ClientEvent::Connected(Box::new(connected))).await;
                 }
-                // Below `$SYS/` the bridge speaks of itself.
+                // Below `$SYS/` the bridge publishes its own state.
                 ClientCommand::Publish(request) if !request.message.topic().starts_with('$') => {
                     let _nobody_listens = sender.send(request.message).await;
                 }

@@ -1,20 +1,17 @@
 //! Sends one request to a gateway through the central broker. It uses an ordinary bridge with this process as
 //! the local broker.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::io::port::PortPeer;
-use tidegate_bridge::io::{LinkClock, run_link};
-use tidegate_bridge::status::LinkStatus;
 use tidegate_model::api::{ClientCommand, ClientEvent, Connected, Delivery};
 use tidegate_model::message::{Message, MessageHead, Properties, Qos};
-use tidegate_model::time::{Timeline, Wall};
-use tokio::sync::{mpsc, oneshot, watch};
+use tidegate_model::time::Wall;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::listen::now;
+use super::listen::{StandaloneLink, now};
 use super::request::{FleetRequest, read_answer};
 
 /// The broker has so long to take the login.
@@ -66,30 +63,21 @@ impl Gateway {
             ..self.broker.clone()
         };
         let request = request(&format!("{}/ask", self.name), path, answer_to, word);
-        let status = Arc::new(LinkStatus::new(&config.name));
-        let clock = LinkClock {
-            system: None,
-            started: Instant::now(),
-            timeline: Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0)),
-        };
-        let (ports, attaching) = mpsc::channel(1);
+        let (link, attaching) = StandaloneLink::start(config);
         let (sent, was_sent) = oneshot::channel();
         let (reply, response) = oneshot::channel();
-        let (stop, stopped) = watch::channel(false);
         tokio::spawn(serve_link(attaching, request, sent, reply));
-        let link = tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, stopped));
         let answer = match timeout(LOGIN_TIMEOUT, was_sent).await {
             Ok(Ok(())) => match timeout(RESPONSE_TIMEOUT, response).await {
                 Ok(Ok(message)) => Ok(message),
                 _ => Err(NoAnswer::Gateway(self.name.clone())),
             },
             _ => {
-                let why = status.snapshot().last_error;
+                let why = link.status.snapshot().last_error;
                 Err(NoAnswer::Broker(why.unwrap_or_else(|| "timed out".to_owned())))
             }
         };
-        let _link_is_gone = stop.send(true);
-        let _stopped = link.await;
+        link.stop().await;
         let answer = answer?;
         let read = read_answer(answer.payload()).map(|(code, body)| (code, body.to_owned()));
         read.ok_or_else(|| NoAnswer::Gateway(self.name.clone()))

@@ -45,7 +45,7 @@ struct Inner {
 #[derive(Clone, Debug)]
 pub struct By(pub String);
 
-/// Who acts, if it is a user with a password: the access rules hold for what this user publishes.
+/// The actor, if it logged in with a password: the ACL applies to what it publishes.
 #[derive(Clone, Debug)]
 pub struct User(pub Arc<str>);
 
@@ -57,7 +57,7 @@ impl Authorizer {
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        // What is kept is whole between any two calls.
+        // The sessions are consistent between any two calls, so a poisoned lock does no harm.
         self.0.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -86,7 +86,7 @@ impl Authorizer {
         Some(Who { role: role?, ..who })
     }
 
-    /// Somebody who was admitted, with this session or else by a header, still has the role.
+    /// A user who was admitted by this session, or else by a header, still has the role.
     async fn still_admits(&self, who: &Who, session: Option<Secret>, needed: Role) -> bool {
         if session.is_some_and(|secret| self.sessions().who(&secret, self.now()).is_none()) {
             return false;
@@ -98,8 +98,8 @@ impl Authorizer {
 }
 
 /// An error response with a message and a machine-readable code.
-pub fn refuse(status: StatusCode, code: &str, error: &str) -> Response {
-    (status, Json(json!({ "error": error, "code": code }))).into_response()
+pub fn refuse(status: StatusCode, code: &str, error: impl ToString) -> Response {
+    (status, Json(json!({ "error": error.to_string(), "code": code }))).into_response()
 }
 
 pub(crate) fn cookie(headers: &HeaderMap) -> Option<Secret> {
@@ -148,7 +148,7 @@ pub(crate) async fn viewers(state: State<Authorizer>, request: Request, next: Ne
     admit(state, needed, request, next).await
 }
 
-/// Lets in operators alone.
+/// Admits only operators.
 pub(crate) async fn operators(state: State<Authorizer>, request: Request, next: Next) -> Response {
     admit(state, Role::Operator, request, next).await
 }

@@ -23,7 +23,7 @@ use tracing::info;
 
 use super::authorize::{Authorizer, COOKIE, cookie, refuse, with_address};
 use super::listener::Peer;
-use super::sessions::{KEY_MILLIS, SESSION_MILLIS, Secret, Who, read, written};
+use super::sessions::{KEY_MILLIS, SESSION_MILLIS, Who, read, written};
 
 /// Bytes of a name in the log.
 const NAME_BYTES_MAX: usize = 64;
@@ -56,17 +56,17 @@ pub(crate) fn router(authorizer: Authorizer) -> Router {
         .with_state(authorizer)
 }
 
-fn secret() -> Option<Secret> {
-    let mut secret = [0; 32];
-    SystemRandom::new().fill(&mut secret).is_ok().then_some(secret)
+pub(crate) fn random<const BYTES: usize>() -> Option<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
+    SystemRandom::new().fill(&mut bytes).is_ok().then_some(bytes)
 }
 
-fn no_random() -> Response {
+pub(crate) fn no_random() -> Response {
     refuse(StatusCode::SERVICE_UNAVAILABLE, "no_random", "the system's random number generator failed")
 }
 
 async fn open(State(authorizer): State<Authorizer>) -> Response {
-    let Some(key) = secret() else { return no_random() };
+    let Some(key) = random() else { return no_random() };
     let who = Who { name: "an operator in a browser".into(), role: Role::Operator, password: None };
     authorizer.sessions().add_key(key, who, authorizer.now());
     let url = authorizer.url().map(str::to_owned);
@@ -94,9 +94,9 @@ async fn login(
     State(authorizer): State<Authorizer>,
     from: RemotePeer,
     Json(presented): Json<Presented>,
-) -> Response {
+) -> axum::response::Result<Response> {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
-    let Some(own) = secret() else { return no_random() };
+    let own = random().ok_or_else(no_random)?;
     let who = match presented {
         Presented { key: Some(key), .. } => {
             let error = "this key is invalid or has expired: get a new one with tidegate open";
@@ -106,15 +106,11 @@ async fn login(
             by_password(&authorizer, user, password, peer.as_ref()).await
         }
         _ => Err(refuse(StatusCode::BAD_REQUEST, "what", "send a key, or a user and a password")),
-    };
-    let who = match who {
-        Ok(who) => who,
-        Err(response) => return response,
-    };
+    }?;
     info!("{} has logged in to the web UI", with_address(&who.name, peer.as_ref()));
     let answer = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));
     authorizer.sessions().open(own, who, authorizer.now());
-    with_cookie(answer.into_response(), &written(&own), SESSION_MILLIS / 1000, peer.as_ref())
+    Ok(with_cookie(answer.into_response(), &written(&own), SESSION_MILLIS / 1000, peer.as_ref()))
 }
 
 fn by_key(authorizer: &Authorizer, key: &str) -> Option<Who> {
@@ -178,7 +174,7 @@ pub(crate) async fn by_header(
     by_password(authorizer, user.to_owned(), password.to_owned(), peer).await.ok()
 }
 
-/// A user whose password is right; `None`: it has no business here.
+/// A user whose password is right; `None`: it has no role.
 fn with_role(operators: &Operators, user: &str) -> Option<Who> {
     let password = Some(operators.stored(user)?.clone());
     Some(Who { name: user.into(), role: operators.role_of(user)?, password })

@@ -33,7 +33,7 @@ pub fn figures(status: &Status) -> String {
     memory(&mut out, status);
     traffic(&mut out, status);
     store(&mut out, status);
-    let now = status.started_wall + status.uptime_ms;
+    let now = status.now();
     status.upstreams.iter().for_each(|sharing| upstreams(&mut out, sharing, now));
     status.bridges.iter().for_each(|bridge| ledger(&mut out, bridge));
     links(&mut out, &status.links, now);
@@ -152,7 +152,7 @@ fn store(out: &mut String, status: &Status) {
         let text = match &backlog.away {
             Some(why) => format!("UNAVAILABLE: {why}"),
             None => {
-                let full = if backlog.state == "full" { ", FULL" } else { "" };
+                let full = if backlog.is_full() { ", FULL" } else { "" };
                 format!("{} on disk{full}, {}", bytes(backlog.file_bytes), backlog.file)
             }
         };
@@ -228,7 +228,7 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
             link.reconnects
         );
         line(out, &format!("bridge {}", printable(&link.name, NAME_CHARS_MAX)), &format!(" {text}"));
-        line(out, "", &printable(&whereabouts(link, now), CAUSE_BYTES_MAX));
+        line(out, "", &printable(&connection(link, now), CAUSE_BYTES_MAX));
         if let Some(pack) = &link.progress.pack {
             let (before, after) = (bytes(pack.bytes_before), bytes(pack.bytes_after));
             line(out, "", &format!("packs {}: {before} before packing, {after} after", pack.packs));
@@ -247,7 +247,7 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
 }
 
 /// Why a standby is used.
-fn home(link: &LinkSnapshot, now: u64) -> String {
+fn failover(link: &LinkSnapshot, now: u64) -> String {
     let Some(since) = link.home_away_since else { return String::new() };
     let why = link.home_error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
     format!("; the primary has been offline for {}{why}", duration(now.saturating_sub(since)))
@@ -268,13 +268,13 @@ pub fn step(stage: &str) -> &str {
 }
 
 /// Which address is in use or tried, since when, where it fails, and when it is tried again.
-fn whereabouts(link: &LinkSnapshot, now: u64) -> String {
+fn connection(link: &LinkSnapshot, now: u64) -> String {
     let address = if link.address.is_empty() { "no address yet" } else { link.address.as_str() };
     if let Some(since) = link.connected_since {
         return format!(
             "connected to {address} for {}{}",
             duration(now.saturating_sub(since)),
-            home(link, now)
+            failover(link, now)
         );
     }
     let mut text = format!("not connected to {address}");

@@ -2,7 +2,7 @@
 //! it puts messages. A key of `tidegate open` and the Unix socket are exempt.
 
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Result;
 use tidegate_access::Rights;
 use tidegate_access::explain::in_short;
 use tidegate_model::link::LINK_PREFIX;
@@ -18,29 +18,24 @@ use crate::request::{NoReply, Request, RequestError, Requester};
 const NAME_BYTES_MAX: usize = 200;
 
 /// The user may publish to all of the topics. The error is the response.
-pub(super) async fn check_topics(broker: &Requester, user: &User, topics: &[&str]) -> Result<(), Response> {
+pub(super) async fn check_topics(broker: &Requester, user: &User, topics: &[&str]) -> Result<()> {
     // No answer must not pass for no ACL.
-    let operators = broker.call(Request::Operators).await;
-    let operators = operators.map_err(|error| RequestError::from(error).into_response())?;
+    let operators = broker.call(Request::Operators).await.map_err(RequestError::from)?;
     let Some(rules) = operators.rules else { return Ok(()) };
     let rights = Rights::new(&rules, Some(&*user.0), "", None);
     let Some(topic) = topics.iter().find(|topic| !rights.write(topic).allowed) else { return Ok(()) };
     let why = in_short(&rights, &rights.write(topic));
     let (user, topic) = (plain(&user.0, NAME_BYTES_MAX), plain(topic, NAME_BYTES_MAX));
-    Err(refuse(StatusCode::FORBIDDEN, "not_allowed", &format!("{user} may not publish to {topic}{why}")))
+    Err(refuse(StatusCode::FORBIDDEN, "not_allowed", format!("{user} may not publish to {topic}{why}"))
+        .into())
 }
 
 /// The user may put messages with these topics into a queue. A named queue needs `$queue/NAME`. A bridge
 /// publishes each message under its own topic, so its queue needs all of `topics`.
-pub(super) async fn check_queue(
-    broker: &Requester,
-    user: &User,
-    queue: &str,
-    topics: &[&str],
-) -> Result<(), Response> {
+pub(super) async fn check_queue(broker: &Requester, user: &User, queue: &str, topics: &[&str]) -> Result<()> {
     if !queue.starts_with(LINK_PREFIX) {
         check_topics(broker, user, &[format!("{QUEUE_PREFIX}{queue}").as_str()]).await?;
-        if !may_be_a_bridge(broker, queue).await.map_err(IntoResponse::into_response)? {
+        if !may_be_a_bridge(broker, queue).await? {
             return Ok(());
         }
     }
@@ -55,8 +50,6 @@ async fn may_be_a_bridge(broker: &Requester, name: &str) -> Result<bool, Request
     let QueueResponse::Queues(queues) = call(broker, QueueRequest::Queues, "").await? else {
         return Err(NoReply::Timeout.into());
     };
-    Ok(queues
-        .iter()
-        .filter_map(|queue| queue.name.strip_prefix(LINK_PREFIX))
-        .any(|one| bridge(one) == bridge(name)))
+    let mut bridges = queues.iter().filter_map(|queue| queue.name.strip_prefix(LINK_PREFIX));
+    Ok(bridges.any(|one| bridge(one) == bridge(name)))
 }

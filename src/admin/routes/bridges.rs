@@ -2,11 +2,12 @@
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Result;
 use axum::routing::get;
 use axum::{Json, Router};
 use tidegate_files::certificates::subjects;
 
+use super::no_answer;
 use crate::http::authorize::refuse;
 use crate::report::bridge::{BridgeEnvelope, CertificateView};
 use crate::request::{Request, RequestError, Requester, StatusRequest};
@@ -19,24 +20,12 @@ pub(crate) fn router(broker: Requester) -> Router {
     Router::new().route("/api/v1/bridges/{name}", get(bridge)).with_state(broker)
 }
 
-async fn bridge(State(broker): State<Requester>, Path(name): Path<String>) -> Response {
-    let bridge = match broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await
-    {
-        Ok(Some(bridge)) => bridge,
-        Ok(None) => {
-            return refuse(
-                StatusCode::NOT_FOUND,
-                "unknown_bridge",
-                &RequestError::NoBridge(name).to_string(),
-            );
-        }
-        Err(error) => return refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string()),
-    };
+async fn bridge(State(broker): State<Requester>, Path(name): Path<String>) -> Result<Json<BridgeEnvelope>> {
+    let found = broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await;
+    let unknown = || refuse(StatusCode::NOT_FOUND, "unknown_bridge", RequestError::NoBridge(name));
+    let bridge = found.map_err(no_answer)?.ok_or_else(unknown)?;
     // The bridges run on this thread, and must not wait for a slow disk.
-    match tokio::task::spawn_blocking(|| with_certificates(bridge)).await {
-        Ok(bridge) => Json(bridge).into_response(),
-        Err(error) => refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string()),
-    }
+    Ok(Json(tokio::task::spawn_blocking(|| with_certificates(bridge)).await.map_err(no_answer)?))
 }
 
 /// Reads the files as they are now, as the next connection will.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Result;
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use tidegate_model::message::dead_letter::{COUNT, DETAIL, ORIGIN, REASON};
 use tidegate_model::refusals::text::plain;
 
 use super::cursor::Cursor;
+use super::no_answer;
 use super::queues::call;
 use super::queues_page::unknown;
 use crate::http::authorize::refuse;
@@ -61,38 +62,28 @@ async fn messages(
     Path(name): Path<String>,
     Query(query): Query<MessageQuery>,
     Query(conditions): Query<Conditions>,
-) -> Response {
+) -> Result<Json<Value>> {
     let limit = query.limit.unwrap_or(MESSAGES_MAX).clamp(1, MESSAGES_MAX);
     if query.from.is_none() && conditions.is_empty() {
         return head(&broker, name, limit).await;
     }
-    match conditions.parse() {
-        Ok(filter) => page(&broker, name, filter, query.from.unwrap_or(0), limit).await.into_response(),
-        Err(error) => refuse(StatusCode::BAD_REQUEST, "condition", &error.to_string()),
-    }
+    let filter = conditions.parse().map_err(|error| refuse(StatusCode::BAD_REQUEST, "condition", error))?;
+    Ok(page(&broker, name, filter, query.from.unwrap_or(0), limit).await?)
 }
 
 /// The first messages.
-async fn head(broker: &Requester, name: String, limit: usize) -> Response {
+async fn head(broker: &Requester, name: String, limit: usize) -> Result<Json<Value>> {
     for _ in 0..POLLS_MAX {
-        match call(broker, QueueRequest::Peek(name.clone(), limit), "").await {
-            // The first page is on its way from the disk.
-            Ok(QueueResponse::Messages(found, left)) if found.is_empty() && left > 0 => {
-                tokio::time::sleep(POLL_INTERVAL).await
-            }
-            Ok(QueueResponse::Messages(found, left)) => {
-                let found: Vec<Value> = found.iter().map(message).collect();
-                return Json(json!({ "api": 1, "messages": found, "waiting": left })).into_response();
-            }
-            Ok(_) => return unknown(&name),
-            Err(response) => return response.into_response(),
+        let response = call(broker, QueueRequest::Peek(name.clone(), limit), "").await?;
+        let QueueResponse::Messages(found, left) = response else { return Err(unknown(&name).into()) };
+        if !found.is_empty() || left == 0 {
+            let found: Vec<Value> = found.iter().map(message).collect();
+            return Ok(Json(json!({ "api": 1, "messages": found, "waiting": left })));
         }
+        // The first page is on its way from the disk.
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    refuse(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "no_answer",
-        "reading the messages from disk timed out: try again",
-    )
+    Err(no_answer("reading the messages from disk timed out: try again").into())
 }
 
 /// The matching messages from a position on. A page may be short although it has a `next`.

@@ -5,7 +5,6 @@
 //! Every response has `api`, which is 1, and `now` in milliseconds since 1970. Bound: `CLIENTS_LISTED_MAX`.
 
 use axum::extract::{Path, Query, State};
-use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
@@ -19,6 +18,7 @@ use crate::request::{Request, RequestError, Requester};
 
 /// Bytes of a name in the log.
 const NAME_BYTES_MAX: usize = 64;
+
 #[derive(Deserialize)]
 struct ClientQuery {
     seen: Option<u64>,
@@ -28,7 +28,7 @@ pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
         .route(
             "/api/v1/refused",
-            get(async |State(broker): Source| query(&broker, ClientRequest::Refused).await),
+            get(async |State(broker): Source| call(&broker, ClientRequest::Refused).await),
         )
         .route("/api/v1/clients", get(clients))
         .route("/api/v1/clients/{name}", get(client).delete(end))
@@ -37,16 +37,17 @@ pub(crate) fn router(broker: Requester) -> Router {
 }
 
 type Source = State<Requester>;
+type Answer = Result<Json<ClientEnvelope>, RequestError>;
 
-async fn clients(State(broker): Source, Query(list): Query<ClientListQuery>) -> Response {
-    query(&broker, ClientRequest::Clients(list)).await
+async fn clients(State(broker): Source, Query(list): Query<ClientListQuery>) -> Answer {
+    call(&broker, ClientRequest::Clients(list)).await
 }
 
-async fn client(State(broker): Source, Path(name): Path<String>) -> Response {
-    query(&broker, ClientRequest::Client(name)).await
+async fn client(State(broker): Source, Path(name): Path<String>) -> Answer {
+    call(&broker, ClientRequest::Client(name)).await
 }
 
-async fn disconnect(State(broker): Source, Path(name): Path<String>, by: Option<Extension<By>>) -> Response {
+async fn disconnect(State(broker): Source, Path(name): Path<String>, by: Option<Extension<By>>) -> Answer {
     change(&broker, ClientRequest::Disconnect(name), by).await
 }
 
@@ -55,16 +56,13 @@ async fn end(
     Path(name): Path<String>,
     Query(ClientQuery { seen }): Query<ClientQuery>,
     by: Option<Extension<By>>,
-) -> Response {
+) -> Answer {
     change(&broker, ClientRequest::End(name, seen), by).await
 }
 
 /// Sends a request that changes something, and logs who did it.
-async fn change(broker: &Requester, request: ClientRequest, by: Option<Extension<By>>) -> Response {
-    let answer = match call(broker, request.clone()).await {
-        Ok(answer) => answer,
-        Err(error) => return error.into_response(),
-    };
+async fn change(broker: &Requester, request: ClientRequest, by: Option<Extension<By>>) -> Answer {
+    let answer = call(broker, request.clone()).await?;
     let shown = |name: &str| plain(name, NAME_BYTES_MAX);
     let by = authorize::name(by);
     match (&request, &answer.answer) {
@@ -74,13 +72,9 @@ async fn change(broker: &Requester, request: ClientRequest, by: Option<Extension
         }
         _ => {}
     }
-    Json(answer).into_response()
+    Ok(answer)
 }
 
-async fn query(broker: &Requester, request: ClientRequest) -> Response {
-    call(broker, request).await.map(Json).into_response()
-}
-
-async fn call(broker: &Requester, request: ClientRequest) -> Result<ClientEnvelope, RequestError> {
-    broker.call(|reply| Request::Client(request, reply)).await?
+async fn call(broker: &Requester, request: ClientRequest) -> Answer {
+    broker.call(|reply| Request::Client(request, reply)).await?.map(Json)
 }

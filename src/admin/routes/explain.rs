@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Result;
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
@@ -40,7 +40,7 @@ struct ExplainQuery {
     topic: String,
 }
 
-async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -> Response {
+async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -> Result<Json<Value>> {
     let is_filter = query.topic.contains(['+', '#']) || query.topic.starts_with("$share/");
     let actions: &[(&str, Action)] = match query.action.as_deref() {
         None if is_filter => &[("subscribe", Action::Subscribe)],
@@ -49,7 +49,8 @@ async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -
         Some("write") => &[("write", Action::Write)],
         Some("read") => &[("read", Action::Read)],
         Some(_) => {
-            return refuse(StatusCode::BAD_REQUEST, "action", "expected the action read, write or subscribe");
+            let error = "expected the action read, write or subscribe";
+            return Err(refuse(StatusCode::BAD_REQUEST, "action", error).into());
         }
     };
     let file = rules.broker.operators().await.rules;
@@ -61,16 +62,12 @@ async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -
     let mut answers: Vec<Value> = Vec::new();
     for (word, action) in actions {
         let acl_query = AclQuery { user, client, action: *action, topic: &query.topic };
-        match explain(&rights, &acl_query, &rules.limits) {
-            Ok(found) => answers.push(
-                json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
-            ),
-            Err(error) => {
-                let error = format!("invalid topic: {error}");
-                return refuse(StatusCode::BAD_REQUEST, "topic", &error);
-            }
-        }
+        let found = explain(&rights, &acl_query, &rules.limits)
+            .map_err(|error| refuse(StatusCode::BAD_REQUEST, "topic", format!("invalid topic: {error}")))?;
+        answers.push(
+            json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
+        );
     }
     let notes = unusable_rules(&file, user, client);
-    Json(json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules })).into_response()
+    Ok(Json(json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules })))
 }

@@ -59,7 +59,7 @@ async fn watch(State(live): State<Live>, role: Option<Extension<Role>>) -> Respo
     let Some(permit) = Arc::clone(&live.permits).try_acquire_owned().ok().filter(|_| !is_reserved) else {
         let others = VIEWERS_MAX - free;
         let error = format!("{others} live views are open already: close one");
-        return refuse(StatusCode::TOO_MANY_REQUESTS, "full", &error);
+        return refuse(StatusCode::TOO_MANY_REQUESTS, "full", error);
     };
     let (sender, chunks) = mpsc::channel(1);
     let events = live.events.subscribe();

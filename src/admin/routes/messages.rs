@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Result;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tidegate_model::api::PublishOutcome;
 use tidegate_model::limits::Limits;
 use tidegate_model::link::{FLEET_PREFIX, state_of, state_topic};
@@ -20,16 +20,15 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::topic::{check_name, has_wildcard};
 use tracing::info;
 
-use super::acl;
-use super::watch::unavailable;
+use super::{acl, no_answer};
 use crate::Status;
 use crate::http::authorize::{By, User, name, refuse};
 use crate::request::messages::{MessageRequest, PublishBody, RetainedPage, RetainedQuery, RetainedResend};
-use crate::request::{Request, Requester};
+use crate::request::{NoReply, Request, Requester};
 
 /// The default of `limit`.
 const LIST_DEFAULT: usize = 100;
-/// The most of them.
+/// The largest `limit`.
 const LIST_MAX: usize = 1000;
 /// Requests to the broker for one response. Each scans a bounded number of topics, matching or not.
 const PAGES_MAX: usize = 100;
@@ -61,13 +60,13 @@ struct MessageQuery {
     limit: Option<usize>,
 }
 
-async fn retained(State(routes): State<MessageRoutes>, Query(query): Query<MessageQuery>) -> Response {
+async fn retained(
+    State(routes): State<MessageRoutes>,
+    Query(query): Query<MessageQuery>,
+) -> Result<Json<RetainedPage>> {
     let count = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
     let filter = query.filter.filter(|filter| !filter.is_empty()).unwrap_or_else(|| "#".to_owned());
-    match routes.list_retained(RetainedQuery { filter, after: query.after, count }).await {
-        Ok(found) => Json(found).into_response(),
-        Err(response) => response,
-    }
+    routes.list_retained(RetainedQuery { filter, after: query.after, count }).await.map(Json)
 }
 
 async fn publish(
@@ -75,15 +74,11 @@ async fn publish(
     by: Option<Extension<By>>,
     user: Option<Extension<User>>,
     Json(body): Json<PublishBody>,
-) -> Response {
+) -> Result<Json<Value>> {
     let (topic, bytes) = (plain(&body.topic, NAME_BYTES_MAX), body.text.len());
-    match routes.publish(body, user).await {
-        Ok(outcome) => {
-            info!("{} has published a message of {bytes} bytes to {topic}", name(by));
-            Json(json!({ "api": 1, "subscribed": outcome == PublishOutcome::Accepted })).into_response()
-        }
-        Err(response) => response,
-    }
+    let outcome = routes.publish(body, user).await?;
+    info!("{} has published a message of {bytes} bytes to {topic}", name(by));
+    Ok(Json(json!({ "api": 1, "subscribed": outcome == PublishOutcome::Accepted })))
 }
 
 #[derive(Deserialize)]
@@ -96,30 +91,16 @@ async fn delete_retained(
     Query(Named { topic }): Query<Named>,
     by: Option<Extension<By>>,
     user: Option<Extension<User>>,
-) -> Response {
+) -> Result<Json<Value>> {
     let shown = plain(&topic, NAME_BYTES_MAX);
-    let is_there = match has_wildcard(&topic) {
-        true => Ok(false),
-        false => {
-            let query = RetainedQuery { filter: topic.clone(), after: None, count: 1 };
-            routes.list_retained(query).await.map(|found| !found.retained.is_empty())
-        }
-    };
-    match is_there {
-        Ok(true) => {}
-        Ok(false) => {
-            let error = format!("there is no retained message on the topic \"{shown}\"");
-            return refuse(StatusCode::NOT_FOUND, "not_retained", &error);
-        }
-        Err(response) => return response,
+    let query = RetainedQuery { filter: topic.clone(), after: None, count: 1 };
+    if has_wildcard(&topic) || routes.list_retained(query).await?.retained.is_empty() {
+        let error = format!("there is no retained message on the topic \"{shown}\"");
+        return Err(refuse(StatusCode::NOT_FOUND, "not_retained", error).into());
     }
-    match routes.publish(PublishBody { topic, retain: true, ..PublishBody::default() }, user).await {
-        Ok(_) => {
-            info!("{} has deleted the retained message of {shown}", name(by));
-            Json(json!({ "api": 1 })).into_response()
-        }
-        Err(response) => response,
-    }
+    routes.publish(PublishBody { topic, retain: true, ..PublishBody::default() }, user).await?;
+    info!("{} has deleted the retained message of {shown}", name(by));
+    Ok(Json(json!({ "api": 1 })))
 }
 
 #[derive(Deserialize)]
@@ -131,31 +112,31 @@ async fn resend_retained(
     State(routes): State<MessageRoutes>,
     Query(ResendQuery { bridge }): Query<ResendQuery>,
     by: Option<Extension<By>>,
-) -> Response {
+) -> Result<Json<RetainedResend>> {
     let request = |reply| Request::Message(MessageRequest::ResendRetained(bridge.clone(), reply));
-    let Ok(bridges) = routes.broker.call(request).await else { return unavailable() };
+    let bridges = routes.broker.call(request).await.map_err(no_answer)?;
     if bridges.is_empty() {
         let named = bridge.map(|name| format!(" \"{}\"", plain(&name, NAME_BYTES_MAX))).unwrap_or_default();
         let error = format!(
             "there is no bridge{named} that resends retained messages: that takes an MQTT bridge with an `out` \
              rule without `remote_topic` and `retain = false`"
         );
-        return refuse(StatusCode::NOT_FOUND, "unknown_bridge", &error);
+        return Err(refuse(StatusCode::NOT_FOUND, "unknown_bridge", error).into());
     }
     info!("{} has asked to resend the retained messages of {}", name(by), bridges.join(", "));
-    Json(RetainedResend { api: 1, bridges }).into_response()
+    Ok(Json(RetainedResend { api: 1, bridges }))
 }
 
 impl MessageRoutes {
     /// Reads pages until the count is reached, all topics are scanned, or [`PAGES_MAX`].
-    async fn list_retained(&self, mut query: RetainedQuery) -> Result<RetainedPage, Response> {
+    async fn list_retained(&self, mut query: RetainedQuery) -> Result<RetainedPage> {
         let mut all = RetainedPage { api: 1, ..RetainedPage::default() };
         for _ in 0..PAGES_MAX {
             let page = query.clone();
             let answer =
                 self.broker.call(|reply| Request::Message(MessageRequest::Retained(page, reply))).await;
-            let part = answer.map_err(|_| unavailable())?;
-            let part = part.map_err(|error| refuse(StatusCode::BAD_REQUEST, "filter", &error.to_string()))?;
+            let part = answer.map_err(no_answer)?;
+            let part = part.map_err(|error| refuse(StatusCode::BAD_REQUEST, "filter", error))?;
             query.count -= part.retained.len().min(query.count);
             all.retained.extend(part.retained);
             all.next = part.next;
@@ -167,25 +148,23 @@ impl MessageRoutes {
         Ok(all)
     }
 
-    /// Publishes, if the user may; the error is the answer.
-    async fn publish(
-        &self,
-        body: PublishBody,
-        user: Option<Extension<User>>,
-    ) -> Result<PublishOutcome, Response> {
+    /// Publishes, if the user may.
+    async fn publish(&self, body: PublishBody, user: Option<Extension<User>>) -> Result<PublishOutcome> {
         let topic = plain(&body.topic, NAME_BYTES_MAX);
         if let Err(error) = check_name(&body.topic, &self.limits) {
-            return Err(refuse(StatusCode::BAD_REQUEST, "topic", &format!("the topic \"{topic}\" {error}")));
+            return Err(
+                refuse(StatusCode::BAD_REQUEST, "topic", format!("the topic \"{topic}\" {error}")).into()
+            );
         }
         // No ACL rule can allow this, and nothing else removes the state of a client that is gone for good.
         let deletes_state = body.retain && body.text.is_empty() && self.is_client_state(&body.topic).await;
         if !deletes_state && OWN_TOPICS.iter().any(|own| body.topic.starts_with(own)) {
             let error = format!("only the gateway itself publishes to {topic}");
-            return Err(refuse(StatusCode::FORBIDDEN, "not_allowed", &error));
+            return Err(refuse(StatusCode::FORBIDDEN, "not_allowed", error).into());
         }
         if body.topic.len() + body.text.len() > self.limits.packet_bytes_max as usize {
             let error = "the message is larger than limits.packet_max allows";
-            return Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error));
+            return Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error).into());
         }
         if let Some(Extension(user)) = user.filter(|_| !deletes_state) {
             acl::check_topics(&self.broker, &user, &[body.topic.as_str()]).await?;
@@ -195,13 +174,13 @@ impl MessageRoutes {
             Some(outcome @ (PublishOutcome::Accepted | PublishOutcome::NoSubscribers)) => Ok(outcome),
             Some(PublishOutcome::QuotaExceeded) => {
                 let error = "a subscriber's queue or the disk is full: check the queues";
-                Err(refuse(StatusCode::CONFLICT, "full", error))
+                Err(refuse(StatusCode::CONFLICT, "full", error).into())
             }
             Some(PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized) => {
                 let error = format!("publishing to {topic} is not allowed");
-                Err(refuse(StatusCode::FORBIDDEN, "not_allowed", &error))
+                Err(refuse(StatusCode::FORBIDDEN, "not_allowed", error).into())
             }
-            None => Err(unavailable()),
+            None => Err(no_answer(NoReply::Timeout).into()),
         }
     }
 

@@ -34,6 +34,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::Overview;
+use crate::http::authorize::refuse;
 use crate::report::metrics;
 use crate::report::status::{Health, HealthState};
 use crate::request::{RequestError, Requester};
@@ -113,50 +114,46 @@ async fn current_health(broker: &Requester) -> Health {
     }
 }
 
-fn health_response(health: &Health, well: bool) -> Response {
-    let code = if well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+fn health_response(health: &Health, is_ok: bool) -> Response {
+    let code = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, Json(health)).into_response()
 }
 
-async fn metrics_text(State(broker): State<Requester>) -> Response {
-    match broker.status().await {
-        Ok(status) => {
-            ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::render(Arc::unwrap_or_clone(status)))
-                .into_response()
-        }
-        Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, error),
-    }
+async fn metrics_text(State(broker): State<Requester>) -> Result<impl IntoResponse, RequestError> {
+    let status = Arc::unwrap_or_clone(broker.status().await?);
+    Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::render(status)))
 }
 
-async fn status(State(broker): State<Requester>) -> Response {
-    match broker.status().await {
-        Ok(status) => Json(&*status).into_response(),
-        Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, error),
-    }
+async fn status(State(broker): State<Requester>) -> Result<Response, RequestError> {
+    Ok(Json(&*broker.status().await?).into_response())
 }
 
 #[derive(Deserialize)]
-struct RouteQuery {
+struct OverviewQuery {
     history: Option<u8>,
 }
 
-async fn overview(State(broker): State<Requester>, Query(wanted): Query<RouteQuery>) -> Response {
-    match broker.overview().await {
-        Ok(overview) if wanted.history == Some(0) => {
-            Json(Overview { history: None, ..Arc::unwrap_or_clone(overview) }).into_response()
-        }
-        Ok(overview) if wanted.history == Some(30) => {
-            let overview = Arc::unwrap_or_clone(overview);
-            Json(Overview { history: Some(overview.month.clone()), ..overview }).into_response()
-        }
-        Ok(overview) => Json(&*overview).into_response(),
-        Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, error),
-    }
+async fn overview(
+    State(broker): State<Requester>,
+    Query(query): Query<OverviewQuery>,
+) -> Result<Response, RequestError> {
+    let overview = broker.overview().await?;
+    let history = match query.history {
+        Some(0) => None,
+        Some(30) => Some(overview.month.clone()),
+        _ => return Ok(Json(&*overview).into_response()),
+    };
+    Ok(Json(Overview { history, ..Arc::unwrap_or_clone(overview) }).into_response())
 }
 
 /// A response with the body `{"error": …}`.
 fn failure(status: StatusCode, error: impl ToString) -> Response {
     (status, Json(json!({ "error": error.to_string() }))).into_response()
+}
+
+/// The response when the broker thread or a blocking task has not answered.
+fn no_answer(error: impl ToString) -> Response {
+    refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", error)
 }
 
 impl IntoResponse for RequestError {

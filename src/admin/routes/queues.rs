@@ -25,6 +25,9 @@ use crate::request::{Request, RequestError, Requester};
 
 /// Bytes of a name in the log.
 const NAME_BYTES_MAX: usize = 64;
+
+type Source = State<Requester>;
+
 /// Sends a request. If it changes something, that is logged as done `by` this user.
 pub(super) async fn call(
     broker: &Requester,
@@ -45,23 +48,21 @@ async fn respond(broker: &Requester, request: QueueRequest) -> Response {
 /// What was done, for the log; `None`: nothing.
 fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String> {
     let shown = |name: &str| plain(name, NAME_BYTES_MAX);
+    let deleted = |count: u64, queue: &str| format!("deleted {} of {}", messages(count), shown(queue));
+    let moved = |count: u64, queue: &str, to: &Option<String>| {
+        let to = to.as_ref().map_or("back to their origin".to_owned(), |to| format!("to {}", shown(to)));
+        format!("moved {} of {} {to}", messages(count), shown(queue))
+    };
     match (request, response) {
-        (QueueRequest::Purge(queue), QueueResponse::Progress(count, _)) if *count > 0 => {
-            Some(format!("deleted {} of {}", messages(*count), shown(queue)))
+        (QueueRequest::Purge(queue), &QueueResponse::Progress(count @ 1.., _)) => Some(deleted(count, queue)),
+        (QueueRequest::Move(queue, to), &QueueResponse::Progress(count @ 1.., _)) => {
+            Some(moved(count, queue, to))
         }
-        (QueueRequest::Move(queue, to), QueueResponse::Progress(count, _)) if *count > 0 => {
-            let to = to.as_ref().map_or("back to their origin".to_owned(), |to| format!("to {}", shown(to)));
-            Some(format!("moved {} of {} {to}", messages(*count), shown(queue)))
-        }
-        (QueueRequest::Search(search), QueueResponse::Found(part)) if part.done > 0 => {
-            let (count, queue) = (messages(part.done), shown(&search.queue));
-            match &search.action {
-                QueueAction::Show { .. } => None,
-                QueueAction::Purge => Some(format!("deleted {count} of {queue}")),
-                QueueAction::Move(None) => Some(format!("moved {count} of {queue} back to their origin")),
-                QueueAction::Move(Some(to)) => Some(format!("moved {count} of {queue} to {}", shown(to))),
-            }
-        }
+        (QueueRequest::Search(search), QueueResponse::Found(part)) if part.done > 0 => match &search.action {
+            QueueAction::Show { .. } => None,
+            QueueAction::Purge => Some(deleted(part.done, &search.queue)),
+            QueueAction::Move(to) => Some(moved(part.done, &search.queue, to)),
+        },
         (QueueRequest::Import(queue, _), QueueResponse::Progress(count, _)) if *count > 0 => {
             Some(format!("imported {} into {}", messages(*count), shown(queue)))
         }
@@ -113,10 +114,7 @@ struct Xid {
 
 pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
-        .route(
-            "/queues",
-            get(async |State(broker): State<Requester>| respond(&broker, QueueRequest::Queues).await),
-        )
+        .route("/queues", get(async |State(broker): Source| respond(&broker, QueueRequest::Queues).await))
         .route("/queues/peek", get(peek))
         .route("/queues/search", get(search))
         .route("/queues/purge", post(purge))
@@ -125,18 +123,18 @@ pub(crate) fn router(broker: Requester) -> Router {
         .route("/queues/retry", post(retry))
         .route(
             "/transactions",
-            get(async |State(broker): State<Requester>| respond(&broker, QueueRequest::Transactions).await),
+            get(async |State(broker): Source| respond(&broker, QueueRequest::Transactions).await),
         )
         .route("/transactions/commit", post(commit))
         .route("/transactions/rollback", post(rollback))
         .with_state(broker)
 }
 
-async fn peek(State(broker): State<Requester>, Query(query): Query<QueueQuery>) -> Response {
+async fn peek(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     respond(&broker, QueueRequest::Peek(query.queue, query.count.unwrap_or(PEEK_COUNT))).await
 }
 
-async fn search(State(broker): State<Requester>, Query(query): Query<QueueQuery>) -> Response {
+async fn search(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     let whole = query.whole.unwrap_or(false);
     filtered(&broker, query, QueueAction::Show { whole }).await
 }
@@ -156,25 +154,22 @@ async fn filtered(broker: &Requester, query: QueueQuery, action: QueueAction) ->
     };
     let count = query.count.unwrap_or(if action.is_change() { usize::MAX } else { PEEK_COUNT });
     let (from, end) = (query.from.unwrap_or(0), query.end.unwrap_or(0));
-    respond(
-        broker,
-        QueueRequest::Search(Box::new(Search { queue: query.queue, filter, action, count, from, end })),
-    )
-    .await
+    let search = Search { queue: query.queue, filter, action, count, from, end };
+    respond(broker, QueueRequest::Search(Box::new(search))).await
 }
 
-async fn purge(State(broker): State<Requester>, Query(query): Query<QueueQuery>) -> Response {
+async fn purge(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     if !query.is_unfiltered() {
         return filtered(&broker, query, QueueAction::Purge).await;
     }
     respond(&broker, QueueRequest::Purge(query.queue)).await
 }
 
-async fn delete(State(broker): State<Requester>, Query(query): Query<QueueQuery>) -> Response {
+async fn delete(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     respond(&broker, QueueRequest::Delete(query.queue)).await
 }
 
-async fn move_messages(State(broker): State<Requester>, Query(query): Query<QueueQuery>) -> Response {
+async fn move_messages(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     if !query.is_unfiltered() {
         let to = query.to.clone();
         return filtered(&broker, query, QueueAction::Move(to)).await;
@@ -182,14 +177,14 @@ async fn move_messages(State(broker): State<Requester>, Query(query): Query<Queu
     respond(&broker, QueueRequest::Move(query.queue, query.to)).await
 }
 
-async fn retry(State(broker): State<Requester>, Query(query): Query<QueueQuery>) -> Response {
+async fn retry(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     respond(&broker, QueueRequest::Retry(query.queue)).await
 }
 
-async fn commit(State(broker): State<Requester>, Query(query): Query<Xid>) -> Response {
+async fn commit(State(broker): Source, Query(query): Query<Xid>) -> Response {
     respond(&broker, QueueRequest::Decide(query.xid, true)).await
 }
 
-async fn rollback(State(broker): State<Requester>, Query(query): Query<Xid>) -> Response {
+async fn rollback(State(broker): Source, Query(query): Query<Xid>) -> Response {
     respond(&broker, QueueRequest::Decide(query.xid, false)).await
 }

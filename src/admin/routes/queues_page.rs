@@ -7,21 +7,21 @@
 
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Response, Result};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text;
 
-use super::acl;
 use super::queues::call;
+use super::{acl, no_answer};
 use crate::http::authorize::{By, User, name, refuse};
 use crate::report::overview::QueueView;
 use crate::request::queues::{QueueListQuery, QueueRequest, QueueResponse, QueueSelection, SelectedQueues};
-use crate::request::{NoReply, RequestError, Requester};
+use crate::request::{RequestError, Requester};
 
 /// The default of `limit`.
 const LIST_DEFAULT: usize = 100;
@@ -48,16 +48,12 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
 }
 
 /// The time, what was found, and the views of its queues.
-async fn select(
-    broker: &Requester,
-    which: QueueSelection,
-) -> Result<(u64, SelectedQueues, Vec<QueueView>), Response> {
-    let failed = |error: NoReply| refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string());
+async fn select(broker: &Requester, which: QueueSelection) -> Result<(u64, SelectedQueues, Vec<QueueView>)> {
     // Sent together, they wait for at most one pause between snapshots.
-    let (overview, found) = tokio::try_join!(broker.overview(), broker.queues(which)).map_err(failed)?;
-    let found = found.ok_or_else(|| RequestError::CursorGone.into_response())?;
+    let (overview, found) = tokio::try_join!(broker.overview(), broker.queues(which)).map_err(no_answer)?;
+    let found = found.ok_or(RequestError::CursorGone)?;
     let views = found.queues.iter().map(|queue| {
-        // What has a rate is in the overview already.
+        // Only the queues of the overview have rates.
         let view =
             QueueView::without_rates(queue, |name| overview.dead_letters.iter().any(|dead| dead == name));
         overview.queues.iter().find(|known| known.name == view.name).cloned().unwrap_or(view)
@@ -66,29 +62,22 @@ async fn select(
     Ok((overview.now, found, views))
 }
 
-async fn queues(State(broker): State<Requester>, Query(query): Query<QueueListQuery>) -> Response {
+async fn queues(State(broker): State<Requester>, Query(query): Query<QueueListQuery>) -> Result<Json<Value>> {
     let limit = Some(query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX));
     let (now, found, shown) =
-        match select(&broker, QueueSelection::Page(QueueListQuery { limit, ..query })).await {
-            Ok(found) => found,
-            Err(response) => return response,
-        };
+        select(&broker, QueueSelection::Page(QueueListQuery { limit, ..query })).await?;
     let next = shown.last().filter(|_| found.has_more).map(|queue| &queue.name);
     let (total, empty) = (found.total, found.empty);
-    Json(json!({ "api": 1, "now": now, "queues": shown, "next": next, "total": total, "empty": empty }))
-        .into_response()
+    Ok(Json(json!({ "api": 1, "now": now, "queues": shown, "next": next, "total": total, "empty": empty })))
 }
 
-async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Response {
+async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Result<Json<Value>> {
     // The totals of the bridge's queues would include the messages that do have a rule.
     if name.starts_with("$bridge/") && name.ends_with(UNMATCHED_SUFFIX) {
         let error = "the messages of a removed rule have no totals here; request /messages below this path";
-        return refuse(StatusCode::NOT_FOUND, "unknown_queue", error);
+        return Err(refuse(StatusCode::NOT_FOUND, "unknown_queue", error).into());
     }
-    let (now, _, all) = match select(&broker, QueueSelection::Named(name.clone())).await {
-        Ok(found) => found,
-        Err(response) => return response,
-    };
+    let (now, _, all) = select(&broker, QueueSelection::Named(name.clone())).await?;
     let sum = |sum: QueueView, queue: QueueView| QueueView {
         name: name.clone(),
         messages: sum.messages + queue.messages,
@@ -99,15 +88,13 @@ async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Res
         dropped: sum.dropped + queue.dropped,
         ..sum
     };
-    match queues_named(&name, all, |queue| &queue.name).into_iter().reduce(sum) {
-        Some(queue) => Json(json!({ "api": 1, "now": now, "queue": queue })).into_response(),
-        None => unknown(&name),
-    }
+    let queue = queues_named(&name, all, |queue| &queue.name).into_iter().reduce(sum);
+    Ok(Json(json!({ "api": 1, "now": now, "queue": queue.ok_or_else(|| unknown(&name))? })))
 }
 
 pub(super) fn unknown(name: &str) -> Response {
     let error = format!("there is no queue \"{}\", or it is empty", plain(name, NAME_BYTES_MAX));
-    refuse(StatusCode::NOT_FOUND, "unknown_queue", &error)
+    refuse(StatusCode::NOT_FOUND, "unknown_queue", error)
 }
 
 #[derive(Deserialize)]
@@ -120,16 +107,15 @@ struct ChangeBody {
     seen: Option<u64>,
 }
 
-/// More messages wait than were seen: the decision was made about others.
-async fn is_outdated(broker: &Requester, name: &str, seen: Option<u64>) -> Option<Response> {
-    let seen = seen?;
+/// Fails if more messages wait than the user has seen.
+async fn check_seen(broker: &Requester, name: &str, seen: Option<u64>) -> Result<()> {
+    let Some(seen) = seen else { return Ok(()) };
     let Ok(QueueResponse::Queues(queues)) = call(broker, QueueRequest::Queues, "").await else {
-        return None;
+        return Ok(());
     };
-    let waiting: u64 =
-        queues_named(name, queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
+    let waiting = queues_named(name, queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
     let error = format!("the queue now holds {}: check again", text::messages(waiting));
-    (waiting > seen).then(|| refuse(StatusCode::CONFLICT, "changed", &error))
+    if waiting > seen { Err(refuse(StatusCode::CONFLICT, "changed", error).into()) } else { Ok(()) }
 }
 
 async fn move_messages(
@@ -138,18 +124,13 @@ async fn move_messages(
     by: Option<Extension<By>>,
     user: Option<Extension<User>>,
     Json(body): Json<ChangeBody>,
-) -> Response {
+) -> Result<Response> {
     // The topics of the messages are not known here, so a bridge's queue needs a rule for its own name.
-    if let (Some(Extension(user)), Some(to)) = (&user, &body.to)
-        && let Err(response) = acl::check_queue(&broker, user, to, &[to.as_str()]).await
-    {
-        return response;
+    if let (Some(Extension(user)), Some(to)) = (&user, &body.to) {
+        acl::check_queue(&broker, user, to, &[to.as_str()]).await?;
     }
-    if let Some(response) = is_outdated(&broker, &queue, body.seen).await {
-        return response;
-    }
-    let done = call(&broker, QueueRequest::Move(queue, body.to), &name(by)).await;
-    progress(done, "moved")
+    check_seen(&broker, &queue, body.seen).await?;
+    Ok(progress(call(&broker, QueueRequest::Move(queue, body.to), &name(by)).await?, "moved"))
 }
 
 async fn purge(
@@ -157,35 +138,29 @@ async fn purge(
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
     Json(body): Json<ChangeBody>,
-) -> Response {
+) -> Result<Response> {
     if body.name.as_deref() != Some(&queue) {
         let error = "repeat the name of the queue to confirm: its messages are deleted permanently";
-        return refuse(StatusCode::CONFLICT, "name", error);
+        return Err(refuse(StatusCode::CONFLICT, "name", error).into());
     }
-    if let Some(response) = is_outdated(&broker, &queue, body.seen).await {
-        return response;
-    }
-    let done = call(&broker, QueueRequest::Purge(queue), &name(by)).await;
-    progress(done, "deleted")
+    check_seen(&broker, &queue, body.seen).await?;
+    Ok(progress(call(&broker, QueueRequest::Purge(queue), &name(by)).await?, "deleted"))
 }
 
 async fn retry(
     State(broker): State<Requester>,
     Path(link): Path<String>,
     by: Option<Extension<By>>,
-) -> Response {
-    match call(&broker, QueueRequest::Retry(link), &name(by)).await {
-        Ok(_) => Json(json!({ "api": 1 })).into_response(),
-        Err(error) => error.into_response(),
-    }
+) -> Result<Json<Value>> {
+    call(&broker, QueueRequest::Retry(link), &name(by)).await?;
+    Ok(Json(json!({ "api": 1 })))
 }
 
-fn progress(done: Result<QueueResponse, RequestError>, what: &str) -> Response {
-    match done {
-        Ok(QueueResponse::Progress(done, left)) => {
+fn progress(response: QueueResponse, what: &str) -> Response {
+    match response {
+        QueueResponse::Progress(done, left) => {
             Json(json!({ "api": 1, what: done, "left": left })).into_response()
         }
-        Ok(_) => refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", "unexpected response from the broker"),
-        Err(error) => error.into_response(),
+        _ => no_answer("unexpected response from the broker"),
     }
 }

@@ -55,7 +55,7 @@ impl StoreRoutes {
         let mut job = self.job();
         if job.running {
             let error = format!("{} is running: try again when it has finished", job.name);
-            return (StatusCode::CONFLICT, Json(json!({ "error": error }))).into_response();
+            return super::failure(StatusCode::CONFLICT, error);
         }
         *job = Job { name: name.to_owned(), running: true, ..Job::default() };
         let answer = Json(job.clone()).into_response();

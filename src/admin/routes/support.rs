@@ -12,7 +12,7 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Result};
 use axum::routing::get;
 use axum::{Extension, Router};
 use tokio::io::AsyncReadExt;
@@ -54,32 +54,25 @@ pub(crate) fn router(source: Source) -> Router {
         .with_state(source)
 }
 
-async fn support(State(source): State<Source>, by: Option<Extension<By>>) -> Response {
+async fn support(State(source): State<Source>, by: Option<Extension<By>>) -> Result<impl IntoResponse> {
     let headers = [
         (header::CONTENT_TYPE, "application/gzip"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"tidegate-support.tar.gz\""),
     ];
-    match written(&source, None).await {
-        Ok(body) => {
-            info!("{} has downloaded a support bundle", name(by));
-            (headers, body).into_response()
-        }
-        Err(refused) => refused,
-    }
+    let body = run(&source, None).await?;
+    info!("{} has downloaded a support bundle", name(by));
+    Ok((headers, body))
 }
 
-async fn configuration(State(source): State<Source>) -> Response {
-    match written(&source, Some("--config-only")).await {
-        Ok(body) => ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response(),
-        Err(refused) => refused,
-    }
+async fn configuration(State(source): State<Source>) -> Result<impl IntoResponse> {
+    Ok(([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], run(&source, Some("--config-only")).await?))
 }
 
-/// What the command writes, with one more argument or without.
-async fn written(source: &Source, more: Option<&str>) -> Result<Body, Response> {
+/// Runs the command, with `more` as a further argument, and streams its output.
+async fn run(source: &Source, more: Option<&str>) -> Result<Body> {
     let Ok(permit) = Arc::clone(&source.permit).try_acquire_owned() else {
         let error = "another support bundle is being written: try again in a moment";
-        return Err(refuse(StatusCode::TOO_MANY_REQUESTS, "busy", error));
+        return Err(refuse(StatusCode::TOO_MANY_REQUESTS, "busy", error).into());
     };
     let child = Command::new(PROGRAM)
         .args(&*source.arguments)
@@ -93,23 +86,17 @@ async fn written(source: &Source, more: Option<&str>) -> Result<Body, Response> 
     let failed = |what: &str| {
         let error =
             format!("the support bundle could not be written: {what}; try tidegate support on the gateway");
-        refuse(StatusCode::SERVICE_UNAVAILABLE, "not_written", &error)
+        refuse(StatusCode::SERVICE_UNAVAILABLE, "not_written", error)
     };
-    let mut child = match child {
-        Ok(child) => child,
-        Err(error) => return Err(failed(&error.to_string())),
-    };
-    let Some(mut output) = child.stdout.take() else { return Err(failed("it has no output")) };
-    let first = match read(&mut output).await {
-        Some(first) => first,
-        None => return Err(failed("the command has failed")),
-    };
+    let mut child = child.map_err(|error| failed(&error.to_string()))?;
+    let mut output = child.stdout.take().ok_or_else(|| failed("it has no output"))?;
+    let first = read(&mut output).await.ok_or_else(|| failed("the command has failed"))?;
     let (sender, body) = mpsc::channel(1);
     tokio::spawn(pass_on(first, output, sender, (child, permit)));
     Ok(chunks::body(body))
 }
 
-/// `None`: that was all.
+/// `None`: the output has ended.
 async fn read(output: &mut ChildStdout) -> Option<Bytes> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     output.read_buf(&mut chunk).await.ok().filter(|count| *count > 0)?;

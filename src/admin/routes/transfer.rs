@@ -8,18 +8,17 @@
 //! `REQUEST_BYTES_MAX` for one over HTTP.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Result};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tidegate_model::message::dead_letter::ORIGIN;
 use tokio::sync::mpsc;
 
@@ -68,52 +67,41 @@ async fn export(
     State(broker): State<Requester>,
     Path(queue): Path<String>,
     Query(conditions): Query<Conditions>,
-) -> Response {
-    let filter = match conditions.parse() {
-        Ok(filter) => filter,
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, "condition", &error.to_string()),
-    };
+) -> Result<impl IntoResponse> {
+    let filter = conditions.parse().map_err(|error| refuse(StatusCode::BAD_REQUEST, "condition", error))?;
     let file: String = queue.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c)).collect();
     let mut cursor = Cursor::new(queue, filter, true, 0);
-    let first = match cursor.read(&broker, PART_MESSAGES).await {
-        Ok(part) => part,
-        Err(error) => return error.into_response(),
-    };
+    let first = cursor.read(&broker, PART_MESSAGES).await?;
     let (sender, lines) = mpsc::channel(1);
     tokio::spawn(write(broker, cursor, first, sender));
     let about = [
         (header::CONTENT_TYPE, "application/x-ndjson".to_owned()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file}.ndjson\"")),
     ];
-    (about, chunks::body(lines)).into_response()
+    Ok((about, chunks::body(lines)))
 }
 
 /// Writes part after part until the end, or until the client disconnects. An incomplete export ends with
 /// error lines.
 async fn write(broker: Requester, mut cursor: Cursor, first: FoundPart, lines: mpsc::Sender<Bytes>) {
     let (mut part, mut too_large) = (first, 0);
-    loop {
+    let errors = loop {
         too_large += part.messages.iter().filter(|message| message.payload.is_none()).count();
         let text: String = part.messages.iter().map(|message| line(message) + "\n").collect();
         if !text.is_empty() && lines.send(text.into()).await.is_err() {
             return;
         }
         if part.next.is_none() {
-            let too_large = (too_large > 0).then(|| without_payload(too_large));
-            for error in cursor.missing.into_iter().chain(too_large) {
-                let _ = lines.send(format!("{}\n", json!({ "error": error })).into()).await;
-            }
-            return;
+            break [cursor.missing, (too_large > 0).then(|| without_payload(too_large))];
         }
-        part = match cursor.read(&broker, PART_MESSAGES).await {
-            Ok(part) => part,
-            Err(_) => {
-                let error = json!({ "error": "the search has stalled: the result is incomplete" });
-                // Fails only if the client has disconnected.
-                let _ = lines.send(format!("{error}\n").into()).await;
-                return;
-            }
-        };
+        match cursor.read(&broker, PART_MESSAGES).await {
+            Ok(next) => part = next,
+            Err(_) => break [Some("the search has stalled: the result is incomplete".to_owned()), None],
+        }
+    };
+    for error in errors.into_iter().flatten() {
+        // Fails only if the client has disconnected.
+        let _ = lines.send(format!("{}\n", json!({ "error": error })).into()).await;
     }
 }
 
@@ -165,19 +153,11 @@ fn read(body: &str) -> Result<Vec<Imported>, ImportError> {
 }
 
 /// The user may publish to the queue, and to the queues that dead letters would be moved back to.
-async fn authorize(
-    broker: &Requester,
-    user: &User,
-    queue: &str,
-    messages: &[Imported],
-) -> Result<(), Response> {
+async fn authorize(broker: &Requester, user: &User, queue: &str, messages: &[Imported]) -> Result<()> {
     let topics: Vec<&str> = messages.iter().map(|message| &*message.topic).collect();
-    let mut queues = BTreeSet::from([queue]);
-    for message in messages {
-        queues.extend(
-            message.properties.iter().filter(|(name, _)| name == ORIGIN).map(|(_, origin)| &**origin),
-        );
-    }
+    let properties = messages.iter().flat_map(|message| &message.properties);
+    let origins = properties.filter(|(name, _)| name == ORIGIN).map(|(_, origin)| &**origin);
+    let queues: BTreeSet<&str> = origins.chain([queue]).collect();
     for queue in queues {
         acl::check_queue(broker, user, queue, &topics).await?;
     }
@@ -190,25 +170,18 @@ async fn import(
     by: Option<Extension<By>>,
     user: Option<Extension<User>>,
     body: String,
-) -> Response {
-    let messages: Arc<[Imported]> = match read(&body) {
-        Ok(messages) => messages.into(),
-        Err(error) => {
-            let body = json!({ "error": error.to_string(), "code": "line", "line": error.0, "detail": error.1.to_string() });
-            return (StatusCode::BAD_REQUEST, Json(body)).into_response();
-        }
-    };
-    if let Some(Extension(user)) = user
-        && let Err(response) = authorize(&broker, &user, &queue, &messages).await
-    {
-        return response;
+) -> Result<Json<Value>> {
+    let messages = read(&body).map_err(|error| {
+        let (text, line, detail) = (error.to_string(), error.0, error.1.to_string());
+        let body = json!({ "error": text, "code": "line", "line": line, "detail": detail });
+        (StatusCode::BAD_REQUEST, Json(body))
+    })?;
+    if let Some(Extension(user)) = user {
+        authorize(&broker, &user, &queue, &messages).await?;
     }
-    match call(&broker, QueueRequest::Import(queue, messages), &name(by)).await {
-        Ok(QueueResponse::Progress(done, left)) => {
-            Json(json!({ "api": 1, "imported": done, "left": left })).into_response()
-        }
-        Ok(_) => RequestError::from(NoReply::OutcomeUnknown).into_response(),
-        Err(error) => error.into_response(),
+    match call(&broker, QueueRequest::Import(queue, messages.into()), &name(by)).await? {
+        QueueResponse::Progress(done, left) => Ok(Json(json!({ "api": 1, "imported": done, "left": left }))),
+        _ => Err(RequestError::from(NoReply::OutcomeUnknown).into()),
     }
 }
 

@@ -9,10 +9,9 @@ use std::path::PathBuf;
 
 use axum::extract::{Path as Part, Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::{Response, Result};
 use axum::routing::{get, put};
 use axum::{Extension, Json, Router};
-use ring::rand::{SecureRandom, SystemRandom};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_access::edit::{Change, changed, names, proquint, reconciled};
@@ -26,6 +25,7 @@ use tidegate_model::refusals::text::plain;
 use tracing::info;
 
 use crate::http::authorize::{By, name, refuse};
+use crate::http::login::{no_random, random};
 use crate::request::Requester;
 
 /// The default of `limit`.
@@ -68,11 +68,10 @@ struct Page {
     limit: Option<usize>,
 }
 
-async fn list(State(routes): State<UserRoutes>, Query(page): Query<Page>) -> Response {
+async fn list(State(routes): State<UserRoutes>, Query(page): Query<Page>) -> Json<Value> {
     let operators = routes.broker.operators().await;
     let Some((users, files)) = operators.users.as_ref().zip(routes.files(&operators)) else {
-        return Json(json!({ "api": 1, "users": [], "total": 0, "next": null, "file": null }))
-            .into_response();
+        return Json(json!({ "api": 1, "users": [], "total": 0, "next": null, "file": null }));
     };
     let wanted = page.find.unwrap_or_default().to_lowercase();
     let limit = page.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
@@ -85,7 +84,6 @@ async fn list(State(routes): State<UserRoutes>, Query(page): Query<Page>) -> Res
     let lines: Vec<Value> = shown.iter().map(line).collect();
     let file = files.configured.display().to_string();
     Json(json!({ "api": 1, "users": lines, "total": users.len(), "next": next, "file": file }))
-        .into_response()
 }
 
 #[derive(Default, Deserialize)]
@@ -98,22 +96,17 @@ async fn set(
     Part(user): Part<String>,
     by: Option<Extension<By>>,
     body: Option<Json<PasswordBody>>,
-) -> Response {
+) -> Result<Json<Value>> {
     let given = body.unwrap_or_default().0.password;
     let (operators, shown) = (routes.broker.operators().await, plain(&user, NAME_BYTES_MAX));
-    let Some(files) = routes.files(&operators) else { return no_password_file() };
-    let bad_password = given.as_deref().and_then(|given| check_password(given).err());
-    if let Some(what) =
-        check_name(&user).err().map(|error| error.to_string()).or(bad_password.map(|error| error.to_string()))
-    {
-        return refuse(StatusCode::BAD_REQUEST, "bad_input", &format!("{what}; nothing was changed"));
-    }
-    let Some((made, salt)) = random::<8>().map(proquint).zip(random::<SALT_BYTES>()) else {
-        let error = "the system's random number generator failed";
-        return refuse(StatusCode::SERVICE_UNAVAILABLE, "no_random", error);
-    };
+    let files = routes.files(&operators).ok_or_else(no_password_file)?;
+    let bad_input =
+        |what: String| refuse(StatusCode::BAD_REQUEST, "bad_input", what + "; nothing was changed");
+    check_name(&user).map_err(|error| bad_input(error.to_string()))?;
+    given.as_deref().map_or(Ok(()), check_password).map_err(|error| bad_input(error.to_string()))?;
+    let (made, salt) = random::<8>().map(proquint).zip(random::<SALT_BYTES>()).ok_or_else(no_random)?;
     let password = given.clone().unwrap_or_else(|| made.clone());
-    // Who can prove a password without sending it goes on being able to.
+    // A user with SCRAM keeps it.
     let scram = operators.stored(&user).and_then(Stored::scram).map(Verifier::iterations);
     let write = move || {
         let hash = match scram {
@@ -122,30 +115,26 @@ async fn set(
         };
         change_user(&files, &user, Change::Set(&hash))
     };
-    if let Err(response) = written(write).await {
-        return response;
-    }
+    write_off_thread(write).await?;
     info!("{} has set the password of the user {shown}", name(by));
     let made = given.is_none().then_some(made);
-    Json(json!({ "api": 1, "password": made, "trouble": reload(&routes).await })).into_response()
+    Ok(Json(json!({ "api": 1, "password": made, "trouble": reload(&routes).await })))
 }
 
 async fn remove(
     State(routes): State<UserRoutes>,
     Part(user): Part<String>,
     by: Option<Extension<By>>,
-) -> Response {
+) -> Result<Json<Value>> {
     let (operators, shown) = (routes.broker.operators().await, plain(&user, NAME_BYTES_MAX));
-    let Some(files) = routes.files(&operators) else { return no_password_file() };
+    let files = routes.files(&operators).ok_or_else(no_password_file)?;
     if operators.stored(&user).is_none() {
         let error = format!("there is no user \"{shown}\"");
-        return refuse(StatusCode::NOT_FOUND, "unknown_user", &error);
+        return Err(refuse(StatusCode::NOT_FOUND, "unknown_user", error).into());
     }
-    if let Err(response) = written(move || remove_user(&files, &user)).await {
-        return response;
-    }
+    write_off_thread(move || remove_user(&files, &user)).await?;
     info!("{} has deleted the user {shown}", name(by));
-    Json(json!({ "api": 1, "trouble": reload(&routes).await })).into_response()
+    Ok(Json(json!({ "api": 1, "trouble": reload(&routes).await })))
 }
 
 fn remove_user(files: &PasswordFiles, user: &str) -> std::io::Result<()> {
@@ -186,22 +175,17 @@ fn check_password(password: &str) -> Result<(), PasswordError> {
     }
 }
 
-fn random<const BYTES: usize>() -> Option<[u8; BYTES]> {
-    let mut bytes = [0; BYTES];
-    SystemRandom::new().fill(&mut bytes).is_ok().then_some(bytes)
-}
-
-/// Hashing takes long, and so may a card.
-async fn written(write: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<(), Response> {
+/// Hashing takes long, and so may a write to an SD card.
+async fn write_off_thread(write: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<()> {
     let done = tokio::task::spawn_blocking(write).await.map_err(std::io::Error::other).flatten();
     done.map_err(|error| {
         let error =
             format!("the password file of the web UI cannot be written: {error}; nothing was changed");
-        refuse(StatusCode::SERVICE_UNAVAILABLE, "not_written", &error)
+        refuse(StatusCode::SERVICE_UNAVAILABLE, "not_written", error).into()
     })
 }
 
-/// Puts into force what was written; a sentence, if something is in the way.
+/// Applies what was written. Returns a warning if the reload fails.
 async fn reload(routes: &UserRoutes) -> Option<String> {
     let what = routes.broker.reload().await.err()?;
     Some(format!("The change is saved, and takes effect when the configuration is valid: {what}"))
@@ -212,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_stands_in_the_configured_file_is_barred_however_that_was_saved() {
+    fn a_user_of_the_configured_file_is_barred_in_any_encoding_of_that_file() {
         let folder = tempfile::tempdir().unwrap();
         let files = PasswordFiles {
             configured: folder.path().join("users.txt"),

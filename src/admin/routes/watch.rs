@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::{Response, Result};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
@@ -17,15 +17,17 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::no_answer;
 use crate::http::authorize::refuse;
 use crate::http::chunks;
 use crate::request::messages::{MessageRequest, Topics, WatchUpdate};
-use crate::request::{NoReply, Request, Requester};
+use crate::request::{Request, Requester};
 
 /// Longest watch.
 pub const WATCH_MAX: Duration = Duration::from_secs(600);
-/// When nothing passes, the connection is kept open so often.
+/// The interval of keep-alive comments while there are no messages.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);
+
 /// For viewers: no payload is shown.
 pub(crate) fn viewer_routes(broker: Requester) -> Router {
     Router::new().route("/api/v1/topics", get(topics)).with_state(broker)
@@ -36,15 +38,9 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
     Router::new().route("/api/v1/watch", get(watch)).with_state(broker)
 }
 
-pub(crate) fn unavailable() -> Response {
-    refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &NoReply::Timeout.to_string())
-}
-
-async fn topics(State(broker): State<Requester>) -> Response {
-    match broker.call(|reply| Request::Message(MessageRequest::Topics(reply))).await {
-        Ok(topics) => Json(Topics { api: 1, topics }).into_response(),
-        Err(_) => unavailable(),
-    }
+async fn topics(State(broker): State<Requester>) -> Result<Json<Topics>> {
+    let topics = broker.call(|reply| Request::Message(MessageRequest::Topics(reply))).await;
+    Ok(Json(Topics { api: 1, topics: topics.map_err(no_answer)? }))
 }
 
 #[derive(Deserialize)]
@@ -52,16 +48,13 @@ struct WatchQuery {
     filter: String,
 }
 
-async fn watch(State(broker): State<Requester>, Query(query): Query<WatchQuery>) -> Response {
-    match broker.call(|reply| Request::Message(MessageRequest::Watch(query.filter, reply))).await {
-        Ok(Ok(updates)) => {
-            let (sender, events) = mpsc::channel(1);
-            tokio::spawn(stream_events(updates, sender));
-            chunks::event_stream(events)
-        }
-        Ok(Err(error)) => refuse(StatusCode::CONFLICT, "not_watched", &error.to_string()),
-        Err(_) => unavailable(),
-    }
+async fn watch(State(broker): State<Requester>, Query(query): Query<WatchQuery>) -> Result<Response> {
+    let answer = broker.call(|reply| Request::Message(MessageRequest::Watch(query.filter, reply))).await;
+    let updates =
+        answer.map_err(no_answer)?.map_err(|error| refuse(StatusCode::CONFLICT, "not_watched", error))?;
+    let (sender, events) = mpsc::channel(1);
+    tokio::spawn(stream_events(updates, sender));
+    Ok(chunks::event_stream(events))
 }
 
 /// Turns updates into events until the client disconnects or [`WATCH_MAX`] is over.
@@ -74,14 +67,14 @@ async fn stream_events(mut updates: mpsc::Receiver<WatchUpdate>, events: mpsc::S
             () = tokio::time::sleep_until(end) => None,
             () = events.closed() => return,
         };
-        let text = update.as_ref().map_or_else(|| event("end", &json!({})), written);
+        let text = update.as_ref().map_or_else(|| event("end", &json!({})), events_of);
         if events.send(text.into()).await.is_err() || update.is_none() {
             return;
         }
     }
 }
 
-fn written(update: &WatchUpdate) -> String {
+fn events_of(update: &WatchUpdate) -> String {
     if *update == WatchUpdate::default() {
         return ":\n\n".to_owned();
     }
@@ -106,9 +99,9 @@ mod tests {
     fn what_is_seen_becomes_events_and_silence_a_sign_of_life() {
         let message =
             WatchedMessage { topic: "a\nb".into(), text: Some("x".into()), ..WatchedMessage::default() };
-        let text = written(&WatchUpdate { messages: vec![message], skipped: 3 });
+        let text = events_of(&WatchUpdate { messages: vec![message], skipped: 3 });
         assert_eq!(text.lines().count(), 6, "a line break in a topic ends no line: {text}");
         assert!(text.contains("\"topic\":\"a\\nb\"") && text.ends_with("{\"skipped\":3}\n\n"), "{text}");
-        assert_eq!(written(&WatchUpdate::default()), ":\n\n");
+        assert_eq!(events_of(&WatchUpdate::default()), ":\n\n");
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::report::status::{LinkSnapshot, Status};
 
-/// The row with the outages that go on.
+/// The key of the row with the ongoing outages.
 const KEY: &[u8] = b"outages";
 /// A first connection may take so long before the time counts as an outage.
 pub(crate) const CONNECTING_MILLIS: u64 = 10_000;
@@ -74,7 +74,7 @@ enum Position {
 }
 
 impl Connections {
-    /// Takes up a row of the store, if it is that of the outages.
+    /// Restores a row of the store, if it is that of the outages.
     pub fn restore(&mut self, key: &[u8], value: &[u8]) {
         if key == KEY {
             self.stored = serde_json::from_slice(value).unwrap_or_default();

@@ -82,7 +82,7 @@ impl Sample {
 }
 
 impl Day {
-    /// Takes up a row of the store, if it is one of the day's.
+    /// Restores a row of the store, if it is one of the day's.
     pub fn restore(&mut self, key: &[u8], value: &[u8]) {
         let Some((&VERSION, mut rest)) = value.split_first().filter(|_| key.starts_with(KEY)) else { return };
         let Some(first) = take_varint(&mut rest).and_then(|hour| hour.checked_mul(60)) else { return };

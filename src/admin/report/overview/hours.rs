@@ -16,10 +16,10 @@ const KEY: &[u8] = b"history/";
 /// The version of a row's value.
 const VERSION: u8 = 1;
 const HOUR_MILLIS: u64 = 3_600_000;
-/// After so many minutes the hour that is going on is worth a row, too.
+/// The current hour is stored at this interval, in minutes.
 const ROW_MINUTES: u32 = 10;
 
-/// How things stood in one hour.
+/// The sums of one hour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hour {
     /// Hours since 1970.
@@ -27,7 +27,7 @@ pub struct Hour {
     /// Minutes that were sampled.
     pub minutes: u32,
     /// Of these, the minutes in which a bridge was offline.
-    pub away: u32,
+    pub offline: u32,
     /// The gateway has bridges.
     pub has_links: bool,
     /// Messages that waited, at most.
@@ -50,7 +50,7 @@ impl Hour {
         let parts = [
             self.number,
             self.minutes,
-            self.away,
+            self.offline,
             links,
             self.waiting,
             self.received,
@@ -70,7 +70,7 @@ impl Hour {
         Some(Self {
             number: next()?,
             minutes: next()?,
-            away: next()?,
+            offline: next()?,
             has_links: next()? > 0,
             waiting: next()?,
             received: next()?,
@@ -80,8 +80,8 @@ impl Hour {
     }
 
     /// A later hour without a record: what waited still did, and nothing else is known.
-    fn off(self, number: u32) -> Self {
-        Self { number, minutes: 0, away: 0, received: 0, sent: 0, dropped: 0, ..self }
+    fn without_record(self, number: u32) -> Self {
+        Self { number, minutes: 0, offline: 0, received: 0, sent: 0, dropped: 0, ..self }
     }
 
     /// Messages a second.
@@ -96,7 +96,7 @@ impl Hour {
 pub(crate) struct Hours {
     known: VecDeque<Hour>,
     /// A complete hour that is not stored yet.
-    ripe: Option<Hour>,
+    due: Option<Hour>,
 }
 
 impl Hours {
@@ -112,7 +112,7 @@ impl Hours {
 
     fn add(&mut self, hour: Hour) {
         while let Some(last) = self.known.back().copied().filter(|last| last.number + 1 < hour.number) {
-            self.known.push_back(last.off(last.number + 1));
+            self.known.push_back(last.without_record(last.number + 1));
             self.bound();
         }
         self.known.push_back(hour);
@@ -125,31 +125,30 @@ impl Hours {
         }
     }
 
-    /// Adds minutes that were all alike; `sample` has the sums of all of them.
+    /// Adds one or more minutes; `sample` has the sums of all of them.
     pub fn note(&mut self, now: u64, sample: Hour) {
         let number = number(now);
         if self.known.back().is_none_or(|last| last.number < number) {
-            self.ripe =
-                self.known.back().copied().filter(|last| last.minutes % ROW_MINUTES > 0).or(self.ripe);
+            self.due = self.known.back().copied().filter(|last| last.minutes % ROW_MINUTES > 0).or(self.due);
             self.add(Hour { number, ..Hour::default() });
         }
         let Some(hour) = self.known.back_mut() else { return };
         let before = hour.minutes / ROW_MINUTES;
         hour.minutes = (hour.minutes + sample.minutes).min(60);
-        hour.away = (hour.away + sample.away).min(60);
+        hour.offline = (hour.offline + sample.offline).min(60);
         hour.has_links = sample.has_links;
         hour.waiting = hour.waiting.max(sample.waiting);
         hour.received = hour.received.saturating_add(sample.received);
         hour.sent = hour.sent.saturating_add(sample.sent);
         hour.dropped = hour.dropped.saturating_add(sample.dropped);
         if hour.minutes / ROW_MINUTES > before {
-            self.ripe = Some(*hour);
+            self.due = Some(*hour);
         }
     }
 
-    /// An hour that is worth a row by now.
-    pub(crate) fn take_ripe(&mut self) -> Option<Hour> {
-        self.ripe.take()
+    /// An hour that is due to be stored.
+    pub(crate) fn take_due(&mut self) -> Option<Hour> {
+        self.due.take()
     }
 
     /// All hours.
@@ -161,8 +160,8 @@ impl Hours {
             waiting: known().map(|hour| hour.waiting).collect(),
             in_per_s: known().map(|hour| hour.per_s(hour.received)).collect(),
             out_per_s: known().map(|hour| hour.per_s(hour.sent)).collect(),
-            up: known().map(|hour| u8::from(hour.away == 0)).collect(),
-            offline_s: known().map(|hour| hour.away * 60).collect(),
+            up: known().map(|hour| u8::from(hour.offline == 0)).collect(),
+            offline_s: known().map(|hour| hour.offline * 60).collect(),
             known: known().map(|hour| u8::from(hour.minutes > 0)).collect(),
         }
     }
@@ -179,7 +178,7 @@ mod tests {
     const NOW: u64 = 1_798_104_902_000;
 
     fn minute(waiting: u32) -> Hour {
-        Hour { minutes: 1, waiting, received: 60, has_links: true, away: 1, ..Hour::default() }
+        Hour { minutes: 1, waiting, received: 60, has_links: true, offline: 1, ..Hour::default() }
     }
 
     #[test]
@@ -199,7 +198,7 @@ mod tests {
         let mut rows = std::collections::BTreeMap::new();
         for at in 0..125 {
             hours.note(NOW + at * 60_000, minute(at as u32));
-            rows.extend(hours.take_ripe().map(Hour::row));
+            rows.extend(hours.take_due().map(Hour::row));
         }
         // It began at 35 minutes past the hour: two hours have ended, and the third one is worth a row after
         // ten minutes.

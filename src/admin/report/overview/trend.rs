@@ -18,7 +18,7 @@ const SAMPLE_MILLIS_MIN: u64 = 900;
 const SAMPLE_MILLIS_MAX: u64 = 70_000;
 /// A shorter time shows no trend.
 const TREND_MILLIS_MIN: u64 = 2000;
-/// A backlog that has gone in one direction, or stood still, for so long has left behind whatever was before.
+/// After this long in one direction, or unchanged, earlier samples of a backlog no longer count.
 const SETTLED_MILLIS: u64 = 15_000;
 /// Drops that lie further apart are separate events.
 pub(crate) const DROPS_MILLIS: u64 = 3_600_000;
@@ -92,7 +92,7 @@ impl Change {
 }
 
 impl Trends {
-    /// Takes notice of a status.
+    /// Samples a status.
     pub fn look(&mut self, status: &Status) {
         self.0.retain(|name, _| status.bridges.iter().any(|bridge| bridge.name == *name));
         for bridge in &status.bridges {

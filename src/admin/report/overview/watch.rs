@@ -41,7 +41,7 @@ const ROWS_MILLIS: (u64, u64) = (5000, 55_000);
 /// A smaller change of the start time is rounding, not a new date.
 const REDATED_MILLIS_MIN: u64 = 1000;
 
-/// How things stood in one minute.
+/// The sample of one minute.
 #[derive(Clone, Copy, Debug, Default)]
 struct Minute {
     used_kib: u32,
@@ -50,7 +50,7 @@ struct Minute {
     /// Written since the start.
     written_kib: u32,
     /// A bridge was offline.
-    away: bool,
+    offline: bool,
 }
 
 /// What had been counted at one moment, for the history.
@@ -119,7 +119,7 @@ impl Totals {
 }
 
 impl Watch {
-    /// Knows what earlier processes have stored; rows of others are ignored. `now` is in milliseconds
+    /// Restores what earlier processes have stored; rows of others are ignored. `now` is in milliseconds
     /// since 1970.
     #[must_use]
     pub fn new(stored: &[Row], now: u64) -> Self {
@@ -132,7 +132,7 @@ impl Watch {
         watch
     }
 
-    /// Rows for the store that are due. They are worth no write of their own.
+    /// Rows for the store that are due. They cause no write of their own.
     pub fn take_rows(&mut self, status: &Status) -> Vec<Row> {
         let every = if waiting(status).0 > 0 { ROWS_MILLIS.0 } else { ROWS_MILLIS.1 };
         let is_due = status.uptime_ms.saturating_sub(self.renewed) >= every;
@@ -141,7 +141,7 @@ impl Watch {
             self.renewed = status.uptime_ms;
             rows.extend(self.day.take_rows());
         }
-        rows.extend(self.hours.take_ripe().map(Hour::row));
+        rows.extend(self.hours.take_due().map(Hour::row));
         rows
     }
 
@@ -155,7 +155,7 @@ impl Watch {
         self.hours.history()
     }
 
-    /// Takes notice of a status that needs only its times, its traffic, its bridges and its bridges.
+    /// Samples a status, of which it needs only the times, the traffic, the bridges and their connections.
     pub fn sample(&mut self, status: &Status) {
         let before = self.started.replace(status.started_wall);
         if let Some(before) =
@@ -178,7 +178,7 @@ impl Watch {
         self.day.note(status.now(), sample);
     }
 
-    /// Takes notice of a whole status.
+    /// Samples a whole status, for the rates of its queues too.
     pub fn look(&mut self, status: &Status) {
         self.sample(status);
         let Totals { uptime_ms: now, received, sent, .. } = self.looked;
@@ -204,13 +204,13 @@ impl Watch {
             return;
         }
         let passed = self.looked.since(self.noted.replace(self.looked).unwrap_or_default());
-        let (waiting, away) = std::mem::take(&mut self.peak);
+        let (waiting, offline) = std::mem::take(&mut self.peak);
         // The first sample is taken at the start, before a minute has passed.
         let minutes = if passed.uptime_ms < 30_000 { 0 } else { missed };
         let hour = Hour {
             number: 0,
             minutes,
-            away: u32::from(away) * minutes,
+            offline: u32::from(offline) * minutes,
             has_links: !status.links.is_empty(),
             waiting,
             received: narrow(passed.received),
@@ -222,7 +222,7 @@ impl Watch {
             used_kib: narrow(status.store.used_bytes >> 10),
             dropped: narrow(local_drops(status)),
             written_kib: narrow(status.store.bytes_written_total() >> 10),
-            away: status.links.iter().any(|link| link.connected_since.is_none()),
+            offline: status.links.iter().any(|link| link.connected_since.is_none()),
         };
         self.minutes.extend((0..missed).map(|_| sample));
         let excess = self.minutes.len().saturating_sub(MINUTES_MAX);
@@ -257,9 +257,9 @@ impl Watch {
     /// When the disk is full if it goes on like this; `None` for one that is full, too.
     pub(crate) fn full_in_s(&self, room_bytes: Option<u64>) -> Option<u64> {
         let room_bytes = room_bytes.filter(|room| *room > 0)?;
-        let outage = self.minutes.iter().rev().take_while(|minute| minute.away).count();
+        let outage = self.minutes.iter().rev().take_while(|minute| minute.offline).count();
         if outage > 0 && self.connections.are_up() {
-            // What came together in the outage leaves now.
+            // The backlog of the outage is being sent.
             return None;
         }
         let (least, most) = FORECAST_MINUTES;
@@ -320,7 +320,7 @@ impl Watch {
         }
     }
 
-    /// Since which uptime a problem is known by this name, which is seen at the uptime `now`.
+    /// Notes that the problem `short` exists at the uptime `now`. Returns the uptime when it began.
     pub(crate) fn since(&mut self, short: &str, now: u64) -> u64 {
         self.known.retain(|known| now.saturating_sub(known.seen) < KNOWN_MILLIS);
         if let Some(known) = self.known.iter_mut().find(|known| known.short == short) {
