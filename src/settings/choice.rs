@@ -5,17 +5,34 @@ use std::marker::PhantomData;
 
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
+use tidegate_model::limits::Overflow;
 
 use crate::keys::nearest;
-use crate::raw::{
-    RawAlgorithm, RawCertificateUser, RawClientCertificate, RawDefault, RawLogFormat, RawOverflow, RawSafety,
-    RawSessions,
-};
+use crate::raw::{RawAlgorithm, RawDefault, RawSafety, RawSessions};
+use crate::{CertificateUser, ClientCertificate, LogFormat};
 
-/// One of a few words.
-trait Choice: Copy + 'static {
+/// A value that the file names by a word.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Word<T>(pub T);
+
+/// A type whose values have words.
+pub trait Choice: Copy + 'static {
     /// Each word and what it stands for.
     const ALL: &'static [(&'static str, Self)];
+
+    fn word(self) -> &'static str;
+}
+
+impl<'de, T: Choice> Deserialize<'de> for Word<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Words(PhantomData)).map(Self)
+    }
+}
+
+impl<T: Choice> Serialize for Word<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.0.word())
+    }
 }
 
 struct Words<T>(PhantomData<T>);
@@ -50,29 +67,21 @@ macro_rules! choices {
     ($($name:ident { $($variant:ident $word:literal),* })*) => {$(
         impl Choice for $name {
             const ALL: &'static [(&'static str, Self)] = &[$(($word, Self::$variant)),*];
-        }
 
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_any(Words(PhantomData))
-            }
-        }
-
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.serialize_str(match self { $(Self::$variant => $word),* })
+            fn word(self) -> &'static str {
+                match self { $(Self::$variant => $word),* }
             }
         }
     )*};
 }
 
 choices! {
-    RawClientCertificate { None "none", Optional "optional", Required "required" }
-    RawCertificateUser { Cn "cn", Subject "subject", San "san" }
-    RawOverflow { Reject "reject", Block "block", DropHead "drop-head", DropTail "drop-tail" }
+    ClientCertificate { None "none", Optional "optional", Required "required" }
+    CertificateUser { CommonName "cn", Subject "subject", AlternativeName "san" }
+    Overflow { Reject "reject", Block "block", DropHead "drop-head", DropTail "drop-tail" }
     RawSafety { Sync "sync", Group "group", Relaxed "relaxed", Memory "memory" }
     RawDefault { Deny "deny", Allow "allow" }
     RawSessions { OfUser "of-user", OfAnyone "of-anyone" }
     RawAlgorithm { Hs256 "HS256", Rs256 "RS256", Es256 "ES256" }
-    RawLogFormat { Auto "auto", Human "human", Json "json", Journald "journald" }
+    LogFormat { Auto "auto", Human "human", Json "json", Journald "journald" }
 }

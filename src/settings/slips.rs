@@ -6,7 +6,7 @@ use tidegate_bridge::config::kind::Kind;
 use tidegate_model::text::{name, topic};
 
 use crate::place::Origins;
-use crate::raw::{Raw, RawBridge, RawIn, RawOut};
+use crate::raw::{Raw, RawBridge};
 use crate::{Settings, nearest};
 
 /// Warnings of one kind about an ACL that are listed. The others are counted.
@@ -76,15 +76,17 @@ pub(crate) fn mosquitto_option(text: &str) -> Option<usize> {
 
 /// Keys below the bridge, and what is suspicious there. Only over MQTT is the remote prefix a topic.
 fn in_rules(bridge: &RawBridge, is_mqtt: bool) -> Vec<(String, String)> {
-    let out = bridge.out.iter().map(RawOut::rule).enumerate().map(|(i, rule)| (format!("out[{i}]"), rule));
-    let inbound = bridge.r#in.iter().map(RawIn::rule).enumerate().map(|(i, rule)| (format!("in[{i}]"), rule));
+    let out = bridge.out.iter().map(|rule| (&rule.filter, &rule.local_prefix, &rule.remote_prefix));
+    let inbound = bridge.r#in.iter().map(|rule| (&rule.filter, &rule.local_prefix, &rule.remote_prefix));
+    let out = out.enumerate().map(|(index, rule)| (format!("out[{index}]"), rule));
+    let inbound = inbound.enumerate().map(|(index, rule)| (format!("in[{index}]"), rule));
     let mut found = Vec::new();
-    for (at, rule) in out.chain(inbound) {
-        let filter = rule.filter.as_deref().unwrap_or_default();
+    for (at, (filter, local_prefix, remote_prefix)) in out.chain(inbound) {
+        let filter = filter.as_deref().unwrap_or_default();
         let slips = [
             ("filter", star(filter)),
-            ("local_prefix", missing_slash(&rule.local_prefix, filter)),
-            ("remote_prefix", missing_slash(&rule.remote_prefix, filter).filter(|_| is_mqtt)),
+            ("local_prefix", missing_slash(local_prefix, filter)),
+            ("remote_prefix", missing_slash(remote_prefix, filter).filter(|_| is_mqtt)),
         ];
         found.extend(slips.into_iter().filter_map(|(key, what)| Some((format!("{at}.{key}"), what?))));
     }

@@ -1,70 +1,44 @@
-//! `[admin]` and `[log]`
+//! `[admin]`, `[fleet]` and `[log]`
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
 use tidegate_model::text::units::Span;
 
-/// `[admin]`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawAdmin {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub socket: Option<PathBuf>,
-    pub http: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cert_file: Option<PathBuf>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_file: Option<PathBuf>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub plain_remote: Option<String>,
-    pub names: Vec<String>,
-    pub operators: Vec<String>,
-    pub viewers: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    pub sys_interval: Span,
-    pub silent_after: Span,
-}
+use super::declare::{HOUR_MILLIS, keys};
+use crate::LogFormat;
+use crate::choice::Word;
 
-/// Shape of the log lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RawLogFormat {
-    #[default]
-    Auto,
-    Human,
-    Json,
-    Journald,
-}
-
-/// `[log]`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawLog {
-    pub level: String,
-    pub format: RawLogFormat,
-}
-
-impl Default for RawAdmin {
-    fn default() -> Self {
-        Self {
-            socket: None,
-            http: "off".into(),
-            cert_file: None,
-            key_file: None,
-            plain_remote: None,
-            names: Vec::new(),
-            operators: Vec::new(),
-            viewers: Vec::new(),
-            name: None,
-            sys_interval: Span(10_000),
-            silent_after: Span(7_200_000),
-        }
+keys! {
+    /// `[admin]`
+    pub struct RawAdmin {
+        pub socket: Option<PathBuf>,
+        pub http: String = "off".into(),
+        pub cert_file: Option<PathBuf>,
+        pub key_file: Option<PathBuf>,
+        pub plain_remote: Option<String>,
+        pub names: Vec<String>,
+        pub operators: Vec<String>,
+        pub viewers: Vec<String>,
+        pub name: Option<String>,
+        pub sys_interval: Span = Span(10_000),
+        pub silent_after: Span = Span(2 * HOUR_MILLIS),
     }
 }
 
-impl Default for RawLog {
-    fn default() -> Self {
-        Self { level: "info".into(), format: RawLogFormat::Auto }
+keys! {
+    /// `[fleet]`
+    pub struct RawFleet {
+        pub bridge: String = "off".into(),
+        pub topic: String = "tidegate".into(),
+        pub every: Span = Span(900_000),
+        pub remote: String = "off".into(),
+    }
+}
+
+keys! {
+    /// `[log]`
+    pub struct RawLog {
+        pub level: String = "info".into(),
+        pub format: Word<LogFormat>,
     }
 }

@@ -1,37 +1,29 @@
 //! The configuration file as serde sees it: one struct for each section, every field with its default,
 //! unknown keys refused.
 //!
-//! Nothing is checked here beyond types; [`resolve`](crate::resolve) turns it into
-//! [`Settings`](crate::Settings). What each key means is written once, in `config/tidegate.toml`; a test
-//! holds that file complete and equal to these defaults.
+//! A key with a range is checked as it is [declared](declare). [`resolve`](crate::resolve) checks the others,
+//! and all that involves more than one key. What each key means is written once, in `config/tidegate.toml`; a
+//! test holds that file complete and equal to these defaults.
 
 mod access;
 mod admin;
-mod backlog;
 mod bridge;
-mod fleet;
+mod declare;
+mod key_levels;
 mod limits;
 mod listener;
 mod queue;
-mod store;
-mod topic;
-mod unpack;
-mod upstream;
 
 use serde::{Deserialize, Serialize};
 
 pub use access::{RawAccess, RawAlgorithm, RawDefault, RawJwt, RawSessions};
-pub use admin::{RawAdmin, RawLog, RawLogFormat};
-pub use backlog::RawBacklog;
-pub use bridge::{RawBridge, RawIn, RawOut, RawPack, RawRule};
-pub use fleet::RawFleet;
-pub use limits::RawLimits;
-pub use listener::{RawCertificateUser, RawClientCertificate, RawListener};
-pub use queue::{RawOverflow, RawQueue, RawQueueDef, RawQueueRule};
-pub use store::{RawDurability, RawStore};
-pub use topic::{RawSafety, RawTopicRule};
-pub use unpack::RawUnpack;
-pub use upstream::{RawKey, RawUpstream};
+pub use admin::{RawAdmin, RawFleet, RawLog};
+pub use bridge::{BYTES_PER_SECOND, RawBridge, RawIn, RawOut, RawPack, RawUpstream, UPSTREAMS_MAX};
+pub use declare::{DISK_BYTES_MAX, MIB, Number, Seconds, Section};
+pub use key_levels::RawKey;
+pub use limits::{RawDurability, RawLimits, RawStore};
+pub use listener::RawListener;
+pub use queue::{RawBacklog, RawQueue, RawQueueDef, RawQueueRule, RawSafety, RawTopicRule, RawUnpack};
 
 /// A whole configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

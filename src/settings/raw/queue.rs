@@ -1,66 +1,80 @@
-//! `[queue]`, `[[queue_rule]]` and `[[queue_def]]`
+//! `[queue]`, `[[queue_rule]]`, `[[queue_def]]`, `[[backlog]]`, `[[topic_rule]]` and `[[unpack]]`
 
-use serde::{Deserialize, Serialize};
-use tidegate_model::text::units::{Bound, Count, Size};
+use std::path::PathBuf;
 
-/// What to do with a message that finds its queue full.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RawOverflow {
-    #[default]
-    Reject,
-    DropHead,
-    DropTail,
-    Block,
+use tidegate_model::limits::{Overflow, QueueDef, QueueLimits};
+use tidegate_model::text::units::{Bound, Count, Size, Span};
+
+use super::declare::{DISK_BYTES_MAX, KIB, keys};
+use crate::choice::Word;
+
+keys! {
+    /// `[queue]`
+    pub struct RawQueue for QueueLimits {
+        pub messages_max: Bound<Count> => messages_max in 1..=u64::MAX,
+        pub bytes_max: Bound<Size> => bytes_max in KIB..=DISK_BYTES_MAX,
+        pub overflow: Word<Overflow>,
+    }
 }
 
-/// `[queue]`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawQueue {
-    pub messages_max: Bound<Count>,
-    pub bytes_max: Bound<Size>,
-    pub overflow: RawOverflow,
+keys! {
+    /// `[[queue_rule]]`; what is absent is taken from `[queue]`.
+    pub struct RawQueueRule for QueueLimits {
+        pub client: String,
+        pub messages_max: Option<Bound<Count>> => messages_max in 1..=u64::MAX,
+        pub bytes_max: Option<Bound<Size>> => bytes_max in KIB..=DISK_BYTES_MAX,
+        pub overflow: Option<Word<Overflow>>,
+        pub backlog: Option<String>,
+    }
 }
 
-/// `[[queue_rule]]`; what is absent is taken from `[queue]`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawQueueRule {
-    pub client: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub messages_max: Option<Bound<Count>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bytes_max: Option<Bound<Size>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub overflow: Option<RawOverflow>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backlog: Option<String>,
+keys! {
+    /// `[[queue_def]]`; bounds that are absent are taken from `[queue]`.
+    pub struct RawQueueDef for QueueDef {
+        pub name: String,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub bind: Vec<String>,
+        pub messages_max: Option<Bound<Count>> => limits.messages_max in 1..=u64::MAX,
+        pub bytes_max: Option<Bound<Size>> => limits.bytes_max in KIB..=DISK_BYTES_MAX,
+        pub overflow: Option<Word<Overflow>>,
+        pub backlog: Option<String>,
+        pub redeliveries_max: Option<Bound<Count>> => redeliveries_max in 0..=1_000_000,
+        pub dead_letter: Option<String>,
+        pub dead_letter_expired: bool => dead_letter_expired,
+    }
 }
 
-/// `[[queue_def]]`; bounds that are absent are taken from `[queue]`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawQueueDef {
-    pub name: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub bind: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub messages_max: Option<Bound<Count>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bytes_max: Option<Bound<Size>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub overflow: Option<RawOverflow>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backlog: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub redeliveries_max: Option<Bound<Count>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dead_letter: Option<String>,
-    pub dead_letter_expired: bool,
+keys! {
+    /// `[[backlog]]`
+    pub struct RawBacklog {
+        pub name: String,
+        pub file: PathBuf,
+        pub disk_max: Bound<Size> = Bound(None),
+    }
 }
 
-impl Default for RawQueue {
-    fn default() -> Self {
-        Self { messages_max: Bound(None), bytes_max: Bound(None), overflow: RawOverflow::Reject }
+/// When a message counts as safe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RawSafety {
+    Sync,
+    Group,
+    Relaxed,
+    Memory,
+}
+
+keys! {
+    /// `[[topic_rule]]`
+    pub struct RawTopicRule {
+        pub filter: String,
+        pub durability: Word<RawSafety> = Word(RawSafety::Sync),
+        pub within: Option<Span>,
+        pub disk_part: Option<Count>,
+    }
+}
+
+keys! {
+    /// `[[unpack]]`
+    pub struct RawUnpack {
+        pub filter: String,
     }
 }

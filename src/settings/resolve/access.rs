@@ -8,6 +8,7 @@ use tidegate_access::token::TokenTerms;
 
 use super::Check;
 use crate::access::{AccessSettings, JwtSettings};
+use crate::choice::Choice;
 use crate::place::SettingsError;
 use crate::raw::{RawAccess, RawDefault, RawJwt, RawSessions};
 
@@ -31,20 +32,21 @@ pub fn access(
             *path = check.whole_path(key, path)?;
         }
     }
-    if raw.acl_file.is_none() && raw.default == RawDefault::Allow && check.origins.is_set("access.default") {
+    if raw.acl_file.is_none() && raw.default.0 == RawDefault::Allow && check.origins.is_set("access.default")
+    {
         return check.fail("access.default", "applies when no ACL rule matches: set `acl_file` too");
     }
     Ok(AccessSettings {
         password_file: raw.password_file.clone(),
         acl_file: raw.acl_file.clone(),
-        default_allow: raw.default == RawDefault::Allow,
-        owned_sessions: raw.sessions == RawSessions::OfUser,
-        failures_per_minute: check.count(
+        default_allow: raw.default.0 == RawDefault::Allow,
+        owned_sessions: raw.sessions.0 == RawSessions::OfUser,
+        failures_per_minute: check.within(
             "access.failures_per_minute",
             raw.failures_per_minute,
             0..=FAILURES_PER_MINUTE_MAX,
         )?,
-        hash_memory_bytes_max: check.size(
+        hash_memory_bytes_max: check.within(
             "access.hash_memory_max",
             raw.hash_memory_max,
             HASH_MEMORY_BYTES_MIN..=HASH_MEMORY_BYTES_MAX,
@@ -84,7 +86,7 @@ fn tokens(raw: &mut RawJwt, check: &Check<'_>) -> Result<Option<JwtSettings>, Se
         return check.fail("jwt.user_claim", "is empty; it names the claim that holds the user's name");
     }
     Ok(Some(JwtSettings {
-        algorithm: algorithm.name().to_owned(),
+        algorithm: algorithm.0.word().to_owned(),
         key_file: path.clone(),
         terms: TokenTerms {
             issuer: raw.issuer.clone(),

@@ -11,7 +11,7 @@ use tidegate_access::roles::{Member, Roles};
 use super::Check;
 use crate::listener::{ClientCertificate, Listener, ListenerTls, SOCKET_PATH_BYTES_MAX};
 use crate::place::SettingsError;
-use crate::raw::RawAdmin;
+use crate::raw::{RawAdmin, Seconds};
 use crate::{AccessSettings, AdminSettings};
 
 /// The words that let passwords cross a network as they are.
@@ -42,7 +42,7 @@ pub fn admin(
     access.page_file = around.data_dir.join(PAGE_FILE);
     access.roles = Arc::new(roles(raw, access.password_file.is_some(), check)?);
     let web_ui = web_ui(raw, around)?;
-    let interval: u64 = check.millis("admin.sys_interval", raw.sys_interval, 0..=SYS_INTERVAL_MILLIS_MAX)?;
+    let interval: u64 = check.within("admin.sys_interval", raw.sys_interval, 0..=SYS_INTERVAL_MILLIS_MAX)?;
     if let Some(name) = raw.name.as_deref().filter(|name| name.len() > NAME_BYTES_MAX) {
         return check.fail("admin.name", format!("has {} bytes, the limit is {NAME_BYTES_MAX}", name.len()));
     }
@@ -63,7 +63,7 @@ fn silent_after(raw: &RawAdmin, check: &Check<'_>) -> Result<Option<Duration>, S
     if raw.silent_after.0 == 0 {
         return Ok(None);
     }
-    let seconds: u64 = check.seconds("admin.silent_after", raw.silent_after, SILENT_AFTER_SECS)?;
+    let seconds: u64 = check.within("admin.silent_after", Seconds(raw.silent_after), SILENT_AFTER_SECS)?;
     Ok(Some(Duration::from_secs(seconds)))
 }
 

@@ -5,10 +5,9 @@ use std::path::Path;
 use tidegate_model::limits::{BACKLOGS_MAX, BacklogFile, Limits};
 
 use super::Check;
-use super::limits::size_or_none;
 use crate::keys::nearest;
 use crate::place::SettingsError;
-use crate::raw::{RawBacklog, RawQueueRule};
+use crate::raw::{DISK_BYTES_MAX, RawBacklog, RawQueueRule};
 
 /// Smallest bound of such a file: it has room for what one checkpoint brings.
 const DISK_BYTES_MIN: u64 = 64 << 20;
@@ -46,7 +45,7 @@ pub fn backlogs(raw: &mut [RawBacklog], check: &Check<'_>) -> Result<Vec<Backlog
         files.push(BacklogFile {
             name: raw.name.as_str().into(),
             path: raw.file.clone(),
-            disk_bytes_max: size_or_none(&key("disk_max"), raw.disk_max, DISK_BYTES_MIN, check)?,
+            disk_bytes_max: check.within(&key("disk_max"), raw.disk_max, DISK_BYTES_MIN..=DISK_BYTES_MAX)?,
         });
     }
     Ok(files)

@@ -44,7 +44,7 @@ pub fn state(
 /// Sets the fleet topics on the links of the reporting bridge. Every central broker gets all reports, so any
 /// one of them shows the whole fleet.
 pub fn fleet(raw: &RawFleet, links: &mut [LinkConfig], check: &Check<'_>) -> Result<(), SettingsError> {
-    let every: u64 = check.millis("fleet.every", raw.every, EVERY_MILLIS)?;
+    let every: u64 = check.within("fleet.every", raw.every, EVERY_MILLIS)?;
     check_topic(&raw.topic, check)?;
     let is_seen = match raw.remote.as_str() {
         "off" => false,

@@ -5,11 +5,10 @@ use std::path::PathBuf;
 use tidegate_model::api::protocol::Protocol;
 
 use super::Check;
-use crate::listener::{
-    CertificateUser, ClientCertificate, Endpoint, Listener, ListenerTls, ListenerUrl, Transport,
-};
+use crate::choice::Word;
+use crate::listener::{ClientCertificate, Endpoint, Listener, ListenerTls, ListenerUrl, Transport};
 use crate::place::SettingsError;
-use crate::raw::{RawCertificateUser, RawClientCertificate, RawListener};
+use crate::raw::RawListener;
 
 /// The words that open an unauthenticated listener to the network.
 pub(crate) const ANYONE_MAY_CONNECT: &str = "yes, anyone who reaches this address may connect";
@@ -64,10 +63,7 @@ fn listener(raw: &mut RawListener, at: &At<'_>) -> Result<Listener, SettingsErro
     if raw.trailing_lf && url.protocol == Some(Protocol::Mqtt) {
         return at.fail("trailing_lf", "is for STOMP, and this listener speaks MQTT");
     }
-    let connections_max = match raw.connections_max.0 {
-        Some(count) => Some(at.check.count(&at.key("connections_max"), count, 1..=1_000_000)?),
-        None => None,
-    };
+    let connections_max = at.check.within(&at.key("connections_max"), raw.connections_max, 1..=1_000_000)?;
     Ok(Listener {
         url: raw.url.clone(),
         transport: url.transport,
@@ -129,16 +125,9 @@ fn tls(
         Some(path) => Ok(path.clone()),
         None => at.fail(name, "is missing: a TLS listener needs `cert_file` and `key_file` (PEM)"),
     };
-    let asked = raw.client_cert.unwrap_or(match raw.client_ca_file {
-        Some(_) => RawClientCertificate::Required,
-        None => RawClientCertificate::None,
-    });
-    raw.client_cert = Some(asked);
-    let client_certificate = match asked {
-        RawClientCertificate::None => ClientCertificate::None,
-        RawClientCertificate::Optional => ClientCertificate::Optional,
-        RawClientCertificate::Required => ClientCertificate::Required,
-    };
+    let usual =
+        if raw.client_ca_file.is_some() { ClientCertificate::Required } else { ClientCertificate::None };
+    let client_certificate = raw.client_cert.get_or_insert(Word(usual)).0;
     match (client_certificate, &raw.client_ca_file) {
         (ClientCertificate::None, Some(_)) => {
             return at.fail("client_ca_file", "has no effect while client_cert is \"none\"");
@@ -160,11 +149,7 @@ fn tls(
         client_ca_file: raw.client_ca_file.clone(),
         client_crl_file: raw.client_crl_file.clone(),
         client_certificate,
-        user: raw.user_from_cert.map(|user| match user {
-            RawCertificateUser::Cn => CertificateUser::CommonName,
-            RawCertificateUser::Subject => CertificateUser::Subject,
-            RawCertificateUser::San => CertificateUser::AlternativeName,
-        }),
+        user: raw.user_from_cert.map(|word| word.0),
     }))
 }
 
@@ -189,7 +174,7 @@ impl At<'_> {
             ("key_file", raw.key_file.is_some()),
             ("client_ca_file", raw.client_ca_file.is_some()),
             ("client_crl_file", raw.client_crl_file.is_some()),
-            ("client_cert", raw.client_cert.is_some_and(|c| c != RawClientCertificate::None)),
+            ("client_cert", raw.client_cert.is_some_and(|c| c.0 != ClientCertificate::None)),
             ("user_from_cert", raw.user_from_cert.is_some()),
         ];
         match set.into_iter().find(|(_, is_set)| *is_set) {

@@ -13,16 +13,13 @@ mod queues;
 mod topics;
 mod unpack;
 
-use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use tidegate_model::text::units::{Count, Size, Span};
-
 use crate::load::Environment;
 use crate::place::{KeySource, Origins, SettingsError};
-use crate::raw::{Raw, RawLog, RawLogFormat, RawStore};
-use crate::{LogFormat, LogSettings, Settings};
+use crate::raw::{Number, Raw, RawLog, RawStore, Section};
+use crate::{LogSettings, Settings};
 
 const STATE_FOLDER_OF_ROOT: &str = "/var/lib/tidegate";
 
@@ -78,61 +75,21 @@ impl Check<'_> {
         Err(self.origins.error(key, what))
     }
 
-    /// `value` as the integer type that the broker uses, if it lies in `range`.
-    fn within<T: TryFrom<u64>, U: Display>(
-        &self,
-        key: &str,
-        value: u64,
-        range: RangeInclusive<u64>,
-        show: fn(u64) -> U,
-    ) -> Result<T, SettingsError> {
-        match T::try_from(value) {
-            Ok(narrow) if range.contains(&value) => Ok(narrow),
-            _ => self.fail(
-                key,
-                format!("expected {} to {}, found {}", show(*range.start()), show(*range.end()), show(value)),
-            ),
-        }
+    /// Checks the keys of the section `at` that are declared with their field, and sets those in `checked`.
+    fn apply<S: Section>(&self, at: &str, raw: &S, checked: &mut S::Checked) -> Result<(), SettingsError> {
+        raw.apply(checked).or_else(|(key, what)| self.fail(&format!("{at}.{key}"), what))
     }
 
-    fn count<T: TryFrom<u64>>(
+    /// `value` as the type that the program uses, if it lies in `range`.
+    fn within<V: Default>(
         &self,
         key: &str,
-        value: Count,
+        value: impl Number<V>,
         range: RangeInclusive<u64>,
-    ) -> Result<T, SettingsError> {
-        self.within(key, value.0, range, Count)
-    }
-
-    fn size<T: TryFrom<u64>>(
-        &self,
-        key: &str,
-        value: Size,
-        range: RangeInclusive<u64>,
-    ) -> Result<T, SettingsError> {
-        self.within(key, value.0, range, Size)
-    }
-
-    fn millis<T: TryFrom<u64>>(
-        &self,
-        key: &str,
-        value: Span,
-        range: RangeInclusive<u64>,
-    ) -> Result<T, SettingsError> {
-        self.within(key, value.0, range, Span)
-    }
-
-    /// Whole seconds; `range` is in seconds.
-    fn seconds<T: TryFrom<u64>>(
-        &self,
-        key: &str,
-        value: Span,
-        range: RangeInclusive<u64>,
-    ) -> Result<T, SettingsError> {
-        if !value.0.is_multiple_of(1000) {
-            return self.fail(key, format!("expected whole seconds, found {value}"));
-        }
-        self.within(key, value.0 / 1000, range, |secs| Span(secs.saturating_mul(1000)))
+    ) -> Result<V, SettingsError> {
+        let mut checked = V::default();
+        value.set(&mut checked, range).or_else(|what| self.fail(key, what))?;
+        Ok(checked)
     }
 
     /// A path of a file is relative to that file, a path of a flag or variable to the working directory.
@@ -199,11 +156,5 @@ fn log(raw: &RawLog, check: &Check<'_>) -> Result<LogSettings, SettingsError> {
     if let Err(error) = LogSettings::directives(&raw.level) {
         return check.fail("log.level", format!("expected a level such as \"info\" or directives: {error}"));
     }
-    let format = match raw.format {
-        RawLogFormat::Auto => LogFormat::Auto,
-        RawLogFormat::Human => LogFormat::Human,
-        RawLogFormat::Json => LogFormat::Json,
-        RawLogFormat::Journald => LogFormat::Journald,
-    };
-    Ok(LogSettings { level: raw.level.clone(), format })
+    Ok(LogSettings { level: raw.level.clone(), format: raw.format.0 })
 }

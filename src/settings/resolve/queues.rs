@@ -5,7 +5,6 @@ use tidegate_model::topic::{self, QUEUE_PREFIX};
 
 use super::Check;
 use super::backlogs::named;
-use super::limits::{overflow, size_or_none};
 use crate::place::SettingsError;
 use crate::raw::RawQueueDef;
 
@@ -48,21 +47,9 @@ fn queue_def(
     queue_name(&key("name"), &raw.name, limits, check)?;
     let mut def = QueueDef { name: raw.name.as_str().into(), limits: limits.queue, ..QueueDef::default() };
     def.bind = binds(&key("bind"), raw, limits, check)?;
-    if let Some(bound) = raw.messages_max {
-        let count = |count| check.count(&key("messages_max"), count, 1..=u64::MAX);
-        def.limits.messages_max = bound.0.map(count).transpose()?;
-    }
-    if let Some(bound) = raw.bytes_max {
-        def.limits.bytes_max = size_or_none(&key("bytes_max"), bound, 1 << 10, check)?;
-    }
-    if let Some(policy) = raw.overflow {
-        def.limits.overflow = overflow(policy);
-    }
+    check.apply(&format!("queue_def[{index}]"), raw, &mut def)?;
+    def.limits.overflow = raw.overflow.map_or(limits.queue.overflow, |word| word.0);
     def.limits.backlog = named(&key("backlog"), raw.backlog.as_deref(), &limits.backlogs, check)?;
-    if let Some(bound) = raw.redeliveries_max {
-        let count = |count| check.count(&key("redeliveries_max"), count, 0..=1_000_000);
-        def.redeliveries_max = bound.0.map(count).transpose()?;
-    }
     if let Some(name) = &raw.dead_letter {
         if name.contains('*') {
             return check.fail(&key("dead_letter"), "expected the name of one queue, without *");
@@ -72,7 +59,6 @@ fn queue_def(
         }
         def.dead_letter = (name != NO_DEAD_LETTERS).then(|| name.as_str().into());
     }
-    def.dead_letter_expired = raw.dead_letter_expired;
     Ok(def)
 }
 

@@ -25,7 +25,7 @@ pub fn topic_rules(
         filter(&key("filter"), &rule.filter, limits, check)?;
         let durability = durability(&key("within"), &mut rule, check)?;
         let disk_part = match rule.disk_part {
-            Some(part) => check.count(&key("disk_part"), part, 1..=u64::from(WHOLE_DISK))?,
+            Some(part) => check.within(&key("disk_part"), part, 1..=u64::from(WHOLE_DISK))?,
             None => WHOLE_DISK,
         };
         let place = check.origins.of(&format!("topic_rule[{index}]"));
@@ -75,7 +75,7 @@ fn filter(key: &str, text: &str, limits: &Limits, check: &Check<'_>) -> Result<(
 }
 
 fn durability(key: &str, raw: &mut RawTopicRule, check: &Check<'_>) -> Result<Durability, SettingsError> {
-    if raw.durability == RawSafety::Sync {
+    if raw.durability.0 == RawSafety::Sync {
         return match raw.within {
             None => Ok(Durability::Sync),
             Some(_) => check.fail(
@@ -85,8 +85,8 @@ fn durability(key: &str, raw: &mut RawTopicRule, check: &Check<'_>) -> Result<Du
         };
     }
     let within = *raw.within.get_or_insert(Span(WITHIN_MILLIS));
-    let millis = check.millis(key, within, WITHIN_MILLIS_RANGE)?;
-    Ok(match raw.durability {
+    let millis = check.within(key, within, WITHIN_MILLIS_RANGE)?;
+    Ok(match raw.durability.0 {
         RawSafety::Sync => Durability::Sync,
         RawSafety::Group => Durability::Group(millis),
         RawSafety::Relaxed => Durability::Relaxed(millis),

@@ -6,39 +6,27 @@ mod standbys;
 mod tunnel;
 mod upstreams;
 
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::rules::Mistake;
-use tidegate_bridge::config::stamps::StampNames;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::template::Template;
-use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig, WINDOW_MAX};
+use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig};
 use tidegate_model::limits::Limits;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Qos;
-use tidegate_model::pack::PACK_BYTES_MAX;
 use tidegate_model::text::units::{Count, Size};
 use tidegate_model::topic;
 
 use super::{Check, fleet};
 use crate::Listener;
 use crate::place::{KeySource, SettingsError};
-use crate::raw::{RawBridge, RawIn, RawOut, RawPack, RawRule};
+use crate::raw::{RawBridge, RawIn, RawOut, Section};
 
 /// Links of one broker; each one has a thread.
 const BRIDGES_MAX: usize = 16;
-/// Most messages a second that a link can be held to.
-const RATE_MAX: u64 = 1_000_000;
-/// Fewest and most bytes a second that a link can be held to.
-const BYTES_PER_SECOND: RangeInclusive<u64> = 50..=GIB;
-const KIB: u64 = 1 << 10;
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
-const HOUR_MILLIS: u64 = 3_600_000;
-const YEAR_SECS: u64 = 365 * 86_400;
 
 /// What the links are checked against.
 pub struct BridgeContext<'a> {
@@ -113,7 +101,7 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
     let (addresses, websockets) = urls.into_iter().unzip();
     let kind = kind::of(raw, at, check)?;
     let (own_state_topic, presence) = fleet::state(raw, at, check)?;
-    Ok(LinkConfig {
+    let mut link = LinkConfig {
         name: required(&raw.name, &key("name"), "a short name, such as \"datacenter\"", check)?,
         kind,
         addresses,
@@ -130,76 +118,24 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
             check,
         )?,
         gateway_id: raw.gateway_id.clone().unwrap_or_default(),
-        username: raw.username.clone(),
         password: raw.password.clone().map(Secret),
-        password_file: raw.password_file.clone(),
-        password_command: raw.password_command.clone(),
-        azure_key_file: raw.azure_key_file.clone(),
-        keep_alive_secs: check.seconds(&key("keep_alive"), raw.keep_alive, 1..=65_535)?,
-        window: match raw.window {
-            Some(count) => check.count(&key("window"), count, 1..=WINDOW_MAX.into())?,
-            None => LinkConfig::default().window,
-        },
         adaptive_window: raw.window.is_none(),
-        inflight_bytes_max: check.size(
-            &key("inflight_bytes_max"),
-            raw.inflight_bytes_max,
-            KIB..=256 * MIB,
-        )?,
-        rate_max: raw.rate_max.0.map(|n| check.count(&key("rate_max"), n, 1..=RATE_MAX)).transpose()?,
-        bytes_per_second_max: raw
-            .bytes_per_second_max
-            .0
-            .map(|size| check.size(&key("bytes_per_second_max"), size, BYTES_PER_SECOND))
-            .transpose()?,
-        inbound_window: check.count(&key("inbound_window"), raw.inbound_window, 1..=65_535)?,
-        packet_bytes_max: match raw.packet_max {
-            Some(size) => check.size(&key("packet_max"), size, KIB..=256 * MIB)?,
-            None => LinkConfig::default().packet_bytes_max,
-        },
-        connect_timeout_millis: check.millis(
-            &key("connect_timeout"),
-            raw.connect_timeout,
-            100..=HOUR_MILLIS,
-        )?,
-        ack_timeout_millis: check.millis(&key("ack_timeout"), raw.ack_timeout, 1000..=HOUR_MILLIS)?,
-        subscriber_wait_millis: check.millis(
-            &key("subscriber_wait"),
-            raw.subscriber_wait,
-            0..=24 * HOUR_MILLIS,
-        )?,
-        backoff_min_millis: check.millis(&key("backoff_min"), raw.backoff_min, 50..=HOUR_MILLIS)?,
-        backoff_max_millis: check.millis(&key("backoff_max"), raw.backoff_max, 50..=24 * HOUR_MILLIS)?,
-        stable_after_millis: check.millis(&key("stable_after"), raw.stable_after, 100..=24 * HOUR_MILLIS)?,
-        down_after_millis: check.millis(&key("down_after"), raw.down_after, 0..=24 * HOUR_MILLIS)?,
-        back_after_millis: check.millis(&key("back_after"), raw.back_after, 0..=24 * HOUR_MILLIS)?,
         standbys: standbys::kind(raw),
-        session_expiry_secs: check.seconds(
-            &key("session_expiry"),
-            raw.session_expiry,
-            0..=100 * YEAR_SECS,
-        )?,
-        mark_path: raw.mark_path,
         own_state_topic,
         presence,
         tls: tls(raw),
-        live_first: raw.live_first,
-        pack: raw.pack.as_ref().map(|pack| packs(pack, &key("pack"), check)).transpose()?,
-        out: kind::rules(kind, out_rules(&raw.out, &key("out"), check)?),
-        leftover: Vec::new(),
-        inbound: in_rules(&raw.r#in, &key("in"), check)?,
-        asked_before: Vec::new(),
-        noted: None,
-        upstream: None,
-    })
-}
-
-fn packs(raw: &RawPack, at: &str, check: &Check<'_>) -> Result<PackConfig, SettingsError> {
-    Ok(PackConfig {
-        topic: raw.topic.clone(),
-        within_millis: check.millis(&format!("{at}.within"), raw.within, 0..=HOUR_MILLIS)?,
-        bytes_max: check.size(&format!("{at}.bytes_max"), raw.bytes_max, KIB..=PACK_BYTES_MAX as u64)?,
-    })
+        ..LinkConfig::default()
+    };
+    check.apply(at, raw, &mut link)?;
+    if let Some(pack) = &raw.pack {
+        check.apply(&key("pack"), pack, link.pack.insert(PackConfig::default()))?;
+    }
+    let out = raw.out.iter().enumerate().map(|(n, rule)| out_rule(rule, &key(&format!("out[{n}]")), check));
+    link.out = kind::rules(kind, out.collect::<Result<_, _>>()?);
+    let inbound =
+        raw.r#in.iter().enumerate().map(|(n, rule)| in_rule(rule, &key(&format!("in[{n}]")), check));
+    link.inbound = inbound.collect::<Result<_, _>>()?;
+    Ok(link)
 }
 
 fn required(text: &str, key: &str, what: &str, check: &Check<'_>) -> Result<String, SettingsError> {
@@ -247,58 +183,49 @@ fn tls(raw: &RawBridge) -> Option<TlsConfig> {
     (tls != TlsConfig::default()).then_some(tls)
 }
 
-fn rules(raw: &[RawRule], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, SettingsError> {
-    let rule = |(index, rule): (usize, &RawRule)| {
-        let key = |name: &str| format!("{at}[{index}].{name}");
-        let qos: u8 = check.count(&key("qos"), rule.qos, 0..=2)?;
-        Ok(Rule {
-            filter: filter(rule, &key("filter"), check)?,
-            local_prefix: rule.local_prefix.clone(),
-            remote_prefix: rule.remote_prefix.clone(),
-            qos: Qos::from_bits(qos).unwrap_or_default(),
-            retain: rule.retain,
-            ..Rule::default()
-        })
+/// What rules of both directions have.
+fn rule(
+    raw: &impl Section<Checked = Rule>,
+    filter: Option<&str>,
+    qos: Count,
+    at: &str,
+    check: &Check<'_>,
+) -> Result<Rule, SettingsError> {
+    let qos = Qos::from_bits(check.within(&format!("{at}.qos"), qos, 0..=2)?).unwrap_or_default();
+    let mut rule = Rule { qos, ..Rule::default() };
+    check.apply(at, raw, &mut rule)?;
+    rule.filter = match filter {
+        // An empty filter between two prefixes stands for one topic, which has another name on the other side.
+        Some("") if !rule.local_prefix.is_empty() && !rule.remote_prefix.is_empty() => String::new(),
+        _ => required(
+            filter.unwrap_or_default(),
+            &format!("{at}.filter"),
+            "a topic filter, such as \"#\"",
+            check,
+        )?,
     };
-    raw.iter().enumerate().map(rule).collect()
+    Ok(rule)
 }
 
-fn in_rules(raw: &[RawIn], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, SettingsError> {
-    let plain: Vec<RawRule> = raw.iter().map(RawIn::rule).collect();
-    let on_demand = |(index, rule): (usize, Rule)| {
-        let on_demand = raw[index].on_demand;
-        if on_demand && topic::is_queue(&format!("{}{}", rule.local_prefix, rule.filter)) {
-            let what = "a queue needs its messages even without a consumer: remove `on_demand`, or receive \
-                        them on a topic and `bind` the queue to that";
-            return check.fail(&format!("{at}[{index}].on_demand"), what);
-        }
-        Ok(Rule { on_demand, ..rule })
-    };
-    rules(&plain, at, check)?.into_iter().enumerate().map(on_demand).collect()
+fn in_rule(raw: &RawIn, at: &str, check: &Check<'_>) -> Result<Rule, SettingsError> {
+    let rule = rule(raw, raw.filter.as_deref(), raw.qos, at, check)?;
+    if rule.on_demand && topic::is_queue(&format!("{}{}", rule.local_prefix, rule.filter)) {
+        let what = "a queue needs its messages even without a consumer: remove `on_demand`, or receive them on \
+                    a topic and `bind` the queue to that";
+        return check.fail(&format!("{at}.on_demand"), what);
+    }
+    Ok(rule)
 }
 
-fn out_rules(raw: &[RawOut], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, SettingsError> {
-    let plain: Vec<RawRule> = raw.iter().map(RawOut::rule).collect();
-    let with_the_rest = |(index, rule): (usize, Rule)| {
-        let (raw, key) = (&raw[index], |name: &str| format!("{at}[{index}].{name}"));
-        let remote_topic = raw.remote_topic.as_deref().map(Template::parse).transpose();
-        let (placed_by, masters) = upstreams::placed_by(raw, &format!("{at}[{index}]"), check)?;
-        Ok(Rule {
-            priority: priority(&raw.priority, &key("priority"), check)?,
-            remote_topic: remote_topic.or_else(|what| check.fail(&key("remote_topic"), what.to_string()))?,
-            keep_qos0: raw.keep_qos0,
-            topic_property: raw.topic_property.clone(),
-            stamps: StampNames {
-                time_property: raw.time_property.clone(),
-                id_property: raw.id_property.clone(),
-                time_field: raw.time_field.clone(),
-            },
-            key: placed_by,
-            masters,
-            ..rule
-        })
-    };
-    rules(&plain, at, check)?.into_iter().enumerate().map(with_the_rest).collect()
+fn out_rule(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<Rule, SettingsError> {
+    let rule = rule(raw, raw.filter.as_deref(), raw.qos, at, check)?;
+    let remote_topic = raw.remote_topic.as_deref().map(Template::parse).transpose();
+    Ok(Rule {
+        key: upstreams::placed_by(raw, at, check)?,
+        priority: priority(&raw.priority, &format!("{at}.priority"), check)?,
+        remote_topic: remote_topic.or_else(|what| check.fail(&format!("{at}.remote_topic"), what))?,
+        ..rule
+    })
 }
 
 fn priority(word: &str, key: &str, check: &Check<'_>) -> Result<Priority, SettingsError> {
@@ -307,14 +234,6 @@ fn priority(word: &str, key: &str, check: &Check<'_>) -> Result<Priority, Settin
         "normal" => Ok(Priority::Normal),
         "low" => Ok(Priority::Low),
         _ => check.fail(key, format!("expected \"high\", \"normal\" or \"low\", found \"{word}\"")),
-    }
-}
-
-/// An empty filter between two prefixes stands for one topic, which has another name on the other side.
-fn filter(rule: &RawRule, key: &str, check: &Check<'_>) -> Result<String, SettingsError> {
-    match rule.filter.as_deref() {
-        Some("") if !rule.local_prefix.is_empty() && !rule.remote_prefix.is_empty() => Ok(String::new()),
-        filter => required(filter.unwrap_or_default(), key, "a topic filter, such as \"#\"", check),
     }
 }
 

@@ -7,13 +7,10 @@ use tidegate_bridge::config::{self, LinkConfig, Rule};
 use tidegate_model::link::placement::{KEY_LEVELS_MAX, KeyLevels, WEIGHT_MAX, backups};
 use tidegate_model::text::units::Count;
 
-use super::{BYTES_PER_SECOND, addresses, link, required, tunnel};
+use super::{addresses, link, required, tunnel};
 use crate::place::SettingsError;
-use crate::raw::{RawBridge, RawKey, RawOut, RawUpstream};
+use crate::raw::{BYTES_PER_SECOND, RawBridge, RawKey, RawOut, RawUpstream, UPSTREAMS_MAX};
 use crate::resolve::Check;
-
-/// Central brokers of one bridge.
-const UPSTREAMS_MAX: usize = 16;
 
 /// The links of one bridge, in the order of its central brokers.
 pub fn links(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Vec<LinkConfig>, SettingsError> {
@@ -106,7 +103,7 @@ fn one(
     check: &Check<'_>,
 ) -> Result<LinkConfig, SettingsError> {
     let name = required(&upstream.name, &format!("{own}.name"), "a short name, such as \"a\"", check)?;
-    let weight = check.count(&format!("{own}.weight"), upstream.weight, 0..=WEIGHT_MAX.into())?;
+    let weight = check.within(&format!("{own}.weight"), upstream.weight, 0..=WEIGHT_MAX.into())?;
     let raw_one = RawBridge { url: upstream.url.clone(), urls: upstream.urls.clone(), ..raw.clone() };
     addresses(&raw_one, own, check)?;
     let link = link(&raw_one, at, check)?;
@@ -144,11 +141,11 @@ fn only_for_several(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), 
     Ok(())
 }
 
-/// What decides about the central broker of a rule's topics: their key, and how many masters they have.
-pub fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<(KeyLevels, u8), SettingsError> {
+/// The levels of a rule's topics that decide about their central broker.
+pub fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<KeyLevels, SettingsError> {
     let (key, range) = (format!("{at}.key"), 1..=u64::from(KEY_LEVELS_MAX));
-    let level = |level: &u64| check.count(&key, Count(*level), range.clone());
-    let levels = match &raw.key {
+    let level = |level: &u64| check.within(&key, Count(*level), range.clone());
+    Ok(match &raw.key {
         None => KeyLevels::All,
         Some(RawKey::First(levels)) => KeyLevels::First(level(levels)?),
         Some(RawKey::These(levels)) if levels.len() <= usize::from(KEY_LEVELS_MAX) => {
@@ -157,9 +154,7 @@ pub fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<(KeyLevels
         Some(RawKey::These(_)) => {
             return check.fail(&key, format!("names more than {KEY_LEVELS_MAX} levels"));
         }
-    };
-    let masters = check.count(&format!("{at}.masters"), raw.masters, 1..=UPSTREAMS_MAX as u64)?;
-    Ok((levels, masters))
+    })
 }
 
 /// The bridge as one link with all addresses, so that each warning appears once.

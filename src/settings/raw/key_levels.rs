@@ -1,28 +1,10 @@
-//! `[[bridge.upstream]]`, and what topics are placed by
+//! The levels of a topic by which it is placed at one of several central brokers.
 
 use std::fmt;
 
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use tidegate_model::text::units::Count;
-
-/// `[[bridge.upstream]]`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawUpstream {
-    pub name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub url: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub urls: Vec<String>,
-    pub weight: Count,
-}
-
-impl Default for RawUpstream {
-    fn default() -> Self {
-        Self { name: String::new(), url: None, urls: Vec::new(), weight: Count(1) }
-    }
-}
 
 /// `key` of `[[bridge.out]]`: so many levels from the start, or these levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
