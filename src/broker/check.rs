@@ -96,13 +96,13 @@ impl Broker {
             + self.transactions.prepared_timers()
             + usize::from(self.unpack.pieces.has_timer());
         let is_count = |(_, timer): &&(_, Timer)| matches!(timer, Timer::CountUnmatched(_));
-        let counts = self.dispatcher.timers.iter().filter(is_count).count();
-        assert_eq!(timers + counts, self.dispatcher.timers.len(), "I4: deadlines");
+        let counts = self.dispatcher.timers.all().iter().filter(is_count).count();
+        assert_eq!(timers + counts, self.dispatcher.timers.all().len(), "I4: deadlines");
         let uncounted =
             self.dispatcher.queues.iter().filter(|(_, queue)| queue.uncounted().is_some()).count();
         assert!(uncounted <= counts, "unmatched messages are being counted");
         assert!(
-            self.wills.timers().all(|timer| self.dispatcher.timers.contains(&timer)),
+            self.wills.timers().all(|timer| self.dispatcher.timers.all().contains(&timer)),
             "a will's deadline is set"
         );
     }
@@ -123,7 +123,7 @@ impl Broker {
                 Owner::Group(group) => self.dispatcher.groups[group].queue(),
             };
             assert_eq!(owned, key, "a queue and its owner know each other");
-            let queue_ref = self.dispatcher.queue_ref(key);
+            let queue_ref = self.dispatcher.queues.reference(key);
             let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
             let in_flight = slots
                 .chain(self.transactions.prepared_slots())
@@ -166,7 +166,10 @@ impl Broker {
         let resend: Vec<_> = session.resend.iter().map(|(seq, id)| (*seq, *id)).collect();
         assert_eq!(parked, resend, "what is parked is sent again");
         if let Some(at) = session.end_at {
-            assert!(session.conn.is_none() && self.dispatcher.timers.contains(&(at, Timer::SessionEnd(key))));
+            assert!(
+                session.conn.is_none()
+                    && self.dispatcher.timers.all().contains(&(at, Timer::SessionEnd(key)))
+            );
         }
         for group in &session.groups {
             let members = self.dispatcher.groups[*group].members();

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use tidegate_model::api::SessionExpiry;
-use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::api::table::SessionKey;
 use tidegate_model::storage::{Op, Recovered, Space};
 use tidegate_model::time::{Calendar, Now, Start, Timeline, Wall};
 
 use crate::Broker;
 use crate::dispatch::Timer;
+use crate::dispatch::expiry::RETRY_MILLIS;
 
 impl Broker {
     /// Resumes the timeline and the calendar of the store. Call it before [`restore`](Self::restore), so that
@@ -65,9 +66,9 @@ impl Broker {
         let due = self.dispatcher.calendar.due(session.disconnected, session.disconnected.plus_secs(seconds));
         let at = now.mono.plus_millis(due.millis_since(now.wall));
         if let Some(before) = session.end_at.replace(at) {
-            self.dispatcher.timers.remove(&(before, Timer::SessionEnd(key)));
+            self.dispatcher.timers.cancel(before, Timer::SessionEnd(key));
         }
-        self.dispatcher.timers.insert((at, Timer::SessionEnd(key)));
+        self.dispatcher.timers.set(at, Timer::SessionEnd(key));
     }
 
     /// `false`: no row has changed.
@@ -89,9 +90,8 @@ impl Broker {
         for key in offline.map(|(key, _)| key).collect::<Vec<_>>() {
             self.plan_session_end(key, now);
         }
-        for key in self.dispatcher.queues.iter().map(|(key, _)| key).collect::<Vec<QueueKey>>() {
-            self.dispatcher.replan_pass(key, now);
-        }
+        // What waits may have expired sooner than was known.
+        self.dispatcher.timers.move_passes(&mut self.dispatcher.queues, now.mono.plus_millis(RETRY_MILLIS));
         self.transactions.replan_time_outs(&mut self.dispatcher, now);
     }
 }

@@ -54,6 +54,7 @@ use tidegate_access::Identity;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId, LinkCommand};
 use tidegate_model::limits::Limits;
+use tidegate_model::link::ledger::Outflow;
 use tidegate_model::storage::{Batch, Space};
 use tidegate_model::time::Now;
 
@@ -208,10 +209,10 @@ impl Broker {
             C::Lost | C::Connect(_) => self.drop_connection(key, now),
 
             C::Settle { delivery, accepted: true } => {
-                self.acknowledge(key, now, |d| d.settle(key, delivery, true, now))
+                self.acknowledge(key, now, |d| d.settle(key, delivery, Outflow::Acknowledged, now))
             }
             C::Settle { delivery, accepted: false } => {
-                self.acknowledge(key, now, |d| d.reject_permanently(key, delivery, now))
+                self.acknowledge(key, now, |d| d.reject(key, delivery, false, now))
             }
             C::Reject { delivery, requeue } => {
                 self.acknowledge(key, now, |d| d.reject(key, delivery, requeue, now))
@@ -219,9 +220,14 @@ impl Broker {
             C::Received { delivery } => self.acknowledge(key, now, |d| d.received(key, delivery, now)),
             C::Completed { delivery } => self.acknowledge(key, now, |d| d.completed(key, delivery, now)),
 
-            C::Release { tag } => dispatcher.release_inbound(key, tag),
-            C::NoAutoHold => dispatcher.end_auto_hold(key),
-            C::Sync { tag } => dispatcher.sync(key, tag),
+            C::Release { tag } => {
+                let (after, answer) = dispatcher.sessions[key].release_inbound(tag, &mut dispatcher.journal);
+                dispatcher.answer(key, after, answer);
+            }
+            C::NoAutoHold => dispatcher.sessions[key].end_auto_hold(&mut dispatcher.journal),
+            C::Sync { tag } => {
+                _ = dispatcher.answer(key, dispatcher.journal.all(), ClientEvent::Synced { tag })
+            }
             C::Consume(request) => return dispatcher.consume(key, *request, now),
             C::Cancel { tag, consumer, requeue } => dispatcher.cancel(key, tag, consumer, requeue, now),
 

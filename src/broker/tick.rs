@@ -18,7 +18,7 @@ impl Broker {
         }
         // What a saturated broker defers is due again after a submission or a commit.
         Mono::earliest([
-            self.dispatcher.timers.first().map(|(at, _)| *at).filter(|_| !self.is_saturated()),
+            self.dispatcher.timers.deadline().filter(|_| !self.is_saturated()),
             self.operate.pauses.deadline(),
             self.dispatcher.retained_deadline(|| !self.is_saturated()),
             self.dispatcher.journal.deadline(),
@@ -36,25 +36,26 @@ impl Broker {
             return;
         }
         for _ in 0..TIMERS_PER_TURN_MAX {
-            match self.dispatcher.timers.first() {
-                Some((at, _)) if *at <= now.mono && !self.dispatcher.must_defer() => {}
-                _ => break,
+            if self.dispatcher.timers.deadline().is_none_or(|at| at > now.mono)
+                || self.dispatcher.must_defer()
+            {
+                break;
             }
-            match self.dispatcher.timers.pop_first() {
-                Some((_, Timer::SessionEnd(key))) => {
+            match self.dispatcher.timers.pop() {
+                Some(Timer::SessionEnd(key)) => {
                     self.dispatcher.sessions[key].end_at = None;
                     self.dispatcher.stats.sessions_expired += 1;
                     self.end_session(key, now);
                 }
-                Some((_, Timer::Will(client_id))) => {
+                Some(Timer::Will(client_id)) => {
                     self.wills.timer_expired(&mut self.dispatcher, &client_id, now)
                 }
-                Some((_, Timer::Prepared(xid))) => {
+                Some(Timer::Prepared(xid)) => {
                     self.transactions.prepared_timed_out(&mut self.dispatcher, &xid, now)
                 }
-                Some((_, Timer::Expiry(queue))) => self.dispatcher.begin_pass(queue, now),
-                Some((_, Timer::CountUnmatched(queue))) => self.count_unmatched(queue, now),
-                Some((_, Timer::Pieces)) => self.unpack.pieces.expire(&mut self.dispatcher, now.mono),
+                Some(Timer::Expiry(queue)) => self.dispatcher.begin_pass(queue.key, now),
+                Some(Timer::CountUnmatched(queue)) => self.count_unmatched(queue, now),
+                Some(Timer::Pieces) => self.unpack.pieces.expire(&mut self.dispatcher, now.mono),
                 None => break,
             }
             self.dispatcher.journal.split_point();

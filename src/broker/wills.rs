@@ -73,7 +73,7 @@ impl Wills {
     fn remove(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
         let Some(pending) = self.pending.remove(client_id) else { return };
         if let Some(at) = pending.due {
-            dispatcher.timers.remove(&(at, Timer::Will(client_id.clone())));
+            dispatcher.timers.cancel(at, Timer::Will(client_id.clone()));
         }
         if pending.has_row {
             dispatcher.journal.delete(Space::Will, client_id.as_bytes().into());
@@ -107,9 +107,9 @@ impl Wills {
     fn schedule(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, at: Mono) {
         let Some(pending) = self.pending.get_mut(client_id) else { return };
         if let Some(old) = pending.due.replace(at) {
-            dispatcher.timers.remove(&(old, Timer::Will(client_id.clone())));
+            dispatcher.timers.cancel(old, Timer::Will(client_id.clone()));
         }
-        dispatcher.timers.insert((at, Timer::Will(client_id.clone())));
+        dispatcher.timers.set(at, Timer::Will(client_id.clone()));
     }
 
     /// Publishes the will now, or defers it.

@@ -119,13 +119,13 @@ impl Broker {
         if let SessionExpiry::After(seconds) = session.expiry {
             let at = now.mono.plus_millis(u64::from(seconds) * 1000);
             session.end_at = Some(at);
-            self.dispatcher.timers.insert((at, Timer::SessionEnd(key)));
+            self.dispatcher.timers.set(at, Timer::SessionEnd(key));
         }
     }
 
     pub(crate) fn stop_session_timer(&mut self, key: SessionKey, at: Option<Mono>) {
         if let Some(at) = at {
-            self.dispatcher.timers.remove(&(at, Timer::SessionEnd(key)));
+            self.dispatcher.timers.cancel(at, Timer::SessionEnd(key));
         }
     }
 

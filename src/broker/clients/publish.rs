@@ -62,7 +62,7 @@ impl Broker {
             Err(PublishOutcome::NotAuthorized)
         } else if message.qos() != Qos::AtMostOnce
             && (self.links.follows_rejected(key, topic)
-                || self.dispatcher.lacks_room_for_identifier(key, message))
+                || self.dispatcher.sessions[key].lacks_room_for_identifier(message))
         {
             Err(PublishOutcome::QuotaExceeded)
         } else {

@@ -15,7 +15,7 @@ use crate::dispatch::backpressure::Handled;
 use crate::dispatch::publish::one_id;
 use crate::journal::Moment;
 use crate::queue::group::Member;
-use crate::queue::table::group_bytes;
+use crate::queue::group::table::group_bytes;
 use crate::router::Sink;
 use crate::session::rows::{encode_subscription, numbered_key};
 use crate::session::{RetainedJob, Subscription};
@@ -105,7 +105,7 @@ impl Broker {
             self.plan_retained(key, &filter.filter, &asked.options, id, old.is_none());
         }
         let now = self.dispatcher.sessions[key].subscriptions.get(&*asked.filter).copied();
-        let mut stored = to_queue && !self.dispatcher.journal.is_durable(self.dispatcher.named_at);
+        let mut stored = to_queue && !self.dispatcher.journal.is_durable(self.dispatcher.groups.named_at());
         if let Some(number) = self.dispatcher.sessions[key].number
             && old != now
         {
@@ -166,7 +166,7 @@ impl Broker {
             None
         };
         let group = if let Some(group) = named {
-            self.dispatcher.enter_group(group, member);
+            self.dispatcher.groups.join(group, member, &mut self.dispatcher.sessions);
             Some(group)
         } else if filter.is_shared() {
             Some(self.dispatcher.join_group(text, &filter.filter, member))

@@ -20,7 +20,7 @@ use tidegate_model::limits::Limits;
 use tidegate_model::link::{LINK_PREFIX, is_own_state};
 use tidegate_model::topic::Filter;
 
-use crate::queue::table::Groups;
+use crate::queue::group::table::Groups;
 use crate::session::Session;
 use crate::session::access::{Proof, SessionAccess, WillOwner};
 use crate::session::table::Sessions;

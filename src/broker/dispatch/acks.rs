@@ -1,20 +1,15 @@
 //! Answers and acknowledgements: what may leave at once and what waits for the store, and what clients
 //! acknowledge.
 
-use smallvec::SmallVec;
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::api::{ClientEvent, ConnId, ConsumeOutcome, Delivery, DeliveryId, ReplyTag};
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::{ClientEvent, ConnId, ConsumeOutcome, Delivery, DeliveryId};
 use tidegate_model::link::ledger::Outflow;
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Now;
 
 use super::Dispatcher;
 use super::effects::Effect;
-use crate::journal::{AckPolicy, HoldCredit, Moment, Place};
-use crate::queue::QueueRef;
+use crate::journal::{AckPolicy, Moment, Place};
 use crate::session::inflight::{Awaits, Slot};
-use crate::session::rows::{encode_outbound, qos2_key};
 
 /// What an acknowledgement has caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,15 +51,6 @@ impl Dispatcher {
         let is_first = session.waiting == 0 && session.held == 0;
         session.waiting += 1;
         self.journal.wait_for_message((key, conn, is_first), place, ack_policy, event);
-    }
-
-    /// The session's acknowledgements are not held by `durability.hold = "auto"` from now on.
-    pub(crate) fn end_auto_hold(&mut self, key: SessionKey) {
-        let session = &mut self.sessions[key];
-        let had_credit = session.hold_credit.replace(Box::new(HoldCredit::never())).is_some();
-        if let Some(conn) = session.conn.filter(|_| had_credit) {
-            self.journal.end_hold_of(conn);
-        }
     }
 
     /// Sends the delivery `event` at the moment `after`, and never before an earlier delivery of the session.
@@ -133,7 +119,7 @@ impl Dispatcher {
             if opens {
                 self.open(waiter.session, now);
             } else if let Some(consumer) = consumes {
-                self.consumer_knows(waiter.session, consumer, now);
+                self.activate_consumer(waiter.session, consumer, now);
             }
             if answered && !opens {
                 self.wake_retained(waiter.session);
@@ -145,14 +131,8 @@ impl Dispatcher {
         }
     }
 
-    /// PUBACK, or a refusal.
-    #[inline]
-    pub(crate) fn settle(&mut self, key: SessionKey, id: DeliveryId, accepted: bool, now: Now) -> AckOutcome {
-        self.settle_as(key, id, Outflow::settled(accepted), now)
-    }
-
-    /// The delivery is done with, and its message leaves the queue as `outflow`.
-    pub(crate) fn settle_as(
+    /// PUBACK, or a rejection: the delivery ends, and its message leaves the queue as `outflow`.
+    pub(crate) fn settle(
         &mut self,
         key: SessionKey,
         id: DeliveryId,
@@ -171,16 +151,9 @@ impl Dispatcher {
                 return AckOutcome::Other;
             }
         }
-        let Some(slot) = session.inflight.remove(id) else { return AckOutcome::Other };
-        if slot.has_row
-            && let Some(number) = session.number
-        {
-            self.journal.delete(Space::OutboundQos2, qos2_key(number, id.get()));
-        }
+        let Some(slot) = session.end_delivery(id, &mut self.journal) else { return AckOutcome::Other };
         let leaves_batch = self.settle_in_queue(&slot, outflow);
-        if slot.held.is_some() {
-            self.free_consumer(key, &slot);
-        }
+        self.groups.free_consumer(key, &slot, &self.queues);
         if leaves_batch {
             self.release_waiters(now);
         }
@@ -194,10 +167,7 @@ impl Dispatcher {
         if let Some(held) = &slot.held {
             self.budget.sub_unsettled(held.memory());
         }
-        let Some(queue) = self.queues.get_mut(slot.queue.key) else { return false };
-        if queue.serial() != slot.queue.serial {
-            return false;
-        }
+        let Some(queue) = self.queues.current_mut(slot.queue) else { return false };
         if accepted {
             self.stats.settled += 1;
         } else {
@@ -207,21 +177,15 @@ impl Dispatcher {
         let is_part = self.journal.atomic_step().is_some() || (!accepted && slot.held.is_some());
         let leaves_batch = !is_part && queue.settle_in(&mut self.journal, slot.seq, slot.size);
         if is_part {
-            // What its end is a part of, or the dead letter that takes its place, is not durable yet.
+            // Its transaction, or the dead letter that takes its place, is not durable yet.
             queue.settle_stored_in(&mut self.journal, slot.seq, slot.size);
         }
         self.stats.never_written += u64::from(leaves_batch);
         if slot.held.is_some() {
-            self.forget_returns(slot.queue.key, slot.seq);
+            self.groups.forget_message(queue, slot.seq);
         }
         self.demote_queue(slot.queue.key);
         leaves_batch
-    }
-
-    /// Answers when what was asked for before is durable: in the batch being built, if there is anything in
-    /// it.
-    pub(crate) fn sync(&mut self, key: SessionKey, tag: ReplyTag) {
-        self.answer(key, self.journal.all(), ClientEvent::Synced { tag });
     }
 
     /// PUBREC. The message is settled and the new stage stored in one batch; PUBREL leaves after it.
@@ -244,16 +208,12 @@ impl Dispatcher {
             }
         }
         let Some(slot) = session.inflight.get(id).cloned() else { return AckOutcome::Other };
-        let (mut after, mut stored_at) = (Moment::PAST, slot.stored_at);
-        if slot.has_row
-            && let Some(number) = session.number
-        {
-            let row = encode_outbound(Awaits::Completed, slot.seq);
-            self.journal.put(Space::OutboundQos2, qos2_key(number, id.get()), row);
-            after = self.journal.moment();
-            (stored_at, session.qos2_stored_at) = (after, after);
+        let mut after = Moment::PAST;
+        if slot.has_row {
+            session.put_outbound_row(id, slot.seq, Awaits::Completed, &mut self.journal);
+            after = session.qos2_stored_at;
         }
-        session.inflight.set_stage(id, Awaits::Completed, stored_at);
+        session.inflight.set_stage(id, Awaits::Completed, if slot.has_row { after } else { stored_at });
         self.settle_in_queue(&slot, Outflow::Acknowledged);
         self.send_ordered(key, after, ClientEvent::DeliverRelease { delivery: id, known: true });
         self.pump_session(key, now);
@@ -271,43 +231,9 @@ impl Dispatcher {
                 return AckOutcome::Other;
             }
         }
-        if let Some(slot) = session.inflight.remove(id)
-            && slot.has_row
-            && let Some(number) = session.number
-        {
-            self.journal.delete(Space::OutboundQos2, qos2_key(number, id.get()));
-        }
+        session.end_delivery(id, &mut self.journal);
         self.pump_session(key, now);
         AckOutcome::Other
-    }
-
-    /// PUBREL.
-    pub(crate) fn release_inbound(&mut self, key: SessionKey, tag: ReplyTag) {
-        let session = &mut self.sessions[key];
-        let received = session.inbound.release(tag);
-        let known = received.is_some();
-        let mut after = Moment::PAST;
-        if let Some(received) = received.filter(|received| received.is_written)
-            && let Some(number) = session.number
-            && !received.row.is_some_and(|row| self.journal.cancel_row(row))
-        {
-            self.journal.delete(Space::InboundQos2, qos2_key(number, tag.0));
-            after = self.journal.moment();
-        }
-        self.answer(key, after, ClientEvent::Released { tag, known });
-    }
-
-    /// The message has QoS 2, and its identifier cannot be remembered.
-    #[inline]
-    pub(crate) fn lacks_room_for_identifier(&self, key: SessionKey, message: &Message) -> bool {
-        message.qos() == Qos::ExactlyOnce
-            && self.sessions[key].kind.has_client_limits()
-            && !self.sessions[key].inbound.has_room()
-    }
-
-    /// What tells the queue at `key` apart from later ones in its place.
-    pub(crate) fn queue_ref(&self, key: QueueKey) -> QueueRef {
-        QueueRef { key, serial: self.queues[key].serial() }
     }
 
     /// The client knows that it is connected: what is unfinished continues. First PUBREL for what it has
@@ -315,15 +241,8 @@ impl Dispatcher {
     pub(crate) fn open(&mut self, key: SessionKey, now: Now) {
         let session = &mut self.sessions[key];
         session.open = true;
-        let mut releases: SmallVec<[(Seq, DeliveryId); 8]> = session
-            .inflight
-            .iter()
-            .filter(|slot| slot.stage == Awaits::Completed)
-            .map(|slot| (slot.seq, slot.id))
-            .collect();
-        releases.sort_unstable();
         let after = session.qos2_stored_at;
-        for (_, delivery) in releases {
+        for delivery in session.awaiting_completion() {
             self.send_ordered(key, after, ClientEvent::DeliverRelease { delivery, known: true });
         }
         self.pump_session(key, now);

@@ -25,7 +25,7 @@ impl Dispatcher {
         if let Some(&key) = self.queues.by_id().get(&page.queue)
             && self.queues[key].wait_for_file(page.from, &mut self.budget)
         {
-            self.loads.in_flight -= 1;
+            self.loads.end();
             self.continue_pass(key, now);
             if let Owner::Session(session) = self.queues[key].owner() {
                 // What it has in memory alone does not wait for the file.

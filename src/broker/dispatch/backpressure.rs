@@ -21,6 +21,7 @@ use super::flow_control::Receivers;
 use super::owners::Owners;
 use super::publish::verdict_on_full_disk;
 use super::space::{Claim, Displacing};
+use crate::dispatch::named::queue_def;
 use crate::queue::flow_control::Wait;
 use crate::queue::overflow::Verdict;
 use crate::router::{Route, Sink};
@@ -111,7 +112,7 @@ impl Dispatcher {
         if topic::is_queue(topic) && !self.groups.by_name().contains_key(topic) {
             // A queue that cannot be made: more of them than allowed never become fewer by waiting.
             return self.disk.store_is_full()
-                && (patient || self.queue_def(topic).limits.overflow == Overflow::Block);
+                && (patient || queue_def(&self.limits, topic).limits.overflow == Overflow::Block);
         }
         let mut waits = false;
         let (routes, decides) = self.router.route_and_rule(topic);

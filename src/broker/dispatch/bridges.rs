@@ -168,6 +168,6 @@ impl Dispatcher {
             return AckOutcome::Other;
         };
         queue.note_topic(*outflow, last);
-        self.settle_as(key, *id, *outflow, now)
+        self.settle(key, *id, *outflow, now)
     }
 }

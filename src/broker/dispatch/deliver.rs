@@ -1,23 +1,25 @@
 //! Delivery: from a queue to a client's window.
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::api::{ClientEvent, Delivery, DeliveryId};
+use tidegate_model::api::{ClientEvent, Delivery};
 use tidegate_model::limits::Overflow;
 use tidegate_model::link::ledger::{DropCause, Inflow};
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::storage::{Seq, Space};
+use tidegate_model::storage::Seq;
 use tidegate_model::time::Now;
 
 use super::Dispatcher;
 use super::classes::is_memory;
 use super::effects::Effect;
+use super::named::dead_letters::{DeadLetter, Reason};
 use super::owners::Owners;
-use crate::journal::Moment;
+use super::paging::reclaim::drop_from_largest;
+use crate::journal::{Journal, Moment};
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
-use crate::queue::window::{added_memory, entry_memory};
-use crate::queue::{Discard, Owner, QueueRef};
+use crate::queue::window::{Entry, added_memory, entry_memory};
+use crate::queue::{Discard, QueueRef};
+use crate::session::Session;
 use crate::session::inflight::{Awaits, Held, Slot};
-use crate::session::rows::{encode_outbound, qos2_key};
 
 /// A queue without a copy in the store may hold this part of the memory for queues before it gets one.
 const VOLATILE_SHARE: usize = 8;
@@ -33,6 +35,67 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) held: Option<Box<Held>>,
     /// It must not leave before this batch is durable.
     pub(crate) after: Moment,
+}
+
+impl Outgoing<'_> {
+    /// Gives it an identifier and a slot in the session. Returns the delivery, and when that may leave.
+    #[inline(always)]
+    fn put_in_flight(self, session: &mut Session, journal: &mut Journal) -> (Delivery, Moment) {
+        let Self { queue, seq, message, options, held, mut after } = self;
+        let DeliveryOptions { qos, retain, subscription_ids } = options;
+        let resent =
+            if held.is_none() && !session.resend.is_empty() { session.take_resend(seq) } else { None };
+        let own = held.is_none() && queue.key == session.queue;
+        let id = match &resent {
+            Some(slot) => slot.id,
+            None if own => session.inflight.id_for(seq).expect("the window leaves identifiers free"),
+            None => session.inflight.next_id().expect("the window leaves identifiers free"),
+        };
+        let stage = if qos == Qos::ExactlyOnce { Awaits::Received } else { Awaits::Ack };
+        let has_row = qos == Qos::ExactlyOnce && session.is_durable();
+        if has_row {
+            if !resent.as_ref().is_some_and(|slot| slot.has_row) {
+                session.put_outbound_row(id, seq, stage, journal);
+            }
+            after = after.and(session.qos2_stored_at);
+        }
+        // A QoS 2 message that was sent before waits to be resent, whatever happened since.
+        let repeated = own && seq < session.repeated_below && qos == Qos::AtLeastOnce;
+        let (consumer, redeliveries) =
+            held.as_ref().map_or((None, 0), |held| (held.consumer, held.redeliveries));
+        let duplicate = resent.is_some() || repeated || redeliveries > 0;
+        let (size, published) = (message.size(), message.published());
+        session.inflight.insert(Slot {
+            id,
+            stage,
+            has_row,
+            size,
+            published,
+            seq,
+            queue,
+            stored_at: after,
+            held,
+        });
+        let (id, message) = (Some(id), message.clone());
+        (Delivery { id, message, qos, retain, duplicate, subscription_ids, consumer, redeliveries }, after)
+    }
+}
+
+/// A delivery that is not acknowledged.
+#[inline(always)]
+pub(super) fn qos0_delivery(message: &Message, options: DeliveryOptions) -> Delivery {
+    let DeliveryOptions { retain, subscription_ids, .. } = options;
+    let (message, qos) = (message.clone(), Qos::AtMostOnce);
+    Delivery {
+        id: None,
+        message,
+        qos,
+        retain,
+        duplicate: false,
+        subscription_ids,
+        consumer: None,
+        redeliveries: 0,
+    }
 }
 
 impl Dispatcher {
@@ -65,16 +128,7 @@ impl Dispatcher {
         };
         self.stats.delivered[0] += 1;
         self.stats.delivered_bytes += u64::from(message.size());
-        let delivery = Delivery {
-            id: None,
-            message: message.clone(),
-            qos: Qos::AtMostOnce,
-            retain: options.retain,
-            duplicate: false,
-            subscription_ids: options.subscription_ids,
-            consumer: None,
-            redeliveries: 0,
-        };
+        let delivery = qos0_delivery(message, options);
         if let Some(after) = self.journal.atomic_step().or(self.qos0_order.leaves_at()) {
             self.qos0_order.note_delivery();
             return self.send_ordered(key, after, ClientEvent::Deliver(delivery));
@@ -175,7 +229,8 @@ impl Dispatcher {
             }
         }
         own_room
-            && (self.reclaim_in_memory() || self.reclaim_volatile(key))
+            && (self.reclaim_in_memory()
+                || drop_from_largest(&mut self.queues, key, &mut self.budget, &mut self.stats))
             && self.budget.has_volatile_room(memory)
     }
 
@@ -185,45 +240,37 @@ impl Dispatcher {
         self.drop_waiting(key, None, cause)
     }
 
-    /// The message was not in flight before.
-    pub(super) fn may_be_dropped(&self, key: QueueKey, seq: Seq) -> bool {
-        match self.queues[key].owner() {
-            Owner::Session(session) => !self.sessions[session].resend.contains_key(&seq),
-            Owner::Group(_) => true,
-        }
-    }
-
     /// As [`drop_oldest`](Self::drop_oldest), for the message `only`, if it is given.
     pub(super) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>, cause: DropCause) -> bool {
         let queue = &mut self.queues[key];
-        let is_meant = |seq: Seq| only.is_none_or(|only| only == seq);
-        let dropped = match queue.owner() {
-            Owner::Session(session) => {
-                let resend = &self.sessions[session].resend;
-                let may_go = |seq| is_meant(seq) && !resend.contains_key(&seq);
-                queue.discard(&mut self.budget, Discard::Full(cause), may_go)
-            }
-            Owner::Group(_) => queue.discard(&mut self.budget, Discard::Full(cause), is_meant),
-        };
-        let Some(entry) = dropped else {
-            if queue.is_spilled() {
-                self.request_load(key);
-            }
+        let owner = queue.owner();
+        let may_go = |seq| only.is_none_or(|only| only == seq) && self.sessions.may_drop(owner, seq);
+        let Some(entry) = queue.discard(&mut self.budget, Discard::Full(cause), may_go) else {
+            self.request_load(key);
             return false;
         };
         self.stats.dropped_oldest += 1;
         queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
-        self.forget_returns(key, entry.seq);
+        self.groups.forget_message(queue, entry.seq);
         true
     }
 
-    /// The front of the queue leaves it because its time is over.
+    /// The first message of the queue that [may be dropped](crate::session::table::Sessions::may_drop) has
+    /// expired. It leaves, for the dead-letter queue if its queue is defined so.
     pub(super) fn drop_expired_front(&mut self, key: QueueKey, now: Now) {
-        let queue = &mut self.queues[key];
-        if let Some(entry) = queue.discard(&mut self.budget, Discard::Expired, |_| true) {
-            self.stats.dropped_expired += 1;
-            self.settle_expired(key, &entry, now);
+        let (queue, owner) = (self.queues.reference(key), self.queues[key].owner());
+        let may_go = |seq| self.sessions.may_drop(owner, seq);
+        let expired = self.queues[key].discard(&mut self.budget, Discard::Expired, may_go);
+        let Some(Entry { seq, message, options }) = expired else { return };
+        self.stats.dropped_expired += 1;
+        let redeliveries = owner.group().map_or(0, |group| self.groups[group].returns(seq));
+        let (size, held) = (message.size(), Held { message, options, consumer: None, redeliveries });
+        if self.enqueue_dead(queue, &held, Reason::Expired, now) == DeadLetter::Enqueued {
+            self.queues[key].settle_stored_in(&mut self.journal, seq, size);
+        } else {
+            self.queues[key].settle_in(&mut self.journal, seq, size);
         }
+        self.groups.forget_message(&mut self.queues[key], seq);
     }
 
     /// Delivers what waits for the session while its window is free. Its own queue and its shared
@@ -279,14 +326,10 @@ impl Dispatcher {
                 self.skip_unmatched(own);
                 continue;
             }
-            if session.filtered {
-                let topic = front.message.topic().to_owned();
-                if !self.sessions[key].may_read(&topic) {
-                    self.drop_denied_front(key);
-                    continue;
-                }
+            if session.filtered && !session.may_read(front.message.topic()) {
+                self.drop_denied_front(key);
+                continue;
             }
-            let queue = &mut self.queues[own];
             let Some(entry) = queue.hand_out(&mut self.budget) else { break };
             let after = queue.joined(entry.seq);
             let queue = QueueRef { key: own, serial: queue.serial() };
@@ -302,74 +345,17 @@ impl Dispatcher {
 
     /// Puts a message in flight to a session that takes it.
     pub(super) fn send(&mut self, key: SessionKey, out: Outgoing<'_>) {
-        let qos = out.options.qos;
-        let session = &mut self.sessions[key];
-        let parked = if out.held.is_none() && !session.resend.is_empty() {
-            session.resend.remove(&out.seq).and_then(|id| session.inflight.remove(id))
-        } else {
-            None
-        };
-        let own = out.held.is_none() && out.queue.key == session.queue;
-        let id = match &parked {
-            Some(slot) => slot.id,
-            None if own => session.inflight.id_for(out.seq).expect("the window leaves identifiers free"),
-            None => session.inflight.next_id().expect("the window leaves identifiers free"),
-        };
-        // A QoS 2 message that was sent before waits to be resent, whatever happened since.
-        let repeated = own && out.seq < session.repeated_below && qos == Qos::AtLeastOnce;
-        let (mut stage, mut has_row, mut after) = (Awaits::Ack, false, out.after);
-        if qos == Qos::ExactlyOnce {
-            stage = Awaits::Received;
-            has_row = session.is_durable();
-            after = after.and(self.remember(key, id, out.seq, parked.as_ref()));
-        }
-        let (consumer, redeliveries) =
-            out.held.as_ref().map_or((None, 0), |held| (held.consumer, held.redeliveries));
-        let slot = Slot {
-            id,
-            stage,
-            has_row,
-            size: out.message.size(),
-            published: out.message.published(),
-            seq: out.seq,
-            queue: out.queue,
-            stored_at: after,
-            held: out.held,
-        };
-        self.sessions[key].inflight.insert(slot);
-        self.stats.delivered[qos as usize] += 1;
-        self.stats.delivered_bytes += u64::from(out.message.size());
-        let duplicate = parked.is_some() || repeated || redeliveries > 0;
-        self.stats.redelivered += u64::from(duplicate);
-        let retain = out.options.retain
-            && self.retained_sync.keeps_retain(&self.sessions[key], out.message, self.retained.values());
-        if retain {
+        let message = out.message;
+        let (mut delivery, mut after) = out.put_in_flight(&mut self.sessions[key], &mut self.journal);
+        self.stats.delivered[delivery.qos as usize] += 1;
+        self.stats.delivered_bytes += u64::from(message.size());
+        self.stats.redelivered += u64::from(delivery.duplicate);
+        delivery.retain = delivery.retain
+            && self.retained_sync.keeps_retain(&self.sessions[key], message, self.retained.values());
+        if delivery.retain {
             after = after.and(self.retained_sync.leaves_at(&self.sessions[key]));
         }
-        let delivery = Delivery {
-            id: Some(id),
-            message: out.message.clone(),
-            qos,
-            retain,
-            duplicate,
-            subscription_ids: out.options.subscription_ids,
-            consumer,
-            redeliveries,
-        };
         let after = after.and(self.journal.atomic_step().unwrap_or(Moment::PAST));
         self.send_ordered(key, after, ClientEvent::Deliver(delivery));
-    }
-
-    /// Stores the identifier of a durable session's QoS 2 delivery, unless that was done before; returns when
-    /// the delivery may leave.
-    fn remember(&mut self, key: SessionKey, id: DeliveryId, seq: Seq, parked: Option<&Slot>) -> Moment {
-        let session = &mut self.sessions[key];
-        let Some(number) = session.number else { return Moment::PAST };
-        if !parked.is_some_and(|slot| slot.has_row) {
-            let row = encode_outbound(Awaits::Received, seq);
-            self.journal.put(Space::OutboundQos2, qos2_key(number, id.get()), row);
-            session.qos2_stored_at = self.journal.moment();
-        }
-        session.qos2_stored_at
     }
 }

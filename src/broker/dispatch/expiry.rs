@@ -1,6 +1,6 @@
 //! Expired messages of queues that nobody consumes.
 //!
-//! A consumer's messages are looked at when their turn comes. Where nobody consumes, a *pass* reads a queue
+//! A consumer's messages are checked when their turn comes. Where nobody consumes, a *pass* reads a queue
 //! from its front, page by page, and settles what has expired, up to the first message that has not: so it
 //! reads what it settles and at most one page more, and settled messages stay one run. Expired messages
 //! behind one that is still good wait for that one or for their consumer. A delivery that was in flight when
@@ -13,174 +13,151 @@
 //! flight, and only while memory is plentiful.
 
 use tidegate_model::api::table::QueueKey;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::{Now, Wall};
+use tidegate_model::time::{Mono, Now, Wall};
 
-use super::{Dispatcher, Timer};
+use super::Dispatcher;
+use super::paging::loads::PageSize;
+use crate::queue::Load;
 use crate::queue::expiry::Pass;
-use crate::queue::{Load, Owner, QueueRef};
 
 /// Least time between two passes over one queue: each reads up to a page for nothing.
 pub const PASS_MILLIS_MIN: u64 = 600_000;
 /// The same while the disk fills, and for a bridge, whose first messages are in memory anyway.
 const SHORT_PASS_MILLIS_MIN: u64 = 1_000;
 /// A pass for which there is no room now is tried again.
-const RETRY_MILLIS: u64 = 10_000;
+pub(crate) const RETRY_MILLIS: u64 = 10_000;
 /// Pages that passes may have in flight.
 const PASS_LOADS_MAX: u32 = 4;
 
-impl Dispatcher {
-    /// A message that expires at `at` has joined the queue. If it is the first one there, it decides when a
-    /// pass is due. In a bridge's queue the first ones may be in flight throughout an outage, so each one
-    /// counts.
-    pub(super) fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
-        let queue = &self.queues[key];
-        let millis = at.millis_since(now.wall).max(self.pass_millis_min(key));
-        let decides = match queue.pass {
-            Pass::None => {
-                queue.messages() == 1 && !self.has_consumer(key) || self.owners().is_bridge(&self.queues[key])
-            }
-            Pass::Due(due) => {
-                now.mono.plus_millis(millis) < due && self.owners().is_bridge(&self.queues[key])
-            }
+/// What decides about the passes over one queue.
+#[derive(Clone, Copy, Debug, Default)]
+struct Situation {
+    is_connected: bool,
+    is_of_bridge: bool,
+    /// It is one of the largest queues of a disk that fills, and gets a pass each second.
+    is_swept: bool,
+    is_short_of_disk: bool,
+}
+
+impl Situation {
+    /// Deliveries will meet what has expired soon enough, so no pass is needed.
+    fn has_consumer(self) -> bool {
+        self.is_connected && !self.is_of_bridge && !self.is_swept
+    }
+
+    /// When the pass is due for a message that `expires` then.
+    fn due(self, expires: Wall, now: Now) -> Mono {
+        let min =
+            if self.is_short_of_disk || self.is_of_bridge { SHORT_PASS_MILLIS_MIN } else { PASS_MILLIS_MIN };
+        now.mono.plus_millis(expires.millis_since(now.wall).max(min))
+    }
+
+    /// Whether a new message, for which a pass is `due` then, replaces the plan `pass`. Only the first message
+    /// of a queue does. But the first ones of a bridge may be in flight throughout an outage, so there each
+    /// one counts.
+    fn replaces(self, pass: Pass, due: Mono, is_first: bool) -> bool {
+        match pass {
+            Pass::None => is_first && !self.has_consumer() || self.is_of_bridge,
+            Pass::Due(planned) => due < planned && self.is_of_bridge,
             Pass::Reading => false,
-        };
-        if decides {
-            self.plan_pass(key, millis, now);
+        }
+    }
+}
+
+impl Dispatcher {
+    fn situation(&self, key: QueueKey) -> Situation {
+        Situation {
+            is_connected: self.owners().is_connected(&self.queues[key]),
+            is_of_bridge: self.owners().is_bridge(&self.queues[key]),
+            is_swept: self.disk.swept().contains(&key),
+            is_short_of_disk: self.disk.is_watching(),
         }
     }
 
-    /// Nobody consumes the queue any more, and what waits in front is not known.
+    /// A message that expires `at` that time has joined the queue.
+    pub(super) fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
+        let (situation, queue) = (self.situation(key), &mut self.queues[key]);
+        let due = situation.due(at, now);
+        if situation.replaces(queue.pass, due, queue.messages() == 1) {
+            self.timers.set_pass(key, queue, Pass::Due(due));
+        }
+    }
+
+    /// The queue may have lost its last consumer, and what waits in front is not known.
     pub(crate) fn note_absence(&mut self, key: QueueKey, now: Now) {
-        let queue = &self.queues[key];
-        if queue.messages() > 0 && queue.is_lasting() && queue.pass == Pass::None && !self.has_consumer(key) {
-            self.plan_pass(key, self.pass_millis_min(key), now);
-        }
-    }
-
-    /// The disk has begun to fill: passes that are planned come at once.
-    pub(super) fn hasten_passes(&mut self, now: Now) {
-        let planned = self.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_)));
-        for key in planned.map(|(key, _)| key).collect::<Vec<_>>() {
-            self.plan_pass(key, 0, now);
+        let (situation, queue) = (self.situation(key), &mut self.queues[key]);
+        if queue.messages() > 0 && queue.is_lasting() && queue.pass == Pass::None && !situation.has_consumer()
+        {
+            self.timers.set_pass(key, queue, Pass::Due(situation.due(now.wall, now)));
         }
     }
 
     /// Begins a pass now, unless one is in flight.
-    pub(super) fn begin_pass_now(&mut self, key: QueueKey, now: Now) {
+    pub(crate) fn begin_pass(&mut self, key: QueueKey, now: Now) {
         if self.queues.get(key).is_some_and(|queue| queue.pass != Pass::Reading) {
-            self.cancel_pass(key);
-            self.begin_pass(self.queue_ref(key), now);
-        }
-    }
-
-    /// Deliveries will meet what has expired in the queue soon enough.
-    fn has_consumer(&self, key: QueueKey) -> bool {
-        self.owners().is_connected(&self.queues[key])
-            && !self.owners().is_bridge(&self.queues[key])
-            && !self.disk.swept().contains(&key)
-    }
-
-    fn pass_millis_min(&self, key: QueueKey) -> u64 {
-        if self.disk.is_watching() || self.owners().is_bridge(&self.queues[key]) {
-            SHORT_PASS_MILLIS_MIN
-        } else {
-            PASS_MILLIS_MIN
-        }
-    }
-
-    fn plan_pass(&mut self, key: QueueKey, millis: u64, now: Now) {
-        let at = now.mono.plus_millis(millis);
-        self.cancel_pass(key);
-        self.timers.insert((at, Timer::Expiry(self.queue_ref(key))));
-        self.queues[key].pass = Pass::Due(at);
-    }
-
-    /// What waits may have expired sooner than was known.
-    pub(crate) fn replan_pass(&mut self, key: QueueKey, now: Now) {
-        if matches!(self.queues[key].pass, Pass::Due(_)) {
-            self.plan_pass(key, RETRY_MILLIS, now);
-        }
-    }
-
-    /// The queue goes, or its pass is over.
-    pub(super) fn cancel_pass(&mut self, key: QueueKey) {
-        let planned = std::mem::take(&mut self.queues[key].pass);
-        if let Pass::Due(at) = planned {
-            self.timers.remove(&(at, Timer::Expiry(self.queue_ref(key))));
-        }
-    }
-
-    /// The time for a pass has come.
-    pub(crate) fn begin_pass(&mut self, queue_ref: QueueRef, now: Now) {
-        let key = queue_ref.key;
-        self.queues[key].pass = Pass::None;
-        if !self.has_consumer(key) {
-            self.queues[key].pass = Pass::Reading;
+            self.timers.set_pass(key, &mut self.queues[key], Pass::Reading);
             self.continue_pass(key, now);
         }
     }
 
-    /// Settles what has expired of what is in memory, and asks for more while everything has.
+    /// Settles what has expired in the window, and asks for more while everything has. The next pass is due
+    /// when the message in front expires.
     pub(super) fn continue_pass(&mut self, key: QueueKey, now: Now) {
         if self.queues[key].pass != Pass::Reading {
             return;
         }
-        if self.has_consumer(key) {
-            self.queues[key].pass = Pass::None;
-            return;
-        }
-        while self.drop_expired(key, now) {}
-        let queue = &self.queues[key];
-        if let Some(expires) = queue.front_expires(&self.calendar, |seq| self.is_new(key, seq)) {
-            return self.end_pass(key, expires, now);
-        }
-        if !queue.is_spilled() {
-            return self.end_pass(key, None, now);
-        }
-        let page = self.full_page();
-        let has_room = self.loads.in_flight < PASS_LOADS_MAX && self.budget.has_room(page.memory());
-        if queue.load() == Load::Idle && has_room {
-            self.ask(key, page);
-        } else if !matches!(queue.load(), Load::Asked { .. }) {
-            self.end_pass(key, None, now);
-            self.plan_pass(key, RETRY_MILLIS, now);
-        }
-    }
-
-    fn drop_expired(&mut self, key: QueueKey, now: Now) -> bool {
-        let queue = &mut self.queues[key];
-        let dropped = match queue.owner() {
-            Owner::Session(session) => {
-                let resend = &self.sessions[session].resend;
-                queue.discard_expired(&mut self.budget, &self.calendar, now.wall, |seq| {
-                    !resend.contains_key(&seq)
-                })
+        let (situation, page) = (self.situation(key), PageSize::normal(&self.limits));
+        let next = loop {
+            let queue = &self.queues[key];
+            let has_room = self.loads.has_spare_room(page, PASS_LOADS_MAX, &self.budget);
+            match queue.first_waiting(|seq| self.sessions.may_drop(queue.owner(), seq)) {
+                _ if situation.has_consumer() => break None,
+                Some(entry) if entry.message.is_expired(&self.calendar, now.wall) => {
+                    self.drop_expired_front(key, now)
+                }
+                Some(entry) => break entry.message.due(&self.calendar).map(|at| situation.due(at, now)),
+                None if !queue.is_spilled() => break None,
+                None if matches!(queue.load(), Load::Asked { .. }) => return,
+                None if queue.load() == Load::Idle && has_room => return self.ask(key, page, None),
+                None => break Some(now.mono.plus_millis(RETRY_MILLIS)),
             }
-            Owner::Group(_) => queue.discard_expired(&mut self.budget, &self.calendar, now.wall, |_| true),
         };
-        let Some(entry) = dropped else { return false };
-        self.stats.dropped_expired += 1;
-        self.settle_expired(key, &entry, now);
-        true
-    }
-
-    /// The message was not in flight before.
-    fn is_new(&self, key: QueueKey, seq: Seq) -> bool {
-        match self.queues[key].owner() {
-            Owner::Session(session) => !self.sessions[session].resend.contains_key(&seq),
-            Owner::Group(_) => true,
-        }
-    }
-
-    /// The pass is over; the next one is due when the message in front expires.
-    fn end_pass(&mut self, key: QueueKey, expires: Option<Wall>, now: Now) {
-        self.queues[key].pass = Pass::None;
-        if !self.owners().is_connected(&self.queues[key]) && !self.disk.swept().contains(&key) {
+        if !situation.is_connected && !situation.is_swept {
             self.queues[key].trim(0, &mut self.budget);
         }
-        if let Some(at) = expires {
-            self.plan_pass(key, at.millis_since(now.wall).max(self.pass_millis_min(key)), now);
-        }
+        self.timers.set_pass(key, &mut self.queues[key], next.map_or(Pass::None, Pass::Due));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passes_are_rare_unless_the_queue_is_a_bridges_or_the_disk_fills() {
+        let (offline, now) = (Situation::default(), Now::default());
+        let due = |situation: Situation, millis| {
+            situation.due(Wall(now.wall.0 + millis), now).millis_since(now.mono)
+        };
+        assert_eq!(
+            [due(offline, 5), due(offline, 2 * PASS_MILLIS_MIN)],
+            [PASS_MILLIS_MIN, 2 * PASS_MILLIS_MIN]
+        );
+        assert_eq!(due(Situation { is_of_bridge: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
+        assert_eq!(due(Situation { is_short_of_disk: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
+    }
+
+    #[test]
+    fn only_the_first_message_plans_a_pass_but_each_one_of_a_bridge() {
+        let offline = Situation::default();
+        let online = Situation { is_connected: true, ..offline };
+        let bridge = Situation { is_of_bridge: true, ..online };
+        let plans = |pass, is_first| [offline, online, bridge].map(|of| of.replaces(pass, Mono(5), is_first));
+        assert_eq!(
+            [plans(Pass::None, true), plans(Pass::None, false)],
+            [[true, false, true], [false, false, true]]
+        );
+        assert_eq!(plans(Pass::Due(Mono(6)), false), [false, false, true]);
+        assert_eq!([plans(Pass::Due(Mono(5)), false), plans(Pass::Reading, true)], [[false; 3]; 2]);
     }
 }

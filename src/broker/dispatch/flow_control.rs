@@ -173,7 +173,7 @@ impl FlowControl {
         queues: &mut Queues,
         now: Mono,
     ) -> bool {
-        let queue = find(queues, wait.queue).filter(|queue| queue.flow.state == ConsumerState::Awaited);
+        let queue = queues.current_mut(wait.queue).filter(|queue| queue.flow.state == ConsumerState::Awaited);
         let Some(queue) = queue else { return false };
         queue.flow.clocks().asked = true;
         let is_over = wait.owes && now.0 - wait.since.0 >= OWING_MICROS_MAX;
@@ -244,7 +244,7 @@ impl FlowControl {
         self.changes += 1;
         let mut list = std::mem::take(&mut self.list);
         list.retain(|&awaited| {
-            let Some(queue) = find(queues, awaited) else { return false };
+            let Some(queue) = queues.current_mut(awaited) else { return false };
             self.review(queue, budget, owners, now);
             stays_awaited(awaited.key, queues, owners, now)
         });
@@ -323,7 +323,7 @@ impl FlowControl {
 
 /// The queue is awaited, and its consumer makes enough progress for that to continue.
 fn stays_awaited(key: QueueKey, queues: &mut Queues, owners: Owners<'_>, now: Mono) -> bool {
-    let other = queues[key].flow.clocks().other.and_then(|other| find(queues, other));
+    let other = queues[key].flow.clocks().other.and_then(|other| queues.current_mut(other));
     let others_are_idle = other.is_some_and(|other| other.messages() == 0 && owners.has_client(other));
     let queue = &mut queues[key];
     let on_disk = if queue.is_spilled() { queue.bytes() } else { 0 };
@@ -331,10 +331,6 @@ fn stays_awaited(key: QueueKey, queues: &mut Queues, owners: Owners<'_>, now: Mo
     let stays = queue.flow.state == ConsumerState::Awaited && queue.flow.check(check);
     queue.flow.clocks().listed = stays;
     stays
-}
-
-fn find(queues: &mut Queues, queue: QueueRef) -> Option<&mut Queue> {
-    queues.get_mut(queue.key).filter(|found| found.serial() == queue.serial)
 }
 
 #[cfg(test)]

@@ -50,11 +50,11 @@ impl Dispatcher {
     pub(crate) fn review_disks(&mut self, now: Now) -> Vec<QueueKey> {
         match self.disk.begin_review(&self.queues, Owners::new(&self.sessions, &self.groups), now.mono) {
             Watch::Off => return Vec::new(),
-            Watch::Begins => self.hasten_passes(now),
+            Watch::Begins => self.timers.move_passes(&mut self.queues, now.mono),
             Watch::Continues => {}
         }
         for key in Vec::from(self.disk.swept()) {
-            self.begin_pass_now(key, now);
+            self.begin_pass(key, now);
         }
         self.disk.end_review(&self.queues, Owners::new(&self.sessions, &self.groups))
     }
@@ -92,7 +92,7 @@ impl Dispatcher {
     /// `false`: it has too few messages of the kind, and the drop is cancelled.
     #[inline(never)]
     pub(super) fn drop_pending(&mut self, key: QueueKey) -> bool {
-        let queue_ref = self.queue_ref(key);
+        let queue_ref = self.queues.reference(key);
         let Some(mut pending) = self.disk.take_pending_drop(queue_ref).filter(|drop| drop.bytes() > 0) else {
             return true;
         };
@@ -127,7 +127,7 @@ impl Dispatcher {
             let entry = self.queues[key].next_waiting(self.queues[key].spares_below)?;
             let (seq, message) = (entry.seq, entry.message.clone());
             if pending.is_capped(self.treatment_of(message.topic()).disk_part)
-                && self.may_be_dropped(key, seq)
+                && self.sessions.may_drop(self.queues[key].owner(), seq)
             {
                 return Some(seq);
             }

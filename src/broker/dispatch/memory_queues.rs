@@ -9,13 +9,14 @@ use tidegate_model::api::SubscribeOptions;
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
 use tidegate_model::limits::{Overflow, QueueLimits};
 use tidegate_model::link::ledger::DropCause;
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::message::{Message, Qos};
 use tidegate_model::storage::Seq;
 use tidegate_model::time::Now;
 
 use super::Dispatcher;
 use super::classes::Treatment;
 use super::deliver::Outgoing;
+use crate::dispatch::named::limits_of_queue;
 use crate::queue::group::{Group, Member};
 use crate::queue::window::{Entry, added_memory};
 use crate::queue::{Discard, Owner, Queue};
@@ -53,7 +54,7 @@ impl Dispatcher {
             return;
         }
         let name = format!("{MEMORY_PREFIX}{}", self.sessions[session].client_id);
-        let own = self.limits_of_queue(&self.sessions[session].client_id);
+        let own = limits_of_queue(&self.limits, &self.sessions[session].client_id);
         let limits = QueueLimits { overflow: Overflow::DropHead, ..own };
         let key = self.groups.next_key();
         let serial = self.queues.new_serial();
@@ -68,7 +69,7 @@ impl Dispatcher {
             subscription_id: None,
             consumer: None,
         };
-        self.enter_group(key, member);
+        self.groups.join(key, member, &mut self.sessions);
         self.sessions[session].memory = Some(key);
     }
 
@@ -81,7 +82,7 @@ impl Dispatcher {
 
     /// Messages wait for the session, on the disk or in memory.
     pub(crate) fn has_backlog(&self, key: SessionKey) -> bool {
-        self.queues_of_session(key).any(|queue| self.queues[queue].messages() > 0)
+        self.sessions[key].queues(&self.groups).any(|queue| self.queues[queue].messages() > 0)
     }
 
     /// The oldest messages of a queue in memory make room for one more, unless it is there once what the disk
@@ -92,26 +93,6 @@ impl Dispatcher {
             self.reclaim(added);
         }
         while self.is_short_of_memory(key, message) && self.drop_oldest(key, DropCause::MemoryFull) {}
-    }
-
-    /// The newest message of a queue in memory.
-    pub(super) fn offer_in_memory(
-        &mut self,
-        key: GroupKey,
-        seq: Seq,
-        message: &Message,
-        options: DeliveryOptions,
-        now: Now,
-    ) {
-        let queue = self.groups[key].queue();
-        if let Some(step) = self.journal.atomic_step() {
-            self.queues[queue].joins(seq, step);
-        }
-        let online = self.group_is_connected(key);
-        self.keep_or_spill(queue, seq, message, options, online);
-        if online {
-            self.pump_memory(key, now);
-        }
     }
 
     /// Delivers what waits in memory for a session while its window is free.
@@ -148,7 +129,7 @@ impl Dispatcher {
 
     /// The message in front goes to the session, which keeps it until it is settled or comes back.
     fn hand_out_in_memory(&mut self, session: SessionKey, key: QueueKey) {
-        let queue = self.queue_ref(key);
+        let queue = self.queues.reference(key);
         let handed_to = self.queues[key].handed_to();
         let Some(Entry { seq, message, options }) = self.queues[key].hand_out_matched(&mut self.budget)
         else {

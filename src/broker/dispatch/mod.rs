@@ -41,19 +41,20 @@ mod rights;
 pub(crate) mod session_queues;
 pub(crate) mod space;
 mod spill;
+mod timers;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use tidegate_model::api::table::{GroupKey, SessionKey};
+use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::Limits;
 use tidegate_model::memory::Charge;
-use tidegate_model::time::{Calendar, Mono};
+use tidegate_model::time::Calendar;
 
 use crate::journal::{Journal, Moment};
 use crate::pools::{Pools, route_cache_bytes};
-use crate::queue::QueueRef;
-use crate::queue::table::{Groups, Queues};
+use crate::queue::group::table::Groups;
+use crate::queue::table::Queues;
 use crate::queue::window::Budget;
 use crate::router::{ROUTE_CACHE_TOPICS_MAX, Router};
 use crate::session::table::Sessions;
@@ -63,17 +64,19 @@ use effects::Effect;
 use flow_control::FlowControl;
 use ids::Ids;
 use ledgers::Ledgers;
-use named::auto_delete::Unused;
+use named::throttle::Throttle;
 use observe::Observer;
 use observe::stats::Stats;
 use owners::Owners;
-use paging::Loads;
+use paging::loads::Loads;
 use placement::Placements;
 use publish::Planned;
 use qos0_order::PendingQos0;
 use retained_sync::RetainedSync;
 use retained_values::RetainedValues;
 use space::Disk;
+pub(crate) use timers::Timer;
+use timers::Timers;
 
 /// Moves messages from publishers to consumers. The other parts of the broker borrow it for one call.
 #[derive(Debug)]
@@ -88,13 +91,7 @@ pub(crate) struct Dispatcher {
     pub(crate) subscriptions: usize,
     /// Their memory in the sessions; the router counts its own.
     pub(crate) subscription_bytes: Charge,
-    unused: Unused,
-    /// Groups whose members may have been passed over because the budget was exhausted.
-    throttled: BTreeSet<GroupKey>,
-    /// Groups that wait because it was at its ceiling. Empty if `throttled` is.
-    blocked: BTreeSet<GroupKey>,
-    /// When the newest named queue is durable.
-    pub(crate) named_at: Moment,
+    throttle: Throttle,
     retained: RetainedValues,
     /// Sessions that can take their next slice of retained messages, in order.
     retained_ready: VecDeque<SessionKey>,
@@ -106,7 +103,7 @@ pub(crate) struct Dispatcher {
     classes: Classes,
     pub(crate) journal: Journal,
     pub(crate) calendar: Arc<Calendar>,
-    pub(crate) timers: BTreeSet<(Mono, Timer)>,
+    pub(crate) timers: Timers,
     pub(crate) effects: Vec<Effect>,
     pub(crate) stats: Stats,
     access: Access,
@@ -119,23 +116,6 @@ pub(crate) struct Dispatcher {
     ids: Ids,
     ledgers: Ledgers,
     pub(crate) observer: Observer,
-}
-
-/// What a deadline is for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Timer {
-    /// The session ends, since nobody came back.
-    SessionEnd(SessionKey),
-    /// The client's will is published.
-    Will(Arc<str>),
-    /// Nobody has decided what becomes of the prepared transaction of this name.
-    Prepared(Box<str>),
-    /// Expired messages of a queue without a consumer are settled.
-    Expiry(QueueRef),
-    /// The next part of a bridge's queue is searched for messages that no rule matches.
-    CountUnmatched(QueueRef),
-    /// Large messages whose pieces have stopped coming are dropped.
-    Pieces,
 }
 
 impl Dispatcher {
@@ -152,10 +132,7 @@ impl Dispatcher {
             router,
             subscriptions: 0,
             subscription_bytes: pools.subscriptions.charge(),
-            unused: Unused::default(),
-            throttled: BTreeSet::new(),
-            blocked: BTreeSet::new(),
-            named_at: Moment::PAST,
+            throttle: Throttle::default(),
             retained: RetainedValues::new(&limits),
             retained_ready: VecDeque::new(),
             retained_sync: RetainedSync::default(),
@@ -166,7 +143,7 @@ impl Dispatcher {
             classes: Classes::new(&limits),
             journal: Journal::new(limits.store_linger_millis, limits.answers_bytes_high()),
             calendar: Arc::default(),
-            timers: BTreeSet::new(),
+            timers: Timers::default(),
             effects: Vec::new(),
             stats: Stats::default(),
             access: Access::default(),
@@ -220,7 +197,7 @@ impl Dispatcher {
     /// Pages that the store has been asked for.
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn loads_in_flight(&self) -> u32 {
-        self.loads.in_flight
+        self.loads.in_flight()
     }
 
     /// Estimated memory of all subscriptions in bytes, and of the routes that the router has looked up

@@ -6,7 +6,7 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 
 use super::classes::{Treatment, is_memory};
-use crate::queue::table::Groups;
+use crate::queue::group::table::Groups;
 use crate::queue::{Owner, Queue};
 use crate::router::Sink;
 use crate::session::Session;
@@ -93,7 +93,7 @@ impl<'a> Owners<'a> {
     }
 
     #[inline]
-    fn any_consumer(self, queue: &Queue, test: impl Fn(&Session) -> bool) -> bool {
+    pub(crate) fn any_consumer(self, queue: &Queue, test: impl Fn(&Session) -> bool) -> bool {
         match queue.owner() {
             Owner::Session(key) => test(&self.sessions[key]),
             Owner::Group(key) => {

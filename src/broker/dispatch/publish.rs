@@ -16,7 +16,7 @@ use tidegate_model::storage::{Seq, Space, Targets};
 use tidegate_model::time::Now;
 use tidegate_model::topic;
 
-use super::classes::{Treatment, is_memory};
+use super::classes::Treatment;
 use super::space::{Claim, Displacing, NoSpace, Shortage};
 use super::{Dispatcher, keep_qos0};
 use crate::journal::{AckPolicy, Moment, Place};
@@ -459,7 +459,7 @@ impl Dispatcher {
         match planned.sink {
             _ if planned.queued => planned.verdict != Verdict::DropNew,
             Sink::Session(session) => self.sessions[session].conn.is_some(),
-            Sink::Group(group) => self.group_is_connected(group),
+            Sink::Group(group) => self.groups[group].is_connected(&self.sessions),
         }
     }
 
@@ -594,9 +594,6 @@ impl Dispatcher {
                 (Sink::Group(key), false) => self.deliver_unqueued_to_member(key, message),
                 _ if planned.seq == 0 => {}
                 (Sink::Session(key), _) => self.offer(key, planned.seq, message, options),
-                (Sink::Group(key), _) if is_memory(&self.groups[key]) => {
-                    self.offer_in_memory(key, planned.seq, message, options, now);
-                }
                 (Sink::Group(key), _) => self.offer_group(key, planned.seq, message, options, now),
             }
             if let Some(at) = message.expires().filter(|_| planned.seq > 0) {

@@ -1,40 +1,44 @@
 //! Creating and removing queues, and returning deliveries to them.
 
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::storage::Seq;
+use tidegate_model::api::table::{GroupKey, QueueKey};
+use tidegate_model::link::ledger::Outflow;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
+use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Now;
 use tidegate_model::topic;
 
 use super::Dispatcher;
+use super::named::dead_letters::{DeadLetter, Reason};
+use super::named::limits_of_queue;
+use crate::queue::expiry::Pass;
 use crate::queue::window::Entry;
 use crate::queue::{Load, Owner, Queue};
 use crate::session::inflight::Slot;
 
 impl Dispatcher {
     pub(crate) fn create_queue(&mut self, owner: Owner, durable: bool, name: &str) -> QueueKey {
-        let id = durable.then(|| {
-            let id = self.queues.new_id();
+        let id = durable.then(|| self.queues.new_id());
+        if let Some(id) = id {
             self.journal.create_queue(id);
-            id
-        });
-        if let Some(id) = id.filter(|_| topic::is_queue(name)) {
-            self.begin_indexing(id);
+            // With this row the store notes, from the first message on, what selectors may ask for.
+            if topic::is_queue(name) {
+                self.journal.put(Space::Broker, IndexedHeaders::key(id), IndexedHeaders::default().encode());
+            }
         }
-        let queue = Queue::new(owner, self.queues.new_serial(), id, self.limits_of_queue(name));
+        let queue = Queue::new(owner, self.queues.new_serial(), id, limits_of_queue(&self.limits, name));
         self.add_queue(name, queue)
     }
 
     /// Removes a queue with everything in it.
     pub(crate) fn remove_queue(&mut self, key: QueueKey) {
-        self.cancel_pass(key);
+        self.timers.set_pass(key, &mut self.queues[key], Pass::None);
         let mut queue = self.queues.remove(key);
         self.ledgers.close(key, &mut queue);
         self.stats.dropped_with_session += queue.messages();
         queue.release(&mut self.budget);
         if let Load::Asked { reserved, .. } = queue.load() {
             self.budget.unreserve(reserved);
-            self.loads.in_flight -= 1;
+            self.loads.end();
         }
         if let Some(id) = queue.id() {
             self.journal.delete_queue(id);
@@ -43,57 +47,35 @@ impl Dispatcher {
         self.serve_wanted();
     }
 
-    /// A shared queue's message comes back from a member.
-    pub(crate) fn give_back(&mut self, mut slot: Slot, now: Now) -> Option<GroupKey> {
-        let held = slot.held.take()?;
+    /// A group's message comes back from a member: to its place, or to the dead-letter queue if it has come
+    /// back too often. Returns the group, which the caller serves.
+    pub(crate) fn give_back(&mut self, slot: Slot, now: Now) -> Option<GroupKey> {
+        let Slot { seq, size, queue: from, held, .. } = slot;
+        let mut held = held?;
         self.budget.sub_unsettled(held.memory());
-        let queue = self.queues.get(slot.queue.key)?;
-        if queue.serial() != slot.queue.serial {
-            return None;
-        }
+        let group = self.queues.current(from)?.owner().group();
         self.stats.returned += 1;
-        if let Owner::Group(group) = queue.owner()
-            && let Some(named) = self.groups[group].as_named_mut()
-        {
-            let count = named.count_return(slot.seq);
-            if self.dead_letter_if_exhausted(group, &slot, &held, count, now) {
-                return Some(group);
-            }
+        held.redeliveries = group.map_or(0, |group| self.groups[group].count_return(seq));
+        let is_dead = self.enqueue_dead(from, &held, Reason::Redeliveries, now) == DeadLetter::Enqueued;
+        let queue = &mut self.queues[from.key];
+        if is_dead {
+            self.stats.settled_refused += 1;
+            queue.settle(size, Outflow::DeadLetter, &mut self.budget);
+            queue.settle_stored_in(&mut self.journal, seq, size);
+            self.groups.forget_message(queue, seq);
+        } else {
+            queue.give_back(Entry { seq, message: held.message, options: held.options }, &mut self.budget);
+            self.groups[group?].rescan(seq, queue.spilled_from());
         }
-        let queue = &mut self.queues[slot.queue.key];
-        queue.give_back(
-            Entry { seq: slot.seq, message: held.message, options: held.options },
-            &mut self.budget,
-        );
-        match queue.owner() {
-            Owner::Group(group) => {
-                self.groups[group].rescan(slot.seq, queue.spilled_from());
-                Some(group)
-            }
-            Owner::Session(_) => None,
-        }
+        group
     }
 
-    /// The session of the bridge whose queue is called `name`.
-    pub(crate) fn link_session(&self, name: &str) -> Option<SessionKey> {
-        if name.starts_with(LINK_PREFIX) { self.sessions.of_client(name) } else { None }
-    }
-
-    /// The session's own queue, and the one for what it has in memory alone.
-    pub(crate) fn queues_of_session(&self, key: SessionKey) -> impl Iterator<Item = QueueKey> + use<> {
-        let session = &self.sessions[key];
-        std::iter::once(session.queue).chain(session.memory.map(|group| self.groups[group].queue()))
-    }
-
-    /// A message has left its queue without its consumer: nothing of it is to be repeated.
+    /// A message has left its queue without its consumer: it is not to be resent.
     pub(crate) fn forget_delivery(&mut self, queue: QueueKey, seq: Seq) {
         if let Owner::Session(key) = self.queues[queue].owner() {
-            let session = &mut self.sessions[key];
-            if let Some(id) = session.resend.remove(&seq) {
-                session.inflight.remove(id);
-            }
+            self.sessions[key].take_resend(seq);
         }
-        self.forget_returns(queue, seq);
+        self.groups.forget_message(&mut self.queues[queue], seq);
     }
 
     /// The message in front of a bridge's stored queue is unmatched: the bridge continues behind it.

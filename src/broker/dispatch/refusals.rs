@@ -49,7 +49,7 @@ impl Dispatcher {
                 let why = rights.map(|rights| in_short(rights, &rights.write(topic))).unwrap_or_default();
                 (Cause::PublishDenied, format!("{topic}{why}"))
             }
-            PublishOutcome::QuotaExceeded if dispatcher.lacks_room_for_identifier(key, message) => {
+            PublishOutcome::QuotaExceeded if dispatcher.sessions[key].lacks_room_for_identifier(message) => {
                 let what = "unreleased QoS 2 messages take as much memory as limits.session_state_max allows";
                 (Cause::QueueFull, format!("{topic}: {what}"))
             }

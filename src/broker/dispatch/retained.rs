@@ -150,7 +150,7 @@ impl Dispatcher {
             self.journal.enqueue(message.clone(), targets);
         }
         match sink {
-            Sink::Group(group) => self.offer_in_memory(group, seq, message, options, now),
+            Sink::Group(group) => self.offer_group(group, seq, message, options, now),
             Sink::Session(key) => self.offer(key, seq, message, options),
         }
         true

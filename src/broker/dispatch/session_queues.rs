@@ -4,7 +4,8 @@ use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::priority::Priority;
 
 use crate::queue::Queue;
-use crate::queue::table::{Groups, Queues};
+use crate::queue::group::table::Groups;
+use crate::queue::table::Queues;
 use crate::session::Session;
 use crate::session::table::Sessions;
 
@@ -37,8 +38,7 @@ impl<'a> SessionQueues<'a> {
     }
 
     pub(crate) fn keys_of(self, key: SessionKey) -> impl Iterator<Item = QueueKey> + use<> {
-        let session = &self.sessions[key];
-        std::iter::once(session.queue).chain(session.memory.map(|group| self.groups[group].queue()))
+        self.sessions[key].queues(self.groups)
     }
 
     pub(crate) fn of(self, key: SessionKey) -> impl Iterator<Item = &'a Queue> {

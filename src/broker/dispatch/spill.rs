@@ -40,7 +40,7 @@ impl Dispatcher {
             self.journal.create_queue(id);
         }
         self.queues.set_id(key, id);
-        let queue_ref = self.queue_ref(key);
+        let queue_ref = self.queues.reference(key);
         let queue = &mut self.queues[key];
         let (held, entries, mut renumbered) = held_of(&self.sessions, queue_ref, queue.owner());
         let unstored = u64::from(queue.unsettled()) - entries.len() as u64;

@@ -198,9 +198,8 @@ impl Broker {
         self.unsubscribe_all_but(key, &[], now);
         self.dispatcher.sessions[key].kind = SessionKind::Client;
         self.dispatcher.sessions[key].share = None;
-        let messages = self
-            .dispatcher
-            .queues_of_session(key)
+        let messages = self.dispatcher.sessions[key]
+            .queues(&self.dispatcher.groups)
             .map(|queue| self.dispatcher.queues[queue].messages())
             .sum();
         if messages == 0 {

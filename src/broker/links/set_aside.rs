@@ -16,6 +16,7 @@ use super::Links;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::acks::AckOutcome;
 use crate::dispatch::named::dead_letters::{Reason, dead_letter};
+use crate::dispatch::named::queue_def;
 use crate::session::inflight::{Awaits, Slot};
 
 /// Time between two checks, in milliseconds.
@@ -38,7 +39,7 @@ impl Links {
         let is_stored = |slot: &Slot| slot.stage == Awaits::Ack && slot.held.is_none();
         let is_in_flight = session.inflight.get(id).is_some_and(is_stored);
         let origin = session.client_id.clone();
-        let def = dispatcher.queue_def(&format!("{QUEUE_PREFIX}{origin}"));
+        let def = queue_def(&dispatcher.limits, &format!("{QUEUE_PREFIX}{origin}"));
         let dead_letters = def.dead_letter.filter(|_| is_in_flight);
         let outflow = if dead_letters.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
         dispatcher.queues[session.queue].note_topic(outflow, message);
@@ -51,7 +52,7 @@ impl Links {
         // The original must not leave the batch before it is written, as a message that nobody waits for
         // would.
         dispatcher.atomically(|dispatcher| {
-            if dispatcher.settle_as(key, id, outflow, now) == AckOutcome::Settled {
+            if dispatcher.settle(key, id, outflow, now) == AckOutcome::Settled {
                 self.sharding.note_settled(dispatcher, key, now);
             }
         });
@@ -100,7 +101,7 @@ fn notice_aside(dispatcher: &mut Dispatcher, key: SessionKey, dead_letters: &str
 fn has_room_for_set_aside(dispatcher: &Dispatcher, key: SessionKey) -> bool {
     let session = &dispatcher.sessions[key];
     let own = format!("{QUEUE_PREFIX}{}", session.client_id);
-    let Some(name) = dispatcher.queue_def(&own).dead_letter else { return true };
+    let Some(name) = queue_def(&dispatcher.limits, &own).dead_letter else { return true };
     if dispatcher.disk().store_is_full() {
         return false;
     }

@@ -64,7 +64,10 @@ impl Broker {
             let found = bridges.entry(name).or_default();
             name.clone_into(&mut found.bridge);
             found.filters.extend(filters);
-            for queue in self.dispatcher.queues_of_session(key).map(|queue| &self.dispatcher.queues[queue]) {
+            for queue in self.dispatcher.sessions[key]
+                .queues(&self.dispatcher.groups)
+                .map(|queue| &self.dispatcher.queues[queue])
+            {
                 found.messages += queue.messages_unmatched();
                 found.is_counting |= queue.uncounted().is_some();
             }
@@ -114,27 +117,25 @@ impl Broker {
             // What is in flight or set aside waits again, and meets the new rules.
             self.close(key, CloseReason::Administrative, now);
         }
-        for queue in self.dispatcher.queues_of_session(key).collect::<Vec<_>>() {
+        for queue in self.dispatcher.sessions[key].queues(&self.dispatcher.groups).collect::<Vec<_>>() {
             self.dispatcher.queues[queue].set_out_filters(filters.clone());
         }
-        let timer = Timer::CountUnmatched(self.dispatcher.queue_ref(own));
-        self.dispatcher.timers.retain(|(_, other)| *other != timer);
+        let timer = Timer::CountUnmatched(self.dispatcher.queues.reference(own));
+        self.dispatcher.timers.cancel_all(&timer);
         if filters.is_some() {
-            self.dispatcher.timers.insert((now.mono, timer));
+            self.dispatcher.timers.set(now.mono, timer);
         }
     }
 
     fn has_unmatched(&self, key: SessionKey) -> bool {
-        self.dispatcher
-            .queues_of_session(key)
+        self.dispatcher.sessions[key]
+            .queues(&self.dispatcher.groups)
             .any(|queue| self.dispatcher.queues[queue].unmatched_range().is_some())
     }
 
     /// One step of counting the unmatched messages of a stored queue.
     pub(crate) fn count_unmatched(&mut self, counted: QueueRef, now: Now) {
-        let Some(queue) =
-            self.dispatcher.queues.get(counted.key).filter(|queue| queue.serial() == counted.serial)
-        else {
+        let Some(queue) = self.dispatcher.queues.current(counted) else {
             return;
         };
         let Some(range) = queue.uncounted() else { return self.end_count(counted.key) };
@@ -154,7 +155,7 @@ impl Broker {
             }
             None => STEP_MILLIS,
         };
-        self.dispatcher.timers.insert((now.mono.plus_millis(pause), Timer::CountUnmatched(counted)));
+        self.dispatcher.timers.set(now.mono.plus_millis(pause), Timer::CountUnmatched(counted));
     }
 
     /// If nothing waits for the removed rules, the next start need not count again.
@@ -164,8 +165,8 @@ impl Broker {
             && !self.has_unmatched(key)
         {
             self.links.notes.set(&mut self.dispatcher, key, Note::Removed, Box::default());
-            self.dispatcher
-                .queues_of_session(key)
+            self.dispatcher.sessions[key]
+                .queues(&self.dispatcher.groups)
                 .for_each(|queue| self.dispatcher.queues[queue].set_out_filters(None));
         }
     }

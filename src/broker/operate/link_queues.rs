@@ -40,9 +40,11 @@ impl Broker {
         let bridge = bridge_of(link);
         // Since the message left, the bridge may have got more central brokers, or other ones.
         let sharing = self.links.sharding.sharded_sessions(bridge);
-        let of_link =
-            |link: &str| Priority::ALL.map(|priority| self.dispatcher.link_session(&priority.queue_of(link)));
-        let own = if self.dispatcher.link_session(link).is_some() { of_link(link) } else { of_link(bridge) };
+        let of_link = |link: &str| {
+            Priority::ALL.map(|priority| self.dispatcher.sessions.of_link(&priority.queue_of(link)))
+        };
+        let own =
+            if self.dispatcher.sessions.of_link(link).is_some() { of_link(link) } else { of_link(bridge) };
         let mut sessions = own.into_iter().flatten().chain(sharing.iter().copied()).peekable();
         sessions.peek().ok_or(OperateError::NoSuchLink)?;
         let takes = |key: &SessionKey| {

@@ -56,8 +56,9 @@ impl Broker {
             (Priority::split(client_id).map(|(_, priority)| priority), *client_id)
         });
         let sessions: Vec<SessionKey> = found.into_iter().map(|(_, key)| *key).collect();
-        let numbered =
-            |(at, key): (u64, &SessionKey)| (2 * at..).zip(self.dispatcher.queues_of_session(*key));
+        let numbered = |(at, key): (u64, &SessionKey)| {
+            (2 * at..).zip(self.dispatcher.sessions[*key].queues(&self.dispatcher.groups))
+        };
         let queues = (0..).zip(&sessions).flat_map(numbered).collect();
         Ok(Selection { queues, sessions, only_unmatched: bridge.only_unmatched })
     }

@@ -73,7 +73,7 @@ impl PageReader {
         now: Now,
     ) -> Option<Part> {
         let (queue, probe) =
-            (dispatcher.queue_ref(key), probe_of_condition(dispatcher, condition).map(Arc::new));
+            (dispatcher.queues.reference(key), probe_of_condition(dispatcher, condition).map(Arc::new));
         if let Some(look) = &mut self.pending {
             let is_it = look.queue == queue && look.from == range.start && look.probe == probe;
             let page = look.page.take_if(|_| is_it);
@@ -81,7 +81,7 @@ impl PageReader {
                 return None;
             }
             let (asked, tail) = (look.queue, look.tail);
-            let queue = dispatcher.queues.get_mut(asked.key).filter(|queue| queue.serial() == asked.serial);
+            let queue = dispatcher.queues.current_mut(asked);
             if let (Some(page), Some(gone)) = (page, queue.and_then(Queue::end_read)) {
                 self.pending = None;
                 return Some(part_of(page, &gone, range.end.min(tail)));
@@ -100,7 +100,7 @@ impl PageReader {
         now: Now,
     ) {
         if let (Owner::Group(group), Some(probe)) = (dispatcher.queues[queue.key].owner(), &probe) {
-            dispatcher.index_headers(group, probe);
+            dispatcher.groups[group].index_headers(probe, &mut dispatcher.journal);
         }
         let Some(id) = dispatcher.queues[queue.key].id() else { return };
         dispatcher.queues[queue.key].begin_read();

@@ -284,7 +284,7 @@ impl Broker {
 
     fn returns_in(&self, key: QueueKey, seq: Seq) -> u32 {
         match self.dispatcher.queues[key].owner() {
-            Owner::Group(group) => self.dispatcher.returns_of(group, seq),
+            Owner::Group(group) => self.dispatcher.groups[group].returns(seq),
             Owner::Session(_) => 0,
         }
     }

@@ -20,7 +20,6 @@ pub mod flow_control;
 pub(crate) mod group;
 mod ledger;
 mod loading;
-pub(crate) mod named;
 pub(crate) mod overflow;
 mod set_aside;
 mod spill;
@@ -64,6 +63,13 @@ pub enum Owner {
     Session(SessionKey),
     /// The members of the shared subscription at this place.
     Group(GroupKey),
+}
+
+impl Owner {
+    #[inline]
+    pub(crate) fn group(self) -> Option<GroupKey> {
+        if let Self::Group(group) = self { Some(group) } else { None }
+    }
 }
 
 /// Why a waiting message leaves a queue without being delivered.
@@ -429,6 +435,11 @@ impl Queue {
         self.handed_to = self.handed_to.max(entry.seq + 1);
         self.unsettled += 1;
         Some(entry)
+    }
+
+    /// The first waiting entry in memory that `may_go`.
+    pub(crate) fn first_waiting(&self, mut may_go: impl FnMut(Seq) -> bool) -> Option<&Entry> {
+        self.window.iter().find(|entry| may_go(entry.seq))
     }
 
     /// Takes the first waiting entry in memory that `may_go`, for `cause`.

@@ -1,14 +1,12 @@
-//! All queues and all groups, with their indexes.
+//! All queues, with their index.
 
 use std::ops::{Index, IndexMut};
 
 use hashbrown::HashMap;
 use tidegate_model::api::table::{GroupKey, QueueKey, Table};
-use tidegate_model::memory::{Charge, Pool, heap_bytes};
 use tidegate_model::storage::QueueId;
 
-use super::Queue;
-use super::group::Group;
+use super::{Queue, QueueRef};
 
 /// The queues, by key and by their identifier in the store. Identifiers and serial numbers are never reused.
 #[derive(Debug, Default)]
@@ -62,7 +60,6 @@ impl Queues {
         &self.by_id
     }
 
-    #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (QueueKey, &mut Queue)> {
         self.table.iter_mut()
     }
@@ -72,9 +69,33 @@ impl Queues {
         self.table.get(key)
     }
 
+    /// The queue, unless it was removed meanwhile.
     #[inline]
-    pub(crate) fn get_mut(&mut self, key: QueueKey) -> Option<&mut Queue> {
-        self.table.get_mut(key)
+    pub(crate) fn current(&self, queue: QueueRef) -> Option<&Queue> {
+        self.table.get(queue.key).filter(|found| found.serial() == queue.serial)
+    }
+
+    /// What tells the queue at `key` apart from later ones in its place.
+    #[inline]
+    pub(crate) fn reference(&self, key: QueueKey) -> QueueRef {
+        QueueRef { key, serial: self.table[key].serial() }
+    }
+
+    /// The queue, unless it was removed meanwhile.
+    #[inline]
+    pub(crate) fn current_mut(&mut self, queue: QueueRef) -> Option<&mut Queue> {
+        self.table.get_mut(queue.key).filter(|found| found.serial() == queue.serial)
+    }
+
+    /// The group that owns the queue, unless that was removed meanwhile.
+    #[inline]
+    pub(crate) fn group_of(&self, queue: QueueRef) -> Option<GroupKey> {
+        self.current(queue)?.owner().group()
+    }
+
+    /// The group that owns the queue with this identifier in the store.
+    pub(crate) fn group_of_id(&self, id: QueueId) -> Option<GroupKey> {
+        self.table[*self.by_id.get(&id)?].owner().group()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (QueueKey, &Queue)> {
@@ -94,90 +115,6 @@ impl Index<QueueKey> for Queues {
 impl IndexMut<QueueKey> for Queues {
     #[inline]
     fn index_mut(&mut self, key: QueueKey) -> &mut Queue {
-        &mut self.table[key]
-    }
-}
-
-/// Shared subscriptions and named queues, by key and by name, and the in-memory queues of sessions.
-#[derive(Debug)]
-pub(crate) struct Groups {
-    table: Table<GroupKey, Group>,
-    by_name: HashMap<Box<str>, GroupKey>,
-    named_count: u32,
-    /// The memory of those that have a name.
-    charge: Charge,
-}
-
-/// Memory of a shared subscription or a named queue without members and messages, in the broker and in the
-/// store.
-pub(crate) fn group_bytes(name: &str) -> usize {
-    const GROUP_BYTES: usize = 2480;
-    GROUP_BYTES + 3 * heap_bytes(name.len())
-}
-
-impl Groups {
-    pub(crate) fn new(pool: &Pool) -> Self {
-        Self { table: Table::default(), by_name: HashMap::new(), named_count: 0, charge: pool.charge() }
-    }
-
-    pub(crate) fn insert(&mut self, group: Group) -> GroupKey {
-        self.charge.add(group_bytes(group.name()));
-        self.named_count += u32::from(group.is_named());
-        self.by_name.insert(group.name().into(), self.table.next_key());
-        self.table.insert(group)
-    }
-
-    /// For a session's in-memory queue, which nobody may find by name.
-    pub(crate) fn insert_unlisted(&mut self, group: Group) -> GroupKey {
-        self.table.insert(group)
-    }
-
-    pub(crate) fn remove(&mut self, key: GroupKey) -> Group {
-        let group = self.table.remove(key);
-        self.named_count -= u32::from(group.is_named());
-        if self.by_name.remove(group.name()).is_some() {
-            self.charge.release(group_bytes(group.name()));
-        }
-        group
-    }
-
-    #[inline]
-    pub(crate) fn by_name(&self) -> &HashMap<Box<str>, GroupKey> {
-        &self.by_name
-    }
-
-    /// The number of named queues.
-    pub(crate) fn named_count(&self) -> u32 {
-        self.named_count
-    }
-
-    #[inline]
-    pub(crate) fn get(&self, key: GroupKey) -> Option<&Group> {
-        self.table.get(key)
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (GroupKey, &Group)> {
-        self.table.iter()
-    }
-
-    /// The key that the next group will get.
-    pub(crate) fn next_key(&self) -> GroupKey {
-        self.table.next_key()
-    }
-}
-
-impl Index<GroupKey> for Groups {
-    type Output = Group;
-
-    #[inline]
-    fn index(&self, key: GroupKey) -> &Group {
-        &self.table[key]
-    }
-}
-
-impl IndexMut<GroupKey> for Groups {
-    #[inline]
-    fn index_mut(&mut self, key: GroupKey) -> &mut Group {
         &mut self.table[key]
     }
 }

@@ -19,7 +19,9 @@ use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::{self, Filter};
 
 use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::stored_mark;
+use crate::dispatch::named::limits_of_queue;
 use crate::journal::Moment;
 use crate::queue::group::Group;
 use crate::queue::{Owner, Queue, QueueRef};
@@ -126,7 +128,7 @@ impl Broker {
         let found = state.queues.remove(&id).ok_or(RestoreError::MissingQueue(id.0))?;
         let serial = self.dispatcher.queues.new_serial();
         self.dispatcher.stats.restored += found.messages;
-        let queue = Queue::recovered(owner, serial, &found, self.dispatcher.limits_of_queue(name));
+        let queue = Queue::recovered(owner, serial, &found, limits_of_queue(&self.dispatcher.limits, name));
         Ok(self.dispatcher.add_queue(name, queue))
     }
 
@@ -170,7 +172,7 @@ impl Broker {
         let filter = stored_filter(Space::Group, name)?;
         let key = self.dispatcher.groups.next_key();
         let queue = self.restore_queue(state, id, Owner::Group(key), name)?;
-        self.dispatcher.add_group(Group::new(name, &filter.filter, queue));
+        self.dispatcher.groups.insert(Group::new(name, &filter.filter, queue), &mut self.dispatcher.router);
         Ok(())
     }
 
@@ -186,7 +188,8 @@ impl Broker {
         }
         let key = self.dispatcher.groups.next_key();
         let queue = self.restore_queue(state, id, Owner::Group(key), topic)?;
-        self.dispatcher.restore_named(topic, queue, mark);
+        let group = self.dispatcher.named_group(topic, queue, mark);
+        self.dispatcher.groups.insert(group, &mut self.dispatcher.router);
         Ok(())
     }
 
@@ -216,9 +219,10 @@ impl Broker {
                 self.transactions.restore_owner(key, value);
                 self.links.sharding.restore(key, value);
                 self.dispatcher.with_retained_sync(state.now, |sync, _| sync.restore(key, value));
-                self.dispatcher.restore_auto_delete(key);
+                let Dispatcher { groups, queues, limits, journal, .. } = &mut self.dispatcher;
+                groups.restore_auto_delete(key, queues, limits, journal);
                 if let Some(queue) = IndexedHeaders::queue_of(space, key) {
-                    self.dispatcher.restore_indexed_headers(queue, value);
+                    groups.restore_indexed_headers(queue, value, queues, journal);
                 } else {
                     // Rows that a newer program has written are left alone.
                     let _ = self.restore_selector(key, value, |number| state.sessions.get(&number).copied());

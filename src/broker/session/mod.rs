@@ -12,6 +12,7 @@
 //! waiting QoS 1 messages get the DUP flag: too often is allowed, too seldom is not.
 
 pub(crate) mod access;
+mod deliveries;
 mod inbound;
 pub(crate) mod inflight;
 pub(crate) mod owner_rows;

@@ -6,8 +6,11 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tidegate_model::api::ConnId;
 use tidegate_model::api::table::{SessionKey, Table};
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::storage::Seq;
 
 use super::Session;
+use crate::queue::Owner;
 
 /// The sessions. Both indexes change with the table, and nowhere else.
 #[derive(Debug, Default)]
@@ -47,6 +50,16 @@ impl Sessions {
 
     pub(crate) fn of_client(&self, client_id: &str) -> Option<SessionKey> {
         self.by_client.get(client_id).copied()
+    }
+
+    /// The session of the bridge whose queue is called `name`.
+    pub(crate) fn of_link(&self, name: &str) -> Option<SessionKey> {
+        if name.starts_with(LINK_PREFIX) { self.of_client(name) } else { None }
+    }
+
+    /// A waiting message may be dropped, unless it was in flight before: then its consumer may have it.
+    pub(crate) fn may_drop(&self, owner: Owner, seq: Seq) -> bool {
+        !matches!(owner, Owner::Session(key) if self.table[key].resend.contains_key(&seq))
     }
 
     #[inline]

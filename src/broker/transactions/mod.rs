@@ -19,6 +19,7 @@ use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, DeliveryId, PublishOutcome, ReplyTag, TransactOutcome,
     TransactionAction, TransactionId,
 };
+use tidegate_model::link::ledger::Outflow;
 use tidegate_model::message::Message;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::Now;
@@ -374,7 +375,7 @@ fn transaction_waits(dispatcher: &mut Dispatcher, transaction: &Transaction, may
 fn settles_stored(dispatcher: &Dispatcher, actions: &[Action]) -> bool {
     actions.iter().any(|action| {
         let Action::Settle { queue: of, .. } = action else { return false };
-        let queue = dispatcher.queues.get(of.key).filter(|queue| queue.serial() == of.serial);
+        let queue = dispatcher.queues.current(*of);
         queue.is_some_and(|queue| !queue.is_volatile())
     })
 }
@@ -458,7 +459,7 @@ fn settle_committed(
         return;
     }
     match how {
-        Settlement::Accept => dispatcher.settle(key, id, true, now),
+        Settlement::Accept => dispatcher.settle(key, id, Outflow::Acknowledged, now),
         Settlement::Reject { requeue } => dispatcher.reject(key, id, requeue, now),
     };
 }

@@ -102,8 +102,9 @@ impl Transactions {
         let is_allowed = |part: &Part| match part {
             Part::Publish(message) => rights.write(message.topic()).allowed,
             Part::Settle(slot, _) => {
-                let group = dispatcher.group_of_slot(slot).filter(|_| owner.is_none());
-                group.is_none_or(|group| rights.reads_all(dispatcher.groups[group].filter()))
+                let group =
+                    dispatcher.groups.named_queue_of(slot, &dispatcher.queues).filter(|_| owner.is_none());
+                group.is_none_or(|group| rights.reads_all(group.filter()))
             }
         };
         prepared.parts.iter().all(is_allowed) && prepared.spill.iter().all(|spill| spill.is_allowed(rights))

@@ -22,7 +22,7 @@ use tidegate_model::time::{Mono, Now, Wall};
 use super::{Transactions, answer_transacted, fan_out, plan_all, plan_transaction, publish_committed};
 use crate::Broker;
 use crate::dispatch::backpressure::{Handled, MayWait};
-use crate::dispatch::named::dead_letters::Reason;
+use crate::dispatch::named::dead_letters::{DeadLetter, Reason};
 use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::Moment;
 use crate::queue::QueueRef;
@@ -212,7 +212,7 @@ impl Transactions {
             let slot =
                 session.inflight.get(*delivery).filter(|slot| slot.queue == *queue && slot.seq == *seq);
             let held = slot
-                .filter(|slot| dispatcher.group_of_slot(slot).is_some())
+                .filter(|slot| dispatcher.groups.named_queue_of(slot, &dispatcher.queues).is_some())
                 .and_then(|slot| slot.held.as_ref());
             bytes += held.ok_or(TransactOutcome::DeliveryUnknown)?.memory() as u64;
         }
@@ -310,7 +310,7 @@ impl Transactions {
         };
         self.memory_bytes -= prepared.bytes;
         if let Some(at) = prepared.deadline {
-            dispatcher.timers.remove(&(at, Timer::Prepared(xid.into())));
+            dispatcher.timers.cancel(at, Timer::Prepared(xid.into()));
         }
         for part in 0..=prepared.last {
             dispatcher.journal.delete(Space::Prepared, part_key(prepared.number, part));
@@ -447,7 +447,7 @@ fn store_parts(
             }
             Action::Settle { delivery, how, .. } => {
                 let Some(slot) = dispatcher.sessions[key].inflight.remove(delivery) else { continue };
-                dispatcher.free_consumer(key, &slot);
+                dispatcher.groups.free_consumer(key, &slot, &dispatcher.queues);
                 let queue = &mut dispatcher.queues[slot.queue.key];
                 queue.keep_out_of_turn(slot.seq);
                 if let (Some(id), Some(held)) = (queue.id(), &slot.held) {
@@ -466,9 +466,9 @@ fn plan_time_out(dispatcher: &mut Dispatcher, prepared: &mut Prepared, xid: &str
     let at = dispatcher.calendar.due(prepared.since, prepared.since.plus_secs(u64::from(seconds)));
     let deadline = now.mono.plus_millis(at.millis_since(now.wall));
     if let Some(before) = prepared.deadline.replace(deadline) {
-        dispatcher.timers.remove(&(before, Timer::Prepared(xid.into())));
+        dispatcher.timers.cancel(before, Timer::Prepared(xid.into()));
     }
-    dispatcher.timers.insert((deadline, Timer::Prepared(xid.into())));
+    dispatcher.timers.set(deadline, Timer::Prepared(xid.into()));
 }
 
 fn apply_part(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
@@ -490,15 +490,13 @@ fn apply_part(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
 }
 
 fn reject_prepared(dispatcher: &mut Dispatcher, slot: Slot, now: Now) {
-    let group = dispatcher.group_of_slot(&slot);
-    if let (Some(group), Some(held)) = (group, &slot.held)
-        && dispatcher.has_dead_letters(group)
-        && !dispatcher.enqueue_dead(group, held, Reason::Rejected, now)
-    {
-        dispatcher.give_back(slot, now);
-        return dispatcher.pump_group(group, now);
+    let outcome =
+        slot.held.as_ref().map(|held| dispatcher.enqueue_dead(slot.queue, held, Reason::Rejected, now));
+    if outcome != Some(DeadLetter::NoRoom) {
+        dispatcher.settle_in_queue(&slot, Outflow::settled(false));
+    } else if let Some(group) = dispatcher.give_back(slot, now) {
+        dispatcher.pump_group(group, now);
     }
-    dispatcher.settle_in_queue(&slot, Outflow::settled(false));
 }
 
 /// A delivery that a prepared transaction holds. `None`: its queue is gone.

@@ -287,7 +287,7 @@ impl Pieces {
 
     fn set_timer(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
         if !std::mem::replace(&mut self.has_timer, true) {
-            dispatcher.timers.insert((now.plus_millis(PIN_MILLIS), Timer::Pieces));
+            dispatcher.timers.set(now.plus_millis(PIN_MILLIS), Timer::Pieces);
         }
     }
 

@@ -1,5 +1,4 @@
-//! Dead letters: messages that leave a named queue without having been taken, for a queue where somebody
-//! looks at them.
+//! Dead letters: messages that move from their queue to a dead-letter queue, because nobody accepted them.
 //!
 //! The copy joins the dead-letter queue in the batch in which the original leaves its own. It carries the
 //! original's topic, payload and properties, and four user properties more: see [`ORIGIN`] and its
@@ -7,19 +6,27 @@
 //! has none of its own. When the dead-letter queue takes nothing, a message that was rejected stays where it
 //! is (`links::set_aside` has more for those of bridges); one that has expired is dropped.
 
-use tidegate_model::api::DeliveryId;
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::link::ledger::Outflow;
+use tidegate_model::api::table::GroupKey;
 use tidegate_model::message::dead_letter::{COUNT, DETAIL, ORIGIN, REASON, TIME, UPSTREAM};
 use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Properties, Qos};
 use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::acks::AckOutcome;
-use crate::queue::Owner;
-use crate::queue::window::Entry;
-use crate::session::inflight::{Awaits, Held, Slot};
+use crate::queue::QueueRef;
+use crate::queue::group::Group;
+use crate::session::inflight::Held;
+
+/// What became of a message that may be a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeadLetter {
+    /// Its copy is in the batch being built. The caller settles the original.
+    Enqueued,
+    /// Its queue makes no dead letter of it.
+    NotWanted,
+    /// The dead-letter queue is full, or cannot be made.
+    NoRoom,
+}
 
 /// Why a message is a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,99 +66,25 @@ pub(crate) fn is_dead_letter_property(name: &str) -> bool {
 }
 
 impl Dispatcher {
-    /// The client is done with a delivery that it did not take: it leaves its queue, as a dead letter if that
-    /// is possible.
-    pub(crate) fn reject_permanently(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
-        let slot = self.sessions[key].inflight.get(id);
-        let held = slot.filter(|slot| slot.stage == Awaits::Ack).and_then(|slot| slot.held.clone());
-        let group = slot.and_then(|slot| self.group_of_slot(slot));
-        if let (Some(held), Some(group)) = (held, group)
-            && self.has_dead_letters(group)
-            && !self.enqueue_dead(group, &held, Reason::Rejected, now)
-        {
-            return self.return_delivery(key, id, now);
-        }
-        self.settle(key, id, false, now)
-    }
-
-    /// The named queue that a delivery comes from.
-    pub(crate) fn group_of_slot(&self, slot: &Slot) -> Option<GroupKey> {
-        let queue = self.queues.get(slot.queue.key).filter(|queue| queue.serial() == slot.queue.serial)?;
-        match queue.owner() {
-            Owner::Group(group) if self.groups[group].is_named() => Some(group),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn has_dead_letters(&self, group: GroupKey) -> bool {
-        self.dead_letter_topic(group).is_some()
-    }
-
-    fn dead_letter_topic(&self, group: GroupKey) -> Option<String> {
-        let group = &self.groups[group];
-        let topic = format!("{QUEUE_PREFIX}{}", group.as_named()?.def.dead_letter.as_deref()?);
-        (topic != group.name()).then_some(topic)
-    }
-
-    /// A message that has expired leaves its queue, for the dead-letter queue if it is defined so.
-    pub(crate) fn settle_expired(&mut self, key: QueueKey, entry: &Entry, now: Now) {
-        let is_kept = self.keep_expired(key, entry, now);
-        let (seq, size) = (entry.seq, entry.message.size());
-        let queue = &mut self.queues[key];
-        if is_kept {
-            queue.settle_stored_in(&mut self.journal, seq, size);
-        } else {
-            queue.settle_in(&mut self.journal, seq, size);
-        }
-        self.forget_returns(key, seq);
-    }
-
-    fn keep_expired(&mut self, key: QueueKey, entry: &Entry, now: Now) -> bool {
-        let Owner::Group(group) = self.queues[key].owner() else { return false };
-        if !self.groups[group].as_named().is_some_and(|named| named.def.dead_letter_expired) {
-            return false;
-        }
-        let redeliveries = self.returns_of(group, entry.seq);
-        let (message, options) = (entry.message.clone(), entry.options.clone());
-        let held = Held { message, options, consumer: None, redeliveries };
-        self.enqueue_dead(group, &held, Reason::Expired, now)
-    }
-
-    /// A message that is in flight comes back once too often: it leaves its queue instead. `false`: it goes
-    /// back to its place.
-    pub(crate) fn dead_letter_if_exhausted(
+    /// A copy of a message joins the dead-letter queue of `from`, if that is defined so for `reason`.
+    pub(crate) fn enqueue_dead(
         &mut self,
-        group: GroupKey,
-        slot: &Slot,
+        from: QueueRef,
         held: &Held,
-        count: u32,
+        reason: Reason,
         now: Now,
-    ) -> bool {
-        let max = self.groups[group].as_named().and_then(|named| named.def.redeliveries_max);
-        if max.is_none_or(|max| count <= max) || !self.has_dead_letters(group) {
-            return false;
+    ) -> DeadLetter {
+        let group = self.queues.group_of(from).map(|key| &self.groups[key]);
+        let Some((origin, topic)) = group.and_then(|group| route(group, reason, held.redeliveries)) else {
+            return DeadLetter::NotWanted;
+        };
+        let letter =
+            dead_letter(&held.message, origin, reason, held.redeliveries, self.calendar.date(now.wall));
+        if self.put_dead_letter(&topic, letter, held.options.qos, now) {
+            DeadLetter::Enqueued
+        } else {
+            DeadLetter::NoRoom
         }
-        let held = Held { redeliveries: count, ..held.clone() };
-        if !self.enqueue_dead(group, &held, Reason::Redeliveries, now) {
-            return false;
-        }
-        let key = slot.queue.key;
-        let queue = &mut self.queues[key];
-        queue.settle(slot.size, Outflow::DeadLetter, &mut self.budget);
-        self.stats.settled_refused += 1;
-        queue.settle_stored_in(&mut self.journal, slot.seq, slot.size);
-        self.forget_returns(key, slot.seq);
-        true
-    }
-
-    /// A copy of a message joins the dead-letter queue of `group`, in the batch being built.
-    pub(crate) fn enqueue_dead(&mut self, group: GroupKey, held: &Held, reason: Reason, now: Now) -> bool {
-        let Some(topic) = self.dead_letter_topic(group) else { return false };
-        let name = self.groups[group].name();
-        let origin: Box<str> = name.strip_prefix(QUEUE_PREFIX).unwrap_or(name).into();
-        let message =
-            dead_letter(&held.message, &origin, reason, held.redeliveries, self.calendar.date(now.wall));
-        self.put_dead_letter(&topic, message, held.options.qos, now)
     }
 
     /// A message of no known queue joins the dead-letter queue `target`, beyond its bounds if need be: it has
@@ -163,6 +96,7 @@ impl Dispatcher {
         self.join_from_elsewhere(self.groups[target].queue(), &letter, &options, now);
     }
 
+    /// `false`: the queue behind `topic` is full, or cannot be made.
     pub(crate) fn put_dead_letter(&mut self, topic: &str, message: Message, qos: Qos, now: Now) -> bool {
         let Ok(target) = self.named_queue(topic) else { return false };
         let queue = self.groups[target].queue();
@@ -174,6 +108,19 @@ impl Dispatcher {
         self.join_from_elsewhere(queue, &message, &options, now);
         true
     }
+}
+
+/// The name of a named queue and the topic of its dead-letter queue, if a message that came back so many times
+/// goes there for `reason`.
+fn route(group: &Group, reason: Reason, returns: u32) -> Option<(&str, String)> {
+    let (def, origin) = (group.def()?, group.name().strip_prefix(QUEUE_PREFIX)?);
+    let is_wanted = match reason {
+        Reason::Expired => def.dead_letter_expired,
+        Reason::Redeliveries => def.redeliveries_max.is_some_and(|max| returns > max),
+        _ => true,
+    };
+    let target = def.dead_letter.as_deref().filter(|target| is_wanted && *target != origin)?;
+    Some((origin, format!("{QUEUE_PREFIX}{target}")))
 }
 
 /// The message with its dead-letter properties.
@@ -191,13 +138,13 @@ pub(crate) fn dead_letter(
         _ => false,
     };
     properties.user.retain(|(name, _)| explains(name) || !is_dead_letter_property(name));
-    let story = [
+    let added = [
         (ORIGIN, origin.to_owned()),
         (REASON, reason.text().to_owned()),
         (COUNT, count.to_string()),
         (TIME, date.0.to_string()),
     ];
-    let known = story.into_iter().filter(|(_, value)| !value.is_empty());
+    let known = added.into_iter().filter(|(_, value)| !value.is_empty());
     properties.user.extend(known.map(|(name, value)| (name.into(), value.into())));
     let head = MessageHead {
         qos: message.qos(),
@@ -207,4 +154,34 @@ pub(crate) fn dead_letter(
         properties: Some(Box::new(properties)),
     };
     message.with_head(head)
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::table::{Key, QueueKey};
+    use tidegate_model::limits::QueueDef;
+    use tidegate_model::memory::Pool;
+    use tidegate_model::storage::QueueId;
+
+    use super::*;
+    use crate::queue::group::named::Named;
+
+    #[test]
+    fn the_definition_says_which_messages_are_dead_letters_and_a_dead_letter_queue_has_none() {
+        let def = QueueDef {
+            dead_letter: Some("dead".into()),
+            dead_letter_expired: false,
+            redeliveries_max: Some(2),
+            ..QueueDef::default()
+        };
+        let named = || Named::new(QueueId(1), def.clone(), 0, &Pool::new(u64::MAX));
+        let [jobs, dead] =
+            ["$queue/jobs", "$queue/dead"].map(|topic| Group::named(topic, QueueKey::at(0), named()));
+        assert_eq!(route(&jobs, Reason::Rejected, 0), Some(("jobs", "$queue/dead".to_owned())));
+        assert_eq!(
+            [2, 3].map(|returns| route(&jobs, Reason::Redeliveries, returns).is_some()),
+            [false, true]
+        );
+        assert_eq!([route(&jobs, Reason::Expired, 0), route(&dead, Reason::Rejected, 0)], [None, None]);
+    }
 }

@@ -145,7 +145,7 @@ impl Dispatcher {
             }
             Owner::Group(key) => {
                 let group = &self.groups[key];
-                (group.name(), self.group_is_connected(key))
+                (group.name(), self.groups[key].is_connected(&self.sessions))
             }
         };
         QueueStatus {

@@ -89,7 +89,7 @@ impl Tail {
 
     /// Nothing before it waits or is in flight. What was set aside does not count.
     fn is_reached(&self, tables: SessionQueues<'_>) -> bool {
-        let queue = tables.queues.get(self.queue.key).filter(|queue| queue.serial() == self.queue.serial);
+        let queue = tables.queues.current(self.queue);
         let (Some(queue), Some(session)) = (queue, tables.sessions.get(self.session)) else { return true };
         !queue.waits_before(self.seq)
             && !session.inflight.iter().any(|slot| slot.queue == self.queue && slot.seq < self.seq)

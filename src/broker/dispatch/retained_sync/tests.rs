@@ -7,7 +7,8 @@ use tidegate_model::time::Calendar;
 
 use super::*;
 use crate::pools::Pools;
-use crate::queue::table::{Groups, Queues};
+use crate::queue::group::table::Groups;
+use crate::queue::table::Queues;
 use crate::queue::{Owner, Queue};
 use crate::session::table::Sessions;
 

@@ -139,8 +139,7 @@ impl Disk {
 
     /// The queues with pending drops. Forgets those that are gone.
     pub(crate) fn queues_with_pending_drops(&mut self, queues: &Queues) -> Vec<QueueKey> {
-        self.pending_drops
-            .retain(|of, _| queues.get(of.key).is_some_and(|queue| queue.serial() == of.serial));
+        self.pending_drops.retain(|of, _| queues.current(*of).is_some());
         self.pending_drops.keys().map(|queue| queue.key).collect()
     }
 

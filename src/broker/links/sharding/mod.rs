@@ -288,7 +288,10 @@ fn waiting_for_all(dispatcher: &Dispatcher, sharded: &ShardedBridge) -> u64 {
 }
 
 fn waiting_for(dispatcher: &Dispatcher, key: SessionKey) -> u64 {
-    dispatcher.queues_of_session(key).map(|queue| dispatcher.queues[queue].messages_to_send()).sum()
+    dispatcher.sessions[key]
+        .queues(&dispatcher.groups)
+        .map(|queue| dispatcher.queues[queue].messages_to_send())
+        .sum()
 }
 
 fn memory_queue(dispatcher: &Dispatcher, key: SessionKey) -> Option<QueueKey> {

@@ -7,18 +7,30 @@
 //! count as returned once. The oldest keep their counts, so they become dead letters and make room.
 //!
 //! Counting each delivery durably would cost a write for each.
+//!
+//! Two rows of [`Space::Broker`] may go with its own. One lists the headers that selectors ask for, which the
+//! store indexes. The other marks a queue that ends with its last consumer (STOMP's `auto-delete`), so that
+//! the next start deletes what a crash has left. Older releases ignore that row and keep the queue.
 
 use std::collections::BTreeMap;
 
-use tidegate_model::limits::QueueDef;
+use tidegate_model::api::table::QueueKey;
+use tidegate_model::limits::{DEAD_LETTERS, Limits, QueueDef};
 use tidegate_model::memory::{Charge, Pool};
-use tidegate_model::storage::Seq;
+use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
+use tidegate_model::storage::{QueueId, Seq, Space};
+use tidegate_model::topic::QUEUE_PREFIX;
 
+use super::Group;
 use crate::journal::{Journal, Moment};
+use crate::queue::Queue;
+use crate::session::rows::encode_named;
 
+/// Begins the key of the row that marks a queue as `auto-delete`. Its identifier follows.
+pub(super) const AUTO_DELETE_KEY: &[u8] = b"auto-delete/";
 /// Messages of one queue whose returns are counted.
-pub const RETURNED_MAX: usize = 65_536;
+const RETURNED_MAX: usize = 65_536;
 /// Counts that a queue always has room for: they fit into the first node of its tree.
 const RETURNED_MIN: usize = 8;
 /// Memory of a further count, in a tree whose nodes may be half empty.
@@ -29,13 +41,13 @@ const MARK_AHEAD: Seq = 256;
 
 /// What only a named queue has.
 #[derive(Debug)]
-pub struct Named {
-    /// Its definition.
-    pub def: QueueDef,
-    /// What selectors ask it for.
-    pub asked: IndexedHeaders,
+pub(crate) struct Named {
+    id: QueueId,
+    def: QueueDef,
+    /// The headers that selectors ask for.
+    pub(super) indexed: IndexedHeaders,
     /// It is deleted when its last consumer has gone.
-    pub auto_delete: bool,
+    pub(super) auto_delete: bool,
     /// Everything below may have been handed out before.
     mark: Seq,
     /// The same, as far as it is durable for sure.
@@ -51,11 +63,11 @@ pub struct Named {
 
 impl Named {
     /// `mark` as the store knows it, 0 for a new queue. Its counts are charged to `pool`.
-    #[must_use]
-    pub fn new(def: QueueDef, mark: Seq, pool: &Pool) -> Self {
+    pub(crate) fn new(id: QueueId, def: QueueDef, mark: Seq, pool: &Pool) -> Self {
         Self {
+            id,
             def,
-            asked: IndexedHeaders::default(),
+            indexed: IndexedHeaders::default(),
             auto_delete: false,
             mark,
             mark_before: mark,
@@ -66,22 +78,15 @@ impl Named {
         }
     }
 
-    /// The mark to store.
-    #[must_use]
-    pub fn mark(&self) -> Seq {
-        self.mark
-    }
-
     /// How often the message has come back, as far as it is known; 1 for one that may have been in flight
     /// before a restart.
-    #[must_use]
-    pub fn returns(&self, seq: Seq) -> u32 {
+    fn returns(&self, seq: Seq) -> u32 {
         let counted = self.returned.get(&seq).copied();
         counted.unwrap_or(u32::from(seq < self.old))
     }
 
     /// The message comes back; returns how often it has.
-    pub fn count_return(&mut self, seq: Seq) -> u32 {
+    fn count_return(&mut self, seq: Seq) -> u32 {
         let count = self.returns(seq).saturating_add(1);
         let len = self.returned.len();
         let has_room =
@@ -102,7 +107,7 @@ impl Named {
 
     /// The message has left the queue.
     #[inline]
-    pub fn forget(&mut self, seq: Seq) {
+    pub(super) fn forget(&mut self, seq: Seq) {
         if !self.returned.is_empty() {
             self.returned.remove(&seq);
             self.recount();
@@ -110,7 +115,7 @@ impl Named {
     }
 
     /// The message is about to be handed out: `true` when the mark has moved and is to be stored.
-    pub fn advance(&mut self, seq: Seq, journal: &Journal) -> bool {
+    fn advance(&mut self, seq: Seq, journal: &Journal) -> bool {
         if journal.is_durable(self.mark_at) {
             self.mark_before = self.mark;
         }
@@ -123,22 +128,105 @@ impl Named {
     }
 
     /// When the message may leave. It need not wait if it joined the queue in the batch that is being built.
-    #[must_use]
-    pub fn leaves_at(&self, seq: Seq) -> Moment {
+    fn leaves_at(&self, seq: Seq) -> Moment {
         if seq >= self.mark_before { self.mark_at } else { Moment::PAST }
+    }
+
+    fn auto_delete_key(&self) -> Box<[u8]> {
+        [AUTO_DELETE_KEY, &self.id.0.to_be_bytes()].concat().into()
+    }
+
+    /// The queue behind `topic` is deleted.
+    pub(super) fn delete_rows(&self, topic: &str, journal: &mut Journal) {
+        if self.auto_delete {
+            journal.delete(Space::Broker, self.auto_delete_key());
+        }
+        journal.delete(Space::NamedQueue, topic.as_bytes().into());
+    }
+}
+
+/// Each of these does nothing for a shared subscription.
+impl Group {
+    /// A named queue; its topic is both its name and its filter.
+    pub(crate) fn named(topic: &str, queue: QueueKey, named: Named) -> Self {
+        Self { named: Some(Box::new(named)), ..Self::new(topic, topic, queue) }
+    }
+
+    pub(crate) fn def(&self) -> Option<&QueueDef> {
+        self.named.as_ref().map(|named| &named.def)
+    }
+
+    /// How often the message has come back to the queue.
+    #[inline]
+    pub(crate) fn returns(&self, seq: Seq) -> u32 {
+        self.named.as_ref().map_or(0, |named| named.returns(seq))
+    }
+
+    /// The message comes back; returns how often it has.
+    pub(crate) fn count_return(&mut self, seq: Seq) -> u32 {
+        self.named.as_mut().map_or(0, |named| named.count_return(seq))
+    }
+
+    /// A message of `queue` is about to be handed out. Returns when it may leave.
+    #[inline]
+    pub(super) fn advance_mark(&mut self, seq: Seq, queue: &Queue, journal: &mut Journal) -> Moment {
+        let Some(named) = &mut self.named else { return Moment::PAST };
+        let has_moved = named.advance(seq, journal);
+        let after =
+            if queue.is_in_an_earlier_batch(seq, journal) { named.leaves_at(seq) } else { Moment::PAST };
+        if has_moved {
+            self.put_named_row(journal);
+        }
+        after
+    }
+
+    pub(super) fn put_named_row(&self, journal: &mut Journal) {
+        if let Some(named) = &self.named {
+            journal.put(Space::NamedQueue, self.name.as_bytes().into(), encode_named(named.id, named.mark));
+        }
+    }
+
+    /// Somebody searches the queue: from now on the store indexes the headers that `probe` names.
+    pub(crate) fn index_headers(&mut self, probe: &Probe, journal: &mut Journal) {
+        if let Some(named) = &mut self.named
+            && named.indexed.note(probe.names())
+        {
+            journal.put(Space::Broker, IndexedHeaders::key(named.id), named.indexed.encode());
+        }
+    }
+
+    /// Marks a queue that was just made as `auto-delete`, unless the configuration names it. Only the request
+    /// that makes a queue decides this, so nobody deletes another client's backlog by a header.
+    pub(crate) fn set_auto_delete(&mut self, limits: &Limits, journal: &mut Journal) {
+        if let Some(named) = self.unless_configured(limits) {
+            named.auto_delete = true;
+            journal.put(Space::Broker, named.auto_delete_key(), Box::default());
+        }
+    }
+
+    /// `None` for a queue that is defined, or takes dead letters.
+    pub(super) fn unless_configured(&mut self, limits: &Limits) -> Option<&mut Named> {
+        let name = self.name.strip_prefix(QUEUE_PREFIX)?;
+        let names_it = |def: &QueueDef| *def.name == *name || def.dead_letter.as_deref() == Some(name);
+        self.named.as_deref_mut().filter(|_| name != DEAD_LETTERS && !limits.queue_defs.iter().any(names_it))
+    }
+
+    /// It is `auto-delete`, and has no member.
+    pub(super) fn is_unused(&self) -> bool {
+        self.members.is_empty() && self.named.as_ref().is_some_and(|named| named.auto_delete)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::storage::{Committed, QueueId};
+    use tidegate_model::storage::Committed;
     use tidegate_model::time::Now;
 
     use super::*;
 
     #[test]
     fn what_leaves_is_below_a_mark_that_is_durable_first() {
-        let mut named = Named::new(QueueDef::default(), 0, &Pool::new(u64::MAX));
+        let mut named = Named::new(QueueId(1), QueueDef::default(), 0, &Pool::new(u64::MAX));
         let mut journal = Journal::new(0, u64::MAX);
         let (mut durable, mut moved) = (0, 0);
         for seq in 1..10_000 {
@@ -152,7 +240,7 @@ mod tests {
                 journal.receipt(Committed::through_batch(batch));
             }
             if journal.is_durable(named.mark_at) {
-                durable = named.mark();
+                durable = named.mark;
             }
             assert!(seq < durable, "{seq} is below the durable mark");
         }
@@ -161,7 +249,7 @@ mod tests {
 
     #[test]
     fn returns_are_counted_until_the_message_leaves_and_once_after_a_restart() {
-        let mut named = Named::new(QueueDef::default(), 10, &Pool::new(u64::MAX));
+        let mut named = Named::new(QueueId(1), QueueDef::default(), 10, &Pool::new(u64::MAX));
         assert_eq!([named.returns(9), named.returns(10)], [1, 0]);
         assert_eq!([named.count_return(9), named.count_return(10)], [2, 1]);
         named.forget(10);
@@ -175,7 +263,7 @@ mod tests {
     #[test]
     fn without_memory_the_oldest_messages_are_still_counted_and_the_others_flagged() {
         let pool = Pool::new(20 * RETURN_BYTES as u64);
-        let mut named = Named::new(QueueDef::default(), 0, &pool);
+        let mut named = Named::new(QueueId(1), QueueDef::default(), 0, &pool);
         for seq in (1..=100).cycle().take(300) {
             named.count_return(seq);
         }

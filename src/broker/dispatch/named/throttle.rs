@@ -1,0 +1,61 @@
+//! Groups whose members may have been passed over for lack of memory, until there is more.
+
+use std::collections::BTreeSet;
+
+use tidegate_model::api::table::GroupKey;
+
+use crate::queue::window::Budget;
+
+/// A key may belong to another group by the time that it is returned.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    /// Served while the budget was exhausted: each member got one message at most.
+    throttled: BTreeSet<GroupKey>,
+    /// Served while it was at its ceiling: no member got any. Empty if `throttled` is.
+    blocked: BTreeSet<GroupKey>,
+}
+
+impl Throttle {
+    /// The group was served just now.
+    #[inline]
+    pub(super) fn note(&mut self, key: GroupKey, budget: &Budget) {
+        if budget.is_exhausted() {
+            self.throttled.insert(key);
+            if budget.is_at_ceiling() {
+                self.blocked.insert(key);
+            }
+        }
+    }
+
+    /// A group for which there is more memory now.
+    #[inline]
+    pub(super) fn poll(&mut self, budget: &Budget) -> Option<GroupKey> {
+        if self.throttled.is_empty() || budget.is_at_ceiling() {
+            return None;
+        }
+        let blocked = self.blocked.pop_first();
+        if blocked.is_some() || budget.is_exhausted() { blocked } else { self.throttled.pop_first() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::table::Key;
+
+    use super::*;
+
+    #[test]
+    fn a_group_is_served_again_below_the_ceiling_and_again_below_the_bound() {
+        let (mut throttle, mut budget, key) =
+            (Throttle::default(), Budget::with_overshoot(10, 10), GroupKey::at(3));
+        throttle.note(key, &budget);
+        assert_eq!(throttle.poll(&budget), None);
+        budget.add_unsettled(25);
+        throttle.note(key, &budget);
+        assert_eq!(throttle.poll(&budget), None);
+        for _ in 0..2 {
+            budget.sub_unsettled(10);
+            assert_eq!([throttle.poll(&budget), throttle.poll(&budget)], [Some(key), None]);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Reading back what lives in the store alone, within the memory budget.
+//!
+//! One page is in flight per queue, and `LOADS_MAX` altogether. Its memory is reserved when it is asked
+//! for. When memory is short, windows that can be loaded again are cut down and pages are small; if that is
+//! not enough, the request waits, but when no page is in flight at all, a single message is asked for: so
+//! every queue moves on. Only deliveries that wait for the store at the budget's ceiling delay that too,
+//! until their commit returns.
+//!
+//! The last message of a page may exceed the reservation by its whole size. While the budget is overdrawn,
+//! such a page is dropped and asked for again, unless no other is in flight. The store bounds the excess of
+//! the pages on their way here.
+
+pub(super) mod loads;
+pub(super) mod reclaim;
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::link::ledger::DropCause;
+use tidegate_model::storage::Page;
+use tidegate_model::time::Now;
+
+use super::Dispatcher;
+use super::effects::Effect;
+use crate::queue::group::scan::ScanPage;
+use crate::queue::{Load, Owner};
+use crate::session::Session;
+use loads::{LOADS_MAX, PageSize};
+
+impl Dispatcher {
+    /// Asks for more of a spilled queue: because its consumer could take a message and none is in memory, or
+    /// ahead of need while memory is plentiful. Other windows are cut down for the former alone: a page that
+    /// nobody can take yet must not push out another that nobody can take yet, without end.
+    #[inline]
+    pub(super) fn refill(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        if queue.is_spilled() && queue.load() == Load::Idle {
+            self.refill_spilled(key);
+        }
+    }
+
+    #[inline(never)]
+    fn refill_spilled(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        // What waits for older messages in other queues need not be in memory yet.
+        let is_held = |session: SessionKey| self.sessions[session].held_from() <= queue.spilled_from();
+        let is_held = matches!(queue.owner(), Owner::Session(session) if is_held(session));
+        let (page, is_awaited) = self.next_page(key);
+        if queue.window_len() == 0 && is_awaited && !is_held {
+            self.request_load(key);
+        } else if self.owners().any_consumer(queue, |session| session.ready().is_some())
+            && queue.window_memory() <= self.limits.queue_window_bytes_max as usize / 2
+            && self.loads.has_spare_room(page, LOADS_MAX, &self.budget)
+        {
+            self.ask(key, page, None);
+        }
+    }
+
+    /// The size of the queue's next page, and whether a consumer has room for more.
+    fn next_page(&self, key: QueueKey) -> (PageSize, bool) {
+        let takes = |session: &Session| session.takes(0, self.limits.inflight_bytes_max);
+        let has_room = self.owners().any_consumer(&self.queues[key], takes);
+        let page = if has_room {
+            PageSize::large(&self.limits, &self.budget)
+        } else {
+            PageSize::normal(&self.limits)
+        };
+        (page, has_room)
+    }
+
+    /// Asks for the next page, if the queue is spilled and none is in flight.
+    pub(crate) fn request_load(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        // A queue without a copy in the store looks spilled while room is made for its newest message.
+        if queue.load() == Load::Idle && queue.is_spilled() && !queue.is_volatile() {
+            self.load(key, None);
+        }
+    }
+
+    /// Asks for the queue's next page, or one to `scan`: now, or when there is memory for it.
+    pub(super) fn load(&mut self, key: QueueKey, scan: Option<ScanPage>) {
+        if self.loads.is_blocked(&self.budget) {
+            return self.loads.wait(key, &mut self.queues);
+        }
+        let full = if scan.is_some() { PageSize::normal(&self.limits) } else { self.next_page(key).0 };
+        if !self.budget.has_room(full.memory()) {
+            self.reclaim(full.memory());
+        }
+        match self.loads.fitting(full, &self.budget) {
+            Some(page) => self.ask(key, page, scan),
+            None => self.loads.wait(key, &mut self.queues),
+        }
+    }
+
+    pub(super) fn ask(&mut self, key: QueueKey, page: PageSize, scan: Option<ScanPage>) {
+        self.stats.loads += 1;
+        // The page is to hold what the batch holds.
+        self.journal.end_hold();
+        self.effects.push(Effect::Load(self.loads.ask(&mut self.queues[key], page, scan, &mut self.budget)));
+    }
+
+    /// A page is there. It may belong to a queue that is gone or whose cursor has moved meanwhile.
+    pub(crate) fn page(&mut self, page: Page, now: Now) {
+        if page.is_unavailable {
+            return self.page_is_unavailable(&page, now);
+        }
+        if let Some(&key) = self.queues.by_id().get(&page.queue) {
+            let is_oversize = self.budget.is_overdrawn() && self.queues[key].is_oversize(&page);
+            if is_oversize {
+                self.reclaim(0);
+            }
+            let queue = &mut self.queues[key];
+            let page = queue.completed(page);
+            if is_oversize && !self.loads.admits_oversize(&self.budget) {
+                queue.drop_page(&mut self.budget);
+            } else if let Owner::Group(group) = queue.owner()
+                && queue.is_probing()
+            {
+                self.scan_page(group, page, now);
+                self.pump_queue(key, now);
+                return self.serve_wanted();
+            } else if !queue.ingest(page, &mut self.budget) {
+                return;
+            }
+            self.loads.end();
+            while self.queues[key].is_over_bound() && self.drop_oldest(key, DropCause::QueueFull) {}
+            self.continue_pass(key, now);
+            if self.disk.is_tight() {
+                self.drop_pending(key);
+            }
+            self.pump_queue(key, now);
+        }
+        self.serve_wanted();
+    }
+
+    pub(super) fn pump_queue(&mut self, key: QueueKey, now: Now) {
+        match self.queues[key].owner() {
+            Owner::Session(session) => self.pump_session(session, now),
+            Owner::Group(group) => {
+                self.pump_group(group, now);
+                self.refill(key);
+            }
+        }
+    }
+
+    /// Page requests that had to wait: as many as there is room for.
+    pub(super) fn serve_wanted(&mut self) {
+        while let Some(key) = self.loads.poll_waiting(&mut self.queues) {
+            if self.queues[key].is_over_bound() {
+                self.request_load(key);
+            } else {
+                self.refill(key);
+                self.request_scan_page(key);
+            }
+            if self.queues[key].load() == Load::Wanted {
+                return;
+            }
+        }
+    }
+
+    /// Makes room for `memory` bytes, as far as [trimming windows](reclaim::trim_windows) can.
+    pub(crate) fn reclaim(&mut self, memory: usize) {
+        let Self { queues, groups, sessions, budget, .. } = self;
+        self.stats.windows_trimmed += reclaim::trim_windows(memory, queues, groups, sessions, budget);
+    }
+}

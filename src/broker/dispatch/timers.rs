@@ -1,0 +1,103 @@
+//! The deadlines of sessions, wills, transactions and queues, in one order.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::time::Mono;
+
+use crate::queue::expiry::Pass;
+use crate::queue::table::Queues;
+use crate::queue::{Queue, QueueRef};
+
+/// What a deadline is for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timer {
+    /// The session ends, since nobody came back.
+    SessionEnd(SessionKey),
+    /// The client's will is published.
+    Will(Arc<str>),
+    /// Nobody has decided what becomes of the prepared transaction of this name.
+    Prepared(Box<str>),
+    /// Expired messages of a queue without a consumer are settled.
+    Expiry(QueueRef),
+    /// The next part of a bridge's queue is searched for messages that no rule matches.
+    CountUnmatched(QueueRef),
+    /// Large messages whose pieces have stopped coming are dropped.
+    Pieces,
+}
+
+/// Whoever sets a timer remembers its time, to cancel it.
+#[derive(Debug, Default)]
+pub(crate) struct Timers(BTreeSet<(Mono, Timer)>);
+
+impl Timers {
+    pub(crate) fn set(&mut self, at: Mono, timer: Timer) {
+        self.0.insert((at, timer));
+    }
+
+    pub(crate) fn cancel(&mut self, at: Mono, timer: Timer) {
+        self.0.remove(&(at, timer));
+    }
+
+    /// Cancels a timer whose time is not known, by a search through all.
+    pub(crate) fn cancel_all(&mut self, timer: &Timer) {
+        self.0.retain(|(_, other)| other != timer);
+    }
+
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.0.first().map(|(at, _)| *at)
+    }
+
+    /// Takes the timer with the earliest [deadline](Self::deadline).
+    pub(crate) fn pop(&mut self) -> Option<Timer> {
+        self.0.pop_first().map(|(_, timer)| timer)
+    }
+
+    /// Changes the queue's pass over expired messages. A queue has a timer exactly while one is planned.
+    pub(super) fn set_pass(&mut self, key: QueueKey, queue: &mut Queue, pass: Pass) {
+        let timer = Timer::Expiry(QueueRef { key, serial: queue.serial() });
+        if let Pass::Due(at) = std::mem::replace(&mut queue.pass, pass) {
+            self.cancel(at, timer.clone());
+        }
+        if let Pass::Due(at) = pass {
+            self.set(at, timer);
+        }
+    }
+
+    /// All planned passes are due `at` that time instead.
+    pub(crate) fn move_passes(&mut self, queues: &mut Queues, at: Mono) {
+        for (key, queue) in queues.iter_mut().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))) {
+            self.set_pass(key, queue, Pass::Due(at));
+        }
+    }
+
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn all(&self) -> &BTreeSet<(Mono, Timer)> {
+        &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::table::Key;
+    use tidegate_model::limits::Limits;
+
+    use super::*;
+    use crate::queue::Owner;
+
+    #[test]
+    fn a_queue_has_one_timer_while_a_pass_is_planned_and_none_otherwise() {
+        let (mut timers, mut queues) = (Timers::default(), Queues::default());
+        let queue =
+            |serial| Queue::new(Owner::Session(SessionKey::at(0)), serial, None, Limits::default().queue);
+        let [key, _] = [1, 2].map(|serial| queues.insert(queue(serial)));
+        timers.set(Mono(7), Timer::Pieces);
+        timers.set_pass(key, &mut queues[key], Pass::Due(Mono(9)));
+        timers.move_passes(&mut queues, Mono(3));
+        assert_eq!((timers.deadline(), timers.all().len()), (Some(Mono(3)), 2));
+        timers.set_pass(key, &mut queues[key], Pass::Reading);
+        assert_eq!([timers.pop(), timers.pop()], [Some(Timer::Pieces), None]);
+    }
+}

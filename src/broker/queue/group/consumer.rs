@@ -1,0 +1,140 @@
+//! A consumer of a named queue: it settles what it gets, and has a window of its own.
+
+use std::sync::Arc;
+
+use tidegate_model::api::{ConsumeRequest, ConsumerId, Selector};
+use tidegate_model::message::fields::Dated;
+use tidegate_model::storage::Seq;
+use tidegate_model::time::Calendar;
+
+use super::Member;
+use crate::queue::window::{Budget, Entry};
+
+/// A consumer's places in its session's tables, spare places in its queue's, and the allocations, in bytes.
+const PLACE_BYTES: usize = 320;
+
+/// The first fields are those of its [`ConsumeRequest`].
+#[derive(Debug)]
+pub struct Consumer {
+    pub(super) id: ConsumerId,
+    messages_max: u16,
+    bytes_max: u32,
+    pub(super) priority: i32,
+    pub(super) exclusive: bool,
+    pub(super) selector: Option<Arc<dyn Selector>>,
+    /// It is a browser: it gets copies of what waits below this number.
+    pub(super) browse: Option<Seq>,
+    /// The browser was told that it has seen everything.
+    pub(super) browsed: bool,
+    /// Of the messages in memory, it has scanned those below this number.
+    pub(super) scan: Seq,
+    /// Of the messages in the store alone, it has scanned those below this number.
+    pub(super) probe: Seq,
+    /// The last page was requested for it too: even a filtered one holds all that it may want.
+    pub(super) is_asked_for: bool,
+    /// Its client was told that it consumes, so deliveries may follow.
+    pub(super) active: bool,
+    in_flight: u16,
+    in_flight_bytes: u64,
+}
+
+impl Consumer {
+    /// A browser ends at `tail`, the present end of the queue.
+    pub(crate) fn new(request: ConsumeRequest, tail: Seq) -> Self {
+        Self {
+            id: request.consumer,
+            messages_max: request.messages_max.max(1),
+            bytes_max: request.bytes_max,
+            priority: request.priority,
+            exclusive: request.exclusive,
+            selector: request.selector,
+            browse: request.browse.then_some(tail),
+            browsed: false,
+            scan: 0,
+            probe: 0,
+            is_asked_for: false,
+            active: false,
+            in_flight: 0,
+            in_flight_bytes: 0,
+        }
+    }
+
+    /// Memory that it takes, in bytes: its places in its queue and in its session, and its selector.
+    pub(crate) fn memory(&self) -> usize {
+        let selector = self.selector.as_ref().map_or(0, |selector| selector.memory());
+        size_of::<Member>() + size_of::<Self>() + PLACE_BYTES + selector
+    }
+
+    pub(crate) fn activate(&mut self) {
+        self.active = true;
+    }
+
+    pub(crate) fn add_in_flight(&mut self, size: u32) {
+        self.in_flight += 1;
+        self.in_flight_bytes += u64::from(size);
+    }
+
+    pub(super) fn remove_in_flight(&mut self, size: u32) {
+        self.in_flight -= 1;
+        self.in_flight_bytes -= u64::from(size);
+    }
+
+    /// A message of `size` bytes fits into its window. That is one message while memory is short, and none
+    /// at the budget's ceiling.
+    #[inline]
+    pub(super) fn has_room(&self, size: u32, budget: &Budget) -> bool {
+        if budget.is_exhausted() {
+            return self.active && self.in_flight == 0 && !budget.is_at_ceiling();
+        }
+        let fits = self.in_flight_bytes + u64::from(size) <= u64::from(self.bytes_max);
+        self.active && (self.in_flight == 0 || (self.in_flight < self.messages_max && fits))
+    }
+
+    /// Its selector takes the first message of the queue. One that it has passed over is not tested again.
+    #[inline]
+    pub(super) fn wants_front(&mut self, front: &Entry, redeliveries: u32, calendar: &Calendar) -> bool {
+        let Some(selector) = &self.selector else { return true };
+        if front.seq >= self.scan && !selector.wants(Dated(&front.message, calendar), redeliveries) {
+            self.scan = front.seq + 1;
+        }
+        front.seq >= self.scan
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use tidegate_model::api::ReplyTag;
+
+    use super::*;
+
+    pub(in crate::queue::group) fn request() -> ConsumeRequest {
+        ConsumeRequest {
+            tag: ReplyTag(1),
+            consumer: ConsumerId(1),
+            queue: "$queue/a".into(),
+            messages_max: 2,
+            bytes_max: 100,
+            priority: 0,
+            exclusive: false,
+            selector: None,
+            browse: false,
+            auto_delete: false,
+        }
+    }
+
+    #[test]
+    fn the_window_is_bounded_by_count_and_bytes_and_shrinks_while_memory_is_short() {
+        let (mut consumer, mut budget) = (Consumer::new(request(), 1), Budget::with_overshoot(1000, 1000));
+        assert!(!consumer.has_room(1, &budget), "its client does not know of it yet");
+        consumer.activate();
+        assert!(consumer.has_room(5000, &budget), "one message is always allowed");
+        consumer.add_in_flight(60);
+        assert_eq!([40, 41].map(|size| consumer.has_room(size, &budget)), [true, false]);
+        budget.add_unsettled(1001);
+        assert!(!consumer.has_room(1, &budget));
+        consumer.remove_in_flight(60);
+        assert!(consumer.has_room(1, &budget));
+        budget.add_unsettled(1000);
+        assert!(!consumer.has_room(1, &budget));
+    }
+}

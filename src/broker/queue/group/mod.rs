@@ -1,0 +1,351 @@
+//! A queue with competing consumers: a shared subscription or a named queue.
+//!
+//! Each message goes to one member that is connected and has room. A shared subscription exists for its
+//! members; a [named] queue outlives them. The members of the highest priority take turns. While a member is
+//! exclusive, only the first such member gets anything.
+//!
+//! Bound: the members are subscriptions of sessions, each at most once, and consumers, of which the broker
+//! bounds the number.
+
+mod consumer;
+pub(crate) mod named;
+pub(crate) mod scan;
+pub(crate) mod table;
+
+use tidegate_model::api::ConsumerId;
+use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{DeliveryOptions, Qos};
+use tidegate_model::time::Calendar;
+
+use super::Queue;
+use super::table::Queues;
+use super::window::{Budget, Entry};
+use crate::journal::{Journal, Moment};
+use crate::session::inflight::Held;
+use crate::session::table::Sessions;
+pub(crate) use consumer::Consumer;
+use named::Named;
+
+/// What decides whether a member can get a message now.
+#[derive(Clone, Copy)]
+pub(crate) struct Conditions<'a> {
+    sessions: &'a Sessions,
+    budget: &'a Budget,
+    calendar: &'a Calendar,
+    inflight_bytes_max: u32,
+}
+
+impl<'a> Conditions<'a> {
+    #[inline]
+    pub(crate) fn new(
+        sessions: &'a Sessions,
+        budget: &'a Budget,
+        calendar: &'a Calendar,
+        limits: &Limits,
+    ) -> Self {
+        Self { sessions, budget, calendar, inflight_bytes_max: limits.inflight_bytes_max }
+    }
+}
+
+/// One session's part in a group.
+#[derive(Debug)]
+pub struct Member {
+    pub session: SessionKey,
+    /// Highest quality of service that it is to get.
+    pub qos: Qos,
+    /// Keep the publisher's RETAIN flag.
+    pub retain_as_published: bool,
+    /// Subscription identifier to send along.
+    pub subscription_id: Option<u32>,
+    /// `None`: it is a subscription.
+    pub consumer: Option<Box<Consumer>>,
+}
+
+impl Member {
+    /// A consumer takes every message with the QoS that it has.
+    pub(crate) fn consumer(session: SessionKey, consumer: Consumer) -> Self {
+        let consumer = Some(Box::new(consumer));
+        Self { session, qos: Qos::ExactlyOnce, retain_as_published: false, subscription_id: None, consumer }
+    }
+
+    pub(crate) fn id(&self) -> (SessionKey, Option<ConsumerId>) {
+        (self.session, self.consumer.as_ref().map(|consumer| consumer.id))
+    }
+
+    fn priority(&self) -> i32 {
+        self.consumer.as_ref().map_or(0, |consumer| consumer.priority)
+    }
+
+    fn is_exclusive(&self) -> bool {
+        self.consumer.as_ref().is_some_and(|consumer| consumer.exclusive && consumer.browse.is_none())
+    }
+
+    /// It gets copies, and takes nothing.
+    pub(crate) fn browses(&self) -> bool {
+        self.consumer.as_ref().is_some_and(|consumer| consumer.browse.is_some())
+    }
+
+    /// How a message is delivered to it.
+    pub(crate) fn options(&self, qos: Qos, retain: bool) -> DeliveryOptions {
+        let subscription_ids = self.subscription_id.map(|id| [id].into());
+        DeliveryOptions { qos, retain: retain && self.retain_as_published, subscription_ids }
+    }
+}
+
+/// A shared subscription or a named queue. Members are addressed by their index, which holds until one leaves.
+#[derive(Debug)]
+pub struct Group {
+    name: Box<str>,
+    filter: Box<str>,
+    queue: QueueKey,
+    members: Vec<Member>,
+    next: usize,
+    qos_max: Qos,
+    /// Members differ in priority, or one is exclusive.
+    is_ranked: bool,
+    /// The number of members that [scan] the queue.
+    scanners: usize,
+    named: Option<Box<Named>>,
+}
+
+impl Group {
+    /// A group without members yet. `name` is the whole filter as subscribed to, `filter` the part that
+    /// selects topics.
+    #[must_use]
+    pub fn new(name: &str, filter: &str, queue: QueueKey) -> Self {
+        Self {
+            name: name.into(),
+            filter: filter.into(),
+            queue,
+            members: Vec::new(),
+            next: 0,
+            qos_max: Qos::AtMostOnce,
+            is_ranked: false,
+            scanners: 0,
+            named: None,
+        }
+    }
+
+    /// `$share/<group>/<filter>` or `$queue/<name>`.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// What selects topics.
+    #[must_use]
+    pub fn filter(&self) -> &str {
+        &self.filter
+    }
+
+    /// The queue that the members share.
+    #[must_use]
+    pub fn queue(&self) -> QueueKey {
+        self.queue
+    }
+
+    /// The members, in the order they joined.
+    #[must_use]
+    pub fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    /// The highest quality of service that any member takes.
+    #[must_use]
+    #[inline]
+    pub fn qos_max(&self) -> Qos {
+        self.qos_max
+    }
+
+    /// It outlives its members and takes every message.
+    #[must_use]
+    #[inline]
+    pub fn is_named(&self) -> bool {
+        self.named.is_some()
+    }
+
+    /// The session takes part, in whatever way.
+    pub(crate) fn has_member(&self, session: SessionKey) -> bool {
+        self.members.iter().any(|member| member.session == session)
+    }
+
+    /// A member has a connection.
+    pub(crate) fn is_connected(&self, sessions: &Sessions) -> bool {
+        self.members.iter().any(|member| sessions[member.session].conn.is_some())
+    }
+
+    /// Adds a member, or changes its options.
+    fn join(&mut self, member: Member) {
+        match self.members.iter_mut().find(|other| other.id() == member.id()) {
+            Some(other) => *other = member,
+            None => self.members.push(member),
+        }
+        self.recount();
+    }
+
+    fn leave(&mut self, session: SessionKey, consumer: Option<ConsumerId>) {
+        if let Some(at) = self.members.iter().position(|member| member.id() == (session, consumer)) {
+            self.members.remove(at);
+            if self.members.len() < self.members.capacity() / 4 {
+                self.members.shrink_to_fit();
+            }
+            self.next -= usize::from(self.next > at);
+        }
+        self.recount();
+    }
+
+    fn recount(&mut self) {
+        self.qos_max = self.members.iter().map(|member| member.qos).max().unwrap_or_default();
+        let consumers = self.members.iter().filter_map(|member| member.consumer.as_ref());
+        self.scanners = consumers.filter(|one| one.browse.is_some() || one.selector.is_some()).count();
+        let first = self.members.first().map(Member::priority);
+        self.is_ranked =
+            self.members.iter().any(|member| member.is_exclusive() || Some(member.priority()) != first);
+    }
+
+    pub(crate) fn consumer_mut(&mut self, session: SessionKey, id: ConsumerId) -> Option<&mut Consumer> {
+        let mut of_session = self.members.iter_mut().filter(|member| member.session == session);
+        of_session.find_map(|member| member.consumer.as_deref_mut().filter(|consumer| consumer.id == id))
+    }
+
+    /// The next member in turn that `is_able`, of the highest priority that has one.
+    pub(crate) fn pick(&mut self, mut is_able: impl FnMut(&mut Member) -> bool) -> Option<usize> {
+        let n = self.members.len();
+        let only = if self.is_ranked { self.members.iter().position(Member::is_exclusive) } else { None };
+        let mut best: Option<usize> = None;
+        for step in 0..n {
+            let at = (self.next + step) % n;
+            let outranked =
+                best.is_some_and(|best| self.members[at].priority() <= self.members[best].priority());
+            if outranked || self.members[at].browses() || only.is_some_and(|only| only != at) {
+                continue;
+            }
+            if is_able(&mut self.members[at]) {
+                best = Some(at);
+                if !self.is_ranked {
+                    break;
+                }
+            }
+        }
+        best.inspect(|at| self.next = (at + 1) % n)
+    }
+
+    /// The member that gets `front`, the first message of the queue. `key` is this group's.
+    #[inline]
+    pub(crate) fn pick_for(
+        &mut self,
+        key: GroupKey,
+        front: &Entry,
+        queues: &Queues,
+        conditions: Conditions<'_>,
+    ) -> Option<usize> {
+        let Conditions { sessions, budget, calendar, inflight_bytes_max } = conditions;
+        let (size, redeliveries) = (front.message.size(), self.returns(front.seq));
+        self.pick(|member| {
+            let session = &sessions[member.session];
+            if !session.takes(size, inflight_bytes_max) || session.is_suspended(key) {
+                return false;
+            }
+            match (&mut member.consumer, front.options.qos.min(member.qos)) {
+                (Some(consumer), _) => {
+                    consumer.wants_front(front, redeliveries, calendar) && consumer.has_room(size, budget)
+                }
+                (None, Qos::AtMostOnce) => true,
+                (None, Qos::AtLeastOnce) => {
+                    !budget.is_exhausted() || (session.inflight.count() == 0 && !budget.is_at_ceiling())
+                }
+                (None, Qos::ExactlyOnce) => !queues[session.queue].has_waiting(),
+            }
+        })
+    }
+
+    /// The member `at` holds a message from `queue` until it settles or returns it. Also returns when the
+    /// delivery may leave.
+    #[inline]
+    pub(crate) fn hand_out(
+        &mut self,
+        at: usize,
+        entry: &Entry,
+        queue: &Queue,
+        journal: &mut Journal,
+    ) -> (Box<Held>, Moment) {
+        let consumer = self.members[at].consumer.as_mut().map(|consumer| {
+            consumer.add_in_flight(entry.message.size());
+            consumer.id
+        });
+        let after = self.advance_mark(entry.seq, queue, journal).and(queue.joined(entry.seq));
+        let (message, options) = (entry.message.clone(), entry.options.clone());
+        (Box::new(Held { message, options, consumer, redeliveries: self.returns(entry.seq) }), after)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::ConsumeRequest;
+    use tidegate_model::api::table::Key;
+
+    use super::consumer::tests::request;
+    use super::*;
+
+    pub(super) fn group(members: impl IntoIterator<Item = Member>) -> Group {
+        let mut group = Group::new("$share/g/a", "a", QueueKey::at(0));
+        members.into_iter().for_each(|member| group.join(member));
+        group
+    }
+
+    pub(super) fn consumer(session: usize, request: ConsumeRequest, tail: u64) -> Member {
+        let mut consumer = Consumer::new(request, tail);
+        consumer.activate();
+        Member::consumer(SessionKey::at(session), consumer)
+    }
+
+    fn subscriber(session: usize) -> Member {
+        Member { consumer: None, ..consumer(session, request(), 1) }
+    }
+
+    fn ranked(session: usize, priority: i32, exclusive: bool) -> Member {
+        consumer(session, ConsumeRequest { priority, exclusive, ..request() }, 1)
+    }
+
+    /// The session that is picked among those that are `able`.
+    fn pick(group: &mut Group, able: &[usize]) -> Option<usize> {
+        let at = group.pick(|member| able.contains(&member.session.index()))?;
+        Some(group.members[at].session.index())
+    }
+
+    #[test]
+    fn members_take_turns_and_those_that_cannot_are_passed_over() {
+        let mut group = group([1, 2, 3].map(subscriber));
+        let able: [&[usize]; 5] = [&[1, 2, 3], &[1, 2, 3], &[1, 2], &[3], &[]];
+        assert_eq!(able.map(|able| pick(&mut group, able)), [Some(1), Some(2), Some(1), Some(3), None]);
+    }
+
+    #[test]
+    fn a_member_that_leaves_does_not_disturb_the_turn_of_the_others() {
+        let mut group = group([1, 2, 3].map(subscriber));
+        assert_eq!(pick(&mut group, &[1, 2, 3]), Some(1));
+        group.leave(SessionKey::at(1), None);
+        assert_eq!(pick(&mut group, &[1, 2, 3]), Some(2));
+        [2, 3].into_iter().for_each(|session| group.leave(SessionKey::at(session), None));
+        assert!(group.members().is_empty());
+    }
+
+    #[test]
+    fn members_of_the_highest_priority_that_are_able_take_turns() {
+        let mut group = group([(1, 0), (2, 5), (3, 5), (4, -1)].map(|(n, rank)| ranked(n, rank, false)));
+        assert_eq!([(); 3].map(|()| pick(&mut group, &[1, 2, 3, 4])), [Some(2), Some(3), Some(2)]);
+        assert_eq!([pick(&mut group, &[1, 4]), pick(&mut group, &[4])], [Some(1), Some(4)]);
+    }
+
+    #[test]
+    fn the_first_exclusive_member_gets_everything_until_it_leaves() {
+        let mut group = group([subscriber(1), ranked(2, 0, true), ranked(3, 9, true)]);
+        assert_eq!([(); 2].map(|()| pick(&mut group, &[1, 2, 3])), [Some(2); 2]);
+        assert_eq!(pick(&mut group, &[1, 3]), None);
+        group.leave(SessionKey::at(2), Some(ConsumerId(1)));
+        assert_eq!(pick(&mut group, &[1, 2, 3]), Some(3));
+        group.leave(SessionKey::at(3), Some(ConsumerId(1)));
+        assert_eq!(pick(&mut group, &[1, 2, 3]), Some(1));
+    }
+}

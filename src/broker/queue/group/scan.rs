@@ -1,0 +1,281 @@
+//! Consumers with a selector, and browsers. Both *scan* the queue on their own: first its window, then pages
+//! that are read for them and not kept.
+//!
+//! A consumer with a selector takes what it wants out of turn and remembers how far it has scanned. A browser
+//! gets copies, up to what was the end of the queue when it started. So neither holds up the others, and a
+//! message is read twice for a consumer only if that had no room for it. If all scanners have selectors, the
+//! store filters the page for them; one that comes later needs a page of its own.
+//!
+//! Bound: one page per queue at a time, for whatever purpose.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use tidegate_model::message::fields::Dated;
+use tidegate_model::message::probe::Probe;
+use tidegate_model::storage::Seq;
+use tidegate_model::time::Wall;
+
+use super::{Conditions, Consumer, Group, Member};
+use crate::queue::window::Entry;
+use crate::queue::{Load, Queue};
+use crate::session::Session;
+
+/// What a scanner does with a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Skip,
+    /// It cannot receive now, or has come to its end: it stays in front of the message.
+    Stop,
+    /// It gets the message, or a copy if it is a browser.
+    Deliver,
+}
+
+/// A page that scanners need: where it starts, and what they may want; `None`: everything.
+pub(crate) type ScanPage = (Seq, Option<Arc<Probe>>);
+
+impl Consumer {
+    /// Everything below this number is scanned, or is in memory.
+    fn scanned_to(&self) -> Seq {
+        self.scan.max(self.probe)
+    }
+
+    /// It has scanned everything below `to` that is beyond the window.
+    fn advance(&mut self, to: Seq) {
+        self.probe = self.probe.max(to);
+        if self.browse.is_some() {
+            self.scan = self.scan.max(to);
+        }
+    }
+
+    fn can_receive(&self, session: &Session, size: u32, conditions: Conditions<'_>) -> bool {
+        match self.browse {
+            Some(_) => self.active && session.ready().is_some(),
+            None => {
+                self.has_room(size, conditions.budget) && session.takes(size, conditions.inflight_bytes_max)
+            }
+        }
+    }
+}
+
+impl Group {
+    #[inline]
+    pub(crate) fn has_scanners(&self) -> bool {
+        self.scanners > 0
+    }
+
+    /// The members that scan, but for those that an exclusive one keeps out.
+    pub(crate) fn scanners(&self) -> Vec<usize> {
+        let only = self.members.iter().position(Member::is_exclusive);
+        let selects = |at: usize| {
+            only.is_none_or(|only| only == at)
+                && self.members[at].consumer.as_ref().is_some_and(|consumer| consumer.selector.is_some())
+        };
+        (0..self.members.len()).filter(|at| self.members[*at].browses() || selects(*at)).collect()
+    }
+
+    fn scanner(&self, at: usize) -> &Consumer {
+        self.members[at].consumer.as_ref().expect("only consumers scan")
+    }
+
+    fn scanner_mut(&mut self, at: usize) -> &mut Consumer {
+        self.members[at].consumer.as_mut().expect("only consumers scan")
+    }
+
+    fn step(&self, at: usize, entry: &Entry, conditions: Conditions<'_>, now: Wall) -> Step {
+        let (scanner, message) = (self.scanner(at), Dated(&entry.message, conditions.calendar));
+        if scanner.browse.is_some_and(|end| entry.seq >= end) {
+            return Step::Stop;
+        }
+        if entry.message.is_expired(conditions.calendar, now)
+            || scanner
+                .selector
+                .as_ref()
+                .is_some_and(|selector| !selector.wants(message, self.returns(entry.seq)))
+        {
+            return Step::Skip;
+        }
+        let session = &conditions.sessions[self.members[at].session];
+        if scanner.can_receive(session, entry.message.size(), conditions) {
+            Step::Deliver
+        } else {
+            Step::Stop
+        }
+    }
+
+    /// The next message in the window of `queue` that the scanner `at` gets.
+    pub(crate) fn scan_window(
+        &mut self,
+        at: usize,
+        queue: &Queue,
+        conditions: Conditions<'_>,
+        now: Wall,
+    ) -> Option<Entry> {
+        loop {
+            let entry = queue.next_waiting(self.scanner(at).scan)?;
+            let step = Some(self.step(at, entry, conditions, now)).filter(|step| *step != Step::Stop)?;
+            self.scanner_mut(at).scan = entry.seq + 1;
+            if step == Step::Deliver {
+                return Some(entry.clone());
+            }
+        }
+    }
+
+    /// `true`, once: the scanner `at` is a browser that has seen everything.
+    pub(crate) fn end_browse(&mut self, at: usize, queue: &Queue) -> bool {
+        let browser = self.scanner_mut(at);
+        let Some(end) = browser.browse.filter(|_| browser.active && !browser.browsed) else { return false };
+        browser.browsed = queue.next_waiting(browser.scan).is_none_or(|entry| entry.seq >= end)
+            && queue.spilled_from().max(browser.scan) >= end.min(queue.tail());
+        browser.browsed
+    }
+
+    /// The page beyond the window for the scanner that is furthest behind, of those that can receive.
+    pub(crate) fn page_to_scan(&mut self, queue: &Queue, conditions: Conditions<'_>) -> Option<ScanPage> {
+        if !self.has_scanners() || !queue.is_spilled() || queue.load() != Load::Idle {
+            return None;
+        }
+        let scanners = self.scanners();
+        let start = |&at: &usize| {
+            let (scanner, session) = (self.scanner(at), &conditions.sessions[self.members[at].session]);
+            let from = scanner.scanned_to().max(queue.spilled_from());
+            let has_more = !scanner.browsed && from < scanner.browse.unwrap_or(Seq::MAX).min(queue.tail());
+            let has_seen_window = queue.next_waiting(scanner.scan).is_none();
+            (has_more && has_seen_window && scanner.can_receive(session, 0, conditions)).then_some(from)
+        };
+        let from = scanners.iter().filter_map(start).min()?;
+        let mut probes = Vec::with_capacity(scanners.len());
+        for at in scanners {
+            let scanner = self.scanner_mut(at);
+            scanner.is_asked_for = !scanner.browsed;
+            if scanner.is_asked_for {
+                let probe = scanner.selector.as_ref().and_then(|selector| selector.probe());
+                probes.push(probe.filter(|probe| probe.holds_with(conditions.calendar)));
+            }
+        }
+        let probes: Option<Vec<Probe>> = probes.into_iter().collect();
+        Some((from, probes.and_then(Probe::any_of).map(Arc::new)))
+    }
+
+    /// The scanners that continue in the page of `queue` which covers `range`.
+    pub(crate) fn readers_of(&self, range: RangeInclusive<Seq>, queue: &Queue) -> Vec<usize> {
+        let mut readers = self.scanners();
+        readers.retain(|at| {
+            let scanner = self.scanner(*at);
+            // A browser sees everything in order, so the window comes first.
+            (scanner.browse.is_none() || queue.next_waiting(scanner.scan).is_none())
+                && (scanner.is_asked_for || !queue.is_filtered())
+                && range.contains(&scanner.scanned_to().max(queue.spilled_from()))
+        });
+        readers
+    }
+
+    /// What the scanner `at` does with a message of a page.
+    pub(crate) fn scan_stored(
+        &mut self,
+        at: usize,
+        entry: &Entry,
+        conditions: Conditions<'_>,
+        now: Wall,
+    ) -> Step {
+        if entry.seq < self.scanner(at).scanned_to() {
+            return Step::Skip;
+        }
+        let step = self.step(at, entry, conditions, now);
+        if step == Step::Stop {
+            self.scanner_mut(at).advance(entry.seq);
+        }
+        step
+    }
+
+    /// The `readers` have come to the end of a page, which is in front of `next`.
+    pub(crate) fn end_page(&mut self, readers: Vec<usize>, next: Seq) {
+        readers.into_iter().for_each(|at| self.scanner_mut(at).advance(next));
+    }
+
+    /// The message `seq` waits again; from `loaded_to` on it is in the store alone. Selectors test it again.
+    pub(crate) fn rescan(&mut self, seq: Seq, loaded_to: Seq) {
+        for consumer in self.selecting() {
+            consumer.scan = consumer.scan.min(seq);
+            if seq >= loaded_to {
+                consumer.probe = consumer.probe.min(seq);
+            }
+        }
+    }
+
+    /// The messages `trimmed` have left the window. Consumers with a selector scan the store for those that
+    /// they have not seen: one that was returned may lie below what they have read there.
+    pub(crate) fn rescan_trimmed(&mut self, trimmed: RangeInclusive<Seq>) {
+        for consumer in self.selecting().filter(|one| !trimmed.is_empty() && one.scan <= *trimmed.end()) {
+            consumer.probe = consumer.probe.min(consumer.scan.max(*trimmed.start()));
+        }
+    }
+
+    fn selecting(&mut self) -> impl Iterator<Item = &mut Consumer> {
+        let members = if self.has_scanners() { &mut self.members[..] } else { &mut [] };
+        let consumers = members.iter_mut().filter_map(|member| member.consumer.as_deref_mut());
+        consumers.filter(|consumer| consumer.browse.is_none())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::table::{GroupKey, Key};
+    use tidegate_model::api::{ConsumeRequest, Selector};
+    use tidegate_model::limits::Limits;
+    use tidegate_model::link::ledger::Inflow;
+    use tidegate_model::message::{DeliveryOptions, Message, MessageHead};
+    use tidegate_model::storage::QueueId;
+    use tidegate_model::time::Calendar;
+
+    use super::super::consumer::tests::request;
+    use super::super::tests::{consumer, group};
+    use super::*;
+    use crate::journal::Moment;
+    use crate::queue::Owner;
+    use crate::queue::window::Budget;
+    use crate::session::table::Sessions;
+
+    #[derive(Debug)]
+    struct TopicIsB;
+
+    impl Selector for TopicIsB {
+        fn wants(&self, message: Dated<'_>, _: u32) -> bool {
+            message.0.topic() == "b"
+        }
+
+        fn memory(&self) -> usize {
+            0
+        }
+    }
+
+    #[test]
+    fn scanners_go_through_the_window_before_they_need_a_page() {
+        let (limits, calendar, mut budget) = (Limits::default(), Calendar::default(), Budget::new(1 << 20));
+        let mut queue = Queue::new(Owner::Group(GroupKey::at(0)), 1, Some(QueueId(1)), limits.queue);
+        for topic in ["a", "b", "a"] {
+            let message = Message::new(topic, b"", MessageHead::default());
+            let seq = queue.append(Inflow::Matched, message.size(), Wall(0), Moment::PAST);
+            queue.keep(seq, message, DeliveryOptions::default(), &mut budget);
+        }
+        let stored = queue.append(Inflow::Matched, 1, Wall(0), Moment::PAST);
+        let mut sessions = Sessions::default();
+        sessions.insert(Session::for_test("worker"));
+        let conditions = Conditions::new(&sessions, &budget, &calendar, &limits);
+        let selecting = ConsumeRequest { selector: Some(Arc::new(TopicIsB)), ..request() };
+        let browsing =
+            ConsumeRequest { consumer: tidegate_model::api::ConsumerId(2), browse: true, ..request() };
+        let mut group = group([consumer(0, selecting, 3), consumer(0, browsing, 3)]);
+        let scan = |group: &mut Group, at| {
+            let next = || group.scan_window(at, &queue, conditions, Wall(0));
+            std::iter::from_fn(next).map(|entry| entry.seq).collect::<Vec<_>>()
+        };
+
+        assert!(group.page_to_scan(&queue, conditions).is_none() && !group.end_browse(1, &queue));
+        assert_eq!([scan(&mut group, 0), scan(&mut group, 1)], [vec![2], vec![1, 2]]);
+        assert_eq!([group.end_browse(1, &queue), group.end_browse(1, &queue)], [true, false]);
+        assert_eq!(group.page_to_scan(&queue, conditions).map(|(from, _)| from), Some(stored));
+        group.rescan(1, stored);
+        assert_eq!([scan(&mut group, 0), scan(&mut group, 1)], [vec![2], vec![]]);
+    }
+}

@@ -1,0 +1,251 @@
+//! All groups: who is a member of which, where the router finds them, and when they end.
+
+use std::collections::BTreeSet;
+use std::ops::{Index, IndexMut};
+
+use hashbrown::HashMap;
+use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey, Table};
+use tidegate_model::api::{ConsumerId, SubscribeOptions};
+use tidegate_model::limits::Limits;
+use tidegate_model::memory::{Charge, Pool, heap_bytes};
+use tidegate_model::message::Qos;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
+use tidegate_model::storage::{QueueId, Seq, Space};
+
+use super::named::AUTO_DELETE_KEY;
+use super::{Group, Member};
+use crate::journal::{Journal, Moment};
+use crate::queue::Queue;
+use crate::queue::table::Queues;
+use crate::router::{Router, Sink};
+use crate::session::inflight::Slot;
+use crate::session::table::Sessions;
+
+/// Shared subscriptions and named queues, by key and by name, and the in-memory queues of sessions.
+#[derive(Debug)]
+pub(crate) struct Groups {
+    table: Table<GroupKey, Group>,
+    by_name: HashMap<Box<str>, GroupKey>,
+    named_count: u32,
+    /// The memory of those that have a name.
+    charge: Charge,
+    /// When the newest named queue is durable.
+    named_at: Moment,
+    /// `auto-delete` queues whose last consumer has gone. One stays here while a session or a prepared
+    /// transaction holds a message of it.
+    unused: BTreeSet<GroupKey>,
+}
+
+/// Memory of a shared subscription or a named queue without members and messages, in the broker and in the
+/// store.
+pub(crate) fn group_bytes(name: &str) -> usize {
+    const GROUP_BYTES: usize = 2480;
+    GROUP_BYTES + 3 * heap_bytes(name.len())
+}
+
+/// Routes the messages that match `filter` to the group, as they were published.
+pub(crate) fn bind(key: GroupKey, filter: &str, router: &mut Router) {
+    let all = SubscribeOptions { qos: Qos::ExactlyOnce, retain_as_published: true, ..Default::default() };
+    router.subscribe(filter, Sink::Group(key), all, None);
+}
+
+impl Groups {
+    pub(crate) fn new(pool: &Pool) -> Self {
+        Self {
+            table: Table::default(),
+            by_name: HashMap::new(),
+            named_count: 0,
+            charge: pool.charge(),
+            named_at: Moment::PAST,
+            unused: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn insert(&mut self, group: Group, router: &mut Router) -> GroupKey {
+        bind(self.next_key(), group.filter(), router);
+        self.charge.add(group_bytes(group.name()));
+        self.named_count += u32::from(group.is_named());
+        self.by_name.insert(group.name().into(), self.table.next_key());
+        self.table.insert(group)
+    }
+
+    /// Inserts a named queue that the store does not have yet.
+    pub(crate) fn insert_named(
+        &mut self,
+        group: Group,
+        router: &mut Router,
+        journal: &mut Journal,
+    ) -> GroupKey {
+        group.put_named_row(journal);
+        self.named_at = journal.moment();
+        self.insert(group, router)
+    }
+
+    /// For a session's in-memory queue, which nobody may find by name.
+    pub(crate) fn insert_unlisted(&mut self, group: Group) -> GroupKey {
+        self.table.insert(group)
+    }
+
+    /// Removes a group and its rows. Returns its queue, which the caller removes.
+    pub(crate) fn remove(
+        &mut self,
+        key: GroupKey,
+        queues: &Queues,
+        router: &mut Router,
+        journal: &mut Journal,
+    ) -> QueueKey {
+        let group = self.table.remove(key);
+        if self.by_name.remove(group.name()).is_some() {
+            self.charge.release(group_bytes(group.name()));
+        }
+        router.unsubscribe(group.filter(), Sink::Group(key));
+        if let Some(named) = &group.named {
+            self.named_count -= 1;
+            named.delete_rows(group.name(), journal);
+        } else if queues[group.queue].is_lasting() {
+            journal.delete(Space::Group, group.name().as_bytes().into());
+        }
+        group.queue
+    }
+
+    /// Adds a member, or changes its options.
+    pub(crate) fn join(&mut self, key: GroupKey, member: Member, sessions: &mut Sessions) {
+        let own = &mut sessions[member.session].groups;
+        if !own.contains(&key) {
+            own.push(key);
+        }
+        self.table[key].join(member);
+    }
+
+    /// Takes a member out. `true`: it was the last one of a shared subscription, which ends with it.
+    pub(crate) fn leave(
+        &mut self,
+        key: GroupKey,
+        session: SessionKey,
+        consumer: Option<ConsumerId>,
+        sessions: &mut Sessions,
+    ) -> bool {
+        let group = &mut self.table[key];
+        group.leave(session, consumer);
+        if !group.has_member(session) {
+            sessions[session].groups.retain(|own| *own != key);
+        }
+        if group.is_unused() {
+            self.unused.insert(key);
+        }
+        group.members.is_empty() && !group.is_named()
+    }
+
+    /// The `auto-delete` queues that are to be deleted now: they have no member, and nothing is in flight.
+    pub(crate) fn take_unused(&mut self, queues: &Queues) -> Vec<GroupKey> {
+        self.unused.retain(|key| self.table.get(*key).is_some_and(Group::is_unused));
+        let is_idle = |key: &GroupKey| queues[self.table[*key].queue].unsettled() == 0;
+        let idle = self.unused.iter().copied().filter(is_idle).collect();
+        self.unused.retain(|key| !is_idle(key));
+        idle
+    }
+
+    /// A delivery to `session` has ended: its consumer has room again.
+    #[inline]
+    pub(crate) fn free_consumer(&mut self, session: SessionKey, slot: &Slot, queues: &Queues) {
+        if let Some(id) = slot.held.as_ref().and_then(|held| held.consumer)
+            && let Some(key) = queues.group_of(slot.queue)
+            && let Some(consumer) = self.table[key].consumer_mut(session, id)
+        {
+            consumer.remove_in_flight(slot.size);
+        }
+    }
+
+    /// The message `seq` has left `queue`: its returns are counted no longer.
+    #[inline]
+    pub(crate) fn forget_message(&mut self, queue: &mut Queue, seq: Seq) {
+        queue.settled_out_of_turn(seq);
+        if let Some(named) = queue.owner().group().and_then(|key| self.table[key].named.as_mut()) {
+            named.forget(seq);
+        }
+    }
+
+    /// The named queue that a delivery comes from.
+    pub(crate) fn named_queue_of(&self, slot: &Slot, queues: &Queues) -> Option<&Group> {
+        queues.group_of(slot.queue).map(|key| &self.table[key]).filter(|group| group.is_named())
+    }
+
+    /// Restores a row of [`Space::Broker`], if it marks a queue as `auto-delete`.
+    pub(crate) fn restore_auto_delete(
+        &mut self,
+        row: &[u8],
+        queues: &Queues,
+        limits: &Limits,
+        journal: &mut Journal,
+    ) {
+        let Some(id) = row.strip_prefix(AUTO_DELETE_KEY).and_then(|id| id.try_into().ok()) else { return };
+        if let Some(key) = queues.group_of_id(QueueId(u32::from_be_bytes(id)))
+            && let Some(named) = self.table[key].unless_configured(limits)
+        {
+            named.auto_delete = true;
+            self.unused.insert(key);
+        } else {
+            journal.delete_leftover(Space::Broker, row.into());
+        }
+    }
+
+    /// Restores which headers the store indexes for the queue `id`.
+    pub(crate) fn restore_indexed_headers(
+        &mut self,
+        id: QueueId,
+        value: &[u8],
+        queues: &Queues,
+        journal: &mut Journal,
+    ) {
+        match queues.group_of_id(id).and_then(|key| self.table[key].named.as_mut()) {
+            Some(named) => named.indexed = IndexedHeaders::decode(value),
+            // An older release has deleted the queue.
+            None => journal.delete(Space::Broker, IndexedHeaders::key(id)),
+        }
+    }
+
+    /// When the newest named queue is durable.
+    pub(crate) fn named_at(&self) -> Moment {
+        self.named_at
+    }
+
+    #[inline]
+    pub(crate) fn by_name(&self) -> &HashMap<Box<str>, GroupKey> {
+        &self.by_name
+    }
+
+    /// The number of named queues.
+    pub(crate) fn named_count(&self) -> u32 {
+        self.named_count
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, key: GroupKey) -> Option<&Group> {
+        self.table.get(key)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (GroupKey, &Group)> {
+        self.table.iter()
+    }
+
+    /// The key that the next group will get.
+    pub(crate) fn next_key(&self) -> GroupKey {
+        self.table.next_key()
+    }
+}
+
+impl Index<GroupKey> for Groups {
+    type Output = Group;
+
+    #[inline]
+    fn index(&self, key: GroupKey) -> &Group {
+        &self.table[key]
+    }
+}
+
+impl IndexMut<GroupKey> for Groups {
+    #[inline]
+    fn index_mut(&mut self, key: GroupKey) -> &mut Group {
+        &mut self.table[key]
+    }
+}
