@@ -162,6 +162,13 @@ pub enum Cause {
     Nonsense,
 }
 
+impl Cause {
+    /// The central broker or the uplink has ended the connection, and a message may be the reason.
+    pub(crate) fn is_close(self) -> bool {
+        matches!(self, Self::Closed | Self::MessageRefused | Self::Dismissed | Self::TooMuch)
+    }
+}
+
 /// What an upstream has to say.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {

@@ -82,8 +82,8 @@ impl Progress {
         }
         let mut topic = self.unacknowledged.take().map(|known| known.topic).unwrap_or_default();
         if let Some((tag, entry)) = first {
-            entry.message.topic().clone_into(&mut topic);
-            self.unacknowledged = Some(Unacknowledged { tag, topic, sent_at: entry.sent_at });
+            entry.message().topic().clone_into(&mut topic);
+            self.unacknowledged = Some(Unacknowledged { tag, topic, sent_at: entry.sent_at() });
         }
     }
 }

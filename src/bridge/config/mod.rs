@@ -36,9 +36,6 @@ pub const ADDRESSES_MAX: usize = 16;
 pub const RULES_MAX: usize = 256;
 /// QoS 0 messages that wait for a place in the write buffer; beyond it they are dropped and counted.
 pub const QOS0_WAITING_MAX: usize = 256;
-/// Times that the central broker may refuse one message with a reason that could pass before the message is
-/// a dead letter.
-pub const REFUSALS_MAX: u8 = 3;
 
 /// One upstream link, checked by [`rules::check`]. Plain data, filled by the settings.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
 use super::retained::Confirmations;
@@ -21,10 +20,6 @@ pub(super) struct Connection {
     pub progress_at: Mono,
     /// Messages that the upstream has answered for.
     pub answered: u64,
-    /// The highest sequence number among them.
-    pub newest: u64,
-    /// The last answer was a final refusal: of this message, with this RETAIN flag, at this time.
-    pub refused: Option<(Message, bool, Mono)>,
     /// When the login was written.
     pub opened_at: Mono,
     pub send_queue: SendQueue,
@@ -34,12 +29,6 @@ pub(super) struct Connection {
     pub crossing: Option<Tag>,
     /// When a sample last showed that bytes of the oldest message had arrived.
     pub transmitted_at: Option<Mono>,
-    /// The upstream's Receive Maximum.
-    pub receive_max: Option<u16>,
-    /// Since when it holds messages back.
-    pub held_back_since: Option<Mono>,
-    /// It has done so for long enough to be reported.
-    pub is_held_back: bool,
     /// Messages do not wait for the answers of others any more, but for the bounds of the window.
     pub is_relaxed: bool,
     /// A newer token waits for the next login.

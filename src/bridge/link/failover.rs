@@ -68,7 +68,7 @@ impl Link {
             (_, Ended::Refused) => End::Unreached,
             (Cause::TakenOver, _) => End::TakenOver,
             (Cause::Unrelated, _) if is_used => End::Worked,
-            (_, Ended::Busy(_)) if !self.poison.takes_nothing() => End::Worked,
+            (_, Ended::Busy(_)) if !self.rejections.accepts_nothing() => End::Worked,
             (_, Ended::Busy(_)) if self.connection.answered == 0 => End::Useless,
             (_, Ended::Idle(millis) | Ended::Busy(millis) | Ended::Broken(millis))
                 if millis >= self.backoff.stable_millis() || self.connection.answered > 0 =>

@@ -52,11 +52,10 @@ impl Link {
         self.notes = 0;
         self.subscribe_first = SubscribeFirst::default();
         self.close_connection(now);
-        self.window.clear();
+        self.window.detached();
         self.packer.iter_mut().for_each(|packer| packer.clear());
-        self.local_window = self.config.window;
-        if !self.suspects.detached() {
-            self.forgive();
+        if !self.rejections.detached() {
+            self.forget_limits();
         }
         self.inbound.clear();
         self.locals.clear();
@@ -80,7 +79,7 @@ impl Link {
             ClientEvent::Deliver(delivery) if self.packer.is_some() => {
                 self.on_delivery_to_pack(priority, delivery, now)
             }
-            ClientEvent::Deliver(delivery) => self.on_delivery(priority, delivery, now.mono),
+            ClientEvent::Deliver(delivery) => self.on_delivery(priority, delivery),
             ClientEvent::Published { tag, outcome, .. } => self.on_published(tag, outcome, now),
             ClientEvent::Subscribed { outcomes, .. } => self.on_subscribed(priority, &outcomes),
             ClientEvent::Wanted { .. } => self.on_wanted(now),

@@ -3,14 +3,12 @@
 //! use; a standby is met anew each time.
 
 use super::Link;
-use super::poison::qos0::PoisonQos0;
-use super::poison::topics::PoisonTopics;
 use super::rate_probe::RateProbe;
+use super::rejections::BlockedTopics;
 
 #[derive(Debug, Default)]
 pub(super) struct Learned {
-    poison_topics: PoisonTopics,
-    poison_qos0: PoisonQos0,
+    topics: BlockedTopics,
     rate_probe: RateProbe,
 }
 
@@ -21,10 +19,7 @@ impl Link {
         if before == self.address {
             return;
         }
-        self.lift_quarantine();
-        if self.suspects.moved(self.poison.taken()) {
-            self.window.resume(false);
-        }
+        self.rejections.moved(&mut self.window);
         let known = if self.address == 0 { std::mem::take(&mut self.of_home) } else { Learned::default() };
         let of_other = self.know(known);
         if before == 0 {
@@ -36,15 +31,14 @@ impl Link {
     fn know(&mut self, mut known: Learned) -> Learned {
         std::mem::swap(self.rate_probe.rate_limit(), known.rate_probe.rate_limit());
         std::mem::swap(&mut self.rate_probe, &mut known.rate_probe);
-        std::mem::swap(&mut self.poison_topics, &mut known.poison_topics);
-        std::mem::swap(&mut self.poison_qos0, &mut known.poison_qos0);
+        std::mem::swap(self.rejections.topics(), &mut known.topics);
         known
     }
 
-    /// Somebody may have mended what upstreams did not like.
-    pub(super) fn forgive(&mut self) {
-        self.poison_topics.forgive();
-        self.of_home.poison_topics.forgive();
+    /// An operator may have changed what the central brokers accept.
+    pub(super) fn forget_limits(&mut self) {
+        self.rejections.topics().clear();
+        self.of_home.topics.clear();
         self.rate_probe.forget();
         self.of_home.rate_probe.forget();
     }

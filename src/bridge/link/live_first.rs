@@ -22,7 +22,7 @@ impl Link {
             self.packer.as_ref().map_or((0, 0), |packer| packer.waiting(Priority::Normal));
         for entry in self.window.of_priority(Priority::Normal) {
             messages += 1;
-            bytes += u64::from(entry.message.size());
+            bytes += u64::from(entry.message().size());
         }
         // The local broker hands out as much as the link may hold, so that the rest need not be known.
         self.is_catching_up |= messages * MUCH >= u64::from(self.config.window)

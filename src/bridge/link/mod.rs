@@ -22,6 +22,7 @@
 
 pub mod backoff;
 mod connection;
+mod dead_letters;
 mod failover;
 mod inbound;
 mod inflow;
@@ -31,10 +32,10 @@ mod live_first;
 mod notice;
 mod outflow;
 mod packing;
-mod poison;
 mod rate_limit;
 mod rate_probe;
 mod reconnect;
+mod rejections;
 mod renewal;
 mod report;
 mod retained;
@@ -67,17 +68,13 @@ use inbound::Inbound;
 use learned::Learned;
 pub use notice::Notice;
 use packing::Packer;
-use poison::PoisonDetector;
-use poison::qos0::PoisonQos0;
-use poison::suspects::Suspects;
-use poison::topics::PoisonTopics;
 use rate_limit::RateLimit;
 use rate_probe::RateProbe;
+use rejections::Rejections;
 pub(crate) use send_queue::AHEAD_BYTES_MIN;
 use subscribe_first::SubscribeFirst;
 use subscribers::Subscribers;
 use window::Window;
-use window::adaptive::AdaptiveWindow;
 use window::priority_queue::PriorityQueue;
 
 /// Notices that wait for the log; beyond it new ones are dropped.
@@ -126,15 +123,8 @@ pub struct Link {
     address_since: Option<Mono>,
     backoff: Backoff,
     window: Window,
-    /// `None`: the configuration sets the window.
-    adaptive: Option<AdaptiveWindow>,
-    /// Deliveries of each priority that the local broker hands out.
-    local_window: u16,
-    /// The highest first sequence number of an acknowledged message.
-    newest_taken: u64,
     /// `None`: it sends no packs.
     packer: Option<Box<Packer>>,
-    suspects: Suspects,
     inbound: Inbound,
     qos0: PriorityQueue<(Priority, Delivery)>,
     connection: Connection,
@@ -147,9 +137,9 @@ pub struct Link {
     answer_micros: u64,
     /// What an answer takes on average.
     usual_micros: u64,
-    poison: PoisonDetector,
-    poison_qos0: PoisonQos0,
-    poison_topics: PoisonTopics,
+    rejections: Rejections,
+    /// When an attempt last failed before the login was accepted.
+    unreachable_at: Option<Mono>,
     rate_probe: RateProbe,
     /// What is known of home while the link is elsewhere.
     of_home: Learned,
@@ -163,8 +153,6 @@ pub struct Link {
     notes: u32,
     subscribe_first: SubscribeFirst,
     subscribers: Subscribers,
-    /// Nothing is sent before: the upstream has refused a message for now.
-    rest_until: Mono,
     /// When messages that wait for their time go on.
     resume_at: Option<Mono>,
     receipts: VecDeque<Receipt>,
@@ -204,12 +192,8 @@ impl Link {
             address: 0,
             address_since: None,
             backoff,
-            window: Window::new(config.window, config.inflight_bytes_max),
-            adaptive: config.adaptive_window.then(|| AdaptiveWindow::new(config.window)),
-            local_window: config.window,
-            newest_taken: 0,
+            window: Window::new(&config),
             packer: Packer::new(&config, seed),
-            suspects: Suspects::default(),
             inbound: Inbound::new(config.inbound_window, config.inflight_bytes_max),
             qos0: PriorityQueue::default(),
             connection: Connection::default(),
@@ -218,9 +202,8 @@ impl Link {
             ack_timeout_millis: config.ack_timeout_millis,
             answer_micros: 0,
             usual_micros: 0,
-            poison: PoisonDetector::default(),
-            poison_qos0: PoisonQos0::default(),
-            poison_topics: PoisonTopics::default(),
+            rejections: Rejections::default(),
+            unreachable_at: None,
             rate_probe: RateProbe::new(RateLimit::new(config.rate_max, config.bytes_per_second_max)),
             of_home: Learned::default(),
             met: 0,
@@ -233,7 +216,6 @@ impl Link {
             } else {
                 0
             }),
-            rest_until: Mono::default(),
             resume_at: None,
             receipts: VecDeque::new(),
             locals: VecDeque::new(),
@@ -289,7 +271,7 @@ impl Link {
     /// attempt starts now, every message is sent again, and no rate is assumed.
     pub fn handle_retry(&mut self, now: Now) {
         self.subscribers.retry(now.mono);
-        self.forgive();
+        self.forget_limits();
         if self.state == LinkState::Backoff {
             self.start_attempt(now);
         }
@@ -333,18 +315,11 @@ impl Link {
         self.meet_upstream();
         let connection = &mut self.connection;
         (connection.accepted_at, connection.no_retain) = (Some(now.mono), terms.no_retain);
-        connection.receive_max = terms.window;
         connection.send_queue.set_rtt(now.mono.0.saturating_sub(connection.opened_at.0));
-        self.window.rewind(self.config.window_max().min(terms.window.unwrap_or(u16::MAX)));
-        self.poison.begin(self.window.suspicious(), now.mono);
-        for topic in self.poison_qos0.barred(now.mono) {
-            let what = "the central broker closes the connection at QoS 0 messages on this topic, so they are dropped";
-            self.on_remark(format!("{what}: {topic}"));
-        }
-        let barred: Vec<String> = self.poison_topics.barred(now.mono).map(str::to_owned).collect();
-        for topic in barred {
-            let what = "the central broker rejects all messages on this topic, so they become dead letters without being sent";
-            self.on_remark(format!("{what}: {topic}"));
+        self.window.connected(terms.window);
+        self.rejections.connected();
+        for remark in self.rejections.topics().remarks(now.mono) {
+            self.on_remark(remark);
         }
         self.state = LinkState::Subscribing;
         self.stage = Some(LinkStage::Subscribe);
@@ -491,6 +466,16 @@ impl Link {
             ));
         }
         self.remember_subscribers();
+        if self.locals.is_empty()
+            && self.state != LinkState::Idle
+            && let Some(messages) =
+                self.window.poll_resize(self.packer.as_ref().map_or(0, |packer| packer.prefetch()))
+        {
+            let priorities = self.config.priorities().into_iter();
+            self.locals.extend(
+                priorities.map(|priority| (priority, ClientCommand::Link(LinkCommand::Window { messages }))),
+            );
+        }
         self.locals.pop_front()
     }
 

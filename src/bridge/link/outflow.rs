@@ -9,6 +9,7 @@ use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::{Calendar, Mono, Now};
 
+use super::rejections::{Idle, Kind, State};
 use super::subscribers::Unrouted;
 use super::window::Entry;
 use super::{Link, Notice, Probe};
@@ -23,14 +24,15 @@ const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to the
                               discards all but retained ones. Give their consumer a persistent session or a queue";
 
 impl Link {
-    pub(super) fn on_delivery(&mut self, priority: Priority, delivery: Delivery, now: Mono) {
+    pub(super) fn on_delivery(&mut self, priority: Priority, delivery: Delivery) {
         let Some(id) = delivery.id else { return self.on_qos0(priority, delivery) };
         if delivery.retain {
             self.outdate(priority, &delivery);
         }
         self.subscribers.delivered(priority, || delivery.message.topic().into());
-        let entry = Entry::new(id, delivery.message, delivery.retain, delivery.duplicate);
-        self.admit(Entry { priority, ..entry }, now);
+        let entry = Entry::new(priority, id, delivery.message, delivery.retain, delivery.duplicate);
+        self.rejections.admit(entry, &mut self.window);
+        self.act_on_rejections();
     }
 
     fn on_qos0(&mut self, priority: Priority, delivery: Delivery) {
@@ -63,7 +65,7 @@ impl Link {
         if self.connection.retained.take_probe() {
             return Some(Order::Probe);
         }
-        if self.state != LinkState::Up || self.closing || self.suspects.is_returning() {
+        if self.state != LinkState::Up || self.closing || self.rejections.is_reattaching() {
             return None;
         }
         if self.connection.probe == Probe::Ask {
@@ -95,11 +97,11 @@ impl Link {
             self.is_qos0_turn = true;
             return Some(message);
         }
-        // What nothing answers for would cast doubt on the messages that are being isolated.
-        if self.poison.is_isolating() {
+        // A disconnect at a QoS 0 message could not be told from one at a message that is being isolated.
+        if self.rejections.is_isolating(&self.window) {
             let message = self.next_in_window(now);
             let is_waiting = message.is_none()
-                && (self.has_suspects() || self.subscribers.is_holding())
+                && (self.rejections.has_deferred(&self.window) || self.subscribers.is_holding())
                 && self.window.in_flight() == 0;
             return if is_waiting { self.next_qos0(now) } else { message };
         }
@@ -120,8 +122,8 @@ impl Link {
     pub fn handle_written(&mut self, bytes: usize, now: Now) {
         self.rate_probe.rate_limit().wrote(bytes, now.mono);
         let end = self.connection.send_queue.wrote(bytes);
-        if let Some(entry) = self.connection.encoding.take().and_then(|tag| self.window.sent(tag)) {
-            entry.stream_end = end;
+        if let Some(tag) = self.connection.encoding.take() {
+            self.window.written(tag, end);
         }
     }
 
@@ -130,13 +132,13 @@ impl Link {
             && let Some((priority, delivery)) = self.qos0.take()
         {
             match self.prepare(&delivery.message, delivery.retain, None, now) {
-                Ok((message, _)) if self.is_barred(&message, delivery.retain, now.mono) => {
+                Ok((message, _)) if self.is_blocked_qos0(&message, delivery.retain, now.mono) => {
                     self.account(priority, None, Outflow::Dropped(DropCause::Qos0Refused), &delivery.message);
                 }
                 Ok((message, _)) => {
                     self.connection.retained.stage(&delivery.message, &message);
                     self.account(priority, None, Outflow::SentQos0, &delivery.message);
-                    self.poison_qos0.sent(message.message.topic(), now.mono);
+                    self.rejections.sent_qos0(&message.message, now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
                 }
@@ -172,45 +174,46 @@ impl Link {
                 }
             };
             let Some(entry) = next else {
-                self.watch_receive_maximum(now.mono);
-                if self.window.in_flight() == 0 && self.retry_held(now.mono) {
+                if self.retry_held(now.mono) {
                     continue;
                 }
                 return None;
             };
-            if entry.is_pack {
-                let priority = entry.priority;
+            if entry.is_pack() {
+                let priority = entry.priority();
                 match self.next_pack(priority, now) {
                     ControlFlow::Break(pack) => return pack,
                     ControlFlow::Continue(()) => continue,
                 }
             }
-            let (message, retain, closings) = (entry.message.clone(), entry.retain, entry.closings);
-            let (place, was_sent) = ((entry.priority, entry.delivery), entry.taken_before.is_some());
+            let (message, retain, state) = (entry.message().clone(), entry.retain(), entry.state().clone());
+            let (place, was_sent) = ((entry.priority(), entry.delivery()), entry.first_sequence() > 0);
             if self.subscribe_first.holds(&message)
-                || !self.window_allows(&message, place.0, now.mono)
-                || !self.may_send(closings, now.mono)
+                || !self.window.allows(message.size(), place.0, now.mono)
+                || !self.may_send(&state, now.mono)
             {
                 return None;
             }
             match self.prepare(&message, retain, Some(place), now) {
-                Ok(_) if self.poison_topics.is_barred(&message, retain, now.mono) => {
-                    let entry = self.skip();
+                Ok(_)
+                    if self.rejections.topics().blocks(&message, Kind::Acknowledged { retain }, now.mono) =>
+                {
+                    let entry = self.window.skip();
                     self.dead_letter(
-                        entry,
+                        &entry,
                         "the central broker rejects all messages on this topic: it was not sent",
                     );
                 }
                 Ok((message, Qos::AtMostOnce)) => {
                     // The rule asks for QoS 0: handing it over is all that can be known about it.
-                    let entry = self.skip();
-                    if self.poison_qos0.is_barred(message.message.topic(), now.mono) {
+                    let entry = self.window.skip();
+                    if self.is_blocked_qos0(&message, retain, now.mono) {
                         self.settle_as(&entry, Outflow::Dropped(DropCause::Qos0Refused));
                         continue;
                     }
-                    self.connection.retained.stage(&entry.message, &message);
+                    self.connection.retained.stage(entry.message(), &message);
                     self.settle_as(&entry, Outflow::SentQos0);
-                    self.poison_qos0.sent(message.message.topic(), now.mono);
+                    self.rejections.sent_qos0(&message.message, now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
                 }
@@ -218,7 +221,7 @@ impl Link {
                     // After a restart the DUP flag is set on all that may have been sent. Only what was
                     // counts.
                     self.counters.resent += u64::from(was_sent);
-                    self.stamp(&mut out, closings, now.mono);
+                    self.stamp(&mut out, &state, now.mono);
                     self.connection.retained.stage(&message, &out);
                     self.count_sent(&out, now.mono);
                     return Some(out);
@@ -226,56 +229,64 @@ impl Link {
                 // The broker holds back what waits for a removed rule, unless an earlier release has removed
                 // it.
                 Err(Outflow::Dropped(DropCause::NoRule)) => {
-                    let entry = self.skip();
+                    let entry = self.window.skip();
                     self.counters.unmatched += 1;
-                    self.dead_letter(entry, "no out rule matches its topic any more");
+                    self.dead_letter(&entry, "no out rule matches its topic any more");
                 }
                 Err(outflow) => {
-                    let entry = self.skip();
+                    let entry = self.window.skip();
                     self.settle_as(&entry, outflow);
                 }
             }
         }
     }
 
-    /// Whether the next message may go now, beside those that are in flight.
-    pub(super) fn may_send(&mut self, closings: u8, now: Mono) -> bool {
-        let in_flight = self.window.in_flight();
-        let room = self.rate_probe.window(self.usual_micros).filter(|_| !self.connection.is_relaxed);
-        let room = if self.has_suspects() && !self.connection.is_relaxed { Some(1) } else { room };
-        if !self.poison.allow(closings, in_flight) || room.is_some_and(|most| in_flight >= most) {
+    /// The window has nothing to send. `true`: now it may have, since a rejected message is tried again.
+    fn retry_held(&mut self, now: Mono) -> bool {
+        if let Some(remark) = self.window.watch_receive_maximum(now) {
+            self.on_remark(remark);
+        }
+        if self.window.in_flight() > 0 {
             return false;
         }
-        let rest = Some(self.rest_until).filter(|at| *at > now);
+        let idle = self.rejections.idle(&mut self.window, &self.config, now);
+        self.act_on_rejections();
+        if let Idle::Wait(until) = idle {
+            self.resume_at = until;
+        }
+        idle == Idle::Changed
+    }
+
+    /// Whether the next message may go now, beside those that are in flight.
+    pub(super) fn may_send(&mut self, state: &State, now: Mono) -> bool {
+        let room = self.rate_probe.window(self.usual_micros).filter(|_| !self.connection.is_relaxed);
+        if !self.rejections.allows(state, &self.window)
+            || room.is_some_and(|most| self.window.in_flight() >= most)
+        {
+            return false;
+        }
+        let rest = Some(self.rejections.paused_until()).filter(|at| *at > now);
         self.resume_at = rest.or_else(|| self.rate_probe.wait(now));
         self.resume_at.is_none()
     }
 
-    /// The next message leaves the window unsent.
-    fn skip(&mut self) -> Entry {
-        let entry = self.window.skip();
-        if entry.closings > 0 {
-            self.poison.gone();
-        }
-        entry
+    fn is_blocked_qos0(&mut self, message: &OutMessage, retain: bool, now: Mono) -> bool {
+        let topics = self.rejections.topics();
+        [Kind::Qos0, Kind::Acknowledged { retain }]
+            .into_iter()
+            .any(|kind| topics.blocks(&message.message, kind, now))
     }
 
-    /// Messages of QoS 0 on this topic are not sent now.
-    fn is_barred(&self, message: &OutMessage, retain: bool, now: Mono) -> bool {
-        let message = &message.message;
-        self.poison_qos0.is_barred(message.topic(), now) || self.poison_topics.is_barred(message, retain, now)
-    }
-
-    pub(super) fn stamp(&mut self, message: &mut OutMessage, closings: u8, now: Mono) {
+    pub(super) fn stamp(&mut self, message: &mut OutMessage, state: &State, now: Mono) {
         if self.window.in_flight() == 0 {
             self.connection.progress_at = now;
         }
-        let (tag, duplicate) = self.window.send(self.poison.taken(), now);
+        let (tag, duplicate) = self.window.send(now);
         message.tag = Some(tag);
         self.connection.encoding = Some(tag);
         message.duplicate = duplicate;
         self.subscribers.sent();
-        self.poison.sent(closings);
+        self.rejections.sent(state);
         self.rate_probe.sent(now);
     }
 
@@ -335,7 +346,9 @@ impl Link {
             Some(tag) => {
                 self.counters.parked_oversized += 1;
                 self.answered(tag, now);
-                self.dead_letter_in_flight(tag, &why);
+                if let Some(entry) = self.window.settle(tag) {
+                    self.dead_letter_logged(&entry, &why);
+                }
             }
         }
     }
@@ -373,17 +386,15 @@ impl Link {
             self.subscribers.routed(now.mono);
         }
         if let Some(entry) = self.window.settle(tag) {
-            self.poison.took();
             self.rate_probe.taken(now.mono);
-            self.newest_taken = self.newest_taken.max(entry.first_sequence);
-            self.adapt_window(&entry, now.mono);
-            self.poison_topics.took(&entry.message, entry.retain);
-            if entry.is_pack {
-                self.on_pack_taken(tag, entry.priority, is_unrouted, now.mono);
+            self.window.adapt(&entry, now.mono);
+            if entry.is_pack() {
+                self.on_pack_taken(tag, entry.priority(), is_unrouted, now.mono);
             } else {
-                self.settle(entry.priority, entry.delivery, &entry.message, is_unrouted);
+                self.settle(entry.priority(), entry.delivery(), entry.message(), is_unrouted);
             }
-            self.note_taken(&entry, now.mono);
+            self.rejections.accepted(&entry, &mut self.window, now.mono);
+            self.act_on_rejections();
         }
     }
 
@@ -393,16 +404,11 @@ impl Link {
             self.counters.stray_acks += 1;
             return false;
         };
-        // The connection has outlived it.
-        let closings = std::mem::take(&mut entry.closings);
-        let (sent_at, sequence) = (entry.sent_at, entry.sequence);
-        self.connection.send_queue.confirm(entry.stream_end);
-        self.connection.refused = None;
+        self.rejections.answered(entry);
+        let (sent_at, sequence) = (entry.sent_at(), entry.sequence());
+        self.connection.send_queue.confirm(entry.stream_end());
         self.progress(sent_at, now.mono);
-        self.poison.answered(tag, closings, now.mono);
-        self.poison_qos0.answered(sent_at);
         self.confirm_by_answer(sequence);
-        self.connection.newest = self.connection.newest.max(sequence);
         true
     }
 
@@ -423,7 +429,7 @@ impl Link {
     }
 
     fn settle_as(&mut self, entry: &Entry, outflow: Outflow) {
-        self.account(entry.priority, Some(entry.delivery), outflow, &entry.message);
+        self.account(entry.priority(), Some(entry.delivery()), outflow, entry.message());
     }
 }
 

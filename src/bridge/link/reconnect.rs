@@ -4,20 +4,19 @@
 use tidegate_model::api::{ClientCommand, LinkCommand, RetainedReport};
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::priority::Priority;
-use tidegate_model::message::Message;
 use tidegate_model::time::{Mono, Now};
 
 use super::backoff::Ended;
-use super::poison::quarantine::Failure;
-use super::poison::{Evidence, SOON_MILLIS};
+use super::rejections::Disconnect;
 use super::{Connection, Link, Notice, Probe, Transport};
-use crate::orders::{Cause, Tag};
+use crate::orders::Cause;
 use crate::status::{LinkStage, LinkState};
 use crate::targets::{End, Next};
 
-/// A close belongs to the refusal before it if it follows within this time and two round trips, in
-/// milliseconds.
-const REFUSAL_CLOSE_MILLIS: u64 = 1_000;
+/// A central broker that was unreachable so recently may be starting, and close connections for no reason.
+/// Reconnects are slower by this factor then, so that this is not held against a message.
+const STARTING_MILLIS: u64 = 20_000;
+const STARTING_FACTOR: u64 = 3;
 
 impl Link {
     pub(super) fn start_attempt(&mut self, now: Now) {
@@ -60,9 +59,7 @@ impl Link {
 
     fn ended(&mut self, cause: Cause, now: Mono) -> Ended {
         let Some(accepted_at) = self.connection.accepted_at else { return Ended::Refused };
-        let is_idle = self.window.in_flight() == 0
-            && !self.poison_qos0.is_unheard()
-            && self.just_refused(now).is_none();
+        let is_idle = self.window.in_flight() == 0 && !self.rejections.expects_disconnect(now);
         let mut millis = now.millis_since(accepted_at);
         let may_be_expiry = !self.config.password_command.is_empty()
             && matches!(cause, Cause::Closed | Cause::Dismissed | Cause::MessageRefused)
@@ -86,82 +83,33 @@ impl Link {
     fn judge(&mut self, cause: Cause, why: &str, now: Now) {
         let Some(accepted_at) = self.connection.accepted_at else {
             if cause != Cause::OtherLogin {
-                self.poison.away(now.mono);
+                self.unreachable_at = Some(now.mono);
             }
             return;
         };
         if matches!(cause, Cause::TooMuch | Cause::Unanswered) {
             self.rate_probe.too_much(now.mono);
         }
-        let is_closed =
-            matches!(cause, Cause::Closed | Cause::MessageRefused | Cause::Dismissed | Cause::TooMuch);
-        if let Some((message, retain)) = self.just_refused(now.mono).filter(|_| is_closed) {
-            // Some brokers close the connection after a refusal. What was behind it is not at fault.
-            return self.poison_topics.refused_explicitly(&message, retain, now.mono);
+        if cause.is_close() && self.rejections.closed_after_rejection(now.mono) {
+            return;
         }
         self.judge_packs(cause, why, now.mono);
-        let oldest = self.window.oldest();
-        if oldest.is_some() {
-            self.suspects.quarantine.failed(if is_closed { Failure::Closed } else { Failure::Unanswered });
-        }
-        let is_found =
-            oldest.is_some_and(|(tag, sent_at)| self.judge_oldest(tag, sent_at, cause, why, now.mono));
-        if is_closed {
-            self.poison_qos0.closed(now.mono);
-        }
-        if is_closed && oldest.is_some() && !is_found {
-            let millis = now.mono.millis_since(accepted_at);
-            self.poison.ended(millis);
-            self.rate_probe.closed(self.connection.answered, millis, now.mono);
-        }
-        if is_closed || cause == Cause::Unanswered {
-            self.window.suspect();
-        }
-    }
-
-    /// The message that the upstream has refused for good a moment ago, if that was its last answer, and its
-    /// RETAIN flag.
-    fn just_refused(&self, now: Mono) -> Option<(Message, bool)> {
-        let (message, retain, at) = self.connection.refused.as_ref()?;
-        let millis = REFUSAL_CLOSE_MILLIS + self.connection.send_queue.rtt_micros() / 500;
-        (now.millis_since(*at) <= millis).then(|| (message.clone(), *retain))
-    }
-
-    /// `true`: the connection has ended because of the oldest message in flight.
-    fn judge_oldest(&mut self, tag: Tag, sent_at: Mono, cause: Cause, why: &str, now: Mono) -> bool {
-        let Some(entry) = self.window.sent(tag).filter(|entry| !entry.is_pack) else { return false };
-        if entry.was_deferred && !entry.is_outdone {
-            self.poison_qos0.excuse();
-        }
-        let is_unheard = cause == Cause::Silent && matches!(self.connection.probe, Probe::Alive(_));
-        let is_passed_over = self.connection.newest > entry.sequence
-            || (is_unheard && self.newest_taken > entry.first_sequence);
-        let Some(evidence) = self.evidence(cause, is_passed_over, now.millis_since(sent_at) <= SOON_MILLIS)
-        else {
-            return false;
+        let connection = &self.connection;
+        let end = Disconnect {
+            cause,
+            why,
+            is_alive: matches!(connection.probe, Probe::Alive(_)),
+            crossing: connection.crossing,
+            answer_micros: if self.usual_micros > 0 {
+                self.usual_micros
+            } else {
+                connection.send_queue.rtt_micros()
+            },
         };
-        // Of two that may be guilty neither is found so. An isolated message has no QoS 0 messages beside it.
-        let is_qos0 = self.poison_qos0.may_be_guilty(sent_at, now) && evidence != Evidence::Ignored;
-        // The upstream cannot dislike what it has not got yet, unless it says so.
-        let is_cut = self.connection.crossing == Some(tag) && evidence != Evidence::Told;
-        !is_qos0 && !is_cut && self.weigh(tag, evidence, &explain(evidence, why), now)
-    }
-
-    /// What the end of the connection says about the oldest message in flight. `is_passed_over`: the upstream
-    /// has answered for later ones. `is_soon`: it was sent just before.
-    fn evidence(&self, cause: Cause, is_passed_over: bool, is_soon: bool) -> Option<Evidence> {
-        let is_alone = self.window.in_flight() == 1;
-        match cause {
-            Cause::MessageRefused if is_alone => Some(Evidence::Told),
-            Cause::Closed if is_alone && is_soon => Some(Evidence::Closed),
-            Cause::Dismissed | Cause::TooMuch if is_alone && is_soon => Some(Evidence::Excused),
-            Cause::Closed | Cause::MessageRefused | Cause::Unanswered | Cause::Silent if is_passed_over => {
-                Some(Evidence::Ignored)
-            }
-            Cause::Closed | Cause::MessageRefused if !is_soon => Some(Evidence::Late),
-            Cause::Unanswered if is_alone => Some(Evidence::Unheard),
-            Cause::Silent if matches!(self.connection.probe, Probe::Alive(_)) => Some(Evidence::Unheard),
-            _ => None,
+        let is_explained = self.rejections.disconnected(end, &mut self.window, now.mono);
+        self.act_on_rejections();
+        if cause.is_close() && self.window.in_flight() > 0 && !is_explained {
+            self.rate_probe.closed(self.connection.answered, now.mono.millis_since(accepted_at), now.mono);
         }
     }
 
@@ -191,9 +139,11 @@ impl Link {
             Ended::Busy(millis)
                 if millis < self.backoff.stable_millis()
                     && !self.backoff.alarm()
-                    && !self.poison.takes_nothing() =>
+                    && !self.rejections.accepts_nothing() =>
             {
-                let pause = if self.poison.has_restarted(now) { 2 * shortest } else { shortest };
+                let is_starting =
+                    self.unreachable_at.is_some_and(|at| now.millis_since(at) < STARTING_MILLIS);
+                let pause = if is_starting { STARTING_FACTOR * shortest } else { shortest };
                 pause.saturating_sub(millis).max(shortest / 20)
             }
             _ => self.backoff.pause(ended),
@@ -213,8 +163,7 @@ impl Link {
         while let Some((priority, delivery)) = self.qos0.take() {
             self.account(priority, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
         }
-        self.window.rewind(self.config.window_max());
-        self.restart_window();
+        self.window.disconnected();
         if self.inbound.connection_ended() {
             // What found no room comes first on the next connection too.
             self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::OfferAgain)));
@@ -224,21 +173,5 @@ impl Link {
         if ended.accepted_at.is_some() {
             self.before = Connection { accepted_at: None, ..ended };
         }
-    }
-}
-
-/// Why a message is not taken, for people.
-fn explain(evidence: Evidence, why: &str) -> String {
-    match evidence {
-        Evidence::Closed | Evidence::Told | Evidence::Excused => {
-            format!("the central broker closes the connection whenever it receives this message: {why}")
-        }
-        Evidence::Unheard => {
-            "the central broker never acknowledges this message, but works otherwise".to_owned()
-        }
-        Evidence::Ignored => {
-            "the central broker never acknowledges this message, but acknowledges later ones".to_owned()
-        }
-        Evidence::Late => format!("the connection ends repeatedly after this message is sent: {why}"),
     }
 }

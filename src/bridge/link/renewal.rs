@@ -2,7 +2,7 @@
 //! central broker resend messages that found no room here.
 //!
 //! No new message is sent until all in flight are acknowledged. So a renewal resends nothing, counts as no
-//! failure, and makes no message a suspect.
+//! failure, and is held against no message.
 
 use tidegate_model::time::Now;
 

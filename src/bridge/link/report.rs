@@ -19,8 +19,7 @@ impl Link {
         snapshot.alarm = self.backoff.alarm();
         snapshot.is_taking_in = !self.inbound.is_idle();
         snapshot.progress.transmitted_at = self.connection.transmitted_at;
-        snapshot.progress.receive_maximum =
-            self.connection.receive_max.filter(|_| self.connection.is_held_back);
+        snapshot.progress.receive_maximum = self.window.limiting_receive_maximum();
         snapshot.progress.subscriber_wait_until = self.subscribers.holds_until();
         snapshot.progress.no_subscribers = self.subscribers.no_subscribers();
         snapshot.progress.note_first(self.window.first_sent());

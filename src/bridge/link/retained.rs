@@ -138,17 +138,7 @@ impl Link {
     /// flag. The local broker does the same for those that it has not handed out yet.
     #[inline(never)]
     pub(super) fn outdate(&mut self, priority: Priority, delivery: &Delivery) {
-        let is_queued = delivery.id.is_some();
-        if is_queued && !self.window.has_other_priority(priority) {
-            return;
-        }
-        let newer = &delivery.message;
-        for entry in
-            self.window.iter_mut().filter(|entry| entry.retain && (!is_queued || entry.priority != priority))
-        {
-            let is_older = entry.message.published() <= newer.published();
-            entry.retain = !(is_older && entry.message.topic_bytes() == newer.topic_bytes());
-        }
+        self.window.outdate(&delivery.message, delivery.id.map(|_| priority));
     }
 
     fn confirm(&mut self, count: u64) {

@@ -14,6 +14,7 @@ use crate::status::LinkSnapshot;
 use crate::targets::ProbeDepth;
 
 const SECOND: u64 = 1_000_000;
+const PLAIN: rejections::Kind = rejections::Kind::Acknowledged { retain: false };
 
 fn at(micros: u64) -> Now {
     Now { mono: Mono(micros), wall: Wall(1_000_000 + micros / 1000) }
@@ -335,12 +336,11 @@ fn an_upstream_that_sends_nothing_is_left_at_once() {
 fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
     let mut link = at_standby(config(2, false));
     let message = |topic| Message::new(topic, b"", MessageHead::default());
-    link.poison_topics.took(&message("other"), false);
     link.rate_probe.too_much(at(0).mono);
     for _ in 0..32 {
-        link.poison_topics.refused(&message("bad"), false, at(0).mono);
+        link.rejections.topics().strike(&message("bad"), PLAIN, false, at(0).mono);
     }
-    assert!(link.poison_topics.is_barred(&message("bad"), false, at(0).mono));
+    assert!(link.rejections.topics().blocks(&message("bad"), PLAIN, at(0).mono));
     link.handle_timeout(at(SECOND));
     for look in [ProbeDepth::Knock, ProbeDepth::Login] {
         assert_eq!(link.poll_probe(at(SECOND)), Some(look));
@@ -352,7 +352,7 @@ fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
     assert_eq!(link.poll_transport(), Some(Transport::Leave));
     bring_up(&mut link, SECOND);
     assert_eq!(link.address(), 0);
-    assert!(!link.poison_topics.is_barred(&message("bad"), false, at(SECOND).mono));
+    assert!(!link.rejections.topics().blocks(&message("bad"), PLAIN, at(SECOND).mono));
     assert_eq!(link.rate_probe.rate(), None);
 }
 
@@ -360,15 +360,14 @@ fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
 fn what_a_standby_does_not_take_is_sent_to_the_one_that_gets_its_place_in_the_list() {
     let mut link = at_standby(config(2, false));
     let message = |topic| Message::new(topic, b"", MessageHead::default());
-    link.poison_topics.took(&message("other"), false);
     for _ in 0..32 {
-        link.poison_topics.refused(&message("bad"), false, at(0).mono);
+        link.rejections.topics().strike(&message("bad"), PLAIN, false, at(0).mono);
     }
     let mut list = config(2, false);
     list.addresses[1].host = "another".into();
     link.relist(&list, at(0));
     turn_to_standby(&mut link);
-    assert!(!link.poison_topics.is_barred(&message("bad"), false, at(0).mono));
+    assert!(!link.rejections.topics().blocks(&message("bad"), PLAIN, at(0).mono));
 }
 
 #[test]

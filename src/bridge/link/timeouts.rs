@@ -12,7 +12,7 @@
 use tidegate_model::text::units::duration;
 use tidegate_model::time::{Mono, Now};
 
-use super::poison::SOON_MILLIS;
+use super::rejections::SOON_MILLIS;
 use super::{Link, Probe};
 use crate::orders::Cause;
 use crate::status::LinkState;
@@ -51,7 +51,7 @@ impl Link {
             return self.fail_stalled(now);
         }
         if self.isolation_deadline().is_some_and(|at| at <= now.mono) {
-            self.poison.relax();
+            self.rejections.relax();
             self.connection.is_relaxed = true;
             self.window.stretch();
         }
@@ -74,7 +74,7 @@ impl Link {
     /// When the connection has lived so long with a message that is not answered that others need not wait
     /// for it any more.
     fn isolation_deadline(&self) -> Option<Mono> {
-        let is_tight = self.poison.is_isolating() || self.rate_probe.rate().is_some();
+        let is_tight = self.rejections.is_isolating(&self.window) || self.rate_probe.rate().is_some();
         (is_tight && !self.connection.is_relaxed)
             .then(|| self.connection.progress_at.plus_millis(SOON_MILLIS))
     }
@@ -152,11 +152,11 @@ impl Link {
         if let Some((tag, sent_at)) = self.window.oldest().filter(|_| unacked.is_some())
             && let Some(entry) = self.window.sent(tag)
         {
-            if acked > before && before < entry.stream_end {
+            if acked > before && before < entry.stream_end() {
                 (self.connection.progress_at, self.connection.transmitted_at) = (now, Some(now));
             }
-            let (left, age) = (entry.stream_end.saturating_sub(acked), now.0.saturating_sub(sent_at.0));
-            let crossed = u64::from(entry.message.size()).saturating_sub(left);
+            let (left, age) = (entry.stream_end().saturating_sub(acked), now.0.saturating_sub(sent_at.0));
+            let crossed = u64::from(entry.message().size()).saturating_sub(left);
             // At twice its speed so far, the rest would not arrive before the next sample.
             let is_far = left.saturating_mul(age) > crossed.saturating_mul(2 * (sample_micros + rtt));
             self.connection.crossing = (is_far && age > HEADER_MICROS + 3 * rtt).then_some(tag);

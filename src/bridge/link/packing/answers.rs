@@ -9,7 +9,6 @@ use tidegate_model::time::{Mono, Now};
 
 use crate::link::{Link, Probe};
 use crate::orders::{Cause, Memory, Refused, Tag};
-use crate::progress::Refusal;
 
 /// Failures in a row from which on they are no accident.
 const FAILURES_MANY: u32 = 2;
@@ -20,7 +19,7 @@ impl Link {
     /// The message in flight with this tag is a pack.
     #[inline]
     pub(in crate::link) fn is_pack(&mut self, tag: Tag) -> bool {
-        self.packer.is_some() && self.window.sent(tag).is_some_and(|entry| entry.is_pack)
+        self.packer.is_some() && self.window.sent(tag).is_some_and(|entry| entry.is_pack())
     }
 
     /// Settles the messages of an acknowledged pack, once all packs before it are acknowledged.
@@ -80,7 +79,7 @@ impl Link {
 
     /// The pack leaves the window. Returns its priority and size, unless it was recalled with an earlier one.
     pub(in crate::link) fn recall_pack(&mut self, tag: Tag) -> Option<(Priority, usize)> {
-        let priority = self.window.settle(tag)?.priority;
+        let priority = self.window.settle(tag)?.priority();
         Some((priority, self.packer.as_mut()?.queues[priority as usize].recall(tag)?))
     }
 
@@ -91,9 +90,8 @@ impl Link {
         let millis =
             self.config.backoff_min_millis.saturating_mul(factor).min(self.config.backoff_max_millis);
         queue.rest_until = now.plus_millis(millis);
-        let (topic, reason) = (packer.config.topic.clone(), why.to_owned());
-        self.refusals_noted += 1;
-        self.last_refusal = Some(Refusal { topic, reason, at: now, acked: self.counters.acked });
+        let topic = packer.config.topic.clone();
+        self.note_refusal(topic, why.to_owned());
     }
 
     /// The connection ends. That speaks against the oldest pack in flight if the central broker lives and has
@@ -108,16 +106,16 @@ impl Link {
         };
         let Some((tag, _)) = self.window.oldest().filter(|_| is_alive) else { return };
         let Some((entry, packer)) =
-            self.window.sent(tag).filter(|entry| entry.is_pack).zip(self.packer.as_mut())
+            self.window.sent(tag).filter(|entry| entry.is_pack()).zip(self.packer.as_mut())
         else {
             return;
         };
-        let (priority, bytes) = (entry.priority, entry.message.payload().len());
+        let (priority, bytes) = (entry.priority(), entry.message().payload().len());
         let queue = &mut packer.queues[priority as usize];
         queue.failures += 1;
         let may_be_size = !matches!(cause, Cause::Dismissed | Cause::TooMuch);
         if queue.failures >= FAILURES_MANY && !(may_be_size && packer.size.halve(bytes)) {
-            self.poison.not_taken();
+            self.rejections.pack_deferred();
             self.pause_packs(priority, &format!("the connection ends at each pack: {why}"), now);
         }
     }
@@ -128,7 +126,6 @@ impl Link {
         packer.queues.iter_mut().for_each(|queue| queue.recall_from(0));
         (packer.wake_at, packer.prefetch) = (None, 0);
         self.window.remove_packs_in_flight();
-        self.resize_local_window();
     }
 
     /// The uplink has failed, or the link stops: QoS 0 messages do not wait for another connection.

@@ -17,12 +17,12 @@ mod queue;
 mod size;
 mod write;
 
-use tidegate_model::api::{Delivery, DeliveryId};
+use tidegate_model::api::Delivery;
 use tidegate_model::link::is_answer;
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageHead, MessageId, Qos};
+use tidegate_model::message::{Message, MessageId, Qos};
 use tidegate_model::pack;
 use tidegate_model::time::{Mono, Now};
 
@@ -169,13 +169,13 @@ impl Link {
     pub(super) fn on_delivery_to_pack(&mut self, priority: Priority, delivery: Delivery, now: Now) {
         let mapped = self.out_rules.map(delivery.message.topic());
         let (Some(packer), Some((topic, rule))) = (&mut self.packer, mapped) else {
-            return self.on_delivery(priority, delivery, now.mono);
+            return self.on_delivery(priority, delivery);
         };
         if topic == packer.config.topic {
             return self.reject_on_pack_topic(priority, delivery);
         }
         if !pack::may_hold(&packer.config.topic, &topic) || is_answer(&delivery.message) {
-            return self.on_delivery(priority, delivery, now.mono);
+            return self.on_delivery(priority, delivery);
         }
         let Delivery { id, message, retain, .. } = delivery;
         let is_offline = self.state != LinkState::Up;
@@ -203,7 +203,7 @@ impl Link {
         let why = "its topic at the central broker is the bridge's pack topic";
         let (topic, bytes) = (message.topic().to_owned(), message.payload().len());
         self.notice(Notice::DeadLetter { topic, bytes, why: why.to_owned() });
-        self.dead_letter(Entry { priority, ..Entry::new(id, message, retain, duplicate) }, why);
+        self.dead_letter(&Entry::new(priority, id, message, retain, duplicate), why);
     }
 
     /// Puts a placeholder into the window for each pack that is due.
@@ -214,13 +214,7 @@ impl Link {
         packer.wake_at = due.into_iter().flatten().filter(|at| *at > now).min();
         for ((queue, priority), due) in packer.queues.iter_mut().zip(Priority::ALL).zip(due) {
             if due.is_some_and(|at| at <= now) && !std::mem::replace(&mut queue.is_offered, true) {
-                let message = Message::new(&packer.config.topic, b"", MessageHead::default());
-                let unused = DeliveryId::new(1).expect("it is not 0");
-                self.window.push(Entry {
-                    priority,
-                    is_pack: true,
-                    ..Entry::new(unused, message, false, false)
-                });
+                self.window.push(Entry::placeholder(priority, &packer.config.topic));
             }
         }
     }
@@ -233,7 +227,7 @@ impl Link {
 
     /// The size of a pack that suits the uplink, in bytes.
     fn pack_target(&self) -> usize {
-        let window = self.adaptive.as_ref().map(|window| (window.bytes() / WINDOW_PART) as usize);
+        let window = self.window.adaptive_bytes().map(|bytes| (bytes / WINDOW_PART) as usize);
         let rate = self.config.bytes_per_second_max.map(|bytes| (bytes as usize).max(RATE_BYTES_MIN));
         let limit = self.packer.as_ref().map(|packer| packer.size.bytes_max());
         [window.map(|bytes| bytes.max(TARGET_BYTES_MIN)), rate, limit]
@@ -249,6 +243,5 @@ impl Link {
         let sent = packer.queues.iter().map(PackQueue::sent_members).max().unwrap_or(0);
         let needed = (2 * (sent + PACK_MESSAGES_MAX)).next_power_of_two().min(HELD_MESSAGES_MAX.into());
         packer.prefetch = packer.prefetch.max(needed as u16);
-        self.resize_local_window();
     }
 }

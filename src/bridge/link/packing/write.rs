@@ -11,6 +11,7 @@ use tidegate_model::time::Now;
 use super::queue::{Member, SentPack};
 use super::{PACK_MESSAGES_MAX, Packer};
 use crate::link::Link;
+use crate::link::rejections::State;
 use crate::orders::{OutMessage, Stamps};
 
 /// An unpacker that is short of room forgets pieces after an hour. A message starts again when its last piece
@@ -40,7 +41,10 @@ impl Link {
         now: Now,
     ) -> ControlFlow<Option<OutMessage>> {
         let (target, is_due) = (self.pack_target(), self.pack_due(priority).is_some_and(|at| at <= now.mono));
-        if is_due && !(self.window_allows_pack(target, priority, now.mono) && self.may_send(0, now.mono)) {
+        if is_due
+            && !(self.window.allows_pack(target, priority, now.mono)
+                && self.may_send(&State::Normal, now.mono))
+        {
             return ControlFlow::Break(None);
         }
         let Some(mut packer) = self.packer.take() else { return ControlFlow::Break(None) };
@@ -131,7 +135,7 @@ impl Link {
         let piece: Result<_, WriteError> = write(target).or_else(|_| write(packer.size.bytes_max()));
         let Ok(piece) = piece else {
             let member = queue.remove_unsent(0)?;
-            self.send_plain(priority, member, now);
+            self.send_plain(priority, member);
             return None;
         };
         let is_last = piece.end == whole.payload().len();
@@ -177,7 +181,7 @@ impl Link {
     }
 
     /// No pack can hold the topic or the properties of this message.
-    fn send_plain(&mut self, priority: Priority, member: Member, now: Now) {
+    fn send_plain(&mut self, priority: Priority, member: Member) {
         let delivery = Delivery {
             id: member.delivery,
             qos: if member.is_qos0 { Qos::AtMostOnce } else { Qos::AtLeastOnce },
@@ -188,7 +192,7 @@ impl Link {
             consumer: None,
             redeliveries: 0,
         };
-        self.on_delivery(priority, delivery, now.mono);
+        self.on_delivery(priority, delivery);
     }
 
     fn send_pack(&mut self, packer: &mut Packer, priority: Priority, made: Made, now: Now) -> OutMessage {
@@ -206,7 +210,7 @@ impl Link {
             message,
             expiry_secs: None,
         };
-        self.stamp(&mut out, 0, now.mono);
+        self.stamp(&mut out, &State::Normal, now.mono);
         let tag = out.tag.expect("it was just stamped");
         self.window.fill_placeholder(tag, shared);
         self.rate_probe.rate_limit().sent(now.mono);

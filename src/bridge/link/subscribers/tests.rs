@@ -25,10 +25,10 @@ fn connect(subscribers: &mut Subscribers, memory: Memory, now: Now) {
 }
 
 fn window_of(topics: &[&str]) -> Window {
-    let mut window = Window::new(100, 1 << 20);
+    let mut window = Window::new(&crate::config::LinkConfig::default());
     for (topic, id) in topics.iter().zip(1..) {
         let message = Message::new(topic, b"", MessageHead::default());
-        window.push(Entry::new(DeliveryId::new(id).unwrap(), message, false, false));
+        window.push(Entry::new(Priority::Normal, DeliveryId::new(id).unwrap(), message, false, false));
     }
     window
 }
@@ -37,8 +37,8 @@ fn window_of(topics: &[&str]) -> Window {
 fn tries(subscribers: &mut Subscribers, window: &mut Window, now: Mono) -> Vec<u16> {
     let mut sent = Vec::new();
     while let Ok(Some(entry)) = subscribers.peek(window, now, now) {
-        sent.push(entry.delivery.get());
-        let (tag, _) = window.send(0, now);
+        sent.push(entry.delivery().get());
+        let (tag, _) = window.send(now);
         subscribers.sent();
         assert!(!matches!(subscribers.peek(window, now, now), Ok(Some(_))), "one at a time");
         assert!(matches!(subscribers.unrouted(now), Unrouted::Held { .. }));
@@ -121,8 +121,8 @@ fn a_try_that_is_never_answered_holds_up_only_its_own_topic() {
     tries(&mut subscribers, window, at(0).mono);
     let sent_at = at(5).mono;
     assert!(subscribers.peek(window, sent_at, sent_at).unwrap().is_some());
-    window.send(0, sent_at);
+    window.send(sent_at);
     subscribers.sent();
     assert_eq!(subscribers.peek(window, sent_at, at(6).mono).err(), Some(at(15).mono));
-    assert_eq!(subscribers.peek(window, sent_at, at(15).mono).unwrap().unwrap().delivery.get(), 3);
+    assert_eq!(subscribers.peek(window, sent_at, at(15).mono).unwrap().unwrap().delivery().get(), 3);
 }

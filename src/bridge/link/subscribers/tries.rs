@@ -81,7 +81,7 @@ impl Tries {
         progress_at: Mono,
         now: Mono,
     ) -> Result<Option<&'a Entry>, Mono> {
-        let Some(is_pack) = window.peek().map(|next| next.is_pack) else { return Ok(None) };
+        let Some(is_pack) = window.peek().map(|next| next.is_pack()) else { return Ok(None) };
         while let Some(topic) = self.alarms.front().filter(|_| self.has_begun()) {
             if let Some(tag) = window.oldest_on(Priority::High, topic) {
                 return Ok(window.peek_at(tag));
@@ -112,11 +112,12 @@ impl Tries {
         let waited = self.wait_millis.saturating_sub(self.until.millis_since(now));
         self.round_at =
             Some(now.plus_millis((waited / PAUSE_DIVISOR).clamp(PAUSE_MILLIS_MIN, PAUSE_MILLIS_MAX)));
-        let Some(head) = window.peek().map(|next| (next.priority, Box::from(next.message.topic()))) else {
+        let Some(head) = window.peek().map(|next| (next.priority(), Box::from(next.message().topic())))
+        else {
             return;
         };
         let all = Priority::ALL.into_iter().flat_map(|priority| window.of_priority(priority));
-        let mut others: BTreeSet<_> = all.map(|entry| (entry.priority, entry.message.topic())).collect();
+        let mut others: BTreeSet<_> = all.map(|entry| (entry.priority(), entry.message().topic())).collect();
         others.remove(&(head.0, &*head.1));
         let count = others.len().min(ROUND_MESSAGES_MAX - 1);
         let start = rotation.checked_rem(others.len()).unwrap_or(0);

@@ -1,103 +1,145 @@
-//! Applies the [adaptive window](super::adaptive) to the link, and notices when the central broker's Receive
-//! Maximum is the narrower bound.
+//! The size of the window: what the [adaptive window](super::adaptive) allows, what the local broker is to hand
+//! out, and whether the central broker's Receive Maximum is the narrower bound.
 //!
 //! The local broker hands out only about as many messages as the window needs. What the bridge holds is out
 //! of reach of the queue's bounds and expiry, so it holds no more than `window` on an uplink that needs no
 //! more.
 
-use tidegate_model::api::{ClientCommand, LinkCommand};
 use tidegate_model::link::priority::Priority;
-use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
-use super::{Entry, QUARANTINED_MAX};
-use crate::link::Link;
+use super::adaptive::AdaptiveWindow;
+use super::{Entry, QUARANTINED_MAX, Window};
+use crate::config::LinkConfig;
 
 /// Receive Maximum is reported after it has held messages back for so long without a break, in milliseconds.
 const RECEIVE_MAXIMUM_MILLIS: u64 = 3_000;
 /// The Receive Maximum that fills common uplinks.
 const RECEIVE_MAXIMUM_ADVISED: u16 = 1_000;
 
-impl Link {
-    /// Whether the adaptive window, if there is one, lets this message join those in flight.
+#[derive(Debug)]
+pub(super) struct Control {
+    /// `None`: the configuration sets the window.
+    adaptive: Option<AdaptiveWindow>,
+    /// The configured window, and the most that it grows to.
+    configured: u16,
+    most: u16,
+    /// Deliveries of each priority that the local broker hands out.
+    handed_out: u16,
+    /// The Receive Maximum of this connection.
+    receive_max: Option<u16>,
+    /// Since when it holds messages back.
+    held_back_since: Option<Mono>,
+    /// It has done so for long enough to be reported.
+    is_held_back: bool,
+}
+
+impl Control {
+    pub(super) fn new(config: &LinkConfig) -> Self {
+        Self {
+            adaptive: config.adaptive_window.then(|| AdaptiveWindow::new(config.window)),
+            configured: config.window,
+            most: config.window_max(),
+            handed_out: config.window,
+            receive_max: None,
+            held_back_since: None,
+            is_held_back: false,
+        }
+    }
+
+    /// A new attachment begins with the configured window.
+    pub(super) fn detached(&mut self) {
+        self.handed_out = self.configured;
+    }
+}
+
+impl Window {
+    /// A connection begins, with the central broker's Receive Maximum.
+    pub fn connected(&mut self, receive_max: Option<u16>) {
+        self.control.receive_max = receive_max;
+        self.rewind(self.control.most.min(receive_max.unwrap_or(u16::MAX)));
+    }
+
+    pub fn disconnected(&mut self) {
+        self.connected(None);
+        (self.control.held_back_since, self.control.is_held_back) = (None, false);
+        self.control.adaptive.iter_mut().for_each(AdaptiveWindow::restart);
+    }
+
+    /// Whether the adaptive window, if there is one, lets a message of `bytes` join those in flight.
     #[inline]
-    pub(in crate::link) fn window_allows(
-        &mut self,
-        message: &Message,
-        priority: Priority,
-        now: Mono,
-    ) -> bool {
-        let (flight, is_urgent) = (self.window.flight(), priority == Priority::High);
-        self.adaptive.as_mut().is_none_or(|window| window.allows(flight, message.size(), is_urgent, now))
+    pub fn allows(&mut self, bytes: u32, priority: Priority, now: Mono) -> bool {
+        let (flight, is_urgent) = (self.flight(), priority == Priority::High);
+        self.control.adaptive.as_mut().is_none_or(|window| window.allows(flight, bytes, is_urgent, now))
     }
 
     /// The same for a pack of about `bytes`. Packs are large, so from the third one on they must fit whole.
-    pub(in crate::link) fn window_allows_pack(
-        &mut self,
-        bytes: usize,
-        priority: Priority,
-        now: Mono,
-    ) -> bool {
-        let (mut flight, is_urgent) = (self.window.flight(), priority == Priority::High);
+    pub fn allows_pack(&mut self, bytes: usize, priority: Priority, now: Mono) -> bool {
+        let (mut flight, is_urgent) = (self.flight(), priority == Priority::High);
         flight.bytes += if flight.messages < 2 || is_urgent { 0 } else { bytes as u64 };
-        self.adaptive.as_mut().is_none_or(|window| window.allows(flight, bytes as u32, is_urgent, now))
+        self.control
+            .adaptive
+            .as_mut()
+            .is_none_or(|window| window.allows(flight, bytes as u32, is_urgent, now))
+    }
+
+    /// Bytes that the adaptive window, if there is one, allows in flight.
+    pub fn adaptive_bytes(&self) -> Option<u64> {
+        self.control.adaptive.as_ref().map(AdaptiveWindow::bytes)
     }
 
     /// `entry` was acknowledged.
     #[inline]
-    pub(in crate::link) fn adapt_window(&mut self, entry: &Entry, now: Mono) {
-        let Some(window) = &mut self.adaptive else { return };
-        let before = window.messages();
-        window.acknowledged(entry.flight, entry.message.size(), now.0.saturating_sub(entry.sent_at.0), now);
-        if window.messages() != before {
-            self.resize_local_window();
+    pub fn adapt(&mut self, entry: &Entry, now: Mono) {
+        if let Some(window) = &mut self.control.adaptive {
+            window.acknowledged(
+                entry.flight,
+                entry.message.size(),
+                now.0.saturating_sub(entry.sent_at.0),
+                now,
+            );
         }
     }
 
-    /// The connection has ended.
-    pub(in crate::link) fn restart_window(&mut self) {
-        if let Some(window) = &mut self.adaptive {
-            window.restart();
-            self.resize_local_window();
-        }
-    }
-
-    /// Tells the local broker how many messages to hand out: the window, and those that are quarantined.
-    pub(in crate::link) fn resize_local_window(&mut self) {
-        let most = self.config.window_max();
-        let needed = self.adaptive.as_ref().map_or(most, |window| window.messages().min(most.into()) as u16);
+    /// How many messages of each priority the local broker is to hand out, if that has changed: the window or
+    /// `prefetch` for packs, and those that are quarantined.
+    #[inline]
+    pub fn poll_resize(&mut self, prefetch: u16) -> Option<u16> {
+        let Control { adaptive, configured, most, handed_out, .. } = &mut self.control;
+        let needed = adaptive.as_ref().map_or(*most, |window| window.messages().min((*most).into()) as u16);
         // Powers of two keep the commands few.
-        let messages = if needed > self.config.window { needed.next_power_of_two() } else { needed };
-        let messages = self.packer.as_ref().map_or(messages, |packer| messages.max(packer.prefetch()));
-        let messages = match self.window.quarantined() {
+        let messages = if needed > *configured { needed.next_power_of_two() } else { needed }.max(prefetch);
+        let messages = match self.quarantined {
             0 => messages,
             count => messages.saturating_add(count.next_power_of_two().min(QUARANTINED_MAX.into()) as u16),
         };
-        if std::mem::replace(&mut self.local_window, messages) != messages {
-            for priority in self.config.priorities() {
-                self.locals.push_back((priority, ClientCommand::Link(LinkCommand::Window { messages })));
-            }
-        }
+        (std::mem::replace(handed_out, messages) != messages).then_some(messages)
     }
 
-    /// The window has nothing that may be sent now.
-    pub(in crate::link) fn watch_receive_maximum(&mut self, now: Mono) {
-        let Some(most) = self.connection.receive_max.filter(|_| !self.connection.is_held_back) else {
-            return;
-        };
-        let (flight, since) = (self.window.flight(), &mut self.connection.held_back_since);
-        let is_narrower = most < self.config.window_max().min(RECEIVE_MAXIMUM_ADVISED)
-            && self.adaptive.as_ref().is_none_or(|window| window.has_room(flight));
-        if !is_narrower || self.window.unsettled() == self.window.in_flight() {
-            *since = None;
-        } else if flight.messages >= most.into()
-            && now.millis_since(*since.get_or_insert(now)) >= RECEIVE_MAXIMUM_MILLIS
-        {
-            self.connection.is_held_back = true;
-            self.on_remark(format!(
+    /// The window has nothing that may be sent now. Returns a remark for operators, once on a connection, if the
+    /// Receive Maximum has been the cause for long.
+    pub fn watch_receive_maximum(&mut self, now: Mono) -> Option<String> {
+        let most = self.control.receive_max.filter(|_| !self.control.is_held_back)?;
+        let (flight, is_all_sent) = (self.flight(), self.unsettled() == self.in_flight);
+        let control = &mut self.control;
+        let is_narrower = most < control.most.min(RECEIVE_MAXIMUM_ADVISED)
+            && control.adaptive.as_ref().is_none_or(|window| window.has_room(flight));
+        if !is_narrower || is_all_sent {
+            control.held_back_since = None;
+        } else if flight.messages >= most.into() {
+            control.is_held_back =
+                now.millis_since(*control.held_back_since.get_or_insert(now)) >= RECEIVE_MAXIMUM_MILLIS;
+        }
+        control.is_held_back.then(|| {
+            format!(
                 "the central broker's Receive Maximum of {most} limits how fast a backlog leaves: raise it there \
                  (Mosquitto: max_inflight_messages {RECEIVE_MAXIMUM_ADVISED})"
-            ));
-        }
+            )
+        })
+    }
+
+    /// The Receive Maximum, if it has held a backlog up on this connection.
+    pub fn limiting_receive_maximum(&self) -> Option<u16> {
+        self.control.receive_max.filter(|_| self.control.is_held_back)
     }
 }

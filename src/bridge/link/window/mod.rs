@@ -8,131 +8,42 @@
 //! are dropped.
 //!
 //! A new connection puts `next` back to `base`. Each priority is resent in its first order, and a higher
-//! priority overtakes what a lower one has to resend. A message that was refused for now is put back alone.
-//! A *deferred* one is not sent, and holds up later messages on its topic. A *quarantined* one is not sent,
-//! and holds up nothing.
+//! priority overtakes what a lower one has to resend. A message that was rejected for now is put back alone.
+//! Deferred and quarantined ones are passed over: see [`states`].
 //!
 //! Bounds: the run from `base` to `next` is at most `messages_max` long, settled slots included, unless the
 //! window is [stretched](Window::stretch) or has deferred or quarantined messages; as many may overtake on
 //! each connection. At most `messages_max` and `bytes_max` are in flight, but one message always may be. The
 //! local broker bounds the number of deliveries.
 
-pub(super) mod adaptive;
+mod adaptive;
 mod control;
+mod entry;
 mod out_of_turn;
 mod packs;
 pub(super) mod priority_queue;
-mod quarantined;
+mod states;
 #[cfg(test)]
 mod tests;
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::DeliveryId;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
-use super::poison::Blamed;
-use super::poison::quarantine::{Failure, Verdict};
+use super::rejections::State;
+use crate::config::LinkConfig;
 use crate::orders::Tag;
 use adaptive::Flight;
+use control::Control;
+pub use entry::Entry;
 use priority_queue::PriorityQueue;
 
-/// Most tags between the oldest delivery and the newest one in flight: upstreams name them with 16 bits.
+/// Most tags between the oldest delivery and the newest one in flight: central brokers name them with 16 bits.
 const SPREAD_MAX: u64 = 60_000;
 /// By so many messages the window may grow while some are quarantined.
 pub const QUARANTINED_MAX: u16 = 1_024;
-
-/// One delivery that is not settled.
-#[derive(Clone, Debug)]
-pub struct Entry {
-    /// What to settle.
-    pub delivery: DeliveryId,
-    /// The queue that it comes from.
-    pub priority: Priority,
-    /// The message.
-    pub message: Message,
-    /// RETAIN flag of the delivery.
-    pub retain: bool,
-    /// It is a pack, or before it is sent the placeholder of one. `delivery` means nothing then.
-    pub is_pack: bool,
-    /// The upstream may have got it before.
-    pub duplicate: bool,
-    /// It was sent on this connection and is not answered.
-    pub is_in_flight: bool,
-    /// Connections that the upstream ended while this message was in flight.
-    pub closings: u8,
-    /// When it was sent last.
-    pub sent_at: Mono,
-    /// Its place among all sends of this window, when it was sent last. Starts at 1.
-    pub sequence: u64,
-    /// The same, when it was sent first.
-    pub first_sequence: u64,
-    /// What was in flight when it was sent last, itself included.
-    pub flight: Flight,
-    /// Offset of its end among the bytes of the connection.
-    pub stream_end: u64,
-    /// When it was sent first, the upstream had taken so many messages, those in front of it included that
-    /// were in flight.
-    pub taken_before: Option<u64>,
-    /// How often the upstream refused it with a reason that may pass.
-    pub refusals: u8,
-    /// It is not sent until others show whether the upstream takes anything at all.
-    pub is_deferred: bool,
-    /// It is or was deferred or quarantined.
-    pub was_deferred: bool,
-    /// It was deferred, and the upstream has acknowledged others since.
-    pub is_outdone: bool,
-    /// Enough connections have ended at it.
-    pub is_guilty: bool,
-    /// The evidence against it when it was deferred, if that was not enough.
-    pub blamed: Option<Box<Blamed>>,
-    /// The last failure that was held against this message in particular.
-    pub failure: Option<Failure>,
-    /// It is not sent until its verdict is confirmed or refuted.
-    pub is_quarantined: bool,
-    /// Why it is quarantined. A retry keeps it.
-    pub verdict: Option<Box<Verdict>>,
-}
-
-impl Entry {
-    /// A delivery that this window has not sent yet.
-    #[must_use]
-    pub fn new(delivery: DeliveryId, message: Message, retain: bool, duplicate: bool) -> Self {
-        Self {
-            delivery,
-            priority: Priority::Normal,
-            message,
-            retain,
-            duplicate,
-            is_pack: false,
-            is_in_flight: false,
-            closings: 0,
-            sent_at: Mono::default(),
-            taken_before: None,
-            refusals: 0,
-            sequence: 0,
-            first_sequence: 0,
-            flight: Flight::default(),
-            stream_end: 0,
-            is_deferred: false,
-            was_deferred: false,
-            is_outdone: false,
-            is_guilty: false,
-            blamed: None,
-            failure: None,
-            is_quarantined: false,
-            verdict: None,
-        }
-    }
-
-    /// Later messages that were acknowledged since this one was first sent. `taken`: all acknowledged ones.
-    #[must_use]
-    pub fn passed(&self, taken: u64) -> u64 {
-        self.taken_before.map_or(0, |before| taken.saturating_sub(before))
-    }
-}
 
 /// The deliveries of one link.
 #[derive(Debug)]
@@ -158,11 +69,13 @@ pub struct Window {
     overtakes_left: u64,
     /// Sends so far.
     sequence: u64,
-    /// The deferred messages.
-    deferred: Vec<(Tag, Message)>,
-    /// They hold up later ones on their topics.
-    holds_topics: bool,
+    control: Control,
+    /// Entries by their state.
+    isolating: usize,
     quarantined: usize,
+    deferred: Vec<Tag>,
+    /// The deferred ones hold up later ones on their topics.
+    holds_topics: bool,
 }
 
 /// A delivery that goes before others that wait to be resent.
@@ -179,7 +92,7 @@ enum Overtaker {
 impl Window {
     /// An empty window with the bounds of the configuration.
     #[must_use]
-    pub fn new(messages_max: u16, bytes_max: u32) -> Self {
+    pub fn new(config: &LinkConfig) -> Self {
         Self {
             slots: VecDeque::new(),
             fresh: PriorityQueue::default(),
@@ -189,12 +102,14 @@ impl Window {
             waiting: Default::default(),
             in_flight: 0,
             in_flight_bytes: 0,
-            messages_max: u64::from(messages_max.max(1)),
-            bytes_max: u64::from(bytes_max),
+            messages_max: u64::from(config.window.max(1)),
+            bytes_max: u64::from(config.inflight_bytes_max),
             stretched_to: 0,
             overtaker: None,
             overtakes_left: 0,
             sequence: 0,
+            control: Control::new(config),
+            isolating: 0,
             deferred: Vec::new(),
             holds_topics: false,
             quarantined: 0,
@@ -202,7 +117,7 @@ impl Window {
     }
 
     /// A new connection with its own bound: everything unsettled waits again.
-    pub fn rewind(&mut self, messages_max: u16) {
+    fn rewind(&mut self, messages_max: u16) {
         for entry in self.slots.iter_mut().flatten().filter(|entry| entry.is_in_flight) {
             entry.is_in_flight = false;
             entry.duplicate = true;
@@ -222,7 +137,12 @@ impl Window {
     }
 
     /// The deliveries belong to an attachment that is over; the broker will hand them out again.
-    pub fn clear(&mut self) {
+    pub fn detached(&mut self) {
+        self.control.detached();
+        self.clear();
+    }
+
+    fn clear(&mut self) {
         self.base = self.end();
         self.next = self.base;
         self.slots.clear();
@@ -232,7 +152,7 @@ impl Window {
         self.in_flight_bytes = 0;
         self.waiting = Default::default();
         self.deferred.clear();
-        self.quarantined = 0;
+        (self.isolating, self.quarantined) = (0, 0);
     }
 
     /// Empties the window, and returns the deliveries that it held.
@@ -296,7 +216,7 @@ impl Window {
             }
             let is_held_up = self.next == self.end()
                 && !self.deferred.is_empty()
-                && self.fresh.next().is_some_and(|entry| self.is_held_up(entry));
+                && self.fresh.next().is_some_and(|entry| self.must_wait(entry));
             if !is_held_up {
                 return;
             }
@@ -323,18 +243,17 @@ impl Window {
         }
     }
 
-    /// The delivery that [`peek`](Self::peek) showed is sent now, after the upstream has taken `taken`
-    /// others. Returns its tag and whether the upstream may have got it before.
+    /// The delivery that [`peek`](Self::peek) showed is sent now. Returns its tag and whether the central
+    /// broker may have got it before.
     ///
     /// # Panics
     /// When nothing was shown: a bug of the caller.
-    pub fn send(&mut self, taken: u64, now: Mono) -> (Tag, bool) {
+    pub fn send(&mut self, now: Mono) -> (Tag, bool) {
         let position = self.advance();
         let index = self.index(position);
         let entry = self.slots[index].as_mut().expect("peek showed this delivery");
         self.sequence += 1;
-        if entry.taken_before.is_none() {
-            entry.taken_before = Some(taken + self.in_flight as u64);
+        if entry.first_sequence == 0 {
             entry.first_sequence = self.sequence;
         }
         self.waiting[entry.priority as usize] -= 1;
@@ -351,12 +270,7 @@ impl Window {
     /// When nothing was shown: a bug of the caller.
     pub fn skip(&mut self) -> Entry {
         let position = self.advance();
-        let index = self.index(position);
-        let entry = self.slots[index].take().expect("peek showed this delivery");
-        self.unsettled[entry.priority as usize] -= 1;
-        self.waiting[entry.priority as usize] -= 1;
-        self.trim();
-        entry
+        self.remove(Tag(position)).expect("peek showed this delivery")
     }
 
     /// [`Entry::sequence`] of the last send.
@@ -368,31 +282,60 @@ impl Window {
     /// The oldest delivery that was sent and is not settled, whether or not it is in flight now.
     #[must_use]
     pub fn first_sent(&self) -> Option<(Tag, &Entry)> {
-        let first = self.slots.front()?.as_ref().filter(|entry| entry.taken_before.is_some())?;
+        let first = self.slots.front()?.as_ref().filter(|entry| entry.sequence > 0)?;
         Some((Tag(self.base), first))
     }
 
-    /// The delivery with this tag, if it is in flight.
-    pub fn sent(&mut self, tag: Tag) -> Option<&mut Entry> {
-        let index = usize::try_from(tag.0.checked_sub(self.base)?).ok()?;
+    /// The delivery with this tag.
+    pub fn get(&self, tag: Tag) -> Option<&Entry> {
+        self.slots.get(self.index_of(tag)?)?.as_ref()
+    }
+
+    /// The same, if it is in flight.
+    pub fn sent(&self, tag: Tag) -> Option<&Entry> {
+        self.get(tag).filter(|entry| entry.is_in_flight)
+    }
+
+    fn sent_mut(&mut self, tag: Tag) -> Option<&mut Entry> {
+        let index = self.index_of(tag)?;
         self.slots.get_mut(index)?.as_mut().filter(|entry| entry.is_in_flight)
+    }
+
+    /// The bytes of a delivery in flight end at this offset of the connection.
+    pub fn written(&mut self, tag: Tag, stream_end: u64) {
+        if let Some(entry) = self.sent_mut(tag) {
+            entry.stream_end = stream_end;
+        }
     }
 
     /// Takes a delivery that is in flight out of the window.
     pub fn settle(&mut self, tag: Tag) -> Option<Entry> {
         self.sent(tag)?;
-        let index = self.index(tag.0);
-        let entry = self.slots[index].take()?;
+        self.remove(tag)
+    }
+
+    /// Takes any delivery out of the window.
+    #[inline]
+    pub fn remove(&mut self, tag: Tag) -> Option<Entry> {
+        let index = self.index_of(tag)?;
+        let entry = self.slots.get_mut(index)?.take()?;
         self.unsettled[entry.priority as usize] -= 1;
-        self.in_flight -= 1;
-        self.in_flight_bytes -= u64::from(entry.message.size());
+        if entry.is_in_flight {
+            self.in_flight -= 1;
+            self.in_flight_bytes -= u64::from(entry.message.size());
+        } else {
+            self.waiting[entry.priority as usize] -= 1;
+        }
+        if !matches!(entry.state, State::Normal) {
+            self.uncount(tag, &entry.state);
+        }
         self.trim();
         Some(entry)
     }
 
-    /// The upstream has answered that it did not take a delivery: it is the next one to be sent again.
+    /// The central broker has answered that it did not take a delivery: it is the next one to be sent again.
     pub fn put_back(&mut self, tag: Tag) {
-        let Some(entry) = self.sent(tag) else { return };
+        let Some(entry) = self.sent_mut(tag) else { return };
         entry.is_in_flight = false;
         let (priority, bytes) = (entry.priority, u64::from(entry.message.size()));
         self.waiting[priority as usize] += 1;
@@ -401,97 +344,21 @@ impl Window {
         self.next = self.next.min(tag.0);
     }
 
-    fn must_wait(&self, entry: &Entry) -> bool {
-        entry.is_in_flight || entry.is_quarantined || (!self.deferred.is_empty() && self.is_held_up(entry))
-    }
-
-    fn is_held_up(&self, entry: &Entry) -> bool {
-        entry.is_deferred || (self.holds_topics && !entry.was_deferred && self.has_deferred_topic(entry))
-    }
-
-    fn has_deferred_topic(&self, entry: &Entry) -> bool {
-        self.deferred.iter().any(|(_, message)| message.topic_bytes() == entry.message.topic_bytes())
-    }
-
-    /// Deliveries on other topics can be sent while this one is deferred.
-    #[must_use]
-    pub fn has_other_topics(&self, tag: Tag) -> bool {
-        let Some(entry) = self.slot(tag.0) else { return false };
-        let topic = entry.message.topic_bytes();
-        let mut all =
-            self.slots.iter().flatten().chain(self.fresh.iter()).filter(|other| !other.is_quarantined);
-        all.any(|other| other.message.topic_bytes() != topic && !self.has_deferred_topic(other))
-    }
-
-    /// The other deliveries on the topic of this one that are in flight and were sent before.
-    pub fn resent_on_topic_of(&self, tag: Tag) -> impl Iterator<Item = &Entry> {
-        let first = self.slot(tag.0);
-        self.slots.iter().flatten().filter(move |entry| {
-            let is_like = |first: &Entry| {
-                first.sequence != entry.sequence && first.message.topic_bytes() == entry.message.topic_bytes()
-            };
-            entry.is_in_flight && entry.sequence > entry.first_sequence && first.is_some_and(is_like)
-        })
-    }
-
-    /// Defers a delivery that is in flight. `holds_topics`: nothing may overtake a deferred one on its topic.
-    pub fn defer(&mut self, tag: Tag, holds_topics: bool) {
-        let Some(entry) = self.sent(tag) else { return };
-        (entry.is_deferred, entry.was_deferred, entry.is_outdone, entry.duplicate) =
-            (true, true, false, true);
-        let message = entry.message.clone();
-        self.deferred.push((tag, message));
-        self.put_back(tag);
-        self.holds_topics = holds_topics;
-        self.next = self.base;
-    }
-
-    /// Deliveries that are deferred.
-    #[must_use]
-    pub fn deferred(&self) -> usize {
-        self.deferred.len()
-    }
-
-    /// What was deferred goes next. `is_outdone`: the upstream has acknowledged others meanwhile.
-    pub fn resume(&mut self, is_outdone: bool) {
-        for entry in self.slots.iter_mut().flatten().filter(|entry| entry.is_deferred) {
-            (entry.is_deferred, entry.is_outdone) = (false, is_outdone);
-        }
-        self.deferred.clear();
-        self.next = self.base;
-    }
-
-    /// The oldest deferred delivery goes next, whatever else is deferred on its topic.
-    pub fn resume_oldest(&mut self) {
-        let Some(oldest) = self.deferred.iter().map(|(tag, _)| *tag).min() else { return };
-        self.deferred.retain(|(tag, _)| *tag != oldest);
-        let index = self.index(oldest.0);
-        if let Some(entry) = &mut self.slots[index] {
-            entry.is_deferred = false;
-        }
-        self.next = oldest.0;
-    }
-
     /// The delivery in flight that was sent first on this connection, and when.
     #[must_use]
     pub fn oldest(&self) -> Option<(Tag, Mono)> {
-        let all = (self.base..).zip(&self.slots).filter_map(|(tag, slot)| Some((Tag(tag), slot.as_ref()?)));
-        let (tag, entry) =
-            all.filter(|(_, entry)| entry.is_in_flight).min_by_key(|(_, entry)| entry.sequence)?;
-        Some((tag, entry.sent_at))
+        let in_flight = self.entries().filter(|(_, entry)| entry.is_in_flight);
+        in_flight.min_by_key(|(_, entry)| entry.sequence).map(|(tag, entry)| (tag, entry.sent_at))
     }
 
-    /// The upstream has ended the connection: whatever is in flight may be the reason.
-    pub fn suspect(&mut self) {
-        for entry in self.slots.iter_mut().flatten().filter(|entry| entry.is_in_flight) {
-            entry.closings = entry.closings.saturating_add(1);
-        }
+    /// The deliveries that have a tag, oldest first.
+    pub fn entries(&self) -> impl Iterator<Item = (Tag, &Entry)> {
+        (self.base..).zip(&self.slots).filter_map(|(tag, slot)| Some((Tag(tag), slot.as_ref()?)))
     }
 
-    /// Deliveries that may be the reason why a connection ended.
-    #[must_use]
-    pub fn suspicious(&self) -> usize {
-        self.slots.iter().flatten().filter(|entry| entry.closings > 0).count()
+    /// The tags of some of them.
+    pub fn tags(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Tag> {
+        self.entries().filter(|(_, entry)| is_wanted(entry)).map(|(tag, _)| tag).collect()
     }
 
     /// All unsettled deliveries of a priority.
@@ -499,9 +366,17 @@ impl Window {
         self.slots.iter().flatten().chain(self.fresh.iter()).filter(move |entry| entry.priority == priority)
     }
 
-    /// All unsettled deliveries.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
-        self.slots.iter_mut().flatten().chain(self.fresh.iter_mut())
+    /// Deliveries that `newer` may overtake on its topic lose their RETAIN flag. `queue`: its priority if it is
+    /// queued, since it overtakes none there.
+    pub fn outdate(&mut self, newer: &Message, queue: Option<Priority>) {
+        if queue.is_some_and(|priority| self.unsettled() == self.unsettled[priority as usize]) {
+            return;
+        }
+        let all = self.slots.iter_mut().flatten().chain(self.fresh.iter_mut());
+        for entry in all.filter(|entry| entry.retain && Some(entry.priority) != queue) {
+            let is_older = entry.message.published() <= newer.published();
+            entry.retain = !(is_older && entry.message.topic_bytes() == newer.topic_bytes());
+        }
     }
 
     /// Deliveries sent on this connection and not yet answered.
@@ -522,18 +397,16 @@ impl Window {
         self.unsettled.iter().sum()
     }
 
-    /// Some of them belong to another priority than this one.
-    #[must_use]
-    pub fn has_other_priority(&self, priority: Priority) -> bool {
-        self.unsettled() > self.unsettled[priority as usize]
-    }
-
     fn end(&self) -> u64 {
         self.base + self.slots.len() as u64
     }
 
     fn index(&self, position: u64) -> usize {
         usize::try_from(position - self.base).expect("a window fits into memory")
+    }
+
+    fn index_of(&self, tag: Tag) -> Option<usize> {
+        usize::try_from(tag.0.checked_sub(self.base)?).ok()
     }
 
     fn slot(&self, position: u64) -> Option<&Entry> {

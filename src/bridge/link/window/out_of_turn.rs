@@ -11,8 +11,7 @@ impl Window {
     /// they wait for another one to be acknowledged.
     pub fn oldest_on(&mut self, priority: Priority, topic: &str) -> Option<Tag> {
         let is_on = |entry: &Entry| {
-            let is_rejected = entry.is_quarantined || entry.is_deferred;
-            entry.priority == priority && !is_rejected && entry.message.topic() == topic
+            entry.priority == priority && !entry.state.is_held() && entry.message.topic() == topic
         };
         let index = match self.slots.iter().position(|slot| slot.as_ref().is_some_and(is_on)) {
             Some(index) => index,

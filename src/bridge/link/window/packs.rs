@@ -8,7 +8,7 @@ use crate::orders::Tag;
 impl Window {
     /// The placeholder that was just sent with this tag stands for `pack`.
     pub fn fill_placeholder(&mut self, tag: Tag, pack: Message) {
-        let Some(entry) = self.sent(tag) else { return };
+        let Some(entry) = self.sent_mut(tag) else { return };
         let added = u64::from(pack.size() - entry.message.size());
         entry.flight.bytes += added;
         entry.message = pack;
@@ -23,10 +23,8 @@ impl Window {
 
     /// The connection has ended, and packs are not resent.
     pub fn remove_packs_in_flight(&mut self) {
-        for tag in (self.base..self.end()).map(Tag) {
-            if self.sent(tag).is_some_and(|entry| entry.is_pack) {
-                self.settle(tag);
-            }
+        for tag in self.tags(|entry| entry.is_pack && entry.is_in_flight) {
+            self.remove(tag);
         }
     }
 }

@@ -1,13 +1,24 @@
 //! The window alone, driven by hand.
 
 use proptest::prelude::*;
+use tidegate_model::api::DeliveryId;
 use tidegate_model::message::MessageHead;
 
 use super::*;
 
+fn window_of(window: u16, inflight_bytes_max: u32) -> Window {
+    Window::new(&LinkConfig { window, inflight_bytes_max, ..LinkConfig::default() })
+}
+
 fn entry(n: u16) -> Entry {
     let delivery = DeliveryId::new(n).unwrap();
-    Entry::new(delivery, Message::new("t", &n.to_be_bytes(), MessageHead::default()), false, false)
+    Entry::new(
+        Priority::Normal,
+        delivery,
+        Message::new("t", &n.to_be_bytes(), MessageHead::default()),
+        false,
+        false,
+    )
 }
 
 /// Delivery, tag, and whether it may have been sent before.
@@ -15,7 +26,7 @@ fn send_all(window: &mut Window) -> Vec<(u16, u64, bool)> {
     let mut sent = vec![];
     while let Some(entry) = window.peek() {
         let delivery = entry.delivery.get();
-        let (tag, duplicate) = window.send(0, Mono(0));
+        let (tag, duplicate) = window.send(Mono(0));
         sent.push((delivery, tag.0, duplicate));
     }
     sent
@@ -23,7 +34,7 @@ fn send_all(window: &mut Window) -> Vec<(u16, u64, bool)> {
 
 #[test]
 fn what_is_sent_again_keeps_order_and_tag_and_is_marked() {
-    let mut window = Window::new(10, 1 << 20);
+    let mut window = window_of(10, 1 << 20);
     (1..=3).for_each(|n| window.push(entry(n)));
     assert_eq!(send_all(&mut window), [(1, 0, false), (2, 1, false), (3, 2, false)]);
     assert_eq!(window.settle(Tag(1)).unwrap().delivery.get(), 2);
@@ -34,7 +45,7 @@ fn what_is_sent_again_keeps_order_and_tag_and_is_marked() {
 
 #[test]
 fn the_run_is_contiguous_so_that_a_late_first_acknowledgement_holds_the_rest() {
-    let mut window = Window::new(3, 1 << 20);
+    let mut window = window_of(3, 1 << 20);
     (1..=5).for_each(|n| window.push(entry(n)));
     assert_eq!(send_all(&mut window).len(), 3);
     window.settle(Tag(1)).unwrap();
@@ -47,17 +58,17 @@ fn the_run_is_contiguous_so_that_a_late_first_acknowledgement_holds_the_rest() {
 #[test]
 fn bytes_bound_the_run_but_one_message_always_goes() {
     let size = u32::from(entry(1).message.size() as u16);
-    let mut window = Window::new(100, 2 * size);
+    let mut window = window_of(100, 2 * size);
     (1..=3).for_each(|n| window.push(entry(n)));
     assert_eq!(send_all(&mut window).len(), 2);
-    let mut tiny = Window::new(100, 1);
+    let mut tiny = window_of(100, 1);
     (1..=2).for_each(|n| tiny.push(entry(n)));
     assert_eq!(send_all(&mut tiny).len(), 1);
 }
 
 #[test]
 fn a_stretched_window_lets_others_pass_a_message_that_is_never_answered() {
-    let mut window = Window::new(3, 1 << 20);
+    let mut window = window_of(3, 1 << 20);
     (1..=9).for_each(|n| window.push(entry(n)));
     send_all(&mut window);
     window.settle(Tag(1)).unwrap();
@@ -74,28 +85,26 @@ fn a_stretched_window_lets_others_pass_a_message_that_is_never_answered() {
 fn a_delivery_that_is_deferred_holds_up_its_own_topic_alone() {
     let on = |n: u16, topic: &str| {
         let message = Message::new(topic, &n.to_be_bytes(), MessageHead::default());
-        Entry::new(DeliveryId::new(n).unwrap(), message, false, false)
+        Entry::new(Priority::Normal, DeliveryId::new(n).unwrap(), message, false, false)
     };
-    let mut window = Window::new(10, 1 << 20);
+    let mut window = window_of(10, 1 << 20);
     for (n, topic) in [(1, "bad"), (2, "bad"), (3, "good"), (4, "bad"), (5, "good")] {
         window.push(on(n, topic));
     }
     window.peek().unwrap();
-    let (tag, _) = window.send(0, Mono(0));
-    assert!(window.has_other_topics(tag));
-    window.defer(tag, true);
+    let (tag, _) = window.send(Mono(0));
+    window.change_state(tag, |_| State::Deferred);
     window.rewind(10);
     assert_eq!(send_all(&mut window), [(3, 2, false), (5, 4, false)]);
-    assert!(!window.has_other_topics(Tag(2)), "the others are held up");
     window.settle(Tag(2)).unwrap();
-    window.resume(true);
-    assert!(window.peek().unwrap().is_outdone);
+    window.change_state(tag, |_| State::Resumed);
+    assert_eq!((window.deferred(), window.isolating()), (0, 1));
     assert_eq!(send_all(&mut window), [(1, 0, true), (2, 1, false), (4, 3, false)]);
 }
 
 #[test]
-fn what_the_upstream_refused_for_now_goes_next_and_the_rest_is_not_repeated() {
-    let mut window = Window::new(10, 1 << 20);
+fn what_the_central_broker_rejected_for_now_goes_next_and_the_rest_is_not_repeated() {
+    let mut window = window_of(10, 1 << 20);
     (1..=4).for_each(|n| window.push(entry(n)));
     send_all(&mut window);
     window.put_back(Tag(1));
@@ -106,7 +115,7 @@ fn what_the_upstream_refused_for_now_goes_next_and_the_rest_is_not_repeated() {
 
 #[test]
 fn an_acknowledgement_for_what_this_connection_has_not_sent_settles_nothing() {
-    let mut window = Window::new(1, 1 << 20);
+    let mut window = window_of(1, 1 << 20);
     (1..=2).for_each(|n| window.push(entry(n)));
     send_all(&mut window);
     assert!(window.settle(Tag(1)).is_none() && window.settle(Tag(9)).is_none());
@@ -118,7 +127,7 @@ fn an_acknowledgement_for_what_this_connection_has_not_sent_settles_nothing() {
 #[test]
 fn after_a_reconnect_a_higher_priority_overtakes_what_is_resent() {
     let high = |n| Entry { priority: Priority::High, ..entry(n) };
-    let mut window = Window::new(4, 1 << 20);
+    let mut window = window_of(4, 1 << 20);
     (1..=3).for_each(|n| window.push(entry(n)));
     send_all(&mut window);
     window.push(high(4));
@@ -131,7 +140,7 @@ fn after_a_reconnect_a_higher_priority_overtakes_what_is_resent() {
 
 #[test]
 fn a_higher_priority_overtakes_at_most_one_window_long() {
-    let mut window = Window::new(2, 1 << 20);
+    let mut window = window_of(2, 1 << 20);
     window.push(entry(1));
     send_all(&mut window);
     window.rewind(2);
@@ -147,27 +156,27 @@ proptest! {
 
     #[test]
     fn nothing_is_lost_and_first_sends_keep_the_order(ops in prop::collection::vec(0u8..6, 1..200)) {
-        let mut window = Window::new(4, 1 << 20);
+        let mut window = window_of(4, 1 << 20);
         let (mut next, mut first_sends, mut settled) = (1u16, vec![], vec![]);
-        let mut under_way: Vec<Tag> = vec![];
+        let mut in_flight: Vec<Tag> = vec![];
         for op in ops {
             match op {
                 0 | 1 => { window.push(entry(next)); next += 1; }
                 2 => for (delivery, tag, duplicate) in send_all(&mut window) {
                     if !duplicate { first_sends.push(delivery); }
-                    under_way.push(Tag(tag));
+                    in_flight.push(Tag(tag));
                 },
-                3 => if let Some(tag) = under_way.pop() { settled.push(window.settle(tag).unwrap().delivery.get()); },
-                4 => if !under_way.is_empty() { settled.push(window.settle(under_way.remove(0)).unwrap().delivery.get()); },
-                _ => { window.rewind(4); under_way.clear(); }
+                3 => if let Some(tag) = in_flight.pop() { settled.push(window.settle(tag).unwrap().delivery.get()); },
+                4 => if !in_flight.is_empty() { settled.push(window.settle(in_flight.remove(0)).unwrap().delivery.get()); },
+                _ => { window.rewind(4); in_flight.clear(); }
             }
             prop_assert_eq!(window.unsettled() + settled.len(), usize::from(next - 1));
-            prop_assert!(under_way.len() <= 4 && window.in_flight() == under_way.len());
+            prop_assert!(in_flight.len() <= 4 && window.in_flight() == in_flight.len());
         }
         prop_assert!(first_sends.is_sorted());
         while window.unsettled() > 0 {
-            send_all(&mut window).iter().for_each(|s| under_way.push(Tag(s.1)));
-            under_way.drain(..).for_each(|tag| settled.push(window.settle(tag).unwrap().delivery.get()));
+            send_all(&mut window).iter().for_each(|s| in_flight.push(Tag(s.1)));
+            in_flight.drain(..).for_each(|tag| settled.push(window.settle(tag).unwrap().delivery.get()));
         }
         settled.sort_unstable();
         prop_assert_eq!(settled, (1..next).collect::<Vec<_>>());

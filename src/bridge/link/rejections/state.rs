@@ -1,0 +1,120 @@
+//! The state of one message, and its transitions. The head of [`rejections`](super) shows them as a table.
+
+use tidegate_model::time::Mono;
+
+use super::QUARANTINE_MILLIS;
+
+/// What the bridge holds against a message in its window.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    #[default]
+    Normal,
+    /// Sent in a small group.
+    Grouped,
+    /// Sent alone.
+    Isolated { failures: u8 },
+    /// Not sent. Later messages on its topic wait behind it.
+    Deferred,
+    /// Sent alone, after it was deferred.
+    Resumed,
+    /// Not sent. Nothing waits behind it.
+    Quarantined(Quarantine),
+    /// Sent alone, during its quarantine.
+    Retried(Quarantine),
+    /// It leaves the window, with this reason.
+    DeadLetter(Box<str>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Quarantine {
+    since: Mono,
+    why: Box<str>,
+}
+
+/// What changes the state of a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Event<'a> {
+    /// It was not accepted, and another message or the uplink may be the cause.
+    Interrupted,
+    /// It was not accepted, and no other message can be the cause.
+    Failed(Failure<'a>),
+    /// It is to be tried again.
+    Retry,
+    /// The central broker accepts others without trouble, or the topic is blocked.
+    Confirmed,
+    /// The central broker has accepted a message that had failed, or is another one now.
+    Recovered,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Failure<'a> {
+    pub(super) why: &'a str,
+    pub(super) at: Mono,
+    /// The central broker has said that a message was the reason.
+    pub(super) is_explicit: bool,
+    /// It has accepted a later message.
+    pub(super) is_overtaken: bool,
+    pub(super) is_congested: bool,
+    /// Failures that end the isolation.
+    pub(super) failures_max: u8,
+}
+
+impl State {
+    pub(super) fn after(self, event: Event) -> Self {
+        use Event::{Confirmed, Failed, Interrupted, Recovered, Retry};
+        use State::{DeadLetter, Deferred, Grouped, Isolated, Normal, Quarantined, Resumed, Retried};
+        match (self, event) {
+            (Normal, Interrupted) => Grouped,
+            (Grouped, Interrupted) => Isolated { failures: 0 },
+            (Normal | Grouped, Failed(_)) => Isolated { failures: 1 },
+            (Isolated { failures: 1.. } | Resumed | Retried(_), Failed(failure)) if failure.is_explicit => {
+                DeadLetter(failure.why.into())
+            }
+            (Isolated { failures }, Failed(failure)) if failures + 1 < failure.failures_max => {
+                Isolated { failures: failures + 1 }
+            }
+            (Isolated { .. } | Resumed, Failed(failure)) if failure.is_overtaken => {
+                Quarantined(Quarantine { since: failure.at, why: failure.why.into() })
+            }
+            (Isolated { .. } | Resumed, Failed(_)) => Deferred,
+            (Deferred, Retry) => Resumed,
+            (Quarantined(quarantine), Retry) => Retried(quarantine),
+            (Quarantined(quarantine), Confirmed) => DeadLetter(quarantine.why),
+            (Retried(quarantine), Failed(failure)) => {
+                let is_over = failure.at.millis_since(quarantine.since) >= QUARANTINE_MILLIS;
+                if is_over && !failure.is_congested {
+                    DeadLetter(quarantine.why)
+                } else {
+                    Quarantined(quarantine)
+                }
+            }
+            (Deferred | Quarantined(_) | Retried(_), Recovered) => Resumed,
+            (state, _) => state,
+        }
+    }
+
+    /// It is not sent for now.
+    #[inline]
+    pub fn is_held(&self) -> bool {
+        matches!(self, Self::Deferred | Self::Quarantined(_))
+    }
+
+    /// It has been held, and is being tried again.
+    pub fn is_retry(&self) -> bool {
+        matches!(self, Self::Resumed | Self::Retried(_))
+    }
+
+    pub fn is_in_quarantine(&self) -> bool {
+        matches!(self, Self::Quarantined(_) | Self::Retried(_))
+    }
+
+    /// It is sent alone or in a small group.
+    pub fn is_isolating(&self) -> bool {
+        *self == Self::Grouped || self.goes_alone()
+    }
+
+    #[inline]
+    pub(super) fn goes_alone(&self) -> bool {
+        matches!(self, Self::Isolated { .. } | Self::Resumed | Self::Retried(_))
+    }
+}

@@ -1,0 +1,202 @@
+//! The rejections with a window alone, against central brokers that are one closure each.
+
+use tidegate_model::api::DeliveryId;
+use tidegate_model::link::priority::Priority;
+use tidegate_model::message::MessageHead;
+
+use super::*;
+
+/// A bridge whose central broker disconnects at each message that it does not accept.
+struct Bridge {
+    rejections: Rejections,
+    window: Window,
+    config: LinkConfig,
+    now: Mono,
+    /// By the numbers of the messages, from 1.
+    sent: Vec<u16>,
+    accepted: Vec<u16>,
+    dead: Vec<u16>,
+    count: u16,
+}
+
+fn message(topic: &str, bytes: usize) -> Message {
+    Message::new(topic, &vec![0; bytes], MessageHead::default())
+}
+
+impl Bridge {
+    /// One message for each letter, which is its topic.
+    fn new(topics: &str) -> Self {
+        let config = LinkConfig { window: 100, adaptive_window: false, ..LinkConfig::default() };
+        let (rejections, sent, accepted, dead) = Default::default();
+        let window = Window::new(&config);
+        let mut bridge = Self { rejections, window, config, now: Mono(0), sent, accepted, dead, count: 0 };
+        bridge.publish(topics);
+        bridge
+    }
+
+    fn publish(&mut self, topics: &str) {
+        for topic in topics.chars() {
+            self.count += 1;
+            let (id, message) = (DeliveryId::new(self.count).unwrap(), message(&topic.to_string(), 1));
+            self.rejections.admit(Entry::new(Priority::Normal, id, message, false, false), &mut self.window);
+        }
+    }
+
+    fn run(&mut self, seconds: u64, cause: Cause, mut accepts: impl FnMut(u16) -> bool) {
+        let until = self.now.plus_millis(1000 * seconds);
+        while self.now < until {
+            let flight = self.send_all();
+            if flight.is_empty()
+                && let Idle::Wait(at) = self.rejections.idle(&mut self.window, &self.config, self.now)
+            {
+                self.now = at.unwrap_or(until).min(until);
+            }
+            for (tag, number) in flight {
+                self.sent.push(number);
+                if !accepts(number) {
+                    self.disconnect(cause);
+                    break;
+                }
+                let entry = self.window.settle(tag).unwrap();
+                self.rejections.answered(&entry);
+                self.rejections.accepted(&entry, &mut self.window, self.now);
+                self.accepted.push(number);
+            }
+            while let Some(action) = self.rejections.poll_action() {
+                if let Action::DeadLetter { entry, .. } = action {
+                    self.dead.push(entry.delivery().get());
+                }
+            }
+        }
+    }
+
+    fn send_all(&mut self) -> Vec<(Tag, u16)> {
+        let mut flight = Vec::new();
+        while let Some((state, id)) = self.window.peek().map(|next| (next.state().clone(), next.delivery()))
+            && self.rejections.allows(&state, &self.window)
+        {
+            self.rejections.sent(&state);
+            flight.push((self.window.send(self.now).0, id.get()));
+        }
+        flight
+    }
+
+    fn disconnect(&mut self, cause: Cause) {
+        let end = Disconnect { cause, why: "closed", is_alive: false, crossing: None, answer_micros: 1_000 };
+        self.rejections.disconnected(end, &mut self.window, self.now);
+        self.window.disconnected();
+        self.rejections.connected();
+        self.now = self.now.plus_millis(1000);
+    }
+
+    fn tries(&self, number: u16) -> usize {
+        self.sent.iter().filter(|sent| **sent == number).count()
+    }
+}
+
+#[test]
+fn a_message_at_which_the_broker_disconnects_is_sent_six_times_and_the_others_arrive_in_order() {
+    let mut bridge = Bridge::new("aaaaaaaaaa");
+    let mut is_first = true;
+    // The first disconnect also costs the acknowledgements of the messages in front.
+    bridge.run(10, Cause::Closed, |number| !std::mem::take(&mut is_first) && number != 3);
+    assert_eq!((bridge.tries(3), &bridge.dead[..]), (5, &[3][..]));
+    assert_eq!(bridge.accepted, [1, 2, 4, 5, 6, 7, 8, 9, 10]);
+}
+
+#[test]
+fn the_last_message_waits_for_another_one_and_is_then_retried_for_two_minutes() {
+    let mut bridge = Bridge::new("a");
+    bridge.run(600, Cause::Closed, |number| number != 1);
+    bridge.publish("a");
+    bridge.run(110, Cause::Closed, |number| number != 1);
+    assert_eq!((&bridge.accepted[..], bridge.dead.len()), (&[2][..], 0));
+    bridge.run(30, Cause::Closed, |number| number != 1);
+    assert_eq!(bridge.dead, [1]);
+}
+
+#[test]
+fn a_disconnect_that_names_a_message_twice_needs_no_other_message() {
+    let mut bridge = Bridge::new("a");
+    bridge.run(10, Cause::MessageRefused, |_| false);
+    assert_eq!((bridge.tries(1), bridge.dead), (2, vec![1]));
+}
+
+#[test]
+fn a_broker_that_accepts_nothing_makes_no_dead_letter() {
+    let mut bridge = Bridge::new("ababab");
+    bridge.run(600, Cause::Closed, |_| false);
+    assert!(bridge.rejections.accepts_nothing());
+    bridge.run(70, Cause::Closed, |_| true);
+    assert_eq!((bridge.accepted, bridge.dead), (vec![1, 2, 3, 4, 5, 6], vec![]));
+}
+
+#[test]
+fn other_topics_go_before_the_topic_of_a_deferred_message() {
+    let mut bridge = Bridge::new("aab");
+    let mut failures = 0..4;
+    bridge.run(10, Cause::Closed, |_| failures.next().is_none());
+    assert_eq!(bridge.accepted, [3, 1, 2]);
+}
+
+#[test]
+fn a_congested_broker_makes_no_dead_letter_for_ten_minutes() {
+    let mut bridge = Bridge::new("ab");
+    let mut failures = 0..4;
+    bridge.run(10, Cause::Closed, |_| failures.next().is_none());
+    bridge.publish("abbbbbb");
+    bridge.run(580, Cause::Closed, |number| number != 3);
+    assert_eq!((bridge.accepted.len(), bridge.dead.len()), (8, 0));
+    bridge.run(100, Cause::Closed, |number| number != 3);
+    assert_eq!(bridge.dead, [3]);
+}
+
+#[test]
+fn a_message_that_two_brokers_reject_goes_first_only_at_the_first_failover() {
+    let mut bridge = Bridge::new("ab");
+    for first in [1, 2] {
+        while bridge.window.deferred() == 0 {
+            bridge.run(1, Cause::Closed, |_| false);
+        }
+        bridge.rejections.moved(&mut bridge.window);
+        assert_eq!(bridge.window.peek().unwrap().delivery().get(), first);
+    }
+}
+
+#[test]
+fn qos0_messages_that_precede_each_disconnect_block_their_topic_unless_a_later_one_is_answered() {
+    for is_answered in [false, true] {
+        let (mut bridge, bad) = (Bridge::new(""), message("bad", 1));
+        for _ in 0..STRIKES_MAX {
+            bridge.rejections.sent_qos0(&bad, bridge.now);
+            bridge.now = bridge.now.plus_millis(1);
+            if is_answered {
+                bridge.publish("a");
+                bridge.run(1, Cause::Closed, |_| true);
+            }
+            bridge.disconnect(Cause::Closed);
+        }
+        assert_eq!(bridge.rejections.topics().blocks(&bad, Kind::Qos0, bridge.now), !is_answered);
+    }
+}
+
+#[test]
+fn a_topic_is_blocked_for_a_while_if_it_fails_while_others_are_accepted() {
+    let (mut topics, kind) = (BlockedTopics::default(), Kind::Acknowledged { retain: false });
+    let (good, bad) = (message("good", 9), message("bad", 9));
+    (0..100).for_each(|_| topics.strike(&bad, kind, true, Mono(0)));
+    for _ in 1..STRIKES_MAX {
+        assert!(!topics.blocks(&bad, kind, Mono(0)));
+        topics.accepted(&good, kind);
+        topics.strike(&bad, kind, true, Mono(0));
+    }
+    assert!(topics.blocks(&bad, kind, Mono(0)) && topics.remarks(Mono(0))[0].ends_with(": bad"));
+    assert!(!topics.blocks(&message("bad", 8), kind, Mono(0)), "a smaller one may pass");
+    assert!(!topics.blocks(&bad, Kind::Acknowledged { retain: true }, Mono(0)), "so may a retained one");
+    let later = Mono(0).plus_millis(MEMORY_MILLIS);
+    assert!(!topics.blocks(&bad, kind, later));
+    topics.strike(&bad, kind, true, later);
+    assert!(topics.blocks(&bad, kind, later));
+    topics.accepted(&bad, kind);
+    assert!(!topics.blocks(&bad, kind, later));
+}

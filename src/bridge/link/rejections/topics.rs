@@ -1,0 +1,103 @@
+//! The table of blocked topics of one central broker.
+//!
+//! Each rejected message costs several connections, so a device that sends one every second would starve all
+//! others. Such a message is a *strike* against its topic, and an accepted one clears the topic. After
+//! [`STRIKES_MAX`] the topic is blocked for [`MEMORY_MILLIS`]; one more strike soon after blocks it again.
+//! A block covers only messages of the same [`Kind`] that are as large as the smallest rejected one.
+
+use tidegate_model::message::Message;
+use tidegate_model::time::Mono;
+
+use super::{MEMORY_MILLIS, STRIKES_MAX, TOPICS_MAX};
+
+/// A central broker may reject one kind of message on a topic, and accept the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Acknowledged { retain: bool },
+    Qos0,
+}
+
+#[derive(Debug, Default)]
+pub struct BlockedTopics {
+    /// The one with the oldest last strike comes first.
+    rows: Vec<Row>,
+}
+
+#[derive(Debug)]
+struct Row {
+    topic: Box<str>,
+    kind: Kind,
+    bytes_min: usize,
+    strikes: u8,
+    /// Messages on other topics that were accepted since the first strike.
+    others: u8,
+    struck_at: Mono,
+    is_blocked: bool,
+}
+
+impl BlockedTopics {
+    #[inline]
+    pub fn blocks(&self, message: &Message, kind: Kind, now: Mono) -> bool {
+        let covers = |row: &Row| row.is_of(message, kind) && message.payload().len() >= row.bytes_min;
+        self.rows.iter().any(|row| row.blocks(now) && covers(row))
+    }
+
+    /// A sentence for operators about each blocked topic.
+    pub fn remarks(&self, now: Mono) -> Vec<String> {
+        let remark = |row: &Row| match row.kind {
+            Kind::Qos0 => format!(
+                "the central broker closes the connection at QoS 0 messages on this topic, so they are dropped: {}",
+                row.topic
+            ),
+            Kind::Acknowledged { .. } => format!(
+                "the central broker rejects all messages on this topic, so they become dead letters without being sent: {}",
+                row.topic
+            ),
+        };
+        self.rows.iter().filter(|row| row.blocks(now)).map(remark).collect()
+    }
+
+    pub fn clear(&mut self) {
+        self.rows.clear();
+    }
+
+    /// `needs_others`: the topic is blocked only if as many messages on other topics were accepted meanwhile.
+    /// Otherwise a central broker that accepts next to nothing would get every topic blocked.
+    pub fn strike(&mut self, message: &Message, kind: Kind, needs_others: bool, now: Mono) {
+        self.rows.retain(|row| now.millis_since(row.struck_at) < 2 * MEMORY_MILLIS);
+        let mut row = self.rows.extract_if(.., |row| row.is_of(message, kind)).next().unwrap_or_else(|| {
+            let (topic, bytes_min) = (message.topic().into(), usize::MAX);
+            Row { topic, kind, bytes_min, strikes: 0, others: 0, struck_at: now, is_blocked: false }
+        });
+        row.bytes_min = row.bytes_min.min(message.payload().len());
+        (row.strikes, row.struck_at) = (row.strikes.saturating_add(1), now);
+        row.is_blocked |= row.strikes >= STRIKES_MAX && (!needs_others || row.others >= STRIKES_MAX - 1);
+        if self.rows.len() == TOPICS_MAX {
+            self.rows.remove(0);
+        }
+        self.rows.push(row);
+    }
+
+    #[inline]
+    pub(super) fn accepted(&mut self, message: &Message, kind: Kind) {
+        if !self.rows.is_empty() {
+            self.rows.retain(|row| !row.is_of(message, kind));
+            self.rows.iter_mut().for_each(|row| row.others = row.others.saturating_add(1));
+        }
+    }
+
+    /// Topics that are not blocked yet start from zero.
+    pub(super) fn forget_strikes(&mut self) {
+        self.rows.retain(|row| row.is_blocked);
+    }
+}
+
+impl Row {
+    fn is_of(&self, message: &Message, kind: Kind) -> bool {
+        self.kind == kind && self.topic.as_bytes() == message.topic_bytes()
+    }
+
+    fn blocks(&self, now: Mono) -> bool {
+        self.is_blocked && now.millis_since(self.struck_at) < MEMORY_MILLIS
+    }
+}

@@ -1,0 +1,121 @@
+//! One delivery in the window.
+
+use tidegate_model::api::DeliveryId;
+use tidegate_model::link::priority::Priority;
+use tidegate_model::message::{Message, MessageHead};
+use tidegate_model::time::Mono;
+
+use super::adaptive::Flight;
+use crate::link::rejections::{Kind, State};
+
+/// A delivery that is not settled.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub(super) delivery: DeliveryId,
+    pub(super) priority: Priority,
+    pub(super) message: Message,
+    pub(super) retain: bool,
+    pub(super) is_pack: bool,
+    /// The central broker may have got it before.
+    pub(super) duplicate: bool,
+    pub(super) is_in_flight: bool,
+    pub(super) sent_at: Mono,
+    pub(super) sequence: u64,
+    pub(super) first_sequence: u64,
+    /// What was in flight when it was sent last, itself included.
+    pub(super) flight: Flight,
+    pub(super) stream_end: u64,
+    pub(super) state: State,
+}
+
+impl Entry {
+    /// A delivery that this window has not sent yet.
+    #[inline]
+    pub fn new(
+        priority: Priority,
+        delivery: DeliveryId,
+        message: Message,
+        retain: bool,
+        duplicate: bool,
+    ) -> Self {
+        Self {
+            delivery,
+            priority,
+            message,
+            retain,
+            duplicate,
+            is_pack: false,
+            is_in_flight: false,
+            sent_at: Mono::default(),
+            sequence: 0,
+            first_sequence: 0,
+            flight: Flight::default(),
+            stream_end: 0,
+            state: State::Normal,
+        }
+    }
+
+    /// Holds the place of a pack, which is made when its turn comes.
+    pub fn placeholder(priority: Priority, topic: &str) -> Self {
+        let (unused, message) = (DeliveryId::new(1), Message::new(topic, b"", MessageHead::default()));
+        Self { is_pack: true, ..Self::new(priority, unused.expect("it is not 0"), message, false, false) }
+    }
+
+    /// What to settle. It means nothing for a pack.
+    pub fn delivery(&self) -> DeliveryId {
+        self.delivery
+    }
+
+    /// The queue that it comes from.
+    pub fn priority(&self) -> Priority {
+        self.priority
+    }
+
+    /// The message, or the pack.
+    pub fn message(&self) -> &Message {
+        &self.message
+    }
+
+    /// The RETAIN flag of the delivery.
+    pub fn retain(&self) -> bool {
+        self.retain
+    }
+
+    /// It is a pack, or the placeholder of one.
+    pub fn is_pack(&self) -> bool {
+        self.is_pack
+    }
+
+    /// It was sent on this connection and is not answered.
+    pub fn is_in_flight(&self) -> bool {
+        self.is_in_flight
+    }
+
+    /// When it was sent last.
+    pub fn sent_at(&self) -> Mono {
+        self.sent_at
+    }
+
+    /// Its place among all sends of this window, from 1, when it was sent last. 0: it was never sent.
+    pub fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
+    /// The same, when it was sent first.
+    pub fn first_sequence(&self) -> u64 {
+        self.first_sequence
+    }
+
+    /// Offset of its end among the bytes of the connection.
+    pub fn stream_end(&self) -> u64 {
+        self.stream_end
+    }
+
+    pub(in crate::link) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(in crate::link) fn kind(&self) -> Kind {
+        Kind::Acknowledged { retain: self.retain }
+    }
+}

@@ -1,0 +1,91 @@
+//! The window counts its entries by their [`State`], and does not send those that are held. They keep their
+//! slots, so that they go first when they are tried again.
+
+use super::{Entry, Window};
+use crate::config::LinkConfig;
+use crate::link::rejections::State;
+use crate::orders::Tag;
+
+/// Entries that take less of `inflight_bytes_max` than this part seldom keep the next one out of the window.
+const FULL_BYTES_DIVISOR: u64 = 16;
+
+impl Window {
+    /// Entries that are sent alone or in small groups.
+    pub fn isolating(&self) -> usize {
+        self.isolating
+    }
+
+    pub fn deferred(&self) -> usize {
+        self.deferred.len()
+    }
+
+    pub fn quarantined(&self) -> usize {
+        self.quarantined
+    }
+
+    /// The local broker may hold back further deliveries until some of these are settled.
+    pub fn is_full(&self, config: &LinkConfig) -> bool {
+        let bytes: u64 = self.entries().map(|(_, entry)| u64::from(entry.message.size())).sum();
+        self.unsettled() - self.quarantined >= config.window.into()
+            || bytes * FULL_BYTES_DIVISOR >= self.bytes_max
+    }
+
+    /// Returns the new state.
+    pub fn change_state(&mut self, tag: Tag, change: impl FnOnce(State) -> State) -> Option<&State> {
+        let index = self.index_of(tag)?;
+        let before = std::mem::take(&mut self.slots.get_mut(index)?.as_mut()?.state);
+        self.uncount(tag, &before);
+        let after = change(before);
+        self.count(tag, &after);
+        self.next = self.base;
+        let entry = self.slots[index].as_mut()?;
+        entry.state = after;
+        Some(&entry.state)
+    }
+
+    /// A delivery that was set aside comes back, and goes on where it was.
+    pub fn push_returned(&mut self, entry: Entry, state: State, first_sequence: u64) {
+        self.unsettled[entry.priority as usize] += 1;
+        self.waiting[entry.priority as usize] += 1;
+        self.count(Tag(self.end()), &state);
+        self.slots.push_back(Some(Entry { state, first_sequence, ..entry }));
+    }
+
+    /// Later messages may overtake the deferred ones on their topics, until another one is deferred. `false`:
+    /// they could already.
+    pub fn open_topics(&mut self) -> bool {
+        self.next = self.base;
+        std::mem::take(&mut self.holds_topics)
+    }
+
+    fn count(&mut self, tag: Tag, state: &State) {
+        self.isolating += usize::from(state.is_isolating());
+        self.quarantined += usize::from(state.is_in_quarantine());
+        if *state == State::Deferred {
+            self.deferred.push(tag);
+            self.holds_topics = true;
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn uncount(&mut self, tag: Tag, state: &State) {
+        self.isolating -= usize::from(state.is_isolating());
+        self.quarantined -= usize::from(state.is_in_quarantine());
+        self.deferred.retain(|other| *other != tag);
+    }
+
+    /// It must not be sent now.
+    #[inline]
+    pub(super) fn must_wait(&self, entry: &Entry) -> bool {
+        entry.is_in_flight
+            || entry.state.is_held()
+            || (!self.deferred.is_empty() && self.is_behind_deferred(entry))
+    }
+
+    #[inline(never)]
+    fn is_behind_deferred(&self, entry: &Entry) -> bool {
+        let mut deferred = self.deferred.iter().filter_map(|tag| self.get(*tag));
+        (self.holds_topics && !entry.state.is_retry())
+            && deferred.any(|other| other.message.topic_bytes() == entry.message.topic_bytes())
+    }
+}
