@@ -3,4 +3,7 @@
 
 mod campaigns;
 mod client;
+#[allow(dead_code, reason = "the simulation uses the rest")]
+#[path = "../../../tests/sim/kit/mqtt.rs"]
+mod codec;
 mod config;

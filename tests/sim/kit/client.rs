@@ -141,8 +141,12 @@ impl Client {
             return;
         }
         let expiry = mqtt::seconds(mqtt::SESSION_EXPIRY, if self.is_persistent { SESSION_SECS } else { 0 });
-        let connect =
-            Connect { client: &self.id, is_clean: !self.is_persistent, properties: expiry, will: None };
+        let connect = Connect {
+            client: &self.id,
+            is_clean: !self.is_persistent,
+            properties: expiry,
+            ..Connect::default()
+        };
         let socket = *self.socket.insert(net.dial(self.host, self.server));
         net.write(socket, &connect.encode(self.version));
     }

@@ -1,4 +1,5 @@
-//! MQTT 3.1 to 5.0, written and read by hand, so that the peers share no codec with the product.
+//! MQTT 3.1 to 5.0, written and read by hand, so that the peers share no codec with the product. Unit tests of
+//! the crates `bridge` and `net` include this file, so it uses nothing but the standard library.
 
 /// A PUBLISH.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,11 +12,12 @@ pub struct Publish {
     pub properties: Vec<u8>,
 }
 
-/// A CONNECT without keep-alive and login.
+/// A CONNECT without user name and password.
 #[derive(Default)]
 pub struct Connect<'a> {
     pub client: &'a str,
     pub is_clean: bool,
+    pub keep_alive: u16,
     pub properties: Vec<u8>,
     pub will: Option<&'a Publish>,
 }
@@ -41,6 +43,7 @@ pub const WILL_DELAY: u8 = 0x18;
 const RECEIVE_MAXIMUM: u8 = 0x21;
 
 /// A whole packet.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet {
     pub kind: u8,
     pub flags: u8,
@@ -100,6 +103,10 @@ impl<'a> Fields<'a> {
 }
 
 impl Publish {
+    pub fn new(topic: &str, payload: impl AsRef<[u8]>, qos: u8) -> Self {
+        Self { topic: topic.to_owned(), payload: payload.as_ref().to_vec(), qos, ..Self::default() }
+    }
+
     pub fn encode(&self, id: u16, is_duplicate: bool, version: u8) -> Vec<u8> {
         let flags = u8::from(is_duplicate) << 3 | self.qos << 1 | u8::from(self.retain);
         let id = if self.qos > 0 { &id.to_be_bytes()[..] } else { &[] };
@@ -118,7 +125,8 @@ impl Connect<'_> {
             [properties(&will.properties, version), text(&will.topic), text(&will.payload)].concat()
         });
         let protocol = text(if version == 3 { "MQIsdp" } else { "MQTT" });
-        let head = [version, u8::from(self.is_clean) << 1 | will_flags, 0, 0];
+        let [high, low] = self.keep_alive.to_be_bytes();
+        let head = [version, u8::from(self.is_clean) << 1 | will_flags, high, low];
         packet(
             CONNECT,
             0,
@@ -144,7 +152,7 @@ pub fn packet(kind: u8, flags: u8, fields: &[&[u8]]) -> Vec<u8> {
     [&[kind << 4 | flags], &counted(&fields.concat())[..]].concat()
 }
 
-fn text(text: impl AsRef<[u8]>) -> Vec<u8> {
+pub fn text(text: impl AsRef<[u8]>) -> Vec<u8> {
     [&(text.as_ref().len() as u16).to_be_bytes(), text.as_ref()].concat()
 }
 

@@ -66,5 +66,5 @@ fn text_until<'a>(input: &'a [u8], delimiter: &[u8]) -> Option<&'a str> {
 }
 
 fn message(destination: &str, payload: &[u8]) -> Publish {
-    Publish { topic: destination.replace('.', "/"), payload: payload.to_vec(), qos: 1, ..Publish::default() }
+    Publish::new(&destination.replace('.', "/"), payload, 1)
 }

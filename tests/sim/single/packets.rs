@@ -50,7 +50,8 @@ impl Outgoing {
                 }
                 // Before MQTT 5.0 this flag also says that the session is to end.
                 let is_clean = *clean || (version < 5 && role.expiry == 0);
-                Connect { client: role.name, is_clean, properties, will: will.as_ref() }.encode(version)
+                Connect { client: role.name, is_clean, keep_alive: 0, properties, will: will.as_ref() }
+                    .encode(version)
             }
             Self::Publish { id, dup, message } => message.encode(*id, *dup, version),
             Self::Ack(kind, id) => mqtt::ack(*kind as u8, *id),

@@ -1,4 +1,4 @@
-//! A scripted upstream: reads and writes MQTT by hand, so that it does not share the bridge's codec.
+//! A central broker on a real socket, whose every packet a test reads and writes itself.
 
 use std::time::Duration;
 
@@ -8,17 +8,11 @@ use tokio::time::timeout;
 
 use super::PATIENCE;
 use crate::config::Protocol;
+pub use crate::tests::codec::Packet;
+use crate::tests::codec::{self, Publish};
 
 pub trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
-
-/// A packet from the bridge.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Packet {
-    pub kind: u8,
-    pub flags: u8,
-    pub body: Vec<u8>,
-}
 
 /// A PUBLISH from the bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,12 +70,12 @@ impl Upstream {
 
 pub struct Peer {
     pub stream: Box<dyn Wire>,
-    protocol: Protocol,
+    version: u8,
 }
 
 impl Peer {
     pub fn new(stream: impl Wire + 'static, protocol: Protocol) -> Self {
-        Self { stream: Box::new(stream), protocol }
+        Self { stream: Box::new(stream), version: if protocol == Protocol::V5 { 5 } else { 4 } }
     }
 
     /// The next packet; `None` when the bridge has closed the connection.
@@ -132,25 +126,8 @@ impl Peer {
     }
 
     pub fn parse(&self, packet: &Packet) -> Published {
-        let mut body = &packet.body[..];
-        let mut take = |n: usize| {
-            let (head, rest) = body.split_at(n);
-            body = rest;
-            head.to_vec()
-        };
-        let length = usize::from(u16::from_be_bytes(take(2).try_into().unwrap()));
-        let topic = String::from_utf8(take(length)).unwrap();
-        let id = if packet.flags & 6 == 0 { 0 } else { u16::from_be_bytes(take(2).try_into().unwrap()) };
-        let properties = match self.protocol {
-            Protocol::V4 => Vec::new(),
-            Protocol::V5 => {
-                let length = take(1)[0];
-                assert!(length < 0x80, "tests use short properties");
-                take(usize::from(length))
-            }
-        };
-        let (dup, retain) = (packet.flags & 8 != 0, packet.flags & 1 != 0);
-        Published { topic, id, dup, retain, properties, payload: body.to_vec() }
+        let (Publish { topic, payload, retain, properties, .. }, id) = packet.publish(self.version);
+        Published { topic, id, dup: packet.flags & 8 != 0, retain, properties, payload }
     }
 
     /// Writes bytes; a bridge that is gone is no error.
@@ -159,35 +136,19 @@ impl Peer {
     }
 
     pub async fn connack(&mut self, code: u8, properties: &[u8], session_present: bool) {
-        let mut body = vec![u8::from(session_present), code];
-        if self.protocol == Protocol::V5 {
-            body.push(properties.len() as u8);
-            body.extend_from_slice(properties);
-        }
-        self.packet(0x20, &body).await;
+        let properties = codec::properties(properties, self.version);
+        self.write(&codec::packet(codec::CONNACK, 0, &[&[session_present.into(), code], &properties])).await;
     }
 
     pub async fn answer_subscribe(&mut self, codes: &[u8]) -> Packet {
         let subscribe = self.expect(8).await;
-        let mut body = subscribe.body[..2].to_vec();
-        if self.protocol == Protocol::V5 {
-            body.push(0);
-        }
-        body.extend_from_slice(codes);
-        self.packet(0x90, &body).await;
+        let properties = codec::properties(&[], self.version);
+        self.write(&codec::packet(codec::SUBACK, 0, &[&subscribe.body[..2], &properties, codes])).await;
         subscribe
     }
 
     pub async fn packet(&mut self, first: u8, body: &[u8]) -> bool {
-        assert!(body.len() < 0x4000);
-        let mut bytes = vec![first];
-        if body.len() < 0x80 {
-            bytes.push(body.len() as u8);
-        } else {
-            bytes.extend([(body.len() & 0x7f) as u8 | 0x80, (body.len() >> 7) as u8]);
-        }
-        bytes.extend_from_slice(body);
-        self.write(&bytes).await
+        self.write(&codec::packet(first >> 4, first & 15, &[body])).await
     }
 
     pub async fn puback(&mut self, id: u16) -> bool {
@@ -201,17 +162,9 @@ impl Peer {
 
     /// Sends a PUBLISH with properties (MQTT 5.0).
     pub async fn send(&mut self, flags: u8, topic: &str, id: u16, properties: &[u8], payload: &[u8]) {
-        let mut body = (topic.len() as u16).to_be_bytes().to_vec();
-        body.extend_from_slice(topic.as_bytes());
-        if flags & 6 != 0 {
-            body.extend(id.to_be_bytes());
-        }
-        if self.protocol == Protocol::V5 {
-            body.push(properties.len() as u8);
-            body.extend_from_slice(properties);
-        }
-        body.extend_from_slice(payload);
-        self.packet(0x30 | flags, &body).await;
+        let message = Publish::new(topic, payload, flags >> 1 & 3);
+        let message = Publish { retain: flags & 1 != 0, properties: properties.to_vec(), ..message };
+        self.write(&message.encode(id, flags & 8 != 0, self.version)).await;
     }
 
     /// Acknowledges every PUBLISH and answers pings until `count` messages came; returns them.

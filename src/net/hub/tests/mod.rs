@@ -4,6 +4,10 @@
 #[cfg(test)]
 mod authentication;
 #[cfg(test)]
+#[allow(dead_code, reason = "the simulation uses the rest")]
+#[path = "../../../../tests/sim/kit/mqtt.rs"]
+mod codec;
+#[cfg(test)]
 mod mqtt_machine;
 pub(super) mod rig;
 #[cfg(test)]

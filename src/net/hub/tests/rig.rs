@@ -65,19 +65,3 @@ pub(crate) fn seed_and_steps(usual: u64) -> (u64, u64) {
     eprintln!("TIDEGATE_SEED={seed} TIDEGATE_MACHINE_STEPS={steps}");
     (seed, steps)
 }
-
-/// A packet of MQTT with its length.
-pub(super) fn packet(first: u8, body: &[u8]) -> Vec<u8> {
-    let mut out = vec![first];
-    let mut left = body.len();
-    loop {
-        let byte = (left % 128) as u8;
-        left /= 128;
-        out.push(if left > 0 { byte | 0x80 } else { byte });
-        if left == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(body);
-    out
-}

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_model::storage::{BatchId, Committed, StoreEvent};
 use tidegate_model::time::{Mono, Timeline, Wall};
 
-use super::rig::packet;
+use super::codec::{self, Connect, Publish, text};
 use crate::hub::connections::index;
 use crate::hub::*;
 use crate::origin::PeerAddress;
@@ -109,34 +109,16 @@ impl Rig {
     }
 }
 
-fn text(text: &str) -> Vec<u8> {
-    let mut out = (text.len() as u16).to_be_bytes().to_vec();
-    out.extend_from_slice(text.as_bytes());
-    out
-}
-
-fn connect(client_id: &str, clean: bool, keep_alive: u16) -> Vec<u8> {
-    let mut body = text("MQTT");
-    body.extend([4, u8::from(clean) << 1]);
-    body.extend(keep_alive.to_be_bytes());
-    body.extend(text(client_id));
-    packet(0x10, &body)
+fn connect(client: &str, is_clean: bool, keep_alive: u16) -> Vec<u8> {
+    Connect { client, is_clean, keep_alive, ..Connect::default() }.encode(4)
 }
 
 fn publish(topic: &str, payload: &[u8], qos: u8, id: u16) -> Vec<u8> {
-    let mut body = text(topic);
-    if qos > 0 {
-        body.extend(id.to_be_bytes());
-    }
-    body.extend_from_slice(payload);
-    packet(0x30 | qos << 1, &body)
+    Publish::new(topic, payload, qos).encode(id, false, 4)
 }
 
 fn subscribe(filter: &str, qos: u8) -> Vec<u8> {
-    let mut body = vec![0, 1];
-    body.extend(text(filter));
-    body.push(qos);
-    packet(0x82, &body)
+    codec::subscribe(1, filter, qos, 4)
 }
 
 const PING: [u8; 2] = [0xc0, 0];
@@ -481,7 +463,7 @@ fn guarded() -> Rig {
 
 fn connect_as(client_id: &str, password: &str) -> Vec<u8> {
     let head = [&text("MQTT")[..], &[4, 0xc2, 0, 0]].concat();
-    packet(0x10, &[head, text(client_id), text("ann"), text(password)].concat())
+    codec::packet(codec::CONNECT, 0, &[&head, &text(client_id), &text("ann"), &text(password)])
 }
 
 #[test]

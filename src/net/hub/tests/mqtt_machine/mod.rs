@@ -209,12 +209,12 @@ impl World {
             78..86 => {
                 let (filter, qos) = (self.random.one_of(&FILTERS), self.random.below(3) as u8);
                 self.model.subscribe(who, id, filter, qos);
-                wire::subscribe(version, id, filter, qos)
+                wire::subscribe(id, filter, qos, version)
             }
             86..90 => {
                 let filter = self.random.one_of(&FILTERS);
                 self.model.unsubscribe(who, id, filter);
-                wire::unsubscribe(version, id, filter)
+                wire::unsubscribe(id, filter, version)
             }
             90..95 => {
                 self.model.ping(who);

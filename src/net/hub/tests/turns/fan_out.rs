@@ -99,9 +99,9 @@ fn limits() -> Limits {
     Limits { hold: tidegate_model::limits::Hold::OFF, ..Limits::default() }
 }
 
-fn connect_with_will(client_id: &str, keep_alive: u8) -> Vec<u8> {
-    let flags = vec![4, 0b0000_1110, 0, keep_alive];
-    packet(0x10, &[text("MQTT"), flags, text(client_id), text("all"), text("gone")].concat())
+fn connect_with_will(client: &str, keep_alive: u16) -> Vec<u8> {
+    let will = Publish::new("all", "gone", 1);
+    Connect { client, is_clean: true, keep_alive, will: Some(&will), ..Connect::default() }.encode(4)
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn one_read_of_messages_for_many_sessions_waits_for_the_store_and_is_acknowledge
         let burst: Vec<u8> = ids.clone().flat_map(|id| publish("all", b"on", 1, id)).collect();
         assert_eq!(site.rig.hub.received(publisher, &burst, site.rig.now()), Turn::Blocked);
         site.completes(MESSAGES);
-        let answers: Vec<u8> = ids.flat_map(|id| packet(0x40, &id.to_be_bytes())).collect();
+        let answers: Vec<u8> = ids.flat_map(|id| codec::ack(codec::PUBACK, id)).collect();
         assert_eq!(site.rig.take(publisher), answers);
         assert!(!site.rig.hub.is_blocked(publisher));
     }
@@ -177,7 +177,9 @@ fn a_deferred_will_is_published_although_its_client_is_back_first() {
 #[test]
 fn retained_messages_for_new_subscriptions_wait_while_the_stores_queue_is_full() {
     let mut site = Site::new(limits());
-    let retain = |n: usize| packet(0x31, &[text(&format!("state/{n}")), b"!!".into()].concat());
+    let retain = |n: usize| {
+        Publish { retain: true, ..Publish::new(&format!("state/{n}"), "!!", 0) }.encode(0, false, 4)
+    };
     site.client(&[connect("p", true, 0), (0..3_000).flat_map(retain).collect()].concat());
     let id = site.client(&connect("reader", true, 0));
     site.rig.hub.received(id, &subscribe("state/#", 0), site.rig.now());
