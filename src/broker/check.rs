@@ -46,8 +46,8 @@ impl Broker {
     /// When an invariant does not hold.
     pub fn check(&self) {
         self.check_queues();
-        self.links.demand.check(&self.dispatcher);
-        for bridge in self.ledgers() {
+        self.links.demand.check(&self.dispatcher.sessions, &self.dispatcher.limits);
+        for bridge in self.dispatcher.ledgers().sums(&self.dispatcher.queues, |_| None) {
             assert!(bridge.ledger.balances(bridge.waiting), "I11: the ledger balances: {bridge:?}");
         }
         let s = &self.dispatcher.stats;

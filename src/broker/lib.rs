@@ -259,16 +259,25 @@ impl Broker {
             L::DeadLetter { delivery, message } => {
                 links.reject_poison(dispatcher, key, delivery, &message, now)
             }
-            L::SetAside { delivery } => links::window::deliver_past(dispatcher, key, delivery, now),
+            L::SetAside { delivery } => {
+                if dispatcher.sessions[key].set_aside(delivery, &mut dispatcher.queues) {
+                    dispatcher.pump_session(key, now);
+                }
+            }
             L::Account(account) => self.acknowledge(key, now, |d| d.account(key, &account, now)),
             L::Retained(report) => {
                 dispatcher.with_retained_sync(now, |sync, cx| sync.handle_report(key, report, cx))
             }
-            L::Watch { filters } => links.demand.watch(dispatcher, key, &filters),
+            L::Watch { filters } => links.watch(dispatcher, key, &filters),
             L::OfferAgain => links.forget_rejected(key),
-            L::Remember { about, texts } => links.notes.set(dispatcher, key, about, texts),
-            L::Lead { live } => self.lead(key, live),
-            L::Window { messages } => links::window::resize(dispatcher, key, messages, now),
+            L::Remember { about, texts } => {
+                links.notes.remember(&dispatcher.sessions[key], about, texts, &mut dispatcher.journal)
+            }
+            L::Lead { live } => dispatcher.sessions[key].lead(live),
+            L::Window { messages } => {
+                dispatcher.sessions[key].resize_window(messages);
+                dispatcher.pump_session(key, now);
+            }
         }
     }
 

@@ -23,9 +23,8 @@ impl Broker {
             self.dispatcher.retained_deadline(|| !self.is_saturated()),
             self.dispatcher.journal.deadline(),
             self.transactions.next_move_is_due(&self.dispatcher).filter(|_| self.phase == Phase::Running),
-            self.links.set_aside_check_at(),
             self.dispatcher.disk().next_review(),
-            self.links.sharding.deadline(),
+            self.links.deadline(),
         ])
     }
 
@@ -54,7 +53,9 @@ impl Broker {
                     self.transactions.prepared_timed_out(&mut self.dispatcher, &xid, now)
                 }
                 Some(Timer::Expiry(queue)) => self.dispatcher.begin_pass(queue.key, now),
-                Some(Timer::CountUnmatched(queue)) => self.count_unmatched(queue, now),
+                Some(Timer::CountUnmatched(queue)) => {
+                    self.links.count_unmatched(&mut self.dispatcher, &mut self.operate.reader, queue, now)
+                }
                 Some(Timer::Pieces) => self.unpack.pieces.expire(&mut self.dispatcher, now.mono),
                 None => break,
             }

@@ -54,7 +54,11 @@ impl Broker {
         }
         let assigned = request.client_id.is_empty().then(|| self.make_client_id());
         let client_id: Arc<str> = Arc::from(&**assigned.as_ref().unwrap_or(&request.client_id));
-        if request.will.as_ref().is_some_and(|will| self.is_state_of_a_link(&client_id, &will.topic)) {
+        if request
+            .will
+            .as_ref()
+            .is_some_and(|will| self.dispatcher.sessions.is_state_of_a_link(&client_id, &will.topic))
+        {
             request.will = None;
         }
         let checked = self
@@ -287,7 +291,7 @@ impl Broker {
             expiry: session.expiry,
             unreleased: session.inbound.durable_tags(&self.dispatcher.journal),
             subscribers_note: match session.kind.is_bridge() {
-                true => self.links.notes.of(Note::Subscribers, &session.client_id),
+                true => self.links.notes.texts(Note::Subscribers, &session.client_id).into(),
                 false => Box::default(),
             },
         };

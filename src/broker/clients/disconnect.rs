@@ -160,7 +160,7 @@ impl Broker {
     fn delete_session_row(&mut self, key: SessionKey) {
         let client_id = self.dispatcher.sessions[key].client_id.clone();
         if client_id.starts_with(LINK_PREFIX) {
-            self.links.notes.remove_all(&mut self.dispatcher, &client_id);
+            self.links.notes.remove_all(&client_id, &mut self.dispatcher.journal);
         }
         if self.dispatcher.sessions[key].number.is_some() {
             self.dispatcher.journal.delete(Space::Session, client_id.as_bytes().into());
@@ -191,6 +191,6 @@ impl Broker {
                     .delete_leftover(Space::Subscription, numbered_key(number, filter.as_bytes()));
             }
         }
-        self.links.demand.answer_watchers(&mut self.dispatcher, Moment::PAST);
+        self.links.answer_watchers(&mut self.dispatcher, Moment::PAST);
     }
 }

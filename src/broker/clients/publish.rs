@@ -32,7 +32,7 @@ impl Broker {
         let topic = message.topic();
         let result = match self.authorize(key, &message, topic) {
             Err(refused) => Err(refused),
-            Ok(()) if self.links.intercepts(&self.dispatcher, key, &message) => {
+            Ok(()) if self.links.intercepts(&self.dispatcher.sessions[key], &message) => {
                 Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
             }
             Ok(()) if self.is_pack_topic(topic) => {
@@ -54,7 +54,7 @@ impl Broker {
     fn authorize(&self, key: SessionKey, message: &Message, topic: &str) -> Result<(), PublishOutcome> {
         let may_be_sys = self.dispatcher.sessions[key].kind.may_publish_reserved()
             || is_sys(topic)
-                && self.is_own_state_topic(key, topic)
+                && self.dispatcher.sessions.is_own_state_topic(key, topic)
                 && is_state(message.payload(), message.properties());
         if !self.dispatcher.topic_is_valid(topic, may_be_sys) {
             Err(PublishOutcome::TopicInvalid)

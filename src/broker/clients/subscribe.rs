@@ -65,8 +65,8 @@ impl Broker {
         for group in joined {
             self.dispatcher.pump_group(group, now);
         }
-        self.links.demand.announce(&mut self.dispatcher, now);
-        self.links.demand.answer_watchers(&mut self.dispatcher, after);
+        self.links.demand.announce(&self.dispatcher.sessions, &mut self.dispatcher.effects, now.wall);
+        self.links.answer_watchers(&mut self.dispatcher, after);
         self.dispatcher.wake_retained(key);
         self.dispatcher.run_retained(now);
         handled
@@ -138,7 +138,7 @@ impl Broker {
 
     /// A subscription has left its session.
     pub(super) fn forget_subscription(&mut self, key: SessionKey, filter: &str) {
-        self.links.demand.remove_subscription(&self.dispatcher, key, filter);
+        self.links.demand.remove_subscription(&self.dispatcher.sessions[key], filter);
         self.dispatcher.subscriptions -= 1;
         self.dispatcher.subscription_bytes.release(subscription_bytes(filter));
         self.operate.sys.remove_subscription(filter);
@@ -180,7 +180,7 @@ impl Broker {
             self.dispatcher.subscriptions += 1;
             self.dispatcher.subscription_bytes.add(first + subscription_bytes(text));
             self.operate.sys.add_subscription(text);
-            self.links.demand.add_subscription(&self.dispatcher, key, text);
+            self.links.demand.add_subscription(&self.dispatcher.sessions[key], text);
         }
         group
     }
@@ -225,7 +225,7 @@ impl Broker {
                 Some(existed)
             })
             .collect();
-        self.links.demand.answer_watchers(&mut self.dispatcher, Moment::PAST);
+        self.links.answer_watchers(&mut self.dispatcher, Moment::PAST);
         let after = if stored { self.dispatcher.journal.moment() } else { Moment::PAST };
         self.dispatcher.answer(key, after, ClientEvent::Unsubscribed { tag, existed });
     }

@@ -100,7 +100,7 @@ impl Dispatcher {
                 let mut filters = self.sessions[*key].subscriptions.keys();
                 filters.any(|filter| topic::matches(filter, value.topic())) && self.may_deliver(*key, &value)
             };
-            let key = self.session_queues().sessions_of_link(&slice.link).find(takes_it);
+            let key = self.sessions.all_of_link(&slice.link).find(takes_it);
             let copy = if slice.packs { self.ids.resent_copy(&value) } else { value.clone() };
             let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids: None };
             let queued =

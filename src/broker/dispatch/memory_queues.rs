@@ -80,11 +80,6 @@ impl Dispatcher {
         }
     }
 
-    /// Messages wait for the session, on the disk or in memory.
-    pub(crate) fn has_backlog(&self, key: SessionKey) -> bool {
-        self.sessions[key].queues(&self.groups).any(|queue| self.queues[queue].messages() > 0)
-    }
-
     /// The oldest messages of a queue in memory make room for one more, unless it is there once what the disk
     /// has too has left the memory.
     pub(super) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {

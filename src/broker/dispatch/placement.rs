@@ -130,6 +130,11 @@ impl Placements {
 }
 
 impl Sessions {
+    /// The sessions of a link, one for each priority in use.
+    pub(crate) fn all_of_link(&self, link: &str) -> impl Iterator<Item = SessionKey> {
+        Priority::ALL.into_iter().filter_map(move |priority| self.of_client(&priority.queue_of(link)))
+    }
+
     /// The session `publisher` is `key`, or belongs to the same bridge.
     #[inline]
     pub(super) fn is_same_client(&self, publisher: Option<SessionKey>, key: SessionKey) -> bool {

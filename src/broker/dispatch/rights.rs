@@ -19,7 +19,7 @@ impl Dispatcher {
     pub(crate) fn set_access(&mut self, rules: AccessRules) {
         self.access = Access::new(rules);
         for key in self.sessions.by_client().values().copied().collect::<Vec<_>>() {
-            let has_backlog = self.has_backlog(key);
+            let has_backlog = self.session_queues().has_backlog(key);
             self.access.refresh(&mut self.sessions[key], has_backlog, &self.groups, &self.limits);
         }
     }
@@ -41,7 +41,7 @@ impl Dispatcher {
 
     /// A client has connected: who it is.
     pub(crate) fn set_identity(&mut self, key: SessionKey, identity: Identity) {
-        let has_backlog = self.has_backlog(key);
+        let has_backlog = self.session_queues().has_backlog(key);
         let session = &mut self.sessions[key];
         if self.access.log_in(session, identity) {
             self.access.refresh(session, has_backlog, &self.groups, &self.limits);

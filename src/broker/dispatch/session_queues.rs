@@ -1,7 +1,6 @@
 //! Finds the queues of a session: its own, and the one for what it has in memory alone.
 
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::link::priority::Priority;
+use tidegate_model::api::table::SessionKey;
 
 use crate::queue::Queue;
 use crate::queue::group::table::Groups;
@@ -22,13 +21,6 @@ impl<'a> SessionQueues<'a> {
         &self.sessions[key]
     }
 
-    /// The sessions of a link, one for each priority in use.
-    pub(crate) fn sessions_of_link(self, link: &str) -> impl Iterator<Item = SessionKey> {
-        Priority::ALL
-            .into_iter()
-            .filter_map(move |priority| self.sessions.of_client(&priority.queue_of(link)))
-    }
-
     pub(crate) fn own(self, key: SessionKey) -> &'a Queue {
         &self.queues[self.sessions[key].queue]
     }
@@ -37,11 +29,12 @@ impl<'a> SessionQueues<'a> {
         self.sessions[key].memory.map(|group| &self.queues[self.groups[group].queue()])
     }
 
-    pub(crate) fn keys_of(self, key: SessionKey) -> impl Iterator<Item = QueueKey> + use<> {
-        self.sessions[key].queues(self.groups)
-    }
-
     pub(crate) fn of(self, key: SessionKey) -> impl Iterator<Item = &'a Queue> {
         std::iter::once(self.own(key)).chain(self.in_memory(key))
+    }
+
+    /// A queue of the session has an unsettled message.
+    pub(crate) fn has_backlog(self, key: SessionKey) -> bool {
+        self.of(key).any(|queue| queue.messages() > 0)
     }
 }

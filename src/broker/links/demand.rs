@@ -12,13 +12,14 @@ use std::collections::BTreeMap;
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientEvent, ConnId};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::Now;
+use tidegate_model::limits::Limits;
+use tidegate_model::time::Wall;
 use tidegate_model::topic;
 
-use crate::dispatch::Dispatcher;
 use crate::dispatch::effects::Effect;
 use crate::journal::Moment;
+use crate::session::Session;
+use crate::session::table::Sessions;
 
 /// Filters below a watched one that are told apart.
 const WANTED_MAX: usize = 64;
@@ -42,8 +43,8 @@ struct Watcher {
     is_announced: bool,
     /// Answers so far.
     answers: u64,
-    /// When the subscriptions that it has not heard of are durable, and answered: then they have got the last
-    /// values that are here.
+    /// When the subscriptions that it has not heard of are durable and acknowledged. By then they have got the
+    /// local retained values.
     after: Moment,
 }
 
@@ -125,91 +126,78 @@ impl Watched {
 }
 
 impl Demand {
-    /// A bridge wants to know who wants what below `filters`. The first answer of a connection comes at once,
-    /// each other one when there is news.
-    pub(crate) fn watch(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, filters: &[Box<str>]) {
-        let Some(conn) = dispatcher.sessions[key].conn.filter(|_| dispatcher.sessions[key].kind.is_bridge())
-        else {
-            return;
-        };
+    /// A bridge asks which filters below `filters` are wanted. The first answer of a connection is due at
+    /// once, each other one when there is news.
+    pub(super) fn watch(
+        &mut self,
+        key: SessionKey,
+        filters: &[Box<str>],
+        sessions: &Sessions,
+        limits: &Limits,
+    ) {
+        let Some(conn) = sessions[key].conn else { return };
         match self.watchers.iter_mut().find(|watcher| watcher.conn == conn) {
             Some(watcher) => watcher.is_asking = true,
-            None => {
-                let watched = filters.iter().map(|filter| collect_demand(dispatcher, filter)).collect();
-                let watcher = Watcher {
-                    session: key,
-                    conn,
-                    watched,
-                    is_asking: true,
-                    is_news: true,
-                    is_announced: false,
-                    answers: 0,
-                    after: Moment::PAST,
-                };
-                self.watchers.push(watcher);
-            }
+            None => self.watchers.push(Watcher {
+                session: key,
+                conn,
+                watched: filters.iter().map(|filter| collect_demand(filter, sessions, limits)).collect(),
+                is_asking: true,
+                is_news: true,
+                is_announced: false,
+                answers: 0,
+                after: Moment::PAST,
+            }),
         }
-        self.answer_watchers(dispatcher, Moment::PAST);
     }
 
     /// A subscription has joined the session.
-    pub(crate) fn add_subscription(&mut self, dispatcher: &Dispatcher, key: SessionKey, subscription: &str) {
-        self.note_demand(dispatcher, key, subscription, Watched::add);
+    pub(crate) fn add_subscription(&mut self, session: &Session, subscription: &str) {
+        self.count(session, |watched| watched.add(without_share(subscription)));
     }
 
     /// A subscription has left the session.
-    pub(crate) fn remove_subscription(
-        &mut self,
-        dispatcher: &Dispatcher,
-        key: SessionKey,
-        subscription: &str,
-    ) {
-        self.note_demand(dispatcher, key, subscription, Watched::remove);
+    pub(crate) fn remove_subscription(&mut self, session: &Session, subscription: &str) {
+        self.count(session, |watched| watched.remove(without_share(subscription)));
     }
 
-    fn note_demand(
-        &mut self,
-        dispatcher: &Dispatcher,
-        key: SessionKey,
-        subscription: &str,
-        note: fn(&mut Watched, &str) -> bool,
-    ) {
-        if self.watchers.is_empty() || dispatcher.sessions[key].kind.is_bridge() {
-            return;
-        }
-        for watcher in &mut self.watchers {
-            for watched in &mut watcher.watched {
-                watcher.is_news |= note(watched, proper(subscription));
-            }
+    fn count(&mut self, session: &Session, is_news: impl Fn(&mut Watched) -> bool) {
+        for watcher in self.watchers.iter_mut().filter(|_| !session.kind.is_bridge()) {
+            watcher.watched.iter_mut().for_each(|watched| watcher.is_news |= is_news(watched));
         }
     }
 
     /// Tells bridges at once that new subscriptions have changed what they watch. The answer itself may wait
     /// for the bridge or for the store, and later messages would overtake it.
-    pub(crate) fn announce(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+    pub(crate) fn announce(&mut self, sessions: &Sessions, effects: &mut Vec<Effect>, now: Wall) {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced) {
-            if dispatcher.sessions.of_conn(watcher.conn) != Some(watcher.session) {
+            if sessions.of_conn(watcher.conn) != Some(watcher.session) {
                 continue;
             }
             watcher.is_announced = true;
-            let link = &dispatcher.sessions[watcher.session].client_id;
-            let keys = Priority::ALL
-                .into_iter()
-                .filter_map(|priority| dispatcher.sessions.by_client().get(&*priority.queue_of(link)));
-            for conn in keys.filter_map(|key| dispatcher.sessions[*key].conn) {
-                let event = ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now.wall };
-                dispatcher.effects.push(Effect::Client(conn, event));
+            for conn in sessions
+                .all_of_link(&sessions[watcher.session].client_id)
+                .filter_map(|key| sessions[key].conn)
+            {
+                effects.push(Effect::Client(
+                    conn,
+                    ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now },
+                ));
             }
         }
     }
 
-    /// Answers the bridges that have asked and for which there is news. To be called when all changes of a
-    /// command are noted, which are durable at the moment `after`.
-    pub(crate) fn answer_watchers(&mut self, dispatcher: &mut Dispatcher, after: Moment) {
-        let mut watchers = std::mem::take(&mut self.watchers);
-        // A bridge that is gone watches no more.
-        watchers.retain(|watcher| dispatcher.sessions.of_conn(watcher.conn) == Some(watcher.session));
-        for watcher in watchers.iter_mut().filter(|watcher| watcher.is_news) {
+    /// The answers for the bridges that have asked and have news, each with the moment that it waits for. The
+    /// changes since the last call are durable at `after`.
+    pub(super) fn take_answers(
+        &mut self,
+        after: Moment,
+        sessions: &Sessions,
+        limits: &Limits,
+    ) -> Vec<(SessionKey, Moment, ClientEvent)> {
+        self.watchers.retain(|watcher| sessions.of_conn(watcher.conn) == Some(watcher.session));
+        let mut answers = Vec::new();
+        for watcher in self.watchers.iter_mut().filter(|watcher| watcher.is_news) {
             watcher.after = watcher.after.and(after);
             if !watcher.is_asking {
                 continue;
@@ -218,21 +206,21 @@ impl Demand {
             watcher.answers += 1;
             for watched in &mut watcher.watched {
                 if matches!(watched.wanted, WatchedFilter::Unknown) {
-                    *watched = collect_demand(dispatcher, &watched.filter);
+                    *watched = collect_demand(&watched.filter, sessions, limits);
                 }
             }
             let filters = watcher.watched.iter().map(Watched::answer).collect();
             let after = std::mem::replace(&mut watcher.after, Moment::PAST);
-            dispatcher.answer(watcher.session, after, ClientEvent::Wanted { filters });
+            answers.push((watcher.session, after, ClientEvent::Wanted { filters }));
         }
-        self.watchers = watchers;
+        answers
     }
 
     /// Compares what is counted with a full scan.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn check(&self, dispatcher: &Dispatcher) {
+    pub(crate) fn check(&self, sessions: &Sessions, limits: &Limits) {
         for watched in self.watchers.iter().flat_map(|watcher| &watcher.watched) {
-            match (&watched.wanted, &collect_demand(dispatcher, &watched.filter).wanted) {
+            match (&watched.wanted, &collect_demand(&watched.filter, sessions, limits).wanted) {
                 (WatchedFilter::Few(counted), WatchedFilter::Few(found)) => {
                     assert_eq!(counted, found, "{}", watched.filter)
                 }
@@ -242,7 +230,7 @@ impl Demand {
                 (WatchedFilter::Many(counted), WatchedFilter::Few(found)) => {
                     assert_eq!(*counted, found.values().sum::<usize>(), "{}", watched.filter);
                 }
-                (WatchedFilter::Few(_), _) => panic!("there are more than few below {}", watched.filter),
+                (WatchedFilter::Few(_), _) => panic!("too many filters are wanted below {}", watched.filter),
                 (WatchedFilter::Unknown, _) | (_, WatchedFilter::Unknown) => {}
             }
         }
@@ -250,20 +238,20 @@ impl Demand {
 }
 
 /// Goes through all subscriptions but those of bridges, and through what named queues are bound to.
-fn collect_demand(dispatcher: &Dispatcher, filter: &str) -> Watched {
+fn collect_demand(filter: &str, sessions: &Sessions, limits: &Limits) -> Watched {
     let mut watched = Watched::new(filter);
-    let clients = dispatcher.sessions.iter().filter(|(_, session)| !session.kind.is_bridge());
+    let clients = sessions.iter().filter(|(_, session)| !session.kind.is_bridge());
     for subscription in clients.flat_map(|(_, session)| session.subscriptions.keys()) {
-        watched.add(proper(subscription));
+        watched.add(without_share(subscription));
     }
-    for bound in dispatcher.limits.queue_defs.iter().flat_map(|def| &def.bind) {
+    for bound in limits.queue_defs.iter().flat_map(|def| &def.bind) {
         watched.add(bound);
     }
     watched
 }
 
 /// The filter of a subscription, which may be a shared one.
-fn proper(subscription: &str) -> &str {
+fn without_share(subscription: &str) -> &str {
     let shared = subscription.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
     shared.map_or(subscription, |(_, filter)| filter)
 }

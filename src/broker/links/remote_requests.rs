@@ -1,26 +1,22 @@
-//! What the central broker asks this gateway through a bridge, and the answers.
+//! Requests that a central broker sends to this gateway through a bridge.
 //!
-//! A question comes in as a message to [`ASK`], which no client can send and no client gets. A driver takes
-//! it with
-//! [`Broker::take_asks`] and answers with [`Broker::answer_ask`]: the answer goes to the bridge that brought the question and to nobody else.
-//! Neither is ever stored. Bounds: `ASKS_MAX` questions of `ASK_BYTES_MAX`.
+//! A request comes in as a message to [`ASK`](tidegate_model::link::ASK), which no client can send and no
+//! client gets. The driver takes it and answers with [`Broker::answer_ask`](crate::Broker::answer_ask): the
+//! answer goes only to the bridge that brought the request. Neither is ever stored.
+//!
+//! Bounds: `REQUESTS_MAX` requests of `REQUEST_BYTES_MAX`.
 
 use std::sync::Arc;
 
 use heapless::Deque;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::ASK;
-use tidegate_model::message::{DeliveryOptions, Message};
+use tidegate_model::message::Message;
 
-use crate::Broker;
-use crate::dispatch::Dispatcher;
+/// Requests that wait for the driver. More are dropped: their senders get no answer and ask again.
+const REQUESTS_MAX: usize = 8;
+/// Longest payload of a request.
+const REQUEST_BYTES_MAX: usize = 4096;
 
-/// Questions that wait for the driver. More are forgotten: whoever asks gets no answer and asks again.
-const ASKS_MAX: usize = 8;
-/// Longest question.
-const ASK_BYTES_MAX: usize = 4096;
-
-/// A question.
+/// A request.
 #[derive(Clone, Debug)]
 pub struct RemoteRequest {
     /// The session of the bridge that brought it.
@@ -29,56 +25,25 @@ pub struct RemoteRequest {
     pub message: Message,
 }
 
-/// Questions that wait.
+/// The requests that wait, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct RemoteRequests(Deque<RemoteRequest, ASKS_MAX>);
-
-impl Broker {
-    /// A question waits.
-    #[must_use]
-    #[inline]
-    pub fn is_asked(&self) -> bool {
-        !self.links.requests.0.is_empty()
-    }
-
-    /// Questions since the last call.
-    pub fn take_asks(&mut self) -> impl Iterator<Item = RemoteRequest> + '_ {
-        std::iter::from_fn(|| self.links.requests.0.pop_front())
-    }
-
-    /// Gives an answer to a bridge, which loses it if its central broker is offline. Its topic begins with
-    /// `ANSWERS`.
-    pub fn answer_ask(&mut self, link: &str, answer: &Message) {
-        if let Some(&key) = self
-            .dispatcher
-            .sessions
-            .by_client()
-            .get(link)
-            .filter(|key| self.dispatcher.sessions[**key].kind.is_bridge())
-        {
-            self.dispatcher.deliver_unqueued(key, answer, DeliveryOptions::default());
-        }
-    }
-}
+pub(super) struct RemoteRequests(Deque<RemoteRequest, REQUESTS_MAX>);
 
 impl RemoteRequests {
-    /// The message is a question for the gateway itself. `false`: it goes its way.
     #[inline]
-    pub(super) fn take_request(
-        &mut self,
-        dispatcher: &Dispatcher,
-        key: SessionKey,
-        message: &Message,
-    ) -> bool {
-        let session = &dispatcher.sessions[key];
-        if message.topic_bytes() != ASK.as_bytes() {
-            return false;
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn drain(&mut self) -> Vec<RemoteRequest> {
+        std::mem::take(&mut self.0).into_iter().collect()
+    }
+
+    #[cold]
+    pub(super) fn push(&mut self, link: &Arc<str>, message: &Message) {
+        if message.payload().len() <= REQUEST_BYTES_MAX {
+            let _dropped_if_full =
+                self.0.push_back(RemoteRequest { link: link.clone(), message: message.clone() });
         }
-        if message.payload().len() <= ASK_BYTES_MAX {
-            let _dropped_if_full = self
-                .0
-                .push_back(RemoteRequest { link: Arc::clone(&session.client_id), message: message.clone() });
-        }
-        true
     }
 }

@@ -1,5 +1,5 @@
 //! What bridges want to know when they start again, such as what they have asked their central brokers for:
-//! an central broker's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that
+//! a central broker's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that
 //! know nothing of such rows leave them as they are.
 //!
 //! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each bridge. They go with the
@@ -8,13 +8,12 @@
 use std::collections::BTreeMap;
 
 use tidegate_model::api::Note;
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::storage::Space;
 use tidegate_model::varint::{put_bytes, take_bytes};
 
-use crate::Broker;
-use crate::dispatch::Dispatcher;
+use crate::journal::Journal;
+use crate::session::Session;
 
 /// Texts in a note. A longer one is not kept.
 const TEXTS_MAX: usize = 1024;
@@ -26,7 +25,7 @@ type NoteKey = (Note, Box<str>);
 
 /// The notes of all bridges.
 #[derive(Debug, Default)]
-pub(crate) struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
+pub struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
 const NOTES: [Note; 6] =
     [Note::Asked, Note::Apart, Note::Known, Note::Removed, Note::Former, Note::Subscribers];
@@ -43,76 +42,63 @@ fn prefix(note: Note) -> &'static str {
     }
 }
 
-impl Broker {
+impl LinkNotes {
     /// What the bridge with this client identifier has noted, in this run or an earlier one.
-    #[must_use]
-    pub fn link_note(&self, about: Note, client_id: &str) -> Vec<String> {
-        self.links.notes.of(about, client_id).into_iter().map(String::from).collect()
+    pub fn of(&self, about: Note, client_id: &str) -> Vec<String> {
+        self.texts(about, client_id).iter().map(ToString::to_string).collect()
     }
 
     /// What all bridges have noted about this, by their client identifiers.
-    pub fn link_notes(&self, about: Note) -> impl Iterator<Item = (&str, Vec<String>)> {
-        let all = self.links.notes.0.iter().filter(move |((of, _), _)| *of == about);
-        all.map(|((_, client_id), texts)| (&**client_id, texts.iter().map(ToString::to_string).collect()))
+    pub fn all(&self, about: Note) -> impl Iterator<Item = (&str, Vec<String>)> {
+        self.0.keys().filter(move |(of, _)| *of == about).map(move |(_, id)| (&**id, self.of(about, id)))
     }
 
-    /// Notes something for a bridge, if that is news. Empty: nothing.
-    pub fn renew_link_note(&mut self, about: Note, client_id: &str, texts: &[String]) {
-        if self.link_note(about, client_id) == texts {
-            return;
-        }
-        if let Some(key) = self.dispatcher.sessions.of_client(client_id) {
-            self.links.notes.set(
-                &mut self.dispatcher,
-                key,
-                about,
-                texts.iter().map(|text| text.as_str().into()).collect(),
-            );
-        }
-    }
-}
-
-impl LinkNotes {
-    /// The note of a bridge; empty if it has none.
-    pub(crate) fn of(&self, about: Note, client_id: &str) -> Box<[Box<str>]> {
-        self.0.get(&(about, client_id.into())).cloned().unwrap_or_default()
+    pub(crate) fn texts(&self, about: Note, client_id: &str) -> &[Box<str>] {
+        self.0.get(&(about, client_id.into())).map_or(&[], |texts| texts)
     }
 
-    /// A bridge notes something, in place of what it has noted before.
-    pub(crate) fn set(
+    /// A session asks to replace a note. Only those of bridges may.
+    pub(crate) fn remember(
         &mut self,
-        dispatcher: &mut Dispatcher,
-        key: SessionKey,
+        session: &Session,
         about: Note,
         texts: Box<[Box<str>]>,
+        journal: &mut Journal,
     ) {
-        let session = &dispatcher.sessions[key];
-        let is_link = session.kind.is_bridge() || session.client_id.starts_with(LINK_PREFIX);
-        if !is_link || texts.len() > TEXTS_MAX {
-            return;
+        if session.kind.is_bridge() || session.client_id.starts_with(LINK_PREFIX) {
+            self.set(about, &session.client_id, texts, journal);
         }
-        let client_id = session.client_id.clone();
+    }
+
+    /// Replaces a note. Without texts it is removed.
+    fn set(&mut self, about: Note, client_id: &str, texts: Box<[Box<str>]>, journal: &mut Journal) {
+        let (key, row) =
+            ((about, client_id.into()), format!("{}{client_id}", prefix(about)).into_bytes().into());
         if texts.is_empty() {
-            return self.remove(dispatcher, about, &client_id);
-        }
-        let mut value = vec![VERSION];
-        texts.iter().for_each(|text| put_bytes(&mut value, text.as_bytes()));
-        dispatcher.journal.put(Space::Broker, row(about, &client_id), value.into());
-        self.0.insert((about, (&*client_id).into()), texts);
-    }
-
-    /// The bridge has gone permanently.
-    pub(crate) fn remove_all(&mut self, dispatcher: &mut Dispatcher, client_id: &str) {
-        NOTES.into_iter().for_each(|about| self.remove(dispatcher, about, client_id));
-    }
-
-    fn remove(&mut self, dispatcher: &mut Dispatcher, about: Note, client_id: &str) {
-        if self.0.remove(&(about, client_id.into())).is_some() {
-            dispatcher.journal.delete(Space::Broker, row(about, client_id));
+            if self.0.remove(&key).is_some() {
+                journal.delete(Space::Broker, row);
+            }
+        } else if texts.len() <= TEXTS_MAX {
+            let mut value = vec![VERSION];
+            texts.iter().for_each(|text| put_bytes(&mut value, text.as_bytes()));
+            journal.put(Space::Broker, row, value.into());
+            self.0.insert(key, texts);
         }
     }
 
-    /// Restores such a row. What a newer program has written says nothing.
+    /// As [`set`](Self::set), without a write if nothing changes.
+    pub(super) fn renew(&mut self, about: Note, client_id: &str, texts: &[String], journal: &mut Journal) {
+        if self.of(about, client_id) != texts {
+            self.set(about, client_id, texts.iter().map(|text| text.as_str().into()).collect(), journal);
+        }
+    }
+
+    /// The bridge's session has ended.
+    pub(crate) fn remove_all(&mut self, client_id: &str, journal: &mut Journal) {
+        NOTES.into_iter().for_each(|about| self.set(about, client_id, Box::default(), journal));
+    }
+
+    /// Restores a row if it is one of these. One of a newer version is ignored.
     pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         let named = |about: &Note| std::str::from_utf8(key.strip_prefix(prefix(*about).as_bytes())?).ok();
         let found = NOTES.into_iter().find_map(|about| Some((about, named(&about)?)));
@@ -123,6 +109,25 @@ impl LinkNotes {
     }
 }
 
-fn row(about: Note, client_id: &str) -> Box<[u8]> {
-    format!("{}{client_id}", prefix(about)).into_bytes().into()
+#[cfg(test)]
+mod tests {
+    use tidegate_model::storage::Op;
+    use tidegate_model::time::Now;
+
+    use super::*;
+
+    #[test]
+    fn a_note_is_written_once_and_restored_from_its_row() {
+        let (mut notes, mut journal) = (LinkNotes::default(), Journal::new(0, u64::MAX));
+        let texts = ["a/#".to_owned(), "b".to_owned()];
+        (0..2).for_each(|_| notes.renew(Note::Asked, "$bridge/dc", &texts, &mut journal));
+        let batch = journal.take_batch(Now::default()).unwrap();
+        let [Op::Put { key, value, .. }] = &batch.ops[..] else { panic!("{:?}", batch.ops) };
+
+        let mut restored = LinkNotes::default();
+        restored.restore(key, value);
+        assert_eq!(restored.all(Note::Asked).collect::<Vec<_>>(), [("$bridge/dc", texts.to_vec())]);
+        restored.remove_all("$bridge/dc", &mut journal);
+        assert!(restored.of(Note::Asked, "$bridge/dc").is_empty());
+    }
 }

@@ -1,8 +1,8 @@
-//! Messages that the upstream of a link never takes, while the dead-letter queue takes nothing either.
+//! Messages that a central broker rejects while the dead-letter queue is full.
 //!
-//! They were acknowledged, so they stay in the link's queue; and the link goes on, so they count for nothing
-//! in its window. Once a minute the broker checks whether there is a place for them again. Then the link
-//! attaches anew and meets them once more.
+//! They were acknowledged, so they stay in the link's queue. They leave its window, so that the link
+//! continues. Once a minute the broker checks whether the dead-letter queue has room for them. Then the link
+//! attaches anew and gets them again.
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::SessionKey;
@@ -67,7 +67,7 @@ impl Links {
         dead_letters: &str,
         now: Now,
     ) {
-        if !super::window::take_out(dispatcher, key, id) {
+        if !dispatcher.sessions[key].set_aside(id, &mut dispatcher.queues) {
             return;
         }
         self.set_aside_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
@@ -82,9 +82,8 @@ impl Links {
         }
         let aside = |queue| dispatcher.queues[queue].messages_aside();
         let holders = dispatcher.sessions.iter().filter(|(_, session)| aside(session.queue) > 0);
-        let holders: Vec<SessionKey> = holders.map(|(key, _)| key as SessionKey).collect();
         let (free, stuck): (Vec<_>, Vec<_>) =
-            holders.into_iter().partition(|key| has_room_for_set_aside(dispatcher, *key));
+            holders.map(|(key, _)| key).partition(|key| has_room_for_set_aside(dispatcher, *key));
         self.set_aside_check_at = (!stuck.is_empty()).then(|| now.mono.plus_millis(CHECK_MILLIS));
         free
     }

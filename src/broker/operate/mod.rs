@@ -29,7 +29,7 @@ use crate::queue::window::Entry;
 use crate::queue::{Discard, Load, Owner};
 use link_queues::Pauses;
 use names::Selection;
-use parts::PageReader;
+pub(crate) use parts::PageReader;
 use sys::SysTopics;
 
 pub use crate::dispatch::observe::tap;
@@ -126,7 +126,8 @@ impl Broker {
     /// A bridge gives back what it holds of these queues, and sends nothing of them while an operator works.
     fn pause_all(&mut self, selection: &Selection, now: Now) {
         for key in &selection.sessions {
-            if self.dispatcher.has_backlog(*key) && self.operate.pauses.pause(&mut self.dispatcher, *key, now)
+            if self.dispatcher.session_queues().has_backlog(*key)
+                && self.operate.pauses.pause(&mut self.dispatcher, *key, now)
             {
                 self.close(*key, CloseReason::Administrative, now);
             }

@@ -99,17 +99,17 @@ fn what_a_link_has_noted_is_known_after_a_kill_and_goes_with_the_link() {
     rig.send(link, remember(Note::Asked, &["site/cmd/a", "site/cmd/b"]));
     rig.send(link, remember(Note::Apart, &["first"]));
     rig.kill_and_restart(1);
-    assert_eq!(rig.broker.link_note(Note::Asked, LINK), ["site/cmd/a", "site/cmd/b"]);
+    assert_eq!(rig.broker.links().notes().of(Note::Asked, LINK), ["site/cmd/a", "site/cmd/b"]);
     let link = rig.watcher(LINK);
     rig.send(link, remember(Note::Asked, &[]));
     rig.send(link, remember(Note::Apart, &["second"]));
     rig.kill_and_restart(1);
-    assert!(rig.broker.link_note(Note::Asked, LINK).is_empty());
-    assert_eq!(rig.broker.link_note(Note::Apart, LINK), ["second"]);
+    assert!(rig.broker.links().notes().of(Note::Asked, LINK).is_empty());
+    assert_eq!(rig.broker.links().notes().of(Note::Apart, LINK), ["second"]);
     let now = rig.now();
     assert!(rig.broker.delete_session(LINK, now));
     // Takes the change to the disk with it.
     rig.watcher("$bridge/other");
     rig.kill_and_restart(1);
-    assert!(rig.broker.link_note(Note::Apart, LINK).is_empty());
+    assert!(rig.broker.links().notes().of(Note::Apart, LINK).is_empty());
 }

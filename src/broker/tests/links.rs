@@ -24,6 +24,7 @@ fn session(name: &str, filters: &[&str]) -> LinkSession {
         others: vec![],
         live: None,
         keep_qos0: None,
+        sends_ids: false,
     }
 }
 
@@ -83,14 +84,12 @@ impl Rig {
 #[test]
 fn a_message_keeps_its_id_on_each_link_through_a_restart_and_the_dead_letters() {
     const OTHER: &str = "$bridge/other";
-    let links = [session(UP, &["a"]), session(OTHER, &["#"])];
+    let links = [LinkSession { sends_ids: true, ..session(UP, &["a"]) }, session(OTHER, &["#"])];
     let mut rig = Rig::new();
-    rig.broker.give_ids_for([UP.into()]);
     rig.prepare(&links);
     rig.publish_to(&["a", "b", "a"]);
     rig.settle_store();
     rig.kill_and_restart(1);
-    rig.broker.give_ids_for([UP.into()]);
     rig.prepare(&links);
     let other = rig.connect_with(OTHER, |request| request.kind = SessionKind::Bridge);
     rig.settle_store();

@@ -78,6 +78,7 @@ impl Rig {
             others,
             live: None,
             keep_qos0: None,
+            sends_ids: false,
         };
         let of_broker = |name: &str| {
             let own = queue(name);
@@ -94,7 +95,7 @@ impl Rig {
             mark,
             failover_millis: 1000 * PATIENCE_SECS,
         };
-        self.broker.prepare_upstreams(vec![wanted], now);
+        self.broker.prepare_upstreams(vec![wanted], Vec::new(), now);
         self.turn();
     }
 

@@ -276,7 +276,7 @@ fn a_pack_waits_for_a_queue_that_blocks() {
 #[test]
 fn a_bridge_takes_back_what_it_brought_in_a_pack_and_a_client_with_no_local_does_not() {
     let mut rig = Rig::with(with_small_queue(Overflow::Reject, "$bridge/*"));
-    rig.broker.set_gateway("unpacker");
+    rig.broker.links_mut().set_gateway("unpacker");
     let bridge = rig.connect_with("$bridge/central", |request| request.kind = SessionKind::Bridge);
     let gateway = rig.transient("gateway");
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, no_local: true, ..SubscribeOptions::default() };

@@ -28,7 +28,7 @@ use tasks::Links;
 /// at a central broker. Adds the links that take in what waits there under the old one.
 pub fn recall(broker: &Broker, links: &mut Vec<LinkConfig>) {
     let of_link = |(session, noted): (&str, _)| Some((session.strip_prefix(LINK_PREFIX)?.to_owned(), noted));
-    let recalled = sharding::recalled(broker.link_notes(Note::Known).filter_map(of_link), links);
+    let recalled = sharding::recalled(broker.links().notes().all(Note::Known).filter_map(of_link), links);
     links.extend(recalled);
 }
 
@@ -40,22 +40,19 @@ pub fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now) -> Ve
     links.extend(left);
     // All links have the same name for this gateway.
     if let Some(link) = links.first() {
-        broker.set_gateway(link.via_id());
+        broker.links_mut().set_gateway(link.via_id());
     }
     let wanted: Vec<LinkSession> = links.iter().flat_map(sessions).collect();
     for link in links.iter_mut() {
-        link.noted = broker.link_note(Note::Apart, &link.session_id()).pop();
+        link.noted = broker.links().notes().of(Note::Apart, &link.session_id()).pop();
     }
     let mut waiting = Vec::new();
-    let with_ids = links.iter().filter(|link| link.sends_ids());
-    broker.give_ids_for(with_ids.flat_map(sessions).map(|session| session.client_id));
     let abandoned = broker.prepare_links(&wanted, now);
     for link in links.iter_mut() {
         link.asked_before = former_filters::at_main_address(broker, link);
         broker.renew_link_note(Note::Known, &link.session_id(), &link.known_as());
     }
-    broker.prepare_upstreams(sharding::wanted(links), now);
-    broker.prepare_retained(tidegate_bridge::config::retained::bridges(links), now);
+    broker.prepare_upstreams(sharding::wanted(links), tidegate_bridge::config::retained::bridges(links), now);
     for left in abandoned {
         let owner = Priority::split(&left.client_id).and_then(|(name, priority)| {
             Some((links.iter_mut().find(|link| link.session_id() == name)?, priority))
@@ -152,6 +149,7 @@ fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
             _ => None,
         },
         keep_qos0: rules.keep_qos0(),
+        sends_ids: link.sends_ids(),
     };
     priorities.into_iter().map(session).collect()
 }

@@ -65,7 +65,7 @@ pub fn flush_now(reactor: &Rc<Reactor>) {
     if hub.broker().sys_is_asked() {
         reactor.sys_asked.notify_one();
     }
-    if hub.broker().is_asked() {
+    if hub.broker().links().has_requests() {
         reactor.asked.notify_one();
     }
     if hub.broker().has_decisions() {

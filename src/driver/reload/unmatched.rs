@@ -18,15 +18,21 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 pub(super) async fn counted(reactor: &Reactor) -> Vec<UnmatchedMessages> {
     let began = Instant::now();
     loop {
-        let bridges = reactor.hub.borrow().broker().unmatched();
-        if bridges.iter().all(|bridge| !bridge.is_counting) || began.elapsed() > COUNT_TIME_MAX {
-            return bridges.into_iter().map(reported).collect();
+        let bridges: Vec<UnmatchedMessages> = {
+            let hub = reactor.hub.borrow();
+            hub.broker()
+                .bridges()
+                .filter_map(|bridge| Some(reported(&bridge.ledger.bridge, bridge.unmatched?)))
+                .collect()
+        };
+        if bridges.iter().all(|bridge| !bridge.counting) || began.elapsed() > COUNT_TIME_MAX {
+            return bridges;
         }
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
-fn reported(Unmatched { bridge, filters, messages, is_counting }: Unmatched) -> UnmatchedMessages {
+fn reported(bridge: &str, Unmatched { filters, messages, is_counting }: Unmatched) -> UnmatchedMessages {
     let queue = format!("{LINK_PREFIX}{bridge}{UNMATCHED_SUFFIX}");
     UnmatchedMessages { queue, filters: filters.into_iter().collect(), messages, counting: is_counting }
 }

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub async fn serve(reactor: Rc<Reactor>, socket: PathBuf) {
     loop {
         reactor.asked.notified().await;
-        let asks: Vec<RemoteRequest> = reactor.hub.borrow_mut().broker_mut().take_asks().collect();
+        let asks: Vec<RemoteRequest> = reactor.hub.borrow_mut().broker_mut().links_mut().take_requests();
         for ask in asks {
             let socket = socket.clone();
             let answer =

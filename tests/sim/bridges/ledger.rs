@@ -58,7 +58,9 @@ impl Observed {
 
 pub fn status(world: &World) -> BridgeStatus {
     let broker = world.broker();
-    let [counted] = &broker.ledgers().collect::<Vec<_>>()[..] else { panic!("there is one bridge") };
+    let [counted] = &broker.bridges().map(|bridge| bridge.ledger).collect::<Vec<_>>()[..] else {
+        panic!("there is one bridge")
+    };
     BridgeStatus::new(counted, Vec::new(), None)
 }
 

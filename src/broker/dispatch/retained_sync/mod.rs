@@ -97,9 +97,9 @@ impl RetainedSync {
         self.bridges.is_empty()
     }
 
-    /// Deletions that a central broker may never get because too many were pending, by bridge.
-    pub(crate) fn deletions_missed(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.bridges.iter().map(|bridge| (&*bridge.name, bridge.deletions_missed))
+    /// Deletions that a central broker of this bridge may never get, because too many were pending.
+    pub(crate) fn deletions_missed(&self, name: &str) -> u64 {
+        self.bridges.iter().find(|bridge| *bridge.name == *name).map_or(0, |bridge| bridge.deletions_missed)
     }
 
     /// Has the bridge with this name, or each one, send all its values again. Returns the names of those that

@@ -77,14 +77,15 @@ impl Tail {
     /// The ends of those queues of the link in which messages wait.
     fn all_of(link: &str, tables: SessionQueues<'_>) -> Vec<Self> {
         let of_session = |session| {
-            let queues = tables.keys_of(session).map(move |key| (key, &tables.queues[key]));
+            let queues =
+                tables.session(session).queues(tables.groups).map(move |key| (key, &tables.queues[key]));
             queues.filter(|(_, queue)| queue.messages() > 0).map(move |(key, queue)| Self {
                 session,
                 queue: QueueRef { key, serial: queue.serial() },
                 seq: queue.tail(),
             })
         };
-        tables.sessions_of_link(link).flat_map(of_session).collect()
+        tables.sessions.all_of_link(link).flat_map(of_session).collect()
     }
 
     /// Nothing before it waits or is in flight. What was set aside does not count.

@@ -9,7 +9,7 @@
 //! more than a check of an absent value.
 //!
 //! Invariants: a list is in force only when each of its brokers has its session; what is unsettled of a topic
-//! lies in one queue, but for what is behind a note. Bound: 16 bridges with 16 brokers each, by the settings.
+//! lies in one queue, but for what is behind a barrier. Bound: 16 bridges with 16 brokers each, by the settings.
 //!
 //! With a queue for each central broker, one that is down holds up only its own topics. A standby gets the
 //! same queue over another connection.
@@ -19,28 +19,32 @@ mod offline;
 mod row;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 use tidegate_model::api::SessionKind;
-use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::link::sharding::ShardingConfig;
-use tidegate_model::storage::Space;
 use tidegate_model::time::{Mono, Now, Wall};
 
-use crate::Broker;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::placement::{Placement, queue_of};
+use crate::dispatch::session_queues::SessionQueues;
 use crate::session::share::Share;
-use offline::{Offline, find_offline};
+use crate::session::table::Sessions;
+use offline::Offline;
 use row::ShardingState;
 
 pub use tidegate_model::link::sharding::{BrokerList, CHANGE_MESSAGES_MAX};
 
-/// One bridge as it runs.
+/// Time between two checks while a change is pending, in milliseconds.
+const CHECK_MILLIS: u64 = 1_000;
+
+/// A configured bridge whose topics are shared.
 #[derive(Debug)]
 struct ShardedBridge {
+    /// Its place among these bridges and among the dispatcher's placements.
+    index: usize,
     wanted: ShardingConfig,
     state: ShardingState,
     /// The sessions of all queues of the bridge, including those of brokers that are being removed.
@@ -73,209 +77,201 @@ pub struct ShardingStatus {
     pub wanted: Option<BrokerList>,
     /// Messages that wait in all queues of the bridge.
     pub messages: u64,
-    /// New messages wait until what is older has left.
+    /// New messages wait until the older ones have left.
     pub pauses: bool,
-    /// For so long they have waited for that since the start, in milliseconds.
+    /// The sum of such pauses since the start, in milliseconds.
     pub paused_millis: u64,
 }
 
-/// Another order of the same brokers is no other list.
-fn are_same(one: &[(Box<str>, u8)], other: &[(Box<str>, u8)]) -> bool {
-    one.len() == other.len() && one.iter().all(|broker| other.contains(broker))
-}
-
-impl Broker {
-    /// The central brokers of a bridge that need a link now, whether or not the configuration still lists
-    /// them: topics belong to them, or messages wait for them.
-    #[must_use]
-    pub fn brokers_in_use(&self, bridge: &str) -> BTreeSet<Box<str>> {
-        self.links.sharding.brokers_in_use(&self.dispatcher, bridge)
-    }
-
-    /// Puts the lists of the configuration into force, or has them wait for what is older. To be called
-    /// behind [`prepare_links`](Self::prepare_links), with links for all
-    /// [`brokers_in_use`](Self::brokers_in_use).
-    pub fn prepare_upstreams(&mut self, wanted: Vec<ShardingConfig>, now: Now) {
-        self.links.sharding.prepare_upstreams(&mut self.dispatcher, wanted, now);
-    }
-
-    /// The bridges whose topics are shared by several central brokers.
-    pub fn sharings(&self) -> impl Iterator<Item = ShardingStatus> {
-        self.links.sharding.running.iter().map(|sharded| {
-            let (state, wanted) = (&sharded.state, &sharded.wanted);
-            ShardingStatus {
-                bridge: wanted.bridge.clone(),
-                in_force: state.list.clone(),
-                since: state.since,
-                wanted: (state.list != wanted.list).then(|| wanted.list.clone()),
-                messages: waiting_for_all(&self.dispatcher, sharded),
-                pauses: !state.notes.is_empty(),
-                paused_millis: sharded.flow.paused_millis,
-            }
-        })
-    }
-}
-
 impl Sharding {
-    pub(crate) fn brokers_in_use(&self, dispatcher: &Dispatcher, bridge: &str) -> BTreeSet<Box<str>> {
-        let running = self.sharding_of(bridge);
-        let state = running.map(|sharded| &sharded.state).or_else(|| self.stored.get(bridge));
-        let in_force = state.into_iter().flat_map(|state| &state.list);
-        let waiting = sessions_of_bridge(dispatcher, bridge).filter(|(_, key)| dispatcher.has_backlog(*key));
-        in_force.map(|(name, _)| name.clone()).chain(waiting.map(|(name, _)| name.into())).collect()
+    /// When [`tick`](Self::tick) has work.
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.check_at
     }
 
-    pub(crate) fn prepare_upstreams(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        wanted: Vec<ShardingConfig>,
-        now: Now,
-    ) {
-        for sharded in std::mem::take(&mut self.running) {
-            self.stored.insert(sharded.wanted.bridge, sharded.state);
+    /// Checks pending changes: messages may have left in other ways than to their broker.
+    pub(crate) fn tick(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+        if self.check_at.take_if(|at| *at <= now.mono).is_some() {
+            (0..self.running.len()).for_each(|at| self.check(dispatcher, at, now));
         }
-        for wanted in wanted {
-            if let Some(sharded) = self.take_up(dispatcher, wanted, now) {
-                self.running.push(sharded);
-            }
-        }
-        let placements = self.running.iter();
-        let placements = placements
-            .map(|bridge| Placement::new(&bridge.wanted, &bridge.state.list, &dispatcher.sessions))
-            .collect();
-        dispatcher.placements_mut().replace_all(placements);
-        for at in 0..self.running.len() {
-            self.enter_members(dispatcher, at);
-            self.renew_holds(dispatcher, at);
-            self.running[at].offline = find_offline(dispatcher, &self.running[at], now);
-            self.advance(dispatcher, at, now);
-        }
-        self.forget_bridges(dispatcher);
     }
 
-    /// How the bridge stands now. `None`: it has one broker, and had no others.
-    fn take_up(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        wanted: ShardingConfig,
-        now: Now,
-    ) -> Option<ShardedBridge> {
-        let sessions: Vec<(Box<str>, SessionKey)> =
-            sessions_of_bridge(dispatcher, &wanted.bridge).map(|(name, key)| (name.into(), key)).collect();
-        let stored = self.stored.remove(&wanted.bridge);
-        let before = stored.clone();
-        let has_queue =
-            |name: &str| dispatcher.sessions.by_client().contains_key(&*queue_of(&wanted.bridge, name));
-        let mut state = stored.unwrap_or_else(|| {
-            // Until now it had one broker, for which messages wait.
-            let waits = sessions.iter().any(|(name, key)| name.is_empty() && dispatcher.has_backlog(*key));
-            let list = if waits { vec![("".into(), 1)] } else { wanted.list.clone() };
-            ShardingState { list, mark: wanted.mark, since: now.wall, notes: Vec::new() }
-        });
-        // Somebody has deleted a queue while the bridge was not configured: its topics go to the others.
-        state.list.retain(|(name, _)| has_queue(name));
-        if state.list.iter().all(|(_, weight)| *weight == 0) || are_same(&state.list, &wanted.list) {
-            state.list.clone_from(&wanted.list);
+    /// The session's link has settled a message: a change that waits for that may continue.
+    #[inline(always)]
+    pub(crate) fn note_settled(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
+        if !self.running.is_empty() {
+            self.note_progress(dispatcher, key, now);
         }
-        let is_alone = sessions.iter().all(|(name, _)| name.is_empty());
-        if wanted.is_plain() && is_alone && state.list == wanted.list && state.notes.is_empty() {
-            if before.is_some() {
-                dispatcher.journal.delete(Space::Broker, ShardingState::key(&wanted.bridge));
-            }
-            return None;
-        }
-        // A queue that has ended and was made again counts from the start.
-        for (queue, note) in state.notes.iter_mut().flatten() {
-            let tail = dispatcher
-                .sessions
-                .by_client()
-                .get(&**queue)
-                .map(|key| dispatcher.queues[dispatcher.sessions[*key].queue].tail());
-            note.queue = note.queue.min(tail.unwrap_or(1));
-        }
-        if before.as_ref() != Some(&state) {
-            dispatcher.journal.put(Space::Broker, ShardingState::key(&wanted.bridge), state.encode());
-        }
-        Some(ShardedBridge {
-            wanted,
-            state,
-
-            members: Vec::new(),
-
-            flow: change::Flow::default(),
-            offline: Offline::default(),
-        })
     }
 
-    /// Tells the sessions of a bridge that they share its topics.
-    fn enter_members(&mut self, dispatcher: &mut Dispatcher, at: usize) {
-        let bridge = self.running[at].wanted.bridge.clone();
-        let main_session_of = |key: SessionKey| {
-            let (link, _) = Priority::split(&dispatcher.sessions[key].client_id)?;
-            dispatcher
-                .sessions
-                .of_client(link)
-                .filter(|main_session| dispatcher.sessions[*main_session].kind.is_bridge())
-        };
-        // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in
-        // the order.
-        let sessions =
-            sessions_of_bridge(dispatcher, &bridge).filter_map(|(_, key)| Some((key, main_session_of(key)?)));
-        let main_sessions: BTreeMap<SessionKey, SessionKey> = sessions.collect();
-        for (key, main_session) in &main_sessions {
-            let session = &mut dispatcher.sessions[*key];
-            session.kind = SessionKind::Bridge;
-            session.share.get_or_insert_with(|| Box::new(Share::of(*main_session))).upstreams = Some(at);
-        }
-        let members = main_sessions.into_keys().collect();
-        self.running[at].members = members;
-    }
-
-    fn save_state(&mut self, dispatcher: &mut Dispatcher, at: usize) {
-        let sharded = &self.running[at];
-        let key = ShardingState::key(&sharded.wanted.bridge);
-        dispatcher.journal.put(Space::Broker, key, sharded.state.encode());
-    }
-
-    /// Restores such a row.
+    /// Restores a row if it is one of these.
     pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
-        if let Some(bridge) = ShardingState::bridge_of(Space::Broker, key)
+        if let Some(bridge) = ShardingState::bridge_of(key)
             && let Some(state) = ShardingState::decode(value)
         {
             self.stored.insert(bridge.into(), state);
         }
     }
 
-    /// Of a bridge that is gone, queues and all, nothing needs to be known.
-    fn forget_bridges(&mut self, dispatcher: &mut Dispatcher) {
-        let stored = std::mem::take(&mut self.stored);
-        for (bridge, state) in stored {
-            if sessions_of_bridge(dispatcher, &bridge).next().is_some() {
-                self.stored.insert(bridge, state);
-            } else {
-                dispatcher.journal.delete(Space::Broker, ShardingState::key(&bridge));
+    /// All sessions that share the topics of the bridge whose own queue is called `name`.
+    pub(crate) fn sharded_sessions(&self, name: &str) -> &[SessionKey] {
+        let bridge = name.strip_prefix(LINK_PREFIX).and_then(|name| self.named(name));
+        bridge.map_or(&[], |bridge| &bridge.members)
+    }
+
+    pub(super) fn brokers_in_use(&self, bridge: &str, tables: SessionQueues<'_>) -> BTreeSet<Box<str>> {
+        let state = self.named(bridge).map(|bridge| &bridge.state).or_else(|| self.stored.get(bridge));
+        let in_force = state.into_iter().flat_map(|state| &state.list);
+        let waiting = sessions_of_bridge(tables.sessions, bridge).filter(|(_, key)| tables.has_backlog(*key));
+        in_force.map(|(name, _)| name.clone()).chain(waiting.map(|(name, _)| name.into())).collect()
+    }
+
+    pub(super) fn status(&self, tables: SessionQueues<'_>) -> impl Iterator<Item = ShardingStatus> {
+        self.running.iter().map(move |ShardedBridge { state, wanted, members, flow, .. }| ShardingStatus {
+            bridge: wanted.bridge.clone(),
+            in_force: state.list.clone(),
+            since: state.since,
+            wanted: (state.list != wanted.list).then(|| wanted.list.clone()),
+            messages: messages_to_send(members.iter(), tables),
+            pauses: !state.barriers.is_empty(),
+            paused_millis: flow.paused_millis,
+        })
+    }
+
+    /// Puts the configured lists into force, or has them wait for older messages.
+    pub(super) fn configure(&mut self, dispatcher: &mut Dispatcher, wanted: Vec<ShardingConfig>, now: Now) {
+        self.stored.extend(self.running.drain(..).map(|bridge| (bridge.wanted.bridge, bridge.state)));
+        for wanted in wanted {
+            let stored = self.stored.remove(&wanted.bridge);
+            let state = first_state(&wanted, stored.clone(), dispatcher.session_queues(), now.wall);
+            let Some(state) = state else {
+                if stored.is_some() {
+                    ShardingState::delete(&wanted.bridge, &mut dispatcher.journal);
+                }
+                continue;
+            };
+            if stored.as_ref() != Some(&state) {
+                state.save(&wanted.bridge, &mut dispatcher.journal);
             }
+            let (index, flow, offline) = (self.running.len(), change::Flow::default(), Offline::default());
+            self.running.push(ShardedBridge { index, wanted, state, members: Vec::new(), flow, offline });
+        }
+        let placements = self.running.iter().map(|bridge| bridge.placement(&dispatcher.sessions)).collect();
+        dispatcher.placements_mut().replace_all(placements);
+        for at in 0..self.running.len() {
+            self.running[at].enter_members(&mut dispatcher.sessions);
+            self.check(dispatcher, at, now);
+        }
+        // A bridge without queues is gone for good.
+        self.stored.retain(|bridge, _| {
+            let has_queues = sessions_of_bridge(&dispatcher.sessions, bridge).next().is_some();
+            if !has_queues {
+                ShardingState::delete(bridge, &mut dispatcher.journal);
+            }
+            has_queues
+        });
+    }
+
+    #[inline(never)]
+    fn note_progress(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
+        let Some(at) = dispatcher.sessions[key].share.as_ref().and_then(|share| share.upstreams) else {
+            return;
+        };
+        let bridge = &mut self.running[at];
+        if bridge.has_pending_change() {
+            bridge.flow.note_settled(now.mono);
+            bridge.offline.note_progress(key, &dispatcher.sessions);
+            self.advance(dispatcher, at, now);
         }
     }
 
-    fn sharding_of(&self, bridge: &str) -> Option<&ShardedBridge> {
-        self.running.iter().find(|sharded| *sharded.wanted.bridge == *bridge)
+    fn check(&mut self, dispatcher: &mut Dispatcher, at: usize, now: Now) {
+        let bridge = &mut self.running[at];
+        bridge.offline = bridge.find_offline(dispatcher.session_queues(), dispatcher.retained_values(), now);
+        self.advance(dispatcher, at, now);
     }
 
-    /// All sessions that share the topics of the bridge whose own queue is called `name`.
-    pub(crate) fn sharded_sessions(&self, name: &str) -> &[SessionKey] {
-        let is_it =
-            |sharded: &&ShardedBridge| name.strip_prefix(LINK_PREFIX) == Some(&*sharded.wanted.bridge);
-        self.running.iter().find(is_it).map_or(&[], |sharded| &sharded.members)
+    fn advance(&mut self, dispatcher: &mut Dispatcher, at: usize, now: Now) {
+        let bridge = &mut self.running[at];
+        if bridge.has_pending_change() {
+            bridge.advance(dispatcher, now);
+        }
+        if bridge.has_pending_change() {
+            self.check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
+        }
     }
+
+    fn named(&self, name: &str) -> Option<&ShardedBridge> {
+        self.running.iter().find(|bridge| *bridge.wanted.bridge == *name)
+    }
+}
+
+impl ShardedBridge {
+    fn placement(&self, sessions: &Sessions) -> Placement {
+        Placement::new(&self.wanted, &self.state.list, sessions)
+    }
+
+    /// Tells the sessions of the bridge that they share its topics.
+    fn enter_members(&mut self, sessions: &mut Sessions) {
+        let main_session_of = |key: SessionKey| {
+            let (link, _) = Priority::split(&sessions[key].client_id)?;
+            sessions.of_client(link).filter(|main| sessions[*main].kind.is_bridge())
+        };
+        // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in
+        // the order.
+        let own = sessions_of_bridge(sessions, &self.wanted.bridge);
+        let main_sessions: BTreeMap<_, _> =
+            own.filter_map(|(_, key)| Some((key, main_session_of(key)?))).collect();
+        for (key, main_session) in &main_sessions {
+            let session = &mut sessions[*key];
+            session.kind = SessionKind::Bridge;
+            session.share.get_or_insert_with(|| Box::new(Share::of(*main_session))).upstreams =
+                Some(self.index);
+        }
+        self.members = main_sessions.into_keys().collect();
+        self.renew_holds(sessions);
+    }
+}
+
+/// The state in which a bridge starts under a new configuration. `None`: it has one broker, and nothing is
+/// left of others.
+fn first_state(
+    wanted: &ShardingConfig,
+    stored: Option<ShardingState>,
+    tables: SessionQueues<'_>,
+    now: Wall,
+) -> Option<ShardingState> {
+    let sessions = || sessions_of_bridge(tables.sessions, &wanted.bridge);
+    let mut state = stored.unwrap_or_else(|| {
+        // Until now it had one broker, for which messages wait.
+        let waits = sessions().any(|(name, key)| name.is_empty() && tables.has_backlog(key));
+        let list = if waits { vec![("".into(), 1)] } else { wanted.list.clone() };
+        ShardingState { list, mark: wanted.mark, since: now, barriers: Vec::new() }
+    });
+    // Somebody has deleted a queue while the bridge was not configured: its topics go to the others.
+    state.list.retain(|(name, _)| tables.sessions.of_client(&queue_of(&wanted.bridge, name)).is_some());
+    // Another order of the same brokers is no change.
+    let is_same =
+        state.list.len() == wanted.list.len() && state.list.iter().all(|one| wanted.list.contains(one));
+    if is_same || state.list.iter().all(|(_, weight)| *weight == 0) {
+        state.list.clone_from(&wanted.list);
+    }
+    // A queue that has ended and was made again counts from the start.
+    for (queue, barrier) in state.barriers.iter_mut().flatten() {
+        let tail = tables.sessions.of_client(queue).map_or(1, |key| tables.own(key).tail());
+        barrier.queue = barrier.queue.min(tail);
+    }
+    let is_plain =
+        wanted.is_plain() && sessions().all(|(name, _)| name.is_empty()) && state.list == wanted.list;
+    (!is_plain || !state.barriers.is_empty()).then_some(state)
 }
 
 /// The sessions of a bridge's links, each with the name of its broker.
 fn sessions_of_bridge<'a>(
-    dispatcher: &'a Dispatcher,
+    sessions: &'a Sessions,
     bridge: &'a str,
 ) -> impl Iterator<Item = (&'a str, SessionKey)> {
-    dispatcher.sessions.by_client().iter().filter_map(move |(client_id, key)| {
+    sessions.by_client().iter().filter_map(move |(client_id, key)| {
         let (link, _) = Priority::split(client_id)?;
         let rest = link.strip_prefix(LINK_PREFIX)?.strip_prefix(bridge)?;
         let broker = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };
@@ -283,17 +279,6 @@ fn sessions_of_bridge<'a>(
     })
 }
 
-fn waiting_for_all(dispatcher: &Dispatcher, sharded: &ShardedBridge) -> u64 {
-    sharded.members.iter().map(|key| waiting_for(dispatcher, *key)).sum()
-}
-
-fn waiting_for(dispatcher: &Dispatcher, key: SessionKey) -> u64 {
-    dispatcher.sessions[key]
-        .queues(&dispatcher.groups)
-        .map(|queue| dispatcher.queues[queue].messages_to_send())
-        .sum()
-}
-
-fn memory_queue(dispatcher: &Dispatcher, key: SessionKey) -> Option<QueueKey> {
-    dispatcher.sessions[key].memory.map(|group| dispatcher.groups[group].queue())
+fn messages_to_send<'a>(sessions: impl Iterator<Item = &'a SessionKey>, tables: SessionQueues<'_>) -> u64 {
+    sessions.flat_map(|key| tables.of(*key)).map(|queue| queue.messages_to_send()).sum()
 }

@@ -2,8 +2,8 @@
 //! up everything else for ever. A link that is up, and gets none of its messages acknowledged, counts as one
 //! of them after the same time: a last message that the central broker rejects may wait for a later one.
 //!
-//! Each link says on a topic of its own whether it is up, and the broker keeps the last word. It is of this
-//! run: what is below `$SYS` is never stored. When no link of the bridge is up, nothing could leave anyway,
+//! Each link publishes whether it is up as a retained message below `$SYS`, which is never stored.
+//! When no link of the bridge is up, nothing could leave anyway,
 //! and nobody counts as offline.
 
 use std::collections::BTreeMap;
@@ -14,16 +14,18 @@ use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::time::{Mono, Now, Wall};
 
 use super::ShardedBridge;
-use crate::dispatch::Dispatcher;
+use crate::dispatch::session_queues::SessionQueues;
+use crate::router::Retained;
+use crate::session::table::Sessions;
 
-/// What is offline for which messages wait.
+/// The offline links for which messages wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Offline {
     /// A link that may come back, or reach another broker, soon.
     pub(super) has_some: bool,
     /// The sessions of links that were offline for so long that nobody waits for them.
     pub(super) failed_over: Vec<SessionKey>,
-    /// For so long each link was offline while another one was up, or up without an acknowledgement, all
+    /// How long each link was offline while another one was up, or up without an acknowledgement, all
     /// times together: an uplink may break again and again.
     waited: BTreeMap<SessionKey, u64>,
     checked_at: Option<Mono>,
@@ -31,51 +33,43 @@ pub(super) struct Offline {
 
 impl Offline {
     /// The link of this session has settled a message.
-    pub(super) fn note_progress(&mut self, dispatcher: &Dispatcher, key: SessionKey) {
-        let link_of = |key: SessionKey| Some(Priority::split(&dispatcher.sessions.get(key)?.client_id)?.0);
+    pub(super) fn note_progress(&mut self, key: SessionKey, sessions: &Sessions) {
+        let link_of = |key: SessionKey| Some(Priority::split(&sessions.get(key)?.client_id)?.0);
         self.waited.retain(|other, _| link_of(*other) != link_of(key));
     }
 }
 
-/// Looks who is offline now.
-pub(super) fn find_offline(dispatcher: &Dispatcher, sharded: &ShardedBridge, now: Now) -> Offline {
-    let mut offline = Offline { checked_at: Some(now.mono), ..Offline::default() };
-    let pause = sharded.offline.checked_at.map_or(0, |at| now.mono.millis_since(at));
-    for key in sharded.members.iter().filter(|key| dispatcher.has_backlog(**key)) {
-        let Some((is_up, _)) = link_state(dispatcher, *key) else { continue };
-        if is_up && dispatcher.queues[dispatcher.sessions[*key].queue].unsettled() == 0 {
-            continue;
+impl ShardedBridge {
+    pub(super) fn find_offline(&self, tables: SessionQueues<'_>, values: &Retained, now: Now) -> Offline {
+        let mut offline = Offline { checked_at: Some(now.mono), ..Offline::default() };
+        let pause = self.offline.checked_at.map_or(0, |at| now.mono.millis_since(at));
+        let state_of = |key: &SessionKey| link_state(&tables.session(*key).client_id, values);
+        let up = self.members.iter().filter_map(state_of).filter(|(is_up, _)| *is_up);
+        let first_up_since = up.map(|(_, since)| since).min();
+        for key in self.members.iter().filter(|key| tables.has_backlog(**key)) {
+            let Some((is_up, since)) = state_of(key) else { continue };
+            if is_up && tables.own(*key).unsettled() == 0 {
+                continue;
+            }
+            let before = self.offline.waited.get(key).copied().unwrap_or(0);
+            // Only the time counts in which some link was up.
+            let down_millis =
+                |up_since: Wall| if is_up { 0 } else { now.wall.millis_since(since.max(up_since)) };
+            let millis = first_up_since.map(|up_since| down_millis(up_since).max(before + pause));
+            offline.waited.insert(*key, millis.unwrap_or(before));
+            match millis {
+                Some(millis) if millis < self.wanted.failover_millis => offline.has_some |= !is_up,
+                Some(_) => offline.failed_over.push(*key),
+                None => {}
+            }
         }
-        let before = sharded.offline.waited.get(key).copied().unwrap_or(0);
-        let millis = if is_up { Some(0) } else { offline_millis(dispatcher, sharded, *key, now) };
-        let millis = millis.map(|millis| millis.max(before + pause));
-        offline.waited.insert(*key, millis.unwrap_or(before));
-        match millis {
-            Some(millis) if millis < sharded.wanted.failover_millis => offline.has_some |= !is_up,
-            Some(_) => offline.failed_over.push(*key),
-            None => {}
-        }
+        offline
     }
-    offline
-}
-
-/// For so long the session's link has been down while another one of the bridge was up. `None`: it is up,
-/// or no other one is.
-fn offline_millis(
-    dispatcher: &Dispatcher,
-    sharded: &ShardedBridge,
-    key: SessionKey,
-    now: Now,
-) -> Option<u64> {
-    let (false, down_since) = link_state(dispatcher, key)? else { return None };
-    let states = sharded.members.iter().filter_map(|other| link_state(dispatcher, *other));
-    let up_since = states.filter(|(is_up, _)| *is_up).map(|(_, since)| since).min()?;
-    Some(now.wall.millis_since(down_since.max(up_since)))
 }
 
 /// Whether the session's link is up, and since when. `None`: it has not said.
-fn link_state(dispatcher: &Dispatcher, key: SessionKey) -> Option<(bool, Wall)> {
-    let (link, _) = Priority::split(&dispatcher.sessions[key].client_id)?;
-    let said = dispatcher.retained_values().get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
-    Some((said.payload() == b"1", said.published()))
+fn link_state(client_id: &str, values: &Retained) -> Option<(bool, Wall)> {
+    let (link, _) = Priority::split(client_id)?;
+    let state = values.get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
+    Some((state.payload() == b"1", state.published()))
 }

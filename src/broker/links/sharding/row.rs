@@ -1,5 +1,5 @@
 //! What outlives a restart of how the central brokers of a bridge share its topics: the list in force, and
-//! where it began. Pure.
+//! its barriers.
 //!
 //! One row of [`Space::Broker`] for each bridge, `placement/<bridge>`. Older programs leave it as it is.
 
@@ -10,6 +10,8 @@ use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Wall;
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 
+use crate::journal::Journal;
+
 /// Begins the keys of these rows.
 const KEY: &str = "placement/";
 /// The version of a row's value.
@@ -17,18 +19,18 @@ const VERSION: u8 = 1;
 /// Central brokers of one list.
 const BROKERS_MAX: u64 = 64;
 
-/// Where messages of something new begin in one session: in its queue, and in the one that is never written.
+/// Where the messages after a change begin in one session: in its queue, and in its queue in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Note {
+pub(super) struct Barrier {
     pub(super) queue: Seq,
     /// 1: everything there is new, as after a restart.
     pub(super) memory: Seq,
 }
 
 /// By the client identifiers of the sessions.
-pub(super) type Notes = BTreeMap<Box<str>, Note>;
+pub(super) type Barriers = BTreeMap<Box<str>, Barrier>;
 
-/// How things stand for one bridge.
+/// The stored state of one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ShardingState {
     /// Topics are shared by this list.
@@ -37,24 +39,32 @@ pub(super) struct ShardingState {
     pub(super) mark: u64,
     /// Since when this list is in force.
     pub(super) since: Wall,
-    /// Changes that wait for what is older, the oldest first.
-    pub(super) notes: Vec<Notes>,
+    /// One entry for each change that waits for older messages, the oldest first.
+    pub(super) barriers: Vec<Barriers>,
 }
 
 impl ShardingState {
     /// The key of a bridge's row in [`Space::Broker`].
-    pub(super) fn key(bridge: &str) -> Box<[u8]> {
+    fn key(bridge: &str) -> Box<[u8]> {
         format!("{KEY}{bridge}").into_bytes().into()
     }
 
     /// The bridge whose row this is; `None`: it is something else.
-    pub(super) fn bridge_of(space: Space, key: &[u8]) -> Option<&str> {
-        let name = key.strip_prefix(KEY.as_bytes()).filter(|_| space == Space::Broker)?;
+    pub(super) fn bridge_of(key: &[u8]) -> Option<&str> {
+        let name = key.strip_prefix(KEY.as_bytes())?;
         std::str::from_utf8(name).ok()
     }
 
+    pub(super) fn save(&self, bridge: &str, journal: &mut Journal) {
+        journal.put(Space::Broker, Self::key(bridge), self.encode());
+    }
+
+    pub(super) fn delete(bridge: &str, journal: &mut Journal) {
+        journal.delete(Space::Broker, Self::key(bridge));
+    }
+
     /// The row's value. What is never written is not in it.
-    pub(super) fn encode(&self) -> Box<[u8]> {
+    fn encode(&self) -> Box<[u8]> {
         let mut out = vec![VERSION];
         put_varint(&mut out, self.mark);
         put_varint(&mut out, self.since.0);
@@ -63,11 +73,11 @@ impl ShardingState {
             put_bytes(&mut out, name.as_bytes());
             out.push(*weight);
         }
-        for notes in &self.notes {
-            put_varint(&mut out, notes.len() as u64);
-            for (queue, note) in notes {
+        for barriers in &self.barriers {
+            put_varint(&mut out, barriers.len() as u64);
+            for (queue, barrier) in barriers {
                 put_bytes(&mut out, queue.as_bytes());
-                put_varint(&mut out, note.queue);
+                put_varint(&mut out, barrier.queue);
             }
         }
         out.into()
@@ -85,16 +95,16 @@ impl ShardingState {
             Some((name, *weight))
         };
         let list = (0..brokers).map(broker).collect::<Option<BrokerList>>()?;
-        let mut notes = Vec::new();
+        let mut barriers = Vec::new();
         while !rest.is_empty() {
             let queues = take_varint(&mut rest)?;
-            let note = |_| {
+            let barrier = |_| {
                 let queue = text(&mut rest)?;
-                Some((queue, Note { queue: take_varint(&mut rest)?, memory: 1 }))
+                Some((queue, Barrier { queue: take_varint(&mut rest)?, memory: 1 }))
             };
-            notes.push((0..queues).map(note).collect::<Option<Notes>>()?);
+            barriers.push((0..queues).map(barrier).collect::<Option<Barriers>>()?);
         }
-        Some(Self { list, mark, since, notes })
+        Some(Self { list, mark, since, barriers })
     }
 }
 
@@ -108,24 +118,24 @@ mod tests {
 
     #[test]
     fn a_row_says_again_what_was_written_and_a_damaged_or_newer_one_says_nothing() {
-        let note = |queue| Note { queue, memory: 1 };
+        let barrier = |queue| Barrier { queue, memory: 1 };
         let state = ShardingState {
             list: vec![("a".into(), 1), ("".into(), 100)],
             mark: u64::MAX,
             since: Wall(1_700_000_000_000),
-            notes: vec![
-                [("$bridge/dc/a".into(), note(7)), ("$bridge/dc".into(), note(1))].into(),
-                [("$bridge/dc/a".into(), note(9))].into(),
+            barriers: vec![
+                [("$bridge/dc/a".into(), barrier(7)), ("$bridge/dc".into(), barrier(1))].into(),
+                [("$bridge/dc/a".into(), barrier(9))].into(),
             ],
         };
         let value = state.encode();
         assert_eq!(ShardingState::decode(&value), Some(state));
         for end in 0..value.len() {
             // Cut between two changes it is a whole row.
-            assert!(ShardingState::decode(&value[..end]).is_none_or(|cut| cut.notes.len() < 2), "{end}");
+            assert!(ShardingState::decode(&value[..end]).is_none_or(|cut| cut.barriers.len() < 2), "{end}");
         }
         assert_eq!(ShardingState::decode(&[2, 0, 0, 0]), None);
-        assert_eq!(ShardingState::bridge_of(Space::Broker, &ShardingState::key("dc")), Some("dc"));
-        assert_eq!(ShardingState::bridge_of(Space::Broker, b"upstream/dc"), None);
+        assert_eq!(ShardingState::bridge_of(&ShardingState::key("dc")), Some("dc"));
+        assert_eq!(ShardingState::bridge_of(b"upstream/dc"), None);
     }
 }

@@ -24,11 +24,15 @@ fn numbers(wanted: impl Fn(usize) -> bool) -> Vec<String> {
 }
 
 impl Rig {
+    fn unmatched(&self) -> Vec<crate::links::unmatched::Unmatched> {
+        self.broker.bridges().filter_map(|bridge| bridge.unmatched).collect()
+    }
+
     /// The messages that wait for removed rules, once they are counted.
     fn count_unmatched(&mut self) -> u64 {
         for _ in 0..100 {
             self.advance_secs(1);
-            let unmatched = self.broker.unmatched();
+            let unmatched = self.unmatched();
             if unmatched.iter().all(|bridge| !bridge.is_counting) {
                 return unmatched.iter().map(|bridge| bridge.messages).sum();
             }
@@ -42,14 +46,14 @@ fn what_waits_for_a_removed_rule_is_passed_over_and_leaves_in_order_when_the_rul
     for memory in [false, true] {
         let mut rig = without_rule(memory);
         assert_eq!(rig.count_unmatched(), 1000, "the central broker is not needed for it");
-        assert_eq!(rig.broker.unmatched()[0].filters, ["b".to_owned()].into());
+        assert_eq!(rig.unmatched()[0].filters, ["b".to_owned()].into());
         let link = rig.link();
         assert_eq!(rig.drain(link), numbers(|n| n % 3 == 1));
         rig.publish_to(&["a"]);
         assert_eq!(rig.drain(link), ["0"]);
         assert_eq!(rig.peek(UNMATCHED), numbers(|n| n % 3 != 1));
         rig.prepare(&[session(UP, &["a", "+"])]);
-        assert!(rig.broker.unmatched().is_empty());
+        assert!(rig.unmatched().is_empty());
         let link = rig.link();
         assert_eq!(rig.drain(link), numbers(|n| n % 3 != 1));
     }
@@ -100,7 +104,7 @@ fn a_removed_rule_for_which_nothing_waits_is_forgotten() {
     rig.advance_secs(1);
     rig.kill_and_restart(1);
     rig.prepare(&[session(UP, &["a"])]);
-    assert!(rig.broker.unmatched().is_empty(), "the queue is not read again");
+    assert!(rig.unmatched().is_empty(), "the queue is not read again");
 }
 
 #[test]

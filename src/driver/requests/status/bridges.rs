@@ -6,27 +6,21 @@ use tidegate_admin::report::ledger::{
 use tidegate_admin::report::status::ByCause;
 use tidegate_bridge::status::LinkSnapshot;
 use tidegate_broker::Broker;
-use tidegate_model::link::ledger::BridgeLedger;
+use tidegate_broker::links::BridgeReport;
 use tidegate_model::time::Now;
 
 /// The ledger of each bridge.
 pub(super) fn ledgers(broker: &Broker, now: Now) -> Vec<BridgeStatus> {
-    let unmatched = broker.unmatched();
-    let one = |counted: BridgeLedger| {
+    let one = |BridgeReport { ledger: counted, filters, unmatched, retained_deletions_missed }| {
         let oldest = counted.waiting_since.map(|since| broker.calendar().age_millis(since, now.wall));
-        let no_rule = unmatched.iter().find(|left| *left.bridge == *counted.bridge).map(|left| NoRule {
-            filters: left.filters.iter().cloned().collect(),
+        let no_rule = unmatched.map(|left| NoRule {
+            filters: left.filters.into_iter().collect(),
             messages: left.messages,
             at_least: left.is_counting,
         });
-        let missed = broker.retained_deletions_missed().find(|(bridge, _)| **bridge == *counted.bridge);
-        BridgeStatus {
-            no_rule,
-            retained_deletions_missed: missed.map_or(0, |(_, count)| count),
-            ..BridgeStatus::new(&counted, broker.filters_of_bridge(&counted.bridge), oldest)
-        }
+        BridgeStatus { no_rule, retained_deletions_missed, ..BridgeStatus::new(&counted, filters, oldest) }
     };
-    broker.ledgers().map(one).collect()
+    broker.bridges().map(one).collect()
 }
 
 /// How a connection gets on.

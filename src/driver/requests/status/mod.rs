@@ -331,7 +331,7 @@ fn dropped(hub: &Hub, bridges: &[BridgeStatus]) -> BTreeMap<String, u64> {
         ("link_offline", by_bridges(&[DropCause::Qos0Offline])),
         ("link_refused", by_bridges(&[DropCause::Qos0Refused, DropCause::Refused])),
         ("link_no_rule", by_bridges(&[DropCause::NoRule])),
-        ("came_back", hub.broker().came_back()),
+        ("came_back", hub.broker().links().came_back()),
         ("retained_full", stats.retained_refused),
     ])
 }

@@ -37,6 +37,7 @@ pub fn bridge_session() -> LinkSession {
         others: Vec::new(),
         live: None,
         keep_qos0: KeepQos0::new([(BRIDGE_FILTER, true)]),
+        sends_ids: false,
     }
 }
 

@@ -1,0 +1,154 @@
+//! Makes the sessions of the bridges what the configuration says.
+//!
+//! The driver calls [`Broker::prepare_links`] between recovery and the first listener, and at each reload.
+//! The sessions get exactly the subscriptions of the `out` rules. So a bridge misses no message, neither at
+//! the first start nor after a rule was added, and nothing new is kept for a removed rule.
+
+use std::sync::Arc;
+
+use tidegate_model::api::SessionKind;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::{CloseReason, Note, RetainHandling, SessionExpiry, SubscribeFilter};
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::priority::Priority;
+use tidegate_model::link::retained::RetainedBridge;
+use tidegate_model::link::sharding::ShardingConfig;
+use tidegate_model::time::Now;
+
+use super::unmatched::{has_unmatched, out_filters};
+use super::{Abandoned, LinkSession};
+use crate::Broker;
+use crate::dispatch::Timer;
+use crate::session::share::Share;
+use crate::session::table::Sessions;
+
+impl Broker {
+    /// To be called behind [`restore`](Self::restore) and before anybody is served. The session of a bridge
+    /// that is gone gets no more messages, and ends if none wait in it; the others are returned.
+    pub fn prepare_links(&mut self, links: &[LinkSession], now: Now) -> Vec<Abandoned> {
+        let all =
+            self.dispatcher.sessions.by_client().iter().map(|(client_id, key)| (client_id.clone(), *key));
+        let mut before: Vec<_> = all.filter(|(client_id, _)| client_id.starts_with(LINK_PREFIX)).collect();
+        before.sort_unstable();
+        before.iter().for_each(|(_, key)| self.follow_rules(*key, links, now));
+        let with_ids = links.iter().filter(|link| link.sends_ids);
+        self.dispatcher.ids_mut().give_for(with_ids.map(|link| link.client_id.clone()));
+        let keys: Vec<SessionKey> = links.iter().map(|link| self.prepare_link(link)).collect();
+        for (link, key) in links.iter().zip(keys) {
+            self.unsubscribe_all_but(key, &link.filters, now);
+            set_share(&mut self.dispatcher.sessions, key, link);
+        }
+        before.retain(|(client_id, _)| links.iter().all(|link| link.client_id != *client_id));
+        before.into_iter().filter_map(|(client_id, _)| self.abandon_link(client_id, now)).collect()
+    }
+
+    /// Says which central brokers get which topics, and which retained values they keep. A new list of
+    /// central brokers may wait for older messages. To be called behind [`prepare_links`](Self::prepare_links),
+    /// with links for all [`brokers_in_use`](Self::brokers_in_use).
+    pub fn prepare_upstreams(
+        &mut self,
+        sharding: Vec<ShardingConfig>,
+        retained: Vec<RetainedBridge>,
+        now: Now,
+    ) {
+        self.links.sharding.configure(&mut self.dispatcher, sharding, now);
+        self.dispatcher.with_retained_sync(now, |sync, cx| sync.configure(retained, cx));
+    }
+
+    /// Compares the session's subscriptions with the rules of `links`, before they are replaced. If messages
+    /// may wait for a removed rule, its queues compare each with the rules, and count those that none matches.
+    fn follow_rules(&mut self, key: SessionKey, links: &[LinkSession], now: Now) {
+        let (tables, client_id) =
+            (self.dispatcher.session_queues(), self.dispatcher.sessions[key].client_id.clone());
+        let filters = out_filters(links, &client_id);
+        let removed = self.links.removed_filters(key, filters.as_deref().unwrap_or_default(), tables);
+        let filters = filters.filter(|_| !removed.is_empty());
+        let (has_changed, had_unmatched) =
+            (tables.own(key).out_filters() != filters.as_ref(), has_unmatched(tables, key));
+        self.links.notes.renew(Note::Removed, &client_id, &removed, &mut self.dispatcher.journal);
+        if !has_changed {
+            return;
+        }
+        if filters.is_some() || had_unmatched {
+            // What is in flight or set aside waits again, and meets the new rules.
+            self.close(key, CloseReason::Administrative, now);
+        }
+        let dispatcher = &mut self.dispatcher;
+        for queue in dispatcher.sessions[key].queues(&dispatcher.groups) {
+            dispatcher.queues[queue].set_out_filters(filters.clone());
+        }
+        let timer = Timer::CountUnmatched(dispatcher.queues.reference(dispatcher.sessions[key].queue));
+        dispatcher.timers.cancel_all(&timer);
+        if filters.is_some() {
+            dispatcher.timers.set(now.mono, timer);
+        }
+    }
+
+    fn prepare_link(&mut self, link: &LinkSession) -> SessionKey {
+        let known = self.dispatcher.sessions.of_client(&link.client_id);
+        let key = known.unwrap_or_else(|| self.create_session(&link.client_id, SessionExpiry::Never));
+        let session = &mut self.dispatcher.sessions[key];
+        session.kind = SessionKind::Bridge;
+        session.keep_qos0 = link.keep_qos0.clone().map(Arc::new);
+        self.never_expire(key, known.is_none());
+        for mut asked in link.filters.iter().cloned() {
+            let sessions = &self.dispatcher.sessions;
+            let has_it =
+                |other: SessionKey| other != key && sessions[other].subscriptions.contains_key(&asked.filter);
+            if Priority::split(&link.client_id)
+                .is_some_and(|(link, _)| sessions.all_of_link(link).any(has_it))
+            {
+                // The link has had the retained values through that session.
+                asked.options.retain_handling = RetainHandling::Skip;
+            }
+            // The bridge asks for the same again when it attaches, and says so if it is refused.
+            let _logged_by_the_link = self.subscribe_one(key, None, &asked);
+        }
+        key
+    }
+
+    fn abandon_link(&mut self, client_id: Arc<str>, now: Now) -> Option<Abandoned> {
+        let key = self.dispatcher.sessions.of_client(&client_id)?;
+        self.close(key, CloseReason::Administrative, now);
+        self.unsubscribe_all_but(key, &[], now);
+        let session = &mut self.dispatcher.sessions[key];
+        session.kind = SessionKind::Client;
+        session.share = None;
+        let messages = self.dispatcher.session_queues().of(key).map(|queue| queue.messages()).sum();
+        if messages == 0 {
+            self.end_session(key, now);
+            return None;
+        }
+        self.never_expire(key, false);
+        Some(Abandoned { client_id, messages })
+    }
+
+    /// Earlier versions let the sessions of bridges expire like those of clients.
+    fn never_expire(&mut self, key: SessionKey, is_new: bool) {
+        let session = &mut self.dispatcher.sessions[key];
+        let end_at = session.end_at.take();
+        let had_end = std::mem::replace(&mut session.expiry, SessionExpiry::Never) != SessionExpiry::Never;
+        self.stop_session_timer(key, end_at);
+        if is_new || had_end {
+            self.put_session_row(key);
+        }
+    }
+
+    fn unsubscribe_all_but(&mut self, key: SessionKey, kept: &[SubscribeFilter], now: Now) {
+        let filters = self.dispatcher.sessions[key].subscriptions.keys();
+        let removed = filters.filter(|filter| kept.iter().all(|asked| asked.filter != **filter));
+        for filter in removed.cloned().collect::<Vec<_>>() {
+            self.unsubscribe_one(key, &filter, now);
+        }
+    }
+}
+
+/// Says which messages the session leaves to the other queues of its link.
+fn set_share(sessions: &mut Sessions, key: SessionKey, link: &LinkSession) {
+    let main = Priority::split(&link.client_id).and_then(|(link, _)| sessions.of_client(link)).unwrap_or(key);
+    // After a reload the same queue gets the new messages.
+    let leads = sessions[key].share.as_ref().is_some_and(|share| share.leads);
+    let is_shared = main != key || !link.others.is_empty() || link.live.is_some();
+    sessions[key].share = is_shared
+        .then(|| Box::new(Share { others: link.others.clone(), live: link.live, leads, ..Share::of(main) }));
+}
