@@ -155,7 +155,7 @@ impl Run {
     /// A device with a retained will comes, or dies.
     fn toggle_plug(&mut self) {
         let world = &mut self.world;
-        let topic = format!("{}/0", *world.random.pick(&TREES));
+        let topic = format!("{}/0", world.random.pick(&TREES));
         if let Some(conn) = self.plugs.remove(&topic) {
             return world.process().hub().closed(conn, world.at());
         }
@@ -209,6 +209,7 @@ impl Run {
             if differences.is_empty() && before == activity(&self.world) {
                 let mut tally = Tally::default();
                 tally.count("messages", before.0 as u64);
+                tally.count("packs", self.world.packs());
                 return tally;
             }
             assert!(self.world.net.now < until, "{differences:?}");
@@ -240,7 +241,7 @@ pub fn seed_count() -> u64 {
 }
 
 fn come_to_the_same_values(toggles_packs: bool) {
-    seeds::run_all(seeds::first(seed_count()), |seed| {
+    let tally = seeds::run_all(seeds::first(seed_count()), |seed| {
         let mut run = Run::new(seed);
         run.world.toggles_packs = toggles_packs;
         for _ in 0..STEPS {
@@ -261,4 +262,5 @@ fn come_to_the_same_values(toggles_packs: bool) {
         run.check_filters();
         tally
     });
+    assert!(seed_count() < SEEDS_DEFAULT || (tally.of("packs") > 0) == toggles_packs);
 }

@@ -155,6 +155,7 @@ fn order_holds_while_brokers_die_the_uplink_is_cut_lists_change_and_the_gateway_
             run.tally.count(if is_new { "messages" } else { "repeats" }, 1);
         }
         assert_eq!(run.tally.of("messages"), run.published, "nothing is lost");
+        assert_eq!(run.world.detachments, 0, "the links stay attached");
         run.tally
     });
     assert_eq!(tally.of("failovers while only the uplink was cut"), 0);

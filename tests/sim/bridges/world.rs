@@ -3,9 +3,10 @@
 use std::cell::RefMut;
 use std::sync::LazyLock;
 
+use tidegate_bridge::link::Detached;
 use tidegate_bridge::status::{LinkSnapshot, LinkState};
 use tidegate_broker::Broker;
-use tidegate_model::api::{ClientCommand, ConnectRequest, SessionExpiry, Will};
+use tidegate_model::api::{ClientCommand, CloseReason, ConnectRequest, SessionExpiry, Will};
 use tidegate_model::message::MessageId;
 use tidegate_model::pack;
 use tidegate_model::time::Now;
@@ -63,6 +64,8 @@ pub struct World {
     pub latency: u64,
     /// Each start and reload turns packing on or off at random.
     pub toggles_packs: bool,
+    /// Times that a link has lost its sessions at the gateway.
+    pub detachments: u64,
     settings: Settings,
 }
 
@@ -84,6 +87,7 @@ impl World {
             observed: Observed::default(),
             latency: 0,
             toggles_packs: false,
+            detachments: 0,
             settings,
         };
         world.set_latency(20_000);
@@ -125,6 +129,11 @@ impl World {
         up.map(|driver| {
             (driver.config.broker(), &*driver.config.addresses[driver.uplink.link.address()].host)
         })
+    }
+
+    /// The packs that all central brokers have got.
+    pub fn packs(&self) -> u64 {
+        self.centrals.values().map(|central| central.packs.len() as u64).sum()
     }
 
     /// The sum of a figure over the running links.
@@ -300,6 +309,15 @@ impl World {
         }
         if wakes_all || woken.contains(SITE) || self.gateway.next_deadline() <= self.net.now {
             self.gateway.step(&mut self.net);
+        }
+        let links = self.gateway.process.iter_mut().flat_map(|process| &mut process.links);
+        for why in links.flat_map(|link| link.detached.drain(..)) {
+            assert_eq!(
+                why,
+                Detached::Closed(CloseReason::Administrative),
+                "only an operator detaches a link"
+            );
+            self.detachments += 1;
         }
         self.net.capture.iter_mut().flat_map(std::mem::take).for_each(|seen| self.observed.captured(seen));
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PORT_UNQUEUED_MAX;
-use tidegate_bridge::link::Transport;
+use tidegate_bridge::link::{Detached, Transport};
 use tidegate_bridge::orders::Credentials;
 use tidegate_bridge::status::LinkStatus;
 use tidegate_bridge::targets::ProbeDepth;
@@ -67,6 +67,8 @@ pub struct LinkDriver {
     pub config: LinkConfig,
     pub uplink: Uplink,
     pub status: Arc<LinkStatus>,
+    /// Why it has lost its sessions at the broker, each time.
+    pub detached: Vec<Detached>,
     ports: Vec<(Priority, ConnId)>,
     attach_at: Mono,
     events: VecDeque<(Priority, ClientEvent)>,
@@ -85,6 +87,7 @@ impl LinkDriver {
             login_probe: LoginProbe::new(&config),
             config,
             status,
+            detached: Vec::new(),
             ports: Vec::new(),
             attach_at: Mono(0),
             events: VecDeque::new(),
@@ -169,7 +172,8 @@ impl LinkDriver {
             if self.plant_fault(priority, &event, io) {
                 continue;
             }
-            if self.uplink.handle_event(priority, event, io.now).is_err() {
+            if let Err(why) = self.uplink.handle_event(priority, event, io.now) {
+                self.detached.push(why);
                 self.detach(io);
             }
         }
