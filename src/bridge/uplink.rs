@@ -79,8 +79,7 @@ impl Uplink {
     pub fn handle_connected(&mut self, login: Credentials, now: Now) {
         self.link.handle_connected(now);
         self.redactor = Redactor::new(&[&login.password]);
-        self.link.report_login_started();
-        self.session.set_session_terms(self.link.stay(), now.mono);
+        self.session.set_session_terms(self.link.begin_login(), now.mono);
         if let Err(error) = self.session.open(self.link.address(), login, now.mono) {
             self.link.handle_outcome(Outcome::over(Cause::LoginRefused, error.to_string()), now);
         }
@@ -98,7 +97,7 @@ impl Uplink {
             if has_come
                 && matches!(outcome, Outcome::Over { cause: Cause::LoginRefused | Cause::OtherLogin, .. })
             {
-                self.link.report_login_refused();
+                self.link.handle_login_refused();
             }
             self.link.handle_outcome(outcome, now);
             if is_welcome && self.link.state() != LinkState::Subscribing {
@@ -194,11 +193,9 @@ impl Uplink {
 
     /// Adds what the protocol wants to say, and the link's next order. `false`: there is none.
     fn add_one(&mut self, out: &mut BytesMut, now: Now) -> bool {
-        if !self.link.is_noting() {
+        if !self.link.is_syncing() {
             self.session.take_output(out);
-            if self.link.awaits_subscribe() && !self.session.is_subscribe_due() {
-                self.link.handle_subscribed();
-            }
+            self.link.handle_protocol_output(|| self.session.is_subscribe_due());
         }
         let Some(order) = self.link.poll_send(now) else { return false };
         match (self.session.send(&order, now.mono, out), &order) {

@@ -299,7 +299,7 @@ impl LinkTask {
         match step {
             DialStep::Credentials(index, login) => {
                 self.logins.set(login);
-                self.uplink.link.handle_preparing(LinkStage::Lookup);
+                self.uplink.link.handle_stage(LinkStage::Lookup);
                 self.dialing = Some(self.dialer.resolve(index));
             }
             DialStep::Resolved(index, found) => {
@@ -309,7 +309,7 @@ impl LinkTask {
             DialStep::Reached(way, stream) => match way.next() {
                 Some(step) => {
                     if step != Step::Proxy {
-                        self.uplink.link.handle_securing();
+                        self.uplink.link.handle_stage(LinkStage::Tls);
                     }
                     self.dialing = Some(advance(way, step, stream));
                 }
@@ -383,7 +383,7 @@ impl LinkTask {
     }
 
     fn begin_attempt(&mut self, index: usize) -> Dialing {
-        self.uplink.link.handle_preparing(LinkStage::Credentials);
+        self.uplink.link.handle_stage(LinkStage::Credentials);
         match self.logins.take_renewed() {
             Some(login) => Box::pin(std::future::ready(DialStep::Credentials(index, login))),
             None => self.dialer.credentials(index),

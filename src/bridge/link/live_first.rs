@@ -1,56 +1,71 @@
-//! After an outage (`live_first`): what is new leaves first, and what has waited follows beside it.
+//! After an outage (`live_first`): new messages leave first, and the backlog follows beside them. Pure.
 //!
-//! The local broker has a queue for each. While the upstream is offline everything joins the link's own
-//! queue, and so it stays if little waits when the upstream is back: that leaves at once. Otherwise what is
-//! published from then on joins the other queue, which leaves first.
+//! The local broker has a queue for each. While the central broker is offline everything joins the link's own
+//! queue, and so it stays if the backlog is small when the link is up again: that leaves at once. Otherwise
+//! what is published from then on joins the other queue, which leaves first.
 
-use tidegate_model::api::{ClientCommand, LinkCommand};
-use tidegate_model::link::priority::Priority;
+use tidegate_model::api::LinkCommand;
 
-use super::Link;
+use super::outbox::Outbox;
+use crate::config::LinkConfig;
 
-/// More than this part of what the link may hold is much.
-const MUCH: u64 = 2;
+/// What the link holds of its own queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Backlog {
+    pub messages: usize,
+    pub bytes: usize,
+}
 
-impl Link {
-    /// The upstream is there.
-    pub(super) fn begin_catching_up(&mut self) {
-        if !self.config.live_first {
-            return;
-        }
-        let (mut messages, mut bytes) =
-            self.packer.as_ref().map_or((0, 0), |packer| packer.waiting(Priority::Normal));
-        for entry in self.window.of_priority(Priority::Normal) {
-            messages += 1;
-            bytes += u64::from(entry.message().size());
-        }
-        // The local broker hands out as much as the link may hold, so that the rest need not be known.
-        self.is_catching_up |= messages * MUCH >= u64::from(self.config.window)
-            || bytes * MUCH >= u64::from(self.config.inflight_bytes_max);
-        if self.is_catching_up {
-            self.lead(true);
-        }
-    }
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct LiveFirst {
+    /// A backlog leaves beside new messages.
+    is_catching_up: bool,
+}
 
-    /// The upstream is offline. If something is left of what has waited, it stays behind what has overtaken
-    /// it.
-    pub(super) fn end_catching_up(&mut self) {
-        if self.is_catching_up {
-            self.is_catching_up = self.window.of_priority(Priority::Normal).next().is_some()
-                || self.packer.as_ref().is_some_and(|packer| packer.waiting(Priority::Normal).0 > 0);
-            self.lead(false);
-        }
-    }
-
-    /// The link has its sessions: an earlier attachment may have ended without a word.
-    pub(super) fn forget_catching_up(&mut self) {
+impl LiveFirst {
+    /// The link has its sessions. An earlier attachment may have ended while it was catching up.
+    pub(super) fn attached(&mut self, config: &LinkConfig, outbox: &mut Outbox) {
         self.is_catching_up = false;
-        if self.config.live_first {
-            self.lead(false);
+        if config.live_first {
+            outbox.push_link(LinkCommand::Lead { live: false });
         }
     }
 
-    fn lead(&mut self, live: bool) {
-        self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::Lead { live })));
+    /// The link is up. The local broker hands out as much as the link
+    /// may hold, so half of that counts as a large backlog.
+    pub(super) fn up(&mut self, config: &LinkConfig, backlog: Backlog, outbox: &mut Outbox) {
+        self.is_catching_up |= config.live_first
+            && (2 * backlog.messages >= config.window.into()
+                || 2 * backlog.bytes >= config.inflight_bytes_max as usize);
+        if self.is_catching_up {
+            outbox.push_link(LinkCommand::Lead { live: true });
+        }
+    }
+
+    /// The link is down. What is left of the backlog stays behind the messages that have overtaken it.
+    pub(super) fn down(&mut self, backlog: Backlog, outbox: &mut Outbox) {
+        if self.is_catching_up {
+            self.is_catching_up = backlog.messages > 0;
+            outbox.push_link(LinkCommand::Lead { live: false });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_messages_lead_from_a_large_backlog_on_until_none_of_it_is_left() {
+        let config = LinkConfig { live_first: true, window: 10, ..LinkConfig::default() };
+        let (mut live_first, mut outbox) = (LiveFirst::default(), Outbox::default());
+        let leads = [(4, 4), (5, 1), (1, 0), (1, 0)].map(|(at_start, at_end)| {
+            live_first.up(&config, Backlog { messages: at_start, bytes: 0 }, &mut outbox);
+            let leads = live_first.is_catching_up;
+            live_first.down(Backlog { messages: at_end, bytes: 0 }, &mut outbox);
+            leads
+        });
+        assert_eq!(leads, [false, true, true, false]);
     }
 }

@@ -1,100 +1,137 @@
-//! The way up: deliveries of the local broker become messages to the upstream, its answers settle them.
+//! The way from a delivery of the local broker to the socket, from top to bottom:
+//!
+//! 1. The delivery waits: for a pack, in the window, or with QoS 0 in a queue of its own.
+//! 2. [`Link::poll_send`] chooses what goes next, and asks each part that may hold it back.
+//! 3. The message is mapped by its rule, or the pack is made, and gets its tag.
+//! 4. The driver says whether the protocol has written it.
+//!
+//! The way back is in `answers`.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::ops::ControlFlow::{self, Break, Continue};
 
-use tidegate_model::api::{ClientCommand, Delivery, DeliveryId};
+use tidegate_model::api::Delivery;
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::{Calendar, Mono, Now};
+use tidegate_model::time::{Mono, Now};
 
+use super::packing::{Limits, Made, Route};
 use super::rejections::{Idle, Kind, State};
-use super::subscribers::Unrouted;
 use super::window::Entry;
-use super::{Link, Notice, Probe};
-use crate::config::QOS0_WAITING_MAX;
-use crate::config::stamps::{QueuePosition, Stamps};
+use super::{Link, Notice};
+use crate::config::stamps::QueuePosition;
 use crate::orders::{Order, OutMessage, Tag};
-use crate::status::LinkState;
 
-const WAITS_FOR_SUBSCRIBER: &str = "the central broker has lost its sessions and has no subscriber (PUBACK 0x10): \
-                                    messages stay queued until there is one, or until subscriber_wait has passed";
-const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it \
-                              discards all but retained ones. Give their consumer a persistent session or a queue";
+/// `Break`: this is sent now, or nothing. `Continue`: the entry has left the window unsent.
+type Turn = ControlFlow<Option<OutMessage>>;
 
-impl Link {
-    pub(super) fn on_delivery(&mut self, priority: Priority, delivery: Delivery) {
-        let Some(id) = delivery.id else { return self.on_qos0(priority, delivery) };
-        if delivery.retain {
-            self.outdate(priority, &delivery);
+/// The entry of the window whose turn it is.
+struct Next {
+    message: Message,
+    place: QueuePosition,
+    retain: bool,
+    was_sent: bool,
+    state: State,
+}
+
+impl Next {
+    #[inline]
+    fn of(entry: &Entry) -> Self {
+        let (message, place) = (entry.message().clone(), (entry.priority(), entry.delivery()));
+        Self {
+            message,
+            place,
+            retain: entry.retain(),
+            was_sent: entry.first_sequence() > 0,
+            state: entry.state().clone(),
         }
+    }
+}
+
+// 1. The delivery waits.
+impl Link {
+    #[inline(never)]
+    pub(super) fn admit_to_pack(&mut self, priority: Priority, delivery: Delivery, now: Now) {
+        let Some(packer) = &mut self.packer else { return };
+        let (message, is_queued) = (&delivery.message, delivery.id.is_some());
+        match (packer.route(message, &self.mapper), delivery.id) {
+            (Route::Plain, _) => self.admit_plain(priority, delivery),
+            (Route::Packed(_), None) if !self.connector.is_up() => {
+                self.outbox.drop_qos0(priority, DropCause::Qos0Offline, message);
+            }
+            (Route::Packed(qos), _) if is_queued || packer.has_room_for_qos0(priority) => {
+                packer.push(priority, delivery, qos, now);
+                self.subscribers.delivered(priority, || packer.topic().into());
+            }
+            (Route::Packed(_), _) => self.outbox.drop_qos0(priority, DropCause::Qos0Congested, message),
+            (Route::Forbidden, None) => self.outbox.drop_qos0(priority, DropCause::Qos0Refused, message),
+            (Route::Forbidden, Some(id)) => {
+                let why = "its topic at the central broker is the bridge's pack topic";
+                self.outbox.notice(Notice::dead_letter(message, why));
+                self.dead_letter(&Entry::new(priority, id, delivery.message, false, false), why);
+            }
+        }
+    }
+
+    pub(super) fn admit_plain(&mut self, priority: Priority, delivery: Delivery) {
+        if delivery.id.is_none() {
+            if !self.connector.is_up() {
+                return self.outbox.drop_qos0(priority, DropCause::Qos0Offline, &delivery.message);
+            }
+            if !self.qos0.make_room(priority, &mut self.outbox) {
+                return self.outbox.drop_qos0(priority, DropCause::Qos0Congested, &delivery.message);
+            }
+        }
+        if delivery.retain {
+            self.window.outdate(&delivery.message, delivery.id.map(|_| priority));
+        }
+        let Some(id) = delivery.id else { return self.qos0.push(priority, delivery) };
         self.subscribers.delivered(priority, || delivery.message.topic().into());
         let entry = Entry::new(priority, id, delivery.message, delivery.retain, delivery.duplicate);
         self.rejections.admit(entry, &mut self.window);
         self.act_on_rejections();
     }
+}
 
-    fn on_qos0(&mut self, priority: Priority, delivery: Delivery) {
-        if self.state != LinkState::Up {
-            return self.account(priority, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
-        }
-        if self.qos0.len() >= QOS0_WAITING_MAX {
-            let congested = Outflow::Dropped(DropCause::Qos0Congested);
-            match self.qos0.displace(priority) {
-                Some((lower, displaced)) => self.account(lower, None, congested, &displaced.message),
-                None => return self.account(priority, None, congested, &delivery.message),
-            }
-        }
-        if delivery.retain {
-            self.outdate(priority, &delivery);
-        }
-        self.qos0.push(priority, (priority, delivery));
-    }
-
-    /// The next order for the upstream. Ask only while the write buffer has room: what is not asked for stays
-    /// bounded here.
+// 2. What goes next.
+impl Link {
+    /// The next order for the central broker. Ask only while the write buffer has room: what is not asked for
+    /// stays bounded here.
     pub fn poll_send(&mut self, now: Now) -> Option<Order> {
-        self.excuse_upstream(now);
-        if let Some(receipt) = self.receipts.pop_front() {
+        self.discount_unread(now.mono);
+        if let Some(receipt) = self.inbound.poll_receipt() {
             return Some(Order::Accept(receipt));
         }
-        if let Some(disconnect) = self.disconnect.take() {
-            return Some(disconnect);
+        if let Some(last) = self.connector.take_last_order() {
+            return Some(last);
         }
-        if self.connection.retained.take_probe() {
+        if self.retained.take_probe() {
             return Some(Order::Probe);
         }
-        if self.state != LinkState::Up || self.closing || self.rejections.is_reattaching() {
+        if !self.connector.may_send() || self.rejections.is_reattaching() {
             return None;
         }
-        if self.connection.probe == Probe::Ask {
-            self.connection.probe = Probe::Asked;
+        if self.acks.take_probe() {
             return Some(Order::Probe);
         }
-        if let Some(at) = self.rate_probe.rate_limit().wait(now.mono) {
+        if let Some(at) = self.rate_limit.wait(now.mono) {
             self.resume_at = Some(at);
             return None;
         }
-        if self.inbound.wants_repetition() {
-            return self.next_before_renewal(now);
-        }
-        if self.home.is_returning() {
-            return self.next_on_the_way_back(now);
-        }
-        if self.connection.is_renewing {
-            return self.next_before_renewal(now);
+        if self.inbound.wants_repetition() || self.connector.wants_to_leave() {
+            // Waiting QoS 0 messages would be dropped with the connection.
+            return self.next_qos0(now).map(Order::Send).or_else(|| self.leave(now));
         }
         self.next_message(now).map(Order::Send)
     }
 
-    /// Messages of QoS 0 go first. While the configuration holds messages back they take turns with the
-    /// others, so that neither kind keeps the other from leaving.
+    /// Messages of QoS 0 go first. Under a configured rate limit they take turns with the window, so that
+    /// neither kind keeps the other from leaving.
     fn next_message(&mut self, now: Now) -> Option<OutMessage> {
-        if !self.is_qos0_turn
+        if self.qos0.yields()
             && let Some(message) = self.next_in_window(now)
         {
-            self.is_qos0_turn = true;
+            self.qos0.set_yields(false);
             return Some(message);
         }
         // A disconnect at a QoS 0 message could not be told from one at a message that is being isolated.
@@ -107,70 +144,43 @@ impl Link {
         }
         let qos0 = self.next_qos0(now);
         if qos0.is_some() {
-            self.is_qos0_turn = !self.rate_probe.rate_limit().is_bounded();
+            self.qos0.set_yields(self.rate_limit.is_bounded());
             return qos0;
         }
         self.next_in_window(now)
     }
 
-    /// Dates and ages follow this calendar from now on.
-    pub fn set_calendar(&mut self, calendar: Arc<Calendar>) {
-        self.calendar = calendar;
-    }
-
-    /// So many bytes leave, of messages and of everything else.
-    pub fn handle_written(&mut self, bytes: usize, now: Now) {
-        self.rate_probe.rate_limit().wrote(bytes, now.mono);
-        let end = self.connection.send_queue.wrote(bytes);
-        if let Some(tag) = self.connection.encoding.take() {
-            self.window.written(tag, end);
-        }
-    }
-
-    pub(super) fn next_qos0(&mut self, now: Now) -> Option<OutMessage> {
-        while !self.holds_qos0()
-            && let Some((priority, delivery)) = self.qos0.take()
+    fn next_qos0(&mut self, now: Now) -> Option<OutMessage> {
+        while let Some((priority, Delivery { message, retain, .. })) =
+            self.qos0.take(self.subscribe_first.hold())
         {
-            match self.prepare(&delivery.message, delivery.retain, None, now) {
-                Ok((message, _)) if self.is_blocked_qos0(&message, delivery.retain, now.mono) => {
-                    self.account(priority, None, Outflow::Dropped(DropCause::Qos0Refused), &delivery.message);
+            match self.mapper.map(&message, retain, None, now.wall) {
+                Ok((out, _)) if self.is_blocked_qos0(&out, retain, now.mono) => {
+                    self.outbox.drop_qos0(priority, DropCause::Qos0Refused, &message);
                 }
-                Ok((message, _)) => {
-                    self.connection.retained.stage(&delivery.message, &message);
-                    self.account(priority, None, Outflow::SentQos0, &delivery.message);
-                    self.rejections.sent_qos0(&message.message, now.mono);
-                    self.count_sent(&message, now.mono);
-                    return Some(message);
+                Ok((out, _)) => {
+                    self.outbox.account(priority, None, Outflow::SentQos0, &message);
+                    self.hand_over(&message, &out, now.mono);
+                    return Some(out);
                 }
-                Err(outflow) => self.account(priority, None, outflow, &delivery.message),
+                Err(outflow) => self.outbox.account(priority, None, outflow, &message),
             }
         }
         None
-    }
-
-    /// The next QoS 0 message waits for a SUBSCRIBE, unless others would soon be dropped for that.
-    fn holds_qos0(&self) -> bool {
-        self.subscribe_first.is_waiting()
-            && self.qos0.len() < QOS0_WAITING_MAX / 2
-            && self.qos0.next().is_some_and(|(_, delivery)| self.subscribe_first.holds(&delivery.message))
     }
 
     fn next_in_window(&mut self, now: Now) -> Option<OutMessage> {
         loop {
             self.resume_at = None;
             if self.packer.is_some() {
-                self.offer_packs(now.mono);
+                let limits = self.pack_limits();
+                self.packer.as_mut()?.offer(&mut self.window, limits, now.mono);
             }
             let next = match self.subscribers.is_waiting() {
                 false => self.window.peek(),
                 true => {
-                    match self.subscribers.peek(&mut self.window, self.connection.progress_at, now.mono) {
-                        Ok(next) => next,
-                        Err(at) => {
-                            self.resume_at = Some(at);
-                            return None;
-                        }
-                    }
+                    let next = self.subscribers.peek(&mut self.window, self.acks.progress_at(), now.mono);
+                    next.inspect_err(|at| self.resume_at = Some(*at)).ok()?
                 }
             };
             let Some(entry) = next else {
@@ -179,64 +189,15 @@ impl Link {
                 }
                 return None;
             };
-            if entry.is_pack() {
-                let priority = entry.priority();
-                match self.next_pack(priority, now) {
-                    ControlFlow::Break(pack) => return pack,
-                    ControlFlow::Continue(()) => continue,
-                }
-            }
-            let (message, retain, state) = (entry.message().clone(), entry.retain(), entry.state().clone());
-            let (place, was_sent) = ((entry.priority(), entry.delivery()), entry.first_sequence() > 0);
-            if self.subscribe_first.holds(&message)
-                || !self.window.allows(message.size(), place.0, now.mono)
-                || !self.may_send(&state, now.mono)
-            {
-                return None;
-            }
-            match self.prepare(&message, retain, Some(place), now) {
-                Ok(_)
-                    if self.rejections.topics().blocks(&message, Kind::Acknowledged { retain }, now.mono) =>
-                {
-                    let entry = self.window.skip();
-                    self.dead_letter(
-                        &entry,
-                        "the central broker rejects all messages on this topic: it was not sent",
-                    );
-                }
-                Ok((message, Qos::AtMostOnce)) => {
-                    // The rule asks for QoS 0: handing it over is all that can be known about it.
-                    let entry = self.window.skip();
-                    if self.is_blocked_qos0(&message, retain, now.mono) {
-                        self.settle_as(&entry, Outflow::Dropped(DropCause::Qos0Refused));
-                        continue;
-                    }
-                    self.connection.retained.stage(entry.message(), &message);
-                    self.settle_as(&entry, Outflow::SentQos0);
-                    self.rejections.sent_qos0(&message.message, now.mono);
-                    self.count_sent(&message, now.mono);
-                    return Some(message);
-                }
-                Ok((mut out, _)) => {
-                    // After a restart the DUP flag is set on all that may have been sent. Only what was
-                    // counts.
-                    self.counters.resent += u64::from(was_sent);
-                    self.stamp(&mut out, &state, now.mono);
-                    self.connection.retained.stage(&message, &out);
-                    self.count_sent(&out, now.mono);
-                    return Some(out);
-                }
-                // The broker holds back what waits for a removed rule, unless an earlier release has removed
-                // it.
-                Err(Outflow::Dropped(DropCause::NoRule)) => {
-                    let entry = self.window.skip();
-                    self.counters.unmatched += 1;
-                    self.dead_letter(&entry, "no out rule matches its topic any more");
-                }
-                Err(outflow) => {
-                    let entry = self.window.skip();
-                    self.settle_as(&entry, outflow);
-                }
+            let priority = entry.priority();
+            let turn = if entry.is_pack() {
+                self.send_pack(priority, now)
+            } else {
+                let next = Next::of(entry);
+                self.send_plain(next, now)
+            };
+            if let Break(out) = turn {
+                return out;
             }
         }
     }
@@ -244,9 +205,9 @@ impl Link {
     /// The window has nothing to send. `true`: now it may have, since a rejected message is tried again.
     fn retry_held(&mut self, now: Mono) -> bool {
         if let Some(remark) = self.window.watch_receive_maximum(now) {
-            self.on_remark(remark);
+            self.outbox.remark(&remark);
         }
-        if self.window.in_flight() > 0 {
+        if self.has_in_flight() {
             return false;
         }
         let idle = self.rejections.idle(&mut self.window, &self.config, now);
@@ -257,182 +218,190 @@ impl Link {
         idle == Idle::Changed
     }
 
-    /// Whether the next message may go now, beside those that are in flight.
-    pub(super) fn may_send(&mut self, state: &State, now: Mono) -> bool {
-        let room = self.rate_probe.window(self.usual_micros).filter(|_| !self.connection.is_relaxed);
+    /// Whether the next entry of the window may go now, beside those that are in flight.
+    fn may_send(&mut self, state: &State, now: Mono) -> bool {
+        let room = self.rate_probe.window(self.acks.average_micros()).filter(|_| !self.acks.is_relaxed());
         if !self.rejections.allows(state, &self.window)
             || room.is_some_and(|most| self.window.in_flight() >= most)
         {
             return false;
         }
-        let rest = Some(self.rejections.paused_until()).filter(|at| *at > now);
-        self.resume_at = rest.or_else(|| self.rate_probe.wait(now));
+        let paused_until = Some(self.rejections.paused_until()).filter(|at| *at > now);
+        self.resume_at = paused_until.or_else(|| self.rate_probe.wait(now));
         self.resume_at.is_none()
     }
 
-    fn is_blocked_qos0(&mut self, message: &OutMessage, retain: bool, now: Mono) -> bool {
+    fn is_blocked_qos0(&mut self, out: &OutMessage, retain: bool, now: Mono) -> bool {
         let topics = self.rejections.topics();
         [Kind::Qos0, Kind::Acknowledged { retain }]
             .into_iter()
-            .any(|kind| topics.blocks(&message.message, kind, now))
+            .any(|kind| topics.blocks(&out.message, kind, now))
     }
 
-    pub(super) fn stamp(&mut self, message: &mut OutMessage, state: &State, now: Mono) {
-        if self.window.in_flight() == 0 {
-            self.connection.progress_at = now;
-        }
-        let (tag, duplicate) = self.window.send(now);
-        message.tag = Some(tag);
-        self.connection.encoding = Some(tag);
-        message.duplicate = duplicate;
-        self.subscribers.sent();
-        self.rejections.sent(state);
-        self.rate_probe.sent(now);
-    }
-
-    /// The message as the upstream gets it, without tag, and the rule's quality of service. The error says
-    /// how it leaves the bridge instead.
-    pub(super) fn prepare(
-        &self,
-        message: &Message,
-        retain: bool,
-        place: Option<QueuePosition>,
-        now: Now,
-    ) -> Result<(OutMessage, Qos), Outflow> {
-        if message.is_expired(&self.calendar, now.wall) {
-            return Err(Outflow::Expired);
-        }
-        let (topic, rule) = self.out_rules.map(message.topic()).ok_or(Outflow::Dropped(DropCause::NoRule))?;
-        let left = message.due(&self.calendar).map(|at| at.millis_since(now.wall).div_ceil(1000));
-        let mut out = OutMessage {
-            tag: None,
-            stamps: Stamps::default(),
-            duplicate: false,
-            retain: retain && rule.keeps_retain() && !self.connection.no_retain,
-            topic,
-            message: rule.with_topic(message),
-            expiry_secs: left.map(|secs| u32::try_from(secs).unwrap_or(u32::MAX)),
-        };
-        if self.config.has_stamps(rule) {
-            let received = self.calendar.true_date(message.published(), now.wall);
-            out.stamps = self.config.stamp(rule, &mut out.message, place, received);
-        }
-        if let Some(secs) = out.expiry_secs {
-            let date = self.calendar.true_date(now.wall, now.wall);
-            out.stamps.expires = date.map(|date| date.0 + u64::from(secs) * 1000);
-        }
-        Ok((out, rule.qos))
-    }
-
-    fn count_sent(&mut self, message: &OutMessage, now: Mono) {
-        self.rate_probe.rate_limit().sent(now);
-        self.counters.sent += 1;
-        self.counters.without_time += u64::from(message.stamps.lacks_time);
-        self.counters.sent_bytes += wire_bytes(message);
-    }
-
-    /// The message that was just taken cannot be written: it is larger than the upstream takes, or a text of
-    /// it is too long for the protocol. The rest flows on.
-    pub fn handle_unsendable(&mut self, message: &OutMessage, why: String, now: Now) {
-        if let Some(tag) = message.tag.filter(|tag| self.is_pack(*tag)) {
-            return self.on_pack_unsendable(tag, &why, now.mono);
-        }
-        self.connection.retained.unstage();
-        self.counters.sent -= 1;
-        self.counters.without_time -= u64::from(message.stamps.lacks_time);
-        self.counters.sent_bytes -= wire_bytes(message);
-        match message.tag {
-            None => self.account_unsendable(&message.message),
-            Some(tag) => {
-                self.counters.parked_oversized += 1;
-                self.answered(tag, now);
-                if let Some(entry) = self.window.settle(tag) {
-                    self.dead_letter_logged(&entry, &why);
-                }
-            }
-        }
-    }
-
-    /// PUBACK 0x10. A message that stays queued was neither acknowledged nor rejected, so it says nothing
-    /// about poison messages or rate limits.
-    #[inline(never)]
-    pub(super) fn on_unrouted(&mut self, tag: Tag, now: Now) {
-        if self.window.sent(tag).is_none() {
-            self.counters.stray_acks += 1;
-            return;
-        }
-        let Unrouted::Held { is_first } = self.subscribers.unrouted(now.mono) else {
-            if !self.connection.remarks.iter().any(|remark| remark == NO_SUBSCRIBERS) {
-                self.on_remark(NO_SUBSCRIBERS.to_owned());
-            }
-            return self.on_taken(tag, true, now);
-        };
-        self.answered(tag, now);
-        if self.is_pack(tag) {
-            self.recall_pack(tag);
-        } else {
-            self.window.put_back(tag);
-        }
-        if is_first {
-            self.notice(Notice::Remark(WAITS_FOR_SUBSCRIBER.to_owned()));
-        }
-    }
-
-    pub(super) fn on_taken(&mut self, tag: Tag, is_unrouted: bool, now: Now) {
-        if !self.answered(tag, now) {
-            return;
-        }
-        if !is_unrouted {
-            self.subscribers.routed(now.mono);
-        }
-        if let Some(entry) = self.window.settle(tag) {
-            self.rate_probe.taken(now.mono);
-            self.window.adapt(&entry, now.mono);
-            if entry.is_pack() {
-                self.on_pack_taken(tag, entry.priority(), is_unrouted, now.mono);
-            } else {
-                self.settle(entry.priority(), entry.delivery(), entry.message(), is_unrouted);
-            }
-            self.rejections.accepted(&entry, &mut self.window, now.mono);
-            self.act_on_rejections();
-        }
-    }
-
-    /// The upstream has answered for a message. `false`: it was not in flight.
-    pub(super) fn answered(&mut self, tag: Tag, now: Now) -> bool {
-        let Some(entry) = self.window.sent(tag) else {
-            self.counters.stray_acks += 1;
-            return false;
-        };
-        self.rejections.answered(entry);
-        let (sent_at, sequence) = (entry.sent_at(), entry.sequence());
-        self.connection.send_queue.confirm(entry.stream_end());
-        self.progress(sent_at, now.mono);
-        self.confirm_by_answer(sequence);
-        true
-    }
-
-    /// The central broker has acknowledged a delivery.
-    #[inline]
-    pub(super) fn settle(
-        &mut self,
-        priority: Priority,
-        delivery: DeliveryId,
-        message: &Message,
-        is_unrouted: bool,
-    ) {
-        self.counters.acked += 1;
-        if is_unrouted {
-            return self.account(priority, Some(delivery), Outflow::NoSubscribers, message);
-        }
-        self.locals.push_back((priority, ClientCommand::Settle { delivery, accepted: true }));
-    }
-
-    fn settle_as(&mut self, entry: &Entry, outflow: Outflow) {
-        self.account(entry.priority(), Some(entry.delivery()), outflow, entry.message());
+    fn pack_limits(&self) -> Limits {
+        let (window_bytes, hold) = (self.window.adaptive_bytes(), self.subscribe_first.hold());
+        Limits { window_bytes, bytes_per_second: self.config.bytes_per_second_max, hold }
     }
 }
 
-fn wire_bytes(message: &OutMessage) -> u64 {
-    (message.topic.len() + message.message.payload().len()) as u64
+// 3. The message or the pack is made.
+impl Link {
+    #[inline]
+    fn send_plain(&mut self, next: Next, now: Now) -> Turn {
+        let Next { message, place, retain, was_sent, state } = next;
+        if self.subscribe_first.hold().covers(&message)
+            || !self.window.allows(message.size(), place.0, now.mono)
+            || !self.may_send(&state, now.mono)
+        {
+            return Break(None);
+        }
+        match self.mapper.map(&message, retain, Some(place), now.wall) {
+            Ok(_) if self.rejections.topics().blocks(&message, Kind::Acknowledged { retain }, now.mono) => {
+                let entry = self.window.skip();
+                self.dead_letter(
+                    &entry,
+                    "the central broker rejects all messages on this topic: it was not sent",
+                );
+            }
+            Ok((out, Qos::AtMostOnce)) if self.is_blocked_qos0(&out, retain, now.mono) => {
+                self.skip_as(Outflow::Dropped(DropCause::Qos0Refused));
+            }
+            Ok((mut out, qos)) => {
+                if qos == Qos::AtMostOnce {
+                    // The rule asks for QoS 0: handing it over is all that can be known about it.
+                    self.skip_as(Outflow::SentQos0);
+                } else {
+                    // After a restart the DUP flag is set on all that may have been sent. Only what was
+                    // counts.
+                    self.outbox.counters.resent += u64::from(was_sent);
+                    self.put_in_flight(&mut out, &state, now.mono);
+                }
+                self.hand_over(&message, &out, now.mono);
+                return Break(Some(out));
+            }
+            // The broker holds back what waits for a removed rule, unless an earlier release has removed it.
+            Err(Outflow::Dropped(DropCause::NoRule)) => {
+                let entry = self.window.skip();
+                self.outbox.counters.unmatched += 1;
+                self.dead_letter(&entry, "no out rule matches its topic any more");
+            }
+            Err(outflow) => self.skip_as(outflow),
+        }
+        Continue(())
+    }
+
+    /// The window shows the placeholder of a pack of this priority.
+    #[inline(never)]
+    fn send_pack(&mut self, priority: Priority, now: Now) -> Turn {
+        let limits = self.pack_limits();
+        let Some(packer) = &self.packer else { return Break(None) };
+        if packer.is_due(priority, limits, now.mono)
+            && !(self.window.allows_pack(packer.target(limits), priority, now.mono)
+                && self.may_send(&State::Normal, now.mono))
+        {
+            return Break(None);
+        }
+        let Some(packer) = &mut self.packer else { return Break(None) };
+        match packer.make(priority, limits, &self.mapper, &mut self.outbox, now) {
+            Some(Made::Pack(pack)) => {
+                let mut out = packer.message(&pack);
+                let tag = self.put_in_flight(&mut out, &State::Normal, now.mono);
+                self.window.fill_placeholder(tag, out.message.clone());
+                self.rate_limit.sent(now.mono);
+                self.packer.iter_mut().for_each(|packer| packer.sent(priority, tag, &pack));
+                return Break(Some(out));
+            }
+            Some(Made::Plain(delivery)) => self.admit_plain(priority, delivery),
+            None => {}
+        }
+        self.window.skip();
+        Continue(())
+    }
+
+    /// The next entry leaves the window, and is not in flight.
+    fn skip_as(&mut self, outflow: Outflow) {
+        let entry = self.window.skip();
+        self.outbox.account(entry.priority(), Some(entry.delivery()), outflow, entry.message());
+    }
+
+    /// The next entry of the window is sent as `out`, which gets its tag.
+    fn put_in_flight(&mut self, out: &mut OutMessage, state: &State, now: Mono) -> Tag {
+        if self.window.in_flight() == 0 {
+            self.acks.start(now);
+        }
+        let (tag, duplicate) = self.window.send(now);
+        (out.tag, out.duplicate) = (Some(tag), duplicate);
+        self.acks.sending(tag);
+        self.subscribers.sent();
+        self.rejections.sent(state);
+        self.rate_probe.sent(now);
+        tag
+    }
+
+    /// `out`, which was made of `message`, goes to the protocol.
+    #[inline]
+    fn hand_over(&mut self, message: &Message, out: &OutMessage, now: Mono) {
+        if out.tag.is_none() {
+            self.rejections.sent_qos0(&out.message, now);
+        }
+        self.retained.stage(message, out);
+        self.rate_limit.sent(now);
+        let counters = &mut self.outbox.counters;
+        counters.sent += 1;
+        counters.without_time += u64::from(out.stamps.lacks_time);
+        counters.sent_bytes += wire_bytes(out);
+    }
+}
+
+// 4. The protocol writes it.
+impl Link {
+    /// The order of the last [`poll_send`](Self::poll_send) was encoded.
+    #[inline]
+    pub fn handle_sent(&mut self) {
+        if let Some((message, has_tag)) = self.retained.unstage() {
+            self.retained.sent(message, has_tag.then(|| self.window.sequence()), &mut self.outbox);
+        } else if let Some(packer) = &mut self.packer {
+            for message in packer.written(&self.mapper, &mut self.outbox) {
+                self.retained.sent(message, Some(self.window.sequence()), &mut self.outbox);
+            }
+        }
+    }
+
+    /// Its message cannot be encoded: it is larger than the central broker accepts, or a text of it is too
+    /// long for the protocol. The rest flows on.
+    pub fn handle_unsendable(&mut self, out: &OutMessage, why: String, now: Now) {
+        if let (Some(packer), Some(tag)) = (&mut self.packer, out.tag.filter(|tag| self.window.is_pack(*tag)))
+        {
+            if packer.unsendable(tag, &mut self.window, now.mono) {
+                self.outbox.note_refusal(packer.topic(), &why);
+            }
+            return;
+        }
+        self.retained.unstage();
+        let counters = &mut self.outbox.counters;
+        counters.sent -= 1;
+        counters.without_time -= u64::from(out.stamps.lacks_time);
+        counters.sent_bytes -= wire_bytes(out);
+        let Some(tag) = out.tag else { return self.outbox.account_unsendable(&out.message) };
+        counters.parked_oversized += 1;
+        self.answered(tag, now);
+        if let Some(entry) = self.window.settle(tag) {
+            self.dead_letter_sent(&entry, &why);
+        }
+    }
+
+    /// So many bytes were encoded, of messages and of everything else.
+    pub fn handle_written(&mut self, bytes: usize, now: Now) {
+        self.rate_limit.wrote(bytes, now.mono);
+        self.acks.wrote(bytes, &mut self.window);
+    }
+
+    /// Of the last `pending` bytes that were encoded, so many may go to the socket now.
+    pub fn release_bytes(&mut self, pending: usize, now: Mono) -> usize {
+        self.acks.release(pending, now)
+    }
+}
+
+fn wire_bytes(out: &OutMessage) -> u64 {
+    (out.topic.len() + out.message.payload().len()) as u64
 }

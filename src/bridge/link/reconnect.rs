@@ -1,177 +1,250 @@
-//! How attempts begin and how connections end: what the end means, which address comes next, and after which
-//! pause.
+//! A connection from its attempt to its end, and what each part is told at each step.
 
-use tidegate_model::api::{ClientCommand, LinkCommand, RetainedReport};
-use tidegate_model::link::ledger::{DropCause, Outflow};
+use std::sync::Arc;
+
+use tidegate_model::api::{LinkCommand, RetainedReport};
 use tidegate_model::link::priority::Priority;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::Now;
 
-use super::backoff::Ended;
+use super::Link;
+use super::connector::Traffic;
+use super::live_first::Backlog;
+use super::local::publish_state;
 use super::rejections::Disconnect;
-use super::{Connection, Link, Notice, Probe, Transport};
-use crate::orders::Cause;
-use crate::status::{LinkStage, LinkState};
-use crate::targets::{End, Next};
+use crate::config::LinkConfig;
+use crate::config::standbys::Standbys;
+use crate::orders::{Cause, Memory, Order, SessionTerms, Terms};
+use crate::status::LinkStage;
+use crate::targets::{AddressMap, ProbeDepth};
 
-/// A central broker that was unreachable so recently may be starting, and close connections for no reason.
-/// Reconnects are slower by this factor then, so that this is not held against a message.
-const STARTING_MILLIS: u64 = 20_000;
-const STARTING_FACTOR: u64 = 3;
-
+// The attempt.
 impl Link {
-    pub(super) fn start_attempt(&mut self, now: Now) {
-        self.state = LinkState::Resolving;
-        self.stage = Some(LinkStage::Lookup);
-        self.phase_deadline = self.home.failover_at(now.mono);
-        if self.address != self.home.address() {
-            self.address = self.home.address();
-            self.address_since = None;
-        }
-        self.address_since.get_or_insert(now.mono);
-        self.transport = Some(Transport::Connect(self.address));
+    /// The index of the address that is in use or tried last.
+    pub fn address(&self) -> usize {
+        self.connector.address()
     }
 
-    pub(super) fn fail(&mut self, cause: Cause, why: String, now: Now) {
-        if matches!(self.state, LinkState::Idle | LinkState::Backoff) {
+    /// The attempt has reached a stage before the login.
+    pub fn handle_stage(&mut self, stage: LinkStage) {
+        self.connector.advance(stage);
+    }
+
+    /// The central broker's name is resolved; the connection is being opened.
+    pub fn handle_connecting(&mut self) {
+        self.connector.advance(LinkStage::Connect);
+    }
+
+    /// No connection could be opened.
+    pub fn handle_unreachable(&mut self, why: String, now: Now) {
+        self.fail(Cause::LoginRefused, why, now);
+    }
+
+    /// The connection is open, TLS included. The protocol logs in now.
+    pub fn handle_connected(&mut self, now: Now) {
+        if !self.connector.connected(now.mono.plus_millis(self.config.connect_timeout_millis)) {
             return;
         }
-        self.counters.failures += 1;
-        let had_alarm = self.backoff.alarm();
-        let ended = self.ended(cause, now.mono);
-        let end = self.worth(cause, ended);
-        self.judge(cause, &why, now);
-        self.close_connection(now);
-        self.drop_unqueued_of_packs();
-        let pause_millis = self.next_address(cause, ended, end, now.mono);
-        if self.backoff.alarm() && !had_alarm {
-            self.notice(Notice::Alarm);
-        }
-        let repeated = self.errors.insert(self.address, why.clone()).as_ref() == Some(&why);
-        self.last_error = Some(why.clone());
-        self.notice(Notice::Down { why, pause_millis, repeated });
-        // It has let the link in, and lacks something else.
-        if cause == Cause::Unrelated && self.stage == Some(LinkStage::Login) {
-            self.stage = None;
-        }
-        self.state = LinkState::Backoff;
-        self.phase_deadline = Some(now.mono.plus_millis(pause_millis));
+        self.acks.login_started(now.mono);
+        let held = self.window.unsettled() + self.packer.as_ref().map_or(0, |packer| packer.held());
+        self.subscribers.login_started(self.config.broker_id(self.address()), held > 0);
+        self.subscribers.store_note(&mut self.outbox);
     }
 
-    fn ended(&mut self, cause: Cause, now: Mono) -> Ended {
-        let Some(accepted_at) = self.connection.accepted_at else { return Ended::Refused };
-        let is_idle = self.window.in_flight() == 0 && !self.rejections.expects_disconnect(now);
-        let mut millis = now.millis_since(accepted_at);
-        let may_be_expiry = !self.config.password_command.is_empty()
-            && matches!(cause, Cause::Closed | Cause::Dismissed | Cause::MessageRefused)
-            && (is_idle || self.connection.answered > 0);
-        if may_be_expiry && self.backoff.is_token_lifetime(millis) {
-            // The connection has lasted as long as it could, even if that is less than `stable_after`.
-            millis = millis.max(self.backoff.stable_millis());
+    /// Returns the session to ask for. The login waits in the protocol's output until the local broker has
+    /// stored that it was tried.
+    pub(crate) fn begin_login(&mut self) -> SessionTerms {
+        if self.config.out.iter().any(|rule| self.config.syncs_retained(rule)) {
+            self.retained.report(RetainedReport::LoginStarted { standby: self.standby() }, &mut self.outbox);
+            self.outbox.sync();
         }
-        match cause {
-            Cause::TakenOver => Ended::TakenOver,
-            Cause::Closed if is_idle => Ended::Idle(millis),
-            _ if is_idle => Ended::Broken(millis),
-            Cause::Closed | Cause::MessageRefused | Cause::TooMuch | Cause::Dismissed | Cause::Unanswered => {
-                Ended::Busy(millis)
-            }
-            _ => Ended::Broken(millis),
-        }
+        self.connector.session_terms()
     }
 
-    /// Finds out whether the connection ended because of a message, or because the upstream gets too much.
-    fn judge(&mut self, cause: Cause, why: &str, now: Now) {
-        let Some(accepted_at) = self.connection.accepted_at else {
-            if cause != Cause::OtherLogin {
-                self.unreachable_at = Some(now.mono);
-            }
-            return;
+    /// The central broker has answered the login with an error, so it has made no session.
+    pub(crate) fn handle_login_refused(&mut self) {
+        self.subscribers.login_refused();
+        self.retained.report(RetainedReport::LoginRefused { standby: self.standby() }, &mut self.outbox);
+    }
+
+    pub(super) fn on_welcome(&mut self, terms: &Terms, now: Now) {
+        let login =
+            RetainedReport::Login { standby: self.standby(), is_resumed: terms.memory == Memory::Kept };
+        self.retained.report(login, &mut self.outbox);
+        self.subscribers.login_accepted(terms.memory);
+        let Some(from) = self.connector.login_accepted(terms.memory, now.mono) else {
+            return self.reconnect(now);
         };
+        let (to, has_session) = (self.address(), self.config.session_expiry_secs > 0);
+        self.outbox.login_accepted();
+        self.inbound.connection_began(terms.memory != Memory::Unwanted && has_session);
+        self.packer
+            .iter_mut()
+            .for_each(|packer| packer.login_accepted(terms.memory, has_session, from != to));
+        if from != to {
+            self.rejections.moved(&mut self.window);
+            self.of_home.moved(from, to, self.rejections.topics(), &mut self.rate_probe);
+        }
+        self.mapper.set_retains(!terms.no_retain);
+        self.acks.login_accepted(now.mono);
+        self.window.connected(terms.window);
+        self.rejections.connected();
+        for remark in self.rejections.topics().remarks(now.mono) {
+            self.outbox.remark(&remark);
+        }
+    }
+
+    /// The central broker has answered for all filters.
+    pub(super) fn on_ready(&mut self, now: Now) {
+        if self.config.out.is_empty() && self.inbound.has_no_filter_left(self.outbox.refused_filters()) {
+            return self.fail(Cause::Unrelated, "the central broker rejected every filter".to_owned(), now);
+        }
+        self.connector.up(&mut self.outbox, now.mono);
+        self.acks.start(now.mono);
+        self.subscribers.up(now);
+        let up = RetainedReport::Up { standby: self.standby(), retains: self.mapper.retains() };
+        self.retained.report(up, &mut self.outbox);
+        self.live_first.up(&self.config, self.backlog(), &mut self.outbox);
+        self.packer.iter_mut().for_each(|packer| packer.grow_prefetch());
+        publish_state(&self.config, true, &mut self.outbox, now);
+    }
+
+    /// Identifies the address in use where it is another broker than the first one. The nodes of a cluster
+    /// are one.
+    fn standby(&self) -> Option<u64> {
+        let is_other = self.address() != 0 && self.config.standbys != Standbys::Cluster;
+        is_other.then(|| self.config.central_id(self.address()))
+    }
+
+    /// What the link holds of its queue of normal priority.
+    fn backlog(&self) -> Backlog {
+        let (messages, bytes) =
+            self.packer.as_ref().map_or((0, 0), |packer| packer.waiting(Priority::Normal));
+        self.window.of_priority(Priority::Normal).fold(Backlog { messages, bytes }, |sum, entry| Backlog {
+            messages: sum.messages + 1,
+            bytes: sum.bytes + entry.message().size() as usize,
+        })
+    }
+}
+
+// A connection that works is replaced.
+impl Link {
+    /// Home is to be probed now, beside the connection in use. [`handle_probe`](Self::handle_probe) wants
+    /// the answer.
+    pub fn poll_probe(&mut self, now: Now) -> Option<ProbeDepth> {
+        self.connector.poll_probe(now.mono)
+    }
+
+    /// A probe of home has ended, with an error if home does not work yet.
+    pub fn handle_probe(&mut self, error: Option<String>, now: Now) {
+        self.connector.probed(error, now.mono);
+    }
+
+    /// A probe has logged in at home, and found no session.
+    pub fn handle_home_forgot(&mut self) {
+        self.subscribers.session_lost(self.config.broker_id(0));
+        self.retained.report(RetainedReport::Login { standby: None, is_resumed: false }, &mut self.outbox);
+    }
+
+    /// The driver has a newer token for the next login.
+    pub fn begin_renewal(&mut self) {
+        self.connector.begin_renewal();
+    }
+
+    /// The link goes on as `new`, which it [can become](LinkConfig::can_become). Returns where its addresses
+    /// are now.
+    pub fn relist(&mut self, new: &LinkConfig, now: Now) -> AddressMap {
+        let places = AddressMap::new(&self.config, new);
+        self.config = Arc::new(self.config.with_part_of(new));
+        self.subscribers.keep_only(&self.config.broker_ids());
+        self.rate_limit.change(new.rate_max, new.bytes_per_second_max);
+        self.inbound.change(new.inbound_window);
+        if self.connector.relist(new, &places) {
+            self.reconnect(now);
+        }
+        places
+    }
+
+    /// The next order of a connection that is to be replaced. It ends once nothing is in flight.
+    pub(super) fn leave(&mut self, now: Now) -> Option<Order> {
+        let order = match self.connector.is_returning() && !self.inbound.wants_repetition() {
+            _ if self.has_in_flight() => return None,
+            true => self.connector.return_home(self.config.kind, self.inbound.is_drained(), now.mono)?,
+            false if self.retained.awaits_probe() => return None,
+            false => self.connector.renew(),
+        };
+        if !matches!(order, Order::Probe) {
+            self.reconnect(now);
+        }
+        Some(order)
+    }
+
+    fn reconnect(&mut self, now: Now) {
+        self.close_connection(now);
+        self.connector.start_attempt(now.mono);
+    }
+}
+
+// The end.
+impl Link {
+    pub(super) fn fail(&mut self, cause: Cause, why: String, now: Now) {
+        if !self.connector.is_active() {
+            return;
+        }
+        let traffic = Traffic {
+            is_idle: !self.has_in_flight() && !self.rejections.expects_disconnect(now.mono),
+            has_answers: self.acks.answers() > 0,
+            accepts_nothing: self.rejections.accepts_nothing(),
+        };
+        let ending = self.connector.ending(&self.config, cause, traffic, now.mono);
+        self.find_cause(cause, &why, now);
+        self.close_connection(now);
+        self.packer.iter_mut().for_each(|packer| packer.drop_unqueued(&mut self.outbox));
+        self.connector.back_off(ending, why, self.rejections.accepts_nothing(), &mut self.outbox, now.mono);
+    }
+
+    /// Finds out whether the connection has ended because of a message, a pack, or a rate limit.
+    fn find_cause(&mut self, cause: Cause, why: &str, now: Now) {
+        let Some(accepted_at) = self.connector.accepted_at() else { return };
         if matches!(cause, Cause::TooMuch | Cause::Unanswered) {
             self.rate_probe.too_much(now.mono);
         }
         if cause.is_close() && self.rejections.closed_after_rejection(now.mono) {
             return;
         }
-        self.judge_packs(cause, why, now.mono);
-        let connection = &self.connection;
-        let end = Disconnect {
-            cause,
-            why,
-            is_alive: matches!(connection.probe, Probe::Alive(_)),
-            crossing: connection.crossing,
-            answer_micros: if self.usual_micros > 0 {
-                self.usual_micros
-            } else {
-                connection.send_queue.rtt_micros()
-            },
-        };
+        let is_alive = self.acks.is_ignored();
+        if let Some(packer) = &mut self.packer
+            && packer.failed(cause, is_alive, &self.window, now.mono)
+        {
+            self.rejections.pack_deferred();
+            self.outbox.note_refusal(packer.topic(), &format!("the connection ends at each pack: {why}"));
+        }
+        let (crossing, answer_micros) = (self.acks.crossing(), self.acks.expected_micros());
+        let end = Disconnect { cause, why, is_alive, crossing, answer_micros };
         let is_explained = self.rejections.disconnected(end, &mut self.window, now.mono);
         self.act_on_rejections();
-        if cause.is_close() && self.window.in_flight() > 0 && !is_explained {
-            self.rate_probe.closed(self.connection.answered, now.mono.millis_since(accepted_at), now.mono);
-        }
-    }
-
-    /// Chooses the next address and the pause before it, in milliseconds.
-    fn next_address(&mut self, cause: Cause, ended: Ended, end: End, now: Mono) -> u64 {
-        let shortest = self.config.backoff_min_millis;
-        if cause == Cause::OtherLogin {
-            return shortest;
-        }
-        match self.home.ended(end, now) {
-            Next::Other => 0,
-            Next::Home => self.backoff.pause(ended),
-            Next::Again => {
-                let pause = self.pause_here(ended, now);
-                let left = self.home.failover_at(now).map(|until| until.millis_since(now).max(shortest));
-                pause.min(left.unwrap_or(u64::MAX))
-            }
-        }
-    }
-
-    /// The pause before another attempt at the same address.
-    fn pause_here(&mut self, ended: Ended, now: Mono) -> u64 {
-        let shortest = self.config.backoff_min_millis;
-        match ended {
-            // The upstream works, and the next connection tells more about why this one ended. Connections
-            // start at least the shortest pause apart: some upstreams count them.
-            Ended::Busy(millis)
-                if millis < self.backoff.stable_millis()
-                    && !self.backoff.alarm()
-                    && !self.rejections.accepts_nothing() =>
-            {
-                let is_starting =
-                    self.unreachable_at.is_some_and(|at| now.millis_since(at) < STARTING_MILLIS);
-                let pause = if is_starting { STARTING_FACTOR * shortest } else { shortest };
-                pause.saturating_sub(millis).max(shortest / 20)
-            }
-            _ => self.backoff.pause(ended),
+        if cause.is_close() && self.has_in_flight() && !is_explained {
+            self.rate_probe.closed(self.acks.answers(), now.mono.millis_since(accepted_at), now.mono);
         }
     }
 
     pub(super) fn close_connection(&mut self, now: Now) {
-        self.recall_packs();
+        self.packer.iter_mut().for_each(|packer| packer.recall_all(&mut self.window));
         self.subscribers.down();
-        if self.state == LinkState::Up {
-            self.report_retained(RetainedReport::Down);
-            self.end_catching_up();
-            self.publish_state(false, now);
+        if self.connector.is_up() {
+            self.retained.report(RetainedReport::Down, &mut self.outbox);
+            self.live_first.down(self.backlog(), &mut self.outbox);
+            publish_state(&self.config, false, &mut self.outbox, now);
         }
-        self.transport = Some(Transport::Close);
-        self.receipts.clear();
-        while let Some((priority, delivery)) = self.qos0.take() {
-            self.account(priority, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
-        }
+        self.connector.close();
+        self.qos0.connection_ended(&mut self.outbox);
         self.window.disconnected();
         if self.inbound.connection_ended() {
             // What found no room comes first on the next connection too.
-            self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::OfferAgain)));
+            self.outbox.push_link(LinkCommand::OfferAgain);
         }
+        self.acks.connection_ended();
+        self.retained.connection_ended();
+        self.outbox.connection_ended();
         self.resume_at = None;
-        let ended = std::mem::take(&mut self.connection);
-        if ended.accepted_at.is_some() {
-            self.before = Connection { accepted_at: None, ..ended };
-        }
     }
 }

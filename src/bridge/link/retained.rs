@@ -1,25 +1,24 @@
 //! The link's part in keeping retained values equal on both sides: it tells the local broker what it sends
-//! with RETAIN, and when the central broker has read that. The local broker decides what to send again.
+//! with RETAIN, and when the central broker has read that. The local broker decides what to send again. Pure.
 //!
 //! Nothing acknowledges a message of QoS 0, so a probe follows it. Bounds: one probe, and one entry for each
 //! message in flight.
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::{ClientCommand, Delivery, LinkCommand, RetainedReport};
-use tidegate_model::link::priority::Priority;
+use tidegate_model::api::{LinkCommand, RetainedReport};
 use tidegate_model::message::Message;
 
-use super::Link;
-use crate::config::kind::Kind;
-use crate::config::standbys::Standbys;
-use crate::orders::{Memory, OutMessage, Tag};
+use super::outbox::Outbox;
+use crate::orders::OutMessage;
 
 /// Counts the messages with RETAIN on one connection.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Confirmations {
-    /// The message that is about to be written, as the local broker knows it.
-    staged: Option<(Message, Option<Tag>)>,
+#[derive(Debug, Default)]
+pub(super) struct RetainedReports {
+    /// The protocol has retained messages.
+    is_enabled: bool,
+    /// The message that is about to be written, as the local broker knows it, and whether it has a tag.
+    staged: Option<(Message, bool)>,
     sent: u64,
     confirmed: u64,
     /// The sequence number of each message that awaits its acknowledgement, and the count that it confirms.
@@ -30,18 +29,54 @@ pub(super) struct Confirmations {
     probed: Option<u64>,
 }
 
-impl Confirmations {
+impl RetainedReports {
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled, ..Self::default() }
+    }
+
+    pub(super) fn connection_ended(&mut self) {
+        *self = Self::new(self.is_enabled);
+    }
+
+    pub(super) fn report(&self, report: RetainedReport, outbox: &mut Outbox) {
+        if self.is_enabled {
+            outbox.push_link(LinkCommand::Retained(report));
+        }
+    }
+
     /// `out` was made of `message`, and is handed to the protocol now.
     #[inline]
     pub(super) fn stage(&mut self, message: &Message, out: &OutMessage) {
         if out.retain {
-            self.staged = Some((message.clone(), out.tag));
+            self.staged = Some((message.clone(), out.tag.is_some()));
         }
     }
 
-    /// It could not be written.
-    pub(super) fn unstage(&mut self) {
-        self.staged = None;
+    /// Takes what was staged: the protocol has written it, or cannot.
+    #[inline]
+    pub(super) fn unstage(&mut self) -> Option<(Message, bool)> {
+        self.staged.take()
+    }
+
+    /// `message` was written with RETAIN, in the packet with this sequence number; `None`: with QoS 0.
+    pub(super) fn sent(&mut self, message: Message, sequence: Option<u64>, outbox: &mut Outbox) {
+        self.sent += 1;
+        match sequence {
+            Some(sequence) => self.in_flight.push_back((sequence, self.sent)),
+            None => self.last_unacknowledged = self.sent,
+        }
+        self.report(RetainedReport::Sent(message), outbox);
+    }
+
+    /// The central broker has answered for a message, so it has read all that was sent before.
+    #[inline]
+    pub(super) fn answered(&mut self, sequence: u64, outbox: &mut Outbox) {
+        while let Some(&(oldest, count)) = self.in_flight.front()
+            && oldest <= sequence
+        {
+            self.in_flight.pop_front();
+            self.confirm(count, outbox);
+        }
     }
 
     /// A probe is to be sent now.
@@ -57,103 +92,46 @@ impl Confirmations {
     pub(super) fn awaits_probe(&self) -> bool {
         self.probed.is_some()
     }
-}
-
-impl Link {
-    /// The message of the last [`poll_send`](Self::poll_send) was written.
-    #[inline]
-    pub fn handle_sent(&mut self) {
-        if let Some((message, tag)) = self.connection.retained.staged.take() {
-            self.report_sent(message, tag.is_some());
-        } else if self.packer.is_some() {
-            self.on_pack_written();
-        }
-    }
-
-    /// `message` was written with RETAIN. `is_answered`: the packet that carries it will be acknowledged.
-    pub(super) fn report_sent(&mut self, message: Message, is_answered: bool) {
-        let counts = &mut self.connection.retained;
-        counts.sent += 1;
-        match is_answered {
-            true => counts.in_flight.push_back((self.window.sequence(), counts.sent)),
-            false => counts.last_unacknowledged = counts.sent,
-        }
-        self.report_retained(RetainedReport::Sent(message));
-    }
-
-    /// A login beside the connection in use has found no session at the first address.
-    pub fn handle_home_forgot(&mut self) {
-        self.subscribers.session_lost(self.config.broker_id(0));
-        self.report_retained(RetainedReport::Login { standby: None, is_resumed: false });
-    }
-
-    /// The login waits in the protocol's output until the local broker has stored that it was tried.
-    pub(crate) fn report_login_started(&mut self) {
-        if self.config.out.iter().any(|rule| self.config.syncs_retained(rule)) {
-            self.report_retained(RetainedReport::LoginStarted { standby: self.standby() });
-            self.await_durable();
-        }
-    }
-
-    pub(crate) fn report_login_refused(&mut self) {
-        self.subscribers.login_refused();
-        self.report_retained(RetainedReport::LoginRefused { standby: self.standby() });
-    }
-
-    pub(super) fn report_login(&mut self, memory: Memory) {
-        let is_resumed = memory == Memory::Kept;
-        self.report_retained(RetainedReport::Login { standby: self.standby(), is_resumed });
-    }
-
-    pub(super) fn report_up(&mut self) {
-        let retains = !self.connection.no_retain;
-        self.report_retained(RetainedReport::Up { standby: self.standby(), retains });
-    }
-
-    pub(super) fn report_retained(&mut self, report: RetainedReport) {
-        if self.config.kind == Kind::Mqtt {
-            self.locals.push_back((Priority::Normal, ClientCommand::Link(LinkCommand::Retained(report))));
-        }
-    }
-
-    /// The central broker has answered for a message, so it has read all that was sent before.
-    #[inline]
-    pub(super) fn confirm_by_answer(&mut self, sequence: u64) {
-        while let Some(&(oldest, count)) = self.connection.retained.in_flight.front()
-            && oldest <= sequence
-        {
-            self.connection.retained.in_flight.pop_front();
-            self.confirm(count);
-        }
-    }
 
     /// The central broker has answered all probes.
-    pub(super) fn confirm_by_probe(&mut self) {
-        if let Some(count) = self.connection.retained.probed.take() {
-            self.confirm(count);
+    pub(super) fn probe_answered(&mut self, outbox: &mut Outbox) {
+        if let Some(count) = self.probed.take() {
+            self.confirm(count, outbox);
         }
     }
 
-    /// A delivery with RETAIN is accepted for sending. Older ones on its topic that it may overtake lose the
-    /// flag. The local broker does the same for those that it has not handed out yet.
-    #[inline(never)]
-    pub(super) fn outdate(&mut self, priority: Priority, delivery: &Delivery) {
-        self.window.outdate(&delivery.message, delivery.id.map(|_| priority));
-    }
-
-    fn confirm(&mut self, count: u64) {
-        let confirmed = &mut self.connection.retained.confirmed;
-        let messages = count.saturating_sub(*confirmed);
-        if messages > 0 {
-            *confirmed = count;
-            self.report_retained(RetainedReport::Confirmed { messages });
+    fn confirm(&mut self, count: u64, outbox: &mut Outbox) {
+        if count > self.confirmed {
+            let messages = count - std::mem::replace(&mut self.confirmed, count);
+            self.report(RetainedReport::Confirmed { messages }, outbox);
         }
     }
+}
 
-    /// Identifies the address in use where it is another broker than the first one. The nodes of a cluster
-    /// are one.
-    fn standby(&self) -> Option<u64> {
-        let is_other = self.address != 0 && self.config.standbys != Standbys::Cluster;
-        is_other.then(|| self.config.central_id(self.address))
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::ClientCommand;
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_confirms_all_that_was_sent_before_and_a_probe_confirms_the_rest() {
+        let (mut reports, mut outbox) = (RetainedReports::new(true), Outbox::default());
+        for sequence in [None, Some(7), None] {
+            reports.sent(Message::new("t", b"", MessageHead::default()), sequence, &mut outbox);
+        }
+        reports.answered(7, &mut outbox);
+        assert!(reports.take_probe() && !reports.take_probe());
+        reports.probe_answered(&mut outbox);
+        assert!(!reports.take_probe());
+        let confirmed =
+            std::iter::from_fn(|| outbox.poll_command()).filter_map(|(_, command)| match command {
+                ClientCommand::Link(LinkCommand::Retained(RetainedReport::Confirmed { messages })) => {
+                    Some(messages)
+                }
+                _ => None,
+            });
+        assert_eq!(confirmed.collect::<Vec<_>>(), [2, 1]);
     }
 }

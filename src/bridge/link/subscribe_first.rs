@@ -41,13 +41,23 @@ impl SubscribeFirst {
     }
 
     #[inline]
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.holds.is_empty()
+    pub(super) fn hold(&self) -> Hold {
+        Hold(self.holds.front().map(|(_, at)| *at))
+    }
+}
+
+/// The messages that wait for a SUBSCRIBE: those published from this time on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Hold(Option<Wall>);
+
+impl Hold {
+    #[inline]
+    pub(super) fn is_on(self) -> bool {
+        self.0.is_some()
     }
 
-    /// The message waits for a SUBSCRIBE.
     #[inline]
-    pub(super) fn holds(&self, message: &Message) -> bool {
-        self.holds.front().is_some_and(|(_, at)| message.published() >= *at)
+    pub(super) fn covers(self, message: &Message) -> bool {
+        self.0.is_some_and(|at| message.published() >= at)
     }
 }

@@ -1,16 +1,15 @@
 //! The link machine alone, driven by hand.
 
 use bytes::Bytes;
-use tidegate_model::api::{ClientEvent, DeliveryId, LinkCommand, PublishOutcome, ReplyTag};
+use tidegate_model::api::{ClientEvent, Delivery, DeliveryId, LinkCommand, PublishOutcome, ReplyTag};
 use tidegate_model::message::{Message, MessageHead, Properties, Qos};
 use tidegate_model::time::Wall;
 
 use super::*;
 use crate::config::Rule;
 use crate::config::address::Address;
-use crate::config::kind::Kind;
-use crate::orders::{InMessage, Order, OutMessage, Tag};
-use crate::status::LinkSnapshot;
+use crate::orders::{InMessage, OutMessage, Receipt, Tag, Terms};
+use crate::status::LinkStage;
 use crate::targets::ProbeDepth;
 
 const SECOND: u64 = 1_000_000;
@@ -75,17 +74,22 @@ fn lost(link: &mut Link, why: &str, now: u64) {
     link.handle_outcome(Outcome::over(Cause::Closed, why), at(now));
 }
 
-fn deliver(link: &mut Link, n: u16) {
-    let delivery = Delivery {
+/// With 0 for `n` it is not queued.
+pub(super) fn delivery(n: u16, message: Message) -> Delivery {
+    Delivery {
         id: DeliveryId::new(n),
-        message: Message::new("t", b"x", MessageHead::default()),
+        message,
         qos: Qos::AtLeastOnce,
         retain: false,
         duplicate: false,
         subscription_ids: None,
         consumer: None,
         redeliveries: 0,
-    };
+    }
+}
+
+fn deliver(link: &mut Link, n: u16) {
+    let delivery = delivery(n, Message::new("t", b"x", MessageHead::default()));
     link.handle_event(Priority::Normal, ClientEvent::Deliver(delivery), at(0)).unwrap();
 }
 
@@ -110,7 +114,7 @@ fn a_link_passes_through_its_states_and_stages_in_order() {
     assert_eq!(place(&link), (LinkState::Resolving, Some(LinkStage::Lookup)));
     link.handle_connecting();
     assert_eq!(place(&link), (LinkState::Connecting, Some(LinkStage::Connect)));
-    link.handle_securing();
+    link.handle_stage(LinkStage::Tls);
     assert_eq!(place(&link), (LinkState::Connecting, Some(LinkStage::Tls)));
     link.handle_connected(at(1));
     assert_eq!(place(&link), (LinkState::Handshake, Some(LinkStage::Login)));
@@ -191,7 +195,9 @@ fn short_tokens_of_a_command_get_the_shortest_pause_and_a_second_client_still_ra
             now += pause;
             link.handle_timeout(at(now));
         }
-        (pause, link.backoff.alarm())
+        let mut snapshot = LinkSnapshot::default();
+        link.report(&mut snapshot, at(now));
+        (pause, snapshot.alarm)
     };
     let tokens = [5_000, 4_300, 4_900, 5_000, 4_100, 4_800, 4_200, 5_000];
     assert_eq!(last_pause(&["token"], tokens), (SECOND, false));
@@ -245,7 +251,7 @@ fn patience_doubles_after_a_stall_without_progress_up_to_a_bound_and_shrinks_wit
         now = link.next_deadline().unwrap().0;
         link.handle_timeout(at(now));
         while link.poll_transport() == Some(Transport::Close) {}
-        link.start_attempt(at(now));
+        link.connector.start_attempt(Mono(now));
     }
     bring_up(&mut link, now);
     for n in 2..40 {
@@ -254,7 +260,7 @@ fn patience_doubles_after_a_stall_without_progress_up_to_a_bound_and_shrinks_wit
         deliver(&mut link, n);
     }
     sends(&mut link, now);
-    assert_eq!(link.ack_deadline(), Mono(now).plus_millis(5_000));
+    assert_eq!(link.acks.deadline(), Mono(now).plus_millis(5_000));
 }
 
 #[test]
@@ -374,16 +380,7 @@ fn what_a_standby_does_not_take_is_sent_to_the_one_that_gets_its_place_in_the_li
 fn an_upstream_that_keeps_no_last_values_gets_none() {
     let mut link = attached(config(1, false));
     bring_up_with(&mut link, Terms { no_retain: true, ..Terms::default() }, 0);
-    let delivery = Delivery {
-        id: DeliveryId::new(1),
-        message: Message::new("t", b"", MessageHead::default()),
-        qos: Qos::AtLeastOnce,
-        retain: true,
-        duplicate: false,
-        subscription_ids: None,
-        consumer: None,
-        redeliveries: 0,
-    };
+    let delivery = Delivery { retain: true, ..delivery(1, Message::new("t", b"", MessageHead::default())) };
     link.handle_event(Priority::Normal, ClientEvent::Deliver(delivery), at(0)).unwrap();
     assert!(!sends(&mut link, 0)[0].retain);
 }
@@ -493,7 +490,7 @@ fn notices_are_bounded_and_a_repeated_failure_says_so() {
         link.handle_timeout(at(n * 100 * SECOND + 99 * SECOND));
     }
     let notices: Vec<Notice> = std::iter::from_fn(|| link.poll_notice()).collect();
-    assert_eq!(notices.len(), NOTICES_MAX);
+    assert_eq!(notices.len(), outbox::NOTICES_MAX);
     assert!(matches!(notices[0], Notice::Down { repeated: false, .. }));
     assert!(matches!(notices[1], Notice::Down { repeated: true, .. }));
 }

@@ -35,8 +35,8 @@ use crate::orders::{Memory, SessionTerms};
 /// Longest time that home must answer before the link goes back, unless `back_after` is longer, in
 /// milliseconds.
 pub const BACK_AFTER_MILLIS_MAX: u64 = 3_600_000;
-/// Messages went last to an address that is in the list no more.
-const GONE: usize = usize::MAX;
+/// Stands for an address that is in the list no more.
+pub(crate) const GONE: usize = usize::MAX;
 /// After so many times `back_after` at home, `back_after` is as configured again.
 const LASTING: u64 = 10;
 

@@ -19,20 +19,21 @@ mod write;
 
 use tidegate_model::api::Delivery;
 use tidegate_model::link::is_answer;
-use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageId, Qos};
 use tidegate_model::pack;
 use tidegate_model::time::{Mono, Now};
 
-use super::window::Entry;
-use super::{Link, Notice};
+use super::mapper::Mapper;
+use super::subscribe_first::Hold;
+use super::window::{Entry, Window};
 use crate::config::LinkConfig;
 use crate::config::pack::{HELD_MESSAGES_MAX, PackConfig};
-use crate::status::LinkState;
+use crate::status::LinkSnapshot;
 use queue::{Member, PackQueue};
 use size::PackSize;
+pub(super) use write::Made;
 
 /// Messages in one pack. More would compress no better.
 const PACK_MESSAGES_MAX: usize = 400;
@@ -48,10 +49,34 @@ const BURST_MILLIS: u64 = 50;
 /// What a PUBLISH packet needs beside its topic, its path mark and its payload, in bytes.
 const HEADER_BYTES: usize = 32;
 
+/// What the other parts of the link allow now.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Limits {
+    /// The size of the adaptive window.
+    pub window_bytes: Option<u64>,
+    pub bytes_per_second: Option<u32>,
+    pub hold: Hold,
+}
+
+/// How a message leaves a link that sends packs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// In a pack, by a rule with this QoS.
+    Packed(Qos),
+    Plain,
+    /// Not at all: it has the pack topic, so the unpacker would take it for a pack of this gateway.
+    Forbidden,
+}
+
 /// The packs of one link.
 #[derive(Debug)]
 pub(super) struct Packer {
     config: PackConfig,
+    /// The link's name and its path mark, for the head of each pack.
+    name: String,
+    via: Option<String>,
+    /// The shortest and the longest pause after a failure.
+    backoff_millis: (u64, u64),
     /// By priority.
     queues: [PackQueue; Priority::ALL.len()],
     size: PackSize,
@@ -77,6 +102,9 @@ impl Packer {
             (link.packet_bytes_max as usize).saturating_sub(header).min(config.bytes_max as usize);
         Some(Box::new(Self {
             config,
+            name: link.name.clone(),
+            via: link.mark_path.then(|| link.via_id().to_owned()),
+            backoff_millis: (link.backoff_min_millis, link.backoff_max_millis),
             queues: Default::default(),
             size: PackSize::new(bytes_max),
             prefetch: 0,
@@ -87,13 +115,98 @@ impl Packer {
         }))
     }
 
-    /// The deliveries belong to an attachment that is over.
-    pub(super) fn clear(&mut self) {
-        (self.queues, self.wake_at) = (Default::default(), None);
+    pub(super) fn topic(&self) -> &str {
+        &self.config.topic
+    }
+
+    pub(super) fn route(&self, message: &Message, mapper: &Mapper) -> Route {
+        match mapper.route(message) {
+            Some((topic, _)) if topic == self.config.topic => Route::Forbidden,
+            Some((topic, qos)) if pack::may_hold(&self.config.topic, &topic) && !is_answer(message) => {
+                Route::Packed(qos)
+            }
+            _ => Route::Plain,
+        }
+    }
+
+    /// One more QoS 0 message that is not queued may wait.
+    pub(super) fn has_room_for_qos0(&self, priority: Priority) -> bool {
+        self.queues[priority as usize].is_unqueued_below(1)
+    }
+
+    /// A delivery waits for a pack. `qos` is that of its rule.
+    pub(super) fn push(&mut self, priority: Priority, delivery: Delivery, qos: Qos, now: Now) {
+        let Delivery { id: delivery, message, retain, .. } = delivery;
+        if retain {
+            // It may overtake older values of its topic in the other priorities.
+            let others = self.queues.iter_mut().zip(Priority::ALL).filter(|(_, of)| *of != priority);
+            for member in others.flat_map(|(queue, _)| queue.members_mut()).filter(|member| member.retain) {
+                let is_older = member.message.published() <= message.published();
+                member.retain = !(is_older && member.message.topic_bytes() == message.topic_bytes());
+            }
+        }
+        let id = message.id().unwrap_or_else(|| {
+            self.last_id.number += 1;
+            self.last_id
+        });
+        let age = now.wall.millis_since(message.published());
+        let least = if age > BURST_MILLIS { BURST_MILLIS } else { 0 };
+        let millis = self.config.within_millis.saturating_sub(age).max(least);
+        let due = now.mono.plus_millis(if priority == Priority::High { 0 } else { millis });
+        let is_qos0 = delivery.is_none() || qos == Qos::AtMostOnce;
+        let member = Member { delivery, id, message, retain, is_qos0, was_sent: false, due, whole: None };
+        self.queues[priority as usize].push(member);
+    }
+
+    /// Puts a placeholder into the window for each pack that is due.
+    #[inline(never)]
+    pub(super) fn offer(&mut self, window: &mut Window, limits: Limits, now: Mono) {
+        let due = Priority::ALL.map(|priority| self.next_due(priority, limits));
+        self.wake_at = due.into_iter().flatten().filter(|at| *at > now).min();
+        for ((queue, priority), due) in self.queues.iter_mut().zip(Priority::ALL).zip(due) {
+            if due.is_some_and(|at| at <= now) && !std::mem::replace(&mut queue.is_offered, true) {
+                window.push(Entry::placeholder(priority, &self.config.topic));
+            }
+        }
+    }
+
+    pub(super) fn is_due(&self, priority: Priority, limits: Limits, now: Mono) -> bool {
+        self.next_due(priority, limits).is_some_and(|at| at <= now)
+    }
+
+    /// When the next pack of a priority may leave; `None`: there is none, or it waits for an answer or for a
+    /// SUBSCRIBE.
+    fn next_due(&self, priority: Priority, limits: Limits) -> Option<Mono> {
+        let queue = &self.queues[priority as usize];
+        let next = queue.unsent(0).filter(|next| !limits.hold.covers(&next.message))?;
+        let (messages, bytes) = queue.unsent_amount();
+        let is_full = messages >= PACK_MESSAGES_MAX || bytes >= self.size.budget(self.target(limits));
+        // A smaller pack that follows one which is refused for its size would overtake it.
+        let may_overtake =
+            (!is_full || self.size.is_limited()) && queue.sent().any(|pack| !self.size.is_proven(pack.bytes));
+        if may_overtake || (queue.failures > 0 && queue.sent().len() > 0) {
+            return None;
+        }
+        let is_due = is_full || queue.offset() > 0 || !queue.is_unqueued_below(4);
+        Some(if is_due { queue.rest_until } else { queue.rest_until.max(next.due) })
+    }
+
+    /// The size of a pack that suits the uplink, in bytes.
+    pub(super) fn target(&self, limits: Limits) -> usize {
+        let window = limits.window_bytes.map(|bytes| ((bytes / WINDOW_PART) as usize).max(TARGET_BYTES_MIN));
+        let rate = limits.bytes_per_second.map(|bytes| (bytes as usize).max(RATE_BYTES_MIN));
+        window.into_iter().chain(rate).fold(self.size.bytes_max(), usize::min)
     }
 
     pub(super) fn prefetch(&self) -> u16 {
         self.prefetch
+    }
+
+    /// The local broker is to hand out twice what is in flight, and more for the next packs.
+    pub(super) fn grow_prefetch(&mut self) {
+        let sent = self.queues.iter().map(PackQueue::sent_members).max().unwrap_or(0);
+        let needed = (2 * (sent + PACK_MESSAGES_MAX)).next_power_of_two().min(HELD_MESSAGES_MAX.into());
+        self.prefetch = self.prefetch.max(needed as u16);
     }
 
     pub(super) fn next_deadline(&self) -> Option<Mono> {
@@ -104,144 +217,29 @@ impl Packer {
         self.wake_at.take_if(|at| *at <= now);
     }
 
+    /// The deliveries belong to an attachment that is over.
+    pub(super) fn clear(&mut self) {
+        (self.queues, self.wake_at) = (Default::default(), None);
+    }
+
     /// Number and size of the messages of this priority that wait for a pack.
-    pub(super) fn waiting(&self, priority: Priority) -> (u64, u64) {
-        let (messages, bytes) = self.queues[priority as usize].unsent_amount();
-        (messages as u64, bytes as u64)
+    pub(super) fn waiting(&self, priority: Priority) -> (usize, usize) {
+        self.queues[priority as usize].unsent_amount()
     }
 
-    /// Messages that are held, and those of them in packs in flight.
-    pub(super) fn messages(&self) -> (usize, usize) {
-        self.queues
-            .iter()
-            .fold((0, 0), |(held, sent), queue| (held + queue.len(), sent + queue.sent_members()))
+    /// Messages that wait for a pack or are in one.
+    pub(super) fn held(&self) -> usize {
+        self.queues.iter().map(PackQueue::len).sum()
     }
 
-    /// Placeholders in the window.
-    pub(super) fn placeholders(&self) -> usize {
-        self.queues.iter().filter(|queue| queue.is_offered).count()
-    }
-
-    /// Messages of other priorities that `newer` may overtake on its topic lose their RETAIN flag.
-    fn outdate(&mut self, priority: Priority, newer: &Message) {
-        let others = self.queues.iter_mut().zip(Priority::ALL).filter(|(_, of)| *of != priority);
-        for member in others.flat_map(|(queue, _)| queue.members_mut()).filter(|member| member.retain) {
-            let is_older = member.message.published() <= newer.published();
-            member.retain = !(is_older && member.message.topic_bytes() == newer.topic_bytes());
-        }
-    }
-
-    fn id_of(&mut self, message: &Message) -> MessageId {
-        message.id().unwrap_or_else(|| {
-            self.last_id.number += 1;
-            self.last_id
-        })
-    }
-
-    /// Until when a message that comes now waits for others.
-    fn due(&self, priority: Priority, message: &Message, now: Now) -> Mono {
-        let age = now.wall.millis_since(message.published());
-        let least = if age > BURST_MILLIS { BURST_MILLIS } else { 0 };
-        let millis = self.config.within_millis.saturating_sub(age).max(least);
-        now.mono.plus_millis(if priority == Priority::High { 0 } else { millis })
-    }
-
-    /// When the next pack of a priority may leave; `None`: there is none, or it waits for an answer.
-    fn next_due(&self, priority: Priority, target: usize) -> Option<Mono> {
-        let queue = &self.queues[priority as usize];
-        let next = queue.unsent(0)?;
-        let (messages, bytes) = queue.unsent_amount();
-        let is_full = messages >= PACK_MESSAGES_MAX || bytes >= self.size.budget(target);
-        // A smaller pack that follows one which is refused for its size would overtake it.
-        let may_overtake =
-            (!is_full || self.size.is_limited()) && queue.sent().any(|pack| !self.size.is_proven(pack.bytes));
-        if may_overtake || (queue.failures > 0 && queue.sent().len() > 0) {
-            return None;
-        }
-        let is_due = is_full || queue.offset() > 0 || !queue.is_unqueued_below(4);
-        Some(if is_due { queue.rest_until } else { queue.rest_until.max(next.due) })
-    }
-}
-
-impl Link {
-    /// A delivery for a link that sends packs.
+    /// Counts the messages of packs, where the window counts a pack or a placeholder as one.
     #[inline(never)]
-    pub(super) fn on_delivery_to_pack(&mut self, priority: Priority, delivery: Delivery, now: Now) {
-        let mapped = self.out_rules.map(delivery.message.topic());
-        let (Some(packer), Some((topic, rule))) = (&mut self.packer, mapped) else {
-            return self.on_delivery(priority, delivery);
-        };
-        if topic == packer.config.topic {
-            return self.reject_on_pack_topic(priority, delivery);
-        }
-        if !pack::may_hold(&packer.config.topic, &topic) || is_answer(&delivery.message) {
-            return self.on_delivery(priority, delivery);
-        }
-        let Delivery { id, message, retain, .. } = delivery;
-        let is_offline = self.state != LinkState::Up;
-        if id.is_none() && (is_offline || !packer.queues[priority as usize].is_unqueued_below(1)) {
-            let cause = if is_offline { DropCause::Qos0Offline } else { DropCause::Qos0Congested };
-            return self.account(priority, None, Outflow::Dropped(cause), &message);
-        }
-        if retain {
-            packer.outdate(priority, &message);
-        }
-        let (is_qos0, due) =
-            (id.is_none() || rule.qos == Qos::AtMostOnce, packer.due(priority, &message, now));
-        let (delivery, id) = (id, packer.id_of(&message));
-        let member = Member { delivery, id, message, retain, is_qos0, was_sent: false, due, whole: None };
-        packer.queues[priority as usize].push(member);
-        self.subscribers.delivered(priority, || packer.config.topic.as_str().into());
-    }
-
-    /// The unpacker would take the message for a pack of this gateway.
-    fn reject_on_pack_topic(&mut self, priority: Priority, delivery: Delivery) {
-        let Delivery { id, message, retain, duplicate, .. } = delivery;
-        let Some(id) = id else {
-            return self.account(priority, None, Outflow::Dropped(DropCause::Qos0Refused), &message);
-        };
-        let why = "its topic at the central broker is the bridge's pack topic";
-        let (topic, bytes) = (message.topic().to_owned(), message.payload().len());
-        self.notice(Notice::DeadLetter { topic, bytes, why: why.to_owned() });
-        self.dead_letter(&Entry::new(priority, id, message, retain, duplicate), why);
-    }
-
-    /// Puts a placeholder into the window for each pack that is due.
-    #[inline(never)]
-    pub(super) fn offer_packs(&mut self, now: Mono) {
-        let due = Priority::ALL.map(|priority| self.pack_due(priority));
-        let Some(packer) = &mut self.packer else { return };
-        packer.wake_at = due.into_iter().flatten().filter(|at| *at > now).min();
-        for ((queue, priority), due) in packer.queues.iter_mut().zip(Priority::ALL).zip(due) {
-            if due.is_some_and(|at| at <= now) && !std::mem::replace(&mut queue.is_offered, true) {
-                self.window.push(Entry::placeholder(priority, &packer.config.topic));
-            }
-        }
-    }
-
-    fn pack_due(&self, priority: Priority) -> Option<Mono> {
-        let packer = self.packer.as_ref()?;
-        let next = packer.queues[priority as usize].unsent(0)?;
-        packer.next_due(priority, self.pack_target()).filter(|_| !self.subscribe_first.holds(&next.message))
-    }
-
-    /// The size of a pack that suits the uplink, in bytes.
-    fn pack_target(&self) -> usize {
-        let window = self.window.adaptive_bytes().map(|bytes| (bytes / WINDOW_PART) as usize);
-        let rate = self.config.bytes_per_second_max.map(|bytes| (bytes as usize).max(RATE_BYTES_MIN));
-        let limit = self.packer.as_ref().map(|packer| packer.size.bytes_max());
-        [window.map(|bytes| bytes.max(TARGET_BYTES_MIN)), rate, limit]
-            .into_iter()
-            .flatten()
-            .min()
-            .unwrap_or(0)
-    }
-
-    /// Has the local broker hand out twice what is in flight, and more for the next packs.
-    pub(super) fn prefetch_for_packs(&mut self) {
-        let Some(packer) = &mut self.packer else { return };
-        let sent = packer.queues.iter().map(PackQueue::sent_members).max().unwrap_or(0);
-        let needed = (2 * (sent + PACK_MESSAGES_MAX)).next_power_of_two().min(HELD_MESSAGES_MAX.into());
-        packer.prefetch = packer.prefetch.max(needed as u16);
+    pub(super) fn report(&self, window: &Window, snapshot: &mut LinkSnapshot) {
+        let sent: usize = self.queues.iter().map(PackQueue::sent_members).sum();
+        let placeholders = self.queues.iter().filter(|queue| queue.is_offered).count();
+        let packs = window.packs_in_flight();
+        snapshot.unsettled = (window.unsettled() + self.held()).saturating_sub(packs + placeholders) as u64;
+        snapshot.in_flight = (window.in_flight() + sent - packs) as u64;
+        snapshot.pack.get_or_insert_with(|| self.config.clone());
     }
 }

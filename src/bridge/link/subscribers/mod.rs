@@ -16,14 +16,15 @@ mod history;
 mod tests;
 mod tries;
 
+use tidegate_model::api::{LinkCommand, Note};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now};
 
+use super::outbox::Outbox;
 use super::window::{Entry, Window};
 use crate::orders::Memory;
 use crate::progress::NoSubscribers;
-pub(super) use history::NoteUpdate;
-use history::{History, Known};
+use history::{History, Known, NoteUpdate};
 use tries::Tries;
 
 /// What PUBACK 0x10 means for its message.
@@ -94,10 +95,14 @@ impl Subscribers {
         self.history.keep_only(if self.wait_millis == 0 { &[] } else { centrals });
     }
 
-    /// The note that the local broker is to store, if it has changed.
+    /// Has the local broker store the note, if it has changed.
     #[inline]
-    pub(super) fn take_note(&mut self) -> Option<NoteUpdate> {
-        self.history.take_note()
+    pub(super) fn store_note(&mut self, outbox: &mut Outbox) {
+        let Some(NoteUpdate { texts, is_urgent }) = self.history.take_note() else { return };
+        outbox.push_link(LinkCommand::Remember { about: Note::Subscribers, texts });
+        if is_urgent {
+            outbox.sync();
+        }
     }
 
     /// A login is about to be sent. It may make a new session and lose its answer, and then the next login

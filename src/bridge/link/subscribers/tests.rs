@@ -79,13 +79,13 @@ fn idle_reconnects_and_acknowledgements_write_nothing_and_refused_logins_write_o
     let mut subscribers = recalled(&["abc subscribed"], at(0));
     connect(&mut subscribers, Memory::Kept, at(1));
     subscribers.routed(at(2).mono);
-    assert_eq!(subscribers.take_note(), None);
+    assert_eq!(subscribers.history.take_note(), None);
     let mut notes = Vec::new();
     for _ in 0..10 {
         subscribers.login_started(HOME, true);
-        notes.extend(subscribers.take_note());
+        notes.extend(subscribers.history.take_note());
         subscribers.login_refused();
-        notes.extend(subscribers.take_note());
+        notes.extend(subscribers.history.take_note());
     }
     assert_eq!(notes, [NoteUpdate { texts: ["abc lost".into()].into(), is_urgent: true }]);
     connect(&mut subscribers, Memory::Kept, at(3));

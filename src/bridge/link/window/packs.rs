@@ -15,6 +15,11 @@ impl Window {
         self.in_flight_bytes += added;
     }
 
+    /// The message in flight with this tag is a pack.
+    pub fn is_pack(&self, tag: Tag) -> bool {
+        self.sent(tag).is_some_and(|entry| entry.is_pack)
+    }
+
     /// Packs that wait for an answer.
     #[must_use]
     pub fn packs_in_flight(&self) -> usize {

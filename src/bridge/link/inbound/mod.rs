@@ -1,26 +1,30 @@
-//! Messages from upstream that wait for the local commit. Pure.
+//! Messages from the central broker, until the local broker has stored them. Pure.
 //!
-//! Each gets a tag of its own for the local broker, since the upstream's packet identifiers start anew with
-//! each connection: an answer that comes late must not acknowledge another message. A message that the local
-//! broker cannot take now (a queue or the disk is full) is held and offered again, in order; it is not
-//! acknowledged meanwhile, so the upstream keeps it too.
+//! Each gets a tag of its own for the local broker, since the central broker's packet identifiers start anew
+//! with each connection: an answer that comes late must not acknowledge another message. A message that the
+//! local broker cannot take now (a queue or the disk is full) is held and offered again, in order; it is not
+//! acknowledged meanwhile, so the central broker keeps it too.
 //!
 //! Invariant: no message is stored before an earlier one of its topic. The local broker refuses what follows
 //! a refused message on its topic, until the link offers all held ones again. That waits until each offered
 //! message is answered, so none is missing among them. Once a message is forgotten, so are all later ones of
 //! its connection.
 //!
-//! Bounds: `messages_max` messages and about `bytes_max` bytes, beyond which the upstream is not read. While
-//! messages are held for want of room, reading goes on, because the acknowledgements that make room come the
-//! same way; what is over the bound is then forgotten unacknowledged, and a new connection makes the upstream
-//! send it again.
+//! Bounds: `messages_max` messages and about `bytes_max` bytes, beyond which the central broker is not read.
+//! While messages are held for want of room, reading goes on, because the acknowledgements that make room
+//! come the same way; what is over the bound is then forgotten unacknowledged, and a new connection makes the
+//! central broker send it again.
 
-use std::collections::{BTreeMap, HashMap};
+mod receive;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use tidegate_model::api::{PublishOutcome, ReplyTag};
 use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
+use crate::config::Rule;
+use crate::config::rules::{Direction, RuleSet};
 use crate::orders::Receipt;
 
 /// First pause before a message that found no room is offered again, in milliseconds; doubles up to
@@ -42,6 +46,9 @@ struct Open {
 /// The messages of one link.
 #[derive(Debug)]
 pub struct Inbound {
+    rules: RuleSet,
+    /// Messages that are stored or dropped, and not yet acknowledged.
+    receipts: VecDeque<Receipt>,
     /// In the order of arrival.
     open: BTreeMap<u64, Open>,
     by_tag: HashMap<u16, u64>,
@@ -49,7 +56,7 @@ pub struct Inbound {
     offered: usize,
     next: u64,
     connection: u64,
-    /// The upstream keeps a session, and resends on the next connection what was not acknowledged.
+    /// The central broker keeps a session, and resends on the next connection what was not acknowledged.
     is_resent: bool,
     bytes: u64,
     messages_max: usize,
@@ -62,8 +69,10 @@ pub struct Inbound {
 impl Inbound {
     /// Nothing waits.
     #[must_use]
-    pub fn new(messages_max: u16, bytes_max: u32) -> Self {
+    pub fn new(rules: &[Rule], messages_max: u16, bytes_max: u32) -> Self {
         Self {
+            rules: RuleSet::new(Direction::In, rules),
+            receipts: VecDeque::new(),
             open: BTreeMap::new(),
             by_tag: HashMap::new(),
             offered: 0,
@@ -84,14 +93,14 @@ impl Inbound {
         self.messages_max = usize::from(messages_max.max(1));
     }
 
-    /// A connection begins. `has_session`: the upstream keeps what is not acknowledged when it ends.
+    /// A connection begins. `has_session`: the central broker keeps what is not acknowledged when it ends.
     pub fn connection_began(&mut self, has_session: bool) {
         self.is_resent = has_session;
     }
 
     /// Takes a message of QoS 1 or 2. Returns the tag to publish it with now, or `None` when it is held or
     /// forgotten.
-    pub fn accept(&mut self, receipt: Receipt, message: &Message) -> Option<ReplyTag> {
+    fn accept(&mut self, receipt: Receipt, message: &Message) -> Option<ReplyTag> {
         let held = self.retry_at.is_some();
         let would_overtake = self.forgotten && self.is_resent;
         if would_overtake || (held && self.is_full()) || self.open.len() >= TAGS {
@@ -107,9 +116,9 @@ impl Inbound {
         (!held).then_some(tag(number))
     }
 
-    /// The local broker answered. Returns what the upstream may forget now, if it still listens. A message
-    /// that the local broker refuses for good is among it: it would be refused again.
-    pub fn answered(&mut self, reply: ReplyTag, outcome: PublishOutcome, now: Mono) -> Option<Receipt> {
+    /// The local broker answered. Returns what the central broker may forget now, if it still listens. A
+    /// message that the local broker refuses for good is among it: it would be refused again.
+    fn answered(&mut self, reply: ReplyTag, outcome: PublishOutcome, now: Mono) -> Option<Receipt> {
         let number = *self.by_tag.get(&reply.0)?;
         if outcome == PublishOutcome::QuotaExceeded {
             self.hold(number, now);
@@ -126,13 +135,13 @@ impl Inbound {
                 self.offered -= usize::from(!std::mem::replace(&mut open.held, true));
                 self.retry_at.get_or_insert(now.plus_millis(self.pause_millis));
             }
-            // The upstream of that connection sends it again.
+            // The central broker of that connection sends it again.
             _ => drop(self.remove(number)),
         }
     }
 
     /// Messages to offer again, in order, once their pause is over.
-    pub fn retry(&mut self, now: Mono) -> Vec<(ReplyTag, Message)> {
+    fn retry(&mut self, now: Mono) -> Vec<(ReplyTag, Message)> {
         if self.retry_at().is_none_or(|at| at > now) {
             return Vec::new();
         }
@@ -146,7 +155,7 @@ impl Inbound {
         self.open.iter_mut().map(offer).collect()
     }
 
-    /// When [`retry`](Self::retry) has something. Not while an answer is missing: it may be a refusal.
+    /// When held messages are offered again. Not while an answer is missing: it may be a refusal.
     #[must_use]
     pub fn retry_at(&self) -> Option<Mono> {
         self.retry_at.filter(|_| self.offered == 0)
@@ -156,6 +165,7 @@ impl Inbound {
     /// there was some.
     pub fn connection_ended(&mut self) -> bool {
         self.connection += 1;
+        self.receipts.clear();
         self.retry_at = None;
         self.forgotten = false;
         let held: Vec<u64> =
@@ -171,14 +181,14 @@ impl Inbound {
         (self.offered, self.bytes) = (0, 0);
     }
 
-    /// Read no more from the upstream for now.
+    /// Read no more from the central broker for now.
     #[must_use]
     pub fn pauses_reading(&self) -> bool {
         self.is_full() && self.retry_at.is_none()
     }
 
-    /// Messages were forgotten, and there is room again: a new connection makes the upstream repeat them.
-    /// A few that find no room for long come again with them, so that they do not block other topics.
+    /// Messages were forgotten, and there is room again: a new connection makes the central broker repeat
+    /// them. A few that find no room for long come again with them, so that they do not block other topics.
     #[must_use]
     pub fn wants_repetition(&self) -> bool {
         let are_few_stuck = || {
@@ -190,9 +200,8 @@ impl Inbound {
         self.forgotten && (self.open.is_empty() || (self.is_resent && are_few_stuck()))
     }
 
-    /// Messages were forgotten that the upstream will not resend.
-    #[must_use]
-    pub fn has_lost(&self) -> bool {
+    /// Messages were forgotten that the central broker will not resend.
+    fn has_lost(&self) -> bool {
         self.forgotten && !self.is_resent
     }
 
@@ -249,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_late_answer_does_not_acknowledge_a_message_of_the_next_connection() {
-        let mut inbound = Inbound::new(10, 1 << 20);
+        let mut inbound = Inbound::new(&[], 10, 1 << 20);
         let old = inbound.accept(Receipt(1), &message()).unwrap();
         inbound.connection_ended();
         let new = inbound.accept(Receipt(1), &message()).unwrap();
@@ -261,7 +270,7 @@ mod tests {
 
     #[test]
     fn messages_that_find_no_room_are_offered_again_in_order_with_growing_pauses() {
-        let mut inbound = Inbound::new(10, 1 << 20);
+        let mut inbound = Inbound::new(&[], 10, 1 << 20);
         let first = inbound.accept(Receipt(1), &message()).unwrap();
         assert_eq!(inbound.answered(first, PublishOutcome::QuotaExceeded, Mono(0)), None);
         assert_eq!(inbound.accept(Receipt(2), &message()), None, "it waits behind the first");
@@ -278,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_full_window_stops_reading_but_not_while_it_waits_for_room() {
-        let mut inbound = Inbound::new(2, 1 << 20);
+        let mut inbound = Inbound::new(&[], 2, 1 << 20);
         let tag = inbound.accept(Receipt(1), &message()).unwrap();
         assert!(!inbound.pauses_reading());
         let other = inbound.accept(Receipt(2), &message()).unwrap();
@@ -299,7 +308,7 @@ mod tests {
 
     #[test]
     fn without_a_session_no_more_is_forgotten_than_the_bounds_require() {
-        let mut inbound = Inbound::new(1, 1 << 20);
+        let mut inbound = Inbound::new(&[], 1, 1 << 20);
         inbound.connection_began(false);
         let tag = inbound.accept(Receipt(1), &message()).unwrap();
         inbound.answered(tag, PublishOutcome::QuotaExceeded, Mono(0));
@@ -311,14 +320,14 @@ mod tests {
 
     #[test]
     fn a_message_is_forgotten_when_no_tag_is_free() {
-        let mut inbound = Inbound::new(u16::MAX, u32::MAX);
+        let mut inbound = Inbound::new(&[], u16::MAX, u32::MAX);
         assert!((0..TAGS).all(|_| inbound.accept(Receipt(1), &message()).is_some()));
         assert_eq!((inbound.accept(Receipt(2), &message()), inbound.waiting()), (None, TAGS));
     }
 
     #[test]
     fn tags_in_use_are_skipped_when_the_numbers_wrap() {
-        let mut inbound = Inbound::new(10, 1 << 20);
+        let mut inbound = Inbound::new(&[], 10, 1 << 20);
         let first = inbound.accept(Receipt(1), &message()).unwrap();
         for _ in 0..70_000 {
             let tag = inbound.accept(Receipt(2), &message()).unwrap();

@@ -11,7 +11,7 @@ use tidegate_model::time::Mono;
 
 /// What a pause saves of the bytes, in nanoseconds. A timer that is late by less costs nothing.
 const SAVED_FOR_BYTES_NANOS: u64 = 500_000_000;
-/// The same of the messages. It is short, because upstreams with a limit count by the second.
+/// The same of the messages. It is short, because brokers with a limit count by the second.
 const SAVED_FOR_MESSAGES_NANOS: u64 = 50_000_000;
 /// Bytes that fit into one segment beside the headers of TLS, TCP and IP, on common uplinks.
 const SEGMENT_BYTES: u64 = 1_380;

@@ -1,5 +1,7 @@
 //! What a link wants logged.
 
+use tidegate_model::message::Message;
+
 /// Something that an operator may want to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
@@ -30,28 +32,35 @@ pub enum Notice {
         /// Why.
         why: String,
     },
-    /// The upstream refused a filter.
+    /// The central broker refused a filter.
     FilterRefused {
-        /// The filter, as the upstream got it.
+        /// The filter, as the central broker got it.
         filter: String,
         /// What it said.
         why: String,
     },
-    /// An operator should know this about the upstream.
+    /// An operator should know this about the central broker.
     Remark(String),
     /// The local broker refused a filter.
     LocalFilterRefused {
         /// The filter.
         filter: String,
     },
-    /// A message from upstream was dropped: no rule brings it in, or the local broker refuses its topic.
+    /// A message from the central broker was dropped: no rule brings it in, or the local broker refuses its
+    /// topic.
     NotLetIn {
-        /// Its topic at the upstream.
+        /// Its topic at the central broker.
         topic: String,
     },
     /// A message came back; it was dropped.
     Loop {
-        /// Its topic at the upstream.
+        /// Its topic at the central broker.
         topic: String,
     },
+}
+
+impl Notice {
+    pub(in crate::link) fn dead_letter(message: &Message, why: &str) -> Self {
+        Self::DeadLetter { topic: message.topic().into(), bytes: message.payload().len(), why: why.into() }
+    }
 }

@@ -1,21 +1,18 @@
-//! Finds out how many messages a second an upstream takes. Pure.
+//! Finds out how many messages a second a broker takes. Pure.
 //!
-//! Nothing is held back before the upstream has shown that it gets too much: it said so, or it answered for
-//! the older part of a burst and never for the newer one. The rate starts at what the upstream took in the
+//! Nothing is held back before the broker has shown that it gets too much: it said so, or it answered for
+//! the older part of a burst and never for the newer one. The rate starts at what the broker took in the
 //! last second, and is lowered until nothing is lost any more. Then it is raised in steps that grow while
 //! they work. A rate that has failed is a ceiling for a while, and for longer each time that it fails again,
 //! up to a minute. So a limit that was a mistake, or that somebody lifted, is forgotten soon.
 //!
-//! An upstream that takes nothing has shown no rate: it is full, or its quota is used up. Its first
+//! A broker that takes nothing has shown no rate: it is full, or its quota is used up. Its first
 //! acknowledgement begins a *slow start*: each one doubles the rate, until nothing is held back or the
-//! upstream gets too much again. The same ends a rate that has held nothing back for long.
+//! broker gets too much again. The same ends a rate that has held nothing back for long.
 //!
-//! What the configuration allows is an [`RateLimit`] beside it. It holds for every message; the rate of the
-//! upstream, which is found by answers, for those that are answered.
+//! The rate holds only for messages that are answered, since it is found by answers.
 
 use tidegate_model::time::Mono;
-
-use super::rate_limit::RateLimit;
 
 /// Share of the messages taken in the last second that the first rate allows.
 const FIRST_SHARE: f64 = 0.95;
@@ -46,14 +43,14 @@ const STEP_MESSAGES: f64 = 20.0;
 /// The least and the most time for that, in milliseconds.
 const STEP_MILLIS: (u64, u64) = (1_500, 4_000);
 /// An older acknowledgement says nothing about the rate, in milliseconds.
-const TAKEN_MILLIS: u64 = 10_000;
+const ACKNOWLEDGED_MILLIS: u64 = 10_000;
 /// A rate that has held nothing back for so long is out of date, in milliseconds.
 const UNUSED_MILLIS: u64 = 300_000;
-/// Limits are counted by the second: after too much the upstream is left alone for so long, in milliseconds.
+/// Limits are counted by the second: after too much the broker is left alone for so long, in milliseconds.
 const REST_MILLIS: u64 = 1_000;
 /// A late timer may be made up for by so much, in microseconds.
 const SLIP_MICROS: u64 = 20_000;
-/// Connections in a row that the upstream closed after about as many messages, before that counts as a limit.
+/// Connections in a row that the broker closed after about as many messages, before that counts as a limit.
 const ALIKE_MAX: u8 = 3;
 /// Each of them took at least so many messages: fewer are always about as many.
 const ALIKE_COUNT_MIN: u64 = 8;
@@ -62,7 +59,7 @@ const ALIKE_MILLIS: u64 = 3_000;
 /// Width of one count of [`Recent`], in microseconds.
 const SLICE_MICROS: u64 = 100_000;
 
-/// Messages that the upstream took in the last second.
+/// Messages that the broker took in the last second.
 #[derive(Clone, Debug, Default)]
 struct Recent {
     slices: [u32; 10],
@@ -88,10 +85,10 @@ impl Recent {
 /// What the rate means.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 enum Phase {
-    /// The upstream has shown it, or has shown no limit.
+    /// The broker has shown it, or has shown no limit.
     #[default]
     Steady,
-    /// The upstream takes nothing. The rate only keeps the tries apart.
+    /// The broker takes nothing. The rate only keeps the tries apart.
     Stalled,
     /// Each acknowledgement doubles it. It began with this one.
     SlowStart(f64),
@@ -100,7 +97,6 @@ enum Phase {
 /// The rate of one link.
 #[derive(Clone, Debug, Default)]
 pub struct RateProbe {
-    rate_limit: RateLimit,
     /// Messages a second; `None`: as fast as the window allows.
     rate: Option<f64>,
     phase: Phase,
@@ -117,37 +113,26 @@ pub struct RateProbe {
     next_at: Mono,
     sent_at: Mono,
     /// A message had to wait since the rate was set.
-    is_felt: bool,
+    has_delayed: bool,
     /// When a message had to wait last, or the rate was lowered.
     used_at: Mono,
     lowered_at: Option<Mono>,
     /// The last acknowledgement since then.
-    taken_at: Option<Mono>,
+    acknowledged_at: Option<Mono>,
     /// The rate before it was lowered, until the lower one has worked for a while.
     before: Option<f64>,
     recent: Recent,
-    /// Messages that the upstream took before it closed a connection, and how many connections ended so.
+    /// Messages that the broker took before it closed a connection, and how many connections ended so.
     alike: Option<(u64, u8)>,
 }
 
 impl RateProbe {
-    /// Nothing is known of the upstream yet.
-    #[must_use]
-    pub fn new(rate_limit: RateLimit) -> Self {
-        Self { rate_limit, ..Self::default() }
-    }
-
-    /// What the configuration allows.
-    pub fn rate_limit(&mut self) -> &mut RateLimit {
-        &mut self.rate_limit
-    }
-
-    /// When the upstream takes the next message; `None`: now.
+    /// When the broker takes the next message; `None`: now.
     pub fn wait(&mut self, now: Mono) -> Option<Mono> {
         if self.next_at <= now {
             return None;
         }
-        self.is_felt = true;
+        self.has_delayed = true;
         self.used_at = now;
         Some(self.next_at)
     }
@@ -168,7 +153,7 @@ impl RateProbe {
             Phase::Steady if now.millis_since(self.used_at) >= UNUSED_MILLIS => {
                 self.phase = Phase::SlowStart(rate);
             }
-            Phase::Steady if self.is_felt && self.grow_at <= now => self.grow(rate, now),
+            Phase::Steady if self.has_delayed && self.grow_at <= now => self.grow(rate, now),
             _ => {}
         }
     }
@@ -183,13 +168,13 @@ impl RateProbe {
         self.step = (self.step * 2.0).min(STEP_MAX);
         let millis = (STEP_MESSAGES / higher * 1000.0) as u64;
         self.grow_at = now.plus_millis(millis.clamp(STEP_MILLIS.0, STEP_MILLIS.1));
-        self.is_felt = false;
+        self.has_delayed = false;
     }
 
-    /// The upstream has taken a message.
-    pub fn taken(&mut self, now: Mono) {
+    /// The broker has acknowledged a message.
+    pub fn acknowledged(&mut self, now: Mono) {
         self.recent.add(now);
-        self.taken_at = Some(now);
+        self.acknowledged_at = Some(now);
         if self.phase != Phase::Steady {
             self.double();
         }
@@ -205,13 +190,13 @@ impl RateProbe {
         self.next_at = self.next_at.min(Mono(self.sent_at.0 + (1e6 / higher) as u64));
     }
 
-    /// Nothing is held back until the upstream gets too much again.
+    /// Nothing is held back until the broker gets too much again.
     pub fn forget(&mut self) {
-        let (recent, taken_at) = (std::mem::take(&mut self.recent), self.taken_at);
-        *self = Self { recent, taken_at, sent_at: self.sent_at, ..Self::new(self.rate_limit) };
+        let (recent, acknowledged_at) = (std::mem::take(&mut self.recent), self.acknowledged_at);
+        *self = Self { recent, acknowledged_at, sent_at: self.sent_at, ..Self::default() };
     }
 
-    /// The upstream gets more than it takes.
+    /// The broker gets more than it takes.
     pub fn too_much(&mut self, now: Mono) {
         // What was sent before the rate was lowered says nothing about the new rate.
         let is_raised = matches!(self.phase, Phase::SlowStart(_));
@@ -219,8 +204,9 @@ impl RateProbe {
             return;
         }
         self.before = self.before.or(Some(self.rate.unwrap_or(RATE_MAX)));
-        let has_taken = self.taken_at.take().is_some_and(|at| now.millis_since(at) <= TAKEN_MILLIS);
-        let (rate, phase) = match has_taken {
+        let has_acknowledged =
+            self.acknowledged_at.take().is_some_and(|at| now.millis_since(at) <= ACKNOWLEDGED_MILLIS);
+        let (rate, phase) = match has_acknowledged {
             true => (self.lower(now).max(RATE_MIN), Phase::Steady),
             false => (self.rate.map_or(FIRST_MIN, |rate| rate.min(FIRST_MIN)), Phase::Stalled),
         };
@@ -228,11 +214,11 @@ impl RateProbe {
         self.step = STEP_MIN;
         self.grow_at = now.plus_millis(HOLD_MILLIS);
         self.next_at = self.sent_at.plus_millis(REST_MILLIS.max((1000.0 / rate) as u64)).max(now);
-        self.is_felt = false;
+        self.has_delayed = false;
         (self.lowered_at, self.used_at) = (Some(now), now);
     }
 
-    /// The rate for an upstream that has taken some messages, and not all.
+    /// The rate for a broker that has taken some messages, and not all.
     fn lower(&mut self, now: Mono) -> f64 {
         let shown = f64::from(self.recent.sum()) * FIRST_SHARE;
         let Some(failed) = self.rate else { return shown.max(FIRST_MIN) };
@@ -257,8 +243,8 @@ impl RateProbe {
         self.ceiling_until = now.plus_millis(self.ceiling_millis);
     }
 
-    /// The upstream has closed a connection that lived for `millis`, after it had taken `count` messages.
-    /// Some upstreams do so when they get too much.
+    /// The broker has closed a connection that lived for `millis`, after it had taken `count` messages.
+    /// Some brokers do so when they get too much.
     pub fn closed(&mut self, count: u64, millis: u64, now: Mono) {
         if self.rate.is_some() {
             return self.too_much(now);
@@ -294,7 +280,7 @@ impl RateProbe {
         self.rate
     }
 
-    /// The same, if the upstream has shown that it takes no more.
+    /// The same, if the broker has shown that it takes no more.
     #[must_use]
     pub fn limit(&self) -> Option<f64> {
         self.rate.filter(|_| self.phase == Phase::Steady)
@@ -307,7 +293,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000;
 
-    /// Counts like an upstream that takes `limit` messages in each second of the clock.
+    /// Counts like a broker that takes `limit` messages in each second of the clock.
     struct Limit {
         limit: u32,
         second: u64,
@@ -327,18 +313,18 @@ mod tests {
     /// Sends `count` messages one after the other. A lost one is noticed after a second. Returns how many
     /// seconds it takes.
     fn drain(limit: u32, count: u32, start: u64) -> f64 {
-        let (mut pace, mut upstream) = (RateProbe::default(), Limit { limit, second: 0, count: 0 });
+        let (mut probe, mut upstream) = (RateProbe::default(), Limit { limit, second: 0, count: 0 });
         let (mut now, mut done) = (Mono(start), 0);
         while done < count {
-            now = pace.wait(now).unwrap_or(now);
-            pace.sent(now);
+            now = probe.wait(now).unwrap_or(now);
+            probe.sent(now);
             if upstream.takes(now) {
                 now = Mono(now.0 + 200);
-                pace.taken(now);
+                probe.acknowledged(now);
                 done += 1;
             } else {
                 now = now.plus_millis(1_000);
-                pace.too_much(now);
+                probe.too_much(now);
             }
         }
         (now.0 - start) as f64 / 1e6
@@ -356,82 +342,82 @@ mod tests {
 
     #[test]
     fn nothing_is_held_back_without_cause_and_a_mistake_is_forgotten_soon() {
-        let mut pace = RateProbe::default();
+        let mut probe = RateProbe::default();
         let mut now = Mono(10 * SECOND);
         for _ in 0..10 {
-            assert_eq!((pace.wait(now), pace.window(1)), (None, None));
-            pace.sent(now);
-            pace.taken(now);
+            assert_eq!((probe.wait(now), probe.window(1)), (None, None));
+            probe.sent(now);
+            probe.acknowledged(now);
         }
-        pace.too_much(now);
-        assert_eq!(pace.rate(), Some(9.5));
-        while pace.rate().is_some() {
-            now = pace.wait(now).unwrap_or(now);
-            pace.sent(now);
+        probe.too_much(now);
+        assert_eq!(probe.rate(), Some(9.5));
+        while probe.rate().is_some() {
+            now = probe.wait(now).unwrap_or(now);
+            probe.sent(now);
         }
         assert!(now.0 < 60 * SECOND, "{now:?}");
     }
 
     #[test]
     fn connections_that_end_after_as_many_messages_show_a_limit_and_others_do_not() {
-        let mut pace = RateProbe::default();
+        let mut probe = RateProbe::default();
         for count in [100, 3_000, 20, 700, 101, 0, 102, 110] {
-            pace.closed(count, 1_000, Mono(SECOND));
+            probe.closed(count, 1_000, Mono(SECOND));
         }
-        assert_eq!(pace.rate(), None);
-        (0..50).for_each(|_| pace.taken(Mono(SECOND)));
-        pace.closed(104, 1_000, Mono(SECOND));
-        assert_eq!(pace.rate(), Some(47.5));
+        assert_eq!(probe.rate(), None);
+        (0..50).for_each(|_| probe.acknowledged(Mono(SECOND)));
+        probe.closed(104, 1_000, Mono(SECOND));
+        assert_eq!(probe.rate(), Some(47.5));
     }
 
     #[test]
     fn a_rate_that_was_lowered_for_another_reason_comes_back() {
-        let mut pace = RateProbe::default();
-        pace.too_much(Mono(SECOND));
-        assert_eq!(pace.rate(), Some(FIRST_MIN));
-        pace.taken(Mono(2 * SECOND));
-        pace.too_much(Mono(3 * SECOND));
-        assert_eq!(pace.rate(), Some(FIRST_MIN * LOWER));
-        pace.take_back();
-        assert_eq!((pace.rate(), pace.wait(Mono(SECOND))), (None, None));
+        let mut probe = RateProbe::default();
+        probe.too_much(Mono(SECOND));
+        assert_eq!(probe.rate(), Some(FIRST_MIN));
+        probe.acknowledged(Mono(2 * SECOND));
+        probe.too_much(Mono(3 * SECOND));
+        assert_eq!(probe.rate(), Some(FIRST_MIN * LOWER));
+        probe.take_back();
+        assert_eq!((probe.rate(), probe.wait(Mono(SECOND))), (None, None));
     }
 
-    /// The upstream has taken 100 messages in the second before `at`, and no more.
+    /// The broker has taken 100 messages in the second before `at`, and no more.
     fn limited(at: Mono) -> RateProbe {
-        let mut pace = RateProbe::default();
-        (0..100).for_each(|_| pace.taken(at));
-        pace.too_much(at);
-        assert_eq!(pace.limit(), Some(95.0));
-        pace
+        let mut probe = RateProbe::default();
+        (0..100).for_each(|_| probe.acknowledged(at));
+        probe.too_much(at);
+        assert_eq!(probe.limit(), Some(95.0));
+        probe
     }
 
-    /// The upstream takes all. Returns when nothing is held back any more.
-    fn speed_up(pace: &mut RateProbe, mut now: Mono) -> Mono {
-        while pace.rate().is_some() {
-            now = pace.wait(now).unwrap_or(now);
-            pace.sent(now);
-            pace.taken(now);
+    /// The broker takes all. Returns when nothing is held back any more.
+    fn speed_up(probe: &mut RateProbe, mut now: Mono) -> Mono {
+        while probe.rate().is_some() {
+            now = probe.wait(now).unwrap_or(now);
+            probe.sent(now);
+            probe.acknowledged(now);
         }
         now
     }
 
     #[test]
     fn an_upstream_that_takes_nothing_has_shown_no_rate() {
-        let mut pace = limited(Mono(SECOND));
+        let mut probe = limited(Mono(SECOND));
         for second in 2..600 {
-            pace.sent(Mono(second * SECOND));
-            pace.too_much(Mono(second * SECOND));
+            probe.sent(Mono(second * SECOND));
+            probe.too_much(Mono(second * SECOND));
             assert_eq!(
-                (pace.limit(), pace.wait(Mono(second * SECOND))),
+                (probe.limit(), probe.wait(Mono(second * SECOND))),
                 (None, Some(Mono((second + 1) * SECOND)))
             );
         }
-        assert!(speed_up(&mut pace, Mono(600 * SECOND)) <= Mono(601 * SECOND));
+        assert!(speed_up(&mut probe, Mono(600 * SECOND)) <= Mono(601 * SECOND));
     }
 
     #[test]
     fn a_rate_that_has_held_nothing_back_for_long_ends_with_the_next_messages() {
-        let (mut pace, later) = (limited(Mono(SECOND)), Mono(SECOND).plus_millis(UNUSED_MILLIS));
-        assert!(speed_up(&mut pace, later) <= later.plus_millis(100));
+        let (mut probe, later) = (limited(Mono(SECOND)), Mono(SECOND).plus_millis(UNUSED_MILLIS));
+        assert!(speed_up(&mut probe, later) <= later.plus_millis(100));
     }
 }

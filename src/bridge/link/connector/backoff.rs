@@ -1,12 +1,13 @@
-//! Pauses between attempts, for ever: decorrelated jitter, reset only by a connection that lasted. Pure: the
-//! random numbers come from a seed.
+//! Pauses between attempts, without end: decorrelated jitter, reset only by a connection that lasted. Pure:
+//! the random numbers come from a seed.
 //!
-//! Connections that the upstream accepts and closes soon, several in a row, while nothing is in flight that
-//! it could dislike, or one that ends because the session was taken over, point to a second client with the
-//! same identifier. Then the pauses grow to the upper half of their range, so that the two do not fight at
-//! full speed, and an alarm is raised until a connection lasts.
+//! Connections that the central broker accepts and closes soon, several in a row, while nothing is in flight
+//! that it could dislike, or one that ends because the session was taken over, point to a second client with
+//! the same identifier. Then the pauses grow to the upper half of their range, so that the two do not fight
+//! at full speed, and an alarm is raised until a connection lasts.
 
-/// Accepted connections that the upstream closed early, while they were idle, before the alarm is raised.
+/// Accepted connections that the central broker closed early, while they were idle, before the alarm is
+/// raised.
 pub const SHORT_LIVES_MAX: u32 = 5;
 /// The shortest lifetime of a token, and by how much it may vary beside an eighth, in milliseconds.
 const TOKEN_MILLIS_MIN: u64 = 2_000;
@@ -38,11 +39,11 @@ impl Jitter {
 /// How an attempt or a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The upstream never accepted it.
+    /// The central broker never accepted it.
     Refused,
-    /// The upstream closed it after so many milliseconds, while nothing was in flight.
+    /// The central broker closed it after so many milliseconds, while nothing was in flight.
     Idle(u64),
-    /// The upstream closed it after so many milliseconds, while messages were in flight.
+    /// The central broker closed it after so many milliseconds, while messages were in flight.
     Busy(u64),
     /// It was accepted and ended for another reason, after so many milliseconds.
     Broken(u64),
@@ -89,7 +90,7 @@ impl Backoff {
             Ended::Idle(millis) | Ended::Busy(millis) | Ended::Broken(millis)
                 if millis >= self.stable_millis =>
             {
-                self.settle();
+                self.reset();
             }
             Ended::Refused | Ended::Busy(_) | Ended::Broken(_) => {}
             Ended::Idle(_) => self.short_lives += 1,
@@ -111,7 +112,7 @@ impl Backoff {
     }
 
     /// A connection has lasted: pauses start small again and the alarm ends.
-    pub fn settle(&mut self) {
+    pub fn reset(&mut self) {
         self.last_millis = 0;
         self.short_lives = 0;
         self.alarm = false;
@@ -148,7 +149,7 @@ mod tests {
             let pauses: Vec<u64> = (0..100).map(|_| backoff.pause(Ended::Refused)).collect();
             assert!(pauses.iter().all(|p| (100..=10_000).contains(p)), "seed {seed}");
             assert!(pauses.iter().max().unwrap() > &3_000, "seed {seed}");
-            assert!(!backoff.alarm(), "no answer at all is no twin");
+            assert!(!backoff.alarm(), "an unreachable broker is no sign of a second client");
         }
     }
 
@@ -172,7 +173,7 @@ mod tests {
         }
         assert!(backoff.alarm());
         assert!((0..50).all(|_| backoff.pause(Ended::Refused) >= 5_000));
-        backoff.settle();
+        backoff.reset();
         assert!(!backoff.alarm());
         assert_eq!(backoff.pause(Ended::Refused), 100);
     }

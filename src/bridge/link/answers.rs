@@ -1,0 +1,193 @@
+//! The way back: the central broker's answer settles a delivery, and a missing one ends the connection.
+
+use tidegate_model::api::{ClientCommand, LinkCommand};
+use tidegate_model::link::priority::Priority;
+use tidegate_model::time::{Mono, Now};
+
+use super::rejections::{Action, SOON_MILLIS};
+use super::subscribers::Unrouted;
+use super::window::Entry;
+use super::{Link, Notice};
+use crate::orders::{Cause, Refused, Tag};
+
+const WAITS_FOR_SUBSCRIBER: &str = "the central broker has lost its sessions and has no subscriber (PUBACK 0x10): \
+                                    messages stay queued until there is one, or until subscriber_wait has passed";
+const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it \
+                              discards all but retained ones. Give their consumer a persistent session or a queue";
+const OVER_RATE_LIMIT: &str =
+    "the central broker does not acknowledge the newest messages: they exceed its rate limit";
+
+// An answer comes.
+impl Link {
+    /// `is_unrouted`: with PUBACK 0x10.
+    pub(super) fn on_acknowledged(&mut self, tag: Tag, is_unrouted: bool, now: Now) {
+        if !self.answered(tag, now) {
+            return;
+        }
+        if !is_unrouted {
+            self.subscribers.routed(now.mono);
+        }
+        let Some(entry) = self.window.settle(tag) else { return };
+        self.rate_probe.acknowledged(now.mono);
+        self.window.adapt(&entry, now.mono);
+        match self.packer.as_mut().filter(|_| entry.is_pack()) {
+            Some(packer) => {
+                packer.acknowledged(tag, entry.priority(), is_unrouted, &mut self.outbox, now.mono)
+            }
+            None => self.outbox.settle(entry.priority(), entry.delivery(), entry.message(), is_unrouted),
+        }
+        self.rejections.accepted(&entry, &mut self.window, now.mono);
+        self.act_on_rejections();
+    }
+
+    /// PUBACK 0x10. A message that stays queued was neither acknowledged nor rejected, so it says nothing
+    /// about poison messages or rate limits.
+    #[inline(never)]
+    pub(super) fn on_unrouted(&mut self, tag: Tag, now: Now) {
+        let Some(is_pack) = self.window.sent(tag).map(|entry| entry.is_pack()) else {
+            self.outbox.counters.stray_acks += 1;
+            return;
+        };
+        let Unrouted::Held { is_first } = self.subscribers.unrouted(now.mono) else {
+            self.outbox.remark(NO_SUBSCRIBERS);
+            return self.on_acknowledged(tag, true, now);
+        };
+        self.answered(tag, now);
+        match self.packer.as_mut().filter(|_| is_pack) {
+            Some(packer) => _ = packer.recall(tag, &mut self.window),
+            None => self.window.put_back(tag),
+        }
+        if is_first {
+            self.outbox.notice(Notice::Remark(WAITS_FOR_SUBSCRIBER.to_owned()));
+        }
+    }
+
+    pub(super) fn on_refused(&mut self, tag: Tag, how: Refused, why: &str, now: Now) {
+        if !self.answered(tag, now) {
+            return;
+        }
+        self.outbox.counters.refusals += 1;
+        if how == Refused::TooMuch {
+            self.rate_probe.too_much(now.mono);
+        }
+        if let Some(packer) = self.packer.as_mut().filter(|_| self.window.is_pack(tag)) {
+            if packer.refused(tag, how, &mut self.window, now.mono) {
+                self.outbox.note_refusal(packer.topic(), why);
+            }
+        } else if let Some(entry) = self.window.sent(tag) {
+            self.outbox.note_refusal(entry.message().topic(), why);
+            self.rejections.rejected(tag, (how, why), &mut self.window, now.mono);
+            self.act_on_rejections();
+        }
+    }
+
+    /// What every answer for a message shows. `false`: it was not in flight.
+    pub(super) fn answered(&mut self, tag: Tag, now: Now) -> bool {
+        let Some(entry) = self.window.sent(tag) else {
+            self.outbox.counters.stray_acks += 1;
+            return false;
+        };
+        self.acks.answered(entry, now.mono);
+        self.retained.answered(entry.sequence(), &mut self.outbox);
+        self.rejections.answered(entry);
+        true
+    }
+
+    /// Carries out what the rejections have decided.
+    #[inline]
+    pub(super) fn act_on_rejections(&mut self) {
+        while let Some(action) = self.rejections.poll_action() {
+            match action {
+                Action::Report { topic, why } => self.outbox.note_refusal(&topic, &why),
+                Action::RestoreRate => self.rate_probe.take_back(),
+                Action::DeadLetter { entry, why } => self.dead_letter_sent(&entry, &why),
+                Action::SetAside(entry) => {
+                    let command = LinkCommand::SetAside { delivery: entry.delivery() };
+                    self.outbox.push(entry.priority(), ClientCommand::Link(command));
+                }
+                Action::Reattach => {
+                    self.outbox
+                        .push(Priority::Normal, ClientCommand::Disconnect { with_will: true, expiry: None });
+                }
+            }
+        }
+    }
+
+    /// A message that was sent becomes a dead letter. The log and the status say why.
+    pub(super) fn dead_letter_sent(&mut self, entry: &Entry, why: &str) {
+        self.outbox.note_refusal(entry.message().topic(), why);
+        self.outbox.notice(Notice::dead_letter(entry.message(), why));
+        self.dead_letter(entry, why);
+    }
+
+    pub(super) fn dead_letter(&mut self, entry: &Entry, why: &str) {
+        self.outbox.dead_letter(entry, &self.config.url(self.address()).unwrap_or_default(), why);
+    }
+}
+
+// An answer is missing.
+impl Link {
+    /// The central broker has to answer for messages.
+    pub fn has_in_flight(&self) -> bool {
+        self.window.in_flight() > 0
+    }
+
+    /// When [`check_answers`](Self::check_answers) has something to do.
+    pub(super) fn answer_deadline(&self) -> Option<Mono> {
+        if !self.has_in_flight() {
+            return None;
+        }
+        let probe = self.acks.probe_deadline(self.rate_probe.rate().is_some());
+        Mono::earliest([Some(self.acks.deadline()), self.isolation_deadline(), probe])
+    }
+
+    /// When the connection has lived so long with an unanswered message that others need not wait for it.
+    fn isolation_deadline(&self) -> Option<Mono> {
+        let is_tight = self.rejections.is_isolating(&self.window) || self.rate_probe.rate().is_some();
+        (is_tight && !self.acks.is_relaxed()).then(|| self.acks.progress_at().plus_millis(SOON_MILLIS))
+    }
+
+    /// Messages are in flight, and their answers may be overdue.
+    pub(super) fn check_answers(&mut self, now: Now) {
+        if self.acks.deadline() <= now.mono {
+            let why = self.acks.expire(self.window.flight().bytes);
+            return self.fail(Cause::Silent, why, now);
+        }
+        if self.isolation_deadline().is_some_and(|at| at <= now.mono) {
+            self.rejections.relax();
+            self.acks.relax();
+            self.window.stretch();
+        }
+        let probe = self.acks.probe_deadline(self.rate_probe.rate().is_some());
+        if probe.is_some_and(|at| at <= now.mono) {
+            match self.acks.is_ignored() {
+                true => self.fail(Cause::Unanswered, OVER_RATE_LIMIT.to_owned(), now),
+                false => self.acks.want_probe(),
+            }
+        }
+    }
+
+    /// While the link does not read, answers may lie unread. That time does not count towards `ack_timeout`.
+    pub(super) fn discount_unread(&mut self, now: Mono) {
+        if !self.wants_read() {
+            self.acks.restart(now);
+        }
+    }
+
+    /// A part of a large packet has come. Answers can only follow its end.
+    pub fn handle_half_packet(&mut self, now: Now) {
+        self.outbox.counters.parts += 1;
+        self.acks.restart(now.mono);
+    }
+
+    /// When [`handle_send_queue`](Self::handle_send_queue) is to be called next.
+    pub fn send_queue_due(&self) -> Option<Mono> {
+        self.acks.sample_due()
+    }
+
+    /// The peer's TCP has not acknowledged so many of the bytes written; `None`: the driver cannot tell.
+    /// Returns whether it has taken any since the last call.
+    pub fn handle_send_queue(&mut self, unacked: Option<usize>, now: Mono) -> bool {
+        self.acks.sample(unacked, &self.window, now)
+    }
+}

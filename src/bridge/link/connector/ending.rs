@@ -1,0 +1,134 @@
+//! After a failure: which address comes next, and after which pause.
+
+use tidegate_model::time::Mono;
+
+use super::Connector;
+use super::backoff::Ended;
+use crate::config::LinkConfig;
+use crate::link::outbox::{Notice, Outbox};
+use crate::orders::Cause;
+use crate::status::{LinkStage, LinkState};
+use crate::targets::{End, Next};
+
+/// A central broker that was unreachable so recently may be starting, and close connections for no reason.
+/// Reconnects are slower by this factor then, so that this is not held against a message.
+const STARTING_MILLIS: u64 = 20_000;
+const STARTING_FACTOR: u64 = 3;
+
+/// The messages of a connection, at its end.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::link) struct Traffic {
+    /// No message can have caused the end.
+    pub is_idle: bool,
+    /// The central broker has answered for some.
+    pub has_answers: bool,
+    /// It has accepted none for long, on earlier connections too.
+    pub accepts_nothing: bool,
+}
+
+/// A failure, and what it means for the backoff and for the address.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::link) struct Ending {
+    cause: Cause,
+    ended: Ended,
+    end: End,
+    /// `backoff_min`, in milliseconds.
+    shortest: u64,
+}
+
+impl Connector {
+    /// Classifies a failure, before the connection is closed.
+    pub(in crate::link) fn ending(
+        &mut self,
+        config: &LinkConfig,
+        cause: Cause,
+        traffic: Traffic,
+        now: Mono,
+    ) -> Ending {
+        let ended = self.ended(cause, traffic, !config.password_command.is_empty(), now);
+        let end = match (cause, ended) {
+            (_, Ended::Refused) => End::Unreached,
+            (Cause::TakenOver, _) => End::TakenOver,
+            (Cause::Unrelated, _) if self.is_up() => End::Worked,
+            _ if traffic.has_answers => End::Worked,
+            (_, Ended::Busy(_)) if !traffic.accepts_nothing => End::Worked,
+            (_, Ended::Idle(millis) | Ended::Broken(millis)) if millis >= self.backoff.stable_millis() => {
+                End::Worked
+            }
+            _ => End::Useless,
+        };
+        Ending { cause, ended, end, shortest: config.backoff_min_millis }
+    }
+
+    /// `has_token`: the password comes from a command, so it may expire.
+    fn ended(&mut self, cause: Cause, traffic: Traffic, has_token: bool, now: Mono) -> Ended {
+        let Some(accepted_at) = self.accepted_at else { return Ended::Refused };
+        let mut millis = now.millis_since(accepted_at);
+        let may_be_expiry = has_token
+            && matches!(cause, Cause::Closed | Cause::Dismissed | Cause::MessageRefused)
+            && (traffic.is_idle || traffic.has_answers);
+        if may_be_expiry && self.backoff.is_token_lifetime(millis) {
+            // The connection has lasted as long as it could, even if that is less than `stable_after`.
+            millis = millis.max(self.backoff.stable_millis());
+        }
+        match cause {
+            Cause::TakenOver => Ended::TakenOver,
+            Cause::Closed if traffic.is_idle => Ended::Idle(millis),
+            _ if traffic.is_idle => Ended::Broken(millis),
+            Cause::Closed | Cause::MessageRefused | Cause::TooMuch | Cause::Dismissed | Cause::Unanswered => {
+                Ended::Busy(millis)
+            }
+            _ => Ended::Broken(millis),
+        }
+    }
+
+    /// Logs the failure, and begins the pause before the next attempt. `accepts_nothing` is as in
+    /// [`Traffic`], with this failure counted.
+    pub(in crate::link) fn back_off(
+        &mut self,
+        ending: Ending,
+        why: String,
+        accepts_nothing: bool,
+        outbox: &mut Outbox,
+        now: Mono,
+    ) {
+        outbox.counters.failures += 1;
+        let had_alarm = self.backoff.alarm();
+        let pause_millis = self.next_address(ending, accepts_nothing, now);
+        if self.backoff.alarm() && !had_alarm {
+            outbox.notice(Notice::Alarm);
+        }
+        let repeated = self.errors.insert(self.address, why.clone()).as_ref() == Some(&why);
+        self.last_error = Some(why.clone());
+        outbox.notice(Notice::Down { why, pause_millis, repeated });
+        // The login itself has worked: something else is missing, such as a stream.
+        self.stage.take_if(|stage| ending.cause == Cause::Unrelated && *stage == LinkStage::Login);
+        (self.state, self.deadline) = (LinkState::Backoff, Some(now.plus_millis(pause_millis)));
+    }
+
+    /// Chooses the next address, and returns the pause before it in milliseconds.
+    fn next_address(&mut self, ending: Ending, accepts_nothing: bool, now: Mono) -> u64 {
+        let Ending { cause, ended, end, shortest } = ending;
+        if cause == Cause::OtherLogin {
+            return shortest;
+        }
+        if ended == Ended::Refused {
+            self.unreachable_at = Some(now);
+        }
+        let may_hurry = !accepts_nothing && !self.backoff.alarm();
+        let pause = match (self.home.ended(end, now), ended) {
+            (Next::Other, _) => return 0,
+            (Next::Home, _) => return self.backoff.pause(ended),
+            // The central broker works, and the next connection tells more about why this one ended.
+            // Connections start at least the shortest pause apart: some brokers count them.
+            (Next::Again, Ended::Busy(millis)) if may_hurry && millis < self.backoff.stable_millis() => {
+                let is_starting =
+                    self.unreachable_at.is_some_and(|at| now.millis_since(at) < STARTING_MILLIS);
+                let apart = if is_starting { STARTING_FACTOR * shortest } else { shortest };
+                apart.saturating_sub(millis).max(shortest / 20)
+            }
+            (Next::Again, _) => self.backoff.pause(ended),
+        };
+        self.home.failover_at(now).map_or(pause, |until| pause.min(until.millis_since(now).max(shortest)))
+    }
+}

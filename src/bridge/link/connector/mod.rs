@@ -1,0 +1,361 @@
+//! Opens connections and replaces them: the state of the link, its address, and its pauses. Pure.
+//!
+//! ```text
+//! Idle -> Resolving -> Connecting -> Handshake -> Subscribing -> Up
+//!            ^                 any failure, at any point          |
+//!            +------------------- Backoff <-----------------------+
+//! ```
+//! [`Home`] chooses the address and [`Backoff`] the pause; `ending` tells both what a failure means.
+//!
+//! A connection that works is replaced too: to return home, to log in with a newer token, or to make the
+//! central broker resend messages that found no room here. The link sends nothing new then until all in
+//! flight is acknowledged. So nothing is resent, and it counts as no failure.
+
+pub mod backoff;
+mod ending;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use tidegate_model::api::{LinkCommand, Note};
+use tidegate_model::text::units::duration;
+use tidegate_model::time::{Mono, Now};
+
+use super::outbox::{Notice, Outbox};
+use crate::config::LinkConfig;
+use crate::config::kind::Kind;
+use crate::orders::{Memory, Order, SessionTerms};
+use crate::status::{LinkSnapshot, LinkStage, LinkState, wall_at};
+use crate::targets::{AddressMap, GONE, Home, Parting, ProbeDepth};
+use backoff::Backoff;
+pub(super) use ending::Traffic;
+
+/// What to do with the connection to the central broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// Abort it, if there is one, and connect to the address with this index.
+    Connect(usize),
+    /// Abort it.
+    Close,
+    /// Close it once all that was written has left.
+    Leave,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Connector {
+    state: LinkState,
+    /// Where an attempt is, or where the last one failed.
+    stage: Option<LinkStage>,
+    /// When the attempt is aborted, or the pause ends.
+    deadline: Option<Mono>,
+    home: Home,
+    backoff: Backoff,
+    /// The address of the last attempt.
+    address: usize,
+    address_since: Option<Mono>,
+    /// The last address that has accepted a login.
+    last_login: usize,
+    /// When the login of this connection was accepted.
+    accepted_at: Option<Mono>,
+    /// When an attempt last failed before the login was accepted.
+    unreachable_at: Option<Mono>,
+    /// A newer token waits for the next login.
+    is_renewing: bool,
+    transport: Option<Transport>,
+    /// [`Transport::Leave`] comes before `transport`.
+    is_leaving: bool,
+    is_shutting_down: bool,
+    /// What ends the connection of a link that has stopped.
+    last_order: Option<Order>,
+    /// Why each address has failed last.
+    errors: BTreeMap<usize, String>,
+    last_error: Option<String>,
+}
+
+impl Connector {
+    /// `seed` feeds the jitter of the pauses.
+    pub(super) fn new(config: &LinkConfig, seed: u64) -> Self {
+        let (min, max) = (config.backoff_min_millis, config.backoff_max_millis);
+        Self {
+            state: LinkState::Idle,
+            stage: None,
+            deadline: None,
+            home: Home::new(config),
+            backoff: Backoff::new(min, max, config.stable_after_millis, seed),
+            address: 0,
+            address_since: None,
+            last_login: 0,
+            accepted_at: None,
+            unreachable_at: None,
+            is_renewing: false,
+            transport: None,
+            is_leaving: false,
+            is_shutting_down: false,
+            last_order: None,
+            errors: BTreeMap::new(),
+            last_error: None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn state(&self) -> LinkState {
+        self.state
+    }
+
+    #[inline]
+    pub(super) fn is_up(&self) -> bool {
+        self.state == LinkState::Up
+    }
+
+    #[inline]
+    fn is_logged_in(&self) -> bool {
+        matches!(self.state, LinkState::Subscribing | LinkState::Up)
+    }
+
+    /// There is an attempt or a connection.
+    #[inline]
+    pub(super) fn is_active(&self) -> bool {
+        !matches!(self.state, LinkState::Idle | LinkState::Backoff)
+    }
+
+    pub(super) fn address(&self) -> usize {
+        self.address
+    }
+
+    pub(super) fn accepted_at(&self) -> Option<Mono> {
+        self.accepted_at
+    }
+
+    pub(super) fn session_terms(&self) -> SessionTerms {
+        self.home.stay()
+    }
+
+    pub(super) fn start_attempt(&mut self, now: Mono) {
+        (self.state, self.stage) = (LinkState::Resolving, Some(LinkStage::Lookup));
+        self.deadline = self.home.failover_at(now);
+        if self.address != self.home.address() {
+            (self.address, self.address_since) = (self.home.address(), None);
+        }
+        self.address_since.get_or_insert(now);
+        self.transport = Some(Transport::Connect(self.address));
+    }
+
+    /// The attempt has reached a stage before the login.
+    pub(super) fn advance(&mut self, stage: LinkStage) {
+        self.state = match (self.state, stage) {
+            (LinkState::Resolving, LinkStage::Credentials | LinkStage::Lookup) => LinkState::Resolving,
+            (LinkState::Resolving | LinkState::Connecting, LinkStage::Connect)
+            | (LinkState::Connecting, LinkStage::Tls) => LinkState::Connecting,
+            _ => return,
+        };
+        self.stage = Some(stage);
+    }
+
+    /// The connection is open, and the login has time until `deadline`. `false`: no attempt waits for it.
+    pub(super) fn connected(&mut self, deadline: Mono) -> bool {
+        let is_awaited = matches!(self.state, LinkState::Resolving | LinkState::Connecting);
+        if is_awaited {
+            (self.state, self.stage) = (LinkState::Handshake, Some(LinkStage::Login));
+            self.deadline = Some(deadline);
+        }
+        is_awaited
+    }
+
+    /// The central broker has accepted the login. Returns the address that accepted the one before; `None`:
+    /// this connection is not used, and another attempt is due.
+    pub(super) fn login_accepted(&mut self, memory: Memory, now: Mono) -> Option<usize> {
+        if !self.home.arrived(memory, now) {
+            return None;
+        }
+        (self.state, self.stage) = (LinkState::Subscribing, Some(LinkStage::Subscribe));
+        (self.accepted_at, self.deadline) = (Some(now), None);
+        Some(std::mem::replace(&mut self.last_login, self.address))
+    }
+
+    /// Messages may flow.
+    pub(super) fn up(&mut self, outbox: &mut Outbox, now: Mono) {
+        (self.state, self.stage) = (LinkState::Up, None);
+        if self.home.begin_use(now) {
+            match self.address {
+                0 => outbox.counters.returns += 1,
+                _ => outbox.counters.fail_overs += 1,
+            }
+            outbox.notice(Notice::Moved { why: self.errors.get(&0).cloned().filter(|_| self.address != 0) });
+        }
+        outbox.notice(Notice::Up);
+    }
+
+    /// Ends the attempt or the connection. The caller goes on with [`start_attempt`](Self::start_attempt),
+    /// [`back_off`](Self::back_off) or [`stop`](Self::stop).
+    pub(super) fn close(&mut self) {
+        (self.transport, self.accepted_at, self.is_renewing) = (Some(Transport::Close), None, false);
+    }
+
+    pub(super) fn begin_shutdown(&mut self) {
+        self.is_shutting_down = true;
+    }
+
+    /// New messages may be sent.
+    #[inline]
+    pub(super) fn may_send(&self) -> bool {
+        self.is_up() && !self.is_shutting_down
+    }
+
+    /// No attempt follows. A central broker that has accepted the login still gets `last_order`.
+    pub(super) fn stop(&mut self, last_order: Option<Order>) {
+        self.last_order = last_order.filter(|_| self.is_logged_in());
+        (self.state, self.deadline) = (LinkState::Idle, None);
+    }
+
+    #[inline]
+    pub(super) fn take_last_order(&mut self) -> Option<Order> {
+        self.last_order.take()
+    }
+
+    /// Returns why the attempt has failed, if its time is over.
+    pub(super) fn handle_timeout(&mut self, config: &LinkConfig, now: Mono) -> Option<String> {
+        if self.stable_at().is_some_and(|at| at <= now) {
+            self.backoff.reset();
+        }
+        self.deadline.filter(|at| *at <= now)?;
+        match self.state {
+            LinkState::Resolving | LinkState::Connecting => {
+                Some("no answer yet, so another address is tried".to_owned())
+            }
+            LinkState::Handshake => {
+                let waited = duration(config.connect_timeout_millis);
+                Some(format!("the central broker did not answer the login within {waited}"))
+            }
+            LinkState::Backoff => {
+                self.start_attempt(now);
+                None
+            }
+            _ => None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        Mono::earliest([self.deadline, self.home.next_deadline().filter(|_| self.is_up()), self.stable_at()])
+    }
+
+    /// When the connection has lasted long enough to reset the backoff.
+    fn stable_at(&self) -> Option<Mono> {
+        let accepted_at = self.accepted_at.filter(|_| self.backoff.is_grown() && self.is_logged_in())?;
+        Some(accepted_at.plus_millis(self.backoff.stable_millis()))
+    }
+
+    pub(super) fn poll_transport(&mut self) -> Option<Transport> {
+        if std::mem::take(&mut self.is_leaving) { Some(Transport::Leave) } else { self.transport.take() }
+    }
+
+    /// Has the local broker store what is new about the standbys.
+    #[inline]
+    pub(super) fn store_note(&mut self, outbox: &mut Outbox) {
+        if let Some(note) = self.home.take_note() {
+            let texts = note.map(Into::into).into_iter().collect();
+            outbox.push_link(LinkCommand::Remember { about: Note::Apart, texts });
+        }
+    }
+
+    /// The list of addresses has changed. `true`: the attempt or the connection is at one that the link may
+    /// use no more, and a new attempt is due.
+    pub(super) fn relist(&mut self, new: &LinkConfig, places: &AddressMap) -> bool {
+        self.errors = places.moved(std::mem::take(&mut self.errors));
+        self.last_login = places.now(self.last_login).unwrap_or(GONE);
+        let is_listed = self.home.relist(new, places);
+        let is_moved = self.address != self.home.address();
+        let must_reconnect = if self.is_logged_in() { !is_listed } else { self.is_active() && is_moved };
+        if !must_reconnect {
+            self.address = self.home.address();
+        }
+        must_reconnect
+    }
+
+    pub(super) fn poll_probe(&mut self, now: Mono) -> Option<ProbeDepth> {
+        if self.is_up() { self.home.poll_probe(now) } else { None }
+    }
+
+    /// A probe of home has ended, with an error if home does not work yet.
+    pub(super) fn probed(&mut self, error: Option<String>, now: Mono) {
+        self.home.probed(error.is_none(), now);
+        self.errors.extend(error.map(|why| (0, why)));
+    }
+
+    /// The central broker has answered [`Order::Probe`]. `is_drained`: no inbound message is open.
+    pub(super) fn alive(&mut self, is_drained: bool) {
+        self.home.is_alive(is_drained);
+    }
+
+    pub(super) fn begin_renewal(&mut self) {
+        self.is_renewing = self.is_up();
+    }
+
+    /// The connection is to be replaced once nothing is in flight.
+    #[inline]
+    pub(super) fn wants_to_leave(&self) -> bool {
+        self.is_renewing || self.is_returning()
+    }
+
+    /// The next connection goes home.
+    #[inline]
+    pub(super) fn is_returning(&self) -> bool {
+        self.home.is_returning()
+    }
+
+    /// The last order of a connection that is replaced by one to the same address.
+    pub(super) fn renew(&mut self) -> Order {
+        // The connection has lasted as long as it could, even if that is less than `stable_after`.
+        self.backoff.reset();
+        self.is_leaving = true;
+        Order::Goodbye
+    }
+
+    /// The next order of the return home, with nothing in flight: probes, and at last [`Order::Leave`].
+    pub(super) fn return_home(&mut self, kind: Kind, is_drained: bool, now: Mono) -> Option<Order> {
+        loop {
+            match self.home.part(is_drained, now) {
+                Parting::Wait => return None,
+                Parting::Ask if kind == Kind::Mqtt => return Some(Order::Probe),
+                // The other kinds send no messages, so there are none to wait for.
+                Parting::Ask => self.home.is_alive(true),
+                Parting::Go { forget } => {
+                    self.is_leaving = true;
+                    return Some(Order::Leave { forget });
+                }
+            }
+        }
+    }
+
+    pub(super) fn report(&self, config: &LinkConfig, snapshot: &mut LinkSnapshot, now: Now) {
+        // A date is converted once, so that it does not jitter from one report to the next.
+        let date = |at: Option<Mono>| at.map(|at| wall_at(now, at).0);
+        let is_new = snapshot.address_index != Some(self.address);
+        if is_new && let Some(address) = config.url(self.address) {
+            (snapshot.address, snapshot.address_index) = (address, Some(self.address));
+        }
+        if is_new || self.address_since.is_some() != snapshot.address_since_millis.is_some() {
+            snapshot.address_since_millis = date(self.address_since);
+        }
+        if snapshot.last_error != self.last_error {
+            snapshot.last_error.clone_from(&self.last_error);
+        }
+        snapshot.is_at_home = self.home.in_use() == 0;
+        let away = self.home.away_since().filter(|_| !snapshot.is_at_home);
+        if away.is_some() != snapshot.home_away_since_millis.is_some() {
+            snapshot.home_away_since_millis = date(away);
+        }
+        if snapshot.home_error.as_ref() != self.errors.get(&0) {
+            snapshot.home_error = self.errors.get(&0).cloned();
+        }
+        let up = self.accepted_at.filter(|_| self.is_up());
+        if up.is_some() != snapshot.connected_since_millis.is_some() {
+            snapshot.progress.note_connection(up.is_some(), now.mono);
+            snapshot.connected_since_millis = date(up);
+        }
+        (snapshot.state, snapshot.stage, snapshot.alarm) = (self.state, self.stage, self.backoff.alarm());
+        snapshot.backoff_until_millis = date(self.deadline.filter(|_| self.state == LinkState::Backoff));
+    }
+}

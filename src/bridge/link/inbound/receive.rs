@@ -1,0 +1,115 @@
+//! From the central broker's PUBLISH through the `in` rules to the local broker, and back to its
+//! acknowledgement.
+
+use tidegate_model::api::{LinkCommand, PublishOutcome, ReplyTag};
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::{Mono, Now};
+
+use super::Inbound;
+use crate::config::rules::{Path, path};
+use crate::link::outbox::{Notice, Outbox};
+use crate::orders::{InMessage, Receipt};
+
+const LOST: &str = "messages from the central broker are lost: they found no room here, and it keeps no session \
+                    from which to resend them";
+
+impl Inbound {
+    /// The central broker sends a message. `via_id` names this gateway in the path of a message.
+    pub(in crate::link) fn receive(
+        &mut self,
+        message: InMessage,
+        via_id: &str,
+        outbox: &mut Outbox,
+        now: Now,
+    ) {
+        outbox.counters.received += 1;
+        outbox.counters.received_bytes += (message.topic.len() + message.payload.len()) as u64;
+        let Some((topic, rule)) = self.rules.map(&message.topic).filter(|(topic, _)| may_enter(topic)) else {
+            outbox.counters.inbound_refused += 1;
+            self.receipts.extend(message.receipt);
+            return outbox.notice(Notice::NotLetIn { topic: message.topic });
+        };
+        if path(&message.properties, via_id) == Path::Loop {
+            outbox.counters.loops_dropped += 1;
+            self.receipts.extend(message.receipt);
+            return outbox.notice(Notice::Loop { topic: message.topic });
+        }
+        let head = MessageHead {
+            qos: message.qos.min(Qos::AtLeastOnce),
+            retain: message.retain && rule.retain,
+            published: now.wall,
+            expires: message.expiry_secs.map(|secs| now.wall.plus_secs(u64::from(secs))),
+            properties: Some(Box::new(message.properties)),
+        };
+        let local = Message::new(&topic, &message.payload, head);
+        match message.receipt.map_or(Some(ReplyTag(0)), |receipt| self.accept(receipt, &local)) {
+            Some(tag) => outbox.publish(tag, local),
+            None if self.has_lost() => outbox.remark(LOST),
+            None => {}
+        }
+    }
+
+    /// Acknowledges and drops a message that is too large or malformed. Otherwise it would come again on each
+    /// connection.
+    pub(in crate::link) fn discard(
+        &mut self,
+        receipt: Option<Receipt>,
+        topic: &str,
+        why: &str,
+        outbox: &mut Outbox,
+    ) {
+        outbox.counters.received += 1;
+        outbox.counters.inbound_refused += 1;
+        self.receipts.extend(receipt);
+        outbox.remark(&format!("a message from the central broker on {topic:?} is dropped: {why}"));
+    }
+
+    /// The local broker has answered for a message.
+    pub(in crate::link) fn published(
+        &mut self,
+        tag: ReplyTag,
+        outcome: PublishOutcome,
+        outbox: &mut Outbox,
+        now: Mono,
+    ) {
+        let Some(receipt) = self.answered(tag, outcome, now) else { return };
+        match outcome {
+            PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized => {
+                outbox.counters.inbound_refused += 1
+            }
+            _ => outbox.counters.received_committed += 1,
+        }
+        self.receipts.push_back(receipt);
+    }
+
+    /// Offers the held messages again, once their pause is over.
+    pub(in crate::link) fn handle_timeout(&mut self, outbox: &mut Outbox, now: Mono) {
+        let held = self.retry(now);
+        if !held.is_empty() {
+            outbox.push_link(LinkCommand::OfferAgain);
+        }
+        held.into_iter().for_each(|(tag, message)| outbox.publish(tag, message));
+    }
+
+    /// The next message to acknowledge.
+    #[inline]
+    pub(in crate::link) fn poll_receipt(&mut self) -> Option<Receipt> {
+        self.receipts.pop_front()
+    }
+
+    /// All that came on this connection is stored here and acknowledged.
+    pub(in crate::link) fn is_drained(&self) -> bool {
+        self.is_idle() && self.receipts.is_empty()
+    }
+
+    /// Nothing can ever come, if the central broker has rejected so many filters.
+    pub(in crate::link) fn has_no_filter_left(&self, refused: usize) -> bool {
+        let filters = self.rules.subscriptions().len();
+        (1..=refused).contains(&filters) && self.rules.subscriptions().all(|(_, rule)| !rule.on_demand)
+    }
+}
+
+/// A topic name that the central broker may publish to here. `$SYS` belongs to the local broker.
+fn may_enter(topic: &str) -> bool {
+    !(topic.contains(['+', '#', '\0']) || topic.starts_with("$SYS/") || topic == "$SYS")
+}

@@ -1,0 +1,185 @@
+//! The attachment to the local broker: the link's sessions, their subscriptions, and their events.
+
+use tidegate_model::api::{
+    ClientCommand, ClientEvent, CloseReason, ConnectRequest, LinkCommand, Note, Refusal, ReplyTag,
+    SessionExpiry, SessionKind, SubscribeOutcome, Will,
+};
+use tidegate_model::link::priority::Priority;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::Now;
+
+use super::Link;
+use super::outbox::{Notice, Outbox};
+use super::subscribe_first::SubscribeFirst;
+use crate::config::LinkConfig;
+use crate::status::LinkState;
+
+/// Why the attachment to the local broker is over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detached {
+    /// The session was refused.
+    Refused(Refusal),
+    /// The broker ended it.
+    Closed(CloseReason),
+}
+
+impl Link {
+    /// Ports to the local broker are open: asks for the link's sessions.
+    pub fn handle_attached(&mut self) {
+        for priority in self.config.priorities() {
+            self.outbox
+                .push(priority, ClientCommand::Connect(Box::new(connect_request(&self.config, priority))));
+        }
+    }
+
+    /// The port is gone. What the link held is the broker's again, and comes anew with the next attachment.
+    pub fn handle_detached(&mut self, now: Now) {
+        self.close_connection(now);
+        self.connector.stop(None);
+        self.subscribe_first = SubscribeFirst::default();
+        self.window.detached();
+        self.packer.iter_mut().for_each(|packer| packer.clear());
+        if !self.rejections.detached() {
+            self.forget_limits();
+        }
+        self.inbound.clear();
+        self.outbox.detached();
+    }
+
+    /// An event of the local broker for one of the link's sessions.
+    ///
+    /// # Errors
+    /// The attachment is over.
+    pub fn handle_event(&mut self, priority: Priority, event: ClientEvent, now: Now) -> Result<(), Detached> {
+        self.discount_unread(now.mono);
+        let (config, outbox) = (&*self.config, &mut self.outbox);
+        match event {
+            ClientEvent::Connected(connected) => self.on_session(priority, connected.subscribers_note, now),
+            ClientEvent::Deliver(delivery) if self.packer.is_some() => {
+                self.admit_to_pack(priority, delivery, now)
+            }
+            ClientEvent::Deliver(delivery) => self.admit_plain(priority, delivery),
+            ClientEvent::Published { tag, outcome, .. } => {
+                self.inbound.published(tag, outcome, outbox, now.mono)
+            }
+            ClientEvent::Subscribed { outcomes, .. } => {
+                log_refused_filters(config, priority, &outcomes, outbox)
+            }
+            ClientEvent::Wanted { .. } => {
+                // The protocol has taken the filters. The next answer comes when they change.
+                self.subscribe_first.answered();
+                watch_demand(config, outbox);
+                if self.state() == LinkState::Idle {
+                    self.connector.start_attempt(now.mono);
+                }
+            }
+            ClientEvent::WantedChanged { answer, at } => self.subscribe_first.announced(answer, at),
+            ClientEvent::Synced { .. } => outbox.synced(),
+            ClientEvent::Refused(refusal) => return Err(Detached::Refused(refusal)),
+            ClientEvent::Close(reason) => return Err(Detached::Closed(reason)),
+            // A link neither sends QoS 2 nor unsubscribes.
+            ClientEvent::Released { .. }
+            | ClientEvent::Unsubscribed { .. }
+            | ClientEvent::Consuming { .. }
+            | ClientEvent::Cancelled { .. }
+            | ClientEvent::BrowseEnd { .. }
+            | ClientEvent::Transacted { .. }
+            | ClientEvent::DeliverRelease { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// The local broker has opened a session. That of normal priority starts the first attempt, unless rules
+    /// with `on_demand` need their filters first.
+    fn on_session(&mut self, priority: Priority, subscribers_note: Box<[Box<str>]>, now: Now) {
+        let (config, outbox) = (&*self.config, &mut self.outbox);
+        let filters = config.local_subscriptions(priority);
+        if !filters.is_empty() && !config.leftover.contains(&priority) {
+            outbox.push(
+                priority,
+                ClientCommand::Subscribe { tag: ReplyTag(0), subscription_id: None, filters },
+            );
+        }
+        if priority == Priority::Normal {
+            self.subscribers.recall(subscribers_note, &config.broker_ids(), now);
+            self.live_first.attached(config, outbox);
+            publish_state(config, false, outbox, now);
+            if !watch_demand(config, outbox) {
+                self.connector.start_attempt(now.mono);
+            }
+        }
+    }
+
+    /// Has the local broker store the filters that the central broker is asked for, or may have already.
+    pub(crate) fn remember(&mut self, filters: Box<[Box<str>]>) {
+        self.outbox.push_link(LinkCommand::Remember { about: Note::Asked, texts: filters });
+        self.outbox.sync();
+    }
+
+    /// The protocol's own output waits until the local broker has stored a note about it. Otherwise nobody
+    /// would know after a crash what the central broker was asked.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.outbox.is_syncing()
+    }
+
+    /// The protocol's own output was written. `is_subscribe_due`: a filter of its still waits.
+    #[inline]
+    pub(crate) fn handle_protocol_output(&mut self, is_subscribe_due: impl FnOnce() -> bool) {
+        if self.subscribe_first.hold().is_on() && !is_subscribe_due() {
+            self.subscribe_first.subscribed();
+        }
+    }
+}
+
+fn connect_request(config: &LinkConfig, priority: Priority) -> ConnectRequest {
+    let will = || Will {
+        topic: config.state_topic().into(),
+        payload: b"0"[..].into(),
+        qos: Qos::AtMostOnce,
+        retain: true,
+        properties: None,
+        expiry_secs: None,
+        delay_secs: 0,
+    };
+    ConnectRequest {
+        client_id: priority.queue_of(&config.session_id()).into(),
+        clean_start: false,
+        expiry: SessionExpiry::Never,
+        receive_max: config.window,
+        will: (priority == Priority::Normal).then(will),
+        kind: SessionKind::Bridge,
+    }
+}
+
+fn log_refused_filters(
+    config: &LinkConfig,
+    priority: Priority,
+    outcomes: &[SubscribeOutcome],
+    outbox: &mut Outbox,
+) {
+    for (asked, outcome) in config.local_subscriptions(priority).into_iter().zip(outcomes) {
+        if !matches!(outcome, SubscribeOutcome::Granted(_)) {
+            outbox.notice(Notice::LocalFilterRefused { filter: asked.filter.into() });
+        }
+    }
+}
+
+/// Asks what local sessions want of the rules with `on_demand`. `false`: there are no such rules.
+fn watch_demand(config: &LinkConfig, outbox: &mut Outbox) -> bool {
+    let rules = config.inbound.iter().filter(|rule| rule.on_demand);
+    let filters: Box<[Box<str>]> =
+        rules.map(|rule| format!("{}{}", rule.local_prefix, rule.filter).into()).collect();
+    let is_needed = !filters.is_empty();
+    if is_needed {
+        outbox.push_link(LinkCommand::Watch { filters });
+    }
+    is_needed
+}
+
+/// Tells local clients, retained, whether the link is up.
+pub(super) fn publish_state(config: &LinkConfig, is_up: bool, outbox: &mut Outbox, now: Now) {
+    for topic in std::iter::once(config.state_topic()).chain(config.own_state_topic.clone()) {
+        let head = MessageHead { retain: true, published: now.wall, ..MessageHead::default() };
+        outbox.publish(ReplyTag(0), Message::new(&topic, if is_up { b"1" } else { b"0" }, head));
+    }
+}

@@ -1,0 +1,119 @@
+//! Applies the `out` rules: turns a local message into the one that the central broker gets. Pure.
+
+use std::sync::Arc;
+
+use tidegate_model::link::ledger::{DropCause, Outflow};
+use tidegate_model::message::{Message, Qos};
+use tidegate_model::time::{Calendar, Wall};
+
+use crate::config::LinkConfig;
+use crate::config::rules::{Direction, RuleSet};
+use crate::config::stamps::{QueuePosition, Stamps};
+use crate::orders::OutMessage;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Mapper {
+    /// As the link began. A new list of addresses changes neither rules nor stamps.
+    config: Arc<LinkConfig>,
+    rules: RuleSet,
+    calendar: Arc<Calendar>,
+    /// The central broker supports retained messages.
+    retains: bool,
+}
+
+impl Mapper {
+    pub(super) fn new(config: Arc<LinkConfig>) -> Self {
+        Self {
+            rules: RuleSet::new(Direction::Out, &config.out),
+            config,
+            calendar: Arc::default(),
+            retains: true,
+        }
+    }
+
+    pub(super) fn set_calendar(&mut self, calendar: Arc<Calendar>) {
+        self.calendar = calendar;
+    }
+
+    pub(super) fn set_retains(&mut self, retains: bool) {
+        self.retains = retains;
+    }
+
+    pub(super) fn retains(&self) -> bool {
+        self.retains
+    }
+
+    /// The topic at the central broker, and the rule's QoS.
+    pub(super) fn route(&self, message: &Message) -> Option<(String, Qos)> {
+        self.rules.map(message.topic()).map(|(topic, rule)| (topic, rule.qos))
+    }
+
+    /// The message would leave with its RETAIN flag.
+    pub(super) fn keeps_retain(&self, message: &Message) -> bool {
+        self.retains && self.rules.map(message.topic()).is_some_and(|(_, rule)| rule.keeps_retain())
+    }
+
+    /// The date at which the gateway received the message, if it is known.
+    pub(super) fn received(&self, message: &Message, now: Wall) -> Option<Wall> {
+        self.calendar.true_date(message.published(), now)
+    }
+
+    /// The message as the central broker gets it, without a tag, and the rule's QoS.
+    ///
+    /// # Errors
+    /// How it leaves the bridge instead.
+    pub(super) fn map(
+        &self,
+        message: &Message,
+        retain: bool,
+        place: Option<QueuePosition>,
+        now: Wall,
+    ) -> Result<(OutMessage, Qos), Outflow> {
+        if message.is_expired(&self.calendar, now) {
+            return Err(Outflow::Expired);
+        }
+        let (topic, rule) = self.rules.map(message.topic()).ok_or(Outflow::Dropped(DropCause::NoRule))?;
+        let left = message.due(&self.calendar).map(|at| at.millis_since(now).div_ceil(1000));
+        let mut out = OutMessage {
+            tag: None,
+            stamps: Stamps::default(),
+            duplicate: false,
+            retain: retain && rule.keeps_retain() && self.retains,
+            topic,
+            message: rule.with_topic(message),
+            expiry_secs: left.map(|secs| u32::try_from(secs).unwrap_or(u32::MAX)),
+        };
+        if self.config.has_stamps(rule) {
+            out.stamps = self.config.stamp(rule, &mut out.message, place, self.received(message, now));
+        }
+        if let Some(secs) = out.expiry_secs {
+            out.stamps.expires =
+                self.calendar.true_date(now, now).map(|date| date.0 + u64::from(secs) * 1000);
+        }
+        Ok((out, rule.qos))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+    use crate::config::Rule;
+
+    #[test]
+    fn a_message_leaves_with_the_rest_of_its_life_unless_it_has_expired_or_no_rule_matches() {
+        let out = vec![Rule { filter: "a".into(), ..Rule::default() }];
+        let mapper = Mapper::new(Arc::new(LinkConfig { out, ..LinkConfig::default() }));
+        let secs_left = |topic, now| {
+            let head = MessageHead { expires: Some(Wall(10_000)), ..MessageHead::default() };
+            mapper
+                .map(&Message::new(topic, b"", head), false, None, Wall(now))
+                .map(|(out, _)| out.expiry_secs)
+        };
+        assert_eq!(secs_left("a", 7_500), Ok(Some(3)));
+        assert_eq!(secs_left("a", 11_000), Err(Outflow::Expired));
+        assert_eq!(secs_left("b", 0), Err(Outflow::Dropped(DropCause::NoRule)));
+    }
+}

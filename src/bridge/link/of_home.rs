@@ -1,0 +1,47 @@
+//! What a link has learned about home, kept while a standby is in use: blocked topics, and the rate that it
+//! accepts. None of it holds for another central broker, and nothing is kept about a standby. Pure.
+
+use super::rate::RateProbe;
+use super::rejections::BlockedTopics;
+
+#[derive(Debug, Default)]
+pub(super) struct OfHome {
+    topics: BlockedTopics,
+    rate: RateProbe,
+}
+
+impl OfHome {
+    /// The link has moved between two addresses, of which 0 is home. `topics` and `rate` held for the first,
+    /// and are replaced by what is known of the second.
+    pub(super) fn moved(&mut self, from: usize, to: usize, topics: &mut BlockedTopics, rate: &mut RateProbe) {
+        let mut known = if to == 0 { std::mem::take(self) } else { Self::default() };
+        std::mem::swap(topics, &mut known.topics);
+        std::mem::swap(rate, &mut known.rate);
+        if from == 0 {
+            *self = known;
+        }
+    }
+
+    pub(super) fn forget(&mut self) {
+        self.topics.clear();
+        self.rate.forget();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::time::Mono;
+
+    use super::*;
+
+    #[test]
+    fn only_the_rate_of_home_is_remembered() {
+        let (mut of_home, mut topics, mut rate): (OfHome, _, RateProbe) = Default::default();
+        let known = [(0, 1), (1, 2), (2, 0), (0, 1)].map(|(from, to)| {
+            rate.too_much(Mono(0));
+            of_home.moved(from, to, &mut topics, &mut rate);
+            rate.rate().is_some()
+        });
+        assert_eq!(known, [false, false, true, false]);
+    }
+}

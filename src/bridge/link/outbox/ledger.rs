@@ -1,0 +1,128 @@
+//! Reports to the bridge's ledger how each message has left the link.
+//!
+//! Bound: reports on unqueued messages that follow each other are merged, one for each queue and outflow.
+
+use tidegate_model::api::{Account, ClientCommand, DeliveryId, LinkCommand};
+use tidegate_model::link::is_answer;
+use tidegate_model::link::ledger::{DropCause, Outflow};
+use tidegate_model::link::priority::Priority;
+use tidegate_model::message::Message;
+use tidegate_model::message::dead_letter::{DETAIL, UPSTREAM};
+
+use super::Outbox;
+use crate::link::window::Entry;
+
+impl Outbox {
+    /// The central broker has acknowledged a delivery. `is_unrouted`: with PUBACK 0x10.
+    #[inline]
+    pub(in crate::link) fn settle(
+        &mut self,
+        priority: Priority,
+        delivery: DeliveryId,
+        message: &Message,
+        is_unrouted: bool,
+    ) {
+        self.counters.acked += 1;
+        if is_unrouted {
+            return self.account(priority, Some(delivery), Outflow::NoSubscribers, message);
+        }
+        self.push(priority, ClientCommand::Settle { delivery, accepted: true });
+    }
+
+    /// A message leaves the bridge as `outflow`. `delivery` is `None` for a QoS 0 message that was not
+    /// queued.
+    pub(in crate::link) fn account(
+        &mut self,
+        priority: Priority,
+        delivery: Option<DeliveryId>,
+        outflow: Outflow,
+        message: &Message,
+    ) {
+        match outflow {
+            Outflow::Expired => self.counters.expired += 1,
+            Outflow::Dropped(DropCause::NoRule) => self.counters.unmatched += 1,
+            Outflow::Dropped(_) => self.counters.qos0_dropped += 1,
+            _ => {}
+        }
+        if is_answer(message) {
+            return;
+        }
+        let earlier = if delivery.is_none() { self.take_mergeable(priority, outflow) } else { 0 };
+        let account =
+            Account { delivery, outflow, messages: earlier.saturating_add(1), last: message.clone() };
+        self.push(priority, ClientCommand::Link(LinkCommand::Account(account)));
+    }
+
+    /// A delivery becomes a dead letter, with the URL of the central broker and the reason as properties. In
+    /// the status it shares the reason of the last rejection. If the dead-letter queue is full, the local
+    /// broker keeps it in the bridge's queue, outside of the window, and hands it out again when there is
+    /// room.
+    pub(in crate::link) fn dead_letter(&mut self, entry: &Entry, url: &str, why: &str) {
+        if let Some(last) = self.last_refusal.take() {
+            self.note_refusal(entry.message().topic(), &last.reason);
+        }
+        self.counters.parked += 1;
+        let mut properties = entry.message().properties().cloned().unwrap_or_default();
+        properties.user.retain(|(name, _)| ![UPSTREAM, DETAIL].contains(&&**name));
+        properties.user.extend([(UPSTREAM.into(), url.into()), (DETAIL.into(), why.into())]);
+        let (delivery, message) = (entry.delivery(), entry.message().with_properties(properties));
+        self.push(entry.priority(), ClientCommand::Link(LinkCommand::DeadLetter { delivery, message }));
+    }
+
+    /// A QoS 0 message that was not queued is dropped.
+    pub(in crate::link) fn drop_qos0(&mut self, priority: Priority, cause: DropCause, message: &Message) {
+        self.account(priority, None, Outflow::Dropped(cause), message);
+    }
+
+    /// The message that was just reported as sent with QoS 0 could not be written.
+    pub(in crate::link) fn account_unsendable(&mut self, message: &Message) {
+        if is_answer(message) {
+            return;
+        }
+        let Some((priority, ClientCommand::Link(LinkCommand::Account(account)))) = self.commands.back_mut()
+        else {
+            return;
+        };
+        let (priority, delivery, message) = (*priority, account.delivery, account.last.clone());
+        account.messages -= 1;
+        if account.messages == 0 {
+            self.commands.pop_back();
+        }
+        self.account(priority, delivery, Outflow::Dropped(DropCause::Qos0Refused), &message);
+    }
+
+    /// Removes the report that a new one on unqueued messages can be merged with, and returns its count.
+    fn take_mergeable(&mut self, priority: Priority, outflow: Outflow) -> u32 {
+        let mut reports =
+            self.commands.iter().enumerate().rev().map_while(|(at, (of, command))| match command {
+                ClientCommand::Link(LinkCommand::Account(account)) if account.delivery.is_none() => {
+                    Some((at, *of, account))
+                }
+                _ => None,
+            });
+        let same = reports.find(|(_, of, account)| *of == priority && account.outflow == outflow);
+        let Some((at, messages)) = same.map(|(at, _, account)| (at, account.messages)) else { return 0 };
+        self.commands.remove(at);
+        messages
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+
+    #[test]
+    fn reports_on_unqueued_messages_are_merged_and_an_unsendable_one_counts_as_dropped() {
+        let (mut outbox, message) = (Outbox::default(), Message::new("t", b"x", MessageHead::default()));
+        (0..3).for_each(|_| outbox.account(Priority::Normal, None, Outflow::SentQos0, &message));
+        outbox.account_unsendable(&message);
+        let reports = std::iter::from_fn(|| match outbox.poll_command()? {
+            (_, ClientCommand::Link(LinkCommand::Account(it))) => Some((it.outflow, it.messages)),
+            _ => None,
+        });
+        let dropped = Outflow::Dropped(DropCause::Qos0Refused);
+        assert_eq!(reports.collect::<Vec<_>>(), [(Outflow::SentQos0, 2), (dropped, 1)]);
+    }
+}

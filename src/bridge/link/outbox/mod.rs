@@ -1,0 +1,119 @@
+//! The effects of a link and its parts: commands for the local broker, notices for the log, and counters and
+//! remarks for the status. Pure.
+//!
+//! Bounds: [`NOTICES_MAX`] notices, and [`LOCAL_COMMANDS_HIGH`] commands plus what one read brings.
+
+mod ledger;
+mod notice;
+mod remarks;
+
+use std::collections::VecDeque;
+
+use heapless::Deque;
+use tidegate_model::api::{ClientCommand, LinkCommand, PublishRequest, ReplyTag};
+use tidegate_model::link::priority::Priority;
+use tidegate_model::message::Message;
+use tidegate_model::time::Mono;
+
+use crate::progress::Refusal;
+use crate::status::{LinkCounters, LinkSnapshot};
+pub use notice::Notice;
+use remarks::Remarks;
+
+/// Notices that wait for the log. Further ones are dropped.
+pub(super) const NOTICES_MAX: usize = 64;
+/// While so many commands wait for the local broker, the central broker is not read.
+const LOCAL_COMMANDS_HIGH: usize = 1024;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    /// Only written: no code decides by a counter.
+    pub counters: LinkCounters,
+    /// Each with the priority of the session that gives it.
+    commands: VecDeque<(Priority, ClientCommand)>,
+    /// `Sync` commands that the local broker has not answered.
+    syncs: u32,
+    notices: Box<Deque<Notice, NOTICES_MAX>>,
+    remarks: Remarks,
+    /// Its time is set when it is reported.
+    last_refusal: Option<Refusal>,
+    /// How often `last_refusal` has changed.
+    refusals_noted: u64,
+}
+
+impl Outbox {
+    #[inline]
+    pub(super) fn push(&mut self, priority: Priority, command: ClientCommand) {
+        self.commands.push_back((priority, command));
+    }
+
+    /// A command that concerns the whole link. The session of normal priority gives it.
+    pub(super) fn push_link(&mut self, command: LinkCommand) {
+        self.push(Priority::Normal, ClientCommand::Link(command));
+    }
+
+    pub(super) fn publish(&mut self, tag: ReplyTag, message: Message) {
+        self.push(Priority::Normal, ClientCommand::Publish(PublishRequest { tag, message }));
+    }
+
+    #[inline]
+    pub(super) fn poll_command(&mut self) -> Option<(Priority, ClientCommand)> {
+        self.commands.pop_front()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.commands.len() >= LOCAL_COMMANDS_HIGH
+    }
+
+    /// Asks the local broker to say when the commands so far are durable.
+    pub(super) fn sync(&mut self) {
+        self.syncs += 1;
+        self.push(Priority::Normal, ClientCommand::Sync { tag: ReplyTag(0) });
+    }
+
+    pub(super) fn synced(&mut self) {
+        self.syncs = self.syncs.saturating_sub(1);
+    }
+
+    #[inline]
+    pub(super) fn is_syncing(&self) -> bool {
+        self.syncs > 0
+    }
+
+    /// The port to the local broker is gone, and its commands with it.
+    pub(super) fn detached(&mut self) {
+        self.commands.clear();
+        self.syncs = 0;
+    }
+
+    pub(super) fn notice(&mut self, notice: Notice) {
+        drop(self.notices.push_back(notice));
+    }
+
+    pub(super) fn poll_notice(&mut self) -> Option<Notice> {
+        self.notices.pop_front()
+    }
+
+    /// Keeps for the status why the central broker has not accepted a message on `topic`.
+    pub(super) fn note_refusal(&mut self, topic: &str, why: &str) {
+        let (topic, reason) = (topic.to_owned(), why.to_owned());
+        self.last_refusal = Some(Refusal { topic, reason, at: Mono::default(), acked: self.counters.acked });
+        self.refusals_noted += 1;
+    }
+
+    pub(super) fn report(&self, snapshot: &mut LinkSnapshot, now: Mono) {
+        snapshot.counters = self.counters;
+        let progress = &mut snapshot.progress;
+        if std::mem::replace(&mut progress.refusals_noted, self.refusals_noted) != self.refusals_noted {
+            progress.refusal = self.last_refusal.clone().map(|last| Refusal { at: now, ..last });
+        }
+        self.remarks.report(snapshot);
+    }
+}

@@ -1,0 +1,95 @@
+//! What an operator should know about the central broker: remarks, and the filters that it rejects.
+//!
+//! The status shows those of the last connection whose login was accepted. Each is logged once, and not again
+//! while every connection repeats it. Bound: [`REMARKS_MAX`] remarks for each connection.
+
+use std::collections::BTreeMap;
+
+use super::{Notice, Outbox};
+use crate::status::LinkSnapshot;
+
+const REMARKS_MAX: usize = 8;
+
+#[derive(Debug, Default)]
+struct OfConnection {
+    texts: Vec<String>,
+    /// With the reason for each.
+    refused_filters: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Remarks {
+    current: OfConnection,
+    /// The login of the current connection was accepted.
+    is_accepted: bool,
+    /// Of the last accepted connection before it.
+    previous: OfConnection,
+}
+
+impl Remarks {
+    pub(super) fn report(&self, snapshot: &mut LinkSnapshot) {
+        let shown = if self.is_accepted { &self.current } else { &self.previous };
+        if !shown.refused_filters.keys().eq(&snapshot.refused_filters) {
+            snapshot.refused_filters = shown.refused_filters.keys().cloned().collect();
+        }
+        if shown.texts != snapshot.remarks {
+            snapshot.remarks.clone_from(&shown.texts);
+        }
+    }
+}
+
+impl Outbox {
+    pub(in crate::link) fn remark(&mut self, text: &str) {
+        let Remarks { current, previous, .. } = &mut self.remarks;
+        let has_it = |of: &OfConnection| of.texts.iter().any(|known| known == text);
+        if current.texts.len() >= REMARKS_MAX || has_it(current) {
+            return;
+        }
+        current.texts.push(text.to_owned());
+        if !has_it(previous) {
+            self.notice(Notice::Remark(text.to_owned()));
+        }
+    }
+
+    pub(in crate::link) fn filter_refused(&mut self, filter: String, why: String) {
+        self.counters.subscribe_refused += 1;
+        if self.remarks.previous.refused_filters.get(&filter) != Some(&why) {
+            self.notice(Notice::FilterRefused { filter: filter.clone(), why: why.clone() });
+        }
+        self.remarks.current.refused_filters.insert(filter, why);
+    }
+
+    /// Filters that the central broker has rejected on this connection.
+    pub(in crate::link) fn refused_filters(&self) -> usize {
+        self.remarks.current.refused_filters.len()
+    }
+
+    pub(in crate::link) fn login_accepted(&mut self) {
+        self.counters.connects += 1;
+        self.remarks.is_accepted = true;
+    }
+
+    pub(in crate::link) fn connection_ended(&mut self) {
+        let ended = std::mem::take(&mut self.remarks.current);
+        if std::mem::take(&mut self.remarks.is_accepted) {
+            self.remarks.previous = ended;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_login_leaves_the_remarks_of_the_last_connection_in_the_status() {
+        let (mut outbox, mut snapshot) = (Outbox::default(), LinkSnapshot::default());
+        outbox.login_accepted();
+        (0..2 * REMARKS_MAX).for_each(|n| outbox.remark(&n.to_string()));
+        outbox.connection_ended();
+        outbox.remark("of a failed login");
+        outbox.connection_ended();
+        outbox.remarks.report(&mut snapshot);
+        assert_eq!((snapshot.remarks.len(), snapshot.remarks[0].as_str()), (REMARKS_MAX, "0"));
+    }
+}

@@ -1,0 +1,82 @@
+//! The QoS 0 messages that wait for the socket. They are in no queue of the local broker, and end with the
+//! connection. Pure.
+//!
+//! Bound: [`QOS0_WAITING_MAX`] messages. Beyond it the newest of the lowest priority is dropped.
+
+use tidegate_model::api::Delivery;
+use tidegate_model::link::ledger::DropCause;
+use tidegate_model::link::priority::Priority;
+
+use super::outbox::Outbox;
+use super::subscribe_first::Hold;
+use super::window::priority_queue::PriorityQueue;
+use crate::config::QOS0_WAITING_MAX;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Qos0Queue {
+    waiting: PriorityQueue<(Priority, Delivery)>,
+    /// The next turn belongs to the window.
+    yields: bool,
+}
+
+impl Qos0Queue {
+    /// `false`: the queue is full, and has nothing of a lower priority to drop.
+    pub(super) fn make_room(&mut self, priority: Priority, outbox: &mut Outbox) -> bool {
+        if self.waiting.len() < QOS0_WAITING_MAX {
+            return true;
+        }
+        let Some((lower, displaced)) = self.waiting.displace(priority) else { return false };
+        outbox.drop_qos0(lower, DropCause::Qos0Congested, &displaced.message);
+        true
+    }
+
+    pub(super) fn push(&mut self, priority: Priority, delivery: Delivery) {
+        self.waiting.push(priority, (priority, delivery));
+    }
+
+    /// The next message. It waits for a SUBSCRIBE, unless others would soon be dropped for that.
+    #[inline]
+    pub(super) fn take(&mut self, hold: Hold) -> Option<(Priority, Delivery)> {
+        let is_held = hold.is_on()
+            && self.waiting.len() < QOS0_WAITING_MAX / 2
+            && self.waiting.next().is_some_and(|(_, delivery)| hold.covers(&delivery.message));
+        if is_held { None } else { self.waiting.take() }
+    }
+
+    #[inline]
+    pub(super) fn yields(&self) -> bool {
+        self.yields
+    }
+
+    #[inline]
+    pub(super) fn set_yields(&mut self, yields: bool) {
+        self.yields = yields;
+    }
+
+    pub(super) fn connection_ended(&mut self, outbox: &mut Outbox) {
+        while let Some((priority, delivery)) = self.waiting.take() {
+            outbox.drop_qos0(priority, DropCause::Qos0Offline, &delivery.message);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::{Message, MessageHead};
+
+    use super::*;
+    use crate::link::tests::delivery;
+
+    #[test]
+    fn a_full_queue_has_room_only_for_a_higher_priority() {
+        let (mut queue, mut outbox) = (Qos0Queue::default(), Outbox::default());
+        let message = Message::new("t", b"", MessageHead::default());
+        (0..QOS0_WAITING_MAX).for_each(|_| queue.push(Priority::Normal, delivery(0, message.clone())));
+        assert!(!queue.make_room(Priority::Normal, &mut outbox));
+        assert!(queue.make_room(Priority::High, &mut outbox));
+        assert_eq!(outbox.counters.qos0_dropped, 1);
+        queue.connection_ended(&mut outbox);
+        assert_eq!(outbox.counters.qos0_dropped, QOS0_WAITING_MAX as u64);
+    }
+}

@@ -1,0 +1,316 @@
+//! How long the bridge waits for acknowledgements, and what it concludes when they do not come. Pure.
+//!
+//! `ack_timeout` counts from the last progress: an acknowledgement, or bytes of the oldest message in flight
+//! that the peer's TCP has taken. Bytes behind that message do not count, or live traffic would hide a broker
+//! that reads and never acknowledges.
+//!
+//! A rate limit of the central broker is found with a probe. When acknowledgements that were quick stop, the
+//! bridge sends PINGREQ. The answer proves that the broker has read everything before it. Acknowledgements
+//! that do not follow within a second never will: the bridge resends those messages, and more slowly. Without
+//! an answer the uplink is slow or down, and only `ack_timeout` counts.
+
+mod send_queue;
+
+use tidegate_model::text::units::duration;
+use tidegate_model::time::Mono;
+
+use super::window::{Entry, Window};
+use crate::orders::Tag;
+pub(crate) use send_queue::AHEAD_BYTES_MIN;
+use send_queue::SendQueue;
+
+/// The acknowledgement timeout grows up to this multiple of the configured one.
+const ACK_TIMEOUT_FACTOR_MAX: u64 = 8;
+/// What the slowest uplink carries in a millisecond, in bytes.
+const SLOWEST_BYTES_PER_MILLI: u64 = 1;
+/// A probe is sent when an answer takes so many times longer than the slowest recent one.
+const PROBE_FACTOR: u64 = 8;
+/// The same for a central broker that is known to have a rate limit.
+const PROBE_FACTOR_LIMITED: u64 = 4;
+/// The shortest such time, in microseconds.
+const PROBE_MICROS_MIN: u64 = 300_000;
+/// Acknowledgements may follow the answer to a probe by so long, in microseconds.
+const GRACE_MICROS: u64 = 1_000_000;
+/// Samples of the send queue within one `ack_timeout` without progress.
+const SAMPLES_PER_TIMEOUT: u64 = 20;
+/// A broker that rejects the size of a message closes at its header: within this time and three round trips,
+/// in microseconds.
+const HEADER_MICROS: u64 = 1_000_000;
+
+/// The probe that follows overdue acknowledgements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Probe {
+    #[default]
+    None,
+    Due,
+    Sent,
+    /// The central broker has read everything that was sent before this time.
+    Answered(Mono),
+}
+
+/// What starts anew with each connection.
+#[derive(Debug, Default)]
+struct Connection {
+    /// When the login was written.
+    opened_at: Mono,
+    /// When an acknowledgement came last, or the wait for one began.
+    progress_at: Mono,
+    /// Messages that the central broker has answered for.
+    answers: u64,
+    probe: Probe,
+    /// A message has gone unanswered for so long that others do not wait for it any more.
+    is_relaxed: bool,
+    send_queue: SendQueue,
+    /// The message whose bytes are written next.
+    encoding: Option<Tag>,
+    /// At the last sample of the send queue, much of this message had not arrived yet.
+    crossing: Option<Tag>,
+    /// When a sample last showed that bytes of the oldest message had arrived.
+    transmitted_at: Option<Mono>,
+}
+
+/// See the [module](self). Its deadlines hold while messages are in flight.
+#[derive(Debug, Default)]
+pub(super) struct AckTimer {
+    /// `ack_timeout`.
+    configured_millis: u64,
+    /// The same, or a multiple of it after connections without any answer.
+    timeout_millis: u64,
+    /// The longest time that an answer has taken lately.
+    slowest_micros: u64,
+    average_micros: u64,
+    connection: Connection,
+}
+
+impl AckTimer {
+    pub(super) fn new(timeout_millis: u64) -> Self {
+        Self { configured_millis: timeout_millis, timeout_millis, ..Self::default() }
+    }
+
+    pub(super) fn login_started(&mut self, now: Mono) {
+        self.connection.opened_at = now;
+    }
+
+    pub(super) fn login_accepted(&mut self, now: Mono) {
+        self.connection.send_queue.set_rtt(now.0.saturating_sub(self.connection.opened_at.0));
+    }
+
+    pub(super) fn connection_ended(&mut self) {
+        self.connection = Connection::default();
+    }
+
+    /// The wait for an acknowledgement begins now.
+    #[inline]
+    pub(super) fn start(&mut self, now: Mono) {
+        self.connection.progress_at = now;
+    }
+
+    /// The wait begins anew: an answer has come, or none could.
+    #[inline]
+    pub(super) fn restart(&mut self, now: Mono) {
+        (self.connection.progress_at, self.connection.probe) = (now, Probe::None);
+    }
+
+    /// The message with this tag is written next.
+    #[inline]
+    pub(super) fn sending(&mut self, tag: Tag) {
+        self.connection.encoding = Some(tag);
+    }
+
+    /// So many bytes were encoded. If they end a message, its entry learns where.
+    #[inline]
+    pub(super) fn wrote(&mut self, bytes: usize, window: &mut Window) {
+        let end = self.connection.send_queue.wrote(bytes);
+        if let Some(tag) = self.connection.encoding.take() {
+            window.written(tag, end);
+        }
+    }
+
+    /// The central broker has answered for `entry`. A timeout that had to grow shrinks again only while
+    /// answers are quick.
+    #[inline]
+    pub(super) fn answered(&mut self, entry: &Entry, now: Mono) {
+        self.connection.send_queue.confirm(entry.stream_end());
+        self.connection.answers += 1;
+        self.restart(now);
+        let micros = now.0.saturating_sub(entry.sent_at().0);
+        self.slowest_micros = micros.max(self.slowest_micros - self.slowest_micros / 64);
+        self.average_micros =
+            if self.average_micros == 0 { micros } else { (7 * self.average_micros + micros) / 8 };
+        if now.millis_since(entry.sent_at()).saturating_mul(4) < self.timeout_millis {
+            self.timeout_millis = (self.timeout_millis - self.timeout_millis / 8).max(self.configured_millis);
+        }
+    }
+
+    #[inline]
+    pub(super) fn deadline(&self) -> Mono {
+        self.connection.progress_at.plus_millis(self.timeout_millis)
+    }
+
+    /// The [`deadline`](Self::deadline) has passed with so many bytes in flight. Returns why the connection
+    /// ends.
+    pub(super) fn expire(&mut self, in_flight_bytes: u64) -> String {
+        let millis = self.timeout_millis;
+        if self.connection.answers == 0 {
+            // A broker that is merely slower than the timeout must get through some day, and so must a large
+            // message on the slowest uplink.
+            let most = self.configured_millis.saturating_mul(ACK_TIMEOUT_FACTOR_MAX);
+            let most = most.max(in_flight_bytes / SLOWEST_BYTES_PER_MILLI);
+            self.timeout_millis = millis.saturating_mul(2).min(most);
+        }
+        format!("the central broker acknowledged nothing for {}", duration(millis))
+    }
+
+    /// When answers are overdue, measured by those that came before on this connection. `is_limited`: the
+    /// central broker is known to have a rate limit.
+    #[inline]
+    pub(super) fn probe_deadline(&self, is_limited: bool) -> Option<Mono> {
+        let Connection { progress_at, answers, probe, is_relaxed, .. } = self.connection;
+        if answers == 0 {
+            // Nothing says how long answers take. The probe only tells a broker that ignores these messages,
+            // on one connection after the other, from a dead uplink.
+            let is_again = is_relaxed || self.timeout_millis > self.configured_millis;
+            let is_due = is_again && probe == Probe::None;
+            return is_due.then(|| progress_at.plus_millis(self.timeout_millis / 4 * 3));
+        }
+        let factor = if is_limited { PROBE_FACTOR_LIMITED } else { PROBE_FACTOR };
+        let micros = (self.slowest_micros * factor).max(PROBE_MICROS_MIN);
+        match probe {
+            Probe::None => Some(Mono(progress_at.0 + micros)),
+            Probe::Due | Probe::Sent => None,
+            Probe::Answered(at) if is_limited => Some(Mono(at.0 + micros)),
+            Probe::Answered(at) => Some(Mono(at.0 + micros.max(GRACE_MICROS))),
+        }
+    }
+
+    /// The [`probe_deadline`](Self::probe_deadline) has passed before any probe was sent.
+    pub(super) fn want_probe(&mut self) {
+        self.connection.probe = Probe::Due;
+    }
+
+    /// A probe is to be sent now.
+    #[inline]
+    pub(super) fn take_probe(&mut self) -> bool {
+        let is_due = self.connection.probe == Probe::Due;
+        if is_due {
+            self.connection.probe = Probe::Sent;
+        }
+        is_due
+    }
+
+    pub(super) fn probe_answered(&mut self, now: Mono) {
+        if self.connection.probe == Probe::Sent {
+            self.connection.probe = Probe::Answered(now);
+        }
+    }
+
+    /// The central broker has answered a probe, and not the messages before it.
+    pub(super) fn is_ignored(&self) -> bool {
+        matches!(self.connection.probe, Probe::Answered(_))
+    }
+
+    /// When [`sample`](Self::sample) is to be called next.
+    #[inline]
+    pub(super) fn sample_due(&self) -> Option<Mono> {
+        self.connection.send_queue.sample_due(self.connection.progress_at, self.sample_micros())
+    }
+
+    fn sample_micros(&self) -> u64 {
+        self.configured_millis.saturating_mul(1000 / SAMPLES_PER_TIMEOUT)
+    }
+
+    /// The peer's TCP has not acknowledged so many of the bytes written; `None`: the driver cannot tell.
+    /// Returns whether it has taken any since the last call.
+    pub(super) fn sample(&mut self, unacked: Option<usize>, window: &Window, now: Mono) -> bool {
+        let (sample_micros, queue) = (self.sample_micros(), &mut self.connection.send_queue);
+        let before = queue.acked();
+        queue.sample(unacked, now);
+        let (acked, rtt) = (queue.acked(), queue.rtt_micros());
+        if let Some((tag, sent_at)) = window.oldest().filter(|_| unacked.is_some())
+            && let Some(entry) = window.sent(tag)
+        {
+            if acked > before && before < entry.stream_end() {
+                (self.connection.progress_at, self.connection.transmitted_at) = (now, Some(now));
+            }
+            let (left, age) = (entry.stream_end().saturating_sub(acked), now.0.saturating_sub(sent_at.0));
+            let crossed = u64::from(entry.message().size()).saturating_sub(left);
+            // At twice its speed so far, the rest would not arrive before the next sample.
+            let is_far = left.saturating_mul(age) > crossed.saturating_mul(2 * (sample_micros + rtt));
+            self.connection.crossing = (is_far && age > HEADER_MICROS + 3 * rtt).then_some(tag);
+        }
+        acked > before
+    }
+
+    /// See [`SendQueue::release`].
+    pub(super) fn release(&mut self, pending: usize, now: Mono) -> usize {
+        self.connection.send_queue.release(pending, now)
+    }
+
+    /// The message in flight of which much has not reached the central broker yet.
+    pub(super) fn crossing(&self) -> Option<Tag> {
+        self.connection.crossing
+    }
+
+    /// On this connection, messages do not wait for the answers of others any more.
+    pub(super) fn relax(&mut self) {
+        self.connection.is_relaxed = true;
+    }
+
+    pub(super) fn is_relaxed(&self) -> bool {
+        self.connection.is_relaxed
+    }
+
+    /// What an answer usually takes. Before the first one: what the login took.
+    pub(super) fn expected_micros(&self) -> u64 {
+        if self.average_micros > 0 { self.average_micros } else { self.connection.send_queue.rtt_micros() }
+    }
+
+    /// Messages that the central broker has answered for on this connection.
+    pub(super) fn answers(&self) -> u64 {
+        self.connection.answers
+    }
+
+    pub(super) fn progress_at(&self) -> Mono {
+        self.connection.progress_at
+    }
+
+    pub(super) fn transmitted_at(&self) -> Option<Mono> {
+        self.connection.transmitted_at
+    }
+
+    pub(super) fn average_micros(&self) -> u64 {
+        self.average_micros
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::DeliveryId;
+    use tidegate_model::link::priority::Priority;
+    use tidegate_model::message::{Message, MessageHead};
+
+    use super::*;
+
+    #[test]
+    fn the_timeout_grows_far_enough_for_a_large_message_on_the_slowest_uplink() {
+        let mut timer = AckTimer::new(1_000);
+        (0..10).for_each(|_| drop(timer.expire(50_000)));
+        assert_eq!(timer.deadline(), Mono(50_000_000));
+    }
+
+    #[test]
+    fn a_probe_follows_overdue_answers_and_its_answer_leaves_them_a_second() {
+        let (mut timer, message) = (AckTimer::new(30_000), Message::new("t", b"", MessageHead::default()));
+        assert_eq!(timer.probe_deadline(false), None, "nothing says how long answers take");
+        timer.answered(
+            &Entry::new(Priority::Normal, DeliveryId::new(1).unwrap(), message, false, false),
+            Mono(100_000),
+        );
+        assert_eq!(timer.probe_deadline(false), Some(Mono(900_000)));
+        timer.want_probe();
+        assert!(timer.take_probe() && !timer.take_probe());
+        timer.probe_answered(Mono(1_000_000));
+        assert!(timer.is_ignored());
+        assert_eq!(timer.probe_deadline(false), Some(Mono(2_000_000)));
+    }
+}
