@@ -1,15 +1,15 @@
 //! Where the path of a message asks the parts that serve bridges: the retained sync and the ledgers.
 
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{Account, ClientEvent, Delivery};
+use tidegate_model::api::{Account, ClientEvent};
 use tidegate_model::link::is_answer;
 use tidegate_model::link::ledger::{DropCause, Inflow, Outflow};
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::time::Now;
-use tidegate_model::topic;
 
 use super::Dispatcher;
 use super::acks::AckOutcome;
+use super::deliver::qos0_delivery;
 use super::ids::Ids;
 use super::ledgers::Ledgers;
 use super::placement::Placements;
@@ -37,7 +37,6 @@ impl Dispatcher {
         &mut self.placements
     }
 
-    #[inline]
     pub(crate) fn retained_sync(&self) -> &RetainedSync {
         &self.retained_sync
     }
@@ -48,10 +47,12 @@ impl Dispatcher {
         now: Now,
         call: impl FnOnce(&mut RetainedSync, &mut Context<'_>) -> T,
     ) -> T {
-        let Self { retained_sync, retained, placements, sessions, groups, queues, limits, journal, .. } =
-            self;
-        let (values, queues) = (retained.values(), SessionQueues { sessions, groups, queues });
-        call(retained_sync, &mut Context { values, placements, queues, limits, journal, now })
+        let Self { placements, sessions, groups, queues, limits, calendar, journal, .. } = self;
+        let (values, queues) = (self.retained.values(), SessionQueues { sessions, groups, queues });
+        call(
+            &mut self.retained_sync,
+            &mut Context { values, placements, queues, limits, calendar, journal, now },
+        )
     }
 
     /// A message with RETAIN was accepted, and has joined the queues of `plan`.
@@ -92,15 +93,10 @@ impl Dispatcher {
     }
 
     fn resend_slice(&mut self, mut slice: Slice, now: Now) {
-        let calendar = self.calendar.clone();
-        while let Some(value) =
-            self.with_retained_sync(now, |sync, cx| sync.next_value(&mut slice, &calendar, cx))
-        {
-            let takes_it = |key: &SessionKey| {
-                let mut filters = self.sessions[*key].subscriptions.keys();
-                filters.any(|filter| topic::matches(filter, value.topic())) && self.may_deliver(*key, &value)
-            };
-            let key = self.sessions.all_of_link(&slice.link).find(takes_it);
+        while let Some(value) = self.with_retained_sync(now, |sync, cx| sync.next_value(&mut slice, cx)) {
+            let key = self.sessions.all_of_link(&slice.link).find(|key| {
+                self.sessions[*key].subscribes_to(value.topic()) && self.may_deliver(*key, &value)
+            });
             let copy = if slice.packs { self.ids.resent_copy(&value) } else { value.clone() };
             let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids: None };
             let queued =
@@ -140,16 +136,7 @@ impl Dispatcher {
             Some(Deferral::Until(at)) => {
                 self.stats.delivered[0] += 1;
                 self.stats.delivered_bytes += u64::from(message.size());
-                let delivery = Delivery {
-                    id: None,
-                    message: message.clone(),
-                    qos: Qos::AtMostOnce,
-                    retain: options.retain,
-                    duplicate: false,
-                    subscription_ids: options.subscription_ids.clone(),
-                    consumer: None,
-                    redeliveries: 0,
-                };
+                let delivery = qos0_delivery(message, options.clone());
                 let after = at.and(self.qos0_order.leaves_at().unwrap_or(Moment::PAST));
                 self.send_ordered(key, after, ClientEvent::Deliver(delivery));
             }

@@ -72,3 +72,32 @@ impl Ids {
             })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::SessionKind;
+    use tidegate_model::limits::Limits;
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+    use crate::pools::Pools;
+    use crate::queue::table::Queues;
+    use crate::queue::{Owner, Queue};
+
+    #[test]
+    fn a_message_gets_one_id_and_only_for_a_bridge_that_wants_it() {
+        let limits = Limits::default();
+        let queue = Queue::new(Owner::Session(Sessions::default().next_key()), 1, None, limits.queue);
+        let session =
+            Session::new("$bridge/dc".into(), Queues::default().insert(queue), None, &Pools::new(&limits));
+        let session = Session { kind: SessionKind::Bridge, ..session };
+        let (mut ids, message) = (Ids::new(7), Message::new("t", b"", MessageHead::default()));
+        assert!(ids.for_session(&message, &session).is_none());
+
+        ids.give_for([session.client_id.clone()]);
+        let with_id = ids.for_session(&message, &session).unwrap();
+        assert_eq!(with_id.id(), Some(MessageId { run: 7, number: 1 }));
+        assert!(ids.for_session(&with_id, &session).is_none());
+        assert!(ids.resent_copy(&with_id).id().unwrap().is_resent());
+    }
+}

@@ -218,7 +218,8 @@ impl Dispatcher {
         plan.clear();
         self.plan = plan;
         result?;
-        if publisher.is_some() && !self.can_retain(message, treatment) {
+        let finds_full = self.disk.store_is_full() && !treatment.in_memory && !is_sys(message.topic());
+        if publisher.is_some() && !self.retained.has_room_for(message, finds_full) {
             return Err(PublishOutcome::QuotaExceeded);
         }
         Ok(())

@@ -149,3 +149,25 @@ impl Dispatcher {
         self.journal.discard_batch();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+    use crate::session::table::Sessions;
+
+    #[test]
+    fn messages_behind_a_commit_are_bounded_until_it_is_durable() {
+        let key = Sessions::default().next_key();
+        let mut order = PendingQos0 { list: vec![(key, Moment::PAST)], ..PendingQos0::default() };
+        let message = Message::new("t", &vec![0; BEHIND_BYTES_MAX / 2], MessageHead::default());
+        assert_eq!(order.start_message(key, &message), Ok(()));
+        assert!(order.leaves_at().is_some());
+        order.end_message();
+        assert_eq!(order.start_message(key, &message), Err(PublishOutcome::QuotaExceeded));
+
+        assert!(order.forget_durable(&Journal::new(0, u64::MAX)));
+        assert!(!order.concerns(&message) && order.bytes == 0);
+    }
+}

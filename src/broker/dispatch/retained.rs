@@ -8,15 +8,13 @@ use std::collections::VecDeque;
 
 use tidegate_model::api::PublishOutcome;
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::limits::{Hold, Limits};
+use tidegate_model::limits::Hold;
 use tidegate_model::link::ledger::Inflow;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Space, Targets};
 use tidegate_model::time::{Mono, Now};
-use tidegate_model::topic;
 
 use super::Dispatcher;
-use super::classes::Treatment;
 use super::publish::is_sys;
 use super::retained_values::Write;
 use super::session_queues::SessionQueues;
@@ -178,24 +176,14 @@ impl Dispatcher {
         };
         // A value replaces the one before, so only a store that is entirely full refuses it. A will replaces
         // its own row.
-        let lacks_room =
-            stored && (self.disk.store_is_full() && !is_will || is_too_large(message, &self.limits));
-        if lacks_room || !self.retained.set(message, write, &mut self.journal, now) {
+        if stored && self.disk.store_is_full() && !is_will
+            || !self.retained.set(message, write, &mut self.journal, now)
+        {
             self.stats.retained_refused += 1;
             return if can_refuse { Err(PublishOutcome::QuotaExceeded) } else { Ok(false) };
         }
         self.stats.retained_stored += u64::from(stored);
         Ok(stored)
-    }
-
-    /// The message can take its place among the retained ones, if it is to be one of them.
-    pub(super) fn can_retain(&self, message: &Message, treatment: Treatment) -> bool {
-        let is_kept = message.retain() && !message.payload().is_empty() && !topic::is_queue(message.topic());
-        let finds_full = self.disk.store_is_full() && !treatment.in_memory && !is_sys(message.topic());
-        !is_kept
-            || !finds_full
-                && self.retained.values().has_room_for(message)
-                && !is_too_large(message, &self.limits)
     }
 
     pub(crate) fn expire_retained(&mut self, now: Now) {
@@ -205,7 +193,7 @@ impl Dispatcher {
                 if !is_sys(&topic) {
                     self.journal.delete_leftover(Space::Retained, topic.as_bytes().into());
                 }
-                self.retained_sync.note_expiry(&topic, &mut self.journal);
+                self.with_retained_sync(now, |sync, cx| sync.note_expiry(&topic, cx));
             }
         }
     }
@@ -232,9 +220,4 @@ fn takes_slice(tables: SessionQueues<'_>, key: SessionKey, store_is_full: bool) 
         && tables.in_memory(key).is_none_or(|queue| (queue.window_memory() as u64) < SLICE_BYTES_MAX)
         && !(store_is_full && qos != Qos::AtMostOnce && !queue.is_volatile())
         && slice_messages_max(tables, key, qos) > 0
-}
-
-/// The store writes a retained message twice: for its consumers, and as the last value of its topic.
-fn is_too_large(message: &Message, limits: &Limits) -> bool {
-    u64::from(message.size()) * 2 > limits.storable_bytes_max()
 }

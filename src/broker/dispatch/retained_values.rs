@@ -4,6 +4,7 @@ use tidegate_model::limits::{Limits, RETAINED_DEFER_MILLIS};
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::storage::Space;
 use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::topic;
 
 use crate::journal::{Journal, Moment};
 use crate::router::{Retained, SetOutcome};
@@ -15,6 +16,8 @@ const EXPIRED_PER_TURN_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct RetainedValues {
     values: Retained,
+    /// The store writes a value twice: for its consumers, and as the last one of its topic.
+    stored_bytes_max: u64,
     /// When the last change of a row by a client's message is durable.
     changed_at: Moment,
     /// The store has values that found no room in memory at the start.
@@ -35,6 +38,7 @@ impl RetainedValues {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
             values: Retained::new(limits),
+            stored_bytes_max: limits.storable_bytes_max() / 2,
             changed_at: Moment::PAST,
             store_has_more: false,
             next_expiry: None,
@@ -50,6 +54,13 @@ impl RetainedValues {
         self.next_expiry
     }
 
+    /// The message can become its topic's value, if it is to be that. `finds_full`: it would be stored, and
+    /// the store is full.
+    pub(super) fn has_room_for(&self, message: &Message, finds_full: bool) -> bool {
+        let is_value = message.retain() && !message.payload().is_empty() && !topic::is_queue(message.topic());
+        !is_value || !finds_full && self.values.has_room_for(message) && !self.is_too_large(message)
+    }
+
     /// Makes the message its topic's value. `false`: there is no room.
     pub(super) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
         let is_recent =
@@ -57,7 +68,9 @@ impl RetainedValues {
         let is_deferred = write == Write::MayDefer
             && message.qos() == Qos::AtMostOnce
             && self.values.get(message.topic()).is_some_and(is_recent);
-        if matches!(self.values.set(message.clone()), SetOutcome::Refused(_)) {
+        if write != Write::Never && self.is_too_large(message)
+            || matches!(self.values.set(message.clone()), SetOutcome::Refused(_))
+        {
             return false;
         }
         if message.expires().is_some() {
@@ -102,6 +115,10 @@ impl RetainedValues {
         let topics = self.values.expire(now.wall, EXPIRED_PER_TURN_MAX);
         self.plan_expiry(now);
         topics
+    }
+
+    fn is_too_large(&self, message: &Message) -> bool {
+        u64::from(message.size()) > self.stored_bytes_max
     }
 
     fn plan_expiry(&mut self, now: Now) {

@@ -29,6 +29,7 @@ mod answers;
 mod auto_hold;
 mod batch;
 mod fairness;
+pub(crate) mod fields;
 mod holds;
 mod lines;
 mod marks;

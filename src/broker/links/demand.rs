@@ -51,11 +51,11 @@ struct Watcher {
 #[derive(Debug)]
 struct Watched {
     filter: Box<str>,
-    wanted: WatchedFilter,
+    wanted: Wanted,
 }
 
 #[derive(Debug)]
-enum WatchedFilter {
+enum Wanted {
     /// By these filters, from so many subscriptions each.
     Few(BTreeMap<Box<str>, usize>),
     /// By so many subscriptions.
@@ -65,26 +65,22 @@ enum WatchedFilter {
 }
 
 impl Watched {
-    fn new(filter: &str) -> Self {
-        Self { filter: filter.into(), wanted: WatchedFilter::Few(BTreeMap::new()) }
-    }
-
     /// A subscription has come. `true`: the bridge would hear another answer now.
     fn add(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         let filters = match &mut self.wanted {
-            WatchedFilter::Unknown => return false,
-            WatchedFilter::Many(subscriptions) => {
+            Wanted::Unknown => return false,
+            Wanted::Many(subscriptions) => {
                 *subscriptions += 1;
                 return false;
             }
-            WatchedFilter::Few(filters) => filters,
+            Wanted::Few(filters) => filters,
         };
         let subscriptions = filters.entry(both.into()).or_default();
         *subscriptions += 1;
         let is_news = *subscriptions == 1;
         if filters.len() > WANTED_MAX {
-            self.wanted = WatchedFilter::Many(filters.values().sum());
+            self.wanted = Wanted::Many(filters.values().sum());
         }
         is_news
     }
@@ -93,18 +89,18 @@ impl Watched {
     fn remove(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         match &mut self.wanted {
-            WatchedFilter::Unknown => false,
-            WatchedFilter::Many(subscriptions) => {
+            Wanted::Unknown => false,
+            Wanted::Many(subscriptions) => {
                 *subscriptions = subscriptions.saturating_sub(1);
                 // Half of the bound, so that one subscription more or less does not change the answer each
                 // time.
                 let are_few = *subscriptions <= WANTED_MAX / 2;
                 if are_few {
-                    self.wanted = WatchedFilter::Unknown;
+                    self.wanted = Wanted::Unknown;
                 }
                 are_few
             }
-            WatchedFilter::Few(filters) => {
+            Wanted::Few(filters) => {
                 let Some(subscriptions) = filters.get_mut(&*both) else { return false };
                 *subscriptions -= 1;
                 let is_last = *subscriptions == 0;
@@ -119,8 +115,8 @@ impl Watched {
     /// What the bridge learns; `None`: too many filters to name them.
     fn answer(&self) -> Option<Box<[Box<str>]>> {
         match &self.wanted {
-            WatchedFilter::Few(filters) => Some(filters.keys().cloned().collect()),
-            WatchedFilter::Many(_) | WatchedFilter::Unknown => None,
+            Wanted::Few(filters) => Some(filters.keys().cloned().collect()),
+            Wanted::Many(_) | Wanted::Unknown => None,
         }
     }
 }
@@ -179,10 +175,8 @@ impl Demand {
                 .all_of_link(&sessions[watcher.session].client_id)
                 .filter_map(|key| sessions[key].conn)
             {
-                effects.push(Effect::Client(
-                    conn,
-                    ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now },
-                ));
+                let event = ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now };
+                effects.push(Effect::Client(conn, event));
             }
         }
     }
@@ -205,7 +199,7 @@ impl Demand {
             (watcher.is_asking, watcher.is_news, watcher.is_announced) = (false, false, false);
             watcher.answers += 1;
             for watched in &mut watcher.watched {
-                if matches!(watched.wanted, WatchedFilter::Unknown) {
+                if matches!(watched.wanted, Wanted::Unknown) {
                     *watched = collect_demand(&watched.filter, sessions, limits);
                 }
             }
@@ -220,18 +214,15 @@ impl Demand {
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn check(&self, sessions: &Sessions, limits: &Limits) {
         for watched in self.watchers.iter().flat_map(|watcher| &watcher.watched) {
-            match (&watched.wanted, &collect_demand(&watched.filter, sessions, limits).wanted) {
-                (WatchedFilter::Few(counted), WatchedFilter::Few(found)) => {
-                    assert_eq!(counted, found, "{}", watched.filter)
+            let filter = &watched.filter;
+            match (&watched.wanted, &collect_demand(filter, sessions, limits).wanted) {
+                (Wanted::Few(counted), Wanted::Few(found)) => assert_eq!(counted, found, "{filter}"),
+                (Wanted::Many(counted), Wanted::Many(found)) => assert_eq!(counted, found, "{filter}"),
+                (Wanted::Many(counted), Wanted::Few(found)) => {
+                    assert_eq!(*counted, found.values().sum::<usize>(), "{filter}")
                 }
-                (WatchedFilter::Many(counted), WatchedFilter::Many(found)) => {
-                    assert_eq!(counted, found, "{}", watched.filter)
-                }
-                (WatchedFilter::Many(counted), WatchedFilter::Few(found)) => {
-                    assert_eq!(*counted, found.values().sum::<usize>(), "{}", watched.filter);
-                }
-                (WatchedFilter::Few(_), _) => panic!("too many filters are wanted below {}", watched.filter),
-                (WatchedFilter::Unknown, _) | (_, WatchedFilter::Unknown) => {}
+                (Wanted::Few(_), _) => panic!("too many filters are wanted below {filter}"),
+                (Wanted::Unknown, _) | (_, Wanted::Unknown) => {}
             }
         }
     }
@@ -239,13 +230,12 @@ impl Demand {
 
 /// Goes through all subscriptions but those of bridges, and through what named queues are bound to.
 fn collect_demand(filter: &str, sessions: &Sessions, limits: &Limits) -> Watched {
-    let mut watched = Watched::new(filter);
+    let mut watched = Watched { filter: filter.into(), wanted: Wanted::Few(BTreeMap::new()) };
     let clients = sessions.iter().filter(|(_, session)| !session.kind.is_bridge());
-    for subscription in clients.flat_map(|(_, session)| session.subscriptions.keys()) {
-        watched.add(without_share(subscription));
-    }
-    for bound in limits.queue_defs.iter().flat_map(|def| &def.bind) {
-        watched.add(bound);
+    let subscribed =
+        clients.flat_map(|(_, session)| session.subscriptions.keys()).map(|one| without_share(one));
+    for filter in subscribed.chain(limits.queue_defs.iter().flat_map(|def| &def.bind).map(|one| &**one)) {
+        watched.add(filter);
     }
     watched
 }
@@ -254,4 +244,25 @@ fn collect_demand(filter: &str, sessions: &Sessions, limits: &Limits) -> Watched
 fn without_share(subscription: &str) -> &str {
     let shared = subscription.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
     shared.map_or(subscription, |(_, filter)| filter)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_and_the_last_subscription_to_a_filter_change_the_answer() {
+        let mut watched = collect_demand("cmd/#", &Sessions::default(), &Limits::default());
+        assert_eq!(["+/a", "cmd/a", "other"].map(|filter| watched.add(filter)), [true, false, false]);
+        assert_eq!(watched.answer(), Some(["cmd/a".into()].into()));
+        assert_eq!(["cmd/a", "+/a"].map(|filter| watched.remove(filter)), [false, true]);
+    }
+
+    #[test]
+    fn filters_beyond_the_bound_are_not_named() {
+        let mut watched = collect_demand("#", &Sessions::default(), &Limits::default());
+        assert!((0..=WANTED_MAX).all(|n| watched.add(&n.to_string())));
+        assert_eq!(watched.answer(), None);
+        assert!(!watched.remove("0"), "one less changes nothing");
+    }
 }

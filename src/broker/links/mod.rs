@@ -40,7 +40,7 @@ use crate::session::Session;
 use crate::session::table::Sessions;
 pub use api::BridgeReport;
 use demand::Demand;
-use remote_requests::{RemoteRequest, RemoteRequests};
+use remote_requests::{REQUEST_BYTES_MAX, RemoteRequest, RemoteRequests};
 use saved_state::LinkNotes;
 use sharding::Sharding;
 
@@ -114,7 +114,7 @@ impl Links {
 
     /// The remote requests since the last call.
     pub fn take_requests(&mut self) -> Vec<RemoteRequest> {
-        self.requests.drain()
+        std::mem::take(&mut self.requests).into_iter().collect()
     }
 
     pub(crate) fn gateway(&self) -> Option<Arc<str>> {
@@ -148,8 +148,9 @@ impl Links {
     pub(crate) fn intercepts(&mut self, publisher: &Session, message: &Message) -> bool {
         if !publisher.kind.is_client() {
             let is_request = message.topic_bytes() == ASK.as_bytes();
-            if is_request {
-                self.requests.push(&publisher.client_id, message);
+            if is_request && message.payload().len() <= REQUEST_BYTES_MAX {
+                let request = RemoteRequest { link: publisher.client_id.clone(), message: message.clone() };
+                let _dropped_if_full = self.requests.push_back(request);
             }
             return is_request;
         }

@@ -6,9 +6,8 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::SessionKind;
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{CloseReason, Note, RetainHandling, SessionExpiry, SubscribeFilter};
+use tidegate_model::api::{CloseReason, Note, RetainHandling, SessionExpiry, SessionKind, SubscribeFilter};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::RetainedBridge;
@@ -58,18 +57,17 @@ impl Broker {
     /// Compares the session's subscriptions with the rules of `links`, before they are replaced. If messages
     /// may wait for a removed rule, its queues compare each with the rules, and count those that none matches.
     fn follow_rules(&mut self, key: SessionKey, links: &[LinkSession], now: Now) {
-        let (tables, client_id) =
-            (self.dispatcher.session_queues(), self.dispatcher.sessions[key].client_id.clone());
+        let tables = self.dispatcher.session_queues();
+        let client_id = tables.session(key).client_id.clone();
         let filters = out_filters(links, &client_id);
         let removed = self.links.removed_filters(key, filters.as_deref().unwrap_or_default(), tables);
         let filters = filters.filter(|_| !removed.is_empty());
-        let (has_changed, had_unmatched) =
-            (tables.own(key).out_filters() != filters.as_ref(), has_unmatched(tables, key));
+        let has_changed = tables.own(key).out_filters() != filters.as_ref();
         self.links.notes.renew(Note::Removed, &client_id, &removed, &mut self.dispatcher.journal);
         if !has_changed {
             return;
         }
-        if filters.is_some() || had_unmatched {
+        if filters.is_some() || has_unmatched(self.dispatcher.session_queues(), key) {
             // What is in flight or set aside waits again, and meets the new rules.
             self.close(key, CloseReason::Administrative, now);
         }

@@ -14,7 +14,7 @@ use tidegate_model::message::Message;
 /// Requests that wait for the driver. More are dropped: their senders get no answer and ask again.
 const REQUESTS_MAX: usize = 8;
 /// Longest payload of a request.
-const REQUEST_BYTES_MAX: usize = 4096;
+pub(super) const REQUEST_BYTES_MAX: usize = 4096;
 
 /// A request.
 #[derive(Clone, Debug)]
@@ -26,24 +26,4 @@ pub struct RemoteRequest {
 }
 
 /// The requests that wait, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct RemoteRequests(Deque<RemoteRequest, REQUESTS_MAX>);
-
-impl RemoteRequests {
-    #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(super) fn drain(&mut self) -> Vec<RemoteRequest> {
-        std::mem::take(&mut self.0).into_iter().collect()
-    }
-
-    #[cold]
-    pub(super) fn push(&mut self, link: &Arc<str>, message: &Message) {
-        if message.payload().len() <= REQUEST_BYTES_MAX {
-            let _dropped_if_full =
-                self.0.push_back(RemoteRequest { link: link.clone(), message: message.clone() });
-        }
-    }
-}
+pub(super) type RemoteRequests = Deque<RemoteRequest, REQUESTS_MAX>;

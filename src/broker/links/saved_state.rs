@@ -72,8 +72,8 @@ impl LinkNotes {
 
     /// Replaces a note. Without texts it is removed.
     fn set(&mut self, about: Note, client_id: &str, texts: Box<[Box<str>]>, journal: &mut Journal) {
-        let (key, row) =
-            ((about, client_id.into()), format!("{}{client_id}", prefix(about)).into_bytes().into());
+        let key = (about, client_id.into());
+        let row = format!("{}{client_id}", prefix(about)).into_bytes().into();
         if texts.is_empty() {
             if self.0.remove(&key).is_some() {
                 journal.delete(Space::Broker, row);

@@ -46,7 +46,12 @@ impl Links {
         if let Some(name) = dead_letters {
             let letter = dead_letter(message, &origin, Reason::Poison, 0, dispatcher.calendar.date(now.wall));
             if !dispatcher.put_dead_letter(&format!("{QUEUE_PREFIX}{name}"), letter, message.qos(), now) {
-                return self.set_aside(dispatcher, key, id, &name, now);
+                if dispatcher.sessions[key].set_aside(id, &mut dispatcher.queues) {
+                    self.set_aside_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
+                    notice_aside(dispatcher, key, &name);
+                    dispatcher.pump_session(key, now);
+                }
+                return;
             }
         }
         // The original must not leave the batch before it is written, as a message that nobody waits for
@@ -56,23 +61,6 @@ impl Links {
                 self.sharding.note_settled(dispatcher, key, now);
             }
         });
-    }
-
-    /// A link's delivery stays in its queue, since the queue called `dead_letters` does not take it.
-    fn set_aside(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        key: SessionKey,
-        id: DeliveryId,
-        dead_letters: &str,
-        now: Now,
-    ) {
-        if !dispatcher.sessions[key].set_aside(id, &mut dispatcher.queues) {
-            return;
-        }
-        self.set_aside_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
-        notice_aside(dispatcher, key, dead_letters);
-        dispatcher.pump_session(key, now);
     }
 
     /// The sessions that have set messages aside for which there is room now. They are to reconnect.

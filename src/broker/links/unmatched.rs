@@ -24,8 +24,7 @@ use super::{LinkSession, Links};
 use crate::dispatch::placement::bridge_name;
 use crate::dispatch::session_queues::SessionQueues;
 use crate::dispatch::{Dispatcher, Timer};
-use crate::operate::Condition;
-use crate::operate::PageReader;
+use crate::operate::{Condition, PageReader};
 use crate::queue::unmatched::OutFilters;
 use crate::queue::{Owner, QueueRef};
 
@@ -51,13 +50,9 @@ impl Links {
     /// `None`: no message of the bridge waits for a removed rule.
     pub(super) fn unmatched(&self, bridge: &str, tables: SessionQueues<'_>) -> Option<Unmatched> {
         let mut sum = None;
-        for (client_id, filters) in
-            self.notes.all(Note::Removed).filter(|(id, _)| bridge_name(id) == Some(bridge))
-        {
-            let Some(key) = tables.sessions.of_client(client_id).filter(|key| has_unmatched(tables, *key))
-            else {
-                continue;
-            };
+        let noted = self.notes.all(Note::Removed).filter(|(id, _)| bridge_name(id) == Some(bridge));
+        let noted = noted.filter_map(|(id, filters)| Some((tables.sessions.of_client(id)?, filters)));
+        for (key, filters) in noted.filter(|(key, _)| has_unmatched(tables, *key)) {
             let sum: &mut Unmatched = sum.get_or_insert_default();
             sum.filters.extend(filters);
             sum.messages += tables.of(key).map(|queue| queue.messages_unmatched()).sum::<u64>();
@@ -101,14 +96,9 @@ impl Links {
             if let Owner::Session(key) = queue.owner()
                 && !has_unmatched(dispatcher.session_queues(), key)
             {
-                self.notes.renew(
-                    Note::Removed,
-                    &dispatcher.sessions[key].client_id,
-                    &[],
-                    &mut dispatcher.journal,
-                );
-                let queues = dispatcher.sessions[key].queues(&dispatcher.groups);
-                queues.for_each(|queue| dispatcher.queues[queue].set_out_filters(None));
+                let Dispatcher { sessions, groups, queues, journal, .. } = dispatcher;
+                self.notes.renew(Note::Removed, &sessions[key].client_id, &[], journal);
+                sessions[key].queues(groups).for_each(|queue| queues[queue].set_out_filters(None));
             }
             return;
         };

@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 use tidegate_model::time::{Mono, Now};
-use tidegate_model::topic;
 
 use super::OperateError;
 use crate::Broker;
@@ -40,17 +40,13 @@ impl Broker {
         let bridge = bridge_of(link);
         // Since the message left, the bridge may have got more central brokers, or other ones.
         let sharing = self.links.sharding.sharded_sessions(bridge);
-        let of_link = |link: &str| {
-            Priority::ALL.map(|priority| self.dispatcher.sessions.of_link(&priority.queue_of(link)))
-        };
-        let own =
-            if self.dispatcher.sessions.of_link(link).is_some() { of_link(link) } else { of_link(bridge) };
-        let mut sessions = own.into_iter().flatten().chain(sharing.iter().copied()).peekable();
+        let all = &self.dispatcher.sessions;
+        let own = all.all_of_link(if all.of_link(link).is_some() { link } else { bridge });
+        let own = own.filter(|key| all[*key].client_id.starts_with(LINK_PREFIX));
+        let mut sessions = own.chain(sharing.iter().copied()).peekable();
         sessions.peek().ok_or(OperateError::NoSuchLink)?;
         let takes = |key: &SessionKey| {
-            let mut filters = self.dispatcher.sessions[*key].subscriptions.keys();
-            filters.any(|filter| topic::matches(filter, message.topic()))
-                && self.dispatcher.may_deliver(*key, message)
+            all[*key].subscribes_to(message.topic()) && self.dispatcher.may_deliver(*key, message)
         };
         let key = sessions.find(takes).ok_or(OperateError::NotCovered)?;
         Ok(self.dispatcher.sessions[key].queue)

@@ -211,6 +211,11 @@ impl Session {
         self.access = access.map(Box::new);
     }
 
+    /// One of its subscriptions that are not shared matches the topic.
+    pub(crate) fn subscribes_to(&self, topic: &str) -> bool {
+        self.subscriptions.keys().any(|filter| tidegate_model::topic::matches(filter, topic))
+    }
+
     /// It survives its connection, and restarts.
     #[must_use]
     #[inline]

@@ -163,6 +163,11 @@ impl Link {
         Self { client_id, is_over: false, pack_within_millis: None, home, standby: None, connection: None }
     }
 
+    /// The sweep has dealt with all topics up to this one.
+    pub(super) fn advance_sweep(&mut self, topic: &str) {
+        self.target_mut().sweep.iter_mut().for_each(|sweep| sweep.after = Some(topic.into()));
+    }
+
     pub(super) fn packs(&self) -> bool {
         self.pack_within_millis.is_some()
     }
@@ -223,19 +228,13 @@ impl Bridge {
     }
 
     /// Notes whether the present value of a topic came in over this bridge.
-    pub(super) fn set_inbound(
-        &mut self,
-        topic: &str,
-        is_inbound: bool,
-        is_stored: bool,
-        journal: &mut Journal,
-    ) {
+    pub(super) fn set_inbound(&mut self, topic: &str, is_inbound: bool, cx: &mut Context<'_>) {
         if !is_inbound && self.inbound.remove(topic) {
-            journal.delete(Space::Broker, rows::inbound_key(&self.name, topic));
+            cx.journal.delete(Space::Broker, rows::inbound_key(&self.name, topic));
         } else if is_inbound && !self.inbound.contains(topic) {
             self.inbound.insert(topic.into());
-            if is_stored {
-                journal.put(Space::Broker, rows::inbound_key(&self.name, topic), [rows::VERSION].into());
+            if cx.is_stored(topic) {
+                cx.journal.put(Space::Broker, rows::inbound_key(&self.name, topic), [rows::VERSION].into());
             }
         }
     }
@@ -318,7 +317,7 @@ impl Bridge {
         } else if change.is_deletion {
             self.deletions_missed += u64::from(change.queue.is_none());
         } else {
-            self.restart_sweeps(central);
+            self.restart_sweeps(|other| other == central);
             self.save(journal);
         }
     }
@@ -348,9 +347,8 @@ impl Bridge {
             return;
         }
         let values = self.gaps.iter().filter(|(_, _, gap)| !gap.is_deletion());
-        for central in values.map(|(central, _, _)| central).collect::<BTreeSet<_>>() {
-            self.restart_sweeps(central);
-        }
+        let lacking: BTreeSet<CentralId> = values.map(|(central, _, _)| central).collect();
+        self.restart_sweeps(|central| lacking.contains(&central));
         self.save(journal);
         self.gaps.retain(journal, |_, _, gap| gap.is_deletion());
         self.gaps.shed(bytes, journal, |_, _, gap| gap.queue().is_some());
@@ -369,20 +367,16 @@ impl Bridge {
         if self.rules.iter().all(|rule| rule.target.is_none()) {
             return false;
         }
-        for target in self.links.iter_mut().flat_map(Link::targets_mut) {
-            target.sweep = Some(Sweep::default());
-        }
+        self.restart_sweeps(|_| true);
         if self.save(journal) {
             journal.make_urgent();
         }
         true
     }
 
-    fn restart_sweeps(&mut self, central: CentralId) {
+    fn restart_sweeps(&mut self, is_meant: impl Fn(CentralId) -> bool) {
         let targets = self.links.iter_mut().flat_map(Link::targets_mut);
-        targets
-            .filter(|target| target.central == central)
-            .for_each(|target| target.sweep = Some(Sweep::default()));
+        targets.filter(|target| is_meant(target.central)).for_each(|at| at.sweep = Some(Sweep::default()));
     }
 
     /// Writes the bridge's row if it has changed, and says whether it has.

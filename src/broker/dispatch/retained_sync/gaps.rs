@@ -150,24 +150,16 @@ impl Gaps {
     }
 
     /// Opens a gap, or adds a change to an open one.
-    pub(super) fn open(
-        &mut self,
-        central: CentralId,
-        topic: &str,
-        mut change: Change,
-        journal: &mut Journal,
-    ) {
+    pub(super) fn open(&mut self, central: CentralId, topic: &str, change: Change, journal: &mut Journal) {
         let before = self.get(central, topic).map(|gap| gap.change);
-        if let Some(before) = before {
-            change.queue = change.queue.filter(|_| before.queue == change.queue);
-            change.is_stored |= before.is_stored;
-        }
+        let change = before.map_or(change, |before| Change {
+            queue: change.queue.filter(|_| before.queue == change.queue),
+            is_stored: change.is_stored || before.is_stored,
+            ..change
+        });
         if change.is_stored && before != Some(change) {
-            journal.put_latest(
-                Space::Broker,
-                rows::gap_key(&self.bridge, central, topic),
-                Some(rows::encode_gap(change)),
-            );
+            let key = rows::gap_key(&self.bridge, central, topic);
+            journal.put_latest(Space::Broker, key, Some(rows::encode_gap(change)));
         }
         self.insert(central, topic, change);
     }
@@ -196,11 +188,8 @@ impl Gaps {
             let Some(Gap { change, .. }) = central.gaps.get_mut(topic) else { continue };
             change.is_deletion = true;
             if change.is_stored {
-                journal.put(
-                    Space::Broker,
-                    rows::gap_key(&self.bridge, *id, topic),
-                    rows::encode_gap(*change),
-                );
+                let key = rows::gap_key(&self.bridge, *id, topic);
+                journal.put(Space::Broker, key, rows::encode_gap(*change));
             }
         }
     }

@@ -40,7 +40,7 @@ use tidegate_model::limits::{Durability, Hold, Limits};
 use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageId, Properties, Qos};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::{Calendar, Mono, Now};
 use tidegate_model::topic;
 
 use super::placement::Placements;
@@ -73,13 +73,14 @@ pub(crate) struct Context<'a> {
     pub(super) placements: &'a Placements,
     pub(super) queues: SessionQueues<'a>,
     pub(super) limits: &'a Limits,
+    pub(super) calendar: &'a Calendar,
     pub(super) journal: &'a mut Journal,
     pub(super) now: Now,
 }
 
 /// A link, by the index of its bridge and its index there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LinkAt {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LinkAt {
     bridge: usize,
     link: usize,
 }
@@ -139,7 +140,7 @@ impl RetainedSync {
             let bridge = &mut self.bridges[at];
             let is_forwarded = bridge.forwards(topic);
             let is_inbound = source.is_some_and(|source| source.bridge == at);
-            bridge.set_inbound(topic, is_forwarded && is_inbound && !is_deletion, is_stored, cx.journal);
+            bridge.set_inbound(topic, is_forwarded && is_inbound && !is_deletion, cx);
             let has_own_value = is_forwarded && is_stored && !is_inbound && !is_deletion;
             let hash = fnv(topic.as_bytes());
             let is_known =
@@ -159,11 +160,11 @@ impl RetainedSync {
 
     /// A retained value has expired. A central broker that never got it may hold an older one, which does
     /// not expire.
-    pub(super) fn note_expiry(&mut self, topic: &str, journal: &mut Journal) {
+    pub(super) fn note_expiry(&mut self, topic: &str, cx: &mut Context<'_>) {
         for bridge in &mut self.bridges {
-            bridge.set_inbound(topic, false, false, journal);
+            bridge.set_inbound(topic, false, cx);
             bridge.known.remove(&fnv(topic.as_bytes()));
-            bridge.gaps.turn_into_deletion(topic, journal);
+            bridge.gaps.turn_into_deletion(topic, cx.journal);
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::Seq;
-use tidegate_model::time::{Calendar, Mono};
+use tidegate_model::time::{Mono, Wall};
 
 use super::bridge::Bridge;
 use super::gaps::CentralId;
@@ -76,16 +76,18 @@ struct Tail {
 impl Tail {
     /// The ends of those queues of the link in which messages wait.
     fn all_of(link: &str, tables: SessionQueues<'_>) -> Vec<Self> {
-        let of_session = |session| {
-            let queues =
-                tables.session(session).queues(tables.groups).map(move |key| (key, &tables.queues[key]));
-            queues.filter(|(_, queue)| queue.messages() > 0).map(move |(key, queue)| Self {
-                session,
-                queue: QueueRef { key, serial: queue.serial() },
-                seq: queue.tail(),
-            })
-        };
-        tables.sessions.all_of_link(link).flat_map(of_session).collect()
+        let mut tails = Vec::new();
+        for session in tables.sessions.all_of_link(link) {
+            let keys = tables.session(session).queues(tables.groups);
+            for key in keys.filter(|key| tables.queues[*key].messages() > 0) {
+                tails.push(Self {
+                    session,
+                    queue: tables.queues.reference(key),
+                    seq: tables.queues[key].tail(),
+                });
+            }
+        }
+        tails
     }
 
     /// Nothing before it waits or is in flight. What was set aside does not count.
@@ -98,12 +100,12 @@ impl Tail {
 }
 
 /// The values that one link resends in one round.
-#[derive(Debug)]
-pub(in crate::dispatch) struct Slice {
+#[derive(Debug, Default)]
+pub(crate) struct Slice {
     /// The link's client identifier.
-    pub(in crate::dispatch) link: Box<str>,
+    pub(crate) link: Box<str>,
     /// The link sends packs, so each value needs a new ID.
-    pub(in crate::dispatch) packs: bool,
+    pub(crate) packs: bool,
     at: LinkAt,
     stage: Stage,
     messages: usize,
@@ -115,8 +117,9 @@ pub(in crate::dispatch) struct Slice {
 }
 
 /// Where the next value of a slice comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
+    #[default]
     Gaps,
     Sweep,
     Done,
@@ -130,7 +133,7 @@ impl Slice {
 
 impl RetainedSync {
     /// Starts the round that [`deadline`](Self::deadline) has asked for. Returns the indexes of the bridges.
-    pub(in crate::dispatch) fn start_round(&mut self, cx: &mut Context<'_>) -> Range<usize> {
+    pub(crate) fn start_round(&mut self, cx: &mut Context<'_>) -> Range<usize> {
         self.deadline = None;
         self.bridges.iter_mut().for_each(|bridge| bridge.deadline = None);
         self.expire_marker(cx);
@@ -138,7 +141,7 @@ impl RetainedSync {
     }
 
     /// Follows a changed list of central brokers, and keeps the bound of the gaps. Returns the bridge's links.
-    pub(in crate::dispatch) fn maintain(&mut self, at: usize, cx: &mut Context<'_>) -> Vec<LinkAt> {
+    pub(crate) fn maintain(&mut self, at: usize, cx: &mut Context<'_>) -> Vec<LinkAt> {
         let bridge = &mut self.bridges[at];
         bridge.follow_placement(None, cx);
         if bridge.gaps.bytes() > bridge.gap_bytes_max {
@@ -148,7 +151,7 @@ impl RetainedSync {
     }
 
     /// `None`: the link resends nothing in this round.
-    pub(in crate::dispatch) fn start_slice(
+    pub(crate) fn start_slice(
         &mut self,
         at: LinkAt,
         store_is_full: bool,
@@ -167,41 +170,27 @@ impl RetainedSync {
             let sweep_at =
                 link.target_mut().start_deferred(now.wall).map(|millis| now.mono.plus_millis(millis));
             let (link, packs) = (link.client_id.clone(), link.packs());
-            return Some(Slice {
-                link,
-                packs,
-                at,
-                stage: Stage::Gaps,
-                messages: 0,
-                bytes: 0,
-                scanned: 0,
-                sweep_at,
-            });
+            return Some(Slice { link, packs, at, sweep_at, ..Slice::default() });
         }
         None
     }
 
     /// The next value or deletion that is to join the link's queue. `None`: the slice is complete.
-    pub(in crate::dispatch) fn next_value(
-        &mut self,
-        slice: &mut Slice,
-        calendar: &Calendar,
-        cx: &mut Context<'_>,
-    ) -> Option<Message> {
+    pub(crate) fn next_value(&mut self, slice: &mut Slice, cx: &mut Context<'_>) -> Option<Message> {
         let bridge = &mut self.bridges[slice.at.bridge];
         if slice.stage == Stage::Gaps {
             if !slice.is_full()
-                && let Some(value) = bridge.next_due(slice.at.link, calendar, cx)
+                && let Some(value) = bridge.next_due(slice.at.link, cx)
             {
                 return Some(value);
             }
             slice.stage = Stage::Sweep;
         }
-        if slice.stage == Stage::Sweep { bridge.next_of_sweep(slice, calendar, cx) } else { None }
+        if slice.stage == Stage::Sweep { bridge.next_of_sweep(slice, cx) } else { None }
     }
 
     /// `value` has joined the link's queue as `copy`. `None`: the queue has no room now.
-    pub(in crate::dispatch) fn note_queued(
+    pub(crate) fn note_queued(
         &mut self,
         slice: &mut Slice,
         value: &Message,
@@ -222,7 +211,7 @@ impl RetainedSync {
         } else {
             // The message may still be purged, or go to a standby.
             bridge.reopen(central, topic, cx);
-            bridge.advance_sweep(link, value);
+            bridge.links[link].advance_sweep(topic);
         }
         if let Some(gap) = bridge.gaps.get_mut(central, topic) {
             gap.resends += u8::from(slice.stage == Stage::Gaps);
@@ -231,7 +220,7 @@ impl RetainedSync {
     }
 
     /// Plans the link's next slice.
-    pub(in crate::dispatch) fn end_slice(&mut self, slice: &Slice, cx: &mut Context<'_>) {
+    pub(crate) fn end_slice(&mut self, slice: &Slice, cx: &mut Context<'_>) {
         let (bridge, now) = (&mut self.bridges[slice.at.bridge], cx.now.mono);
         bridge.save(cx.journal);
         let link = &mut bridge.links[slice.at.link];
@@ -281,21 +270,13 @@ impl Bridge {
     }
 
     /// The value of the first due gap that needs one. The gaps before it are closed or postponed.
-    fn next_due(&mut self, link: usize, calendar: &Calendar, cx: &mut Context<'_>) -> Option<Message> {
+    fn next_due(&mut self, link: usize, cx: &mut Context<'_>) -> Option<Message> {
         let (central, now) = (self.central(link), cx.now);
         loop {
             let schedule = &mut self.links[link].connection.as_mut()?.schedule;
             let topic = schedule.due.first().filter(|_| schedule.due_at <= now.mono)?.clone();
             let gap = self.gaps.get(central, &topic).filter(|_| !self.inbound.contains(&*topic));
-            let deletion = || {
-                let head = MessageHead {
-                    qos: Qos::AtLeastOnce,
-                    retain: true,
-                    published: now.wall,
-                    ..MessageHead::default()
-                };
-                gap.filter(|gap| gap.is_deletion()).map(|_| Message::new(&topic, b"", head))
-            };
+            let deletion = || gap.filter(|gap| gap.is_deletion()).map(|_| deletion_of(&topic, now.wall));
             let Some((gap, value)) = gap.zip(cx.values.get(&topic).cloned().or_else(deletion)) else {
                 self.close(central, &topic, cx.journal);
                 continue;
@@ -303,7 +284,7 @@ impl Bridge {
             if gap.in_flight.is_none() && gap.resends >= RESENDS_MAX {
                 schedule.remove(&topic);
                 schedule.retry_at.get_or_insert(now.mono.plus_millis(RETRY_MILLIS));
-            } else if gap.in_flight.is_none() && !value.is_expired(calendar, now.wall) {
+            } else if gap.in_flight.is_none() && !value.is_expired(cx.calendar, now.wall) {
                 return Some(value);
             } else {
                 self.schedule_resend(link, central, &topic, now.mono);
@@ -312,7 +293,7 @@ impl Bridge {
     }
 
     /// The next value that the central broker needs from the link's sweep, if the slice has room for it.
-    fn next_of_sweep(&mut self, slice: &mut Slice, calendar: &Calendar, cx: &Context<'_>) -> Option<Message> {
+    fn next_of_sweep(&mut self, slice: &mut Slice, cx: &Context<'_>) -> Option<Message> {
         let link = slice.at.link;
         let (central, sweep) = (self.central(link), self.links[link].target().sweep.as_ref()?);
         let mut values = cx.values.iter_after(sweep.after.as_deref());
@@ -330,20 +311,19 @@ impl Bridge {
             let is_needed = self.syncs(topic)
                 && self.gaps.get(central, topic).is_none()
                 && !sweep.is_confirmed(topic)
-                && !value.is_expired(calendar, cx.now.wall)
+                && !value.is_expired(cx.calendar, cx.now.wall)
                 && self.owner(topic, cx) == Some(link);
             if is_needed {
                 break Some(value);
             }
             skipped = Some(value);
         };
-        skipped.into_iter().for_each(|value| self.advance_sweep(link, value));
+        skipped.into_iter().for_each(|value| self.links[link].advance_sweep(value.topic()));
         needed.filter(|_| !slice.is_full() && self.has_room_for_gap(cx)).cloned()
     }
+}
 
-    fn advance_sweep(&mut self, link: usize, done: &Message) {
-        if let Some(sweep) = &mut self.links[link].target_mut().sweep {
-            sweep.after = Some(done.topic().into());
-        }
-    }
+fn deletion_of(topic: &str, published: Wall) -> Message {
+    let head = MessageHead { qos: Qos::AtLeastOnce, retain: true, published, ..MessageHead::default() };
+    Message::new(topic, b"", head)
 }

@@ -12,11 +12,12 @@
 use tidegate_model::link::retained::RetainedRule;
 use tidegate_model::storage::QueueId;
 use tidegate_model::time::Wall;
-use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+use tidegate_model::varint::{put_bytes, put_varint, take_varint};
 
 use super::RetainedSync;
 use super::bridge::{Bridge, Link, Sweep, Target};
 use super::gaps::{CentralId, Change};
+use crate::journal::fields::{put_list, take_list, take_text};
 
 pub(super) const VERSION: u8 = 1;
 pub(super) const MARKER: &[u8] = b"retained/marker";
@@ -84,11 +85,8 @@ impl RetainedSync {
             let is_deletion = take_varint(&mut rest)? != 0;
             let queue = Some(QueueId(take_varint(&mut rest)?.try_into().ok()?)).filter(|queue| queue.0 != 0);
             let (at, change) = (self.bridge_named(name), Change { is_deletion, is_stored: true, queue });
-            self.bridges[at].gaps.insert(
-                u64::from_be_bytes(*central),
-                std::str::from_utf8(topic).ok()?,
-                change,
-            );
+            let topic = std::str::from_utf8(topic).ok()?;
+            self.bridges[at].gaps.insert(u64::from_be_bytes(*central), topic, change);
         } else {
             let (name, topic) = split_name(key.strip_prefix(INBOUND)?)?;
             let at = self.bridge_named(name);
@@ -131,19 +129,6 @@ fn take_target(input: &mut &[u8]) -> Option<Target> {
     let (sweep, is_deferred, resumes) = (flag()?.then(Sweep::default), flag()?, flag()?);
     let swept_at = take_list(input, take_varint)?.pop().map(Wall);
     Some(Target { central, sweep, is_deferred, resumes, swept_at, ..Target::new(central) })
-}
-
-fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
-    put_varint(out, items.len() as u64);
-    items.iter().for_each(|item| put(out, item));
-}
-
-fn take_list<T>(input: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
-    (0..take_varint(input)?).map(|_| take(input)).collect()
-}
-
-fn take_text(input: &mut &[u8]) -> Option<Box<str>> {
-    std::str::from_utf8(take_bytes(input)?).ok().map(Box::from)
 }
 
 fn split_name(key: &[u8]) -> Option<(&str, &[u8])> {

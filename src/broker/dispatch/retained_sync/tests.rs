@@ -3,7 +3,6 @@
 use tidegate_model::api::{ConnId, RetainedReport, SessionKind};
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
 use tidegate_model::message::MessageHead;
-use tidegate_model::time::Calendar;
 
 use super::*;
 use crate::pools::Pools;
@@ -60,6 +59,7 @@ impl Rig {
             placements: &Placements::default(),
             queues: SessionQueues { sessions, groups, queues },
             limits: &Limits::default(),
+            calendar: &Calendar::default(),
             journal: &mut self.journal,
             now: self.now,
         };
@@ -94,7 +94,7 @@ impl Rig {
                 assert_eq!(sync.start_round(cx), 0..1);
                 let link = sync.maintain(0, cx)[0];
                 let mut slice = sync.start_slice(link, false, cx)?;
-                let value = sync.next_value(&mut slice, &Calendar::default(), cx);
+                let value = sync.next_value(&mut slice, cx);
                 sync.end_slice(&slice, cx);
                 Some(value?.payload().to_vec())
             })

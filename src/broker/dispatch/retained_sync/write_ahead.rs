@@ -51,7 +51,7 @@ impl Default for WriteAhead {
 
 /// What becomes of a QoS 0 message that may have to wait for a commit.
 #[derive(Debug)]
-pub(in crate::dispatch) enum Deferral {
+pub(crate) enum Deferral {
     /// It leaves when this moment has come, and behind the session's earlier deliveries.
     Until(Moment),
     /// Too many wait already.
@@ -78,14 +78,14 @@ impl RetainedSync {
 
     /// When a message with RETAIN may leave for the session.
     #[inline]
-    pub(in crate::dispatch) fn leaves_at(&self, session: &Session) -> Moment {
+    pub(crate) fn leaves_at(&self, session: &Session) -> Moment {
         if session.kind.is_bridge() { self.write_ahead.leaves_at } else { Moment::PAST }
     }
 
     /// Whether a QoS 0 message for a bridge has to wait for a commit, or behind a delivery that does. `None`:
     /// it is delivered as usual.
     #[inline]
-    pub(in crate::dispatch) fn defer(
+    pub(crate) fn defer(
         &mut self,
         session: &Session,
         message: &Message,

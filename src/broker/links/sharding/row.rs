@@ -8,16 +8,17 @@ use std::collections::BTreeMap;
 use tidegate_model::link::sharding::BrokerList;
 use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Wall;
-use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+use tidegate_model::varint::{put_bytes, put_varint, take_varint};
 
 use crate::journal::Journal;
+use crate::journal::fields::{put_list, take_list, take_text};
 
 /// Begins the keys of these rows.
 const KEY: &str = "placement/";
 /// The version of a row's value.
 const VERSION: u8 = 1;
 /// Central brokers of one list.
-const BROKERS_MAX: u64 = 64;
+const BROKERS_MAX: usize = 64;
 
 /// Where the messages after a change begin in one session: in its queue, and in its queue in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +52,7 @@ impl ShardingState {
 
     /// The bridge whose row this is; `None`: it is something else.
     pub(super) fn bridge_of(key: &[u8]) -> Option<&str> {
-        let name = key.strip_prefix(KEY.as_bytes())?;
-        std::str::from_utf8(name).ok()
+        std::str::from_utf8(key.strip_prefix(KEY.as_bytes())?).ok()
     }
 
     pub(super) fn save(&self, bridge: &str, journal: &mut Journal) {
@@ -68,11 +68,10 @@ impl ShardingState {
         let mut out = vec![VERSION];
         put_varint(&mut out, self.mark);
         put_varint(&mut out, self.since.0);
-        put_varint(&mut out, self.list.len() as u64);
-        for (name, weight) in &self.list {
-            put_bytes(&mut out, name.as_bytes());
+        put_list(&mut out, &self.list, |out, (name, weight)| {
+            put_bytes(out, name.as_bytes());
             out.push(*weight);
-        }
+        });
         for barriers in &self.barriers {
             put_varint(&mut out, barriers.len() as u64);
             for (queue, barrier) in barriers {
@@ -87,29 +86,16 @@ impl ShardingState {
     pub(super) fn decode(value: &[u8]) -> Option<Self> {
         let (&VERSION, mut rest) = value.split_first()? else { return None };
         let (mark, since) = (take_varint(&mut rest)?, Wall(take_varint(&mut rest)?));
-        let brokers = take_varint(&mut rest).filter(|count| *count <= BROKERS_MAX)?;
-        let broker = |_| {
-            let name = text(&mut rest)?;
-            let (weight, left) = rest.split_first()?;
-            rest = left;
-            Some((name, *weight))
-        };
-        let list = (0..brokers).map(broker).collect::<Option<BrokerList>>()?;
+        let list = take_list(&mut rest, |rest| Some((take_text(rest)?, *rest.split_off_first()?)));
+        let list = list.filter(|list| list.len() <= BROKERS_MAX)?;
+        let barrier =
+            |rest: &mut &[u8]| Some((take_text(rest)?, Barrier { queue: take_varint(rest)?, memory: 1 }));
         let mut barriers = Vec::new();
         while !rest.is_empty() {
-            let queues = take_varint(&mut rest)?;
-            let barrier = |_| {
-                let queue = text(&mut rest)?;
-                Some((queue, Barrier { queue: take_varint(&mut rest)?, memory: 1 }))
-            };
-            barriers.push((0..queues).map(barrier).collect::<Option<Barriers>>()?);
+            barriers.push(take_list(&mut rest, barrier)?.into_iter().collect());
         }
         Some(Self { list, mark, since, barriers })
     }
-}
-
-fn text(rest: &mut &[u8]) -> Option<Box<str>> {
-    std::str::from_utf8(take_bytes(rest)?).ok().map(Box::from)
 }
 
 #[cfg(test)]
