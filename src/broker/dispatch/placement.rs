@@ -89,7 +89,8 @@ impl Placements {
         self.0[at] = placement;
     }
 
-    /// A message on this topic joins the queue of the session with this share, and no other one of its bridge.
+    /// A message on this topic joins the queue of the session with this share, and no other one of its
+    /// bridge.
     #[inline(never)]
     pub(super) fn may_join(&self, share: &Share, topic: &str, sessions: &Sessions) -> bool {
         let main = sessions.get(share.main_session).and_then(|session| session.share.as_ref());
@@ -107,8 +108,8 @@ impl Placements {
         Some(&sessions.get(self.of(bridge)?.owner(topic)?)?.client_id)
     }
 
-    /// An earlier `list`, ranked as `brokers`, gave the topic to the link that has it now. An empty list stands
-    /// for a bridge with one broker.
+    /// An earlier `list`, ranked as `brokers`, gave the topic to the link that has it now. An empty list
+    /// stands for a bridge with one broker.
     pub(super) fn had_same_link(
         &self,
         bridge: &str,

@@ -43,8 +43,8 @@ struct Watcher {
     is_announced: bool,
     /// Answers so far.
     answers: u64,
-    /// When the subscriptions that it has not heard of are durable and acknowledged. By then they have got the
-    /// local retained values.
+    /// When the subscriptions that it has not heard of are durable and acknowledged. By then they have got
+    /// the local retained values.
     after: Moment,
 }
 

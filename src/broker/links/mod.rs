@@ -90,8 +90,9 @@ pub struct Abandoned {
 }
 
 impl Links {
-    /// Names this gateway. A message that a client publishes with this name in its path is dropped. Clients of
-    /// MQTT 5.0 get the name at login, so that another gateway can add it to the path of what it takes from here.
+    /// Names this gateway. A message that a client publishes with this name in its path is dropped. Clients
+    /// of MQTT 5.0 get the name at login, so that another gateway can add it to the path of what it takes
+    /// from here.
     pub fn set_gateway(&mut self, name: &str) {
         self.gateway = Some(name.into());
     }

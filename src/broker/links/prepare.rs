@@ -42,8 +42,8 @@ impl Broker {
     }
 
     /// Says which central brokers get which topics, and which retained values they keep. A new list of
-    /// central brokers may wait for older messages. To be called behind [`prepare_links`](Self::prepare_links),
-    /// with links for all [`brokers_in_use`](Self::brokers_in_use).
+    /// central brokers may wait for older messages. To be called behind
+    /// [`prepare_links`](Self::prepare_links), with links for all [`brokers_in_use`](Self::brokers_in_use).
     pub fn prepare_upstreams(
         &mut self,
         sharding: Vec<ShardingConfig>,
@@ -55,7 +55,8 @@ impl Broker {
     }
 
     /// Compares the session's subscriptions with the rules of `links`, before they are replaced. If messages
-    /// may wait for a removed rule, its queues compare each with the rules, and count those that none matches.
+    /// may wait for a removed rule, its queues compare each with the rules, and count those that none
+    /// matches.
     fn follow_rules(&mut self, key: SessionKey, links: &[LinkSession], now: Now) {
         let tables = self.dispatcher.session_queues();
         let client_id = tables.session(key).client_id.clone();

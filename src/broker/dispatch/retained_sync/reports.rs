@@ -74,7 +74,8 @@ impl RetainedSync {
         }
     }
 
-    /// A message with RETAIN is resent to the session. A restart may have lost the report of its first sending.
+    /// A message with RETAIN is resent to the session. A restart may have lost the report of its first
+    /// sending.
     #[inline(never)]
     pub(crate) fn note_repeat(&mut self, key: SessionKey, topic: &str, cx: &mut Context<'_>) {
         if let Some(at) = self.link_of(cx.queues.session(key)) {

@@ -140,7 +140,8 @@ impl RetainedSync {
         0..self.bridges.len()
     }
 
-    /// Follows a changed list of central brokers, and keeps the bound of the gaps. Returns the bridge's links.
+    /// Follows a changed list of central brokers, and keeps the bound of the gaps. Returns the bridge's
+    /// links.
     pub(crate) fn maintain(&mut self, at: usize, cx: &mut Context<'_>) -> Vec<LinkAt> {
         let bridge = &mut self.bridges[at];
         bridge.follow_placement(None, cx);
