@@ -12,7 +12,6 @@ use tidegate_model::topic::{self, Filter};
 
 use crate::Broker;
 use crate::dispatch::backpressure::Handled;
-use crate::dispatch::publish::one_id;
 use crate::journal::Moment;
 use crate::queue::group::Member;
 use crate::queue::group::table::group_bytes;
@@ -199,7 +198,7 @@ impl Broker {
             RetainHandling::Skip => false,
         };
         if wanted {
-            self.operate.sys.request_values(&self.dispatcher, key, filter, one_id(id));
+            self.operate.sys.request_values(&self.dispatcher, key, filter, id.map(|id| [id].into()));
         }
         if wanted && !self.dispatcher.retained_values().is_empty() {
             let jobs = &mut self.dispatcher.sessions[key].retained_jobs;
@@ -209,7 +208,7 @@ impl Broker {
                 filter: filter.into(),
                 after: None,
                 qos: options.qos,
-                ids: one_id(id),
+                ids: id.map(|id| [id].into()),
             });
         }
     }

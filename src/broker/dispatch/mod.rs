@@ -15,6 +15,7 @@ pub(crate) mod acks;
 mod backlogs;
 pub(crate) mod backpressure;
 mod bridges;
+mod check_room;
 pub(crate) mod classes;
 mod deliver;
 pub(crate) mod effects;

@@ -1,10 +1,12 @@
-//! Publishing: from a message to the queues that get it.
+//! Publishing: from an authorized message to its acknowledgement, in the order of the steps.
 //!
-//! A message is planned first, changing nothing, so that a refusal leaves no copy anywhere; then it joins all
-//! queues in one operation; then each copy is offered to its consumer. A QoS 0 message that nothing can
-//! refuse is passed on without a plan.
-
-use std::sync::Arc;
+//! 1. *Route.* A QoS 0 message that joins no queue and is not retained is passed on at once.
+//! 2. *Plan*, changing nothing: each queue gives a [`Verdict`], by its own bounds and then by disk space.
+//!    One `Refuse` refuses the message for all, so no copy is left anywhere. Its publisher keeps it: it waits
+//!    for room, or is told "quota exceeded" (`clients::publish`). `DropNew` costs only that queue its copy.
+//! 3. *Enqueue*: the message joins all its queues in one operation of the journal.
+//! 4. *Offer* each copy to its consumer.
+//! 5. *Acknowledge* the publisher, when the journal says that the operation is durable.
 
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
 use tidegate_model::api::{ClientEvent, PublishOutcome, ReplyTag};
@@ -100,6 +102,20 @@ struct Routed<'a> {
 }
 
 impl Dispatcher {
+    pub(crate) fn topic_is_valid(&self, topic: &str, may_be_reserved: bool) -> bool {
+        topic::check_name(topic, &self.limits).is_ok() && (may_be_reserved || !is_reserved(topic))
+    }
+
+    /// Acknowledges a QoS 2 message that was accepted before. `false`: it is new.
+    #[inline]
+    pub(crate) fn acknowledge_duplicate(&mut self, key: SessionKey, tag: ReplyTag) -> bool {
+        let Some(at) = self.sessions[key].inbound.durable_at(tag) else { return false };
+        self.stats.published_again += 1;
+        let event = ClientEvent::Published { tag, qos: Qos::ExactlyOnce, outcome: PublishOutcome::Accepted };
+        self.answer(key, at, event);
+        true
+    }
+
     /// Gives `message`, whose topic is `topic`, to everybody who wants it. `publisher` is told when it is
     /// refused; a will, which has none, is not refused by a full queue but dropped there.
     pub(crate) fn distribute(
@@ -136,6 +152,35 @@ impl Dispatcher {
             self.observer.published(message, topic, publisher.map(|key| &mut self.sessions[key]), now);
         }
         result
+    }
+
+    /// The message joins no queue and is not retained, so nothing can refuse it.
+    #[inline(always)]
+    fn needs_no_plan(&self, message: &Message, routes: &[Route]) -> bool {
+        let is_direct = |route: &Route| match route.sink {
+            // A rule with `keep_qos0` subscribes with QoS 1.
+            Sink::Session(key) => {
+                route.grant.qos == Qos::AtMostOnce || self.sessions[key].keep_qos0.is_none()
+            }
+            Sink::Group(_) => false,
+        };
+        message.qos() == Qos::AtMostOnce && !message.retain() && routes.iter().all(is_direct)
+    }
+
+    /// Delivers a message that [needs no plan](Self::needs_no_plan). Says whether anybody wants it.
+    fn pass_on(&mut self, routes: &[Route], message: &Message, publisher: Option<SessionKey>) -> bool {
+        let mut is_wanted = false;
+        for route in routes {
+            if let Sink::Session(key) = route.sink
+                && let Some(grant) = self.grant_for(key, route, message, publisher)
+            {
+                let subscription_ids = grant.subscription_ids.clone();
+                let options = DeliveryOptions { qos: Qos::AtMostOnce, retain: false, subscription_ids };
+                self.deliver_unqueued(key, message, options);
+                is_wanted = true;
+            }
+        }
+        is_wanted
     }
 
     /// Finds out who gets the message and whether there is room, and only then stores and delivers it.
@@ -175,190 +220,8 @@ impl Dispatcher {
         Ok(Distributed { outcome, stored, place, ack_policy, in_memory: treatment.in_memory })
     }
 
-    /// Whether [`distribute`](Self::distribute) would take the message. Changes nothing, except that queues
-    /// are created.
-    pub(crate) fn check_room(
-        &mut self,
-        message: &Message,
-        publisher: Option<SessionKey>,
-    ) -> Result<(), PublishOutcome> {
-        if topic::is_queue(message.topic()) {
-            self.named_queue(message.topic())?;
-        }
-        let (routes, decides) = self.router.route_and_rule(message.topic());
-        self.check_routes(message, publisher, &routes, decides)
-    }
-
-    /// As [`check_room`](Self::check_room) for a message to a topic that `sender` may get too, whatever its
-    /// subscriptions say of its own messages.
-    pub(crate) fn check_room_without_no_local(
-        &mut self,
-        message: &Message,
-        sender: SessionKey,
-    ) -> Result<(), PublishOutcome> {
-        let (routes, decides) = self.router.route_and_rule(message.topic());
-        let as_from_another = |route: &Route| Route { own: Some(route.grant.clone()), ..route.clone() };
-        let routes: Vec<Route> = routes.iter().map(as_from_another).collect();
-        self.check_routes(message, Some(sender), &routes, decides)
-    }
-
-    fn check_routes(
-        &mut self,
-        message: &Message,
-        publisher: Option<SessionKey>,
-        routes: &[Route],
-        decides: Decides,
-    ) -> Result<(), PublishOutcome> {
-        let treatment = self.classes.treatment(decides);
-        if treatment.in_memory {
-            self.make_memory_queues(routes);
-        }
-        let mut plan = std::mem::take(&mut self.plan);
-        let result = self.plan_routes(routes, treatment, message, publisher, &mut plan);
-        plan.clear();
-        self.plan = plan;
-        result?;
-        let finds_full = self.disk.store_is_full() && !treatment.in_memory && !is_sys(message.topic());
-        if publisher.is_some() && !self.retained.has_room_for(message, finds_full) {
-            return Err(PublishOutcome::QuotaExceeded);
-        }
-        Ok(())
-    }
-
-    /// Acknowledges a QoS 2 message that was accepted before. `false`: it is new.
-    #[inline]
-    pub(crate) fn acknowledge_duplicate(&mut self, key: SessionKey, tag: ReplyTag) -> bool {
-        let Some(at) = self.sessions[key].inbound.durable_at(tag) else { return false };
-        self.stats.published_again += 1;
-        let event = ClientEvent::Published { tag, qos: Qos::ExactlyOnce, outcome: PublishOutcome::Accepted };
-        self.answer(key, at, event);
-        true
-    }
-
-    /// Counts a message that was accepted, and acknowledges it as soon as its topic's rule allows.
-    #[inline(always)]
-    pub(crate) fn acknowledge_publish(
-        &mut self,
-        key: SessionKey,
-        tag: ReplyTag,
-        message: &Message,
-        mut done: Distributed,
-        now: Now,
-    ) {
-        self.count_published(message, None);
-        let qos = message.qos();
-        if qos == Qos::AtMostOnce {
-            return;
-        }
-        if done.stored {
-            let publisher = (key, &mut self.sessions[key].hold_credit);
-            done.ack_policy = self.journal.policy_for(done.ack_policy, publisher, message.memory(), now.mono);
-        }
-        let mut is_early = false;
-        if let AckPolicy::Relaxed(within_millis, since) = done.ack_policy {
-            is_early = !done.stored || self.journal.write_within(done.place, within_millis, since);
-        }
-        if qos == Qos::ExactlyOnce {
-            is_early &= self.note_received(key, tag, &mut done);
-        }
-        let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
-        if done.stored && !(is_early && self.sessions[key].waiting == 0) {
-            self.answer_held(key, done.place, done.ack_policy, event);
-        } else {
-            self.answer(key, Moment::PAST, event);
-        }
-    }
-
-    #[inline(always)]
-    pub(crate) fn count_published(&mut self, message: &Message, refused: Option<PublishOutcome>) {
-        self.stats.published[message.qos() as usize] += 1;
-        self.stats.published_bytes += u64::from(message.size());
-        match refused {
-            Some(PublishOutcome::QuotaExceeded) => self.stats.refused_quota += 1,
-            Some(PublishOutcome::NotAuthorized) => self.stats.denied_publishes += 1,
-            Some(_) => self.stats.refused_topic += 1,
-            None => {}
-        }
-    }
-
-    pub(crate) fn topic_is_valid(&self, topic: &str, may_be_reserved: bool) -> bool {
-        topic::check_name(topic, &self.limits).is_ok() && (may_be_reserved || !is_reserved(topic))
-    }
-
-    /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the
-    /// session is. Returns whether that allows an early acknowledgement.
-    fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) -> bool {
-        let session = &mut self.sessions[key];
-        let is_written = done.stored || !done.in_memory;
-        let row = session.number.filter(|_| is_written).map(|number| {
-            let place = self.journal.next_place();
-            self.journal.put(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
-            (done.stored, done.place) = (true, None);
-            place
-        });
-        if let AckPolicy::Relaxed(within_millis, since) = done.ack_policy {
-            session.inbound.insert_early(tag, row, is_written);
-            return row.is_none() || self.journal.write_within(row, within_millis, since);
-        }
-        session.inbound.insert(tag, if done.stored { self.journal.moment() } else { Moment::PAST });
-        false
-    }
-
-    /// What the publisher learns of a message that was not refused. Counts those that nobody wants.
-    fn outcome_of(&mut self, is_wanted: bool, topic: &str) -> PublishOutcome {
-        if is_wanted {
-            return PublishOutcome::Accepted;
-        }
-        self.stats.published_to_nobody += u64::from(!is_sys(topic));
-        PublishOutcome::NoSubscribers
-    }
-
-    /// The message joins no queue and is not retained, so nothing can refuse it.
-    #[inline(always)]
-    fn needs_no_plan(&self, message: &Message, routes: &[Route]) -> bool {
-        let is_direct = |route: &Route| match route.sink {
-            // A rule with `keep_qos0` subscribes with QoS 1.
-            Sink::Session(key) => {
-                route.grant.qos == Qos::AtMostOnce || self.sessions[key].keep_qos0.is_none()
-            }
-            Sink::Group(_) => false,
-        };
-        message.qos() == Qos::AtMostOnce && !message.retain() && routes.iter().all(is_direct)
-    }
-
-    /// Delivers a message that [needs no plan](Self::needs_no_plan). Says whether anybody wants it.
-    fn pass_on(&mut self, routes: &[Route], message: &Message, publisher: Option<SessionKey>) -> bool {
-        let mut is_wanted = false;
-        for route in routes {
-            if let Sink::Session(key) = route.sink
-                && let Some(grant) = self.grant_for(key, route, message, publisher)
-            {
-                let subscription_ids = grant.subscription_ids.clone();
-                let options = DeliveryOptions { qos: Qos::AtMostOnce, retain: false, subscription_ids };
-                self.deliver_unqueued(key, message, options);
-                is_wanted = true;
-            }
-        }
-        is_wanted
-    }
-
-    /// How the session at the end of a route gets the message. `None`: it does not want it, or may not read
-    /// it.
-    #[inline(always)]
-    fn grant_for<'a>(
-        &self,
-        key: SessionKey,
-        route: &'a Route,
-        message: &Message,
-        publisher: Option<SessionKey>,
-    ) -> Option<&'a Grant> {
-        let grant =
-            if self.sessions.is_same_client(publisher, key) { route.own.as_ref()? } else { &route.grant };
-        (self.may_deliver(key, message) && self.selects(key, message)).then_some(grant)
-    }
-
     /// Who gets the message, and how. Changes nothing.
-    fn plan_routes(
+    pub(super) fn plan_routes(
         &self,
         routes: &[Route],
         treatment: Treatment,
@@ -366,11 +229,8 @@ impl Dispatcher {
         publisher: Option<SessionKey>,
         plan: &mut Vec<Planned>,
     ) -> Result<(), PublishOutcome> {
-        let qos_max = if message.topic_bytes().starts_with(SYS_PREFIX.as_bytes()) {
-            Qos::AtMostOnce
-        } else {
-            message.qos()
-        };
+        let is_sys = message.topic_bytes().starts_with(SYS_PREFIX.as_bytes());
+        let qos_max = if is_sys { Qos::AtMostOnce } else { message.qos() };
         for route in routes {
             let mut planned = match route.sink {
                 Sink::Session(key) => {
@@ -403,10 +263,78 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Applies the rule to the copies of a message that are planned.
-    ///
-    /// # Errors
-    /// Its publisher is to keep it.
+    /// How the session at the end of a route gets the message. `None`: it does not want it, or may not read
+    /// it.
+    #[inline(always)]
+    fn grant_for<'a>(
+        &self,
+        key: SessionKey,
+        route: &'a Route,
+        message: &Message,
+        publisher: Option<SessionKey>,
+    ) -> Option<&'a Grant> {
+        let grant =
+            if self.sessions.is_same_client(publisher, key) { route.own.as_ref()? } else { &route.grant };
+        (self.may_deliver(key, message) && self.selects(key, message)).then_some(grant)
+    }
+
+    /// The message is to be stored for the session, as far as its selector says.
+    #[inline(always)]
+    fn selects(&self, key: SessionKey, message: &Message) -> bool {
+        let selector = self.sessions[key].selector.as_ref();
+        selector.is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
+    }
+
+    /// A named queue takes every message, QoS 0 too, but for those that are never stored.
+    fn plan_group(&self, key: GroupKey, message: &Message, qos_max: Qos) -> Planned {
+        let group = &self.groups[key];
+        let is_named = group.is_named();
+        let qos = if is_named { qos_max } else { group.qos_max().min(qos_max) };
+        let queued = qos != Qos::AtMostOnce || (is_named && !is_sys(message.topic()));
+        let options = DeliveryOptions { qos, retain: message.retain(), subscription_ids: None };
+        let (sink, queue) = (Sink::Group(key), group.queue());
+        Planned { sink, queue, queued, is_kept: false, seq: 0, options, verdict: Verdict::Accept }
+    }
+
+    /// What the queue's own bounds make of the message; an error when the publisher is to keep it.
+    fn verdict_for(
+        &self,
+        queue: QueueKey,
+        message: &Message,
+        can_refuse: bool,
+    ) -> Result<Verdict, PublishOutcome> {
+        let Some(step) = self.journal.atomic_step() else {
+            return self.verdict_alone(queue, message, can_refuse);
+        };
+        // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets
+        // all of it or nothing.
+        let since = self.moving_since.unwrap_or(step);
+        match self.verdict_alone(queue, message, true) {
+            Err(_) => Ok(Verdict::Accept),
+            Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),
+            verdict => verdict,
+        }
+    }
+
+    /// As [`verdict_for`](Self::verdict_for) of a message that is no part of a transaction.
+    pub(super) fn verdict_alone(
+        &self,
+        queue: QueueKey,
+        message: &Message,
+        can_refuse: bool,
+    ) -> Result<Verdict, PublishOutcome> {
+        let queue = &self.queues[queue];
+        match queue.verdict(message.size()) {
+            Verdict::Refuse if can_refuse => Err(PublishOutcome::QuotaExceeded),
+            Verdict::Refuse => Ok(Verdict::DropNew),
+            Verdict::DropOldest if queue.is_spilled() && queue.overshoot() >= DROP_OVERSHOOT_MESSAGES_MAX => {
+                Ok(Verdict::DropNew)
+            }
+            verdict => Ok(verdict),
+        }
+    }
+
+    /// The disk is short of space: corrects the verdict of each copy. An error refuses the whole message.
     #[inline(never)]
     fn plan_space(
         &self,
@@ -461,55 +389,6 @@ impl Dispatcher {
             _ if planned.queued => planned.verdict != Verdict::DropNew,
             Sink::Session(session) => self.sessions[session].conn.is_some(),
             Sink::Group(group) => self.groups[group].is_connected(&self.sessions),
-        }
-    }
-
-    /// A named queue takes every message, QoS 0 too, but for those that are never stored.
-    fn plan_group(&self, key: GroupKey, message: &Message, qos_max: Qos) -> Planned {
-        let group = &self.groups[key];
-        let is_named = group.is_named();
-        let qos = if is_named { qos_max } else { group.qos_max().min(qos_max) };
-        let queued = qos != Qos::AtMostOnce || (is_named && !is_sys(message.topic()));
-        let options = DeliveryOptions { qos, retain: message.retain(), subscription_ids: None };
-        let (sink, queue) = (Sink::Group(key), group.queue());
-        Planned { sink, queue, queued, is_kept: false, seq: 0, options, verdict: Verdict::Accept }
-    }
-
-    /// What the queue's own bounds make of the message; an error when the publisher is to keep it.
-    fn verdict_for(
-        &self,
-        queue: QueueKey,
-        message: &Message,
-        can_refuse: bool,
-    ) -> Result<Verdict, PublishOutcome> {
-        let Some(step) = self.journal.atomic_step() else {
-            return self.verdict_alone(queue, message, can_refuse);
-        };
-        // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets
-        // all of it or nothing.
-        let since = self.moving_since.unwrap_or(step);
-        match self.verdict_alone(queue, message, true) {
-            Err(_) => Ok(Verdict::Accept),
-            Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),
-            verdict => verdict,
-        }
-    }
-
-    /// As [`verdict_for`](Self::verdict_for) of a message that is no part of a transaction.
-    pub(super) fn verdict_alone(
-        &self,
-        queue: QueueKey,
-        message: &Message,
-        can_refuse: bool,
-    ) -> Result<Verdict, PublishOutcome> {
-        let queue = &self.queues[queue];
-        match queue.verdict(message.size()) {
-            Verdict::Refuse if can_refuse => Err(PublishOutcome::QuotaExceeded),
-            Verdict::Refuse => Ok(Verdict::DropNew),
-            Verdict::DropOldest if queue.is_spilled() && queue.overshoot() >= DROP_OVERSHOOT_MESSAGES_MAX => {
-                Ok(Verdict::DropNew)
-            }
-            verdict => Ok(verdict),
         }
     }
 
@@ -569,6 +448,15 @@ impl Dispatcher {
         true
     }
 
+    /// Drops the oldest waiting messages of a queue until one of `size` bytes fits.
+    fn make_room(&mut self, queue: QueueKey, size: u32) {
+        while self.queues[queue].verdict(size) == Verdict::DropOldest {
+            if !self.drop_oldest(queue, DropCause::QueueFull) {
+                break;
+            }
+        }
+    }
+
     /// The message joins one queue's tail; a durable queue becomes one more target.
     pub(super) fn append(
         &mut self,
@@ -603,20 +491,78 @@ impl Dispatcher {
         }
     }
 
-    /// Drops the oldest waiting messages of a queue until one of `size` bytes fits.
-    fn make_room(&mut self, queue: QueueKey, size: u32) {
-        while self.queues[queue].verdict(size) == Verdict::DropOldest {
-            if !self.drop_oldest(queue, DropCause::QueueFull) {
-                break;
-            }
+    /// What the publisher learns of a message that was not refused. Counts those that nobody wants.
+    fn outcome_of(&mut self, is_wanted: bool, topic: &str) -> PublishOutcome {
+        if is_wanted {
+            return PublishOutcome::Accepted;
+        }
+        self.stats.published_to_nobody += u64::from(!is_sys(topic));
+        PublishOutcome::NoSubscribers
+    }
+
+    /// Counts a message that was accepted, and acknowledges it as soon as its topic's rule allows.
+    #[inline(always)]
+    pub(crate) fn acknowledge_publish(
+        &mut self,
+        key: SessionKey,
+        tag: ReplyTag,
+        message: &Message,
+        mut done: Distributed,
+        now: Now,
+    ) {
+        self.count_published(message, None);
+        let qos = message.qos();
+        if qos == Qos::AtMostOnce {
+            return;
+        }
+        if done.stored {
+            let publisher = (key, &mut self.sessions[key].hold_credit);
+            done.ack_policy = self.journal.policy_for(done.ack_policy, publisher, message.memory(), now.mono);
+        }
+        let mut is_early = false;
+        if let AckPolicy::Relaxed(within_millis, since) = done.ack_policy {
+            is_early = !done.stored || self.journal.write_within(done.place, within_millis, since);
+        }
+        if qos == Qos::ExactlyOnce {
+            is_early &= self.note_received(key, tag, &mut done);
+        }
+        let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
+        if done.stored && !(is_early && self.sessions[key].waiting == 0) {
+            self.answer_held(key, done.place, done.ack_policy, event);
+        } else {
+            self.answer(key, Moment::PAST, event);
         }
     }
 
-    /// The message is to be stored for the session, as far as its selector says.
+    /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the
+    /// session is. Returns whether that allows an early acknowledgement.
+    fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) -> bool {
+        let session = &mut self.sessions[key];
+        let is_written = done.stored || !done.in_memory;
+        let row = session.number.filter(|_| is_written).map(|number| {
+            let place = self.journal.next_place();
+            self.journal.put(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
+            (done.stored, done.place) = (true, None);
+            place
+        });
+        if let AckPolicy::Relaxed(within_millis, since) = done.ack_policy {
+            session.inbound.insert_early(tag, row, is_written);
+            return row.is_none() || self.journal.write_within(row, within_millis, since);
+        }
+        session.inbound.insert(tag, if done.stored { self.journal.moment() } else { Moment::PAST });
+        false
+    }
+
     #[inline(always)]
-    fn selects(&self, key: SessionKey, message: &Message) -> bool {
-        let selector = self.sessions[key].selector.as_ref();
-        selector.is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
+    pub(crate) fn count_published(&mut self, message: &Message, refused: Option<PublishOutcome>) {
+        self.stats.published[message.qos() as usize] += 1;
+        self.stats.published_bytes += u64::from(message.size());
+        match refused {
+            Some(PublishOutcome::QuotaExceeded) => self.stats.refused_quota += 1,
+            Some(PublishOutcome::NotAuthorized) => self.stats.denied_publishes += 1,
+            Some(_) => self.stats.refused_topic += 1,
+            None => {}
+        }
     }
 
     pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {
@@ -648,9 +594,4 @@ pub(super) fn verdict_on_full_disk(queue: &Queue, shortage: Shortage) -> Verdict
         (NoSpace::Part, Overflow::DropHead, Displacing::Never) => Verdict::DropNew,
         (_, _, Displacing::Soon | Displacing::Never) => Verdict::Refuse,
     }
-}
-
-/// Subscription identifiers of one subscription.
-pub(crate) fn one_id(id: Option<u32>) -> Option<Arc<[u32]>> {
-    id.map(|id| Arc::from([id]))
 }
