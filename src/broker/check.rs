@@ -94,7 +94,7 @@ impl Broker {
             + self.wills.timers().count()
             + self.dispatcher.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()
             + self.transactions.prepared_timers()
-            + usize::from(self.unpack.pieces.has_timer());
+            + self.unpack.timers();
         let is_count = |(_, timer): &&(_, Timer)| matches!(timer, Timer::CountUnmatched(_));
         let counts = self.dispatcher.timers.all().iter().filter(is_count).count();
         assert_eq!(timers + counts, self.dispatcher.timers.all().len(), "I4: deadlines");

@@ -111,10 +111,10 @@ impl Broker {
     #[must_use]
     pub fn new(limits: Limits, seed: u64) -> Self {
         Self {
+            unpack: Unpack::new(limits.unpack.clone()),
             dispatcher: Dispatcher::new(limits, seed),
             wills: Wills::default(),
             transactions: Transactions::new(),
-            unpack: Unpack::new(),
             links: Links::default(),
             operate: Operate::default(),
             phase: Phase::Running,
@@ -143,6 +143,17 @@ impl Broker {
     /// The same, to watch messages and to take what was recorded.
     pub fn observer_mut(&mut self) -> &mut Observer {
         &mut self.dispatcher.observer
+    }
+
+    /// Messages on topics that match these filters are packs from now on.
+    pub fn set_unpack(&mut self, filters: Vec<Box<str>>) {
+        self.unpack.set_filters(filters);
+    }
+
+    /// `None` without `[[unpack]]`.
+    #[must_use]
+    pub fn unpack_stats(&self) -> Option<UnpackStats> {
+        self.unpack.stats()
     }
 
     /// A command of the connection `conn`. Commands of a connection that is unknown or closed are counted and

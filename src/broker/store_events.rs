@@ -49,9 +49,7 @@ impl Broker {
     #[inline]
     pub(crate) fn resume_waiters(&mut self, now: Now) {
         self.dispatcher.release_waiters(now);
-        if !self.unpack.unsynced.is_empty() {
-            self.unpack.unsynced.release(&mut self.dispatcher);
-        }
+        self.unpack.batch_written(&mut self.dispatcher);
         if self.transactions.is_moving() && self.phase == Phase::Running {
             self.transactions.continue_move(&mut self.dispatcher);
         }
@@ -63,8 +61,8 @@ impl Broker {
             self.operate.reader.receive_page(page);
         } else if self.transactions.awaits_page(&page) {
             self.transactions.move_page(&mut self.dispatcher, &page, now);
-        } else if self.unpack.pieces.awaits_page(&page) {
-            self.unpack.pieces.take_page(&mut self.dispatcher, &page, now.mono);
+        } else if self.unpack.awaits_page(&page) {
+            self.unpack.take_page(&mut self.dispatcher, &page, now.mono);
         } else {
             self.dispatcher.page(page, now);
         }

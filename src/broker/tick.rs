@@ -56,7 +56,7 @@ impl Broker {
                 Some(Timer::CountUnmatched(queue)) => {
                     self.links.count_unmatched(&mut self.dispatcher, &mut self.operate.reader, queue, now)
                 }
-                Some(Timer::Pieces) => self.unpack.pieces.expire(&mut self.dispatcher, now.mono),
+                Some(Timer::Pieces) => self.unpack.timer_expired(&mut self.dispatcher, now.mono),
                 None => break,
             }
             self.dispatcher.journal.split_point();

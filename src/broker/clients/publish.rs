@@ -11,6 +11,7 @@ use crate::Broker;
 use crate::dispatch::backpressure::{Handled, MayWait};
 use crate::dispatch::publish::{Distributed, is_sys};
 use crate::journal::Moment;
+use crate::unpack::{Arrival, Unacknowledged};
 
 impl Broker {
     pub(crate) fn publish(
@@ -35,7 +36,7 @@ impl Broker {
             Ok(()) if self.links.intercepts(&self.dispatcher.sessions[key], &message) => {
                 Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
             }
-            Ok(()) if self.is_pack_topic(topic) => {
+            Ok(()) if self.unpack.is_pack_topic(topic) => {
                 return self.publish_pack(key, PublishRequest { tag, message }, may_wait, now);
             }
             Ok(()) => self.dispatcher.distribute_in_order(&message, topic, key, now),
@@ -70,6 +71,30 @@ impl Broker {
         }
     }
 
+    /// Unpacks a message that its client may publish, and answers it.
+    #[inline(never)]
+    fn publish_pack(
+        &mut self,
+        key: SessionKey,
+        request: PublishRequest,
+        may_wait: MayWait,
+        now: Now,
+    ) -> Handled {
+        let PublishRequest { tag, message } = &request;
+        let arrival = Arrival { message, publisher: key, own_name: self.links.gateway(), may_wait, now };
+        match self.unpack.receive(&mut self.dispatcher, &arrival) {
+            Ok(()) => {
+                self.dispatcher.acknowledge_publish(key, *tag, message, Distributed::written(), now);
+                Handled::Done
+            }
+            Err(Unacknowledged::Waits) => Handled::retry(ClientCommand::Publish(request)),
+            Err(Unacknowledged::Refused(outcome)) => {
+                let after = self.dispatcher.journal.all();
+                self.answer_rejected(key, &request, outcome, after)
+            }
+        }
+    }
+
     /// The message waits for room if its client can. Otherwise the client is told, unless it has QoS 0.
     #[cold]
     fn reject_publish(
@@ -89,7 +114,7 @@ impl Broker {
 
     /// Counts a rejected message. Its client is told at the moment `after`, unless it has QoS 0.
     #[cold]
-    pub(crate) fn answer_rejected(
+    fn answer_rejected(
         &mut self,
         key: SessionKey,
         PublishRequest { tag, message }: &PublishRequest,

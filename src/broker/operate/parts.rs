@@ -14,7 +14,6 @@ use tidegate_model::time::{Mono, Now};
 
 use super::{Condition, OPERATE_BYTES_MAX};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::effects::Effect;
 use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue, QueueRef};
 
@@ -55,10 +54,10 @@ pub(crate) struct PageReader {
 impl PageReader {
     /// A page has come that a reader asked for.
     pub(crate) fn receive_page(&mut self, page: Page) {
-        if let Some(look) =
-            self.pending.as_mut().filter(|look| (look.id, look.from) == (page.queue, page.from))
+        if let Some(pending) =
+            self.pending.as_mut().filter(|pending| (pending.id, pending.from) == (page.queue, page.from))
         {
-            look.page = Some(page);
+            pending.page = Some(page);
         }
     }
 
@@ -74,13 +73,13 @@ impl PageReader {
     ) -> Option<Part> {
         let (queue, probe) =
             (dispatcher.queues.reference(key), probe_of_condition(dispatcher, condition).map(Arc::new));
-        if let Some(look) = &mut self.pending {
-            let is_it = look.queue == queue && look.from == range.start && look.probe == probe;
-            let page = look.page.take_if(|_| is_it);
-            if page.is_none() && now.mono.millis_since(look.asked) < FORGOTTEN_MILLIS {
+        if let Some(pending) = &mut self.pending {
+            let is_it = pending.queue == queue && pending.from == range.start && pending.probe == probe;
+            let page = pending.page.take_if(|_| is_it);
+            if page.is_none() && now.mono.millis_since(pending.asked) < FORGOTTEN_MILLIS {
                 return None;
             }
-            let (asked, tail) = (look.queue, look.tail);
+            let (asked, tail) = (pending.queue, pending.tail);
             let queue = dispatcher.queues.current_mut(asked);
             if let (Some(page), Some(gone)) = (page, queue.and_then(Queue::end_read)) {
                 self.pending = None;
@@ -104,16 +103,14 @@ impl PageReader {
         }
         let Some(id) = dispatcher.queues[queue.key].id() else { return };
         dispatcher.queues[queue.key].begin_read();
-        // The page is to hold what the batch holds.
-        dispatcher.journal.end_hold();
-        dispatcher.effects.push(Effect::Load(PageRequest {
+        dispatcher.load_past_consumers(PageRequest {
             queue: id,
             from,
             bytes_max: OPERATE_BYTES_MAX as u32,
             messages_max: PART_MESSAGES_MAX,
             probe: probe.clone(),
             is_browse: true,
-        }));
+        });
         let tail = dispatcher.queues[queue.key].tail();
         self.pending = Some(PendingPage { queue, id, from, tail, probe, asked: now.mono, page: None });
     }

@@ -146,7 +146,7 @@ impl Rig {
                 queue.name
             );
         }
-        let others = self.broker.spilled() + self.broker.unpack.pieces.messages();
+        let others = self.spilled_transactions() + self.broker.unpack.stored_queues();
         assert_eq!(stored, others, "the store has no queue that the broker does not know");
     }
 

@@ -164,7 +164,11 @@ fn a_crash_at_any_point_leaves_the_whole_or_nothing() {
             let listed = names(&rig) == [XID];
             let (jobs, other) = found(&mut rig);
             let case = format!("commit {commit}, step {step}, {durable} durable, {bytes_max} B in memory");
-            assert_eq!(rig.broker.spilled(), usize::from(listed && bytes_max == 1), "{case}: in the store");
+            assert_eq!(
+                rig.spilled_transactions(),
+                usize::from(listed && bytes_max == 1),
+                "{case}: in the store"
+            );
             let whole = (jobs.len(), other.len());
             match (listed, step) {
                 (true, _) => assert_eq!(whole, (2, 0), "{case}: out of sight"),

@@ -9,6 +9,7 @@
 //! `transaction_bytes_max` for one, `transactions_bytes_max` for all, of which messages take
 //! [`MESSAGES_SHARE`] quarters at most, so that acknowledgements always find room.
 
+mod api;
 mod fan_out;
 mod on_disk;
 pub(crate) mod owners;
@@ -80,9 +81,7 @@ impl Transactions {
     pub(crate) fn prepared_count(&self) -> usize {
         self.prepared.open.len()
     }
-}
 
-impl Transactions {
     pub(crate) fn act(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -133,7 +132,7 @@ impl Transactions {
             {
                 return self.spill_of(dispatcher, key, id, message);
             }
-            // Their number bounds their part of one transaction, whatever its messages take.
+            // Only their number limits the settlements of one transaction, whatever its messages take.
             Action::Settle { .. } if all > all_max => return Err(TransactOutcome::LimitExceeded),
             action => action,
         };
@@ -303,7 +302,7 @@ fn answer_transacted(
     handled
 }
 
-/// What is to be done, if it may be done.
+/// The action, if the session is allowed it.
 fn checked_action(
     dispatcher: &Dispatcher,
     key: SessionKey,
@@ -370,8 +369,8 @@ fn transaction_waits(dispatcher: &mut Dispatcher, transaction: &Transaction, may
     messages.chain(spilled).any(|message| dispatcher.waits_for_room(message, may_wait))
 }
 
-/// A message is settled that the store has. That may prolong an operation which is in the batch already,
-/// and takes no more memory then.
+/// The actions settle a stored message. The size of the batch does not show that, because a settlement may
+/// only extend an operation that is in the batch already.
 fn settles_stored(dispatcher: &Dispatcher, actions: &[Action]) -> bool {
     actions.iter().any(|action| {
         let Action::Settle { queue: of, .. } = action else { return false };
@@ -380,7 +379,7 @@ fn settles_stored(dispatcher: &Dispatcher, actions: &[Action]) -> bool {
     })
 }
 
-/// Whether everything may happen, changing nothing but that queues are made.
+/// Whether the transaction can be committed. Changes nothing, except that it creates named queues.
 fn plan_transaction(
     dispatcher: &mut Dispatcher,
     key: SessionKey,
@@ -406,7 +405,7 @@ fn plan_transaction(
     Ok(())
 }
 
-/// Whether every message may be published, changing nothing but that queues are made.
+/// Whether there is room for every message. Changes nothing, except that it creates named queues.
 fn plan_all(
     dispatcher: &mut Dispatcher,
     actions: &[Action],

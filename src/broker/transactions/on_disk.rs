@@ -25,10 +25,8 @@ use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
 
 use super::{Transactions, answer_transacted, fan_out, publish_committed};
-use crate::Broker;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;
-use crate::dispatch::effects::Effect;
 use crate::journal::Moment;
 use crate::session::rows::BadRow;
 use crate::session::transaction::{PLANNED_TOPICS_MAX, Spill};
@@ -53,7 +51,7 @@ pub(super) struct Move {
     next: Seq,
     end: Seq,
     bytes: u64,
-    /// Whom to answer; `None`: the process that committed it is gone, or nobody who waits has decided it.
+    /// Whom to answer; `None`: it was restored after a restart, or an operator committed it.
     publisher: Option<(SessionKey, ConnId, ReplyTag)>,
     /// It was committed with this batch.
     since: Moment,
@@ -68,7 +66,7 @@ pub(super) struct Move {
 /// What is spilled, and what moves.
 #[derive(Debug, Default)]
 pub(super) struct OnDisk {
-    /// Sizes' sum of everything that open and committed transactions have in the store.
+    /// The size of all messages that transactions have in the store.
     bytes: u64,
     moves: VecDeque<Move>,
 }
@@ -85,8 +83,8 @@ impl OnDisk {
         self.moves.is_empty()
     }
 
-    /// Nobody waits for the end of some of it.
-    fn are_taken_up(&self) -> bool {
+    /// A move has no client that waits for its answer: it was restored, or an operator committed it.
+    fn has_move_without_client(&self) -> bool {
         self.moves.iter().any(|m| m.publisher.is_none())
     }
 
@@ -97,18 +95,16 @@ impl OnDisk {
     }
 }
 
-impl Broker {
-    /// Transactions that have a part in the store, open, prepared or on their way, for checks.
-    #[cfg(test)]
-    pub(crate) fn spilled(&self) -> usize {
-        let open = self.dispatcher.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
-        let open = open.flat_map(|own| own.values()).filter(|transaction| transaction.spill.is_some());
-        let prepared = self.transactions.prepared.open.values().filter(|prepared| prepared.spill.is_some());
-        open.count() + prepared.count() + self.transactions.on_disk.moves.len()
-    }
-}
-
 impl Transactions {
+    /// The number of queues that open, prepared and committed transactions have in the store.
+    #[cfg(test)]
+    pub(crate) fn stored_queues(&self, sessions: &crate::session::table::Sessions) -> usize {
+        let open = sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
+        let open = open.flat_map(|own| own.values()).filter(|transaction| transaction.spill.is_some());
+        let prepared = self.prepared.open.values().filter(|prepared| prepared.spill.is_some());
+        open.count() + prepared.count() + self.on_disk.moves.len()
+    }
+
     /// The message goes to a transaction's spill; returns the memory that this takes.
     pub(super) fn spill(
         &mut self,
@@ -187,8 +183,8 @@ impl Transactions {
         self.start_move(dispatcher, spill, conn.map(|conn| (key, conn, tag)));
     }
 
-    /// The spill belongs to its targets with the batch being built. `publisher` is answered when it has got
-    /// there; `None`: nobody, and everybody who can waits for it.
+    /// Commits the spill with the open batch. `publisher` is answered when all of it has moved. Without one,
+    /// all clients that can wait do so until then.
     pub(super) fn start_move(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -210,8 +206,8 @@ impl Transactions {
         });
     }
 
-    /// A message of this client would overtake what it, or anybody before a restart, has committed before: it
-    /// is to wait, if its client can. On a full disk, where nothing moves, only the client itself waits.
+    /// A message of this client has to wait, because it could overtake committed messages that still move:
+    /// its own, or those whose client is not known. On a full disk nothing moves, and only its own count.
     #[inline(always)]
     pub(crate) fn must_wait_for_move(
         &self,
@@ -222,10 +218,10 @@ impl Transactions {
         !self.on_disk.is_idle()
             && may_wait != MayWait::No
             && (self.on_disk.of_session(key, dispatcher.sessions[key].conn)
-                || (!dispatcher.disk().store_is_full() && self.on_disk.are_taken_up()))
+                || (!dispatcher.disk().store_is_full() && self.on_disk.has_move_without_client()))
     }
 
-    /// The first move can continue.
+    /// A deadline in the past, if the first move can continue.
     pub(crate) fn next_move_is_due(&self, dispatcher: &Dispatcher) -> Option<Mono> {
         let first = self.on_disk.moves.front()?;
         (!first.asked && !dispatcher.disk().store_is_full() && dispatcher.journal.is_durable(first.at))
@@ -241,17 +237,15 @@ impl Transactions {
         first.asked = true;
         let (queue, from) = (first.queue, first.next);
         dispatcher.stats.loads += 1;
-        // The page is to hold what the batch holds.
-        dispatcher.journal.end_hold();
         let (bytes_max, messages_max) = (PAGE_BYTES_MAX, PAGE_MESSAGES_MAX);
-        dispatcher.effects.push(Effect::Load(PageRequest {
+        dispatcher.load_past_consumers(PageRequest {
             queue,
             from,
             bytes_max,
             messages_max,
             probe: None,
             is_browse: false,
-        }));
+        });
     }
 
     /// Publishes a page that the first move [awaits](Self::awaits_page).
@@ -321,7 +315,7 @@ impl Transactions {
         self.on_disk.bytes -= done.bytes;
         dispatcher.journal.delete(Space::Moving, moving_key(done.queue));
         dispatcher.journal.delete_queue(done.queue);
-        // Who waits for the end may continue.
+        // Publishers that wait for the end of the move continue.
         dispatcher.budget.make_room();
         if let Some((key, conn, tag)) = done.publisher
             && dispatcher.sessions.of_conn(conn) == Some(key)

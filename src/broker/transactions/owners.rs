@@ -1,8 +1,9 @@
 //! Who may decide a prepared transaction, and the record of who did.
 //!
 //! A transaction belongs to the user who prepared it. Only that user decides it, or an operator through
-//! [`Broker::decide`]. To commit, a client needs the right to publish its messages. One that an anonymous
-//! client or an older program has prepared has no owner: any client decides it that could have prepared it.
+//! [`decide`](crate::Broker::decide). To commit, a client needs the right to publish its messages. One that
+//! an anonymous client or an older release prepared has no owner: any client that could have prepared it may
+//! decide it.
 //!
 //! Bound: [`DECISIONS_MAX`] decisions wait for the log.
 
@@ -14,7 +15,6 @@ use tidegate_model::storage::Space;
 
 use super::Transactions;
 use super::prepared::{DECISIONS_MAX, Part};
-use crate::Broker;
 use crate::dispatch::Dispatcher;
 use crate::session::owner_rows::{read_transaction, transaction_key, transaction_row};
 
@@ -37,7 +37,7 @@ pub struct ClientDecision {
 pub(super) struct Owners {
     /// By the number of the transaction.
     users: BTreeMap<u32, Arc<str>>,
-    decisions: Vec<ClientDecision>,
+    pub(super) decisions: Vec<ClientDecision>,
 }
 
 impl Owners {
@@ -69,20 +69,6 @@ impl Owners {
     }
 }
 
-impl Broker {
-    /// [`take_decisions`](Self::take_decisions) has something.
-    #[must_use]
-    #[inline]
-    pub fn has_decisions(&self) -> bool {
-        !self.transactions.owners.decisions.is_empty()
-    }
-
-    /// The decisions of clients since the last call, for the log.
-    pub fn take_decisions(&mut self) -> Vec<ClientDecision> {
-        std::mem::take(&mut self.transactions.owners.decisions)
-    }
-}
-
 impl Transactions {
     /// Whether the session's client may decide. Anybody may ask about one that is not prepared.
     pub(super) fn may_decide(
@@ -110,7 +96,7 @@ impl Transactions {
         prepared.parts.iter().all(is_allowed) && prepared.spill.iter().all(|spill| spill.is_allowed(rights))
     }
 
-    /// Takes up a row of the space `Broker` if it names the owner of a transaction.
+    /// Restores a row of the space `Broker` if it names the owner of a transaction.
     pub(crate) fn restore_owner(&mut self, key: &[u8], value: &[u8]) {
         self.owners.users.extend(read_transaction(key, value));
     }

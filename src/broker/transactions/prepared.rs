@@ -20,7 +20,6 @@ use tidegate_model::storage::{QueueId, RecoveredQueue, Seq, Space};
 use tidegate_model::time::{Mono, Now, Wall};
 
 use super::{Transactions, answer_transacted, fan_out, plan_all, plan_transaction, publish_committed};
-use crate::Broker;
 use crate::dispatch::backpressure::{Handled, MayWait};
 use crate::dispatch::named::dead_letters::{DeadLetter, Reason};
 use crate::dispatch::{Dispatcher, Timer};
@@ -80,8 +79,8 @@ pub(super) struct PreparedTable {
     /// Number, name, committed: in the order of the decisions.
     pub(super) decided: VecDeque<(u32, Box<str>, bool)>,
     pub(super) next_number: u32,
-    /// Rolled back since somebody last asked, since nobody decided in time.
-    timed_out: Vec<Box<str>>,
+    /// Rolled back because nobody decided in time, and not yet logged.
+    pub(super) timed_out: Vec<Box<str>>,
 }
 
 impl PreparedTable {
@@ -101,29 +100,6 @@ pub struct PreparedStatus {
     pub publishes: usize,
     /// Deliveries that it will settle.
     pub settles: usize,
-}
-
-impl Broker {
-    /// Commits or rolls back a prepared transaction. Its effects are durable with the batch being built.
-    pub fn decide(&mut self, xid: &str, commit: bool, now: Now) -> TransactOutcome {
-        self.transactions.decide(&mut self.dispatcher, xid, commit, now)
-    }
-
-    /// The names of those that were rolled back since the last call because nobody decided in time: at most
-    /// as many as decisions are remembered.
-    pub fn take_timed_out(&mut self) -> Vec<Box<str>> {
-        std::mem::take(&mut self.transactions.prepared.timed_out)
-    }
-
-    /// All prepared transactions, by name.
-    pub fn prepared_transactions(&self) -> impl Iterator<Item = PreparedStatus> + '_ {
-        self.transactions.prepared.open.iter().map(|(xid, prepared)| {
-            let publishes = prepared.parts.iter().filter(|part| matches!(part, Part::Publish(_))).count();
-            let settles = prepared.parts.len() - publishes;
-            let publishes = publishes + prepared.spill.as_ref().map_or(0, |spill| spill.messages);
-            PreparedStatus { xid: xid.clone(), since: prepared.since, publishes, settles }
-        })
-    }
 }
 
 impl Transactions {
@@ -224,7 +200,7 @@ impl Transactions {
         Ok(bytes)
     }
 
-    /// Transactions may be older than was known.
+    /// The calendar has learned of more downtime, so the timeouts may be due sooner.
     pub(crate) fn replan_time_outs(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         let mut open = std::mem::take(&mut self.prepared.open);
         for (xid, prepared) in open.iter_mut().filter(|(_, prepared)| prepared.deadline.is_some()) {
@@ -274,7 +250,7 @@ impl Transactions {
         answer_transacted(dispatcher, key, after, tag, outcome)
     }
 
-    pub(crate) fn decide(
+    pub(super) fn decide(
         &mut self,
         dispatcher: &mut Dispatcher,
         xid: &str,
@@ -288,7 +264,7 @@ impl Transactions {
         outcome
     }
 
-    /// Also what is to move now.
+    /// Also returns the spill of a committed transaction, which the caller has to move.
     fn decide_by(
         &mut self,
         dispatcher: &mut Dispatcher,

@@ -1,13 +1,16 @@
 //! `[[unpack]]`: a pack is replaced by the messages in it. [`tidegate_model::pack`] has the format.
 //!
+//! The broker gives [`Unpack`] the packs ([`receive`](Unpack::receive)) and answers their senders. It also
+//! passes on commits, pages, a timer and the rows of a restart. `Unpack` knows only the dispatcher.
+//!
 //! Invariants:
 //!
 //! - A message and the note of its id are durable together, and nobody gets the message before that. The
 //!   pack is acknowledged after its last message. So a pack can be offered any number of times, and only
 //!   what is new comes out.
-//! - A pack is done, or comes back as a whole: to wait, or refused. Nothing keeps an inflated pack.
-//! - What does not come out of an acknowledged pack was seen before, or has no id and is retained here
-//!   already, or the pack is a dead letter.
+//! - A pack that is not acknowledged waits or is refused as a whole. No decompressed pack is kept.
+//! - A message of an acknowledged pack is left out only if it was seen before, if it is a resent value that is
+//!   retained here already, or if the pack is a dead letter.
 //!
 //! | module | job |
 //! |---|---|
@@ -26,8 +29,8 @@ mod unsynced;
 
 use std::sync::Arc;
 
+use tidegate_model::api::PublishOutcome;
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientCommand, PublishOutcome, PublishRequest};
 use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::limits::unpack::SEEN_BYTES_MAX;
 use tidegate_model::message::dead_letter::DETAIL;
@@ -35,15 +38,13 @@ use tidegate_model::message::{Message, Qos};
 use tidegate_model::pack::{self, Pack, Seen};
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::plain;
-use tidegate_model::storage::{QueueId, RecoveredQueue, Space};
-use tidegate_model::time::Now;
+use tidegate_model::storage::{Page, QueueId, RecoveredQueue, Space};
+use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
 
-use crate::Broker;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::backpressure::{Handled, MayWait};
+use crate::dispatch::backpressure::MayWait;
 use crate::dispatch::named::dead_letters::{Reason, dead_letter};
-use crate::dispatch::publish::Distributed;
 use order::{Barriers, Cursors, Place};
 use pieces::Pieces;
 use unsynced::Unsynced;
@@ -84,25 +85,27 @@ pub struct UnpackStats {
     pub memory_bytes: u64,
 }
 
-/// The state of all pack topics. The filters are in the dispatcher's limits.
+/// The state of all pack topics.
 #[derive(Debug)]
 pub(crate) struct Unpack {
+    /// Messages on topics that match these are packs.
+    filters: Vec<Box<str>>,
     seen: Seen,
-    pub(crate) pieces: Pieces,
-    pub(crate) unsynced: Unsynced,
+    pieces: Pieces,
+    unsynced: Unsynced,
     barriers: Barriers,
     cursors: Cursors,
     stats: UnpackStats,
 }
 
 /// A pack as it has arrived.
-struct Arrival<'a> {
-    message: &'a Message,
-    publisher: SessionKey,
+pub(crate) struct Arrival<'a> {
+    pub(crate) message: &'a Message,
+    pub(crate) publisher: SessionKey,
     /// The name of this gateway in the path of messages.
-    own_name: Option<Arc<str>>,
-    may_wait: MayWait,
-    now: Now,
+    pub(crate) own_name: Option<Arc<str>>,
+    pub(crate) may_wait: MayWait,
+    pub(crate) now: Now,
 }
 
 /// Why a pack is not acknowledged.
@@ -120,65 +123,18 @@ enum Setback {
     Restart,
 }
 
-impl Broker {
-    /// Messages on topics that match these filters are packs from now on.
-    pub fn set_unpack(&mut self, filters: Vec<Box<str>>) {
-        self.dispatcher.limits.unpack = filters;
-    }
-
-    /// `None` without `[[unpack]]`.
-    #[must_use]
-    pub fn unpack_stats(&self) -> Option<UnpackStats> {
-        let Unpack { seen, pieces, stats, .. } = &self.unpack;
-        (!self.dispatcher.limits.unpack.is_empty()).then(|| UnpackStats {
-            incomplete_messages: pieces.messages() as u64,
-            incomplete_bytes: pieces.bytes(),
-            incomplete_dropped: pieces.dropped(),
-            topics: seen.topics() as u64,
-            memory_bytes: seen.memory() as u64 + pieces.memory(),
-            ..*stats
-        })
-    }
-
-    #[inline(always)]
-    pub(crate) fn is_pack_topic(&self, topic: &str) -> bool {
-        let filters = &self.dispatcher.limits.unpack;
-        !filters.is_empty() && matches_any(filters, topic)
-    }
-
-    /// Unpacks a message that its client may publish, and answers it.
-    #[inline(never)]
-    pub(crate) fn publish_pack(
-        &mut self,
-        key: SessionKey,
-        request: PublishRequest,
-        may_wait: MayWait,
-        now: Now,
-    ) -> Handled {
-        let PublishRequest { tag, message } = &request;
-        let arrival = Arrival { message, publisher: key, own_name: self.links.gateway(), may_wait, now };
-        let (outcome, after) = match self.unpack.receive(&mut self.dispatcher, &arrival) {
-            Ok(()) => {
-                self.dispatcher.acknowledge_publish(key, *tag, message, Distributed::written(), now);
-                return Handled::Done;
-            }
-            Err(Refused::ToWait) => return Handled::retry(ClientCommand::Publish(request)),
-            Err(Refused::With(outcome)) => (outcome, self.dispatcher.journal.all()),
-        };
-        self.answer_rejected(key, &request, outcome, after)
-    }
-}
-
-/// What the sender of a pack learns of a [`Setback`].
-enum Refused {
-    /// Nothing: the pack is offered again when there may be room.
-    ToWait,
-    With(PublishOutcome),
+/// What becomes of a pack that is not acknowledged.
+pub(crate) enum Unacknowledged {
+    /// It is offered again when there may be room. Its sender is not told.
+    Waits,
+    /// Its sender gets this answer, once all that came out of the pack is durable.
+    Refused(PublishOutcome),
 }
 
 impl Unpack {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(filters: Vec<Box<str>>) -> Self {
         Self {
+            filters,
             seen: Seen::new(SEEN_BYTES_MAX),
             pieces: Pieces::default(),
             unsynced: Unsynced::default(),
@@ -186,6 +142,64 @@ impl Unpack {
             cursors: Cursors::default(),
             stats: UnpackStats::default(),
         }
+    }
+
+    pub(crate) fn set_filters(&mut self, filters: Vec<Box<str>>) {
+        self.filters = filters;
+    }
+
+    /// Messages on this topic are for [`receive`](Self::receive).
+    #[inline(always)]
+    pub(crate) fn is_pack_topic(&self, topic: &str) -> bool {
+        !self.filters.is_empty() && matches_any(&self.filters, topic)
+    }
+
+    /// `None` without filters.
+    pub(crate) fn stats(&self) -> Option<UnpackStats> {
+        (!self.filters.is_empty()).then(|| UnpackStats {
+            incomplete_messages: self.pieces.messages() as u64,
+            incomplete_bytes: self.pieces.bytes(),
+            incomplete_dropped: self.pieces.dropped(),
+            topics: self.seen.topics() as u64,
+            memory_bytes: self.seen.memory() as u64 + self.pieces.memory(),
+            ..self.stats
+        })
+    }
+
+    /// A batch has become durable: packs that have waited for it may try again.
+    #[inline]
+    pub(crate) fn batch_written(&mut self, dispatcher: &mut Dispatcher) {
+        if !self.unsynced.is_empty() && self.unsynced.release(&mut dispatcher.journal) {
+            dispatcher.budget.make_room();
+        }
+    }
+
+    /// The page is for [`take_page`](Self::take_page).
+    #[inline]
+    pub(crate) fn awaits_page(&self, page: &Page) -> bool {
+        self.pieces.awaits_page(page)
+    }
+
+    /// The store has read pieces of a large message.
+    pub(crate) fn take_page(&mut self, dispatcher: &mut Dispatcher, page: &Page, now: Mono) {
+        self.pieces.take_page(dispatcher, page, now);
+    }
+
+    /// [`Timer::Pieces`](crate::dispatch::Timer::Pieces) has expired.
+    pub(crate) fn timer_expired(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
+        self.pieces.expire(dispatcher, now);
+    }
+
+    /// The number of timers that it has set.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn timers(&self) -> usize {
+        self.pieces.has_timer().into()
+    }
+
+    /// The number of queues that it has in the store.
+    #[cfg(test)]
+    pub(crate) fn stored_queues(&self) -> usize {
+        self.pieces.messages()
     }
 
     /// The row of [`Space::Broker`] is for [`restore`](Self::restore).
@@ -210,12 +224,21 @@ impl Unpack {
         }
     }
 
-    fn receive(&mut self, dispatcher: &mut Dispatcher, arrival: &Arrival<'_>) -> Result<(), Refused> {
+    /// Publishes what is new in a pack that its client may publish. `Ok`: the pack is to be acknowledged when
+    /// the open batch is durable.
+    pub(crate) fn receive(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+    ) -> Result<(), Unacknowledged> {
         if arrival.may_wait != MayWait::No && self.unsynced.is_full(&dispatcher.limits) {
-            return Err(Refused::ToWait);
+            return Err(Unacknowledged::Waits);
         }
         let read = pack::read(arrival.message.payload());
-        let place = read.as_ref().ok().and_then(|pack| Place::of(dispatcher, arrival, pack));
+        let place = read
+            .as_ref()
+            .ok()
+            .and_then(|pack| Place::of(&dispatcher.sessions[arrival.publisher], arrival, pack));
         let result = match read {
             Ok(pack) if self.barriers.stops(place.as_ref(), &pack, arrival.now.mono) => {
                 Err(Setback::Overtakes)
@@ -247,20 +270,20 @@ impl Unpack {
         Ok(())
     }
 
-    /// Decides whether the pack waits. If not, later ones are kept behind it.
+    /// Decides whether the pack waits or is refused. Later packs must not overtake a refused one.
     fn refuse(
         &mut self,
         dispatcher: &mut Dispatcher,
         arrival: &Arrival<'_>,
         setback: Setback,
         place: Option<Place>,
-    ) -> Refused {
+    ) -> Unacknowledged {
         let Arrival { publisher, may_wait, now, .. } = *arrival;
         match setback {
-            Setback::Restart => return Refused::With(PublishOutcome::TopicInvalid),
-            Setback::Busy if may_wait != MayWait::No => return Refused::ToWait,
+            Setback::Restart => return Unacknowledged::Refused(PublishOutcome::TopicInvalid),
+            Setback::Busy if may_wait != MayWait::No => return Unacknowledged::Waits,
             Setback::Full(ref message) if dispatcher.waits_for_room(message, may_wait) => {
-                return Refused::ToWait;
+                return Unacknowledged::Waits;
             }
             Setback::Full(ref message) => {
                 dispatcher.notice_publish(publisher, message, PublishOutcome::QuotaExceeded);
@@ -278,7 +301,7 @@ impl Unpack {
         if let Some(place) = place.filter(|_| !matches!(setback, Setback::Overtakes)) {
             self.barriers.raise(place, now.mono);
         }
-        Refused::With(PublishOutcome::QuotaExceeded)
+        Unacknowledged::Refused(PublishOutcome::QuotaExceeded)
     }
 
     /// The pack itself joins the dead letters, so that no topic appears there which its publisher may not

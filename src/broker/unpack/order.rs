@@ -13,7 +13,7 @@ use tidegate_model::pack::{Entry, Pack};
 use tidegate_model::time::Mono;
 
 use super::Arrival;
-use crate::dispatch::Dispatcher;
+use crate::session::Session;
 
 /// A connection, with a digest of a pack topic and a queue.
 type Stream = (ConnId, u64);
@@ -40,8 +40,7 @@ pub(super) struct Cursors(BTreeMap<u64, usize>);
 impl Place {
     /// `None` for an empty pack, for one that nobody resends, and for one from a bridge: the broker keeps the
     /// order of all its rejected messages.
-    pub(super) fn of(dispatcher: &Dispatcher, arrival: &Arrival<'_>, pack: &Pack) -> Option<Self> {
-        let session = &dispatcher.sessions[arrival.publisher];
+    pub(super) fn of(session: &Session, arrival: &Arrival<'_>, pack: &Pack) -> Option<Self> {
         let is_resent = arrival.message.qos() != Qos::AtMostOnce;
         let conn = session.conn.filter(|_| is_resent && !session.kind.is_bridge())?;
         let stream = (conn, digest((arrival.message.topic(), &pack.head.queue)));

@@ -26,7 +26,6 @@ use tidegate_model::time::Mono;
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 
 use super::Setback;
-use crate::dispatch::effects::Effect;
 use crate::dispatch::{Dispatcher, Timer};
 
 /// Begins the keys of the rows.
@@ -91,7 +90,7 @@ struct Cache {
 
 /// All incomplete messages.
 #[derive(Debug, Default)]
-pub(crate) struct Pieces {
+pub(super) struct Pieces {
     incomplete: BTreeMap<Key, Incomplete>,
     /// Queues of which a page was asked for. Their messages may be gone when it comes.
     loading: BTreeMap<QueueId, Key>,
@@ -100,7 +99,7 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    pub(crate) fn messages(&self) -> usize {
+    pub(super) fn messages(&self) -> usize {
         self.incomplete.len()
     }
 
@@ -118,7 +117,7 @@ impl Pieces {
 
     /// [`Timer::Pieces`] is set.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn has_timer(&self) -> bool {
+    pub(super) fn has_timer(&self) -> bool {
         self.has_timer
     }
 
@@ -164,7 +163,7 @@ impl Pieces {
     }
 
     /// [`Timer::Pieces`] has expired.
-    pub(crate) fn expire(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
+    pub(super) fn expire(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
         self.has_timer = false;
         for key in self.idle_for(INCOMPLETE_EXPIRY_MILLIS, now) {
             self.discard(dispatcher, &key);
@@ -178,11 +177,11 @@ impl Pieces {
 
     /// The page is for [`take_page`](Self::take_page).
     #[inline]
-    pub(crate) fn awaits_page(&self, page: &Page) -> bool {
+    pub(super) fn awaits_page(&self, page: &Page) -> bool {
         self.loading.contains_key(&page.queue)
     }
 
-    pub(crate) fn take_page(&mut self, dispatcher: &mut Dispatcher, page: &Page, now: Mono) {
+    pub(super) fn take_page(&mut self, dispatcher: &mut Dispatcher, page: &Page, now: Mono) {
         let Some(key) = self.loading.remove(&page.queue) else { return };
         let message = self.incomplete.get_mut(&key).filter(|message| message.queue == page.queue);
         let Some(Incomplete { count, len, cache: Some(cache), .. }) = message else { return };
@@ -303,11 +302,9 @@ impl Pieces {
     fn load(&mut self, dispatcher: &mut Dispatcher, key: Key, queue: QueueId, from: Seq) {
         self.loading.insert(queue, key);
         dispatcher.stats.loads += 1;
-        // The page is to hold what the open batch holds.
-        dispatcher.journal.end_hold();
         let (bytes_max, messages_max) = (PAGE_BYTES_MAX, PAGE_PIECES_MAX);
         let request = PageRequest { queue, from, bytes_max, messages_max, probe: None, is_browse: false };
-        dispatcher.effects.push(Effect::Load(request));
+        dispatcher.load_past_consumers(request);
     }
 
     /// Evicts the messages that have waited longest. `None`: pinned ones fill the cache.

@@ -8,26 +8,26 @@ use std::collections::VecDeque;
 
 use tidegate_model::limits::Limits;
 
-use crate::dispatch::Dispatcher;
 use crate::journal::{Journal, Moment};
 
 /// Memory in bytes by the batch that frees it, the oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Unsynced(VecDeque<(Moment, u64)>);
+pub(super) struct Unsynced(VecDeque<(Moment, u64)>);
 
 impl Unsynced {
     #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Forgets what is durable, and lets waiting packs try again.
+    /// Forgets what is durable. `true`: that has made room.
     #[inline(never)]
-    pub(crate) fn release(&mut self, dispatcher: &mut Dispatcher) {
-        while self.0.front().is_some_and(|(at, _)| dispatcher.journal.is_written(*at)) {
+    pub(super) fn release(&mut self, journal: &mut Journal) -> bool {
+        let before = self.0.len();
+        while self.0.front().is_some_and(|(at, _)| journal.is_written(*at)) {
             self.0.pop_front();
-            dispatcher.budget.make_room();
         }
+        self.0.len() < before
     }
 
     pub(super) fn is_full(&self, limits: &Limits) -> bool {

@@ -15,7 +15,7 @@ pub(super) mod reclaim;
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::ledger::DropCause;
-use tidegate_model::storage::Page;
+use tidegate_model::storage::{Page, PageRequest};
 use tidegate_model::time::Now;
 
 use super::Dispatcher;
@@ -26,6 +26,13 @@ use crate::session::Session;
 use loads::{LOADS_MAX, PageSize};
 
 impl Dispatcher {
+    /// Asks the store for a page that no queue's window gets: the caller waits for it. A held batch is
+    /// submitted first, so the page has all that was enqueued so far.
+    pub(crate) fn load_past_consumers(&mut self, request: PageRequest) {
+        self.journal.end_hold();
+        self.effects.push(Effect::Load(request));
+    }
+
     /// Asks for more of a spilled queue: because its consumer could take a message and none is in memory, or
     /// ahead of need while memory is plentiful. Other windows are cut down for the former alone: a page that
     /// nobody can take yet must not push out another that nobody can take yet, without end.

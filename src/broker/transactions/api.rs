@@ -1,0 +1,43 @@
+//! What the driver asks about prepared transactions, for operators and for the log.
+
+use tidegate_model::api::TransactOutcome;
+use tidegate_model::time::Now;
+
+use super::owners::ClientDecision;
+use super::prepared::{Part, PreparedStatus};
+use crate::Broker;
+
+impl Broker {
+    /// Commits or rolls back a prepared transaction. Its effects are durable with the batch being built.
+    pub fn decide(&mut self, xid: &str, commit: bool, now: Now) -> TransactOutcome {
+        self.transactions.decide(&mut self.dispatcher, xid, commit, now)
+    }
+
+    /// The names of those that were rolled back since the last call because nobody decided in time: at most
+    /// as many as decisions are remembered.
+    pub fn take_timed_out(&mut self) -> Vec<Box<str>> {
+        std::mem::take(&mut self.transactions.prepared.timed_out)
+    }
+
+    /// All prepared transactions, by name.
+    pub fn prepared_transactions(&self) -> impl Iterator<Item = PreparedStatus> + '_ {
+        self.transactions.prepared.open.iter().map(|(xid, prepared)| {
+            let publishes = prepared.parts.iter().filter(|part| matches!(part, Part::Publish(_))).count();
+            let settles = prepared.parts.len() - publishes;
+            let publishes = publishes + prepared.spill.as_ref().map_or(0, |spill| spill.messages);
+            PreparedStatus { xid: xid.clone(), since: prepared.since, publishes, settles }
+        })
+    }
+
+    /// [`take_decisions`](Self::take_decisions) has something.
+    #[must_use]
+    #[inline]
+    pub fn has_decisions(&self) -> bool {
+        !self.transactions.owners.decisions.is_empty()
+    }
+
+    /// The decisions of clients since the last call, for the log.
+    pub fn take_decisions(&mut self) -> Vec<ClientDecision> {
+        std::mem::take(&mut self.transactions.owners.decisions)
+    }
+}
