@@ -19,7 +19,7 @@ impl Broker {
         // What a saturated broker defers is due again after a submission or a commit.
         Mono::earliest([
             self.dispatcher.timers.deadline().filter(|_| !self.is_saturated()),
-            self.operate.pauses.deadline(),
+            self.operate.deadline(),
             self.dispatcher.retained_deadline(|| !self.is_saturated()),
             self.dispatcher.journal.deadline(),
             self.transactions.next_move_is_due(&self.dispatcher).filter(|_| self.phase == Phase::Running),
@@ -61,7 +61,7 @@ impl Broker {
             }
             self.dispatcher.journal.split_point();
         }
-        self.operate.pauses.resume_overdue(&mut self.dispatcher, now);
+        self.operate.tick(&mut self.dispatcher, now);
         for key in self.links.check_set_aside(&self.dispatcher, now) {
             self.close(key, CloseReason::Administrative, now);
         }

@@ -4,6 +4,7 @@ use tidegate_model::api::{ClientCommand, ConnId};
 use tidegate_model::time::{Mono, Now};
 
 use crate::Broker;
+use crate::journal::Moment;
 use crate::queue::flow_control::Wait;
 
 impl Broker {
@@ -44,10 +45,21 @@ impl Broker {
         self.dispatcher.journal.has_many_answers()
     }
 
-    /// The connection that has last added an answer above that mark. Said once.
+    /// The connection that has last added an answer above that mark. Each is returned once.
     #[inline]
     pub fn take_over_mark(&mut self) -> Option<ConnId> {
         self.dispatcher.journal.take_over_mark()
+    }
+
+    /// Has everything done so far written at once. Ask [`is_written`](Self::is_written) with the result.
+    pub fn write_at_once(&mut self) -> Moment {
+        self.dispatcher.journal.write_at_once()
+    }
+
+    /// What [`write_at_once`](Self::write_at_once) was asked for is durable, as far as it is to be written at
+    /// all.
+    pub fn is_written(&mut self, asked: Moment) -> bool {
+        self.dispatcher.journal.is_written(asked)
     }
 
     /// The command would add messages to what the store has to write.
@@ -64,7 +76,7 @@ impl Broker {
         self.dispatcher.keeps_waiting(conn, wait, now)
     }
 
-    /// The client waits for no consumer for so many microseconds.
+    /// Exempts the client from flow control for so many microseconds.
     pub fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
         self.dispatcher.let_through(conn, micros, now);
     }

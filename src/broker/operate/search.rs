@@ -15,14 +15,16 @@ use tidegate_model::storage::Seq;
 use tidegate_model::time::{Now, Wall};
 
 use super::names::Selection;
-use super::parts::{Part, memory_part};
-use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError, Progress};
-use crate::Broker;
-use crate::queue::window::Entry;
+use super::parts::{PageReader, Part, memory_part};
+use super::transfer::{Move, take_out};
+use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError};
+use crate::dispatch::Dispatcher;
+use crate::links::sharding::Sharding;
+use crate::queue::table::Queues;
 use crate::queue::{Discard, Owner};
 
-/// A place in a search is a message's number in its queue. Above so many bits it has the number of that queue
-/// among those searched.
+/// A position in a search has a message's sequence number in these low bits, and the number of its queue in the
+/// [`Selection`] above them.
 const SEQ_BITS: u32 = 44;
 
 /// Which messages an operator means; without any part: all.
@@ -94,198 +96,131 @@ pub struct Found {
     pub end: Seq,
 }
 
-impl Broker {
-    /// Searches a part of a queue. `None`: the page is on its way, ask again with the same.
-    ///
-    /// # Errors
-    /// [`OperateError`] says why nothing was done.
-    pub fn search(
-        &mut self,
-        name: &str,
-        condition: &Condition,
-        action: SearchAction<'_>,
-        stretch: Stretch,
-        now: Now,
-    ) -> Result<Option<Found>, OperateError> {
-        let selection = self.select_queues(name)?;
-        let Some((number, key, range)) = self.next_to_search(&selection, stretch) else {
-            if action != SearchAction::Show {
-                self.end_work(&selection, now);
-            }
-            return Ok(Some(Found { end: stretch.end, ..Found::default() }));
-        };
-        self.check_readable(key)?;
-        if action != SearchAction::Show {
-            self.pause_all(&selection, now);
-        }
-        if matches!(action, SearchAction::Move(_)) && !self.dispatcher.disk().may_move() {
-            return Ok(None);
-        }
-        let Some(part) = self.meant_part(&selection, key, range.clone(), condition, now) else {
-            return Ok(None);
-        };
-        if part.is_unavailable && action != SearchAction::Show {
-            self.end_work(&selection, now);
-            return Err(OperateError::Unavailable);
-        }
-        let mut found = self.do_to_part((key, name), action, part, stretch.count, now)?;
-        found.end = (number << SEQ_BITS) + range.end;
-        found.next = match found.next.filter(|next| *next < range.end) {
-            Some(next) => Some((number << SEQ_BITS) + next),
-            None => {
-                let behind = Stretch { from: (number + 1) << SEQ_BITS, ..stretch };
-                self.next_to_search(&selection, behind).map(|_| behind.from)
-            }
-        };
-        if found.next.is_none() && action != SearchAction::Show {
-            self.end_work(&selection, now);
-        }
-        Ok(Some(found))
+/// One step of a search: a range of one queue.
+pub(super) struct Step<'a> {
+    selection: &'a Selection,
+    stretch: Stretch,
+    /// The number of the queue in the selection.
+    number: u64,
+    pub(super) key: QueueKey,
+    range: Range<Seq>,
+}
+
+impl<'a> Step<'a> {
+    /// The first queue that has something to search within `stretch`.
+    pub(super) fn first(selection: &'a Selection, stretch: Stretch, queues: &Queues) -> Option<Self> {
+        let mut later = selection.queues.iter().filter(|(number, _)| *number >= stretch.from >> SEQ_BITS);
+        later.find_map(|&(number, key)| {
+            let queue = &queues[key];
+            let within =
+                |place: u64| (place > 0 && place >> SEQ_BITS == number).then(|| place - (number << SEQ_BITS));
+            let all = if selection.only_unmatched { queue.unmatched_range()? } else { 1..queue.tail() };
+            let from = within(stretch.from).map_or(all.start, |from| from.max(all.start));
+            let end = within(stretch.end).map_or(all.end, |end| end.min(all.end));
+            (queue.messages() > 0 && from < end).then_some(Self {
+                selection,
+                stretch,
+                number,
+                key,
+                range: from..end,
+            })
+        })
     }
 
-    /// A step of purging or moving what waits for removed rules, for a caller that keeps no place.
-    pub(super) fn work_on_unmatched(
-        &mut self,
-        name: &str,
-        action: SearchAction<'_>,
-        now: Now,
-    ) -> Result<Progress, OperateError> {
-        let all = Stretch { count: usize::MAX, ..Stretch::default() };
-        let found = self.search(name, &Condition::default(), action, all, now)?;
-        let left = self.messages_in(name)?;
-        match found {
-            Some(Found { done: 0, stay: Some((_, error)), .. }) => Err(error),
-            Some(Found { done, next: None, .. }) => Ok(Progress { done, left }),
-            // What is not counted yet may hold more.
-            found => Ok(Progress { done: found.map_or(0, |found| found.done), left: left.max(1) }),
-        }
-    }
-
-    /// The first queue that has something to search within `stretch`: its number, and which of its messages.
-    fn next_to_search(&self, selection: &Selection, stretch: Stretch) -> Option<(u64, QueueKey, Range<Seq>)> {
-        selection.queues.iter().filter(|(number, _)| *number >= stretch.from >> SEQ_BITS).find_map(
-            |&(number, key)| {
-                let queue = &self.dispatcher.queues[key];
-                let within = |place: u64| {
-                    (place > 0 && place >> SEQ_BITS == number).then(|| place - (number << SEQ_BITS))
-                };
-                let all = if selection.only_unmatched { queue.unmatched_range()? } else { 1..queue.tail() };
-                let from = within(stretch.from).map_or(all.start, |from| from.max(all.start));
-                let end = within(stretch.end).map_or(all.end, |end| end.min(all.end));
-                (queue.messages() > 0 && from < end).then_some((number, key, from..end))
-            },
-        )
-    }
-
-    /// The messages that are meant in the first part of `range`. `None`: it is on its way.
-    fn meant_part(
-        &mut self,
-        selection: &Selection,
-        key: QueueKey,
-        range: Range<Seq>,
+    /// The messages in the first part of the range that meet the condition. `None`: the page is on its way.
+    pub(super) fn read(
+        &self,
+        dispatcher: &mut Dispatcher,
+        reader: &mut PageReader,
         condition: &Condition,
         now: Now,
     ) -> Option<Part> {
-        let from = range.start;
-        let mut part = match self.dispatcher.queues[key].is_volatile() {
-            true => memory_part(&self.dispatcher, key, range),
-            false => self.operate.reader.stored_part(&mut self.dispatcher, key, range, condition, now)?,
+        let (key, range) = (self.key, self.range.clone());
+        let mut part = match dispatcher.queues[key].is_volatile() {
+            true => memory_part(dispatcher, key, range),
+            false => reader.stored_part(dispatcher, key, range, condition, now)?,
         };
-        if selection.only_unmatched {
-            part.entries.retain(|entry| self.dispatcher.queues[key].is_unmatched(entry));
+        let queue = &mut dispatcher.queues[key];
+        if self.selection.only_unmatched {
+            part.entries.retain(|entry| queue.is_unmatched(entry));
             if condition.probe().is_none() && !part.is_unavailable {
-                self.dispatcher.queues[key]
-                    .narrow_unmatched(from..part.entries.first().map_or(part.next, |first| first.seq));
+                queue.narrow_unmatched(
+                    self.range.start..part.entries.first().map_or(part.next, |first| first.seq),
+                );
             }
         }
-        let wants = |entry: &Entry| {
-            condition.wants(Dated(&entry.message, &self.dispatcher.calendar), self.returns_in(key, entry.seq))
+        let owner = queue.owner();
+        let returns = |seq| match owner {
+            Owner::Group(group) => dispatcher.groups[group].returns(seq),
+            Owner::Session(_) => 0,
         };
-        part.entries.retain(wants);
+        part.entries
+            .retain(|entry| condition.wants(Dated(&entry.message, &dispatcher.calendar), returns(entry.seq)));
         Some(part)
     }
 
-    /// Does what is to be done with up to `count` messages of a part. `next` is a number in the queue.
-    fn do_to_part(
-        &mut self,
-        (key, name): (QueueKey, &str),
-        action: SearchAction<'_>,
+    /// Shows, purges or moves messages of a part, as many as are wanted and one call may take.
+    pub(super) fn act(
+        &self,
+        dispatcher: &mut Dispatcher,
+        (name, action): (&str, SearchAction<'_>),
         part: Part,
-        count: usize,
+        sharding: &Sharding,
         now: Now,
     ) -> Result<Found, OperateError> {
-        let mut found = Found { next: Some(part.next), lacks_some: part.is_unavailable, ..Found::default() };
-        let mut bytes = 0;
+        let mut found = Found { lacks_some: part.is_unavailable, ..Found::default() };
+        let (mut next, mut bytes) = (part.next, 0);
         for entry in part.entries {
             let seq = entry.seq;
             bytes += u64::from(entry.message.size());
-            if !self.do_to_one(key, name, action, entry, &mut found, now)? {
-                found.next = Some(seq);
-                break;
+            let done = match action {
+                SearchAction::Show => {
+                    found.messages.push((seq, entry.message));
+                    Ok(0)
+                }
+                // It is in flight to a consumer.
+                _ if !dispatcher.queues[self.key].waits(seq) => Ok(0),
+                SearchAction::Purge => {
+                    let is_purged = take_out(dispatcher, self.key, &entry, Discard::Purged);
+                    dispatcher.stats.purged += u64::from(is_purged);
+                    Ok(1)
+                }
+                SearchAction::Move(to) => {
+                    Move { from: self.key, name, to, sharding }.one(dispatcher, &entry, now).map(|()| 1)
+                }
+            };
+            match done {
+                Ok(count) => found.done += count,
+                Err(error) if error.is_of_one_message() => found.stay.get_or_insert((0, error)).0 += 1,
+                Err(error) if found.done == 0 => return Err(error),
+                Err(_) => {
+                    next = seq;
+                    break;
+                }
             }
             let dealt_with = found.messages.len() + usize::try_from(found.done).unwrap_or(usize::MAX);
-            if dealt_with >= count.min(OPERATE_MESSAGES_MAX) || bytes >= OPERATE_BYTES_MAX {
-                found.next = Some(seq + 1);
+            if dealt_with >= self.stretch.count.min(OPERATE_MESSAGES_MAX) || bytes >= OPERATE_BYTES_MAX {
+                next = seq + 1;
                 break;
             }
         }
-        Ok(found)
+        Ok(Found {
+            next: self.continues_at(next, &dispatcher.queues),
+            end: self.position(self.range.end),
+            ..found
+        })
     }
 
-    /// Does what is to be done with a message that is meant. `false`: neither this nor another one can be
-    /// dealt with now.
-    fn do_to_one(
-        &mut self,
-        key: QueueKey,
-        name: &str,
-        action: SearchAction<'_>,
-        entry: Entry,
-        found: &mut Found,
-        now: Now,
-    ) -> Result<bool, OperateError> {
-        if action == SearchAction::Show {
-            found.messages.push((entry.seq, entry.message));
-            return Ok(true);
+    /// Where the search continues when this queue is done below `next`. `None`: it is finished.
+    fn continues_at(&self, next: Seq, queues: &Queues) -> Option<Seq> {
+        if next < self.range.end {
+            return Some(self.position(next));
         }
-        if !self.dispatcher.queues[key].waits(entry.seq) {
-            // It is in flight to a consumer.
-            return Ok(true);
-        }
-        let done = match action {
-            SearchAction::Move(to) => self.move_one(key, name, to, &entry, now),
-            SearchAction::Show | SearchAction::Purge => {
-                self.dispatcher.stats.purged += u64::from(self.take_out(key, &entry, Discard::Purged));
-                Ok(())
-            }
-        };
-        match done {
-            Ok(()) => found.done += 1,
-            Err(error) if error.is_of_one_message() => found.stay.get_or_insert((0, error)).0 += 1,
-            Err(error) if found.done == 0 => return Err(error),
-            Err(_) => return Ok(false),
-        }
-        Ok(true)
+        let behind = Stretch { from: (self.number + 1) << SEQ_BITS, ..self.stretch };
+        Self::first(self.selection, behind, queues).map(|_| behind.from)
     }
 
-    /// A waiting message leaves its queue; `false`: it does not wait there.
-    pub(super) fn take_out(&mut self, key: QueueKey, entry: &Entry, cause: Discard) -> bool {
-        let (seq, size) = (entry.seq, entry.message.size());
-        let queue = &mut self.dispatcher.queues[key];
-        if queue.discard(&mut self.dispatcher.budget, cause, |other| other == seq).is_none() {
-            if !queue.discard_beyond(seq, size, cause, &mut self.dispatcher.budget) {
-                return false;
-            }
-            queue.uncount_unmatched(entry);
-        }
-        queue.settle_stored_in(&mut self.dispatcher.journal, seq, size);
-        self.dispatcher.forget_delivery(key, seq);
-        true
-    }
-
-    fn returns_in(&self, key: QueueKey, seq: Seq) -> u32 {
-        match self.dispatcher.queues[key].owner() {
-            Owner::Group(group) => self.dispatcher.groups[group].returns(seq),
-            Owner::Session(_) => 0,
-        }
+    fn position(&self, seq: Seq) -> Seq {
+        (self.number << SEQ_BITS) + seq
     }
 }

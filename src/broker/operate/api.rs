@@ -1,0 +1,188 @@
+//! The jobs of operators, as the driver calls them: one bounded step in each call.
+
+use tidegate_model::api::CloseReason;
+use tidegate_model::message::Message;
+use tidegate_model::time::Now;
+
+use super::names::{Selection, check_readable, named_queue};
+use super::search::Step;
+use super::transfer::{Move, Target, purge};
+use super::{Condition, Found, OperateError, Progress, SearchAction, Stretch, load_waiting};
+use crate::Broker;
+
+impl Broker {
+    /// Removes some of what waits in the queue.
+    ///
+    /// # Errors
+    /// [`OperateError`] says why nothing was done.
+    pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, OperateError> {
+        let selection = Selection::of(name, self.dispatcher.session_queues())?;
+        if selection.only_unmatched {
+            return self.work_on_unmatched(name, SearchAction::Purge, now);
+        }
+        let key = selection.next_queue(&self.dispatcher.queues)?;
+        self.pause_bridges(&selection, now);
+        let done = purge(&mut self.dispatcher, key);
+        Ok(self.operate.end_step(&mut self.dispatcher, &selection, done, now))
+    }
+
+    /// Moves some of what waits to the queue `to`, or dead letters to where they come from.
+    ///
+    /// # Errors
+    /// [`OperateError`] says why nothing, or nothing more, was done.
+    pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, OperateError> {
+        let selection = Selection::of(name, self.dispatcher.session_queues())?;
+        if selection.only_unmatched {
+            return self.work_on_unmatched(name, SearchAction::Move(to), now);
+        }
+        let from = selection.next_queue(&self.dispatcher.queues)?;
+        self.pause_bridges(&selection, now);
+        let done = Move { from, name, to, sharding: &self.links.sharding }.some(&mut self.dispatcher, now)?;
+        Ok(self.operate.end_step(&mut self.dispatcher, &selection, done, now))
+    }
+
+    /// Puts messages into a queue, which is created if need be. Returns how many found room; the others wait
+    /// for another call.
+    ///
+    /// # Errors
+    /// [`OperateError`] says why not even the first one did.
+    pub fn import_some(&mut self, name: &str, messages: &[Message], now: Now) -> Result<u64, OperateError> {
+        let (target, mut done) = (Target { name, sharding: &self.links.sharding }, 0);
+        for message in messages {
+            match target.import(&mut self.dispatcher, message, now) {
+                Ok(()) => done += 1,
+                Err(error) if done == 0 => return Err(error),
+                Err(_) => break,
+            }
+        }
+        Ok(done)
+    }
+
+    /// Searches a part of a queue. `None`: the page is on its way, ask again with the same.
+    ///
+    /// # Errors
+    /// [`OperateError`] says why nothing was done.
+    pub fn search(
+        &mut self,
+        name: &str,
+        condition: &Condition,
+        action: SearchAction<'_>,
+        stretch: Stretch,
+        now: Now,
+    ) -> Result<Option<Found>, OperateError> {
+        let selection = Selection::of(name, self.dispatcher.session_queues())?;
+        let changes_queues = action != SearchAction::Show;
+        let Some(step) = Step::first(&selection, stretch, &self.dispatcher.queues) else {
+            if changes_queues {
+                self.operate.end_job(&mut self.dispatcher, &selection, now);
+            }
+            return Ok(Some(Found { end: stretch.end, ..Found::default() }));
+        };
+        check_readable(step.key, &self.dispatcher.queues)?;
+        if changes_queues {
+            self.pause_bridges(&selection, now);
+        }
+        let Self { dispatcher, operate, links, .. } = self;
+        if matches!(action, SearchAction::Move(_)) && !dispatcher.disk().may_move() {
+            return Ok(None);
+        }
+        let Some(part) = step.read(dispatcher, &mut operate.reader, condition, now) else { return Ok(None) };
+        if part.is_unavailable && changes_queues {
+            operate.end_job(dispatcher, &selection, now);
+            return Err(OperateError::Unavailable);
+        }
+        let found = step.act(dispatcher, (name, action), part, &links.sharding, now)?;
+        if found.next.is_none() && changes_queues {
+            operate.end_job(dispatcher, &selection, now);
+        }
+        Ok(Some(found))
+    }
+
+    /// Unsettled messages of what `name` stands for.
+    ///
+    /// # Errors
+    /// There is no such queue.
+    pub fn messages_in(&self, name: &str) -> Result<u64, OperateError> {
+        Ok(Selection::of(name, self.dispatcher.session_queues())?.messages(&self.dispatcher.queues))
+    }
+
+    /// Loads the first messages of a named queue that has none in memory, so that a purge or a move can begin
+    /// at once.
+    pub fn read_ahead(&mut self, name: &str) {
+        let groups = &self.dispatcher.groups;
+        if let Some(key) = named_queue(name, groups).map(|group| groups[group].queue()) {
+            load_waiting(&mut self.dispatcher, key);
+        }
+    }
+
+    /// Ends a queue that nobody uses, with everything in it; returns how many messages that were.
+    ///
+    /// # Errors
+    /// [`OperateError`] says why it stays.
+    pub fn delete_queue(&mut self, name: &str) -> Result<u64, OperateError> {
+        let key = named_queue(name, &self.dispatcher.groups).ok_or(OperateError::NoSuchQueue)?;
+        let queue = &self.dispatcher.queues[self.dispatcher.groups[key].queue()];
+        if self.dispatcher.limits.queue_defs.iter().any(|def| &*def.name == name) {
+            return Err(OperateError::Defined);
+        }
+        if !self.dispatcher.groups[key].members().is_empty() || queue.unsettled() > 0 {
+            return Err(OperateError::InUse);
+        }
+        let messages = queue.messages();
+        self.dispatcher.delete_group(key);
+        Ok(messages)
+    }
+
+    /// Ends the sessions of a bridge that is not configured any more, with everything in their queues;
+    /// returns how many messages that were. `None`: the name stands for no queue of a bridge.
+    ///
+    /// # Errors
+    /// The bridge is configured.
+    pub fn delete_link_queue(&mut self, name: &str, now: Now) -> Option<Result<u64, OperateError>> {
+        let tables = self.dispatcher.session_queues();
+        let selection =
+            Selection::of(name, tables).ok().filter(|selection| !selection.sessions.is_empty())?;
+        if selection.only_unmatched || selection.is_configured_bridge(tables) {
+            return Some(Err(OperateError::OfLink));
+        }
+        let messages = selection.messages(tables.queues);
+        selection.sessions.into_iter().for_each(|key| self.end_session(key, now));
+        Some(Ok(messages))
+    }
+
+    /// Consumers of a named queue, subscriptions included; `None`: there is no such queue.
+    #[must_use]
+    pub fn consumers_of(&self, topic: &str) -> Option<usize> {
+        let key = *self.dispatcher.groups.by_name().get(topic)?;
+        Some(self.dispatcher.groups[key].members().len())
+    }
+
+    /// A step of purging or moving what waits for removed rules, for a caller that keeps no position.
+    fn work_on_unmatched(
+        &mut self,
+        name: &str,
+        action: SearchAction<'_>,
+        now: Now,
+    ) -> Result<Progress, OperateError> {
+        let all = Stretch { count: usize::MAX, ..Stretch::default() };
+        let found = self.search(name, &Condition::default(), action, all, now)?;
+        let left = self.messages_in(name)?;
+        match found {
+            Some(Found { done: 0, stay: Some((_, error)), .. }) => Err(error),
+            Some(Found { done, next: None, .. }) => Ok(Progress { done, left }),
+            // What is not counted yet may hold more.
+            found => Ok(Progress { done: found.map_or(0, |found| found.done), left: left.max(1) }),
+        }
+    }
+
+    /// A bridge gives back what it holds of these queues, and sends nothing of them while an operator works.
+    fn pause_bridges(&mut self, selection: &Selection, now: Now) {
+        for key in &selection.sessions {
+            if self.dispatcher.session_queues().has_backlog(*key)
+                && self.operate.pauses.pause(&mut self.dispatcher, *key, now)
+            {
+                self.close(*key, CloseReason::Administrative, now);
+            }
+        }
+    }
+}

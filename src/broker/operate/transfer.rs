@@ -1,0 +1,218 @@
+//! Takes waiting messages out of a queue, and puts messages into one: purge, move and import.
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::priority::Priority;
+use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::message::dead_letter::ORIGIN;
+use tidegate_model::message::{DeliveryOptions, Message, MessageHead};
+use tidegate_model::time::Now;
+use tidegate_model::topic::QUEUE_PREFIX;
+
+use super::names::Selection;
+use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::named::dead_letters::is_dead_letter_property;
+use crate::dispatch::placement::bridge_of;
+use crate::dispatch::session_queues::SessionQueues;
+use crate::dispatch::space::Claim;
+use crate::links::sharding::Sharding;
+use crate::queue::Discard;
+use crate::queue::window::Entry;
+
+/// A move out of one queue.
+pub(super) struct Move<'a> {
+    pub(super) from: QueueKey,
+    /// What the operator has called that queue.
+    pub(super) name: &'a str,
+    /// The name of the target. `None`: each dead letter returns to the queue that it came from.
+    pub(super) to: Option<&'a str>,
+    pub(super) sharding: &'a Sharding,
+}
+
+/// The queue that messages are to join, by the name that an operator has given.
+pub(super) struct Target<'a> {
+    pub(super) name: &'a str,
+    pub(super) sharding: &'a Sharding,
+}
+
+impl Move<'_> {
+    /// Moves some of the waiting messages that are in memory. Returns how many, or why not even one.
+    pub(super) fn some(&self, dispatcher: &mut Dispatcher, now: Now) -> Result<u64, OperateError> {
+        if !dispatcher.disk().may_move() {
+            return Ok(0);
+        }
+        let (mut done, mut bytes, mut next, mut stays) = (0, 0, 0, None);
+        while done < OPERATE_MESSAGES_MAX as u64 && bytes < OPERATE_BYTES_MAX {
+            let Some(entry) = dispatcher.queues[self.from].next_waiting(next).cloned() else { break };
+            next = entry.seq + 1;
+            match self.one(dispatcher, &entry, now) {
+                Ok(()) => {}
+                Err(error) if error.is_of_one_message() => {
+                    stays.get_or_insert(error);
+                    continue;
+                }
+                Err(error) if done == 0 => return Err(error),
+                Err(_) => break,
+            }
+            bytes += u64::from(entry.message.size());
+            done += 1;
+        }
+        stays.filter(|_| done == 0).map_or(Ok(done), Err)
+    }
+
+    pub(super) fn one(
+        &self,
+        dispatcher: &mut Dispatcher,
+        entry: &Entry,
+        now: Now,
+    ) -> Result<(), OperateError> {
+        let name = self.to.map_or_else(|| origin(&entry.message), Ok)?;
+        if name == self.name {
+            return Err(OperateError::SameQueue);
+        }
+        let message = without_dead_letter_properties(&entry.message);
+        let target = Target { name, sharding: self.sharding }.queue(dispatcher, Some(self.from), &message)?;
+        if target == self.from {
+            return Err(OperateError::SameQueue);
+        }
+        let has_room =
+            dispatcher.disk().has_room_to_move(self.from, target, &dispatcher.queues, dispatcher.owners())
+                && dispatcher.makes_room_within_bounds(target, &message);
+        if !has_room || !take_out(dispatcher, self.from, entry, Discard::Moved) {
+            return Err(OperateError::TargetFull);
+        }
+        dispatcher.stats.moved += 1;
+        dispatcher.note_move();
+        dispatcher.join_from_elsewhere(target, &message, &entry.options, now);
+        // It is counted once, where it was published.
+        dispatcher.stats.enqueued -= 1;
+        Ok(())
+    }
+}
+
+impl Target<'_> {
+    /// Enqueues a message as an export has written it.
+    pub(super) fn import(
+        &self,
+        dispatcher: &mut Dispatcher,
+        message: &Message,
+        now: Now,
+    ) -> Result<(), OperateError> {
+        if !dispatcher.topic_is_valid(message.topic(), true) {
+            return Err(OperateError::BadTopic);
+        }
+        let target = self.queue(dispatcher, None, message)?;
+        let lacks_disk = dispatcher.disk_shortage(target, Claim::new(message.size(), None)).is_some();
+        if lacks_disk || !dispatcher.makes_room_for(target, message) {
+            return Err(OperateError::TargetFull);
+        }
+        let options = DeliveryOptions { qos: message.qos(), ..DeliveryOptions::default() };
+        dispatcher.join_from_elsewhere(target, message, &options, now);
+        Ok(())
+    }
+
+    /// The queue for a message that leaves the queue `from`. A named queue is created if need be.
+    fn queue(
+        &self,
+        dispatcher: &mut Dispatcher,
+        from: Option<QueueKey>,
+        message: &Message,
+    ) -> Result<QueueKey, OperateError> {
+        if let Some(link) = self.link(dispatcher.session_queues(), from) {
+            return self.queue_of_link(dispatcher, &link, message);
+        }
+        let topic = format!("{QUEUE_PREFIX}{}", self.name);
+        let key = dispatcher.named_queue(&topic).map_err(|_| OperateError::TargetFull)?;
+        Ok(dispatcher.groups[key].queue())
+    }
+
+    /// The client identifier of the link that is meant. `None`: the target is a named queue, which may be new.
+    /// A name without `$bridge/` means a bridge if that is configured and the messages do not come from it.
+    fn link(&self, tables: SessionQueues<'_>, from: Option<QueueKey>) -> Option<String> {
+        let name = self.name;
+        let is_other_bridge = |selection: Selection| {
+            selection.is_configured_bridge(tables) && selection.keys().all(|key| Some(key) != from)
+        };
+        let is_link = name.starts_with(LINK_PREFIX) || Selection::of(name, tables).is_ok_and(is_other_bridge);
+        let link = BridgeQueues::parse(name).filter(|bridge| !bridge.only_unmatched);
+        is_link
+            .then(|| link.map_or_else(|| name.to_owned(), |bridge| format!("{LINK_PREFIX}{}", bridge.link)))
+    }
+
+    /// The queue of a bridge that takes the message under today's rules. That need not be the one called
+    /// `name`: a rule's priority may have changed since the message left it.
+    fn queue_of_link(
+        &self,
+        dispatcher: &Dispatcher,
+        name: &str,
+        message: &Message,
+    ) -> Result<QueueKey, OperateError> {
+        let link = Priority::split(name).map_or(name, |(link, _)| link);
+        let bridge = bridge_of(link);
+        // Since the message left, the bridge may have got more central brokers, or other ones.
+        let sharing = self.sharding.sharded_sessions(bridge);
+        let all = &dispatcher.sessions;
+        let own = all.all_of_link(if all.of_link(link).is_some() { link } else { bridge });
+        let own = own.filter(|key| all[*key].client_id.starts_with(LINK_PREFIX));
+        let mut sessions = own.chain(sharing.iter().copied()).peekable();
+        sessions.peek().ok_or(OperateError::NoSuchLink)?;
+        let takes = |key: &SessionKey| {
+            all[*key].subscribes_to(message.topic()) && dispatcher.may_deliver(*key, message)
+        };
+        let key = sessions.find(takes).ok_or(OperateError::NotCovered)?;
+        Ok(dispatcher.sessions[key].queue)
+    }
+}
+
+/// Removes some of the waiting messages that are in memory. Returns how many.
+pub(super) fn purge(dispatcher: &mut Dispatcher, key: QueueKey) -> u64 {
+    let mut done = 0;
+    while done < OPERATE_MESSAGES_MAX as u64 {
+        let queue = &mut dispatcher.queues[key];
+        let Some(entry) = queue.discard(&mut dispatcher.budget, Discard::Purged, |_| true) else { break };
+        queue.settle_stored_in(&mut dispatcher.journal, entry.seq, entry.message.size());
+        dispatcher.forget_delivery(key, entry.seq);
+        dispatcher.stats.purged += 1;
+        done += 1;
+    }
+    done
+}
+
+/// A waiting message leaves its queue; `false`: it does not wait there.
+pub(super) fn take_out(dispatcher: &mut Dispatcher, key: QueueKey, entry: &Entry, cause: Discard) -> bool {
+    let (seq, size) = (entry.seq, entry.message.size());
+    let queue = &mut dispatcher.queues[key];
+    if queue.discard(&mut dispatcher.budget, cause, |other| other == seq).is_none() {
+        if !queue.discard_beyond(seq, size, cause, &mut dispatcher.budget) {
+            return false;
+        }
+        queue.uncount_unmatched(entry);
+    }
+    queue.settle_stored_in(&mut dispatcher.journal, seq, size);
+    dispatcher.forget_delivery(key, seq);
+    true
+}
+
+/// The queue that a dead letter comes from.
+fn origin(message: &Message) -> Result<&str, OperateError> {
+    let user = message.properties().map_or(&[][..], |properties| &properties.user);
+    let origin = user.iter().rev().find(|(name, _)| &**name == ORIGIN).map(|(_, value)| &**value);
+    origin.ok_or(OperateError::NoOrigin)
+}
+
+/// The message without its dead-letter properties.
+fn without_dead_letter_properties(message: &Message) -> Message {
+    let properties = message.properties().map(|properties| {
+        let mut properties = properties.clone();
+        properties.user.retain(|(name, _)| !is_dead_letter_property(name));
+        Box::new(properties)
+    });
+    message.with_head(MessageHead {
+        qos: message.qos(),
+        retain: false,
+        published: message.published(),
+        expires: message.expires(),
+        properties,
+    })
+}
