@@ -6,13 +6,13 @@ use std::collections::HashSet;
 use tidegate_model::api::table::SessionKey;
 
 use crate::Broker;
-use crate::clients::subscribe::{FIRST_SUBSCRIPTION_BYTES, subscription_bytes};
-use crate::dispatch::Timer;
+use crate::dispatch::{Dispatcher, Timer};
 use crate::operate::sys::is_sys_filter;
 use crate::queue::expiry::Pass;
 use crate::queue::{Discard, Load, Owner};
 use crate::session::Session;
 use crate::session::inflight::Awaits;
+use crate::transactions::Transactions;
 
 impl Broker {
     /// For a test that must notice it; see [`Journal::trust_disk`](crate::journal::Journal::trust_disk).
@@ -45,7 +45,7 @@ impl Broker {
     /// # Panics
     /// When an invariant does not hold.
     pub fn check(&self) {
-        self.check_queues();
+        check_queues(&self.dispatcher, &self.transactions);
         self.links.demand.check(&self.dispatcher.sessions, &self.dispatcher.limits);
         for bridge in self.dispatcher.ledgers().sums(&self.dispatcher.queues, |_| None) {
             assert!(bridge.ledger.balances(bridge.waiting), "I11: the ledger balances: {bridge:?}");
@@ -56,7 +56,7 @@ impl Broker {
         let gone = gone + s.dropped_denied + s.purged;
         assert_eq!(s.enqueued + s.restored, gone + self.gauges().queued, "I4: every copy is accounted for");
         for (key, session) in self.dispatcher.sessions.iter() {
-            self.check_session(key, session);
+            check_session(&self.dispatcher, key, session);
         }
         assert_eq!(
             self.dispatcher.sessions.by_client().len(),
@@ -70,26 +70,11 @@ impl Broker {
                 "connections and sessions know each other"
             );
         }
-        let of_session = |session: &Session| {
-            session.subscriptions.len() + session.consumers.as_ref().map_or(0, |own| own.len())
-        };
-        let subscriptions: usize =
-            self.dispatcher.sessions.iter().map(|(_, session)| of_session(session)).sum();
-        assert_eq!(subscriptions, self.dispatcher.subscriptions, "I4: subscriptions");
+        self.dispatcher.check_subscription_counts();
         let all = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
         let sys = all.filter(|filter| is_sys_filter(filter)).count();
         assert_eq!(sys, self.operate.sys.subscriptions(), "I4: subscriptions to the broker's own topics");
         self.transactions.check(&self.dispatcher);
-        let filters = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
-        let members = self.dispatcher.groups.iter().flat_map(|(_, group)| group.members());
-        let consumers: usize = members.filter_map(|m| m.consumer.as_ref()).map(|c| c.memory()).sum();
-        let selectors: usize =
-            self.dispatcher.sessions.iter().map(|(_, session)| session.selector_memory()).sum();
-        let bytes = selectors + consumers + filters.map(|filter| subscription_bytes(filter)).sum::<usize>();
-        let subscribers =
-            self.dispatcher.sessions.iter().filter(|(_, session)| !session.subscriptions.is_empty());
-        let bytes = bytes + subscribers.count() * FIRST_SUBSCRIPTION_BYTES;
-        assert_eq!(bytes, self.dispatcher.subscription_bytes.bytes(), "I4: memory of subscriptions");
         let timers = self.dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some()).count()
             + self.wills.timers().count()
             + self.dispatcher.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()
@@ -106,74 +91,67 @@ impl Broker {
             "a will's deadline is set"
         );
     }
+}
 
-    fn check_queues(&self) {
-        let mut memory = 0;
-        let mut loads = 0;
-        let mut seen = HashSet::new();
-        for (key, queue) in self.dispatcher.queues.iter() {
-            queue.check();
-            for entry in queue.window_entries() {
-                let is_first = seen.insert(entry.message.address());
-                memory += entry.own_memory() + if is_first { entry.message.memory() } else { 0 };
-            }
-            loads += u32::from(matches!(queue.load(), Load::Asked { .. }));
-            let owned = match queue.owner() {
-                Owner::Session(session) => self.dispatcher.sessions[session].queue,
-                Owner::Group(group) => self.dispatcher.groups[group].queue(),
-            };
-            assert_eq!(owned, key, "a queue and its owner know each other");
-            let queue_ref = self.dispatcher.queues.reference(key);
-            let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
-            let in_flight = slots
-                .chain(self.transactions.prepared_slots())
-                .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
-                .filter(|slot| slot.queue == queue_ref)
-                .count();
-            assert_eq!(in_flight, queue.unsettled() as usize, "I4: deliveries in flight");
+fn check_queues(dispatcher: &Dispatcher, transactions: &Transactions) {
+    let mut memory = 0;
+    let mut loads = 0;
+    let mut seen = HashSet::new();
+    for (key, queue) in dispatcher.queues.iter() {
+        queue.check();
+        for entry in queue.window_entries() {
+            let is_first = seen.insert(entry.message.address());
+            memory += entry.own_memory() + if is_first { entry.message.memory() } else { 0 };
         }
-        let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
-        memory += slots
-            .chain(self.transactions.prepared_slots())
-            .filter_map(|slot| slot.held.as_ref())
-            .map(|held| held.memory())
-            .sum::<usize>();
-        assert_eq!(memory, self.dispatcher.budget.used(), "I4: memory of queued messages");
-        assert_eq!(loads, self.dispatcher.loads_in_flight(), "I4: pages in flight");
+        loads += u32::from(matches!(queue.load(), Load::Asked { .. }));
+        let owned = match queue.owner() {
+            Owner::Session(session) => dispatcher.sessions[session].queue,
+            Owner::Group(group) => dispatcher.groups[group].queue(),
+        };
+        assert_eq!(owned, key, "a queue and its owner know each other");
+        let queue_ref = dispatcher.queues.reference(key);
+        let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
+        let in_flight = slots
+            .chain(transactions.prepared_slots())
+            .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
+            .filter(|slot| slot.queue == queue_ref)
+            .count();
+        assert_eq!(in_flight, queue.unsettled() as usize, "I4: deliveries in flight");
     }
+    let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
+    memory += slots
+        .chain(transactions.prepared_slots())
+        .filter_map(|slot| slot.held.as_ref())
+        .map(|held| held.memory())
+        .sum::<usize>();
+    assert_eq!(memory, dispatcher.budget.used(), "I4: memory of queued messages");
+    assert_eq!(loads, dispatcher.loads_in_flight(), "I4: pages in flight");
+}
 
-    fn check_session(&self, key: SessionKey, session: &Session) {
-        session.inflight.check();
-        assert_eq!(
-            self.dispatcher.sessions.by_client().get(&session.client_id),
-            Some(&key),
-            "a session is found by its client identifier"
-        );
-        if let Some(conn) = session.conn {
-            assert_eq!(
-                self.dispatcher.sessions.by_conn().get(&conn),
-                Some(&key),
-                "a session's connection is known"
-            );
-            // Those that wait for PUBCOMP may come from a connection with a larger window.
-            let slots = session.inflight.iter();
-            let sent = slots.filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received)).count();
-            assert!(sent <= usize::from(session.window_max), "the window is kept");
-        }
-        let parked = session.inflight.iter().filter(|slot| slot.stage == Awaits::Resend);
-        let mut parked: Vec<_> = parked.map(|slot| (slot.seq, slot.id)).collect();
-        parked.sort_unstable();
-        let resend: Vec<_> = session.resend.iter().map(|(seq, id)| (*seq, *id)).collect();
-        assert_eq!(parked, resend, "what is parked is sent again");
-        if let Some(at) = session.end_at {
-            assert!(
-                session.conn.is_none()
-                    && self.dispatcher.timers.all().contains(&(at, Timer::SessionEnd(key)))
-            );
-        }
-        for group in &session.groups {
-            let members = self.dispatcher.groups[*group].members();
-            assert!(members.iter().any(|member| member.session == key), "a group knows its members");
-        }
+fn check_session(dispatcher: &Dispatcher, key: SessionKey, session: &Session) {
+    session.inflight.check();
+    assert_eq!(
+        dispatcher.sessions.by_client().get(&session.client_id),
+        Some(&key),
+        "a session is found by its client identifier"
+    );
+    if let Some(conn) = session.conn {
+        assert_eq!(dispatcher.sessions.by_conn().get(&conn), Some(&key), "a session's connection is known");
+        // Those that wait for PUBCOMP may come from a connection with a larger window.
+        let slots = session.inflight.iter();
+        let sent = slots.filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received)).count();
+        assert!(sent <= usize::from(session.window_max), "the window is kept");
+    }
+    let waiting = session.inflight.iter().filter(|slot| slot.stage == Awaits::Resend);
+    let mut waiting: Vec<_> = waiting.map(|slot| (slot.seq, slot.id)).collect();
+    waiting.sort_unstable();
+    let resend: Vec<_> = session.resend.iter().map(|(seq, id)| (*seq, *id)).collect();
+    assert_eq!(waiting, resend, "`resend` names the deliveries that wait to be resent");
+    if let Some(at) = session.end_at {
+        assert!(session.conn.is_none() && dispatcher.timers.all().contains(&(at, Timer::SessionEnd(key))));
+    }
+    for group in &session.groups {
+        let members = dispatcher.groups[*group].members();
+        assert!(members.iter().any(|member| member.session == key), "a group knows its members");
     }
 }

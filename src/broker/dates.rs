@@ -8,7 +8,7 @@ use tidegate_model::storage::{Op, Recovered, Space};
 use tidegate_model::time::{Calendar, Now, Start, Timeline, Wall};
 
 use crate::Broker;
-use crate::dispatch::Timer;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::expiry::RETRY_MILLIS;
 
 impl Broker {
@@ -20,7 +20,7 @@ impl Broker {
             Arc::new(Calendar::from_rows(rows.map(|(_, key, value)| (&**key, &**value))));
         let (timeline, calendar) = self.dispatcher.calendar.resume(recovered.newest_wall, start);
         if recovered.newest_wall > Wall(0) {
-            self.store_calendar(Arc::new(calendar));
+            store_calendar(&mut self.dispatcher, Arc::new(calendar));
         } else {
             // A store without any time needs no row yet.
             let op = |(key, value)| match value {
@@ -46,52 +46,49 @@ impl Broker {
     pub fn set_calendar(&mut self, calendar: Arc<Calendar>, now: Now) {
         let has_downtime_changed =
             calendar.missed_since(Wall(0)) != self.dispatcher.calendar.missed_since(Wall(0));
-        if self.store_calendar(calendar) {
+        if store_calendar(&mut self.dispatcher, calendar) {
             // After a power cut the old date would look like downtime.
             self.dispatcher.journal.make_urgent();
         }
         if has_downtime_changed {
-            self.replan_deadlines(now);
+            replan_deadlines(&mut self.dispatcher, now);
+            self.transactions.replan_time_outs(&mut self.dispatcher, now);
         }
     }
+}
 
-    /// Sets the timer of an offline session, from its expiry interval and the end of its connection.
-    pub(crate) fn plan_session_end(&mut self, key: SessionKey, now: Now) {
-        let session = &mut self.dispatcher.sessions[key];
-        let seconds = match session.expiry {
-            SessionExpiry::WithConnection => 0,
-            SessionExpiry::After(seconds) => seconds.into(),
-            SessionExpiry::Never => return,
-        };
-        let due = self.dispatcher.calendar.due(session.disconnected, session.disconnected.plus_secs(seconds));
-        let at = now.mono.plus_millis(due.millis_since(now.wall));
-        if let Some(before) = session.end_at.replace(at) {
-            self.dispatcher.timers.cancel(before, Timer::SessionEnd(key));
-        }
-        self.dispatcher.timers.set(at, Timer::SessionEnd(key));
-    }
+/// Sets the timer of an offline session, from its expiry interval and the end of its connection.
+pub(crate) fn plan_session_end(dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
+    let session = &mut dispatcher.sessions[key];
+    let seconds = match session.expiry {
+        SessionExpiry::WithConnection => 0,
+        SessionExpiry::After(seconds) => seconds.into(),
+        SessionExpiry::Never => return,
+    };
+    let due = dispatcher.calendar.due(session.disconnected, session.disconnected.plus_secs(seconds));
+    let at = now.mono.plus_millis(due.millis_since(now.wall));
+    dispatcher.timers.set_session_end(key, session, Some(at));
+}
 
-    /// `false`: no row has changed.
-    fn store_calendar(&mut self, calendar: Arc<Calendar>) -> bool {
-        let rows = calendar.rows_since(&self.dispatcher.calendar);
-        let has_changed = !rows.is_empty();
-        for (key, value) in rows {
-            match value {
-                Some(value) => self.dispatcher.journal.put(Space::Broker, key, value),
-                None => self.dispatcher.journal.delete(Space::Broker, key),
-            }
+/// `false`: no row has changed.
+fn store_calendar(dispatcher: &mut Dispatcher, calendar: Arc<Calendar>) -> bool {
+    let rows = calendar.rows_since(&dispatcher.calendar);
+    let has_changed = !rows.is_empty();
+    for (key, value) in rows {
+        match value {
+            Some(value) => dispatcher.journal.put(Space::Broker, key, value),
+            None => dispatcher.journal.delete(Space::Broker, key),
         }
-        self.dispatcher.calendar = calendar;
-        has_changed
     }
+    dispatcher.calendar = calendar;
+    has_changed
+}
 
-    fn replan_deadlines(&mut self, now: Now) {
-        let offline = self.dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some());
-        for key in offline.map(|(key, _)| key).collect::<Vec<_>>() {
-            self.plan_session_end(key, now);
-        }
-        // What waits may have expired sooner than was known.
-        self.dispatcher.timers.move_passes(&mut self.dispatcher.queues, now.mono.plus_millis(RETRY_MILLIS));
-        self.transactions.replan_time_outs(&mut self.dispatcher, now);
+/// The downtime has changed, so sessions and waiting messages may expire at other times.
+fn replan_deadlines(dispatcher: &mut Dispatcher, now: Now) {
+    let offline = dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some());
+    for key in offline.map(|(key, _)| key).collect::<Vec<_>>() {
+        plan_session_end(dispatcher, key, now);
     }
+    dispatcher.timers.move_passes(&mut dispatcher.queues, now.mono.plus_millis(RETRY_MILLIS));
 }

@@ -58,6 +58,7 @@ use tidegate_model::link::ledger::Outflow;
 use tidegate_model::storage::{Batch, Space};
 use tidegate_model::time::Now;
 
+use clients::admission::ClientIds;
 use dispatch::Dispatcher;
 use dispatch::backpressure::MayWait;
 use links::Links;
@@ -92,8 +93,7 @@ pub struct Broker {
     links: Links,
     operate: Operate,
     phase: Phase,
-    /// The state of the generator for assigned client identifiers.
-    client_id_seed: u64,
+    client_ids: ClientIds,
 }
 
 /// Whether the broker takes commands.
@@ -118,7 +118,7 @@ impl Broker {
             links: Links::default(),
             operate: Operate::default(),
             phase: Phase::Running,
-            client_id_seed: seed,
+            client_ids: ClientIds::new(seed),
         }
     }
 
@@ -215,7 +215,7 @@ impl Broker {
                 return self.subscribe(key, tag, subscription_id, &filters, now);
             }
             C::Unsubscribe { tag, filters } => self.unsubscribe(key, tag, &filters, now),
-            C::Select { selector } => self.select(key, selector.as_deref()),
+            C::Select { selector } => dispatcher.select(key, selector.as_deref()),
             C::Disconnect { with_will, expiry } => self.disconnect(key, with_will, expiry, now),
             C::Lost | C::Connect(_) => self.drop_connection(key, now),
 

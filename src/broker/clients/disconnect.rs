@@ -5,14 +5,13 @@ use tidegate_model::api::SessionExpiry;
 use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::storage::{Seq, Space};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::Now;
 
-use super::subscribe::FIRST_SUBSCRIPTION_BYTES;
-use crate::dispatch::Timer;
+use super::admission::granted_expiry;
+use crate::dispatch::Dispatcher;
 use crate::journal::Moment;
-use crate::router::Sink;
 use crate::session::inflight::{Awaits, Slot};
-use crate::session::rows::{numbered_key, qos2_key};
+use crate::session::rows::qos2_key;
 use crate::{Broker, Phase};
 
 impl Broker {
@@ -30,7 +29,7 @@ impl Broker {
             self.wills.cancel(&mut self.dispatcher, &client_id);
         }
         // A session that was to end with its connection cannot be kept after all [MQTT-3.14.2.2.2].
-        if let Some(expiry) = expiry.map(|asked| self.granted_expiry(asked))
+        if let Some(expiry) = expiry.map(|asked| granted_expiry(asked, &self.dispatcher.limits))
             && self.dispatcher.sessions[key].expiry != SessionExpiry::WithConnection
         {
             self.dispatcher.sessions[key].expiry = expiry;
@@ -53,22 +52,21 @@ impl Broker {
     pub(super) fn detach(&mut self, key: SessionKey, now: Now) {
         self.dispatcher.sessions.detach(key);
         let session = &mut self.dispatcher.sessions[key];
-        session.open = false;
-        session.congested = false;
-        session.waiting = 0;
-        session.held = 0;
+        session.reset_connection();
         session.disconnected = now.wall;
         self.links.forget_rejected(key);
         self.dispatcher.queues[self.dispatcher.sessions[key].queue].drop_unreported();
         self.transactions.abort_all(&mut self.dispatcher, key);
-        let touched = self.return_deliveries(key, now);
-        let session = &self.dispatcher.sessions[key];
-        let ends = session.expiry == SessionExpiry::WithConnection;
-        if ends {
+        let touched = return_deliveries(&mut self.dispatcher, key, now);
+        let session = &mut self.dispatcher.sessions[key];
+        if session.expiry == SessionExpiry::WithConnection {
             self.end_session(key, now);
         } else {
-            self.put_session_row(key);
-            self.start_session_timer(key, now);
+            session.store(&mut self.dispatcher.journal);
+            if let SessionExpiry::After(seconds) = session.expiry {
+                let at = now.mono.plus_millis(u64::from(seconds) * 1000);
+                self.dispatcher.timers.set_session_end(key, session, Some(at));
+            }
             self.dispatcher.note_absence(self.dispatcher.sessions[key].queue, now);
         }
         for group in touched {
@@ -78,65 +76,25 @@ impl Broker {
         self.dispatcher.delete_unused_queues();
     }
 
-    /// Gives back what is in flight; returns the groups that may have work now.
-    fn return_deliveries(&mut self, key: SessionKey, now: Now) -> SmallVec<[GroupKey; 1]> {
-        let mut touched = self.dispatcher.sessions[key].groups.clone();
-        self.dispatcher.end_consumers(key);
-        let session = &mut self.dispatcher.sessions[key];
-        let mut slots: Vec<Slot> = session
-            .inflight
-            .iter()
-            .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
-            .cloned()
-            .collect();
-        slots.sort_unstable_by_key(|slot| slot.seq);
-        let own = session.queue;
-        session.sent_below = session.sent_below.max(self.dispatcher.queues[own].handed_to());
-        let mut first: Option<Seq> = None;
-        for slot in slots {
-            if slot.queue.key == own && slot.held.is_none() {
-                first = first.or(Some(slot.seq));
-                let session = &mut self.dispatcher.sessions[key];
-                session.inflight.set_stage(slot.id, Awaits::Resend, slot.stored_at);
-                session.resend.insert(slot.seq, slot.id);
-            } else {
-                self.dispatcher.sessions[key].inflight.remove(slot.id);
-                touched.extend(self.dispatcher.give_back(slot, now));
-            }
-        }
-        let queue = &mut self.dispatcher.queues[own];
-        if queue.is_lasting() {
-            queue.rewind(first, &mut self.dispatcher.budget);
-        }
-        self.dispatcher.sessions[key].inflight.shrink();
-        touched.sort_unstable();
-        touched.dedup();
-        touched
-    }
-
-    fn start_session_timer(&mut self, key: SessionKey, now: Now) {
-        let session = &mut self.dispatcher.sessions[key];
-        if let SessionExpiry::After(seconds) = session.expiry {
-            let at = now.mono.plus_millis(u64::from(seconds) * 1000);
-            session.end_at = Some(at);
-            self.dispatcher.timers.set(at, Timer::SessionEnd(key));
-        }
-    }
-
-    pub(crate) fn stop_session_timer(&mut self, key: SessionKey, at: Option<Mono>) {
-        if let Some(at) = at {
-            self.dispatcher.timers.cancel(at, Timer::SessionEnd(key));
-        }
-    }
-
     /// Ends a session without a connection: its subscriptions, its queue and its rows go in one batch. A will
     /// that was to wait longer is published [MQTT-3.1.2-8].
     pub(crate) fn end_session(&mut self, key: SessionKey, now: Now) {
-        let end_at = self.dispatcher.sessions[key].end_at.take();
-        self.stop_session_timer(key, end_at);
-        self.delete_session_row(key);
-        self.end_subscriptions(key, now);
-        self.forget_selector(key);
+        let session = &mut self.dispatcher.sessions[key];
+        self.dispatcher.timers.set_session_end(key, session, None);
+        if session.client_id.starts_with(LINK_PREFIX) {
+            self.links.notes.remove_all(&session.client_id, &mut self.dispatcher.journal);
+        }
+        // From here on a restart knows nothing of the session. Its other rows may not fit into one record.
+        if session.number.is_some() {
+            self.dispatcher.journal.delete(Space::Session, session.client_id.as_bytes().into());
+        }
+        for filter in session.subscriptions.keys() {
+            self.links.demand.remove_subscription(session, filter);
+            self.operate.sys.remove_subscription(filter);
+        }
+        self.dispatcher.end_subscriptions(key, now);
+        self.links.answer_watchers(&mut self.dispatcher, Moment::PAST);
+        self.dispatcher.forget_selector(key);
         self.dispatcher.end_memory_queue(key, now);
         let session = self.dispatcher.sessions.remove(key);
         assert!(session.conn.is_none(), "a session ends after its connection");
@@ -154,43 +112,40 @@ impl Broker {
             self.wills.session_ended(&mut self.dispatcher, &session.client_id, now);
         }
     }
+}
 
-    /// From here on a restart knows nothing of the session. Its other rows may be more than one record of the
-    /// store takes.
-    fn delete_session_row(&mut self, key: SessionKey) {
-        let client_id = self.dispatcher.sessions[key].client_id.clone();
-        if client_id.starts_with(LINK_PREFIX) {
-            self.links.notes.remove_all(&client_id, &mut self.dispatcher.journal);
-        }
-        if self.dispatcher.sessions[key].number.is_some() {
-            self.dispatcher.journal.delete(Space::Session, client_id.as_bytes().into());
+/// Gives back what is in flight; returns the groups that may have work now.
+fn return_deliveries(dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> SmallVec<[GroupKey; 1]> {
+    let mut touched = dispatcher.sessions[key].groups.clone();
+    dispatcher.end_consumers(key);
+    let session = &mut dispatcher.sessions[key];
+    let mut slots: Vec<Slot> = session
+        .inflight
+        .iter()
+        .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
+        .cloned()
+        .collect();
+    slots.sort_unstable_by_key(|slot| slot.seq);
+    let own = session.queue;
+    session.sent_below = session.sent_below.max(dispatcher.queues[own].handed_to());
+    let mut first: Option<Seq> = None;
+    for slot in slots {
+        if slot.queue.key == own && slot.held.is_none() {
+            first = first.or(Some(slot.seq));
+            let session = &mut dispatcher.sessions[key];
+            session.inflight.set_stage(slot.id, Awaits::Resend, slot.stored_at);
+            session.resend.insert(slot.seq, slot.id);
+        } else {
+            dispatcher.sessions[key].inflight.remove(slot.id);
+            touched.extend(dispatcher.give_back(slot, now));
         }
     }
-
-    fn end_subscriptions(&mut self, key: SessionKey, now: Now) {
-        let session = &mut self.dispatcher.sessions[key];
-        let number = session.number;
-        let subscriptions = std::mem::take(&mut session.subscriptions);
-        if !subscriptions.is_empty() {
-            self.dispatcher.subscription_bytes.release(FIRST_SUBSCRIPTION_BYTES);
-        }
-        for (filter, subscription) in subscriptions {
-            self.forget_subscription(key, &filter);
-            match subscription.group {
-                Some(group) => {
-                    self.dispatcher.leave_group(key, group, None, now);
-                    self.dispatcher.journal.split_point();
-                }
-                None => {
-                    self.dispatcher.router.unsubscribe(&filter, Sink::Session(key));
-                }
-            }
-            if let Some(number) = number {
-                self.dispatcher
-                    .journal
-                    .delete_leftover(Space::Subscription, numbered_key(number, filter.as_bytes()));
-            }
-        }
-        self.links.answer_watchers(&mut self.dispatcher, Moment::PAST);
+    let queue = &mut dispatcher.queues[own];
+    if queue.is_lasting() {
+        queue.rewind(first, &mut dispatcher.budget);
     }
+    dispatcher.sessions[key].inflight.shrink();
+    touched.sort_unstable();
+    touched.dedup();
+    touched
 }

@@ -4,10 +4,10 @@
 //! end of a connection aborts transactions, returns deliveries, publishes a will and tells the bridges.
 
 mod acks;
-mod connect;
+pub(crate) mod admission;
+pub(crate) mod connect;
 mod disconnect;
 mod logins;
 mod publish;
-mod select;
-pub(crate) mod subscribe;
+mod subscribe;
 mod waiting;

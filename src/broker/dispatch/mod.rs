@@ -39,9 +39,11 @@ pub(crate) mod retained;
 mod retained_sync;
 mod retained_values;
 mod rights;
+mod selectors;
 pub(crate) mod session_queues;
 pub(crate) mod space;
 mod spill;
+mod subscriptions;
 mod timers;
 
 use std::collections::VecDeque;
@@ -91,7 +93,7 @@ pub(crate) struct Dispatcher {
     /// Subscriptions and consumers of all sessions.
     pub(crate) subscriptions: usize,
     /// Their memory in the sessions; the router counts its own.
-    pub(crate) subscription_bytes: Charge,
+    subscription_bytes: Charge,
     throttle: Throttle,
     retained: RetainedValues,
     /// Sessions that can take their next slice of retained messages, in order.
@@ -199,18 +201,5 @@ impl Dispatcher {
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn loads_in_flight(&self) -> u32 {
         self.loads.in_flight()
-    }
-
-    /// Estimated memory of all subscriptions in bytes, and of the routes that the router has looked up
-    /// lately.
-    pub(crate) fn subscription_memory(&self) -> usize {
-        self.pools.subscriptions.used() + self.router.cached().1
-    }
-
-    /// A subscription or a consumer with this filter fits, with `bytes` beside its nodes in the router.
-    pub(crate) fn has_room_to_subscribe(&self, filter: &str, bytes: usize) -> bool {
-        // What is left lets a named queue be made, for dead letters above all.
-        const RESERVE_PART: usize = 16;
-        self.pools.subscriptions.has_room_above(bytes + self.router.growth(filter), RESERVE_PART)
     }
 }

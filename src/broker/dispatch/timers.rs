@@ -9,6 +9,7 @@ use tidegate_model::time::Mono;
 use crate::queue::expiry::Pass;
 use crate::queue::table::Queues;
 use crate::queue::{Queue, QueueRef};
+use crate::session::Session;
 
 /// What a deadline is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +54,16 @@ impl Timers {
     /// Takes the timer with the earliest [deadline](Self::deadline).
     pub(crate) fn pop(&mut self) -> Option<Timer> {
         self.0.pop_first().map(|(_, timer)| timer)
+    }
+
+    /// Changes when an offline session ends. `None`: never, or it has a connection.
+    pub(crate) fn set_session_end(&mut self, key: SessionKey, session: &mut Session, at: Option<Mono>) {
+        if let Some(before) = std::mem::replace(&mut session.end_at, at) {
+            self.cancel(before, Timer::SessionEnd(key));
+        }
+        if let Some(at) = at {
+            self.set(at, Timer::SessionEnd(key));
+        }
     }
 
     /// Changes the queue's pass over expired messages. A queue has a timer exactly while one is planned.

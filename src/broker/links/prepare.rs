@@ -17,7 +17,8 @@ use tidegate_model::time::Now;
 use super::unmatched::{has_unmatched, out_filters};
 use super::{Abandoned, LinkSession};
 use crate::Broker;
-use crate::dispatch::Timer;
+use crate::clients::connect::create_session;
+use crate::dispatch::{Dispatcher, Timer};
 use crate::session::share::Share;
 use crate::session::table::Sessions;
 
@@ -85,11 +86,12 @@ impl Broker {
 
     fn prepare_link(&mut self, link: &LinkSession) -> SessionKey {
         let known = self.dispatcher.sessions.of_client(&link.client_id);
-        let key = known.unwrap_or_else(|| self.create_session(&link.client_id, SessionExpiry::Never));
+        let key = known
+            .unwrap_or_else(|| create_session(&mut self.dispatcher, &link.client_id, SessionExpiry::Never));
         let session = &mut self.dispatcher.sessions[key];
         session.kind = SessionKind::Bridge;
         session.keep_qos0 = link.keep_qos0.clone().map(Arc::new);
-        self.never_expire(key, known.is_none());
+        never_expire(&mut self.dispatcher, key, known.is_none());
         for mut asked in link.filters.iter().cloned() {
             let sessions = &self.dispatcher.sessions;
             let has_it =
@@ -118,19 +120,8 @@ impl Broker {
             self.end_session(key, now);
             return None;
         }
-        self.never_expire(key, false);
+        never_expire(&mut self.dispatcher, key, false);
         Some(Abandoned { client_id, messages })
-    }
-
-    /// Earlier versions let the sessions of bridges expire like those of clients.
-    fn never_expire(&mut self, key: SessionKey, is_new: bool) {
-        let session = &mut self.dispatcher.sessions[key];
-        let end_at = session.end_at.take();
-        let had_end = std::mem::replace(&mut session.expiry, SessionExpiry::Never) != SessionExpiry::Never;
-        self.stop_session_timer(key, end_at);
-        if is_new || had_end {
-            self.put_session_row(key);
-        }
     }
 
     fn unsubscribe_all_but(&mut self, key: SessionKey, kept: &[SubscribeFilter], now: Now) {
@@ -139,6 +130,16 @@ impl Broker {
         for filter in removed.cloned().collect::<Vec<_>>() {
             self.unsubscribe_one(key, &filter, now);
         }
+    }
+}
+
+/// Earlier releases let the sessions of bridges expire like those of clients.
+fn never_expire(dispatcher: &mut Dispatcher, key: SessionKey, is_new: bool) {
+    let session = &mut dispatcher.sessions[key];
+    let had_end = std::mem::replace(&mut session.expiry, SessionExpiry::Never) != SessionExpiry::Never;
+    dispatcher.timers.set_session_end(key, session, None);
+    if is_new || had_end {
+        session.store(&mut dispatcher.journal);
     }
 }
 

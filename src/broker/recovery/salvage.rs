@@ -1,8 +1,8 @@
-//! Makes sense of a store that has lost records, before it is restored.
+//! Makes the rows and queues of a store that has lost records consistent, before they are restored.
 //!
 //! Rows and queues that were written together may be there without each other. A row whose queue was never
 //! seen gets an empty one. The messages of a queue that no row owns become dead letters. A prepared
-//! transaction that is not whole is rolled back, and what it would have published becomes dead letters too.
+//! transaction that is incomplete is rolled back, and what it would have published becomes dead letters too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,57 +11,55 @@ use tidegate_model::storage::{
     QueueId, Recovered, RecoveredQueue, Row, Salvage, Seq, Space, Target, Targets,
 };
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::session::inflight::Awaits;
 use crate::session::prepared_rows::{StoredPart, read_part, split_part_key};
 use crate::session::rows::{SessionRow, decode_group, decode_named, decode_outbound, split_key};
 
 type Queues = BTreeMap<QueueId, RecoveredQueue>;
 
-impl Broker {
-    /// Afterwards every row of `recovered` has its queue, and every prepared transaction is whole.
-    pub(super) fn repair_recovered(&mut self, recovered: &mut Recovered, salvage: &Salvage) {
-        let known: Queues = recovered.queues.iter().map(|queue| (queue.queue, queue.clone())).collect();
-        let broken = broken_transactions(&recovered.rows, &known, salvage);
-        let mut unpublished = Vec::new();
-        for row in std::mem::take(&mut recovered.rows) {
-            let is_broken = row.0 == Space::Prepared
-                && split_part_key(&row.1).is_ok_and(|(number, _)| broken.contains(&number));
-            let missing = queue_of(&row).filter(|id| !known.contains_key(id));
-            // An older queue was deleted, and so was its row.
-            let is_deleted = missing.is_some_and(|id| id < salvage.first_new);
-            let is_stale = delivery_of(&row).is_some_and(|(id, seq)| !waits(known.get(&id), seq, salvage));
-            if is_broken || is_deleted || is_stale {
-                if is_broken && let Ok(StoredPart::Publish(message)) = read_part(&row.2) {
-                    unpublished.push(message);
-                }
-                self.dispatcher.journal.delete(row.0, row.1);
-                continue;
+/// Afterwards every row of `recovered` has its queue, and every prepared transaction is complete.
+pub(super) fn repair(dispatcher: &mut Dispatcher, recovered: &mut Recovered, salvage: &Salvage) {
+    let known: Queues = recovered.queues.iter().map(|queue| (queue.queue, queue.clone())).collect();
+    let broken = broken_transactions(&recovered.rows, &known, salvage);
+    let mut unpublished = Vec::new();
+    for row in std::mem::take(&mut recovered.rows) {
+        let is_broken = row.0 == Space::Prepared
+            && split_part_key(&row.1).is_ok_and(|(number, _)| broken.contains(&number));
+        let missing = queue_of(&row).filter(|id| !known.contains_key(id));
+        // An older queue was deleted, and so was its row.
+        let is_deleted = missing.is_some_and(|id| id < salvage.first_new);
+        let is_stale = delivery_of(&row).is_some_and(|(id, seq)| !waits(known.get(&id), seq, salvage));
+        if is_broken || is_deleted || is_stale {
+            if is_broken && let Ok(StoredPart::Publish(message)) = read_part(&row.2) {
+                unpublished.push(message);
             }
-            if let Some(queue) = missing {
-                self.dispatcher.journal.create_queue(queue);
-                recovered.queues.push(RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 });
-            }
-            recovered.rows.push(row);
+            dispatcher.journal.delete(row.0, row.1);
+            continue;
         }
-        if !unpublished.is_empty() {
-            recovered.queues.push(self.ownerless_queue(unpublished));
+        if let Some(queue) = missing {
+            dispatcher.journal.create_queue(queue);
+            recovered.queues.push(RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 });
         }
-        self.dispatcher.journal.split_point();
+        recovered.rows.push(row);
     }
+    if !unpublished.is_empty() {
+        recovered.queues.push(ownerless_queue(dispatcher, unpublished));
+    }
+    dispatcher.journal.split_point();
+}
 
-    fn ownerless_queue(&mut self, messages: Vec<Message>) -> RecoveredQueue {
-        let queue = self.dispatcher.queues.new_id();
-        self.dispatcher.journal.create_queue(queue);
-        let mut made = RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 };
-        for message in messages {
-            let target = Target { queue, seq: made.tail, options: DeliveryOptions::default() };
-            (made.tail, made.messages) = (made.tail + 1, made.messages + 1);
-            made.bytes += u64::from(message.size());
-            self.dispatcher.journal.enqueue(message, Targets::from_elem(target, 1));
-        }
-        made
+fn ownerless_queue(dispatcher: &mut Dispatcher, messages: Vec<Message>) -> RecoveredQueue {
+    let queue = dispatcher.queues.new_id();
+    dispatcher.journal.create_queue(queue);
+    let mut made = RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 };
+    for message in messages {
+        let target = Target { queue, seq: made.tail, options: DeliveryOptions::default() };
+        (made.tail, made.messages) = (made.tail + 1, made.messages + 1);
+        made.bytes += u64::from(message.size());
+        dispatcher.journal.enqueue(message, Targets::from_elem(target, 1));
     }
+    made
 }
 
 /// The queue that a row owns.

@@ -31,14 +31,15 @@ use tidegate_model::api::{ConnId, ConsumerId, DeliveryId, SessionExpiry, Session
 use tidegate_model::memory::Charge;
 use tidegate_model::message::Qos;
 use tidegate_model::selector::Selector;
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::storage::{QueueId, Seq, Space};
 use tidegate_model::time::{Mono, Wall};
 
-use crate::journal::{HoldCredit, Moment};
+use crate::journal::{HoldCredit, Journal, Moment};
 use crate::pools::Pools;
 use access::{SessionAccess, identity_bytes};
 use inbound::Inbound;
 use inflight::InFlight;
+use rows::SessionRow;
 use transaction::Transactions;
 
 /// One subscription of a session.
@@ -68,7 +69,6 @@ pub struct RetainedJob {
 /// One session. See the module's text.
 #[derive(Debug)]
 pub struct Session {
-    /// Who.
     pub client_id: Arc<str>,
     /// A client, a bridge or an operator.
     pub kind: SessionKind,
@@ -81,11 +81,11 @@ pub struct Session {
     pub older_to: Seq,
     /// Its number, if it is durable.
     pub number: Option<QueueId>,
-    /// Life after the connection.
+    /// How long it lasts without a connection.
     pub expiry: SessionExpiry,
     /// The connection.
     pub conn: Option<ConnId>,
-    /// The connection was told so: deliveries may go out.
+    /// The connection has got its CONNACK: deliveries may go out.
     pub open: bool,
     /// The connection cannot take more at the moment.
     pub congested: bool,
@@ -201,6 +201,31 @@ impl Session {
             hold_credit: None,
             identity_charge,
         }
+    }
+
+    /// Forgets the state of its connection, which begins or ends.
+    pub(crate) fn reset_connection(&mut self) {
+        (self.open, self.congested, self.waiting, self.held) = (false, false, 0, 0);
+    }
+
+    /// A repeated subscription starts over: two jobs for one filter would send everything twice.
+    pub(crate) fn plan_retained(&mut self, job: RetainedJob) {
+        self.retained_jobs.retain(|other| other.filter != job.filter);
+        self.retained_jobs.push_back(job);
+    }
+
+    /// Stores its row as it is now, if it is durable.
+    pub(crate) fn store(&self, journal: &mut Journal) {
+        let Some(queue) = self.number else { return };
+        let row = SessionRow {
+            queue,
+            expiry: self.expiry,
+            connected: self.conn.is_some(),
+            disconnected: self.disconnected,
+            sent_below: self.sent_below,
+            owner: self.owner(),
+        };
+        journal.put(Space::Session, self.client_id.as_bytes().into(), row.encode());
     }
 
     /// Says who its client is and what it may do.

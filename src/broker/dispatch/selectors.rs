@@ -1,7 +1,7 @@
 //! Selectors of sessions: a durable subscription does not store what its client does not want.
 //!
-//! The selector of the last SUBSCRIBE holds, whether its client is there or not, until the next one. What is
-//! stored already stays, and whoever delivers it asks the selector that holds then. The selector is a row of
+//! The selector of the last SUBSCRIBE applies until the next one, also while the client is offline. What is
+//! stored already stays, and is compared with the current selector at its delivery. The selector is a row of
 //! [`Space::Broker`], which older programs leave alone: they store everything. Bound: selectors count as
 //! memory of subscriptions; where there is none left, everything is stored.
 
@@ -11,7 +11,7 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::{QueueId, Space};
 
-use crate::Broker;
+use super::Dispatcher;
 use crate::session::Session;
 
 /// Begins the keys of these rows.
@@ -28,32 +28,28 @@ impl Session {
     }
 }
 
-impl Broker {
+impl Dispatcher {
     /// From now on only what the selector wants is stored for the session; `None`: everything.
     pub(crate) fn select(&mut self, key: SessionKey, selector: Option<&str>) {
         let selector = selector.and_then(|text| Selector::parse(text).ok()).map(Arc::new);
-        let before = self.dispatcher.sessions[key].selector_memory();
-        let pool = &self.dispatcher.pools.subscriptions;
+        let before = self.sessions[key].selector_memory();
+        let pool = &self.pools.subscriptions;
         let selector = selector.filter(|selector| pool.has_room(selector.memory().saturating_sub(before)));
-        let session = &mut self.dispatcher.sessions[key];
+        let session = &mut self.sessions[key];
         if session.selector == selector {
             return;
         }
         if let Some(number) = session.number {
             match &selector {
                 Some(selector) => {
-                    self.dispatcher.journal.put(
-                        Space::Broker,
-                        key_of(number),
-                        selector.text().as_bytes().into(),
-                    );
+                    self.journal.put(Space::Broker, key_of(number), selector.text().as_bytes().into());
                 }
-                None => self.dispatcher.journal.delete(Space::Broker, key_of(number)),
+                None => self.journal.delete(Space::Broker, key_of(number)),
             }
-            session.selected_at = self.dispatcher.journal.moment();
+            session.selected_at = self.journal.moment();
         }
-        self.dispatcher.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
-        self.dispatcher.subscription_bytes.release(before);
+        self.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
+        self.subscription_bytes.release(before);
         session.selector = selector;
     }
 
@@ -68,27 +64,25 @@ impl Broker {
         let selector = std::str::from_utf8(text).ok().and_then(|text| Selector::parse(text).ok());
         match find(number) {
             Some(key) => {
-                // What a newer program understood and this one does not wants everything.
+                // A selector of a newer release that this one cannot parse selects everything.
                 let selector = selector.map(Arc::new);
-                self.dispatcher
-                    .subscription_bytes
-                    .add(selector.as_ref().map_or(0, |selector| selector.memory()));
-                self.dispatcher.sessions[key].selector = selector;
+                self.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
+                self.sessions[key].selector = selector;
             }
             // An older program has ended the session.
-            None => self.dispatcher.journal.delete(Space::Broker, row.into()),
+            None => self.journal.delete(Space::Broker, row.into()),
         }
         Some(())
     }
 
-    /// The session ends.
-    pub(super) fn forget_selector(&mut self, key: SessionKey) {
-        let session = &mut self.dispatcher.sessions[key];
-        self.dispatcher.subscription_bytes.release(session.selector_memory());
+    /// Removes the selector of a session that ends.
+    pub(crate) fn forget_selector(&mut self, key: SessionKey) {
+        let session = &mut self.sessions[key];
+        self.subscription_bytes.release(session.selector_memory());
         if session.selector.take().is_some()
             && let Some(number) = session.number
         {
-            self.dispatcher.journal.delete(Space::Broker, key_of(number));
+            self.journal.delete(Space::Broker, key_of(number));
         }
     }
 }

@@ -1,0 +1,115 @@
+//! Whether a client may connect, and what it is granted. Nothing here changes a session.
+
+use tidegate_access::Identity;
+use tidegate_model::api::{ConnectRequest, Refusal, SessionExpiry, Will};
+use tidegate_model::limits::Limits;
+use tidegate_model::link::{is_own_state, is_state};
+
+use crate::dispatch::Dispatcher;
+use crate::session::Session;
+use crate::session::access::identity_bytes;
+use crate::session::table::Sessions;
+use crate::wills::{Wills, will_bytes};
+
+/// Assigns identifiers to clients that bring none.
+#[derive(Debug)]
+pub(crate) struct ClientIds {
+    /// The state of a `SplitMix64` generator.
+    state: u64,
+}
+
+impl ClientIds {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { state: seed }
+    }
+
+    /// An identifier that no session has.
+    pub(super) fn assign(&mut self, sessions: &Sessions) -> Box<str> {
+        loop {
+            self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let mut mixed = self.state;
+            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            let id = format!("auto-{:016x}", mixed ^ (mixed >> 31));
+            if sessions.of_client(&id).is_none() {
+                return id.into();
+            }
+        }
+    }
+}
+
+/// The session expiry that a client gets: what it asks for, within the limit.
+pub(super) fn granted_expiry(asked: SessionExpiry, limits: &Limits) -> SessionExpiry {
+    match (asked, limits.session_expiry_max_secs) {
+        (SessionExpiry::After(0) | SessionExpiry::WithConnection, _) | (_, Some(0)) => {
+            SessionExpiry::WithConnection
+        }
+        (SessionExpiry::Never, Some(max)) => SessionExpiry::After(max),
+        (SessionExpiry::After(seconds), Some(max)) => SessionExpiry::After(seconds.min(max)),
+        (granted, None) => granted,
+    }
+}
+
+/// Checks the request against the limits, then the login against the ACL, then the memory for both.
+pub(super) fn check(
+    dispatcher: &Dispatcher,
+    wills: &Wills,
+    request: &ConnectRequest,
+    identity: &Identity,
+    client_id: &str,
+) -> Result<(), Refusal> {
+    check_request(dispatcher, request, client_id)?;
+    dispatcher.access().check_login(request, identity, client_id, &dispatcher.sessions)?;
+    check_memory(dispatcher, wills, request, identity, client_id)
+}
+
+fn check_request(dispatcher: &Dispatcher, request: &ConnectRequest, client_id: &str) -> Result<(), Refusal> {
+    let kept = request.expiry != SessionExpiry::WithConnection;
+    if client_id.len() > usize::from(dispatcher.limits.client_id_bytes_max) {
+        return Err(Refusal::ClientIdInvalid);
+    }
+    if let Some(will) = &request.will
+        && !will_is_valid(dispatcher, will, client_id, request.kind.may_publish_reserved())
+    {
+        return Err(Refusal::WillInvalid);
+    }
+    let old = dispatcher.sessions.by_client().get(client_id).map(|key| &dispatcher.sessions[*key]);
+    if old.is_some_and(|session| session.is_durable() && !request.clean_start) {
+        return Ok(());
+    }
+    let others = dispatcher.sessions.len() - usize::from(old.is_some());
+    if (others >= dispatcher.limits.sessions_max as usize && request.kind.has_client_limits())
+        || (kept && dispatcher.disk().store_is_full() && !old.is_some_and(Session::is_durable))
+    {
+        return Err(Refusal::QuotaExceeded);
+    }
+    Ok(())
+}
+
+/// The client's names, rights and will fit into memory, in place of those of its earlier connection.
+fn check_memory(
+    dispatcher: &Dispatcher,
+    wills: &Wills,
+    request: &ConnectRequest,
+    identity: &Identity,
+    client_id: &str,
+) -> Result<(), Refusal> {
+    let will = request.will.as_ref().map_or(0, |will| will_bytes(client_id, will, Some(identity)));
+    // Rights take long to work out, and little memory: they count only when the pool is half full.
+    let pool = &dispatcher.pools.clients;
+    if !request.kind.has_client_limits()
+        || pool.has_room_above(will + identity_bytes(client_id, Some(identity), None), 2)
+    {
+        return Ok(());
+    }
+    let rights = dispatcher.access().rights_of(identity.user.as_deref(), client_id, identity.rules.as_ref());
+    let new = will + identity_bytes(client_id, Some(identity), rights.as_ref());
+    let session = dispatcher.sessions.of_client(client_id).map(|key| &dispatcher.sessions[key]);
+    let old = wills.memory_of(client_id) + session.map_or(0, |session| session.identity_charge.bytes());
+    if pool.has_room(new.saturating_sub(old)) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+}
+
+fn will_is_valid(dispatcher: &Dispatcher, will: &Will, client_id: &str, may_be_reserved: bool) -> bool {
+    let is_own = is_own_state(client_id, &will.topic) && is_state(&will.payload, will.properties.as_deref());
+    dispatcher.topic_is_valid(&will.topic, may_be_reserved || is_own)
+}
