@@ -292,7 +292,7 @@ impl Broker {
         }
     }
 
-    /// Keeps a row of the driver's, which is worth no write of its own: it goes with the next one.
+    /// Stores a row of the driver's with the next batch that is written anyway.
     pub fn keep_with_next(&mut self, key: Box<[u8]>, value: Box<[u8]>) {
         self.dispatcher.journal.put_with_next(Space::Broker, key, value);
     }

@@ -85,7 +85,7 @@ impl Wills {
         }
     }
 
-    /// The client's connection is gone.
+    /// The client's connection has ended.
     pub(crate) fn connection_lost(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         let Some(pending) = self.pending.get(client_id) else { return };
         match pending.will.delay_secs {
@@ -94,7 +94,7 @@ impl Wills {
         }
     }
 
-    /// The client's session is gone: there is nothing more to wait for, except for the time that a restart
+    /// The client's session has ended: there is nothing more to wait for, except for the time that a restart
     /// grants.
     pub(crate) fn session_ended(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         match self.pending.get(client_id).map(|pending| pending.grace_until) {

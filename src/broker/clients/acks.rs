@@ -25,7 +25,7 @@ impl Broker {
         }
     }
 
-    /// The peer broke the rules.
+    /// Disconnects a client that has violated the protocol.
     #[cold]
     pub(super) fn violation(&mut self, key: SessionKey, now: Now) {
         self.dispatcher.stats.violations += 1;

@@ -113,3 +113,24 @@ fn will_is_valid(dispatcher: &Dispatcher, will: &Will, client_id: &str, may_be_r
     let is_own = is_own_state(client_id, &will.topic) && is_state(&will.payload, will.properties.as_deref());
     dispatcher.topic_is_valid(&will.topic, may_be_reserved || is_own)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_expires_as_its_client_asks_within_the_limit() {
+        use SessionExpiry::{After, Never, WithConnection};
+        for (asked, max, granted) in [
+            (Never, None, Never),
+            (Never, Some(60), After(60)),
+            (After(90), Some(60), After(60)),
+            (After(30), Some(60), After(30)),
+            (After(0), None, WithConnection),
+            (Never, Some(0), WithConnection),
+        ] {
+            let limits = Limits { session_expiry_max_secs: max, ..Limits::default() };
+            assert_eq!(granted_expiry(asked, &limits), granted, "{asked:?} within {max:?}");
+        }
+    }
+}

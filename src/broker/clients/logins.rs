@@ -31,7 +31,7 @@ impl Broker {
         self.dispatcher.access().rules()
     }
 
-    /// Ends a connection whose login no longer counts; `false` when it is over already.
+    /// Ends a connection whose login is no longer valid; `false` when it has ended already.
     pub fn end_login(&mut self, conn: ConnId, now: Now) -> bool {
         let Some(key) = self.dispatcher.sessions.of_conn(conn) else { return false };
         self.dispatcher.stats.logins_ended += 1;

@@ -45,7 +45,7 @@ impl Broker {
         self.dispatcher.journal.has_many_answers()
     }
 
-    /// The connection that has last added an answer above that mark. Each is returned once.
+    /// The connection that has last added an answer above that mark. The call clears it.
     #[inline]
     pub fn take_over_mark(&mut self) -> Option<ConnId> {
         self.dispatcher.journal.take_over_mark()

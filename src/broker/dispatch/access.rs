@@ -111,7 +111,7 @@ impl Access {
             return;
         }
         let identity = session.identity().cloned().unwrap_or_default();
-        // What a token says is not stored: nothing is known until its holder is back.
+        // A token's claims are not stored: they are unknown until its client reconnects.
         let unknown = identity.method == Method::Token && identity.rules.is_none() && session.conn.is_none();
         let rights = self.rights_of(identity.user.as_deref(), &session.client_id, identity.rules.as_ref());
         let Some(rights) = rights.filter(|_| !unknown) else {

@@ -85,3 +85,65 @@ impl Ledgers {
         filters.into_iter().map(ToString::to_string).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::table::{Key, SessionKey};
+    use tidegate_model::limits::Limits;
+    use tidegate_model::link::ledger::Inflow;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Tables {
+        ledgers: Ledgers,
+        queues: Queues,
+    }
+
+    impl Tables {
+        /// Opens the queue of a session that has `unreported` QoS 0 messages on their way.
+        fn open(&mut self, client_id: &str, unreported: u64) -> QueueKey {
+            let queue = Queue::new(Owner::Session(SessionKey::at(0)), 1, None, Limits::default().queue);
+            let key = self.queues.insert(queue);
+            self.ledgers.open(client_id, key, &mut self.queues[key]);
+            (0..unreported).for_each(|_| self.queues[key].unqueued_entered(Inflow::Matched));
+            key
+        }
+
+        fn close(&mut self, key: QueueKey) {
+            self.ledgers.close(key, &mut self.queues[key]);
+        }
+
+        /// Name, waiting and dropped messages of each bridge.
+        fn sums(&self) -> Vec<(String, u64, u64)> {
+            let sums = self.ledgers.sums(&self.queues, |_| None);
+            sums.inspect(|sum| assert!(sum.ledger.balances(sum.waiting), "{sum:?}"))
+                .map(|sum| (sum.bridge.into(), sum.waiting, sum.ledger.dropped()))
+                .collect()
+        }
+    }
+
+    #[test]
+    fn a_ledger_sums_the_queues_of_its_bridge_and_keeps_what_a_removed_one_counted() {
+        let mut tables = Tables::default();
+        let high = tables.open("$bridge/dc/a:high", 2);
+        tables.open("$bridge/dc/b", 3);
+        tables.open("device", 7);
+        assert_eq!(tables.sums(), [("dc".into(), 5, 0)]);
+        tables.close(high);
+        assert_eq!(tables.sums(), [("dc".into(), 3, 2)]);
+    }
+
+    #[test]
+    fn only_a_bounded_number_of_removed_bridges_with_drops_is_kept() {
+        let mut tables = Tables::default();
+        let clean = tables.open("$bridge/clean", 0);
+        tables.close(clean);
+        assert!(tables.sums().is_empty());
+        for number in 0..=REMOVED_MAX {
+            let key = tables.open(&format!("$bridge/b{number}"), 1);
+            tables.close(key);
+        }
+        assert_eq!(tables.sums().len(), REMOVED_MAX);
+    }
+}

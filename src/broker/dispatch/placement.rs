@@ -174,7 +174,54 @@ pub(crate) fn bridge_name(client_id: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use tidegate_model::api::table::{Key, QueueKey};
+    use tidegate_model::link::sharding::TopicKeys;
+
     use super::*;
+    use crate::pools::Pools;
+    use crate::session::Session;
+
+    /// The topic is a number, which is its key.
+    #[derive(Debug)]
+    struct Numbers;
+
+    impl TopicKeys for Numbers {
+        fn key(&self, topic: &str) -> (u64, u8) {
+            (topic.parse::<u64>().unwrap().wrapping_mul(0x9e37_79b9_7f4a_7c15), 1)
+        }
+    }
+
+    #[test]
+    fn a_topic_joins_the_queue_of_exactly_one_central_broker_and_each_gets_some() {
+        let list: BrokerList = vec![("a".into(), 1), ("b".into(), 1)];
+        let (mut sessions, pools) = (Sessions::default(), Pools::new(&Limits::default()));
+        let shares = ["$bridge/dc/a", "$bridge/dc/b"].map(|name| {
+            let share = Share { upstreams: Some(0), ..Share::of(sessions.next_key()) };
+            sessions.insert(Session::new(name.into(), QueueKey::at(0), None, &pools));
+            (name, share)
+        });
+        let config = ShardingConfig {
+            bridge: "dc".into(),
+            list: list.clone(),
+            gateway: 0,
+            keys: Arc::new(Numbers),
+            mark: 0,
+            failover_millis: 0,
+        };
+        let placements = Placements(vec![Placement::new(&config, &list, &sessions)]);
+        let mut counts = [0; 2];
+        for topic in (0..100).map(|number| number.to_string()) {
+            let link = placements.link_for("dc", &topic, &sessions).unwrap();
+            for ((name, share), count) in shares.iter().zip(&mut counts) {
+                assert_eq!(placements.may_join(share, &topic, &sessions), *name == link, "{topic}");
+                *count += usize::from(*name == link);
+            }
+        }
+        assert!(counts[0] + counts[1] == 100 && counts.iter().all(|count| *count > 25), "{counts:?}");
+        assert_eq!(placements.link_for("other", "1", &sessions), None);
+    }
 
     #[test]
     fn the_name_of_a_queue_tells_the_link_and_the_priority() {

@@ -30,7 +30,7 @@ pub(crate) struct RetainedValues {
 pub(super) enum Write {
     Never,
     Now,
-    /// Late, if nobody waits for it and its topic changes often.
+    /// Late, if no answer waits for it and its topic changes often.
     MayDefer,
 }
 

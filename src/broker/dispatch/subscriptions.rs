@@ -28,7 +28,7 @@ fn subscription_bytes(filter: &str) -> usize {
 impl Dispatcher {
     /// The parsed filter, if it is valid, the ACL allows it and there is room for it.
     pub(crate) fn check_subscription(
-        &self,
+        &mut self,
         key: SessionKey,
         asked: &SubscribeFilter,
     ) -> Result<Filter, SubscribeOutcome> {

@@ -14,11 +14,11 @@ use crate::session::Session;
 /// What a deadline is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The session ends, since nobody came back.
+    /// The offline session expires.
     SessionEnd(SessionKey),
     /// The client's will is published.
     Will(Arc<str>),
-    /// Nobody has decided what becomes of the prepared transaction of this name.
+    /// The prepared transaction of this name times out.
     Prepared(Box<str>),
     /// Expired messages of a queue without a consumer are settled.
     Expiry(QueueRef),

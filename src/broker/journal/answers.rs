@@ -131,7 +131,7 @@ impl Journal {
         self.lines.bytes() > self.answers_bytes_high
     }
 
-    /// The connection that has last added an answer above the high mark. Said once.
+    /// The connection that has last added an answer above the high mark. The call clears it.
     #[inline]
     pub fn take_over_mark(&mut self) -> Option<ConnId> {
         self.over_mark?;
@@ -189,7 +189,7 @@ impl Journal {
         self.lines.wake_all();
     }
 
-    /// [`next_answer`](Self::next_answer) may have something, although no receipt has come. Said once.
+    /// [`next_answer`](Self::next_answer) may have something, although no receipt has come. Asking clears it.
     #[inline]
     pub fn take_answers_due(&mut self, now: Mono) -> bool {
         self.lines.take_changed(now)
@@ -254,7 +254,7 @@ impl Journal {
         if batch == self.open { self.urgent = true } else { self.needed = self.needed.max(batch) }
     }
 
-    /// Somebody waits for a batch that the store lets linger. Said once.
+    /// Somebody waits for a batch that the store lets linger. The call clears it.
     pub fn take_hurry(&mut self) -> bool {
         let hurry = self.needed > self.urgent_through.max(self.durable);
         if hurry {

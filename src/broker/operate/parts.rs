@@ -19,7 +19,7 @@ use crate::queue::{Owner, Queue, QueueRef};
 
 /// Messages of one part.
 const PART_MESSAGES_MAX: u32 = 512;
-/// After this time another reader takes the place of one that nobody asks for any more, in milliseconds.
+/// After so many milliseconds an uncollected page no longer keeps other readers waiting.
 const FORGOTTEN_MILLIS: u64 = 2000;
 
 /// Unsettled messages of a queue, in order.

@@ -1,8 +1,8 @@
 //! Pauses a bridge while an operator purges or moves its messages.
 //!
-//! A bridge holds the first messages of its queue, even while its central broker is offline. To get them back,
-//! its connection is closed and its session is paused. The pause ends with the job, or by itself when the
-//! operator does not continue. Showing messages needs no pause: they are read from the store.
+//! A bridge holds the first messages of its queue, even while its central broker is offline. To get them
+//! back, its connection is closed and its session is paused. The pause ends with the job, or by itself when
+//! the operator does not continue. Showing messages needs no pause: they are read from the store.
 
 use std::collections::BTreeSet;
 

@@ -23,14 +23,14 @@ use crate::links::sharding::Sharding;
 use crate::queue::table::Queues;
 use crate::queue::{Discard, Owner};
 
-/// A position in a search has a message's sequence number in these low bits, and the number of its queue in the
-/// [`Selection`] above them.
+/// A position in a search has a message's sequence number in these low bits, and the number of its queue in
+/// the [`Selection`] above them.
 const SEQ_BITS: u32 = 44;
 
-/// Which messages an operator means; without any part: all.
+/// Which messages an operator means. The default means all.
 #[derive(Clone, Debug, Default)]
 pub struct Condition {
-    /// What it says of their headers.
+    /// A condition on their headers.
     pub selector: Option<Arc<dyn Selector>>,
     /// Published then or later.
     pub since: Option<Wall>,

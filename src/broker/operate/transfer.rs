@@ -127,7 +127,7 @@ impl Target<'_> {
         Ok(dispatcher.groups[key].queue())
     }
 
-    /// The client identifier of the link that is meant. `None`: the target is a named queue, which may be new.
+    /// The client identifier of the link that is meant. `None`: it is a named queue, which may be new.
     /// A name without `$bridge/` means a bridge if that is configured and the messages do not come from it.
     fn link(&self, tables: SessionQueues<'_>, from: Option<QueueKey>) -> Option<String> {
         let name = self.name;

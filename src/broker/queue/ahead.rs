@@ -114,7 +114,7 @@ impl Queue {
         self.looking.take()
     }
 
-    /// The page that was asked for is there.
+    /// The requested page has arrived.
     pub(super) fn page_is_over(&mut self) {
         if let Some(ahead) = &mut self.ahead {
             ahead.settled.clear();
@@ -128,7 +128,7 @@ impl Queue {
         self.ahead.as_ref().is_some_and(|ahead| ahead.probing)
     }
 
-    /// A page from `from` on is asked for, to look at.
+    /// A page from `from` on is requested, to be scanned.
     pub fn probed_from(&mut self, from: Seq, reserved: usize, filtered: bool) {
         assert!(self.load == Load::Idle && from >= self.loaded_to && from < self.tail, "beyond the window");
         self.load = Load::Asked { from, until: self.tail, reserved, stale: false };
@@ -143,7 +143,7 @@ impl Queue {
         self.ahead.as_ref().is_some_and(|ahead| ahead.filtered)
     }
 
-    /// The page to look at is there; `None`: it was not asked for. What was taken is not in the answer.
+    /// The page to scan has arrived; `None`: it was not asked for. What was taken is not in the answer.
     pub fn end_probe(
         &mut self,
         page: tidegate_model::storage::Page,

@@ -11,8 +11,8 @@ use crate::journal::{Journal, Moment};
 /// Numbers left out of the store in one place behind messages that it has: each costs a little memory there.
 const LEFT_OUT_MAX: u64 = 4096;
 
-/// Settled messages that are remembered while an operator looks at a page. Whoever has not come for it by
-/// then has to look again.
+/// Settled messages that are remembered while a page is read for an operator. After more, the page has to be
+/// read again.
 const GONE_MAX: usize = 1 << 16;
 
 impl Queue {

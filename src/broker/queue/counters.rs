@@ -11,7 +11,7 @@ pub struct QueueCounters {
     pub enqueued: u64,
     /// Taken by a consumer.
     pub delivered: u64,
-    /// Refused by a consumer, and done with all the same.
+    /// Refused by a consumer, and not requeued.
     pub refused: u64,
     /// Not delivered in time.
     pub expired: u64,

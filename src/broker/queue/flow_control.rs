@@ -15,9 +15,9 @@ const PROGRESS_MICROS: u64 = 1_000_000;
 const PROGRESS_BYTES: u64 = 512 << 10;
 /// How long other consumers may have nothing to do for its sake, beside a tenth of the time.
 const IDLE_MICROS_MAX: u64 = 50_000;
-/// Time between two checks that counts at most as such: nobody checked, or the process did not run.
+/// A longer time between two checks counts as this much: no check was due, or the process did not run.
 const CHECK_GAP_MICROS_MAX: u64 = 20_000;
-/// Nobody waits for so long for a consumer that was waited for in vain; twice as long each time.
+/// After publishers have waited for a consumer in vain, they skip it for this long. Doubles each time.
 const BACKOFF_MICROS: u64 = 200_000;
 /// How often that time doubles: to some seconds, since it may have become faster.
 const DOUBLINGS_MAX: u32 = 4;
@@ -62,7 +62,7 @@ pub struct Pace {
     clocks: Option<Box<Clocks>>,
 }
 
-/// How long who has waited.
+/// The waiting times that flow control measures.
 #[derive(Debug, Default)]
 pub struct Clocks {
     /// A publisher waits: said again before each check.
@@ -79,7 +79,7 @@ pub struct Clocks {
     /// How long other consumers were idle for its sake, less a tenth of the time.
     others_idle_micros: u64,
     doublings: u32,
-    /// Nobody waits for it before.
+    /// No publisher waits for the consumer before this time.
     paused_until: Mono,
 }
 

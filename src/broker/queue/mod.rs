@@ -47,7 +47,7 @@ use overflow::Verdict;
 use set_aside::Aside;
 use window::{Budget, Entry, Window};
 
-/// A queue that may be gone meanwhile: the serial number tells its successor in the same place apart.
+/// Names a queue that may be removed meanwhile. A later one with the same key has another serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueRef {
     /// Place.
@@ -93,7 +93,7 @@ pub enum Load {
     /// None is in flight.
     #[default]
     Idle,
-    /// Waits until memory is there for a page.
+    /// Waits until there is memory for a page.
     Wanted,
     /// Waits until a file is back that holds the next messages.
     Unavailable,

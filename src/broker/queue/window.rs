@@ -248,7 +248,7 @@ impl Budget {
         self.reserved += bytes;
     }
 
-    /// The page is there.
+    /// The page has arrived.
     pub fn unreserve(&mut self, bytes: usize) {
         assert!(self.reserved >= bytes, "a reservation is released once");
         self.reserved -= bytes;

@@ -54,7 +54,7 @@ pub enum Sink {
 enum Subscriber {
     /// It gets the messages.
     Sink(Sink),
-    /// It says how the messages are treated. Lower numbers come first.
+    /// A topic rule: it decides how the messages are treated. Lower numbers come first.
     Rule(u8),
 }
 

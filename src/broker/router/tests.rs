@@ -280,7 +280,7 @@ fn a_cache_that_is_of_no_use_rests_and_is_tried_again() {
     assert!((0..10_000).any(|_| !fresh(&mut router, "often")), "one topic alone is remembered");
     assert!((0..20_000).all(|_| !fresh(&mut router, "often")), "as long as nothing else comes");
     (0..20_000).for_each(|n| assert_eq!(router.route(&n.to_string()).len(), 1));
-    // A change while the cache rests is heard all the same.
+    // A change takes effect also while the cache is bypassed.
     router.subscribe("often", session(2), SubscribeOptions::default(), None);
     assert!((0..20_000).all(|_| router.route("often").len() == 2));
 }

@@ -332,8 +332,7 @@ impl InFlight {
         self.slots.iter().flatten()
     }
 
-    /// When the oldest of the messages was published that a queue has here and that nobody has acknowledged
-    /// yet.
+    /// When a queue's oldest unacknowledged delivery was published.
     #[must_use]
     pub fn oldest_of(&self, queue: QueueKey) -> Option<Wall> {
         let waits = |slot: &&Slot| matches!(slot.stage, Awaits::Ack | Awaits::Received);

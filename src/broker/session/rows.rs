@@ -49,9 +49,9 @@ pub struct SessionRow {
     pub expiry: SessionExpiry,
     /// A client was connected when the row was written.
     pub connected: bool,
-    /// When the connection ended; has no meaning while one is there.
+    /// When the connection ended; has no meaning while it is connected.
     pub disconnected: Wall,
-    /// Messages below this place of the queue were sent at some time; has no meaning while a client is there.
+    /// Messages below this sequence number were sent at some time; has no meaning while it is connected.
     pub sent_below: Seq,
     /// The user that it belongs to.
     pub owner: Option<Owner>,

@@ -12,10 +12,10 @@ pub struct Share {
     pub main_session: SessionKey,
     /// Messages on topics that one of these filters matches join another queue of the link.
     pub others: Vec<Box<str>>,
-    /// It gets messages only while this is what [`leads`](Self::leads) says of the speaker's share. `None`:
-    /// always.
+    /// It gets messages only while this is equal to [`leads`](Self::leads) of the main session.
+    /// `None`: always.
     pub live: Option<bool>,
-    /// What is live goes to a queue of its own for now. Only the speaker's share knows.
+    /// New messages join the link's live queue for now. Set only in the main session's share.
     pub leads: bool,
     /// The place of its bridge among those whose topics are shared by several central brokers.
     pub upstreams: Option<usize>,
@@ -40,7 +40,7 @@ impl Share {
         }
     }
 
-    /// A message on this topic may join the session's queue. `leads`: as the speaker's share says.
+    /// A message on this topic may join the session's queue. `leads`: that of the main session.
     #[must_use]
     pub fn has(&self, topic: &str, leads: bool) -> bool {
         self.live.is_none_or(|live| live == leads)

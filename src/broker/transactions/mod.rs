@@ -184,7 +184,7 @@ impl Transactions {
         dispatcher.sessions[key].transactions.get_or_insert_default().insert(id, transaction);
     }
 
-    /// The connection is gone: what was not committed never happened.
+    /// Aborts the open transactions of a connection that has ended.
     pub(crate) fn abort_all(&mut self, dispatcher: &mut Dispatcher, key: SessionKey) {
         if let Some(own) = dispatcher.sessions[key].transactions.take() {
             dispatcher.stats.transactions_aborted += own.len() as u64;

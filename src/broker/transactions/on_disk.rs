@@ -155,7 +155,7 @@ impl Transactions {
             return Ok(memory);
         }
         if topic::is_queue(topic) {
-            // Nobody asks at the commit whether there may be such a queue.
+            // The commit does not check this topic, so its queue is created now.
             dispatcher.named_queue(topic).map_err(|reason| TransactOutcome::Refused(reason.into()))?;
         }
         let own_max = dispatcher.limits.transaction_bytes_max / TOPICS_PART;

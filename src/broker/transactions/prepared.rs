@@ -1,4 +1,4 @@
-//! Prepared transactions: what they are to do is durable, and waits for somebody's decision.
+//! Prepared transactions: their actions are durable, and wait for a commit or a rollback.
 //!
 //! To prepare a transaction its messages are stored out of sight, and the deliveries that it is to settle
 //! leave their session: they belong to the transaction, which outlives connections and restarts, until it is
@@ -209,7 +209,7 @@ impl Transactions {
         self.prepared.open = open;
     }
 
-    /// Nobody decided in time.
+    /// Rolls back a transaction that was not decided in time.
     pub(crate) fn prepared_timed_out(&mut self, dispatcher: &mut Dispatcher, xid: &str, now: Now) {
         if let Some(prepared) = self.prepared.open.get_mut(xid) {
             prepared.deadline = None;

@@ -9,8 +9,8 @@
 //!   pack is acknowledged after its last message. So a pack can be offered any number of times, and only
 //!   what is new comes out.
 //! - A pack that is not acknowledged waits or is refused as a whole. No decompressed pack is kept.
-//! - A message of an acknowledged pack is left out only if it was seen before, if it is a resent value that is
-//!   retained here already, or if the pack is a dead letter.
+//! - A message of an acknowledged pack is left out only if it was seen before, if it is a resent value that
+//!   is retained here already, or if the pack is a dead letter.
 //!
 //! | module | job |
 //! |---|---|

@@ -28,7 +28,7 @@ pub(super) struct Place {
     offset: u32,
 }
 
-/// For each stream, the refused pack that has to come first, and when that is given up.
+/// For each stream, the refused pack that has to come first, and until when later ones are kept behind it.
 #[derive(Debug, Default)]
 pub(super) struct Barriers(BTreeMap<Stream, (Place, Mono)>);
 

@@ -104,7 +104,7 @@ impl Dispatcher {
         self.effects.push(Effect::Load(self.loads.ask(&mut self.queues[key], page, scan, &mut self.budget)));
     }
 
-    /// A page is there. It may belong to a queue that is gone or whose cursor has moved meanwhile.
+    /// A page has arrived. Its queue may have been removed, or its cursor moved, meanwhile.
     pub(crate) fn page(&mut self, page: Page, now: Now) {
         if page.is_unavailable {
             return self.page_is_unavailable(&page, now);
