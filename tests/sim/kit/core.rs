@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 
 use tidegate_broker::{Broker, Effect};
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, Delivery, SessionExpiry};
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::Qos;
 use tidegate_model::storage::{Recovered, StoreEvent};
 use tidegate_model::time::{Mono, Now, Wall};
 use tidegate_store::simulation::InlineStore;
 
 use super::commands;
-use super::disk::Disks;
+use super::disk::{self, Disks};
 
 /// The time at which a run begins.
 pub const START: Now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000) };
@@ -28,7 +28,24 @@ pub struct Core {
     events: VecDeque<(ConnId, ClientEvent)>,
 }
 
+/// The base of limits that make the store work all the time. No acknowledgement is held.
+pub fn small_store() -> Limits {
+    let (store_queue_bytes_max, store_cache_bytes) = (64 << 10, 1 << 20);
+    Limits {
+        store_queue_bytes_max,
+        store_cache_bytes,
+        disk_reserve_bytes: 0,
+        hold: Hold::OFF,
+        ..Limits::default()
+    }
+}
+
 impl Core {
+    /// On an empty store.
+    pub fn new(limits: &Limits) -> Self {
+        Self::start(&Disks::new(disk::options(limits)), limits, 1, START)
+    }
+
     pub fn start(disks: &Disks, limits: &Limits, seed: u64, now: Now) -> Self {
         Self::restore(disks.open().unwrap(), Broker::new(limits.clone(), seed), now)
     }

@@ -1,10 +1,25 @@
 //! What the driver does between a hub, its store and its sockets.
 
+use tidegate_broker::Broker;
 use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
 use tidegate_model::storage::{PageRequest, StoreEvent};
-use tidegate_model::time::Now;
+use tidegate_model::time::{Now, SystemDate};
 use tidegate_net::hub::{Hub, Output};
+use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_store::simulation::InlineStore;
+
+/// Accepts a local connection. `None`: the hub has no room for it.
+pub fn open(hub: &mut Hub, protocol: Protocol, now: Now) -> Option<ConnId> {
+    hub.open(protocol, Origin::plain(PeerAddress::Local), now)
+}
+
+/// Tells the broker the system's date. Returns whether that has changed its calendar.
+pub fn follow_date(broker: &mut Broker, system: SystemDate, now: Now) -> bool {
+    let Some(calendar) = broker.calendar().observe(system, now.wall) else { return false };
+    broker.set_calendar(calendar.into(), now);
+    true
+}
 
 /// Hands the batch to the store, then the page requests. Returns whether somebody waits for any of it.
 pub fn submit(hub: &mut Hub, store: &mut InlineStore, now: Now) -> bool {

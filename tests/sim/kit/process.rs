@@ -5,7 +5,6 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use tidegate_admin::Overview;
@@ -19,7 +18,6 @@ use tidegate_model::api::{ClientEvent, ConnId};
 use tidegate_model::storage::Recovered;
 use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
 use tidegate_net::hub::Hub;
-use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Settings;
 use tidegate_store::simulation::InlineStore;
 use tokio::sync::{mpsc, oneshot};
@@ -187,9 +185,7 @@ impl Process {
 
     fn handle_time(&mut self, system: SystemDate, now: Now) {
         let mut hub = self.hub.borrow_mut();
-        if let Some(calendar) = hub.broker().calendar().observe(system, now.wall) {
-            hub.broker_mut().set_calendar(Arc::new(calendar), now);
-        }
+        hub::follow_date(hub.broker_mut(), system, now);
         if self.sample_at <= now.mono {
             self.sample_at = now.mono.plus_millis(self.reporter.sample(&mut hub, now).as_millis() as u64);
             self.store.check_disk();
@@ -264,7 +260,7 @@ impl Process {
     fn read(&mut self, net: &mut Net, now: Now) -> bool {
         let mut hub = self.hub.borrow_mut();
         while let Some(socket) = net.accept(self.host) {
-            let id = hub.open(Protocol::Mqtt, Origin::plain(PeerAddress::Local), now).unwrap();
+            let id = hub::open(&mut hub, Protocol::Mqtt, now).unwrap();
             self.sockets.insert(id, socket);
         }
         let mut has_read = false;

@@ -161,7 +161,7 @@ fn publish(random: &mut Random) -> Action {
         1..=4 => 300 + random.below(700),
         _ => 8 + random.below(100),
     };
-    let qos = match [0, 1, 1, 1, 2, 2][random.below(6) as usize] {
+    let qos = match *random.pick(&[0, 1, 1, 1, 2, 2]) {
         // Different QoS levels are not ordered, so a retained topic keeps to one.
         qos if retain && qos > 0 => 1 + client as u8 % 2,
         qos => qos,
@@ -173,7 +173,7 @@ fn publish(random: &mut Random) -> Action {
 
 fn subscribe(random: &mut Random) -> Action {
     let client = roles::any_subscriber(random);
-    let qos = [0, 1, 1, 2, 2, 2][random.below(6) as usize];
+    let qos = *random.pick(&[0, 1, 1, 2, 2, 2]);
     let qos = if roles::is_member(client) || client == QUEUE_CONSUMER { qos.max(1) } else { qos };
     let filter = if roles::ROLES[client].name == "bounded-5" {
         "b/#"
@@ -220,7 +220,7 @@ fn action(random: &mut Random) -> Action {
         69..=70 => Action::Hold { client: any },
         71..=74 => Action::Settle { client: any },
         75..=76 => Action::Stall { client: any, on: random.chance(2) },
-        77..=81 => Action::Tick { millis: [10, 100, 1_000, 6_000, 40_000][random.below(5) as usize] },
+        77..=81 => Action::Tick { millis: *random.pick(&[10, 100, 1_000, 6_000, 40_000]) },
         82 => Action::UplinkDown,
         83..=85 => Action::UplinkUp,
         86 => Action::BlackHole,
@@ -263,9 +263,7 @@ fn work(random: &mut Random) -> Action {
         }
         80..=82 => Action::Operator(queue_action::any_operator_action(random)),
         83 => queue_consumer(random),
-        84..=85 => {
-            Action::Tick { millis: [10, 100, 1_000, 6_000, 40_000, 200_000][random.below(6) as usize] }
-        }
+        84..=85 => Action::Tick { millis: *random.pick(&[10, 100, 1_000, 6_000, 40_000, 200_000]) },
         86..=88 => Action::Idle,
         89..=90 => Action::SpaceBack,
         _ => fault(random),

@@ -308,9 +308,7 @@ impl Client {
         match incoming {
             Incoming::Connack { reason: 0, present } => self.connected(present, model)?,
             Incoming::Connack { .. } | Incoming::Other => {}
-            Incoming::Publish { id, topic, payload, qos, retain, dup } => {
-                self.arrived(id, &topic, &payload, (qos, retain, dup), model)?;
-            }
+            Incoming::Publish { id, dup, message } => self.arrived(id, dup, &message, model)?,
             Incoming::Ack(PacketType::Pubrel, id, _) => {
                 self.received.remove(&id);
                 self.acknowledge(PacketType::Pubcomp, id);
@@ -385,14 +383,8 @@ impl Client {
         Ok(())
     }
 
-    fn arrived(
-        &mut self,
-        id: u16,
-        topic: &str,
-        payload: &[u8],
-        (qos, retain, dup): (u8, bool, bool),
-        model: &mut TopicModel,
-    ) -> Verdict {
+    fn arrived(&mut self, id: u16, dup: bool, message: &Publish, model: &mut TopicModel) -> Verdict {
+        let Publish { ref topic, ref payload, qos, retain, .. } = *message;
         let name = self.role.name;
         let n = number(payload).unwrap_or(0);
         if retain {

@@ -10,7 +10,7 @@ use tidegate_model::limits::{Hold, Limits, Overflow, QueueLimits, QueueRule};
 use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::message::Message;
 use tidegate_model::storage::{QueueId, Recovered, Space};
-use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
+use tidegate_model::time::{Mono, Now, Start, Timeline};
 use tidegate_net::hub::Hub;
 use tidegate_store::StoreOptions;
 use tidegate_store::simulation::{InlineStore, SimMedia};
@@ -237,14 +237,6 @@ impl Gateway {
 
     pub fn now(&self) -> Now {
         self.timeline.at(Mono(self.mono))
-    }
-
-    /// Tells the broker the system's date.
-    pub fn follow_date(&mut self, system: SystemDate) {
-        let now = self.now();
-        if let Some(calendar) = self.hub.broker().calendar().observe(system, now.wall) {
-            self.hub.broker_mut().set_calendar(calendar.into(), now);
-        }
     }
 
     /// The store is so far behind that nothing may be read.

@@ -3,7 +3,6 @@
 use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
 use tidegate_net::hub::Turn;
-use tidegate_net::origin::{Origin, PeerAddress};
 
 use super::action::Pace;
 use super::packets;
@@ -34,11 +33,7 @@ impl World {
             self.orphans.push(old.wire.id);
         }
         let hub = &mut self.gateway().hub;
-        let id = if client == BRIDGE {
-            Some(hub.open_port())
-        } else {
-            hub.open(Protocol::Mqtt, Origin::plain(PeerAddress::Local), now)
-        };
+        let id = if client == BRIDGE { Some(hub.open_port()) } else { hub::open(hub, Protocol::Mqtt, now) };
         let Some(id) = id else { return };
         self.clients[client].connect(id, clean, &mut self.random, &mut self.model);
         self.clients[client].holding = client == BRIDGE && self.black_hole;

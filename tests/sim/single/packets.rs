@@ -28,7 +28,7 @@ pub enum Outgoing {
 #[derive(Clone, Debug)]
 pub enum Incoming {
     Connack { reason: u8, present: bool },
-    Publish { id: u16, topic: String, payload: Vec<u8>, qos: u8, retain: bool, dup: bool },
+    Publish { id: u16, dup: bool, message: Publish },
     Ack(PacketType, u16, u8),
     Suback(u16, u8),
     Unsuback(u16),
@@ -104,11 +104,11 @@ fn parse(packet: &Packet<'_>) -> Incoming {
         }
         Packet::Publish(publish) => Incoming::Publish {
             id: publish.packet_id.map_or(0, PacketId::get),
-            topic: publish.topic.to_owned(),
-            payload: publish.payload.to_vec(),
-            qos: publish.qos.bits(),
-            retain: publish.retain,
             dup: publish.dup,
+            message: Publish {
+                retain: publish.retain,
+                ..Publish::new(publish.topic, publish.payload, publish.qos.bits())
+            },
         },
         Packet::Puback(ack) => Incoming::Ack(PacketType::Puback, ack.packet_id.get(), ack.reason.byte()),
         Packet::Pubrec(ack) => Incoming::Ack(PacketType::Pubrec, ack.packet_id.get(), ack.reason.byte()),
@@ -146,13 +146,7 @@ pub fn event(event: ClientEvent) -> Incoming {
     }
 }
 
-fn delivered(delivery: &Delivery) -> Incoming {
-    Incoming::Publish {
-        id: delivery.id.map_or(0, NonZeroU16::get),
-        topic: delivery.message.topic().to_owned(),
-        payload: delivery.message.payload().to_vec(),
-        qos: delivery.qos as u8,
-        retain: delivery.retain,
-        dup: delivery.duplicate,
-    }
+fn delivered(Delivery { id, message, qos, retain, duplicate, .. }: &Delivery) -> Incoming {
+    let message = Publish { retain: *retain, ..Publish::new(message.topic(), message.payload(), *qos as u8) };
+    Incoming::Publish { id: id.map_or(0, NonZeroU16::get), dup: *duplicate, message }
 }

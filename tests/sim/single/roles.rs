@@ -114,7 +114,7 @@ pub fn any_subscriber(random: &mut Random) -> usize {
 
 /// What most runs begin with.
 pub fn first_subscription(client: usize, random: &mut Random) -> Option<(&'static str, u8)> {
-    let qos = [1, 2, 2][random.below(3) as usize];
+    let qos = *random.pick(&[1, 2, 2]);
     match ROLES[client].name {
         _ if is_member(client) => Some((GROUP_FILTER, qos)),
         "bounded-5" => Some(("b/#", 1)),

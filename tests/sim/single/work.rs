@@ -1,13 +1,12 @@
 //! Carries out the actions of workers and operators.
 
 use tidegate_model::api::protocol::Protocol;
-use tidegate_net::origin::{Origin, PeerAddress};
 
 use super::jobs::transaction::{DONE, NOTHING};
 use super::queue_action::{OperatorAction, WorkerAction};
 use super::queues::QUEUES;
 use super::world::World;
-use crate::kit::Verdict;
+use crate::kit::{Verdict, hub};
 
 /// The worker that drains the durable subscription at the end.
 const DURABLE_WORKER: usize = 3;
@@ -48,8 +47,7 @@ impl World {
     pub(super) fn connect_worker(&mut self, number: usize) -> Verdict {
         self.drop_worker(number)?;
         let now = self.gateway().now();
-        let id = self.gateway().hub.open(Protocol::Stomp, Origin::plain(PeerAddress::Local), now);
-        if let Some(id) = id {
+        if let Some(id) = hub::open(&mut self.gateway().hub, Protocol::Stomp, now) {
             self.workers[number].connect(id);
         }
         Ok(())

@@ -11,7 +11,7 @@ use super::roles::{BRIDGE, CLIENTS};
 use super::topics::TopicModel;
 use super::worker::{WORKERS, Worker};
 use crate::kit::disk::{Disks, NotStarted, RECOVERY_OPERATIONS};
-use crate::kit::{Random, Tally, Verdict};
+use crate::kit::{Random, Tally, Verdict, hub};
 
 /// Attempts to open the store in one start.
 const OPENINGS_MAX: u32 = 40;
@@ -232,12 +232,7 @@ impl World {
     }
 
     pub(super) fn check(&mut self) -> Verdict {
-        let wall = self.machine.reference();
-        for client in self.clients.iter().filter(|client| client.is_open()) {
-            self.model.is_connected(client.number);
-        }
-        self.model.pass_time(wall);
-        self.job_model.pass_time(wall);
+        self.pass(0);
         let full = self.gateway().hub.broker().gauges().store_full;
         self.tally.count("steps with a full store", u64::from(full));
         self.count_card();
@@ -300,8 +295,8 @@ impl World {
             }
             Action::ClockJump { millis } => {
                 self.machine.jump(*millis);
-                let system = self.machine.system();
-                self.gateway().follow_date(system);
+                let (system, now) = (self.machine.system(), self.gateway().now());
+                hub::follow_date(self.gateway().hub.broker_mut(), system, now);
             }
             Action::Work { worker, action } => return self.work(*worker, action),
             Action::Operator(operation) => self.operate(*operation),

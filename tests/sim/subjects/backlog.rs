@@ -4,10 +4,10 @@
 use std::sync::atomic::Ordering;
 
 use tidegate_model::api::{ClientEvent, ConnId, DeliveryId, PublishOutcome, SessionExpiry};
-use tidegate_model::limits::{Hold, Limits};
+use tidegate_model::limits::Limits;
 use tidegate_model::storage::RecoveredQueue;
 
-use crate::kit::core::{Core, START};
+use crate::kit::core::{Core, START, small_store};
 use crate::kit::disk::{self, Disks};
 use crate::kit::{Random, commands};
 
@@ -35,11 +35,7 @@ impl Rig {
             queue_memory_bytes_max: 128 << 10,
             queue_window_bytes_max: 16 << 10,
             ring_bytes: 256 << 10,
-            store_queue_bytes_max: 64 << 10,
-            store_cache_bytes: 1 << 20,
-            disk_reserve_bytes: 0,
-            hold: Hold::OFF,
-            ..Limits::default()
+            ..small_store()
         };
         let disks = Disks::new(disk::options(&limits));
         let (core, (open, got)) = (Core::start(&disks, &limits, seed, START), Default::default());

@@ -2,7 +2,6 @@
 //! true time. Nothing expires early, what is known to be over does, and dates are right.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use tidegate_broker::Broker;
 use tidegate_model::api::{ClientCommand, ConnId, SessionExpiry};
@@ -14,7 +13,7 @@ use tidegate_store::simulation::CutStyle;
 use crate::kit::core::Core;
 use crate::kit::disk::Disks;
 use crate::kit::gateway::{DATE_AT_START, DATE_OF_SYSTEMD};
-use crate::kit::{Random, Tally, commands, seeds};
+use crate::kit::{Random, Tally, commands, hub, seeds};
 use crate::single::gateway::Scale;
 
 /// Seeds, if `TIDEGATE_CLOCK_SEEDS` does not say otherwise.
@@ -214,11 +213,8 @@ impl Site {
 
     fn jump(&mut self, shows: Shows) {
         self.show(shows);
-        let now = self.core.now;
-        if let Some(calendar) = self.core.broker.calendar().observe(self.system(), now.wall) {
-            self.tally.count("jumps", 1);
-            self.core.broker.set_calendar(Arc::new(calendar), now);
-        }
+        let system = self.system();
+        self.tally.count("jumps", hub::follow_date(&mut self.core.broker, system, self.core.now).into());
         self.pass(1);
     }
 

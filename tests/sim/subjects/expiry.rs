@@ -3,8 +3,7 @@
 use tidegate_model::api::{ConnId, SessionExpiry};
 use tidegate_model::limits::{Hold, Limits};
 
-use crate::kit::core::{Core, START};
-use crate::kit::disk::{self, Disks};
+use crate::kit::core::Core;
 
 /// Messages that expire, and those behind them that do not.
 const EXPIRING: u64 = 100_000;
@@ -16,7 +15,7 @@ const DEVICE: ConnId = ConnId(2);
 #[test]
 fn a_pass_over_a_hundred_thousand_expired_messages_reads_hardly_more_than_it_settles() {
     let limits = Limits { hold: Hold::OFF, ..Limits::default() };
-    let mut core = Core::start(&Disks::new(disk::options(&limits)), &limits, 1, START);
+    let mut core = Core::new(&limits);
     core.leave_subscribed(ConnId(1), "absent", "plant/#");
     core.connect(DEVICE, "device", SessionExpiry::WithConnection, 10);
     for n in 0..EXPIRING + OTHERS {

@@ -6,8 +6,7 @@ use tidegate_model::api::{ConnId, SessionExpiry};
 use tidegate_model::limits::{Durability, Limits, TopicRule, WHOLE_DISK};
 
 use crate::kit::commands;
-use crate::kit::core::{Core, START};
-use crate::kit::disk::{self, Disks};
+use crate::kit::core::Core;
 
 const HOURS: u64 = 72;
 /// Seconds between two messages.
@@ -32,7 +31,7 @@ fn three_days_without_an_uplink_write_nothing_of_what_is_kept_in_memory_and_keep
     };
     let limits =
         Limits { topic_rules: vec![rule], queue_memory_bytes_max: MEMORY_BYTES_MAX, ..Limits::default() };
-    let mut core = Core::start(&Disks::new(disk::options(&limits)), &limits, 1, START);
+    let mut core = Core::new(&limits);
     core.leave_subscribed(UPLINK, "uplink", "telemetry/#");
     core.connect(DEVICE, "device", SessionExpiry::WithConnection, 10);
     // The disconnect is written a moment later.

@@ -13,14 +13,14 @@ use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConsumeRequest, ConsumerId, Delivery, PublishOutcome, ReplyTag,
     SessionExpiry,
 };
-use tidegate_model::limits::{Hold, Limits};
+use tidegate_model::limits::Limits;
 use tidegate_model::message::{Message, MessageHead, Properties};
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::QueueId;
 use tidegate_model::time::Now;
 use tidegate_store::StoreOptions;
 
-use crate::kit::core::{Core, START};
+use crate::kit::core::{Core, START, small_store};
 use crate::kit::disk::{self, Disks};
 use crate::kit::{Random, Tally, commands, seeds};
 
@@ -133,11 +133,7 @@ fn limits() -> Limits {
         queue_memory_bytes_max: 64 << 10,
         queue_window_bytes_max: 8 << 10,
         ring_bytes: 128 << 10,
-        store_queue_bytes_max: 64 << 10,
-        store_cache_bytes: 1 << 20,
-        disk_reserve_bytes: 0,
-        hold: Hold::OFF,
-        ..Limits::default()
+        ..small_store()
     }
 }
 

@@ -11,14 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, DeliveryId, PublishOutcome, SessionExpiry};
-use tidegate_model::limits::{
-    BacklogFile, Durability, Hold, Limits, Overflow, QueueLimits, QueueRule, TopicRule,
-};
+use tidegate_model::limits::{BacklogFile, Durability, Limits, Overflow, QueueLimits, QueueRule, TopicRule};
 use tidegate_model::message::MessageHead;
 use tidegate_model::storage::{Capacity, StoreEvent};
 use tidegate_store::simulation::SimMedia;
 
-use crate::kit::core::{Core, START};
+use crate::kit::core::{Core, START, small_store};
 use crate::kit::disk::{self, Disks};
 use crate::kit::{Random, Tally, commands, seeds};
 
@@ -83,7 +81,7 @@ fn draw_limits(random: &mut Random) -> Limits {
     let policies =
         [Overflow::Reject, Overflow::Block, Overflow::DropTail, Overflow::DropHead, Overflow::DropHead];
     let mut rule = |name: &str| {
-        let (overflow, backlog) = (policies[random.below(5) as usize], random.chance(3).then_some(0));
+        let (overflow, backlog) = (*random.pick(&policies), random.chance(3).then_some(0));
         QueueRule {
             client_pattern: name.into(),
             limits: QueueLimits { overflow, backlog, ..QueueLimits::default() },
@@ -101,11 +99,9 @@ fn draw_limits(random: &mut Random) -> Limits {
         disk_reserve_bytes: random.below(2) << 20,
         ring_bytes: RING_BYTES,
         store_queue_bytes_max: 128 << 10,
-        store_cache_bytes: 1 << 20,
         queue_memory_bytes_max: 2 << 20,
         inflight_bytes_max: 64 << 10,
-        hold: Hold::OFF,
-        ..Limits::default()
+        ..small_store()
     }
 }
 
@@ -354,7 +350,7 @@ impl Site {
             if self.random.chance(3) {
                 let paces =
                     [Pace::KeepsUp, Pace::Slow, Pace::Stalled, Pace::Stalled, Pace::Offline, Pace::Offline];
-                let pace = paces[self.random.below(6) as usize];
+                let pace = *self.random.pick(&paces);
                 self.set_pace(at, pace);
             }
         }
@@ -368,12 +364,10 @@ impl Site {
             3 => self.kill(),
             _ => {}
         }
-        let (most, life) = (
-            [4_000, 20_000, 40_000, 70_000][self.random.below(4) as usize],
-            self.random.chance(5).then_some(10),
-        );
+        let (most, life) =
+            (*self.random.pick(&[4_000, 20_000, 40_000, 70_000]), self.random.chance(5).then_some(10));
         for _ in 0..MESSAGES_PER_PHASE {
-            let (topic, bytes) = (TOPICS[self.random.below(6) as usize], self.random.below(most));
+            let (topic, bytes) = (*self.random.pick(&TOPICS), self.random.below(most));
             self.publish(topic, if topic == "alarm" { bytes / 8 } else { bytes }, life);
             self.round(false);
         }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
-use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_stomp::{Command, DecodeLimits, Decoded, Version, decode_next};
 
 use crate::kit::disk::{Disks, NotStarted, RECOVERY_OPERATIONS};
@@ -215,8 +214,7 @@ impl Site {
 
     fn connect(&mut self) -> ConnId {
         let now = self.gateway.now();
-        let origin = Origin::plain(PeerAddress::Local);
-        let id = self.gateway.hub.open(Protocol::Stomp, origin, now).expect("there is room");
+        let id = hub::open(&mut self.gateway.hub, Protocol::Stomp, now).expect("there is room");
         self.send(id, "STOMP\naccept-version:1.2\nhost:h\n\n\0");
         self.settle();
         let frames = self.receive(id);
