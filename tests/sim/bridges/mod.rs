@@ -1,5 +1,5 @@
-//! One gateway whose bridge has several central brokers: retained values, subscriptions, packs, the ledger and
-//! the order of messages, through outages, kills, restores and reloads. See `../README.md`.
+//! One gateway whose bridge has several central brokers: retained values, subscriptions, packs, the ledger
+//! and the order of messages, through outages, kills, restores and reloads. See `../README.md`.
 
 mod cases;
 mod ledger;

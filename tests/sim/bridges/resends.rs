@@ -71,7 +71,7 @@ impl Run {
     fn restore(&mut self) {
         self.world.restore();
         self.unknown.extend(self.world.centrals.values().flat_map(|central| central.retained.clone()));
-        self.plugs.clear();
+        self.devices_with_will.clear();
     }
 }
 

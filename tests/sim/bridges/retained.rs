@@ -54,8 +54,8 @@ pub struct Run {
     pub world: World,
     /// The lists of hosts that reloads choose from.
     pub hosts: Vec<&'static str>,
-    /// The devices with wills.
-    pub plugs: BTreeMap<String, ConnId>,
+    /// By the topic of the will.
+    pub devices_with_will: BTreeMap<String, ConnId>,
     has_forgotten: bool,
     /// Values that were written.
     writes: u64,
@@ -101,7 +101,7 @@ impl Run {
         Self {
             world,
             hosts,
-            plugs: BTreeMap::new(),
+            devices_with_will: BTreeMap::new(),
             has_forgotten: false,
             writes: 0,
             unknown: BTreeSet::new(),
@@ -125,7 +125,7 @@ impl Run {
                 world.reload(new);
             }
             13..=15 => self.kill(),
-            16..=22 => self.toggle_plug(),
+            16..=22 => self.toggle_device_with_will(),
             23..=28 => world.add_backlog("s/readings", 15),
             _ => {
                 let at = world.random.between(0, 2 * TOPICS_PER_TREE - 1);
@@ -153,10 +153,10 @@ impl Run {
     }
 
     /// A device with a retained will comes, or dies.
-    fn toggle_plug(&mut self) {
+    fn toggle_device_with_will(&mut self) {
         let world = &mut self.world;
         let topic = format!("{}/0", world.random.pick(&TREES));
-        if let Some(conn) = self.plugs.remove(&topic) {
+        if let Some(conn) = self.devices_with_will.remove(&topic) {
             return world.process().hub().closed(conn, world.at());
         }
         let will = Will {
@@ -170,17 +170,17 @@ impl Run {
         };
         let conn = world.connect(&topic, Some(will));
         world.publish(conn, &topic, "Online", MessageHead { retain: true, ..MessageHead::default() });
-        self.plugs.insert(topic, conn);
+        self.devices_with_will.insert(topic, conn);
     }
 
-    /// A write that the kill takes may have reached the central broker. Nobody writes it again.
+    /// A write that is lost in the kill may have reached the central broker. Nobody writes it again.
     pub fn kill(&mut self) {
         let world = &mut self.world;
         let is_changed = world.random.between(0, 2) == 0;
         let links =
             if is_changed { random_links(&mut world.random, &self.hosts) } else { world.configured() };
         world.restart(links);
-        self.plugs.clear();
+        self.devices_with_will.clear();
     }
 
     /// A reload takes out the rule for one tree, or for both. The next change of the links brings it back.

@@ -1,5 +1,5 @@
-//! The order of messages through a ring of central brokers that die, while the list changes and the gateway is
-//! killed.
+//! The order of messages through a ring of central brokers that die, while the list changes and the gateway
+//! is killed.
 
 use std::collections::VecDeque;
 
@@ -50,8 +50,8 @@ fn configs(list: &[(&str, u8)]) -> Vec<LinkConfig> {
 }
 
 impl Run {
-    /// Bursts at random moments, and one fault. Of twelve rounds five have a dead broker, five a cut uplink, and
-    /// two another list.
+    /// Bursts at random moments, and one fault. In twelve rounds a broker dies five times, the uplink is cut
+    /// five times, and the list of brokers changes twice.
     fn round(&mut self, round: u64) {
         let (begin, latency, random) = (self.world.net.now, self.world.latency, &mut self.world.random);
         let fault_at = begin + random.between(SECOND, ROUND / 8);

@@ -19,7 +19,7 @@ use crate::kit::gateway::{self, Clock, End, Gateway};
 use crate::kit::mqtt::Publish;
 use crate::kit::net::{Host, LAN, Net, Shape};
 use crate::kit::process::Process;
-use crate::kit::scripted::{Fate, Habits, Scripted};
+use crate::kit::scripted::{Behaviour, Outcome, Scripted};
 use crate::kit::trace;
 
 pub const PACK_TOPIC: &str = "s/pack";
@@ -72,10 +72,10 @@ pub struct World {
 impl World {
     pub fn new(seed: u64, limits: Limits, bridges: Vec<LinkConfig>) -> Self {
         let (mut random, settings) = (Random(!seed), Settings { limits, bridges, ..DEFAULTS.clone() });
-        let habits = Habits { version_min: 5, reports_no_subscribers: false, ..Habits::default() };
+        let behaviour = Behaviour { version_min: 5, reports_no_subscribers: false, ..Behaviour::default() };
         let central = |host| {
             let (retained, packs, seen) = Default::default();
-            (host, Central { broker: Scripted::new(host, habits), retained, packs, seen })
+            (host, Central { broker: Scripted::new(host, behaviour), retained, packs, seen })
         };
         let mut world = Self {
             gateway: Gateway::new(SITE, settings.clone(), Clock::Battery, Random(random.next())),
@@ -236,7 +236,7 @@ impl World {
         self.net.cut(host.map_or(SITE, |host| self.centrals[host].broker.host), micros);
     }
 
-    /// A central broker loses its sessions and retained values. Its unpacker keeps its notes.
+    /// A central broker loses its sessions and retained values. Its unpacker still knows the IDs.
     pub fn lose_state(&mut self, host: &str) {
         let central = self.centrals.get_mut(host).unwrap();
         central.broker.restart(0, true, &mut self.net);
@@ -295,14 +295,14 @@ impl World {
         {
             central.broker.step(&mut self.net);
             assert_eq!(central.broker.clean_starts, 0, "a bridge asks for its session");
-            for (_, message, fate) in std::mem::take(&mut central.broker.fates) {
+            for (_, message, outcome) in std::mem::take(&mut central.broker.outcomes) {
                 let Publish { topic, payload, retain, .. } = &message;
                 trace(
                     self.net.now,
                     host,
-                    format_args!("{topic}={}, retain {retain}: {fate:?}", payload.escape_ascii()),
+                    format_args!("{topic}={}, retain {retain}: {outcome:?}", payload.escape_ascii()),
                 );
-                if let Fate::Accepted { .. } = fate {
+                if let Outcome::Accepted { .. } = outcome {
                     central.receive(host, message, &mut self.arrived);
                 }
             }

@@ -1,4 +1,4 @@
-//! The promises that are checked apart from the arrival of a message: the headline, and all that holds at rest.
+//! The checks of the headline, and of the state at rest. `model` checks each message as it arrives.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,9 @@ use crate::kit::net::Host;
 use crate::kit::scripted::Protocol;
 
 const ALL_IS_WELL: &str = "All messages get through";
-/// A message that is so old has neither waited for a pack nor been in flight all the time.
+/// Longer than a message waits for a pack and is in flight.
 const OVERDUE: u64 = 30 * SECOND;
-/// For noticing a dead connection, the pauses and reconnects of each hop, and a failback.
+/// Time to notice a dead connection, and for the pauses and reconnects of each hop, and a failback.
 const RECOVERY: u64 = 120 * SECOND;
 /// several-brokers.md: a new list waits so long for a broker that acknowledges nothing.
 const LIST_CHANGE: u64 = 180 * SECOND;
@@ -78,18 +78,18 @@ impl World {
         message.kind == Kind::Command && self.setup.brokers.len() > 1
     }
 
-    /// The time that the backlog takes if each limit on its way costs its full share.
+    /// The time that the backlog takes if the delays of all limits on its way add up.
     fn ideal_drain(&self) -> u64 {
         let time_of = |message: &Message| {
             let (shape, bridge) = (self.setup.sites[message.site].shape, &self.sites[message.site].bridge);
-            let (bytes, habits) = (100 + message.bytes as u64, self.setup.habits);
+            let (bytes, behaviour) = (100 + message.bytes as u64, self.setup.behaviour);
             let window = bridge
                 .window
                 .into_iter()
-                .chain(habits.map(|habits| habits.receive_max.into()))
+                .chain(behaviour.map(|behaviour| behaviour.receive_max.into()))
                 .fold(20, u64::min);
             let pieces = 1 + bridge.pack.map_or(0, |(_, bytes_max)| bytes / bytes_max);
-            let rates = [bridge.rate_max, habits.and_then(|habits| habits.rate_max).map(u64::from)];
+            let rates = [bridge.rate_max, behaviour.and_then(|behaviour| behaviour.rate_max).map(u64::from)];
             let byte_rates = [Some(shape.bytes_per_second), bridge.bytes_per_second_max];
             let isolation =
                 if message.kind == Kind::Forbidden { 5 * SECOND + 10 * shape.rtt_micros } else { 0 };
@@ -204,7 +204,7 @@ impl World {
         self.compare_retained()?.map_or(Ok(()), Err)
     }
 
-    /// Names a difference.
+    /// Describes a difference between the retained values, if there is one.
     fn compare_retained(&mut self) -> Result<Option<String>, String> {
         for index in 0..self.sites.len() {
             let here = self.retained_at(self.setup.sites[index].host, "state/#")?;

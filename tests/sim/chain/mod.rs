@@ -27,7 +27,7 @@ const BACKLOG: u64 = 120;
 impl World {
     fn play(&mut self) -> Verdict {
         self.warm_up()?;
-        // A few kinds of fault that come often find more than all kinds that come rarely.
+        // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.chance(3)).collect();
         faults.push(*self.random.pick(&Fault::ALL));
         let (one_in, mut healthy_at) = (*self.random.pick(&[4, 10, 25]), 0);

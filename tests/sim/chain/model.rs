@@ -1,6 +1,7 @@
 //! What was promised, from what devices and consumers have seen. It never looks into a gateway.
 //!
-//! A fault of the world may excuse a message, but only as the manual says: each excuse names its page.
+//! A fault may *excuse* a message: allow that it is lost, overtaken or repeated. Each excuse names the page
+//! of the manual that allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use tidegate_model::pack;
 use crate::kit::mqtt::{self, Publish};
 use crate::kit::{Random, Verdict};
 
-/// Bytes of a payload within which its number stands.
+/// A message's number lies within so many bytes at the start of its payload.
 const HEAD_BYTES: usize = 80;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub enum Kind {
     Command,
 }
 
-/// What a message need not keep.
+/// The guarantees that do not hold for a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Excuses {
     pub loss: bool,
@@ -95,7 +96,7 @@ impl Model {
             Kind::Event => "events/door".to_owned(),
             _ => format!("sensors/{kind:?}").to_lowercase(),
         };
-        // A piece tells only the size of its picture, so no two have the same.
+        // A piece of a picture is identified by the picture's size, so each size is used once.
         let is_taken = |bytes: &usize| self.messages.iter().any(|other| other.bytes == *bytes);
         let bytes =
             if kind == Kind::Picture { (picture_bytes..).find(|bytes| !is_taken(bytes)).unwrap() } else { 0 };
@@ -132,7 +133,8 @@ impl Model {
         self.messages.iter_mut().filter(move |message| message.site == site && message.sent_at.is_some())
     }
 
-    /// The numbers of the messages in a PUBLISH, which may be a pack, and the retained topics that it changes.
+    /// The numbers of the messages in a PUBLISH, which may be a pack, and the retained topics that it
+    /// changes.
     pub fn contents(&self, publish: &Publish) -> (Vec<usize>, Vec<String>) {
         if !publish.topic.ends_with("/pack") {
             return (number(&publish.payload).into_iter().collect(), Vec::new());

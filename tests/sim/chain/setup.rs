@@ -1,10 +1,10 @@
-//! What a seed draws before a run: the machines, their habits, and the features of each bridge.
+//! What a seed draws before a run: the machines, their behaviour, and the features of each bridge.
 
 use crate::kit::Random;
 use crate::kit::SECOND;
 use crate::kit::gateway::Clock;
 use crate::kit::net::{Host, LTE, SAT, Shape, THIN};
-use crate::kit::scripted::{Habits, Protocol, Rejection};
+use crate::kit::scripted::{Behaviour, Protocol, Rejection};
 
 /// The recipes of `docs/packs.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub enum Unpacker {
 #[derive(Clone, Debug)]
 pub struct Setup {
     /// Of the central brokers. `None`: they are real gateways.
-    pub habits: Option<Habits>,
+    pub behaviour: Option<Behaviour>,
     pub brokers: Vec<Host>,
     pub unpacker: Option<Unpacker>,
     pub sites: Vec<SiteSetup>,
@@ -74,7 +74,7 @@ const KEYS: [&str; 5] = [
     "state_at = \"both\"",
 ];
 const RULE_KEYS: [&str; 3] = ["id_property = \"id\"", "time_property = \"time\"", "time_field = \"time\""];
-/// Short, so that a bridge that stays slow stands out from one that is still pausing.
+/// A short backoff, so that a pause is not mistaken for a bridge that stays slow.
 const BACKOFF: &str = "backoff_max = \"10s\"";
 
 fn maybe<T: Copy>(random: &mut Random, one_in: u64, of: &[T]) -> Option<T> {
@@ -84,11 +84,11 @@ fn maybe<T: Copy>(random: &mut Random, one_in: u64, of: &[T]) -> Option<T> {
 impl Setup {
     pub fn draw(random: &mut Random) -> Self {
         let unpacker = maybe(random, 2, &[Unpacker::Central, Unpacker::Beside, Unpacker::Beside]);
-        let habits = (!random.chance(4)).then(|| habits(random, unpacker.is_some()));
+        let behaviour = (!random.chance(4)).then(|| behaviour(random, unpacker.is_some()));
         let brokers = if unpacker.is_none() && random.chance(2) { vec!["a", "b"] } else { vec!["a"] };
         let hosts = &["gateway-0", "gateway-1"][..1 + usize::from(random.chance(3))];
         Self {
-            habits,
+            behaviour,
             brokers,
             unpacker,
             sites: hosts.iter().map(|host| SiteSetup::draw(host, random)).collect(),
@@ -101,7 +101,7 @@ impl Setup {
     }
 
     pub fn protocol(&self) -> Protocol {
-        self.habits.map_or(Protocol::Mqtt, |habits| habits.protocol)
+        self.behaviour.map_or(Protocol::Mqtt, |behaviour| behaviour.protocol)
     }
 
     pub fn draw_bridge(&self, random: &mut Random) -> Bridge {
@@ -139,7 +139,7 @@ impl Setup {
         lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
         lines.push(self.addresses(bridge.brokers));
         lines.extend(bridge.keys.iter().map(|key| (*key).to_owned()));
-        // More messages than the small queue holds may wait for room, and fewer than the central broker sends.
+        // The inbound window is larger than the small queue, and smaller than the central broker's window.
         let has_window = bridge.keys.iter().any(|key| key.starts_with("inbound_window"));
         if site.has_small_inbox && !has_window && self.protocol() == Protocol::Mqtt {
             lines.push("inbound_window = 12".to_owned());
@@ -211,15 +211,15 @@ impl Setup {
 
     /// The names of what was drawn for a site, for the tally.
     pub fn features(&self, site: &SiteSetup, bridge: &Bridge) -> Vec<&'static str> {
-        let habit = |has: fn(Habits) -> bool| self.habits.is_some_and(has);
+        let behaves = |has: fn(Behaviour) -> bool| self.behaviour.is_some_and(has);
         let features = [
-            ("central broker: tidegate", self.habits.is_none()),
-            ("central broker: scripted MQTT", habit(|habits| habits.protocol == Protocol::Mqtt)),
+            ("central broker: tidegate", self.behaviour.is_none()),
+            ("central broker: scripted MQTT", behaves(|behaviour| behaviour.protocol == Protocol::Mqtt)),
             ("central broker: STOMP", self.protocol() == Protocol::Stomp),
             ("central broker: NATS", self.protocol() == Protocol::Nats),
-            ("central broker: only MQTT 3.1.1", habit(|habits| habits.version == 4)),
-            ("central broker: keeps no session", habit(|habits| !habits.keeps_sessions)),
-            ("central broker: limits the rate", habit(|habits| habits.rate_max.is_some())),
+            ("central broker: only MQTT 3.1.1", behaves(|behaviour| behaviour.version == 4)),
+            ("central broker: keeps no session", behaves(|behaviour| !behaviour.keeps_sessions)),
+            ("central broker: limits the rate", behaves(|behaviour| behaviour.rate_max.is_some())),
             ("unpacker: central", self.unpacker == Some(Unpacker::Central)),
             ("unpacker: beside", self.unpacker == Some(Unpacker::Beside)),
             ("no real-time clock", site.clock != Clock::Battery),
@@ -262,10 +262,10 @@ impl SiteSetup {
     }
 }
 
-fn habits(random: &mut Random, needs_mqtt: bool) -> Habits {
+fn behaviour(random: &mut Random, needs_mqtt: bool) -> Behaviour {
     use Rejection::{Close, Discard, Disconnect, PubAck, PubAckAndClose};
     let sink = maybe(random, 5, &[Protocol::Stomp, Protocol::Nats]).filter(|_| !needs_mqtt);
-    Habits {
+    Behaviour {
         protocol: sink.unwrap_or(Protocol::Mqtt),
         version: if random.chance(6) { 4 } else { 5 },
         keeps_sessions: !random.chance(8),
@@ -274,6 +274,6 @@ fn habits(random: &mut Random, needs_mqtt: bool) -> Habits {
         when_too_fast: *random.pick(&[Discard, PubAck(0x97), Disconnect(0x96), Close]),
         when_full: *random.pick(&[PubAck(0x97), PubAck(0x97), PubAck(0x83), PubAckAndClose(0x97), Close]),
         when_forbidden: *random.pick(&[Close, PubAck(0x87), PubAckAndClose(0x87), Disconnect(0x87)]),
-        ..Habits::default()
+        ..Behaviour::default()
     }
 }

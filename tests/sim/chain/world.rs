@@ -10,13 +10,13 @@ use crate::kit::client::{Client, Seen};
 use crate::kit::gateway::{self, Clock, Gateway};
 use crate::kit::mqtt::Publish;
 use crate::kit::net::{Host, Net, THIN};
-use crate::kit::scripted::{Fate, Scripted};
+use crate::kit::scripted::{Outcome, Scripted};
 use crate::kit::{Random, Tally, Verdict};
 use crate::kit::{SECOND, trace};
 
 /// Steps at one instant after which somebody's deadline counts as stuck.
 const STEPS_AT_ONCE_MAX: usize = 10_000;
-/// `keep_qos0` promises nothing for the last second before a crash. The others are for the store.
+/// `keep_qos0` promises nothing for the last second before a crash. Two more allow for the commit.
 const QOS0_AT_RISK: u64 = 3 * SECOND;
 /// The default of `subscriber_wait`, which the unpacker has.
 const SUBSCRIBER_WAIT: u64 = 600 * SECOND;
@@ -41,7 +41,7 @@ pub enum Role {
 /// What changes at a site during a run.
 pub struct Site {
     pub bridge: Bridge,
-    /// What a reload excuses, for messages that are sent until this time.
+    /// The excuses of messages that are sent during a reload, and when that ends.
     pub changing: (Excuses, u64),
     pub backed_up_at: Option<u64>,
     pub is_restoring: bool,
@@ -106,8 +106,8 @@ impl World {
         };
         (0..setup.sites.len()).for_each(|index| world.add_site(index));
         for host in setup.brokers.iter().copied() {
-            match setup.habits {
-                Some(habits) => world.scripted.push(Scripted::new(host, habits)),
+            match setup.behaviour {
+                Some(behaviour) => world.scripted.push(Scripted::new(host, behaviour)),
                 None => world.add_gateway(host, "# defaults", Clock::Battery),
             }
             let consumer = Client::new("consumer", "consumer", host, world.version_of(host));
@@ -154,7 +154,7 @@ impl World {
 
     /// The version of MQTT in which a client speaks to `host`.
     pub fn version_of(&self, host: Host) -> u8 {
-        self.scripted.iter().find(|broker| broker.host == host).map_or(5, |broker| broker.habits.version)
+        self.scripted.iter().find(|broker| broker.host == host).map_or(5, |broker| broker.behaviour.version)
     }
 
     /// Has a new message published, and returns its number.
@@ -208,10 +208,10 @@ impl World {
             let broker = &mut self.scripted[index];
             if is_due(broker.host, broker.next_deadline()) {
                 broker.step(&mut self.net);
-                let (host, fates) = (broker.host, std::mem::take(&mut broker.fates));
-                fates
-                    .into_iter()
-                    .for_each(|(sender, publish, fate)| self.on_fate(host, &sender, &publish, &fate));
+                let (host, outcomes) = (broker.host, std::mem::take(&mut broker.outcomes));
+                outcomes.into_iter().for_each(|(sender, publish, outcome)| {
+                    self.on_outcome(host, &sender, &publish, &outcome)
+                });
             }
         }
         let mut all_seen = Vec::new();
@@ -288,7 +288,8 @@ impl World {
         for message in self.model.sent(index) {
             message.excuses.loss |=
                 message.kind == Kind::Qos0 && message.sent_at >= Some(now.saturating_sub(QOS0_AT_RISK));
-            // backup.md: what was received after the backup is lost, and what was delivered after it comes again.
+            // backup.md: what was received after the backup is lost, and what was delivered after it comes
+            // again.
             if let Some(at) = backed_up_at {
                 let is_in_backup =
                     message.kind != Kind::Command && message.acknowledged_at.is_some_and(|when| when < at);
@@ -308,23 +309,26 @@ impl World {
         }
     }
 
-    /// What a scripted broker has done with a message excuses it, or does not.
-    fn on_fate(&mut self, broker: Host, sender: &str, publish: &Publish, fate: &Fate) {
+    /// Notes what a scripted broker has done with a message, and whether that allows loss or overtaking.
+    fn on_outcome(&mut self, broker: Host, sender: &str, publish: &Publish, outcome: &Outcome) {
         let now = self.net.now;
-        trace(now, broker, format_args!("{} from {sender}: {fate:?}", describe(&self.model, publish)));
+        trace(now, broker, format_args!("{} from {sender}: {outcome:?}", describe(&self.model, publish)));
         let is_next_hop = |client: &String| match publish.topic.split('/').collect::<Vec<_>>()[..] {
             ["commands", site, _] => client.starts_with(&format!("gateway-{site}")),
             [.., "pack"] => client == "unpacker",
             _ => client == "consumer",
         };
-        let (is_lost, has_no_subscriber) = match fate {
-            Fate::Accepted { receivers, is_told: true } if receivers.is_empty() => (false, true),
-            Fate::Accepted { receivers, .. } => (!receivers.iter().any(is_next_hop), false),
-            Fate::Lost(client) => (is_next_hop(client), false),
-            Fate::Rejected => (false, false),
+        let (is_lost, has_no_subscriber) = match outcome {
+            Outcome::Accepted { receivers, has_reason_code: true } if receivers.is_empty() => (false, true),
+            Outcome::Accepted { receivers, .. } => (!receivers.iter().any(is_next_hop), false),
+            Outcome::Lost(client) => (is_next_hop(client), false),
+            Outcome::Rejected => (false, false),
         };
-        let is_accepted = matches!(fate, Fate::Accepted { .. }) && !has_no_subscriber;
-        if self.is_warming_up && is_accepted && matches!(fate, Fate::Accepted { is_told: true, .. }) {
+        let is_accepted = matches!(outcome, Outcome::Accepted { .. }) && !has_no_subscriber;
+        if self.is_warming_up
+            && is_accepted
+            && matches!(outcome, Outcome::Accepted { has_reason_code: true, .. })
+        {
             self.had_subscribers.insert((broker, sender.to_owned()));
         }
         let site = self.setup.sites.iter().find(|site| sender.starts_with(site.host));
@@ -338,7 +342,7 @@ impl World {
         for number in numbers {
             let message = &mut self.model.messages[number];
             message.has_crossed |= is_accepted;
-            message.was_rejected |= matches!(fate, Fate::Rejected);
+            message.was_rejected |= matches!(outcome, Outcome::Rejected);
             message.no_subscriber = message.no_subscriber.max(has_no_subscriber.then_some(may_settle));
             message.excuses.loss |= is_lost;
             // forwarding.md, "Dead letters": others go on while the central broker rejects a message.
@@ -348,7 +352,7 @@ impl World {
 
     /// The first hop is a real gateway, which does not tell the model what it has taken.
     pub fn is_first_hop_real(&self) -> bool {
-        self.setup.habits.is_none() || self.setup.unpacker == Some(Unpacker::Central)
+        self.setup.behaviour.is_none() || self.setup.unpacker == Some(Unpacker::Central)
     }
 }
 

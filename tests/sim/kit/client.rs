@@ -76,7 +76,7 @@ impl Client {
         self.is_ready
     }
 
-    /// All that it was to publish is answered, or was lost with a connection.
+    /// Each of its messages is answered, or was lost with a connection.
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.in_flight.is_empty()
     }

@@ -21,7 +21,7 @@ pub struct Core {
     pub broker: Broker,
     pub store: InlineStore,
     pub now: Now,
-    /// The store has failed, for this reason.
+    /// Why the store has failed.
     pub failure: Option<String>,
     /// Messages that the store has loaded for the broker.
     pub loaded: u64,

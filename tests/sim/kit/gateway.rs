@@ -63,7 +63,7 @@ pub struct Gateway {
     boots: u64,
     /// `None`: it has no power.
     booted: Option<u64>,
-    /// How the process is about to end, at the latest when, and for how long.
+    /// How the process is about to end, the deadline for that, and the downtime that follows.
     ending: Option<(End, u64, u64)>,
     start_at: u64,
 }

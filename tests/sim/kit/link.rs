@@ -74,7 +74,7 @@ pub struct LinkDriver {
     events: VecDeque<(Priority, ClientEvent)>,
     connection: Option<Dialed>,
     login_probe: LoginProbe,
-    /// With whether its login was written.
+    /// The probe of the first address, and whether its login was written.
     probing: Option<(Dialed, ProbeDepth, bool)>,
     stop_at: Option<Mono>,
     has_stopped: bool,

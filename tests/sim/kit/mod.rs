@@ -1,7 +1,7 @@
 //! The parts from which all simulations are built. See `../README.md`.
 //!
-//! A gateway, a scripted broker and a client each have `step`, which does what is due at the network's time, and
-//! `next_deadline`.
+//! A gateway, a scripted broker and a client each have `step`, which does what is due at the network's time,
+//! and `next_deadline`.
 
 pub mod card;
 pub mod client;

@@ -1,5 +1,5 @@
-//! MQTT 3.1 to 5.0, written and read by hand, so that the peers share no codec with the product. Unit tests of
-//! the crates `bridge` and `net` include this file, so it uses nothing but the standard library.
+//! MQTT 3.1 to 5.0, written and read by hand, so that the peers share no codec with the product. Unit tests
+//! of the crates `bridge` and `net` include this file, so it uses nothing but the standard library.
 
 /// A PUBLISH.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

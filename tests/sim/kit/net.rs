@@ -62,7 +62,7 @@ struct Pipe {
     free_at: u64,
     /// When the end of the stream arrives.
     ends_at: Option<u64>,
-    /// It takes so much longer than half a round trip.
+    /// A delay that is added to half the round trip.
     lag: u64,
 }
 
@@ -74,7 +74,7 @@ struct Connection {
     open_at: u64,
     is_refused: bool,
     is_accepted: bool,
-    /// Nothing passes before.
+    /// Nothing passes until this time.
     stalled_until: u64,
     /// By the side that reads.
     pipes: [Pipe; 2],
@@ -91,10 +91,10 @@ struct Uplink {
 pub struct Net {
     /// In microseconds.
     pub now: u64,
-    /// If it is `Some`, what the dialing ends write and read is added.
+    /// If `Some`, it records all that the dialing end of each connection writes and reads.
     pub capture: Option<Vec<Captured>>,
     uplinks: BTreeMap<Host, Uplink>,
-    /// No connection across an uplink from or to the host works before.
+    /// By host: until this time no connection across an uplink from or to it works.
     cut_until: BTreeMap<Host, u64>,
     listening: BTreeSet<Host>,
     connections: BTreeMap<u64, Connection>,
@@ -253,8 +253,8 @@ impl Net {
         }
     }
 
-    /// The uplink of `host`, or the way to it from all uplinks, is down for a while. Both ends notice, and what is
-    /// in flight is lost.
+    /// The uplink of `host`, or the way to it from all uplinks, is down for a while. Both ends notice, and
+    /// what is in flight is lost.
     pub fn cut(&mut self, host: Host, micros: u64) {
         let (now, until) = (self.now, self.cut_until.entry(host).or_default());
         *until = (now + micros).max(*until);

@@ -33,7 +33,7 @@ pub const COMMIT_MICROS_MAX: u64 = 30_000;
 /// Rounds at one instant after which the process counts as spinning.
 const ROUNDS_MAX: usize = 100_000;
 
-/// The links, or the reload that has them.
+/// The running links with the time of their next idle check, or the reload that owns them meanwhile.
 enum Reloader {
     Idle(RunningLinks, Option<Mono>),
     Busy(Pin<Box<dyn Future<Output = RunningLinks>>>),
@@ -44,7 +44,7 @@ pub struct Process {
     pub links: Vec<LinkDriver>,
     /// Events for the ports that a simulation has opened itself, until it takes them.
     pub port_events: Vec<ClientEvent>,
-    /// The store has failed, for this reason.
+    /// Why the store has failed.
     pub failure: Option<String>,
     host: Host,
     hub: Rc<RefCell<Hub>>,

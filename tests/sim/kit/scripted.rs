@@ -1,5 +1,5 @@
-//! A central broker with the habits of real services: it forgets sessions, is full, limits the rate, and
-//! disconnects at a message. Its habits apply to bridges; other clients are served without fault.
+//! A central broker that behaves as real services do: it forgets sessions, is full, limits the rate, and
+//! disconnects at a message. It does that to bridges only; other clients are served without fault.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +10,7 @@ use super::{NEVER, SECOND, sinks};
 
 /// Messages in flight to one client. Like many brokers, it does not read Receive Maximum.
 const WINDOW: usize = 20;
-/// Topics that end so are forbidden.
+/// Topics with this suffix are forbidden.
 pub const FORBIDDEN: &str = "/forbidden";
 
 /// What it does with a message that it does not accept. Without reason codes, each closes the connection.
@@ -25,7 +25,7 @@ pub enum Rejection {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
+pub struct Behaviour {
     pub protocol: Protocol,
     /// The highest version of MQTT, 4 or 5.
     pub version: u8,
@@ -42,7 +42,7 @@ pub struct Habits {
     pub when_forbidden: Rejection,
 }
 
-impl Default for Habits {
+impl Default for Behaviour {
     fn default() -> Self {
         Self {
             protocol: Protocol::Mqtt,
@@ -61,11 +61,11 @@ impl Default for Habits {
 
 /// What became of a message.
 #[derive(Debug)]
-pub enum Fate {
-    /// It was queued for these clients. `is_told`: if there is none, the answer was 0x10.
+pub enum Outcome {
+    /// It was queued for these clients. With a reason code, the publisher learns when there is none.
     Accepted {
         receivers: Vec<String>,
-        is_told: bool,
+        has_reason_code: bool,
     },
     Rejected,
     /// It was dropped with the session of this client.
@@ -88,22 +88,22 @@ struct Session {
 struct Connection {
     input: Vec<u8>,
     client: String,
-    /// 0 without reason codes of any kind.
+    /// The version of MQTT. 0 for STOMP and NATS, which have no reason codes.
     version: u8,
     will: Option<Publish>,
 }
 
 pub struct Scripted {
     pub host: Host,
-    pub habits: Habits,
-    /// It accepts nothing from bridges before.
+    pub behaviour: Behaviour,
+    /// Until this time it accepts nothing from bridges.
     pub full_until: u64,
     /// One more topic that is forbidden.
     pub forbidden: Option<&'static str>,
     /// Logins with Clean Start.
     pub clean_starts: u64,
-    /// Each with the client that it came from, until somebody takes them.
-    pub fates: Vec<(String, Publish, Fate)>,
+    /// Each message with its publisher and its outcome, until the simulation takes them.
+    pub outcomes: Vec<(String, Publish, Outcome)>,
     down_until: Option<u64>,
     connections: BTreeMap<Socket, Connection>,
     sessions: BTreeMap<String, Session>,
@@ -113,14 +113,14 @@ pub struct Scripted {
 }
 
 impl Scripted {
-    pub fn new(host: Host, habits: Habits) -> Self {
+    pub fn new(host: Host, behaviour: Behaviour) -> Self {
         Self {
             host,
-            habits,
+            behaviour,
             full_until: 0,
             forbidden: None,
             clean_starts: 0,
-            fates: Vec::new(),
+            outcomes: Vec::new(),
             down_until: Some(0),
             connections: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -176,7 +176,7 @@ impl Scripted {
     }
 
     fn protocol(&self, socket: Socket, net: &Net) -> Protocol {
-        if net.is_remote(socket) { self.habits.protocol } else { Protocol::Mqtt }
+        if net.is_remote(socket) { self.behaviour.protocol } else { Protocol::Mqtt }
     }
 
     fn read(&mut self, socket: Socket, net: &mut Net) {
@@ -246,7 +246,7 @@ impl Scripted {
 
     fn log_in(&mut self, socket: Socket, mut fields: Fields, net: &mut Net) {
         let (_, version, flags, _) = (fields.text(), fields.byte(), fields.byte(), fields.u16());
-        if !(self.habits.version_min..=self.habits.version).contains(&version) {
+        if !(self.behaviour.version_min..=self.behaviour.version).contains(&version) {
             net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &[&[0, 1]]));
             return self.close(socket, net);
         }
@@ -266,9 +266,9 @@ impl Scripted {
         let expires_later = properties.first() == Some(&mqtt::SESSION_EXPIRY) && properties[1..5] != [0; 4];
         let session = self.sessions.entry(client.clone()).or_default();
         session.is_persistent = if version == 5 { expires_later } else { flags & 2 == 0 }
-            && (self.habits.keeps_sessions || !client.starts_with("gateway"));
+            && (self.behaviour.keeps_sessions || !client.starts_with("gateway"));
         (session.socket, session.sent) = (Some(socket), 0);
-        let receive_max = mqtt::receive_maximum(self.habits.receive_max);
+        let receive_max = mqtt::receive_maximum(self.behaviour.receive_max);
         let fields = [&[is_present.into(), 0], &mqtt::properties(&receive_max, version)[..]];
         net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &fields));
         super::trace(
@@ -309,7 +309,7 @@ impl Scripted {
         now: u64,
     ) -> Result<u8, Rejection> {
         if let Some(rejection) = self.rejection(client, &message.topic, now) {
-            self.fates.push((client.to_owned(), message, Fate::Rejected));
+            self.outcomes.push((client.to_owned(), message, Outcome::Rejected));
             return Err(rejection);
         }
         if message.retain && message.payload.is_empty() {
@@ -324,8 +324,12 @@ impl Scripted {
                 receivers.push(receiver.clone());
             }
         }
-        let reason = if receivers.is_empty() && self.habits.reports_no_subscribers { 0x10 } else { 0 };
-        self.fates.push((client.to_owned(), message, Fate::Accepted { receivers, is_told: has_reasons }));
+        let reason = if receivers.is_empty() && self.behaviour.reports_no_subscribers { 0x10 } else { 0 };
+        self.outcomes.push((
+            client.to_owned(),
+            message,
+            Outcome::Accepted { receivers, has_reason_code: has_reasons },
+        ));
         Ok(reason)
     }
 
@@ -336,9 +340,9 @@ impl Scripted {
         let (second, count) = self.rates.entry(client.to_owned()).or_default();
         *count = if std::mem::replace(second, now / SECOND) == now / SECOND { *count + 1 } else { 1 };
         let cases = [
-            (self.habits.rate_max.is_some_and(|max| *count > max), self.habits.when_too_fast),
-            (topic.ends_with(FORBIDDEN) || self.forbidden == Some(topic), self.habits.when_forbidden),
-            (now < self.full_until, self.habits.when_full),
+            (self.behaviour.rate_max.is_some_and(|max| *count > max), self.behaviour.when_too_fast),
+            (topic.ends_with(FORBIDDEN) || self.forbidden == Some(topic), self.behaviour.when_forbidden),
+            (now < self.full_until, self.behaviour.when_full),
         ];
         cases.into_iter().find_map(|(applies, rejection)| applies.then_some(rejection))
     }
@@ -359,7 +363,8 @@ impl Scripted {
 
     fn end_session(&mut self, client: &str) {
         let queued = self.sessions.remove(client).into_iter().flat_map(|session| session.queue);
-        self.fates.extend(queued.map(|(message, _)| (String::new(), message, Fate::Lost(client.to_owned()))));
+        self.outcomes
+            .extend(queued.map(|(message, _)| (String::new(), message, Outcome::Lost(client.to_owned()))));
     }
 }
 

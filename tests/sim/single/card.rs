@@ -1,8 +1,8 @@
 //! A second disk with the backlogs of some queues: an SD card that is pulled out, is mounted late, fills up,
 //! fails, or is swapped for another one or an older copy.
 //!
-//! The models make no exception for it. While the right file is missing, the queues are read from copies of
-//! both files.
+//! The models allow no loss for it. The *right* file is the one that the gateway used last. While that is
+//! missing, the checks read the queues from copies of both files.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,8 +24,8 @@ const PATTERNS: [&str; 2] = ["i*", "tw*"];
 const CLIENTS: [&str; 4] = ["sub-311", "$bridge/up", "member-5", "both-5"];
 /// Clients with bounds of their own whose backlogs are there.
 const BOUNDED: [&str; 2] = ["bounded-*", "lossy-*"];
-/// One of so many steps is about the card.
-const STEPS_PART: usize = 9;
+/// The mean number of steps between two actions on the card.
+const STEPS_BETWEEN: usize = 9;
 
 #[derive(Clone, Copy, Debug)]
 pub enum CardAction {
@@ -138,12 +138,12 @@ fn other(scale: Scale) -> Arc<SimMedia> {
 /// The same steps with a card.
 pub fn with_card(mut list: Vec<Step>, seed: u64) -> Vec<Step> {
     let mut random = Random(seed ^ 0x0ca2_d000);
-    let mut at = STEPS_PART;
+    let mut at = STEPS_BETWEEN;
     while at < list.len() {
         let step =
             Step { action: Action::Card(card_action(&mut random)), seed: random.next(), ..list[at].clone() };
         list.insert(at, step);
-        at += 1 + random.below(2 * STEPS_PART as u64) as usize;
+        at += 1 + random.below(2 * STEPS_BETWEEN as u64) as usize;
     }
     let first = Action::Card(CardAction::Use(true));
     list.insert(0, Step { action: first, pace: Pace::Full, rounds: 1, seed: 1 });
@@ -187,7 +187,7 @@ impl World {
         let (Some(card), Some(gateway)) = (&mut self.disks.card, &mut self.gateway) else { return };
         if gateway.store.took_up_backlog() {
             card.note_opened();
-            self.tally.count("card: taken up", 1);
+            self.tally.count("card: opened", 1);
         }
         let file = card.slot.file();
         if let Some(file) = file.as_ref().filter(|_| self.planted.card_lies) {
@@ -200,7 +200,7 @@ impl World {
         let Some(gateway) = self.gateway.as_ref().filter(|_| self.disks.card.is_some()) else { return };
         for status in gateway.store.backlogs() {
             let waits = status.away.is_some() && status.queues > 0;
-            self.tally.count("card: steps with messages away", u64::from(waits));
+            self.tally.count("card: steps with messages unavailable", u64::from(waits));
             self.tally.count("card: steps with a full one", u64::from(status.is_full));
             self.tally.count("card: steps with messages there", u64::from(status.stored_bytes > 0));
         }

@@ -174,7 +174,7 @@ impl Client {
         let Some(conn) = self.conn.take() else { return };
         self.cancelling = None;
         if conn.open {
-            model.is_connected(self.number);
+            model.note_connected(self.number);
             if let Some(n) = self.will {
                 model.will_may_come(n);
             }

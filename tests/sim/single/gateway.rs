@@ -38,7 +38,7 @@ const BATCH_BYTES_HIGH: u64 = 4 << 10;
 /// How large messages may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scale {
-    /// A few of them fill everything.
+    /// A few messages reach every limit.
     #[default]
     Small,
     /// Some are stored in several pieces.
@@ -54,7 +54,7 @@ impl Scale {
     /// Disks with an empty store for the limits of this scale.
     pub fn disks(self) -> Disks {
         static EMPTY: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
-        // So few that selectors cause segments to be repacked.
+        // This bound is so low that selectors cause segments to be repacked.
         let options = StoreOptions { settled_runs_max: 4, ..disk::options(&limits(self)) };
         let image = EMPTY[self as usize].get_or_init(|| Disks::new(options.clone()).own.image());
         Disks::holding(SimMedia::holding(image.clone()), options)
@@ -137,7 +137,7 @@ pub struct Content {
     pub queues: BTreeMap<String, Vec<Number>>,
     /// By topic.
     pub retained: BTreeMap<String, Number>,
-    /// Of messages to topics: those of committed transactions that are still on their way to their queues.
+    /// Topic messages of committed transactions that have not reached their queues yet.
     pub moving: Vec<Number>,
     /// Jobs, and transactions that are prepared.
     pub stored: StoredJobs,

@@ -12,7 +12,7 @@ pub struct Machine {
     error: i64,
     reboots: u64,
     booted: u64,
-    /// The largest error that may have been taken for downtime.
+    /// The largest error of the date that the gateway may have mistaken for downtime.
     excused: u64,
 }
 
@@ -21,7 +21,7 @@ impl Machine {
         self.elapsed += millis;
     }
 
-    /// The system clock is set. After a reboot that may be the first date that the gateway believes.
+    /// The system clock is set. After a reboot the gateway may count the jump as downtime.
     pub fn jump(&mut self, millis: i64) {
         self.error += millis;
         if self.reboots > 0 {

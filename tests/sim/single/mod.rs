@@ -1,5 +1,5 @@
-//! One gateway with many clients: the real protocol code, hub, broker and store on a simulated disk, clock and
-//! network. Two models know what was promised to whom: `topics` and `jobs`. See `../README.md`.
+//! One gateway with many clients: the real protocol code, hub, broker and store on a simulated disk, clock
+//! and network. Two models know what was promised to whom: `topics` and `jobs`. See `../README.md`.
 
 mod action;
 mod card;
@@ -43,7 +43,7 @@ const WITH_CARD: std::ops::Range<u64> = 1..31;
 const WITH_AUTO_HOLD: std::ops::Range<u64> = 1..41;
 /// The first seed of a campaign that is bounded by time, unless `TIDEGATE_SIM_SEEDS` names one.
 const CAMPAIGN_FROM: u64 = 1_000_000;
-/// Seeds that a planted fault may survive.
+/// One of so many seeds must catch a planted fault.
 const PLANTED_SEEDS: u64 = 300;
 
 fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() -> bool + Sync) -> Tally {
@@ -164,9 +164,9 @@ fn whatever_becomes_of_a_second_disk_costs_no_message() {
     tally.require(&[
         "card: pulled out",
         "card: an older copy",
-        "card: taken up",
+        "card: opened",
         "card: steps with messages there",
-        "card: steps with messages away",
+        "card: steps with messages unavailable",
         "card: steps with a full one",
         "power cuts during a checkpoint",
     ]);

@@ -73,7 +73,7 @@ impl World {
         Ok(false)
     }
 
-    /// Restarts the gateway if the power or the store has failure.
+    /// Restarts the gateway if the power or the store has failed.
     fn check_failure(&mut self) -> Result<Option<bool>, String> {
         let failure = self.gateway().failure.clone();
         if !self.disks.own.is_off() && failure.is_none() {

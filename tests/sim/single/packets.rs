@@ -87,8 +87,8 @@ impl Outgoing {
     }
 }
 
-/// The packet at the front of `input`, and its length. The product's decoder is the strict one, so it
-/// reads here.
+/// The packet at the front of `input`, and its length. Unlike the kit's decoder, the product's
+/// rejects malformed packets, so it checks what the gateway sends.
 pub fn decode(version: Version, input: &[u8]) -> Result<Option<(Incoming, usize)>, String> {
     match decode_next(version, input, &DecodeLimits::PROTOCOL) {
         Err(error) => Err(format!("the gateway sent what is no MQTT: {error:?}")),

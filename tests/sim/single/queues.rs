@@ -12,7 +12,7 @@ pub struct Queue {
     redeliveries_max: Option<u32>,
     /// Messages that expire are dead letters.
     keeps_expired: bool,
-    /// Beyond it messages are refused.
+    /// A full queue refuses messages.
     messages_max: Option<u64>,
     /// It is declared in the configuration.
     defined: bool,

@@ -84,7 +84,7 @@ impl World {
             if happened {
                 self.model.answered(n, 0)?;
             } else {
-                self.model.will_is_cancelled(n);
+                self.model.must_not_arrive(n);
             }
         }
         Ok(())

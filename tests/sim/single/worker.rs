@@ -19,7 +19,7 @@ use crate::kit::commands::{number, payload};
 
 pub const WORKERS: usize = 4;
 const VERSIONS: [Version; WORKERS] = [Version::V12, Version::V11, Version::V12, Version::V11];
-/// Requests without an answer; more are not made.
+/// The most requests that wait for an answer.
 const REQUESTS_MAX: usize = 24;
 /// Subscriptions of a worker.
 const SUBS_MAX: usize = 6;
@@ -45,7 +45,7 @@ struct Sub {
     mode: AckMode,
     browses: bool,
     selects: bool,
-    /// UNSUBSCRIBE has left; what was on its way still arrives.
+    /// UNSUBSCRIBE was sent. Messages in flight still arrive.
     ended: bool,
 }
 

@@ -15,7 +15,7 @@ use crate::kit::{Random, Tally, Verdict, hub};
 
 /// Attempts to open the store in one start.
 const OPENINGS_MAX: u32 = 40;
-/// After so long without work the store has committed what nobody waits for.
+/// After this idle time the store has committed every batch, also those that nobody waits for.
 const LINGERED_MILLIS: u64 = 600;
 
 /// Planted faults, which the checks must notice.
@@ -46,14 +46,14 @@ pub struct World {
     pub(super) orphans: Vec<tidegate_model::api::ConnId>,
     pub model: TopicModel,
     pub job_model: JobModel,
-    /// Of this step.
+    /// Seeded anew for each step.
     pub random: Random,
     pub(super) planted: Planted,
     machine: Machine,
     pub(super) cut: Cut,
     capacity: Option<u64>,
     pub black_hole: bool,
-    /// Of the next process.
+    /// The configuration of the next process.
     pub(super) setup: Setup,
     /// Messages that this process has refused.
     refused: u64,
@@ -245,7 +245,7 @@ impl World {
         self.gateway().mono += millis * 1000;
         let wall = self.machine.reference();
         for client in self.clients.iter().filter(|client| client.is_open()) {
-            self.model.is_connected(client.number);
+            self.model.note_connected(client.number);
         }
         self.model.pass_time(wall);
         self.job_model.pass_time(wall);
@@ -391,8 +391,8 @@ impl World {
         }
         if closed.is_ok_and(|whole| whole) {
             let cancelled = self.clients.iter_mut().flat_map(|client| std::mem::take(&mut client.cancelled));
-            cancelled.for_each(|n| self.model.will_is_cancelled(n));
-            self.model.ended_orderly();
+            cancelled.for_each(|n| self.model.must_not_arrive(n));
+            self.model.note_shutdown();
         }
         self.disks.kill();
         self.start(0)

@@ -168,7 +168,7 @@ fn a_write_that_fails_below_the_backlog_stops_the_store_and_costs_nothing_that_w
         rig.turn(true);
     }
     assert!(rig.core.store.counters().scratch_bytes.load(Ordering::Relaxed) > 0);
-    // An even number: in the scratch file.
+    // With an even number, the write that fails is one to the scratch file.
     rig.disks.own.fail_write(2);
     let before = rig.accepted;
     for number in 200..300 {

@@ -47,7 +47,7 @@ struct Boot {
     at: u64,
     /// The last date that counted as set.
     set: Option<Shows>,
-    /// It has shown the truth or more, so later jumps do not look like downtime.
+    /// It has shown the true date or a later one, so later jumps do not look like downtime.
     has_caught_up: bool,
     /// The system says so when it shows the truth, as it does with systemd-timesyncd or a real-time clock.
     confirms: bool,
@@ -172,7 +172,7 @@ impl Site {
         let current = self.boots.len() - 1;
         let boot = &mut self.boots[current];
         let is_jump = self.truth > boot.at;
-        // A system that was synchronized does not take it back.
+        // A clock that was set in this boot is never reported as unsynchronized again.
         self.shows = if shows == Shows::Unsynchronized && boot.set.is_some() { Shows::Truth } else { shows };
         if matches!(self.shows, Shows::Epoch | Shows::Unsynchronized) {
             return;
@@ -276,7 +276,7 @@ impl Site {
         self.sessions.insert(number, item);
     }
 
-    /// Whether it must be there, must be gone, or may be either.
+    /// `Some(true)`: it must be there. `Some(false)`: it must have expired. `None`: either is right.
     fn must_live(&self, item: Expiring) -> Option<bool> {
         let (age, current) = (self.truth - item.at, self.boots.len() - 1);
         if age + SLACK_MILLIS < item.life && !item.is_excused {

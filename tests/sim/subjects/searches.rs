@@ -1,6 +1,6 @@
 //! Selectors on a named queue in the real store, through kills and power cuts at any moment, also in
-//! checkpoints. Browsers must find every job that their selector matches. Meanwhile a publisher adds jobs, and a
-//! consumer with a selector leaves holes, so that segments are repacked.
+//! checkpoints. Browsers must find every job that their selector matches. Meanwhile a publisher adds jobs,
+//! and a consumer with a selector leaves holes, so that segments are repacked.
 //!
 //! `TIDEGATE_SEARCH_ENDS` is the number of kills and power cuts, `TIDEGATE_SEED` the first seed.
 
@@ -31,9 +31,9 @@ const BROWSER: ConnId = ConnId(3);
 /// Jobs with the same key follow each other, so that a key is in few places.
 const SAME_KEY: u64 = 45;
 const KEYS: u64 = 30;
-/// A backlog that is worth a search, and not longer than it need be.
+/// Jobs are published more slowly while so many wait.
 const BACKLOG: usize = 2500;
-/// Processes of one seed: so few that each job has a tag of its own.
+/// Kills and power cuts of one seed. With more, the numbers of jobs would not fit into a reply tag.
 const ENDS_PER_SEED: u64 = 20;
 /// Far more turns than any search takes.
 const TURNS_MAX: u32 = 3000;
@@ -139,7 +139,7 @@ fn limits() -> Limits {
 
 impl Site {
     fn new(seed: u64) -> Self {
-        // So few that segments are repacked all the time.
+        // This bound is so low that segments are repacked all the time.
         let disks = Disks::new(StoreOptions { settled_runs_max: 16, ..disk::options(&limits()) });
         let core = Core::start(&disks, &limits(), seed, START);
         let (jobs, tally, open, searches) = Default::default();

@@ -131,7 +131,7 @@ impl Site {
     fn connect_all(&mut self) {
         self.core.connect(PUBLISHER, "device", SessionExpiry::WithConnection, 20);
         (0..CONSUMERS.len()).for_each(|at| self.set_pace(at, Pace::KeepsUp));
-        self.settle_store();
+        self.finish_store_work();
     }
 
     fn set_pace(&mut self, at: usize, pace: Pace) {
@@ -248,8 +248,8 @@ impl Site {
         }
     }
 
-    /// What is on its way to the store counts for the broker too, so the marks here are somewhat lower than
-    /// the rule's.
+    /// The broker also counts what the store has not written yet, so callers pass a somewhat lower percentage
+    /// than the rule's.
     fn was_full(&self, file: usize, percent: u8) -> bool {
         self.fullest[0][file].max(self.fullest[1][file]) >= percent
     }
@@ -310,7 +310,7 @@ impl Site {
         }
     }
 
-    fn settle_store(&mut self) {
+    fn finish_store_work(&mut self) {
         (0..8).for_each(|_| self.turn(true));
     }
 
@@ -373,7 +373,7 @@ impl Site {
         }
     }
 
-    /// Everybody is back. Nobody makes room on a disk.
+    /// All consumers keep up again. A full disk stays full.
     fn drain(&mut self) {
         (0..CONSUMERS.len()).for_each(|at| self.set_pace(at, Pace::KeepsUp));
         let mut idle = 0;
@@ -388,7 +388,7 @@ impl Site {
         }
         let taken = self.tally.of("accepted");
         TOPICS.into_iter().for_each(|topic| self.publish(topic, 1000, None));
-        self.settle_store();
+        self.finish_store_work();
         assert_eq!(self.tally.of("accepted") - taken, TOPICS.len() as u64, "publishers are accepted again");
     }
 }

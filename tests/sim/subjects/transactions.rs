@@ -25,7 +25,7 @@ const INPUTS_MAX: u64 = 6;
 /// mostly.
 const WRITING_OPERATIONS: u64 = 4;
 /// Writes of a checkpoint before which the power fails.
-const FOLDING_WRITES: u64 = 24;
+const CHECKPOINT_WRITES: u64 = 24;
 /// Messages that fill the ring until a checkpoint begins.
 const FILLERS_MAX: u32 = 400;
 const XID: &str = "xid-1";
@@ -41,25 +41,25 @@ enum Step {
     RollBack,
 }
 
-/// How far it has come.
+/// How far the request has come at the crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum Point {
     /// The broker has done its part, and nothing is submitted yet.
     Handled,
     /// The power fails while the batch is written or synced.
     Writing,
     /// The batch is durable, and no receipt is sent yet.
     Durable,
-    /// The client has its receipt; the power fails while a checkpoint moves everything on.
+    /// The client has its receipt; the power fails during a checkpoint.
     Answered,
 }
 
 const STEPS: [Step; 3] = [Step::Prepare, Step::Commit, Step::RollBack];
-const PLACES: [Place; 4] = [Place::Handled, Place::Writing, Place::Durable, Place::Answered];
+const POINTS: [Point; 4] = [Point::Handled, Point::Writing, Point::Durable, Point::Answered];
 
 /// What has become of the transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
+enum Outcome {
     /// It was never prepared.
     Gone,
     Prepared,
@@ -68,16 +68,16 @@ enum Fate {
 }
 
 /// What may have become of it after a crash.
-fn fates(step: Step, place: Place) -> Vec<Fate> {
+fn possible_outcomes(step: Step, point: Point) -> Vec<Outcome> {
     let (before, after) = match step {
-        Step::Prepare => (Fate::Gone, Fate::Prepared),
-        Step::Commit => (Fate::Prepared, Fate::Committed),
-        Step::RollBack => (Fate::Prepared, Fate::RolledBack),
+        Step::Prepare => (Outcome::Gone, Outcome::Prepared),
+        Step::Commit => (Outcome::Prepared, Outcome::Committed),
+        Step::RollBack => (Outcome::Prepared, Outcome::RolledBack),
     };
-    match place {
-        Place::Handled => vec![before],
-        Place::Writing => vec![before, after],
-        Place::Durable | Place::Answered => vec![after],
+    match point {
+        Point::Handled => vec![before],
+        Point::Writing => vec![before, after],
+        Point::Durable | Point::Answered => vec![after],
     }
 }
 
@@ -126,7 +126,7 @@ impl Site {
         }
         let gateway = start(&disks, &mut random).unwrap();
         let mut site = Self { disks, gateway, written: BTreeMap::new(), random, tally: Tally::default() };
-        site.settle();
+        site.run_until_idle();
         site
     }
 
@@ -144,7 +144,7 @@ impl Site {
         }
         self.gateway = start(&self.disks, &mut self.random).unwrap();
         self.written.clear();
-        self.settle();
+        self.run_until_idle();
     }
 
     /// The gateway writes to its sockets.
@@ -159,7 +159,7 @@ impl Site {
     }
 
     /// Runs until everything is durable and answered.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             self.gateway.mono += 1_000;
             self.gateway.submit();
@@ -216,7 +216,7 @@ impl Site {
         let now = self.gateway.now();
         let id = hub::open(&mut self.gateway.hub, Protocol::Stomp, now).expect("there is room");
         self.send(id, "STOMP\naccept-version:1.2\nhost:h\n\n\0");
-        self.settle();
+        self.run_until_idle();
         let frames = self.receive(id);
         assert!(matches!(&frames[..], [Frame { command: Command::Connected, .. }]), "{frames:?}");
         id
@@ -225,15 +225,15 @@ impl Site {
     fn lose(&mut self, id: ConnId) {
         let now = self.gateway.now();
         self.gateway.hub.lost(id, now);
-        self.settle();
+        self.run_until_idle();
         self.gateway.hub.closed(id, now);
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Sends a frame with the receipt `r`, and waits for it; `false`: it is an ERROR.
     fn request(&mut self, id: ConnId, bytes: &str) -> bool {
         self.send(id, bytes);
-        self.settle();
+        self.run_until_idle();
         let frames = self.receive(id);
         match frames.last().map(|frame| frame.command) {
             Some(Command::Receipt) => true,
@@ -246,13 +246,13 @@ impl Site {
     fn drain(&mut self, queue: &str) -> Vec<String> {
         let id = self.connect();
         self.send(id, &format!("SUBSCRIBE\nid:s\ndestination:/queue/{queue}\n\n\0"));
-        self.settle();
+        self.run_until_idle();
         let bodies = self.receive(id).into_iter().map(|frame| frame.body).collect();
         self.lose(id);
         bodies
     }
 
-    fn listed(&mut self) -> bool {
+    fn is_listed(&mut self) -> bool {
         let names = self.gateway.hub.broker().prepared_transactions().map(|status| status.xid);
         let names: Vec<_> = names.collect();
         assert!(names.is_empty() || *names == [XID.into()], "{names:?}");
@@ -269,7 +269,7 @@ impl Site {
             plan.inputs.push(body);
         }
         self.send(id, "SUBSCRIBE\nid:s\ndestination:/queue/in\nack:client-individual\n\n\0");
-        self.settle();
+        self.run_until_idle();
         let messages = self.receive(id);
         assert_eq!(
             messages.iter().map(|frame| &frame.body).collect::<Vec<_>>(),
@@ -279,7 +279,7 @@ impl Site {
         for message in messages {
             self.act(id, &mut plan, &message);
         }
-        self.settle();
+        self.run_until_idle();
         assert!(self.receive(id).is_empty(), "no fault, and no receipt");
         (id, plan)
     }
@@ -314,7 +314,7 @@ impl Site {
     }
 
     /// Fills the ring until a checkpoint is due, and stops it before one of its writes.
-    fn fold_some(&mut self) {
+    fn interrupt_checkpoint(&mut self) {
         let id = self.connect();
         for _ in 0..FILLERS_MAX {
             if self.gateway.store.is_folding() {
@@ -326,14 +326,14 @@ impl Site {
             self.gateway.store.turn(true);
         }
         assert!(self.gateway.store.is_folding(), "a checkpoint begins");
-        let writes = self.random.below(FOLDING_WRITES) as u32;
+        let writes = self.random.below(CHECKPOINT_WRITES) as u32;
         self.gateway.store.fold(Some(writes));
         self.tally
             .count("crashes in the middle of a checkpoint", u64::from(self.gateway.store.is_mid_fold()));
     }
 
-    /// Sends the frame of the step, and crashes at the place.
-    fn crash_at(&mut self, id: ConnId, step: Step, place: Place) {
+    /// Sends the frame of the step, and crashes at the point.
+    fn crash_at(&mut self, id: ConnId, step: Step, point: Point) {
         let frame = match step {
             Step::Prepare => "COMMIT\ntransaction:t\nphase:prepare\nreceipt:r\n\n\0".to_owned(),
             Step::Commit => format!("COMMIT\nxid:{XID}\nreceipt:r\n\n\0"),
@@ -342,16 +342,16 @@ impl Site {
         let mut by_power = self.random.chance(2);
         self.send(id, &frame);
         self.flush();
-        if place == Place::Answered {
-            self.settle();
+        if point == Point::Answered {
+            self.run_until_idle();
             assert!(self.is_answered(id));
-            self.fold_some();
+            self.interrupt_checkpoint();
             return self.crash(by_power);
         }
-        if place != Place::Handled {
+        if point != Point::Handled {
             self.gateway.submit();
             self.flush();
-            if place == Place::Writing {
+            if point == Point::Writing {
                 by_power = true;
                 self.disks.own.cut_power_after(1 + self.random.below(WRITING_OPERATIONS));
             }
@@ -371,20 +371,20 @@ impl Site {
     }
 
     /// What has become of the transaction, as the gateway reports it.
-    fn fate(&mut self) -> Fate {
-        if self.listed() {
-            return Fate::Prepared;
+    fn outcome(&mut self) -> Outcome {
+        if self.is_listed() {
+            return Outcome::Prepared;
         }
-        let mut told = [true, false].into_iter().map(|commit| {
+        let mut accepted = [true, false].into_iter().map(|commit| {
             let id = self.connect();
             let done = self.decide(id, commit);
             self.lose(id);
             done
         });
-        match [told.next(), told.next()] {
-            [Some(true), Some(false)] => Fate::Committed,
-            [Some(false), Some(true)] => Fate::RolledBack,
-            [Some(false), Some(false)] => Fate::Gone,
+        match [accepted.next(), accepted.next()] {
+            [Some(true), Some(false)] => Outcome::Committed,
+            [Some(false), Some(true)] => Outcome::RolledBack,
+            [Some(false), Some(false)] => Outcome::Gone,
             other => panic!("it was decided both ways: {other:?}"),
         }
     }
@@ -394,12 +394,12 @@ impl Site {
         self.request(id, &format!("{command}\nxid:{XID}\nreceipt:r\n\n\0"))
     }
 
-    /// Compares the queues with what the fate of the transaction leaves in them.
-    fn compare(&mut self, plan: &Plan, fate: Fate, seen: &[String]) {
-        let committed = fate == Fate::Committed;
-        let mut inputs = match fate {
-            Fate::Gone | Fate::RolledBack => plan.inputs.clone(),
-            Fate::Prepared | Fate::Committed => plan.rest.clone(),
+    /// Compares the queues with what the outcome of the transaction leaves in them.
+    fn compare(&mut self, plan: &Plan, outcome: Outcome, seen: &[String]) {
+        let committed = outcome == Outcome::Committed;
+        let mut inputs = match outcome {
+            Outcome::Gone | Outcome::RolledBack => plan.inputs.clone(),
+            Outcome::Prepared | Outcome::Committed => plan.rest.clone(),
         };
         inputs.retain(|body| !seen.contains(body));
         assert_eq!(self.drain("in"), inputs, "what is left of the inputs, in order");
@@ -412,7 +412,7 @@ impl Site {
     }
 }
 
-fn crash_and_check(site: &mut Site, step: Step, place: Place) {
+fn crash_and_check(site: &mut Site, step: Step, point: Point) {
     let (mut id, plan) = site.begin();
     if step != Step::Prepare {
         assert!(site.request(id, "COMMIT\ntransaction:t\nphase:prepare\nreceipt:r\n\n\0"));
@@ -429,43 +429,45 @@ fn crash_and_check(site: &mut Site, step: Step, place: Place) {
             }
         }
     }
-    site.crash_at(id, step, place);
-    let fate = site.fate();
-    assert!(fates(step, place).contains(&fate), "it is {fate:?}");
-    site.tally.count(outcome(step, place, fate), 1);
-    if fate != Fate::Prepared {
-        return site.compare(&plan, fate, &[]);
+    site.crash_at(id, step, point);
+    let outcome = site.outcome();
+    assert!(possible_outcomes(step, point).contains(&outcome), "it is {outcome:?}");
+    site.tally.count(tally_name(step, point, outcome), 1);
+    if outcome != Outcome::Prepared {
+        return site.compare(&plan, outcome, &[]);
     }
     let mut seen = vec![];
     if site.random.chance(2) {
-        site.compare(&plan, Fate::Prepared, &[]);
+        site.compare(&plan, Outcome::Prepared, &[]);
         seen.clone_from(&plan.rest);
     }
     let (id, commit) = (site.connect(), site.random.chance(2));
     assert!(site.decide(id, commit), "it can still be decided");
-    assert!(!site.listed());
+    assert!(!site.is_listed());
     let by_power = site.random.chance(2);
     site.crash(by_power);
-    site.compare(&plan, if commit { Fate::Committed } else { Fate::RolledBack }, &seen);
+    site.compare(&plan, if commit { Outcome::Committed } else { Outcome::RolledBack }, &seen);
 }
 
 /// The name of an outcome in the tally.
-fn outcome(step: Step, place: Place, fate: Fate) -> String {
-    format!("{step:?}, crash when {place:?}: {fate:?}")
+fn tally_name(step: Step, point: Point, outcome: Outcome) -> String {
+    format!("{step:?}, crash when {point:?}: {outcome:?}")
 }
 
 #[test]
 fn a_crash_at_any_of_twelve_points_leaves_all_of_a_prepared_transaction_or_nothing() {
     let (crashes, mut all) = (seeds::number("TIDEGATE_SIM_CRASHES", CRASHES), Tally::default());
-    for (step, place) in STEPS.into_iter().flat_map(|step| PLACES.map(|place| (step, place))) {
-        println!("{step:?}, crash when {place:?}");
+    for (step, point) in STEPS.into_iter().flat_map(|step| POINTS.map(|point| (step, point))) {
+        println!("{step:?}, crash when {point:?}");
         all.add(&seeds::run_all(seeds::first(crashes), |seed| {
             let mut site = Site::new(seed);
-            crash_and_check(&mut site, step, place);
+            crash_and_check(&mut site, step, point);
             site.tally
         }));
         if crashes >= CRASHES {
-            fates(step, place).into_iter().for_each(|fate| all.require(&[&outcome(step, place, fate)]));
+            possible_outcomes(step, point)
+                .into_iter()
+                .for_each(|outcome| all.require(&[&tally_name(step, point, outcome)]));
         }
     }
     all.require(&["crashes in the middle of a checkpoint"]);

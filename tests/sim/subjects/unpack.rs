@@ -133,8 +133,8 @@ impl World {
         self.core.broker.check();
     }
 
-    /// The power fails within so many operations of the disk, or right after this turn. Returns how many messages
-    /// the archive holds afterwards.
+    /// The power fails within so many operations of the disk, or right after this turn. Returns how many
+    /// messages the archive holds afterwards.
     fn cut_power(&mut self, operations: u64) -> usize {
         self.disks.own.cut_power_after(operations);
         self.turn(true);

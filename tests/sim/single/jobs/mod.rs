@@ -1,6 +1,6 @@
 //! The model of named queues. A job is sent once, and must be in exactly one queue until it is consumed.
 //!
-//! It knows only what workers and operators have seen. What they cannot know is `Maybe`, and demands nothing.
+//! It knows only what workers and operators have seen. What they cannot know is `Maybe`, and is not checked.
 
 pub mod audit;
 pub mod transaction;
@@ -17,7 +17,7 @@ use crate::single::topics::Number;
 /// Numbers of jobs begin here, so that a payload tells what it is.
 pub const JOBS_FROM: u64 = 1 << 40;
 
-/// What is known of something.
+/// Whether the clients know that something has happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Known {
     No,
@@ -63,7 +63,7 @@ pub struct Job {
     seen_by: Option<ConnId>,
     /// The connection that it is in flight on.
     holder: Option<ConnId>,
-    /// The process in which its delivery settled it.
+    /// The process that settled it by a delivery with `ack:auto`.
     settled_in: Option<u64>,
     /// An operator may have moved it, which changes the order.
     moved: bool,

@@ -31,7 +31,7 @@ pub struct Transaction {
     pub settled: bool,
     /// Somebody has asked for a decision.
     asked: bool,
-    /// The wall time at which it was to be prepared.
+    /// The wall time at which its prepare request was sent.
     prepared_at: Option<u64>,
     told: bool,
 }

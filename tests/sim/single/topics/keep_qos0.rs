@@ -1,6 +1,6 @@
 //! QoS 0 messages that the bridge keeps (`keep_qos0`).
 //!
-//! Their publishers get no acknowledgement, so the bridge is the witness: the messages of one connection
+//! Their publishers get no acknowledgement, so the check is at the bridge: the messages of one connection
 //! reach it in order, whatever their QoS, and each QoS 0 message that is skipped must be a counted drop.
 
 use std::collections::BTreeSet;

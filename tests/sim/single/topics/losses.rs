@@ -12,7 +12,7 @@ struct Loss {
     n: Number,
     /// When it was sent, and when its acknowledgement arrived.
     sent: u64,
-    incoming: u64,
+    acknowledged: u64,
     within: u64,
 }
 
@@ -22,18 +22,18 @@ impl TopicModel {
         self.has_rules = true;
     }
 
-    /// The last process has shut down orderly, so nothing may be lost.
-    pub fn ended_orderly(&mut self) {
-        self.has_ended_orderly = true;
+    /// The last process has shut down cleanly, so nothing may be lost.
+    pub fn note_shutdown(&mut self) {
+        self.was_shut_down = true;
     }
 
     /// Removes the allowed losses from what is owed. Returns their number.
     pub fn excuse_losses(&mut self, content: &Content) -> Result<u64, String> {
         let losses: Vec<Loss> =
             self.missing(content).filter_map(|(session, n)| self.loss(session, n)).collect();
-        let has_ended_orderly = std::mem::take(&mut self.has_ended_orderly);
-        let Some(first) = losses.iter().min_by_key(|loss| loss.incoming) else { return Ok(0) };
-        if has_ended_orderly {
+        let was_shut_down = std::mem::take(&mut self.was_shut_down);
+        let Some(first) = losses.iter().min_by_key(|loss| loss.acknowledged) else { return Ok(0) };
+        if was_shut_down {
             return Err(format!("message {} is lost after an orderly end", first.n));
         }
         self.check_span(&losses)?;
@@ -48,14 +48,14 @@ impl TopicModel {
     fn loss(&self, session: usize, n: Number) -> Option<Loss> {
         let sent = self.sent(n).filter(|sent| self.has_rules && sent.tx.is_none())?;
         let within = lost_within(&sent.draft.topic)?;
-        Some(Loss { session, n, sent: sent.sent_at, incoming: sent.heard_at, within })
+        Some(Loss { session, n, sent: sent.sent_at, acknowledged: sent.acknowledged_at, within })
     }
 
-    /// All of it was acknowledged within the time of its rule.
+    /// The lost messages lie no further apart in time than their rule allows.
     fn check_span(&self, losses: &[Loss]) -> Verdict {
         let last = losses.iter().max_by_key(|loss| loss.sent);
         let early = last.and_then(|last| {
-            losses.iter().find(|loss| last.sent > loss.incoming + loss.within).map(|early| (early, last))
+            losses.iter().find(|loss| last.sent > loss.acknowledged + loss.within).map(|early| (early, last))
         });
         match early {
             None => Ok(()),
@@ -63,7 +63,7 @@ impl TopicModel {
                 "message {} is lost, and so is {}, which was sent {} ms after the first one was accepted: {} ms are allowed",
                 early.n,
                 last.n,
-                last.sent - early.incoming,
+                last.sent - early.acknowledged,
                 early.within
             )),
         }
@@ -71,7 +71,7 @@ impl TopicModel {
 
     /// No message that was sent after the first loss has survived.
     fn check_holes(&self, first: &Loss, queues: &BTreeMap<String, Vec<Number>>) -> Verdict {
-        let later = |n: &&Number| self.sent(**n).is_some_and(|sent| sent.sent_at > first.incoming);
+        let later = |n: &&Number| self.sent(**n).is_some_and(|sent| sent.sent_at > first.acknowledged);
         match queues.values().flatten().find(later) {
             None => Ok(()),
             Some(n) => Err(format!("message {} is lost, and {n}, which was sent later, is there", first.n)),

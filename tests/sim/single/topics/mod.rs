@@ -38,12 +38,13 @@ pub enum Outcome {
 pub struct Sent {
     pub source: usize,
     pub draft: Draft,
-    /// Place among the source's messages.
+    /// Its position among the messages of its publisher.
     order: u64,
     pub attempts: u32,
     pub outcome: Outcome,
-    /// The gateway's refusals before it was sent, and whether an attempt may have been refused unseen.
+    /// How many messages the gateway had refused before this one was sent.
     refusals: u64,
+    /// An attempt may have been refused without an answer reaching the publisher.
     maybe_refused: bool,
     step: usize,
     /// Wall time from which on it may be dropped.
@@ -54,11 +55,11 @@ pub struct Sent {
     tx: Option<usize>,
     /// When it was first sent, and when its acknowledgement arrived.
     sent_at: u64,
-    heard_at: u64,
+    acknowledged_at: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hold {
+enum SubState {
     Sure,
     Maybe,
     /// Certainly unsubscribed, since this step.
@@ -68,15 +69,14 @@ enum Hold {
 #[derive(Clone, Copy, Debug)]
 struct Sub {
     qos: u8,
-    hold: Hold,
+    state: SubState,
 }
 
 /// What is known of a session.
 #[derive(Clone, Debug, Default)]
 struct Session {
-    /// The session must exist at the gateway, and it may exist.
-    must: bool,
-    may: bool,
+    must_exist: bool,
+    may_exist: bool,
     last_connected: u64,
     subs: BTreeMap<String, Sub>,
     /// The last message sent before the last SUBSCRIBE.
@@ -113,7 +113,7 @@ pub struct TopicModel {
     sent: Vec<Sent>,
     sessions: Vec<Session>,
     retained: BTreeMap<String, Retained>,
-    /// Retained removals in flight: not numbered in the payload.
+    /// Deletions of retained values that are in flight. Their empty payload carries no number.
     clears: BTreeMap<Number, (String, usize)>,
     /// The gateway's time now, and the latest that it ever was.
     wall: u64,
@@ -129,7 +129,7 @@ pub struct TopicModel {
     /// Milliseconds that have passed, whatever the clocks say.
     pub elapsed: u64,
     has_rules: bool,
-    has_ended_orderly: bool,
+    was_shut_down: bool,
     kept: keep_qos0::Kept,
 }
 
@@ -149,7 +149,7 @@ impl TopicModel {
             jobs_seen: vec![],
             elapsed: 0,
             has_rules: false,
-            has_ended_orderly: false,
+            was_shut_down: false,
             kept: keep_qos0::Kept::default(),
         }
     }
@@ -173,7 +173,7 @@ impl TopicModel {
         self.kept.connecting(client, self.sent.len() as Number);
         let session = &mut self.sessions[client];
         if clean || !is_durable(client) {
-            session.must = false;
+            session.must_exist = false;
             // The client drops its state, whether the gateway gets the CONNECT or not.
             let seen_qos2 = std::mem::take(&mut session.seen_qos2);
             session.seen.clear();
@@ -183,20 +183,20 @@ impl TopicModel {
             }
             self.forget(client);
         }
-        self.sessions[client].may = true;
+        self.sessions[client].may_exist = true;
     }
 
     /// The session may have expired.
     pub fn may_be_over(&self, client: usize) -> bool {
-        self.sessions[client].may && !self.sessions[client].must
+        self.sessions[client].may_exist && !self.sessions[client].must_exist
     }
 
     /// The session may be lost, so nothing is owed to it.
     fn forget(&mut self, client: usize) {
         let session = &mut self.sessions[client];
         session.owed.clear();
-        for sub in session.subs.values_mut().filter(|sub| sub.hold == Hold::Sure) {
-            sub.hold = Hold::Maybe;
+        for sub in session.subs.values_mut().filter(|sub| sub.state == SubState::Sure) {
+            sub.state = SubState::Maybe;
         }
         if is_member(client) {
             // What had moved to this member alone is gone with it.
@@ -220,22 +220,22 @@ impl TopicModel {
     pub fn connected(&mut self, client: usize, present: bool) -> Verdict {
         let who = name(client);
         let session = &mut self.sessions[client];
-        if session.must && !present {
+        if session.must_exist && !present {
             return Err(format!("the session of {who} is lost"));
         }
         if !present {
-            let (may, last_connected) = (true, session.last_connected);
-            *session = Session { may, last_connected, ..Session::default() };
+            let (may_exist, last_connected) = (true, session.last_connected);
+            *session = Session { may_exist, last_connected, ..Session::default() };
             self.forget(client);
         }
         let session = &mut self.sessions[client];
-        session.must = is_durable(client);
+        session.must_exist = is_durable(client);
         session.last_connected = self.wall;
         Ok(())
     }
 
     /// The client is still connected, or disconnects now.
-    pub fn is_connected(&mut self, client: usize) {
+    pub fn note_connected(&mut self, client: usize) {
         self.sessions[client].last_connected = self.wall;
     }
 
@@ -246,8 +246,8 @@ impl TopicModel {
         for (client, expiry) in ROLES.iter().map(|role| role.expiry).enumerate() {
             let session = &self.sessions[client];
             let over = session.last_connected + u64::from(expiry) * 1000;
-            if session.must && expiry != u32::MAX && self.wall_max + EXPIRY_SLACK_MILLIS >= over {
-                self.sessions[client].must = false;
+            if session.must_exist && expiry != u32::MAX && self.wall_max + EXPIRY_SLACK_MILLIS >= over {
+                self.sessions[client].must_exist = false;
                 self.forget(client);
             }
         }
@@ -270,10 +270,10 @@ impl TopicModel {
     pub fn subscribing(&mut self, client: usize, filter: &str, qos: u8) {
         self.sessions[client].subscribed_after = self.sent.len() as Number;
         let subs = &mut self.sessions[client].subs;
-        let sub = subs.entry(filter.to_owned()).or_insert(Sub { qos: 0, hold: Hold::Maybe });
+        let sub = subs.entry(filter.to_owned()).or_insert(Sub { qos: 0, state: SubState::Maybe });
         // A change between QoS 1 and 2 leaves no gap.
-        if sub.qos == 0 || qos == 0 || sub.hold != Hold::Sure {
-            sub.hold = Hold::Maybe;
+        if sub.qos == 0 || qos == 0 || sub.state != SubState::Sure {
+            sub.state = SubState::Maybe;
         }
         sub.qos = qos;
         self.recheck_candidates(client);
@@ -282,34 +282,34 @@ impl TopicModel {
     pub fn subscribed(&mut self, client: usize, filter: &str, code: u8) -> Verdict {
         let Some(sub) = self.sessions[client].subs.get_mut(filter) else { return Ok(()) };
         if code == sub.qos {
-            sub.hold = Hold::Sure;
+            sub.state = SubState::Sure;
             return Ok(());
         }
         if code < 0x80 {
             return Err(format!("{} asked for QoS {} and was granted {code}", name(client), sub.qos));
         }
-        sub.hold = Hold::Maybe;
+        sub.state = SubState::Maybe;
         self.recheck_candidates(client);
         Ok(())
     }
 
     /// A worker subscribes to the durable subscription, which creates it if need be.
     pub fn subscribing_durably(&mut self) {
-        self.sessions[DURABLE_SUB].may = true;
+        self.sessions[DURABLE_SUB].may_exist = true;
         self.subscribing(DURABLE_SUB, DURABLE_FILTER, 1);
     }
 
     /// Its receipt has come.
     pub fn subscribed_durably(&mut self) -> Verdict {
-        self.sessions[DURABLE_SUB].must = true;
+        self.sessions[DURABLE_SUB].must_exist = true;
         self.subscribed(DURABLE_SUB, DURABLE_FILTER, 1)
     }
 
     pub fn unsubscribing(&mut self, client: usize, filter: &str) {
         if let Some(sub) = self.sessions[client].subs.get_mut(filter)
-            && sub.hold == Hold::Sure
+            && sub.state == SubState::Sure
         {
-            sub.hold = Hold::Maybe;
+            sub.state = SubState::Maybe;
         }
         self.recheck_candidates(client);
     }
@@ -317,15 +317,16 @@ impl TopicModel {
     pub fn unsubscribed(&mut self, client: usize, filter: &str) {
         let step = self.step;
         if let Some(sub) = self.sessions[client].subs.get_mut(filter) {
-            sub.hold = Hold::Gone(step);
+            sub.state = SubState::Gone(step);
         }
     }
 
     fn is_sure(&self, client: usize, topic: &str) -> bool {
         let session = &self.sessions[client];
-        let sure =
-            |(filter, sub): (&String, &Sub)| sub.hold == Hold::Sure && sub.qos > 0 && matches(filter, topic);
-        session.must && session.subs.iter().any(sure)
+        let sure = |(filter, sub): (&String, &Sub)| {
+            sub.state == SubState::Sure && sub.qos > 0 && matches(filter, topic)
+        };
+        session.must_exist && session.subs.iter().any(sure)
     }
 
     fn group_is_sure(&self) -> bool {
@@ -392,7 +393,7 @@ impl TopicModel {
             candidates,
             tx: None,
             sent_at: self.elapsed,
-            heard_at: 0,
+            acknowledged_at: 0,
         });
         n
     }
@@ -420,7 +421,7 @@ impl TopicModel {
     pub fn answered(&mut self, n: Number, reason: u8) -> Verdict {
         let (wall, elapsed) = (self.wall_max, self.elapsed);
         let sent = self.sent_mut(n);
-        sent.heard_at = elapsed;
+        sent.acknowledged_at = elapsed;
         if reason >= 0x80 {
             let sure = sent.attempts == 1;
             sent.outcome = if sure { Outcome::Refused } else { Outcome::Abandoned };
@@ -455,12 +456,12 @@ impl TopicModel {
         }
     }
 
-    /// It must never be delivered.
-    pub fn will_is_cancelled(&mut self, n: Number) {
+    /// A cancelled will, or a message of a transaction that had no effect.
+    pub fn must_not_arrive(&mut self, n: Number) {
         self.sent_mut(n).outcome = Outcome::Refused;
     }
 
-    /// A will that is due becomes owed.
+    /// The will must have been published by now, so its subscribers must get it.
     pub fn will_is_due(&mut self, n: Number) {
         let candidates = std::mem::take(&mut self.sent_mut(n).candidates);
         self.sent_mut(n).outcome = Outcome::Accepted;
@@ -485,9 +486,9 @@ impl TopicModel {
         let subs = &self.sessions[client].subs;
         let allows = |(filter, sub): (&String, &Sub)| {
             matches(filter, &sent.draft.topic)
-                && match sub.hold {
-                    Hold::Gone(step) => sent.step <= step,
-                    Hold::Sure | Hold::Maybe => true,
+                && match sub.state {
+                    SubState::Gone(step) => sent.step <= step,
+                    SubState::Sure | SubState::Maybe => true,
                 }
         };
         client == BRIDGE || subs.iter().any(allows)

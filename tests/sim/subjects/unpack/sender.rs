@@ -1,4 +1,5 @@
-//! A gateway that sends its queue as packs and pieces, split differently at each attempt, and knows what it was promised.
+//! A gateway that sends its queue as packs and pieces, split differently at each attempt. It records what was
+//! acknowledged.
 
 use std::collections::VecDeque;
 
@@ -38,7 +39,7 @@ pub struct Sender {
     /// Where the packs in flight end.
     in_flight: VecDeque<Position>,
     was_refused: bool,
-    /// The pack that came back, and `room_made` at that time.
+    /// The pack that has to wait for room, and the broker's `room_made` at that time.
     waiting: Option<(ClientCommand, u64)>,
     /// The messages before this one were delivered to the live subscriber, or will never be.
     seen_live: usize,
