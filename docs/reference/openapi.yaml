@@ -1047,7 +1047,7 @@ components:
         payload_bytes: { type: integer }
         payload: { type: string, description: "If it is UTF-8." }
         payload_base64: { type: string, description: "Otherwise." }
-    # The rest is generated from the types in src/admin by tests/reference.
+    # The rest is generated from the types in src/admin and src/model by tests/reference.
     Action:
       description: "A button of the web UI."
       type: "object"
@@ -1317,6 +1317,37 @@ components:
         lines: {"description": "The oldest first.", "type": "array", "items": {"$ref": "#/components/schemas/Line"}}
         missed: {"description": "Lines that were to be among them and are not kept any more.", "type": "integer"}
         next: {"description": "The `?after=` of the next request.", "type": "integer"}
+    LinkCounters:
+      description: "What a link has counted since it was started."
+      type: "object"
+      required: ["connects", "failures", "sent", "sent_bytes", "packs", "pack_bytes_before", "pack_bytes_after", "acked", "resent", "refusals", "parked", "parked_oversized", "expired", "unmatched", "qos0_dropped", "without_time", "stray_acks", "received", "received_bytes", "partial_reads", "received_committed", "loops_dropped", "inbound_refused", "subscribe_refused", "fail_overs", "returns"]
+      properties:
+        connects: {"description": "Connections that the central broker accepted.", "type": "integer"}
+        failures: {"description": "Attempts and connections that failed.", "type": "integer"}
+        sent: {"description": "Messages sent, repetitions included.", "type": "integer"}
+        sent_bytes: {"description": "Bytes of the PUBLISH packets that carried them: topic and payload.", "type": "integer"}
+        packs: {"description": "Packs and pieces sent.", "type": "integer"}
+        pack_bytes_before: {"description": "Bytes of the messages in them: topic and payload.", "type": "integer"}
+        pack_bytes_after: {"description": "Their own bytes: topic and payload.", "type": "integer"}
+        acked: {"description": "Messages that the central broker acknowledged.", "type": "integer"}
+        resent: {"description": "Of those sent: messages that this link had sent before.", "type": "integer"}
+        refusals: {"description": "Answers with which the central broker refused a message.", "type": "integer"}
+        parked: {"description": "Dead letters: refused for good by the central broker, or too large for it.", "type": "integer"}
+        parked_oversized: {"description": "Of these: larger than the central broker takes.", "type": "integer"}
+        expired: {"description": "Outgoing messages that expired before they could be sent.", "type": "integer"}
+        unmatched: {"description": "Outgoing messages that no rule matches any more.", "type": "integer"}
+        qos0_dropped: {"description": "QoS 0 messages dropped because the link was down or busy.", "type": "integer"}
+        without_time: {"description": "Of those sent: without the time that their rule asks for, since the date of their receipt is unknown.", "type": "integer"}
+        stray_acks: {"description": "Acknowledgements for nothing that was in flight.", "type": "integer"}
+        received: {"description": "Messages from the central broker.", "type": "integer"}
+        received_bytes: {"description": "Their bytes: topic and payload.", "type": "integer"}
+        partial_reads: {"description": "Reads that ended within a packet from the central broker.", "type": "integer"}
+        received_committed: {"description": "Messages from the central broker that are durable at the local broker.", "type": "integer"}
+        loops_dropped: {"description": "Messages from the central broker dropped because they had been here before, or had crossed too many gateways.", "type": "integer"}
+        inbound_refused: {"description": "Messages from the central broker dropped because no rule matches or the local broker refuses their topic.", "type": "integer"}
+        subscribe_refused: {"description": "Inbound filters that the central broker refused.", "type": "integer"}
+        fail_overs: {"description": "Failovers to a standby address.", "type": "integer"}
+        returns: {"description": "Failbacks to the first address.", "type": "integer"}
     LinkDetails:
       description: "The connection to one central broker."
       type: "object"
@@ -1351,7 +1382,7 @@ components:
       required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "pack", "counters"]
       properties:
         name: {"description": "From the configuration. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
-        state: {"description": "In one word, such as `connected` or `waiting`.", "type": "string"}
+        state: {"description": "Where it is on its way to the central broker.", "$ref": "#/components/schemas/LinkState"}
         connected_since: {"description": "Since when it is connected, in milliseconds since the Unix epoch; `null` when it is not.", "type": ["integer", "null"]}
         address: {"description": "The address in use or tried last.", "type": "string"}
         address_since: {"description": "Since when this address is in use or tried, in milliseconds since the Unix epoch.", "type": ["integer", "null"]}
@@ -1359,7 +1390,7 @@ components:
         home_away_since: {"description": "While another address is used: since when the first one has not worked, in milliseconds since the Unix epoch.", "type": ["integer", "null"]}
         home_error: {"description": "Why the first address was not used last, for a person.", "type": ["string", "null"]}
         handovers: {"description": "Changes of the address by cause: the first one is `away`, or is `back`.", "type": "object", "additionalProperties": {"type": "integer"}}
-        stage: {"description": "The step at which an attempt is or has failed: `credentials`, `lookup`, `connect`, `tls`, `login` or `subscribe`. `null`: messages flow, or a connection ended that had worked.", "type": ["string", "null"]}
+        stage: {"description": "The step at which an attempt is or has failed. `null`: messages flow, or a connection ended that had worked.", "anyOf": [{"$ref": "#/components/schemas/LinkStage"}, {"type": "null"}]}
         next_attempt: {"description": "When the next attempt starts, in milliseconds since the Unix epoch; `null` when no pause is on.", "type": ["integer", "null"]}
         refused_filters: {"description": "Filters of `in` rules that the central broker rejects.", "type": "array", "items": {"type": "string"}}
         remarks: {"description": "What an operator should know about the central broker; sentences for a person.", "type": "array", "items": {"type": "string"}}
@@ -1385,7 +1416,15 @@ components:
         subscriber_wait_ms: {"description": "Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.", "type": ["integer", "null"]}
         no_subscribers: {"description": "Set if the last acknowledgement was PUBACK 0x10.", "anyOf": [{"$ref": "#/components/schemas/NoSubscribers"}, {"type": "null"}]}
         pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}
-        counters: {"description": "All that the connection has counted since it was configured.", "type": "object", "additionalProperties": {"type": "integer"}}
+        counters: {"description": "All that the connection has counted since it was configured.", "$ref": "#/components/schemas/LinkCounters"}
+    LinkStage:
+      description: "A step of an attempt to reach the central broker."
+      type: "string"
+      enum: ["credentials", "lookup", "connect", "tls", "login", "subscribe"]
+    LinkState:
+      description: "Where a link is on its way to the central broker."
+      type: "string"
+      enum: ["idle", "resolving", "connecting", "handshake", "subscribing", "up", "backoff"]
     LinkView:
       description: "A bridge to a central broker."
       type: "object"
@@ -1811,7 +1850,7 @@ components:
       required: ["topic", "age_ms"]
       properties:
         topic: {"description": "Its local topic.", "type": "string"}
-        age_ms: {"description": "Time since it was sent.", "type": "integer"}
+        age_ms: {"description": "Time since it was sent; resending it does not change that.", "type": "integer"}
     UnmatchedMessages:
       description: "Messages of one bridge that no `out` rule matches any more."
       type: "object"

@@ -44,8 +44,8 @@ use tokio::sync::watch;
 use http::authorize::Authorizer;
 use http::listener::{Certificate, HttpListener, Peer};
 pub use report::overview::Overview;
-pub use report::status::Status;
 use request::Requester;
+pub use tidegate_model::status::Status;
 
 use tidegate_model::limits::Limits;
 use tidegate_store::StoreTools;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::ConnectInfo;
 use tempfile::TempDir;
+use tidegate_model::status::{Health, HealthState};
 
 use super::*;
 use crate::client::{ClientError, get, get_tcp};
-use crate::report::status::{Health, HealthState};
 use crate::request::{self, Request, StatusRequest};
 
 /// A served admin interface; stops when it goes away.

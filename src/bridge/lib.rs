@@ -39,7 +39,6 @@ pub mod io;
 pub mod link;
 pub mod orders;
 pub mod presence;
-mod progress;
 pub mod proxy;
 mod redact;
 pub mod status;

@@ -5,170 +5,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
-use tidegate_files::validity::Validity;
+use tidegate_model::status::causes;
+pub use tidegate_model::status::{LinkCounters, LinkSnapshot, LinkStage, LinkState};
 use tidegate_model::time::{Mono, Now, Wall};
 use tokio::sync::Notify;
 
 use crate::config::LinkConfig;
-use crate::config::pack::PackConfig;
-use crate::progress::Progress;
 
 /// An upstream that still sends after so long does not do so because something has waited there.
 const DRAIN_MAX: Duration = Duration::from_secs(3600);
-
-/// Where a link is on its way to the upstream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LinkState {
-    /// Not started, not attached to the local broker, or stopped.
-    #[default]
-    Idle,
-    /// Looks the upstream's name up.
-    Resolving,
-    /// Opens the TCP connection and the TLS session.
-    Connecting,
-    /// Waits for the answer to CONNECT.
-    Handshake,
-    /// Waits for the answer to SUBSCRIBE.
-    Subscribing,
-    /// Messages flow.
-    Up,
-    /// Pauses before the next attempt.
-    Backoff,
-}
-
-/// A step of an attempt to reach the upstream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LinkStage {
-    /// Gets the password: reads its file, runs its command or signs a token.
-    Credentials,
-    /// Looks the upstream's name up.
-    Lookup,
-    /// Opens the TCP connection.
-    Connect,
-    /// Opens the TLS session.
-    Tls,
-    /// Waits for the answer to the login.
-    Login,
-    /// Waits for the answer to the subscriptions.
-    Subscribe,
-}
-
-/// What a link has counted since it was started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct LinkCounters {
-    /// Connections that the upstream accepted.
-    pub connects: u64,
-    /// Attempts and connections that failed.
-    pub failures: u64,
-    /// Messages sent, repetitions included.
-    pub sent: u64,
-    /// Bytes of the PUBLISH packets that carried them: topic and payload.
-    pub sent_bytes: u64,
-    /// Packs and pieces sent.
-    pub packs: u64,
-    /// Bytes of the messages in them: topic and payload.
-    pub pack_bytes_before: u64,
-    /// Their own bytes: topic and payload.
-    pub pack_bytes_after: u64,
-    /// Messages that the upstream acknowledged.
-    pub acked: u64,
-    /// Of those sent: messages that this link had sent before.
-    pub resent: u64,
-    /// Answers with which the upstream refused a message.
-    pub refusals: u64,
-    /// Dead letters: refused for good by the upstream, or too large for it.
-    pub parked: u64,
-    /// Of these: larger than the upstream takes.
-    pub parked_oversized: u64,
-    /// Outgoing messages whose life ended before they could be sent.
-    pub expired: u64,
-    /// Outgoing messages that no rule matches any more.
-    pub unmatched: u64,
-    /// QoS 0 messages dropped because the link was down or busy.
-    pub qos0_dropped: u64,
-    /// Of those sent: without the time that their rule asks for, since the date of their receipt is unknown.
-    pub without_time: u64,
-    /// Acknowledgements for nothing that was in flight.
-    pub stray_acks: u64,
-    /// Messages from upstream.
-    pub received: u64,
-    /// Their bytes: topic and payload.
-    pub received_bytes: u64,
-    /// Reads that ended within a packet from upstream.
-    #[serde(rename = "partial_reads")]
-    pub parts: u64,
-    /// Messages from upstream that are durable at the local broker.
-    pub received_committed: u64,
-    /// Messages from upstream dropped because they had been here before, or had crossed too many gateways.
-    pub loops_dropped: u64,
-    /// Messages from upstream dropped because no rule matches or the local broker refuses their topic.
-    pub inbound_refused: u64,
-    /// Inbound filters that the upstream refused.
-    pub subscribe_refused: u64,
-    /// Times that a standby took the place of home, or of another standby.
-    pub fail_overs: u64,
-    /// Times that the link went back home.
-    pub returns: u64,
-}
-
-/// Everything that is known about a link at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct LinkSnapshot {
-    /// The link's name.
-    pub name: String,
-    /// Where it is.
-    pub state: LinkState,
-    /// The step at which an attempt is, or at which the last one failed. `None`: messages flow, or a
-    /// connection ended that had worked.
-    pub stage: Option<LinkStage>,
-    /// The upstream address in use or tried last.
-    pub address: String,
-    /// Its place in the configuration.
-    #[serde(skip)]
-    pub address_index: Option<usize>,
-    /// Since when this address is in use or tried, in milliseconds since the Unix epoch.
-    pub address_since_millis: Option<u64>,
-    /// Messages go to home, the first address, or did so last.
-    pub is_at_home: bool,
-    /// Since when home is down while a standby is used, in milliseconds since the Unix epoch.
-    pub home_away_since_millis: Option<u64>,
-    /// Why home was not used last.
-    pub home_error: Option<String>,
-    /// When the connection in use came up, in milliseconds since the Unix epoch.
-    pub connected_since_millis: Option<u64>,
-    /// When the next attempt starts, in milliseconds since the Unix epoch.
-    pub backoff_until_millis: Option<u64>,
-    /// Deliveries held, settled neither by the upstream nor otherwise.
-    pub unsettled: u64,
-    /// Of these: sent on the connection in use.
-    pub in_flight: u64,
-    /// Messages from upstream wait for the local broker, or for their acknowledgement.
-    #[serde(skip)]
-    pub is_taking_in: bool,
-    /// Connections do not last: most likely another client uses the same client identifier.
-    pub alarm: bool,
-    /// Why the last attempt or connection ended.
-    pub last_error: Option<String>,
-    /// Inbound filters that the upstream does not let in.
-    pub refused_filters: Vec<String>,
-    /// Sentences that an operator should read about this upstream.
-    pub remarks: Vec<String>,
-    /// The validity of the password, if it is a token with a known expiry.
-    #[serde(skip)]
-    pub token: Option<Validity>,
-    /// How it packs; `None`: it does not.
-    #[serde(skip)]
-    pub pack: Option<PackConfig>,
-    /// Outages, refusals, and the message that it waits for.
-    #[serde(skip)]
-    pub progress: Progress,
-    /// Counters.
-    #[serde(flatten)]
-    pub counters: LinkCounters,
-}
 
 /// Shared between the link's thread, which writes, and anyone who reads.
 #[derive(Debug, Default)]
@@ -279,7 +124,18 @@ impl LinkStatus {
         self.report.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// A copy of everything.
+    /// A copy for a status: with its ages at `now`, and with the fields that repeat counters.
+    pub fn snapshot_at(&self, now: Mono) -> LinkSnapshot {
+        let mut link = self.snapshot();
+        link.advance(now);
+        let LinkCounters { connects, fail_overs, returns, sent, acked, resent, parked, received, .. } =
+            link.counters;
+        let (reconnects, handovers) =
+            (connects.saturating_sub(1), causes([("away", fail_overs), ("back", returns)]));
+        LinkSnapshot { reconnects, handovers, sent, acked, resent, parked, received, ..link }
+    }
+
+    /// A copy as the link has left it after its last turn.
     #[must_use]
     pub fn snapshot(&self) -> LinkSnapshot {
         self.lock().clone()
@@ -317,20 +173,6 @@ pub fn wall_at(now: Now, at: Mono) -> Wall {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_snapshot_is_flat_json_with_the_state_as_a_word() {
-        let status = LinkStatus::new("cloud");
-        status.update(|s| {
-            s.state = LinkState::Backoff;
-            s.counters.acked = 7;
-        });
-        let json = serde_json::to_value(status.snapshot()).unwrap();
-        assert_eq!(json["name"], "cloud");
-        assert_eq!(json["state"], "backoff");
-        assert_eq!(json["acked"], 7);
-        assert_eq!(json["connected_since_millis"], serde_json::Value::Null);
-    }
 
     #[test]
     fn a_monotonic_instant_is_told_in_wall_time() {

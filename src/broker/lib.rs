@@ -55,6 +55,7 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId, LinkCommand};
 use tidegate_model::limits::Limits;
 use tidegate_model::link::ledger::Outflow;
+use tidegate_model::status::UnpackStatus;
 use tidegate_model::storage::{Batch, Space};
 use tidegate_model::time::Now;
 
@@ -73,7 +74,8 @@ pub use dispatch::backpressure::{Handled, NotNow};
 pub use dispatch::effects::Effect;
 pub use dispatch::observe::Observer;
 pub use dispatch::observe::notices::Notice;
-pub use dispatch::observe::stats::{QueueStatus, Stats};
+pub use dispatch::observe::queues::QueueSummary;
+pub use dispatch::observe::stats::Stats;
 pub use dispatch::space::{Disk, FILLING_PERCENT, SCARCE_PERCENT};
 pub use journal::Moment;
 pub use operate::status::{Gauges, SessionStatus};
@@ -81,7 +83,6 @@ pub use pools::Pools;
 pub use recovery::RestoreError;
 pub use transactions::owners::ClientDecision;
 pub use transactions::prepared::PreparedStatus;
-pub use unpack::UnpackStats;
 
 /// The broker. See the module's text for the order of calls.
 #[derive(Debug)]
@@ -152,7 +153,7 @@ impl Broker {
 
     /// `None` without `[[unpack]]`.
     #[must_use]
-    pub fn unpack_stats(&self) -> Option<UnpackStats> {
+    pub fn unpack_stats(&self) -> Option<UnpackStatus> {
         self.unpack.stats()
     }
 

@@ -5,7 +5,7 @@ use tidegate_model::refusals::Cause;
 use tidegate_model::storage::{Page, StoreEvent};
 use tidegate_model::time::Now;
 
-use crate::{Broker, Disk, Phase, QueueStatus};
+use crate::{Broker, Disk, Phase, QueueSummary};
 
 impl Broker {
     /// An event of the store.
@@ -40,9 +40,9 @@ impl Broker {
     }
 
     /// Stalled sessions that fill a disk. With `store.stalled_sessions_give_way` they miss new messages.
-    pub fn stalled_sessions(&self) -> impl Iterator<Item = QueueStatus<'_>> {
+    pub fn stalled_sessions(&self) -> impl Iterator<Item = QueueSummary<'_>> {
         let stalled = self.disk().stalled_queues(&self.dispatcher.queues, self.dispatcher.owners());
-        stalled.map(|queue| self.dispatcher.queue_status(queue))
+        stalled.map(|queue| self.dispatcher.queue_summary(queue))
     }
 
     /// Continues with everything that has waited for a batch which is durable now.

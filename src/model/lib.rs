@@ -15,6 +15,7 @@ pub mod message;
 pub mod pack;
 pub mod refusals;
 pub mod selector;
+pub mod status;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -33,6 +33,7 @@ mod ring;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod state;
+mod status;
 #[cfg(test)]
 mod tests;
 

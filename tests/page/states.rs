@@ -1,10 +1,9 @@
 //! States of a gateway that take days to come about: the broker's own judgement over simulated minutes.
 
 use tidegate_admin::Overview;
-use tidegate_admin::report::ledger::{BridgeStatus, Terms};
 use tidegate_admin::report::overview::{DiskUsage, Facts, RejectedClient, Sender, Watch};
 use tidegate_admin::report::refused::Refused;
-use tidegate_admin::report::status::{LinkSnapshot, QueueStatus, Status};
+use tidegate_model::status::{BridgeStatus, LinkSnapshot, LinkStage, QueueStatus, Status, Terms};
 
 /// A name that would do harm if it were taken for markup.
 pub const HOSTILE: &str = "<img src=x onerror=alert(1)>";
@@ -67,7 +66,7 @@ fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {
     };
     link.queue_oldest_ms = Some(if is_away { waiting / 250 * MINUTE } else { 70 });
     match is_away {
-        true => (link.last_error, link.stage) = (Some("no route to host".into()), Some("connect".into())),
+        true => (link.last_error, link.stage) = (Some("no route to host".into()), Some(LinkStage::Connect)),
         false => link.connected_since = Some(START),
     }
     link.next_attempt = is_away.then_some(START + minute * MINUTE + 34_000);

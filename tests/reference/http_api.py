@@ -20,7 +20,7 @@ import yaml
 
 REFERENCE = Path(__file__).resolve().parents[2] / "docs/reference"
 WRITE = "TIDEGATE_WRITE_REFERENCE"
-MARK = "    # The rest is generated from the types in src/admin by tests/reference.\n"
+MARK = "    # The rest is generated from the types in src/admin and src/model by tests/reference.\n"
 PATIENCE_SECONDS = 60
 PORT, FOLDER = int(sys.argv[1]), Path(sys.argv[2])
 # The user whose role an `x-access` names, and those who must be rejected, with the status that they get.

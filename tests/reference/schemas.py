@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parents[2] / "src"
+PREFERRED = (SOURCES / "admin", SOURCES / "model/status")
 REFERENCE = "#/components/schemas/"
 # Doc comment and attributes, kind, name, body.
 ITEM = re.compile(r"^((?:(?:///|#\[).*\n)+)(?:pub\S* )?(struct|enum) (\w+)(?:<.*>)? \{\n((?:.*\n)*?)\}", re.MULTILINE)
@@ -37,11 +38,11 @@ def split(types):
 
 
 class Types:
-    """The serializable types of all crates. Those of the admin crate win over others of the same name."""
+    """The serializable types of all crates. Those of the status and of the admin crate win over others of the same name."""
 
     def __init__(self):
         self.items, self.aliases = {}, {}
-        for file in sorted(SOURCES.rglob("*.rs"), key=lambda file: (file.is_relative_to(SOURCES / "admin"), file)):
+        for file in sorted(SOURCES.rglob("*.rs"), key=lambda file: (any(map(file.is_relative_to, PREFERRED)), file)):
             text = file.read_text()
             self.aliases.update(ALIAS.findall(text))
             if "Serialize" in text:

@@ -12,9 +12,14 @@ const COUNTERS: [(&str, &str, &[&str]); 3] = [
     ("src/broker/queue/counters.rs", "QueueCounters", &["counters"]),
 ];
 /// This one is shown as a whole, by serialising it.
-const SERIALISED: (&str, &str) = ("src/bridge/status.rs", "LinkCounters");
+const SERIALISED: (&str, &str) = ("src/model/status/link.rs", "LinkCounters");
 /// Where answers for operators are made.
-const SHOWING: [&str; 2] = ["src/driver/requests/status", "src/driver/requests/queues"];
+const SHOWING: [&str; 4] = [
+    "src/broker/operate/status.rs",
+    "src/broker/dispatch/observe/queues.rs",
+    "src/driver/requests/status",
+    "src/driver/requests/queues",
+];
 
 /// The lines of a struct's body.
 fn body<'a>(file: &'a File, name: &str) -> Vec<(usize, &'a str)> {
@@ -73,6 +78,6 @@ fn a_hidden_counter_is_caught() {
     let stats = "pub struct Stats {\n    pub wills: u64,\n    pub nobody_reads: u64,\n}\n";
     caught(each_counter_is_shown, 1, "src/broker/dispatch/observe/stats.rs", stats);
     let link = "pub struct LinkCounters {\n    pub sent: u64,\n    #[serde(skip)]\n    pub lost: u64,\n}\n";
-    caught(each_counter_is_shown, 1, "src/bridge/status.rs", link);
+    caught(each_counter_is_shown, 1, "src/model/status/link.rs", link);
     caught(each_counter_is_shown, 1, "src/net/traffic.rs", "pub struct Renamed {\n}\n");
 }

@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn the_ledgers_of_many_bridges_fit_into_a_report_and_lose_no_message() {
         let mut overview = overview(0, "connected", &[]);
-        let mut ledger = crate::report::ledger::Terms { matched: 1 << 32, ..Default::default() };
+        let mut ledger = tidegate_model::status::Terms { matched: 1 << 32, ..Default::default() };
         ledger.dropped = tidegate_model::link::ledger::DropCause::ALL
             .map(|cause| (cause.code().to_owned(), 1 << 32))
             .into();

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use tidegate_model::status::{BridgeStatus, LinkSnapshot, QueueStatus, Status};
+
 use super::metrics::{self, FleetSnapshot};
 use super::{Report, Table};
 use crate::report::metrics::render;
-use crate::report::status::{LinkSnapshot, QueueStatus, Status};
 
 const RULES: &str = include_str!("../../../config/prometheus/tidegate.rules.yml");
 const DASHBOARD: &str = include_str!("../../../config/prometheus/grafana.json");
@@ -23,7 +24,7 @@ fn existing() -> BTreeSet<String> {
     let queue = QueueStatus { oldest_age_ms: Some(1), dropped: some("expired"), ..QueueStatus::default() };
     status.queues.push(queue);
     status.links.push(LinkSnapshot::default());
-    status.bridges.push(crate::report::ledger::BridgeStatus::default());
+    status.bridges.push(BridgeStatus::default());
     status.bridges[0].ledger.dropped = some("queue_full");
     (status.traffic.dropped, status.traffic.denied) = (some("expired"), some("login"));
     status.traffic.refused_connections = some("full");

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use serde::Serialize;
 use tidegate_bridge::config::kind::{Kind, dotted};
 use tidegate_bridge::config::{LinkConfig, Protocol, Rule};
+use tidegate_model::status::{ByCause, LinkSnapshot, Status};
 
 use super::overview::{BridgeView, LinkView, Watch};
-use super::status::{ByCause, LinkSnapshot, Status};
 
 /// The response of `GET /api/v1/bridges/NAME`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -163,7 +163,7 @@ impl BridgeEnvelope {
             certificates: Vec::new(),
             token_expires: link.token_expires,
             remarks: link.remarks.clone(),
-            counters: link.progress.counters.clone(),
+            counters: link.counters.by_name(),
         };
         let bridge = BridgeDetails {
             summary: BridgeView::new(bridge, watch),

@@ -14,12 +14,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
-
-use super::ledger::{BridgeStatus, Terms};
-use super::status::{
-    BacklogSnapshot, ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity, UpstreamsStatus,
+use tidegate_model::status::{
+    BacklogSnapshot, BridgeStatus, ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity,
+    Terms, UnpackStatus, UpstreamsStatus,
 };
-use super::unpack::UnpackStatus;
 
 /// What every name starts with.
 pub const PREFIX: &str = "tidegate";
@@ -97,9 +95,9 @@ impl Samples {
         }
     }
 
-    fn links_by(&mut self, status: &Status, label: &'static str, read: fn(&LinkSnapshot) -> &ByCause) {
+    fn links_by(&mut self, status: &Status, label: &'static str, read: fn(&LinkSnapshot) -> ByCause) {
         for link in &status.links {
-            for (name, &count) in read(link) {
+            for (name, &count) in &read(link) {
                 self.of_link(link, Some((label, name)), count);
             }
         }
@@ -260,7 +258,7 @@ families! {
     "store_lost_messages" GAUGE None, "Lower bound of the messages lost to damage of the store", |s, out| out.one(s.store.loss.as_ref().map_or(0, |loss| loss.messages));
 
     "backlog_up" GAUGE None, "1 when the backlog file is in use", |s, out| out.backlogs(s, |b| u64::from(b.away.is_none()));
-    "backlog_full" GAUGE None, "1 when the backlog file is full", |s, out| out.backlogs(s, |b| u64::from(b.state == "full"));
+    "backlog_full" GAUGE None, "1 when the backlog file is full", |s, out| out.backlogs(s, |b| u64::from(b.is_full()));
     "backlog_stored" GAUGE BYTES, "Stored size of the messages in the backlog file", |s, out| out.backlogs(s, |b| b.stored_bytes);
     "backlog_file" GAUGE BYTES, "Disk space used by the backlog file", |s, out| out.backlogs(s, |b| b.file_bytes);
     "backlog_written" COUNTER BYTES, "Bytes written to the backlog file", |s, out| out.backlogs(s, |b| b.bytes_written);
@@ -274,11 +272,11 @@ families! {
     "bridge_retained_deletions_missed" COUNTER None, "Deletions of retained values that may never reach the central broker", |s, out| out.bridges(s, |b| b.retained_deletions_missed);
     "bridge_oldest_age" GAUGE SECONDS, "Age of the oldest message that the bridge has to send; 0 when there is none", bridge_ages;
 
-    "link_events" COUNTER None, "All counters of the connection to a central broker, by name", |s, out| out.links_by(s, "event", |l| &l.progress.counters);
+    "link_events" COUNTER None, "All counters of the connection to a central broker, by name", |s, out| out.links_by(s, "event", |l| l.counters.by_name());
     "link_up" GAUGE None, "1 when the central broker is connected", |s, out| out.links(s, |l| u64::from(l.connected_since.is_some()));
     "link_address" GAUGE None, "1 for the address in use, 0 for one that is tried", |s, out| out.link_addresses(s);
     "link_at_home" GAUGE None, "1 while the primary broker is used, 0 while a standby is", |s, out| out.links(s, |l| u64::from(l.at_home));
-    "link_handovers" COUNTER None, "Failovers (cause away) and failbacks (cause back)", |s, out| out.links_by(s, "cause", |l| &l.handovers);
+    "link_handovers" COUNTER None, "Failovers (cause away) and failbacks (cause back)", |s, out| out.links_by(s, "cause", |l| l.handovers.clone());
     "link_reconnects" COUNTER None, "Reconnections to the central broker", |s, out| out.links(s, |l| l.reconnects);
     "link_sent_messages" COUNTER None, "Messages sent to the central broker", |s, out| out.links(s, |l| l.sent);
     "link_acked_messages" COUNTER None, "Messages that the central broker acknowledged", |s, out| out.links(s, |l| l.acked);
@@ -355,14 +353,6 @@ pub fn render(status: Status) -> String {
     text
 }
 
-impl Status {
-    /// What `/metrics` serves for this status.
-    #[must_use]
-    pub fn into_metrics(self) -> String {
-        render(self)
-    }
-}
-
 #[derive(Debug)]
 struct Snapshot(Status);
 
@@ -418,7 +408,7 @@ mod tests {
         let link =
             LinkSnapshot { name: "dc".into(), connected_since: Some(1), handovers, ..Default::default() };
         status.links.push(link);
-        status.links[0].progress.counters.insert("stray_acks".into(), 1);
+        status.links[0].counters.stray_acks = 1;
         status.traffic.events.insert("wills".into(), 1);
         let ledger =
             Terms { matched: 8, dropped: [("qos0_offline".to_owned(), 3)].into(), ..Terms::default() };

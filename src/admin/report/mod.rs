@@ -1,16 +1,13 @@
 //! What the gateway reports about itself: status, overview, metrics and `$SYS` topics.
 //!
-//! The driver builds one [`Status`](crate::Status), and everything else here is computed from it without IO.
+//! The driver assembles one [`Status`](crate::Status), and everything else here is computed from it without IO.
 //! Fields and metric names are only ever added. Every list and label set is bounded.
 
 pub mod bridge;
-pub mod ledger;
 pub mod log_line;
-mod loss;
-pub(crate) mod metrics;
+pub mod metrics;
 pub mod overview;
 pub mod refused;
-pub mod status;
 pub mod sys_topics;
 pub mod table;
-pub mod unpack;
+mod unpack;

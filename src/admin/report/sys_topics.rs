@@ -8,7 +8,7 @@
 
 use std::fmt::{Display, Write};
 
-use super::status::{QueueStatus, Status};
+use tidegate_model::status::{QueueStatus, Status};
 
 /// Queues with topics of their own: those with the most bytes.
 pub const QUEUES_MAX: usize = 100;

@@ -3,14 +3,13 @@
 use std::fmt::Write;
 
 use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
+use tidegate_model::status::{
+    BridgeStatus, BrokerShare, ByCause, HealthState, LinkSnapshot, LinkStage, QueueStatus, Status,
+    StoreCapacity, UpstreamsStatus,
+};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::wrap::COLUMNS;
 use tidegate_model::text::{CAUSE_BYTES_MAX, duration, messages, reason, table};
-
-use super::ledger::BridgeStatus;
-use super::status::{
-    BrokerShare, ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity, UpstreamsStatus,
-};
 
 /// Queues that are shown.
 const QUEUES_SHOWN_MAX: usize = 20;
@@ -37,7 +36,10 @@ pub fn figures(status: &Status) -> String {
     status.upstreams.iter().for_each(|sharing| upstreams(&mut out, sharing, now));
     status.bridges.iter().for_each(|bridge| ledger(&mut out, bridge));
     links(&mut out, &status.links, now);
-    let unpacked = status.unpack.iter().flat_map(|unpack| ["unpack", "", ""].into_iter().zip(unpack.lines()));
+    let unpacked = status
+        .unpack
+        .iter()
+        .flat_map(|unpack| ["unpack", "", ""].into_iter().zip(super::unpack::lines(unpack)));
     unpacked.for_each(|(label, text)| line(&mut out, label, &text));
     queues(&mut out, status);
     out
@@ -217,7 +219,7 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
     for link in links {
         let text = format!(
             "{}: {} messages wait ({}), sent {}, acknowledged {}, resent {}, dead letters {}, received {}, reconnects {}",
-            link.state,
+            link.state.name(),
             link.queue_messages,
             bytes(link.queue_bytes),
             link.sent,
@@ -281,7 +283,8 @@ fn connection(link: &LinkSnapshot, now: u64) -> String {
     if let Some(since) = link.address_since {
         text.push_str(&format!(", tried for {}", duration(now.saturating_sub(since))));
     }
-    let stage = link.stage.as_deref().map(step);
+    let stage = link.stage.map(LinkStage::name);
+    let stage = stage.as_deref().map(step);
     match (stage, link.next_attempt) {
         (Some(stage), Some(_)) => text.push_str(&format!(", fails at {stage}")),
         (Some(stage), None) => text.push_str(&format!(", now at {stage}")),
@@ -363,11 +366,11 @@ mod tests {
         status.store.set_aside = Some("/var/lib/x.damaged".into());
         status.links.push(LinkSnapshot {
             name: "dc".into(),
-            state: "waiting".into(),
+            state: tidegate_model::status::LinkState::Backoff,
             last_error: Some("connection refused".into()),
             address: "mqtt://dc.example".into(),
             address_since: Some(1_000),
-            stage: Some("connect".into()),
+            stage: Some(LinkStage::Connect),
             next_attempt: Some(71_000),
             ..LinkSnapshot::default()
         });

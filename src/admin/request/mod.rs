@@ -18,11 +18,11 @@ use tidegate_access::logins::Verdict;
 use tidegate_access::roles::Operators;
 use tidegate_access::{Denied, Login};
 use tidegate_model::api::{PublishOutcome, TransactOutcome};
+use tidegate_model::status::Status;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::report::bridge::BridgeEnvelope;
 use crate::report::overview::Overview;
-use crate::report::status::Status;
 use clients::{ClientEnvelope, ClientRequest};
 use messages::MessageRequest;
 use queues::{QueueRequest, QueueResponse, QueueSelection, SelectedQueues};

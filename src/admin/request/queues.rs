@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tidegate_model::status::QueueStatus;
 
 use super::conditions::MessageFilter;
-use crate::report::status::QueueStatus;
 
 /// The default count of a peek.
 pub const PEEK_COUNT: usize = 10;

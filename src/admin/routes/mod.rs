@@ -32,11 +32,11 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::json;
+use tidegate_model::status::{Health, HealthState};
 
 use crate::Overview;
 use crate::http::authorize::refuse;
 use crate::report::metrics;
-use crate::report::status::{Health, HealthState};
 use crate::request::{RequestError, Requester};
 
 /// Every path that exists.

@@ -16,10 +16,9 @@ use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tidegate_files::rights::cannot_read;
+use tidegate_model::status::LossStatus;
 use tidegate_store::{Passwords, StoreError, StoreTools, Verification};
 use tracing::info;
-
-use crate::report::status::LossStatus;
 
 /// How the last job stands.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

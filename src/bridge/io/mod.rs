@@ -414,7 +414,9 @@ impl LinkTask {
     fn report(&self, now: Now) {
         self.status.update(|snapshot| {
             self.uplink.link.report(snapshot, now);
-            snapshot.token = self.logins.token();
+            let token = self.logins.token();
+            snapshot.token_since = token.map(|token| token.from).filter(|from| *from > 0);
+            snapshot.token_expires = token.map(|token| token.until);
         });
     }
 

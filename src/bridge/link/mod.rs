@@ -248,18 +248,28 @@ impl Link {
 
     /// Renews what other threads see.
     pub fn report(&self, snapshot: &mut LinkSnapshot, now: Now) {
+        snapshot.advance(now.mono);
         self.connector.report(&self.config, snapshot, now);
-        self.outbox.report(snapshot, now.mono);
+        self.outbox.report(snapshot);
         snapshot.unsettled = self.window.unsettled() as u64;
         snapshot.in_flight = self.window.in_flight() as u64;
         self.packer.iter().for_each(|packer| packer.report(&self.window, snapshot));
         snapshot.is_taking_in = !self.inbound.is_idle();
+        let first = self.window.first_sent();
+        let tag = first.map(|(tag, _)| tag.0);
         let progress = &mut snapshot.progress;
-        progress.note_first(self.window.first_sent());
-        progress.transmitted_at = self.acks.transmitted_at();
+        if std::mem::replace(&mut snapshot.unacknowledged_tag, tag) != tag {
+            let mut known = progress.unacknowledged.take().unwrap_or_default();
+            progress.unacknowledged = first.map(|(_, entry)| {
+                entry.message().topic().clone_into(&mut known.topic);
+                known.age_ms = now.mono.millis_since(entry.sent_at());
+                known
+            });
+        }
+        progress.transmitted_ms = self.acks.transmitted_at().map(|at| now.mono.millis_since(at));
         progress.receive_maximum = self.window.limiting_receive_maximum();
-        progress.subscriber_wait_until = self.subscribers.holds_until();
-        progress.no_subscribers = self.subscribers.no_subscribers();
+        progress.subscriber_wait_ms = self.subscribers.holds_until().map(|end| end.millis_since(now.mono));
+        progress.no_subscribers = self.subscribers.no_subscribers(now.mono);
         progress.throttled_per_min = self.rate_probe.limit().map(|rate| (rate * 60.0).round() as u64);
     }
 

@@ -161,8 +161,8 @@ fn the_status_keeps_the_stage_at_which_an_attempt_failed_and_says_when_the_next_
     let mut snapshot = LinkSnapshot::default();
     link.report(&mut snapshot, at(SECOND));
     assert_eq!((snapshot.stage, snapshot.address.as_str()), (Some(LinkStage::Connect), "mqtt://host0:1883"));
-    assert_eq!(snapshot.address_since_millis, Some(at(0).wall.0));
-    assert_eq!(snapshot.backoff_until_millis, Some(at(2 * SECOND).wall.0));
+    assert_eq!(snapshot.address_since, Some(at(0).wall.0));
+    assert_eq!(snapshot.next_attempt, Some(at(2 * SECOND).wall.0));
 }
 
 #[test]

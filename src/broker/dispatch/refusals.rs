@@ -70,7 +70,7 @@ impl Dispatcher {
                 Sink::Group(key) => self.groups[key].queue(),
             };
             let queue = &self.queues[key];
-            let whose = owner(self.queue_status(queue).name, OWNER_BYTES_MAX);
+            let whose = owner(self.queue_summary(queue).name, OWNER_BYTES_MAX);
             if let Some(shortage) = self.disk_shortage(key, claim) {
                 let why = self.disk.explain((key, queue), shortage.cause, self.owners(), (&whose, filter));
                 let why = (Cause::DiskFull, format!("{topic}: {why}"));

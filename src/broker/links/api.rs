@@ -3,28 +3,14 @@
 use std::collections::BTreeSet;
 
 use tidegate_model::api::{ConnId, Note};
-use tidegate_model::link::is_answer;
-use tidegate_model::link::ledger::{BridgeLedger, DropCause, Outflow};
+use tidegate_model::link::ledger::{DropCause, Outflow};
+use tidegate_model::link::{LINK_PREFIX, is_answer};
 use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::time::Now;
+use tidegate_model::status::{BridgeStatus, LinkSnapshot, UpstreamsStatus};
+use tidegate_model::time::{Now, Wall};
 
 use super::Links;
-use super::sharding::ShardingStatus;
-use super::unmatched::Unmatched;
 use crate::{Broker, SessionStatus};
-
-/// What the broker knows of one bridge.
-#[derive(Debug)]
-pub struct BridgeReport {
-    /// The bridge's name, and where its messages went.
-    pub ledger: BridgeLedger,
-    /// The local filters of its `out` rules.
-    pub filters: Vec<String>,
-    /// What waits, or may wait, for a removed rule.
-    pub unmatched: Option<Unmatched>,
-    /// Deletions of retained values that a central broker may never get, because too many were pending.
-    pub retained_deletions_missed: u64,
-}
 
 impl Broker {
     /// The state of the bridges that needs no queue.
@@ -44,21 +30,38 @@ impl Broker {
     }
 
     /// All bridges by name, removed ones for which messages wait included.
-    pub fn bridges(&self) -> impl Iterator<Item = BridgeReport> {
+    pub fn bridges(&self, now: Wall) -> impl Iterator<Item = BridgeStatus> {
         let (dispatcher, tables) = (&self.dispatcher, self.dispatcher.session_queues());
-        dispatcher.ledgers().sums(tables.queues, |queue| dispatcher.oldest_of(queue)).map(move |ledger| {
-            BridgeReport {
-                filters: dispatcher.ledgers().filters(&ledger.bridge, tables),
-                unmatched: self.links.unmatched(&ledger.bridge, tables),
-                retained_deletions_missed: dispatcher.retained_sync().deletions_missed(&ledger.bridge),
-                ledger,
-            }
+        let ledgers = dispatcher.ledgers().sums(tables.queues, |queue| dispatcher.oldest_of(queue));
+        ledgers.map(move |ledger| BridgeStatus {
+            filters: dispatcher.ledgers().filters(&ledger.bridge, tables),
+            no_rule: self.links.unmatched(&ledger.bridge, tables),
+            oldest_ms: ledger.waiting_since.map(|since| self.calendar().age_millis(since, now)),
+            retained_deletions_missed: dispatcher.retained_sync().deletions_missed(&ledger.bridge),
+            ..BridgeStatus::new(&ledger)
         })
     }
 
+    /// Adds what waits in the queues of a link, and corrects its dates for steps of the clock.
+    pub fn link_status(&self, link: LinkSnapshot, now: Wall) -> LinkSnapshot {
+        let queues = self.queues_of_link(&format!("{LINK_PREFIX}{}", link.name));
+        let oldest = queues.iter().filter_map(|queue| queue.waiting_since).min();
+        let date = |at: Option<u64>| at.map(|at| self.calendar().date(Wall(at)).0);
+        LinkSnapshot {
+            connected_since: date(link.connected_since),
+            address_since: date(link.address_since),
+            home_away_since: date(link.home_away_since),
+            next_attempt: date(link.next_attempt),
+            queue_messages: queues.iter().map(|queue| queue.queued).sum(),
+            queue_bytes: queues.iter().map(|queue| queue.queued_bytes).sum(),
+            queue_oldest_ms: oldest.map(|since| self.calendar().age_millis(since, now)),
+            ..link
+        }
+    }
+
     /// The bridges whose topics are shared by several central brokers.
-    pub fn sharings(&self) -> impl Iterator<Item = ShardingStatus> {
-        self.links.sharding.status(self.dispatcher.session_queues())
+    pub fn sharings(&self) -> impl Iterator<Item = UpstreamsStatus> {
+        self.links.sharding.status(self.dispatcher.session_queues(), self.calendar())
     }
 
     /// The central brokers of a bridge that need a link now, whether or not the configuration still lists

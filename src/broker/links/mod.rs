@@ -38,7 +38,6 @@ use crate::dispatch::Dispatcher;
 use crate::journal::Moment;
 use crate::session::Session;
 use crate::session::table::Sessions;
-pub use api::BridgeReport;
 use demand::Demand;
 use remote_requests::{REQUEST_BYTES_MAX, RemoteRequest, RemoteRequests};
 use saved_state::LinkNotes;

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use tidegate_model::api::Note;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::priority::Priority;
+use tidegate_model::status::NoRule;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::Now;
 use tidegate_model::topic;
@@ -35,28 +36,19 @@ const STEP_MILLIS: u64 = 2;
 /// Pause while the next messages are in a backlog file that is not in use, in milliseconds.
 const FILE_UNAVAILABLE_MILLIS: u64 = 10_000;
 
-/// What waits for the removed rules of one bridge.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unmatched {
-    /// The local filters of the rules that were removed while messages waited.
-    pub filters: BTreeSet<String>,
-    /// Messages that no rule matches.
-    pub messages: u64,
-    /// Not all of the queue has been read yet: there may be more.
-    pub is_counting: bool,
-}
-
 impl Links {
     /// `None`: no message of the bridge waits for a removed rule.
-    pub(super) fn unmatched(&self, bridge: &str, tables: SessionQueues<'_>) -> Option<Unmatched> {
+    pub(super) fn unmatched(&self, bridge: &str, tables: SessionQueues<'_>) -> Option<NoRule> {
         let mut sum = None;
         let noted = self.notes.all(Note::Removed).filter(|(id, _)| bridge_name(id) == Some(bridge));
         let noted = noted.filter_map(|(id, filters)| Some((tables.sessions.of_client(id)?, filters)));
         for (key, filters) in noted.filter(|(key, _)| has_unmatched(tables, *key)) {
-            let sum: &mut Unmatched = sum.get_or_insert_default();
+            let sum: &mut NoRule = sum.get_or_insert_default();
             sum.filters.extend(filters);
+            sum.filters.sort();
+            sum.filters.dedup();
             sum.messages += tables.of(key).map(|queue| queue.messages_unmatched()).sum::<u64>();
-            sum.is_counting |= tables.of(key).any(|queue| queue.uncounted().is_some());
+            sum.at_least |= tables.of(key).any(|queue| queue.uncounted().is_some());
         }
         sum
     }

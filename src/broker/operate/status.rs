@@ -1,12 +1,14 @@
-//! What the broker has counted, and views of its queues and sessions for operators.
+//! The broker's part of a status, and views of its queues and sessions for operators.
 
 use tidegate_model::api::{ConnId, SessionExpiry, Will};
 use tidegate_model::message::Qos;
+use tidegate_model::status::{Retained, Sessions, Status, StoreCapacity, StoreStatus, Work, causes};
 use tidegate_model::time::Wall;
 
 use crate::Broker;
 use crate::dispatch::classes::is_memory;
-use crate::dispatch::observe::stats::{QueueStatus, Stats};
+use crate::dispatch::observe::queues::QueueSummary;
+use crate::dispatch::observe::stats::Stats;
 use crate::session::Session;
 
 /// Gauges: how things stand now.
@@ -127,14 +129,66 @@ impl Broker {
         }
     }
 
+    /// The broker's part of a status, without queues and bridges. `store` is the store's part.
+    pub fn status(&self, gauges: &Gauges, store: Option<StoreStatus>) -> Status {
+        let stats = self.stats();
+        Status {
+            sessions: Sessions {
+                connected: (gauges.sessions - gauges.sessions_offline) as u64,
+                disconnected: gauges.sessions_offline as u64,
+                connected_max: stats.connected_max,
+                expired: stats.sessions_expired,
+            },
+            subscriptions: gauges.subscriptions as u64,
+            shared_subscriptions: gauges.groups as u64,
+            work: Work {
+                named_queues: gauges.named_queues as u64,
+                transactions_open: gauges.transactions_open as u64,
+                transactions_prepared: gauges.transactions_prepared as u64,
+                transactions_disk_bytes: gauges.transaction_disk_bytes,
+                transactions: causes([
+                    ("committed", stats.transactions_committed),
+                    ("aborted", stats.transactions_aborted),
+                    ("timed_out", stats.prepared_timed_out),
+                    ("spilled", stats.transactions_spilled),
+                ]),
+                dead_letters: stats.dead_letters,
+                returned: stats.returned,
+            },
+            retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
+            store: store.map(|store| self.with_room(store)).unwrap_or_default(),
+            upstreams: self.sharings().collect(),
+            unpack: self.unpack_stats(),
+            ..Status::default()
+        }
+    }
+
+    fn with_room(&self, mut store: StoreStatus) -> StoreStatus {
+        let (room, is_full) = (self.disk().room(), self.disk().is_full());
+        let messages = store.messages_enqueued + self.stats().retained_stored;
+        if messages > 0 {
+            store.bytes_written_per_message = store.bytes_written_total() as f64 / messages as f64;
+        }
+        store.used_bytes = room.map_or(0, |room| room.used);
+        // What a full store has left is for its own work.
+        store.room_bytes = room.map(|room| if is_full { 0 } else { room.total.saturating_sub(room.used) });
+        store.capacity = if is_full { StoreCapacity::Full } else { StoreCapacity::Free };
+        for backlog in &mut store.backlogs {
+            if backlog.away.is_none() && self.disk().backlog_is_full(&backlog.name) {
+                "full".clone_into(&mut backlog.state);
+            }
+        }
+        store
+    }
+
     fn open_transactions(&self) -> usize {
         let open = self.dispatcher.sessions.iter().filter_map(|(_, session)| session.transactions.as_ref());
         open.map(|own| own.len()).sum()
     }
 
     /// All queues.
-    pub fn queues(&self) -> impl Iterator<Item = QueueStatus<'_>> {
-        self.dispatcher.queues.iter().map(|(_, queue)| self.dispatcher.queue_status(queue))
+    pub fn queues(&self) -> impl Iterator<Item = QueueSummary<'_>> {
+        self.dispatcher.queues.iter().map(|(_, queue)| self.dispatcher.queue_summary(queue))
     }
 
     /// The connection of a client, if it has one.

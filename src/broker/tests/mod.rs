@@ -324,7 +324,7 @@ impl Rig {
         }
     }
 
-    fn queue(&self, name: &str) -> crate::QueueStatus<'_> {
+    fn queue(&self, name: &str) -> crate::QueueSummary<'_> {
         self.broker.queues().find(|queue| queue.name == name).expect("the queue exists")
     }
 }

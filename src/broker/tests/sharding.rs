@@ -10,6 +10,7 @@ use tidegate_model::limits::{Durability, Overflow, QueueLimits, QueueRule, Topic
 use tidegate_model::link::placement::{Brokers, fnv};
 use tidegate_model::link::sharding::{CHANGE_MESSAGES_MAX, ShardingConfig, TopicKeys};
 use tidegate_model::link::{LINK_PREFIX, state_topic};
+use tidegate_model::status::BrokerShare;
 use tidegate_model::testing::Random;
 
 use super::*;
@@ -174,7 +175,10 @@ fn a_list_changes_when_the_queues_are_short_or_after_an_hour_of_flow() {
     rig.say(&topic, 0..CHANGE_MESSAGES_MAX as u32 + 10);
     rig.share("a b c", 0);
     let status = rig.broker.sharings().next().unwrap();
-    assert_eq!((status.in_force, status.wanted), (list("a b"), Some(list("a b c"))));
+    assert_eq!(
+        (status.brokers, status.next),
+        (BrokerShare::list(&list("a b")), BrokerShare::list(&list("a b c")))
+    );
     let a = rig.attach("a");
     let mut sent: VecDeque<Delivery> = rig.deliveries(a).into();
     for _ in 0..10 {
@@ -211,7 +215,7 @@ fn another_order_of_the_same_brokers_holds_nothing_up() {
     rig.say(&of("b"), 0..2);
     let b = rig.attach("b");
     assert_eq!(rig.drain(b), numbers(0..2), "nothing waits for what another broker has to take");
-    assert_eq!(rig.broker.sharings().next().unwrap().in_force, list("b a"));
+    assert_eq!(rig.broker.sharings().next().unwrap().brokers, BrokerShare::list(&list("b a")));
 }
 
 #[test]

@@ -12,9 +12,10 @@ use tidegate_model::link::VIA_PROPERTY;
 use tidegate_model::message::MessageId;
 use tidegate_model::message::dead_letter::{DETAIL, REASON};
 use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::status::UnpackStatus;
 
 use super::*;
-use crate::{Handled, UnpackStats};
+use crate::Handled;
 
 const TOPIC: &str = "sites/17/pack";
 const ACCEPTED: PublishOutcome = PublishOutcome::Accepted;
@@ -110,7 +111,7 @@ impl Rig {
         panic!("the pack gets on");
     }
 
-    fn unpacked(&self) -> UnpackStats {
+    fn unpacked(&self) -> UnpackStatus {
         self.broker.unpack_stats().unwrap()
     }
 
@@ -138,7 +139,7 @@ fn a_pack_is_replaced_by_its_messages_and_nothing_leaves_before_the_commit() {
     rig.settle_store();
     assert_eq!(rig.outcomes(gateway), [ACCEPTED; 2]);
     assert_eq!((rig.payloads(app), rig.payloads(live)), (texts(1..=90), texts(1..=90)));
-    let UnpackStats { packs, messages, duplicates, topics, .. } = rig.unpacked();
+    let UnpackStatus { packs, messages, duplicates, topics, .. } = rig.unpacked();
     assert_eq!((packs, messages, duplicates, topics), (2, 90, 2, 1));
 }
 

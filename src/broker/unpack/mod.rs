@@ -38,6 +38,7 @@ use tidegate_model::message::{Message, Qos};
 use tidegate_model::pack::{self, Pack, Seen};
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::status::UnpackStatus;
 use tidegate_model::storage::{Page, QueueId, RecoveredQueue, Space};
 use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
@@ -54,37 +55,6 @@ const SEEN_ROW: &[u8] = b"unpack/seen/";
 /// Longest reason in a dead letter, in bytes.
 const DETAIL_BYTES_MAX: usize = 512;
 
-/// What was unpacked since the start, and what waits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UnpackStats {
-    /// Packs that were acknowledged, pieces and dead letters included.
-    pub packs: u64,
-    /// Their payloads in bytes.
-    pub pack_bytes: u64,
-    /// Messages that came out.
-    pub messages: u64,
-    /// Their topics and payloads in bytes.
-    pub message_bytes: u64,
-    /// Messages and pieces that were dropped because they had come before.
-    pub duplicates: u64,
-    /// Packs that were a piece of a large message.
-    pub pieces: u64,
-    /// Packs that became dead letters.
-    pub dead_letters: u64,
-    /// Packs that were refused for lack of room.
-    pub refused: u64,
-    /// Large messages that wait for further pieces.
-    pub incomplete_messages: u64,
-    /// The bytes that have arrived of them.
-    pub incomplete_bytes: u64,
-    /// Large messages whose pieces were dropped before the last one came.
-    pub incomplete_dropped: u64,
-    /// Pack topics with a note of what was seen.
-    pub topics: u64,
-    /// Memory of the notes and of the pieces in bytes.
-    pub memory_bytes: u64,
-}
-
 /// The state of all pack topics.
 #[derive(Debug)]
 pub(crate) struct Unpack {
@@ -95,7 +65,7 @@ pub(crate) struct Unpack {
     unsynced: Unsynced,
     barriers: Barriers,
     cursors: Cursors,
-    stats: UnpackStats,
+    stats: UnpackStatus,
 }
 
 /// A pack as it has arrived.
@@ -140,7 +110,7 @@ impl Unpack {
             unsynced: Unsynced::default(),
             barriers: Barriers::default(),
             cursors: Cursors::default(),
-            stats: UnpackStats::default(),
+            stats: UnpackStatus::default(),
         }
     }
 
@@ -155,8 +125,8 @@ impl Unpack {
     }
 
     /// `None` without filters.
-    pub(crate) fn stats(&self) -> Option<UnpackStats> {
-        (!self.filters.is_empty()).then(|| UnpackStats {
+    pub(crate) fn stats(&self) -> Option<UnpackStatus> {
+        (!self.filters.is_empty()).then(|| UnpackStatus {
             incomplete_messages: self.pieces.messages() as u64,
             incomplete_bytes: self.pieces.bytes(),
             incomplete_dropped: self.pieces.dropped(),

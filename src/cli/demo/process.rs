@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use tidegate_admin::client;
-use tidegate_admin::report::status::Status;
+use tidegate_model::status::Status;
 use tokio::process::{Child, Command};
 
 /// Milliseconds that a broker has to become ready.

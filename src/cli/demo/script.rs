@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use tidegate_admin::report::status::Status;
+use tidegate_model::status::Status;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -197,7 +197,7 @@ async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Tab
             quiet_since = Instant::now();
         }
         let link = subscriber.status.snapshot();
-        if link.connected_since_millis.is_none() {
+        if link.connected_since.is_none() {
             quiet_since = Instant::now();
             // The first broker is retried before each failover, so the limits grow with their number.
             if began.elapsed() > LOGIN_TIMEOUT * brokers
@@ -255,7 +255,7 @@ async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> any
                 told = link.last_error;
             }
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-            seen.is_connected = link.connected_since_millis.is_some();
+            seen.is_connected = link.connected_since.is_some();
             if let Ok(Some(message)) = message {
                 receive(&mut seen.table, &message);
             }

@@ -1,8 +1,8 @@
 //! What keys do, and the lines of the screen.
 
-use tidegate_admin::report::status::HealthState;
 use tidegate_admin::report::table::bytes;
 use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::status::HealthState;
 use tidegate_model::text::table::{cut, cut_middle};
 use tidegate_model::text::wrap::fitted;
 use tidegate_model::text::{counted, span, time_of_day};

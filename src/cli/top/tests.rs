@@ -1,6 +1,6 @@
 use tidegate_admin::report::overview::{Flow, GatewayView, LinkView, Overview, Problem, ProcessView};
-use tidegate_admin::report::status::{QueueStatus, Status};
 use tidegate_admin::request::clients::Client;
+use tidegate_model::status::{QueueStatus, Status};
 use tidegate_model::text::table::{cut, cut_middle};
 
 use super::app::{App, Step, Subject, TopAction};

@@ -107,7 +107,7 @@ impl Links {
     /// The link is up, at its own central broker.
     #[must_use]
     pub fn is_at_home(&self, name: &str) -> bool {
-        let is_it = |link: LinkSnapshot| link.name == name && link.state == LinkState::Up && link.is_at_home;
+        let is_it = |link: LinkSnapshot| link.name == name && link.state == LinkState::Up && link.at_home;
         self.all().iter().map(|status| status.snapshot()).any(is_it)
     }
 

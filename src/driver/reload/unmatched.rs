@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use tidegate_admin::request::reload::UnmatchedMessages;
-use tidegate_broker::links::unmatched::Unmatched;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
+use tidegate_model::status::NoRule;
 
 use crate::reactor::Reactor;
 
@@ -21,8 +21,8 @@ pub(super) async fn counted(reactor: &Reactor) -> Vec<UnmatchedMessages> {
         let bridges: Vec<UnmatchedMessages> = {
             let hub = reactor.hub.borrow();
             hub.broker()
-                .bridges()
-                .filter_map(|bridge| Some(reported(&bridge.ledger.bridge, bridge.unmatched?)))
+                .bridges(reactor.now().wall)
+                .filter_map(|bridge| Some(reported(&bridge.name, bridge.no_rule?)))
                 .collect()
         };
         if bridges.iter().all(|bridge| !bridge.counting) || began.elapsed() > COUNT_TIME_MAX {
@@ -32,7 +32,7 @@ pub(super) async fn counted(reactor: &Reactor) -> Vec<UnmatchedMessages> {
     }
 }
 
-fn reported(bridge: &str, Unmatched { filters, messages, is_counting }: Unmatched) -> UnmatchedMessages {
+fn reported(bridge: &str, NoRule { filters, messages, at_least }: NoRule) -> UnmatchedMessages {
     let queue = format!("{LINK_PREFIX}{bridge}{UNMATCHED_SUFFIX}");
-    UnmatchedMessages { queue, filters: filters.into_iter().collect(), messages, counting: is_counting }
+    UnmatchedMessages { queue, filters, messages, counting: at_least }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tidegate_admin::report::overview::StalledSession;
 use tidegate_admin::report::table::bytes;
-use tidegate_broker::{Broker, FILLING_PERCENT, QueueStatus, SCARCE_PERCENT};
+use tidegate_broker::{Broker, FILLING_PERCENT, QueueSummary, SCARCE_PERCENT};
 use tidegate_model::refusals::text::{owner, plain, word};
 use tidegate_model::storage::Room;
 use tidegate_model::text::messages;
@@ -75,7 +75,7 @@ pub async fn watch(reactor: Rc<Reactor>) {
 #[must_use]
 pub fn stalled_sessions(broker: &Broker) -> Vec<StalledSession> {
     let gives_way = broker.limits().stalled_sessions_give_way;
-    let of_one = |queue: QueueStatus<'_>| StalledSession {
+    let of_one = |queue: QueueSummary<'_>| StalledSession {
         name: owner(queue.name, NAME_BYTES_MAX),
         word: (!queue.name.starts_with('$')).then(|| as_word(queue.name)),
         is_connected: queue.connected,
@@ -152,12 +152,12 @@ pub fn largest(broker: &Broker) -> String {
 }
 
 /// Those on a disk, the scratch file included.
-fn largest_queues(broker: &Broker) -> Vec<QueueStatus<'_>> {
+fn largest_queues(broker: &Broker) -> Vec<QueueSummary<'_>> {
     largest_of(broker.queues().filter(|queue| queue.id.is_some() && queue.messages > 0))
 }
 
-fn largest_of<'a>(queues: impl Iterator<Item = QueueStatus<'a>>) -> Vec<QueueStatus<'a>> {
-    let mut queues: Vec<QueueStatus<'a>> = queues.collect();
+fn largest_of<'a>(queues: impl Iterator<Item = QueueSummary<'a>>) -> Vec<QueueSummary<'a>> {
+    let mut queues: Vec<QueueSummary<'a>> = queues.collect();
     queues.sort_by_key(|queue| (Reverse(queue.bytes), queue.name));
     queues.truncate(NAMED_MAX);
     queues

@@ -9,13 +9,13 @@ use tidegate_admin::report::overview::{
     self, CertificateEnd, DiskUsage, Facts, Overview, RECENT_MILLIS, RejectedClient, Row, SENDERS_SHOWN_MAX,
     Sender, Silence, Silent, Watch,
 };
-use tidegate_admin::report::status::{Health, Status};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
 use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::limits::Hold;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::ENTRIES_MAX;
+use tidegate_model::status::{Health, Status};
 use tidegate_model::time::Mono;
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_net::hub::Hub;

@@ -184,7 +184,11 @@ fn past_the_bound_all_values_are_sent_again_and_missed_deletions_are_counted() {
             world.run(1_000);
         }
         world.run(2 * MINUTE);
-        let missed = world.broker().bridges().map(|bridge| bridge.retained_deletions_missed).sum::<u64>();
+        let missed = world
+            .broker()
+            .bridges(Default::default())
+            .map(|bridge| bridge.retained_deletions_missed)
+            .sum::<u64>();
         (world.central("a").retained.len() as u64, missed)
     };
     assert_eq!(outage(&mut world, "x"), (300, 0));

@@ -1,8 +1,8 @@
 //! The ledger of a bridge with all features on. After every step it must balance, and its terms must agree
 //! with what the devices, the operator and the wire have seen.
 
-use tidegate_admin::report::ledger::{BridgeStatus, Terms};
 use tidegate_model::limits::{Durability, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
+use tidegate_model::status::{BridgeStatus, Terms};
 
 use super::retained::{RINGS, Run, SINGLE, random_links};
 use super::*;
@@ -57,11 +57,9 @@ impl Observed {
 }
 
 pub fn status(world: &World) -> BridgeStatus {
-    let broker = world.broker();
-    let [counted] = &broker.bridges().map(|bridge| bridge.ledger).collect::<Vec<_>>()[..] else {
-        panic!("there is one bridge")
-    };
-    BridgeStatus::new(counted, Vec::new(), None)
+    let bridges: Vec<BridgeStatus> = world.broker().bridges(Default::default()).collect();
+    let [bridge] = bridges.try_into().expect("there is one bridge");
+    bridge
 }
 
 fn audit(world: &World) -> Verdict {

@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-
-use crate::report::status::{LinkSnapshot, Status};
+use tidegate_model::status::{LinkSnapshot, Status};
 
 /// The key of the row with the ongoing outages.
 const KEY: &[u8] = b"outages";

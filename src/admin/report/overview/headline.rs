@@ -5,11 +5,11 @@
 
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::owner;
+use tidegate_model::status::Status;
 use tidegate_model::text::{cause, counted, messages, name, span, topic, waiting};
 
 use super::problems::{Diagnosis, Found, LATE_MILLIS, Rank, join, rejections_headline};
 use super::{BridgeView, Facts, LinkView, Overview, Severity, losses};
-use crate::report::status::Status;
 use crate::report::table::bytes;
 
 /// Messages that have waited for so long are a backlog, not just in flight.

@@ -2,9 +2,9 @@
 
 use tidegate_model::link::ledger::DropCause;
 use tidegate_model::refusals::text::grouped;
+use tidegate_model::status::{Status, dropped_when_full};
 
 use super::problems::{Found, Rank};
-use crate::report::status::{Status, dropped_when_full};
 
 /// Causes that `traffic.dropped` counts as a full queue too.
 const NO_ROOM: [DropCause; 4] =
@@ -32,7 +32,7 @@ pub(super) fn lost(status: &Status) -> Option<u64> {
 /// Since the start every message was delivered or still waits.
 pub(super) fn is_flawless(status: &Status, problems: &[Found<'_>]) -> bool {
     let mut dropped = status.traffic.dropped.iter().filter(|(cause, _)| *cause != "came_back");
-    let mut inbound = status.links.iter().filter_map(|link| link.progress.counters.get("inbound_refused"));
+    let mut inbound = status.links.iter().map(|link| &link.counters.inbound_refused);
     undelivered(status).is_empty()
         && !has_other_loss(status, problems)
         && problems.iter().all(|found| found.diagnosis.rank != Rank::ClientsRejected)

@@ -23,6 +23,9 @@ mod uplinks;
 mod watch;
 
 use serde::{Deserialize, Serialize};
+use tidegate_model::status::{
+    BridgeStatus, HealthState, QueueStatus, Status, Terms, UnpackStatus, dropped_when_full,
+};
 
 pub use problems::{CertificateEnd, StalledSession, health, problems};
 pub use silence::{Silence, Silent};
@@ -31,10 +34,7 @@ pub use watch::Watch;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::topic::QUEUE_PREFIX;
 
-use super::ledger::{BridgeStatus, Terms};
 use super::refused::Refused;
-use super::status::{HealthState, QueueStatus, Status, dropped_when_full};
-use super::unpack::UnpackStatus;
 
 /// Queues that are shown: the largest ones.
 pub const QUEUES_SHOWN_MAX: usize = 8;

@@ -1,6 +1,8 @@
+use tidegate_model::status::{
+    LastRefusal, LinkSnapshot, LinkStage, NoSubscribers, StoreCapacity, Unacknowledged,
+};
+
 use super::*;
-use crate::report::ledger::{LastRefusal, NoSubscribers, Unacknowledged};
-use crate::report::status::{LinkSnapshot, StoreCapacity};
 
 const START: u64 = 1_700_000_000_000;
 const MINUTE: u64 = 60_000;
@@ -46,7 +48,7 @@ fn outage(minutes: u64) -> (Status, Watch) {
             let away = minute - 3;
             let link = &mut status.links[0];
             (link.connected_since, link.last_error) = (None, Some("no route to host".into()));
-            (status.store.used_bytes, link.stage) = (away << 20, Some("connect".into()));
+            (status.store.used_bytes, link.stage) = (away << 20, Some(LinkStage::Connect));
             wait(&mut status, away * 60, away * MINUTE);
         }
         watch.note_minute(&status);
@@ -182,7 +184,7 @@ fn a_link_that_a_reload_has_added_is_away_since_then() {
 #[test]
 fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
     let (mut status, mut watch) = outage(20);
-    status.links[0].stage = Some("login".into());
+    status.links[0].stage = Some(LinkStage::Login);
     status.links[0].last_error =
         Some("the upstream refused the connection: bad user name or password".into());
     let found = problems(&status, &facts(), &mut watch);

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use heapless::Deque;
 
-use crate::report::ledger::BridgeStatus;
-use crate::report::status::Status;
+use tidegate_model::status::{BridgeStatus, Status};
 
 const SAMPLES_MAX: usize = 64;
 /// Time between two samples, at least.

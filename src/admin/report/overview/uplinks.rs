@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use tidegate_model::status::{LinkSnapshot, Status};
 use tidegate_model::text::reason;
 
 use super::connections::{CONNECTING_MILLIS, Connections};
 use crate::report::bridge::{LinkHistory, Outage};
-use crate::report::status::{LinkSnapshot, Status};
 
 /// Outages that are remembered.
 const OUTAGES_MAX: usize = 20;
@@ -119,8 +119,7 @@ impl Uplink {
     }
 
     fn note_volume(&mut self, link: &LinkSnapshot, now: u64) {
-        for (way, counter) in ["sent_bytes", "received_bytes"].into_iter().enumerate() {
-            let count = link.progress.counters.get(counter).copied().unwrap_or(0);
+        for (way, count) in [link.counters.sent_bytes, link.counters.received_bytes].into_iter().enumerate() {
             self.latest.bytes[way] += count.saturating_sub(std::mem::replace(&mut self.counted[way], count));
         }
         self.latest.at = now;
@@ -194,7 +193,7 @@ mod tests {
         let watch = &mut Watch::default();
         let mut per_day = |seconds: u64, sent: u64| {
             let mut link = connected(0, 0);
-            link.progress.counters.insert("sent_bytes".into(), sent);
+            link.counters.sent_bytes = sent;
             sample(watch, seconds, link).sent_bytes_per_day
         };
         assert_eq!([per_day(0, 0), per_day(30, 30), per_day(3600, 3600)], [None, None, Some(86_400)]);

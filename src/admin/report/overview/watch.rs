@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 
+use tidegate_model::status::{LinkSnapshot, LinkStage, Status};
 use tidegate_model::text::reason;
 
 use super::connections::Connections;
@@ -18,7 +19,6 @@ use super::losses::{dropped, local_drops};
 use super::trend::Trends;
 use super::uplinks::Uplinks;
 use super::{History, LinkView, QUEUES_SHOWN_MAX, Row, waiting};
-use crate::report::status::{LinkSnapshot, Status};
 
 /// A day.
 const MINUTES_MAX: usize = 1440;
@@ -312,7 +312,7 @@ impl Watch {
             url: link.address.clone(),
             state: if is_up { "connected" } else { "away" }.to_owned(),
             since: link.connected_since.unwrap_or(now.saturating_sub(known.offline_ms.unwrap_or(0))),
-            stage: link.stage.clone().filter(|_| !is_up),
+            stage: link.stage.filter(|_| !is_up).map(LinkStage::name),
             error: link.last_error.as_deref().filter(|_| !is_up).map(|error| reason(error).to_owned()),
             next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
             waiting: link.queue_messages,

@@ -336,26 +336,27 @@ impl Connector {
         if is_new && let Some(address) = config.url(self.address) {
             (snapshot.address, snapshot.address_index) = (address, Some(self.address));
         }
-        if is_new || self.address_since.is_some() != snapshot.address_since_millis.is_some() {
-            snapshot.address_since_millis = date(self.address_since);
+        if is_new || self.address_since.is_some() != snapshot.address_since.is_some() {
+            snapshot.address_since = date(self.address_since);
         }
         if snapshot.last_error != self.last_error {
             snapshot.last_error.clone_from(&self.last_error);
         }
-        snapshot.is_at_home = self.home.in_use() == 0;
-        let away = self.home.away_since().filter(|_| !snapshot.is_at_home);
-        if away.is_some() != snapshot.home_away_since_millis.is_some() {
-            snapshot.home_away_since_millis = date(away);
+        snapshot.at_home = self.home.in_use() == 0;
+        let away = self.home.away_since().filter(|_| !snapshot.at_home);
+        if away.is_some() != snapshot.home_away_since.is_some() {
+            snapshot.home_away_since = date(away);
         }
         if snapshot.home_error.as_ref() != self.errors.get(&0) {
             snapshot.home_error = self.errors.get(&0).cloned();
         }
         let up = self.accepted_at.filter(|_| self.is_up());
-        if up.is_some() != snapshot.connected_since_millis.is_some() {
-            snapshot.progress.note_connection(up.is_some(), now.mono);
-            snapshot.connected_since_millis = date(up);
+        if up.is_some() != snapshot.connected_since.is_some() {
+            let outage = std::mem::replace(&mut snapshot.progress.offline_ms, up.is_none().then_some(0));
+            snapshot.progress.last_outage_ms = outage.unwrap_or(snapshot.progress.last_outage_ms);
+            snapshot.connected_since = date(up);
         }
         (snapshot.state, snapshot.stage, snapshot.alarm) = (self.state, self.stage, self.backoff.alarm());
-        snapshot.backoff_until_millis = date(self.deadline.filter(|_| self.state == LinkState::Backoff));
+        snapshot.next_attempt = date(self.deadline.filter(|_| self.state == LinkState::Backoff));
     }
 }

@@ -13,9 +13,8 @@ use heapless::Deque;
 use tidegate_model::api::{ClientCommand, LinkCommand, PublishRequest, ReplyTag};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
-use tidegate_model::time::Mono;
+use tidegate_model::status::LastRefusal;
 
-use crate::progress::Refusal;
 use crate::status::{LinkCounters, LinkSnapshot};
 pub use notice::Notice;
 use remarks::Remarks;
@@ -36,8 +35,10 @@ pub(super) struct Outbox {
     syncs: u32,
     notices: Box<Deque<Notice, NOTICES_MAX>>,
     remarks: Remarks,
-    /// Its time is set when it is reported.
-    last_refusal: Option<Refusal>,
+    /// Its age begins when it is reported.
+    last_refusal: Option<LastRefusal>,
+    /// Messages that had been acknowledged by then.
+    acked_at_refusal: u64,
     /// How often `last_refusal` has changed.
     refusals_noted: u64,
 }
@@ -104,15 +105,19 @@ impl Outbox {
     /// Keeps for the status why the central broker has not accepted a message on `topic`.
     pub(super) fn note_refusal(&mut self, topic: &str, why: &str) {
         let (topic, reason) = (topic.to_owned(), why.to_owned());
-        self.last_refusal = Some(Refusal { topic, reason, at: Mono::default(), acked: self.counters.acked });
+        self.last_refusal = Some(LastRefusal { topic, reason, ..LastRefusal::default() });
+        self.acked_at_refusal = self.counters.acked;
         self.refusals_noted += 1;
     }
 
-    pub(super) fn report(&self, snapshot: &mut LinkSnapshot, now: Mono) {
+    pub(super) fn report(&self, snapshot: &mut LinkSnapshot) {
         snapshot.counters = self.counters;
         let progress = &mut snapshot.progress;
-        if std::mem::replace(&mut progress.refusals_noted, self.refusals_noted) != self.refusals_noted {
-            progress.refusal = self.last_refusal.clone().map(|last| Refusal { at: now, ..last });
+        if std::mem::replace(&mut snapshot.refusals_noted, self.refusals_noted) != self.refusals_noted {
+            progress.last_refusal.clone_from(&self.last_refusal);
+        }
+        if let Some(refusal) = &mut progress.last_refusal {
+            refusal.acknowledged_since = self.counters.acked.saturating_sub(self.acked_at_refusal);
         }
         self.remarks.report(snapshot);
     }

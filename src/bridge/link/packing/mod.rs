@@ -23,6 +23,7 @@ use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageId, Qos};
 use tidegate_model::pack;
+use tidegate_model::status::PackStatus;
 use tidegate_model::time::{Mono, Now};
 
 use super::mapper::Mapper;
@@ -240,6 +241,13 @@ impl Packer {
         let packs = window.packs_in_flight();
         snapshot.unsettled = (window.unsettled() + self.held()).saturating_sub(packs + placeholders) as u64;
         snapshot.in_flight = (window.in_flight() + sent - packs) as u64;
-        snapshot.pack.get_or_insert_with(|| self.config.clone());
+        let pack = snapshot.progress.pack.get_or_insert_with(|| PackStatus {
+            topic: self.config.topic.clone(),
+            within_ms: self.config.within_millis,
+            ..PackStatus::default()
+        });
+        pack.packs = snapshot.counters.packs;
+        pack.bytes_before = snapshot.counters.pack_bytes_before;
+        pack.bytes_after = snapshot.counters.pack_bytes_after;
     }
 }

@@ -18,12 +18,12 @@ mod tries;
 
 use tidegate_model::api::{LinkCommand, Note};
 use tidegate_model::link::priority::Priority;
+use tidegate_model::status::NoSubscribers;
 use tidegate_model::time::{Mono, Now};
 
 use super::outbox::Outbox;
 use super::window::{Entry, Window};
 use crate::orders::Memory;
-use crate::progress::NoSubscribers;
 use history::{History, Known, NoteUpdate};
 use tries::Tries;
 
@@ -260,8 +260,9 @@ impl Subscribers {
     }
 
     /// `Some`: the last acknowledgement was 0x10.
-    pub(super) fn no_subscribers(&self) -> Option<NoSubscribers> {
+    pub(super) fn no_subscribers(&self, now: Mono) -> Option<NoSubscribers> {
         let Answers { had_subscribers, routed_at, unrouted_at } = self.answers;
-        Some(NoSubscribers { at: unrouted_at?, routed_at, had_subscribers })
+        let age = |at| now.millis_since(at);
+        Some(NoSubscribers { age_ms: age(unrouted_at?), routed_ms: routed_at.map(age), had_subscribers })
     }
 }

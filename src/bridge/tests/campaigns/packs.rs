@@ -159,7 +159,7 @@ fn refused_packs_wait_in_the_queue_and_are_retried_with_backoff() {
         world.run(world.now + HOUR);
         let status = world.status();
         assert_eq!(
-            status.progress.refusal.map(|refusal| refusal.topic).as_deref(),
+            status.progress.last_refusal.map(|refusal| refusal.topic).as_deref(),
             Some(PACK_TOPIC),
             "{what}"
         );

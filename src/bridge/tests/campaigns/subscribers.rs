@@ -46,7 +46,7 @@ fn the_backlog_waits_for_the_subscriber_and_then_arrives_whole_and_in_order() {
         let mut world = restarted(config, 1_000);
         run_for(&mut world, 30 * SECOND);
         assert_eq!(world.cloud.unrouted_at.len(), 6 * tries, "a round every 5 s");
-        assert!(world.status().progress.subscriber_wait_until.is_some());
+        assert!(world.status().progress.subscriber_wait_ms.is_some());
         world.cloud.subscribed = Some("");
         run_for(&mut world, 6 * SECOND);
         assert_eq!(world.cloud.order, Vec::from_iter(0..=1_000));
@@ -55,7 +55,7 @@ fn the_backlog_waits_for_the_subscriber_and_then_arrives_whole_and_in_order() {
             (world.unrouted, world.dead.len(), status.counters.refusals, world.connects),
             (0, 0, 0, 2)
         );
-        assert_eq!((status.progress.subscriber_wait_until, status.remarks), (None, Vec::new()));
+        assert_eq!((status.progress.subscriber_wait_ms, status.remarks), (None, Vec::new()));
     }
 }
 

@@ -123,8 +123,8 @@ async fn while_home_is_offline_messages_go_to_the_standby_and_then_home_again_in
         link.broker.enqueue_numbers(10..30);
         let (mut there, _) = standby_in_use(&standby, false, false).await;
         assert_eq!(numbers(&there.serve(20).await), (10..30).collect::<Vec<_>>());
-        let seen = link.until("at the standby", |s| !s.is_at_home && s.counters.acked == 30).await;
-        assert!(seen.home_away_since_millis.is_some() && seen.home_error.is_some(), "{seen:?}");
+        let seen = link.until("at the standby", |s| !s.at_home && s.counters.acked == 30).await;
+        assert!(seen.home_away_since.is_some() && seen.home_error.is_some(), "{seen:?}");
         assert!(seen.address.ends_with(&standby.port().to_string()));
 
         let home = restart(protocol, port).await;
@@ -136,7 +136,7 @@ async fn while_home_is_offline_messages_go_to_the_standby_and_then_home_again_in
         link.broker.enqueue_numbers(30..40);
         let last = peer.serve(10).await;
         assert_eq!(numbers(&last), (30..40).collect::<Vec<_>>());
-        let counters = link.until("home", |s| s.is_at_home && s.counters.acked == 40).await.counters;
+        let counters = link.until("home", |s| s.at_home && s.counters.acked == 40).await.counters;
         assert_eq!((counters.resent, counters.fail_overs, counters.returns), (0, 1, 1));
         link.stop().await;
     }
@@ -170,7 +170,7 @@ async fn a_standby_with_sessions_of_its_own_keeps_that_of_the_link_for_ten_minut
             session(&login)
         };
         let (seen, ()) = tokio::join!(look, async {
-            link.until("at the standby", |s| !s.is_at_home).await;
+            link.until("at the standby", |s| !s.at_home).await;
         });
         assert_eq!(seen, (false, (protocol == Protocol::V5).then_some(week)));
         link.stop().await;
@@ -227,6 +227,6 @@ async fn a_home_that_answers_when_it_is_asked_once_more_keeps_the_link() {
     asked.connack(0, &[], false).await;
     let _peer = home.login().await;
     let seen = link.until("up", |s| s.state == LinkState::Up).await;
-    assert!(seen.is_at_home && seen.counters.fail_overs == 0, "{seen:?}");
+    assert!(seen.at_home && seen.counters.fail_overs == 0, "{seen:?}");
     link.stop().await;
 }

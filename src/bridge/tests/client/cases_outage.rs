@@ -259,7 +259,7 @@ async fn the_list_of_addresses_is_tried_in_order_without_pauses_inside() {
     let _peer = upstream.login().await;
     let snapshot = link.until("up", |s| s.state == LinkState::Up).await;
     assert_eq!(snapshot.address, format!("mqtt://127.0.0.1:{}", upstream.port()));
-    assert!(snapshot.connected_since_millis.unwrap() >= 1_700_000_000_000);
+    assert!(snapshot.connected_since.unwrap() >= 1_700_000_000_000);
     link.stop().await;
 }
 

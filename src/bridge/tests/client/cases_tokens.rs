@@ -50,7 +50,7 @@ async fn a_failing_command_is_a_named_step_and_runs_again_for_each_login() {
         drop(open.take());
         let (peer, connect) = login(&upstream).await;
         assert!(connect.ends_with(&token), "{connect}");
-        link.until("up", |s| s.state == LinkState::Up && s.token.is_some()).await;
+        link.until("up", |s| s.state == LinkState::Up && s.token_expires.is_some()).await;
         open = Some(peer);
     }
     link.stop().await;
@@ -107,7 +107,7 @@ async fn a_device_key_signs_a_token_for_a_day() {
     std::fs::write(&file, "c2VjcmV0\n").unwrap();
     let (_peer, connect) = login(&upstream).await;
     assert!(connect.contains("SharedAccessSignature sr=hub%2Fdevices%2Fgw&sig="), "{connect}");
-    let token = link.until("up", |s| s.state == LinkState::Up).await.token.unwrap();
-    assert_eq!(token.lifetime().div_ceil(3_600_000), 24);
+    let up = link.until("up", |s| s.state == LinkState::Up).await;
+    assert_eq!((up.token_expires.unwrap() - up.token_since.unwrap()).div_ceil(3_600_000), 24);
     link.stop().await;
 }

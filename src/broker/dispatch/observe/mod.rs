@@ -2,6 +2,7 @@
 //! rejections. No decision depends on any of it.
 
 pub(crate) mod notices;
+pub(crate) mod queues;
 pub(crate) mod stats;
 pub mod tap;
 mod topics;

@@ -1,11 +1,4 @@
-//! The broker's counters, and the status of a queue.
-
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::storage::QueueId;
-use tidegate_model::time::Wall;
-
-use crate::dispatch::Dispatcher;
-use crate::queue::{Owner, Queue, QueueCounters};
+//! The broker's counters.
 
 /// Counters since the start; each only grows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,78 +100,4 @@ pub struct Stats {
     pub loads: u64,
     /// Windows cut down because memory ran short.
     pub windows_trimmed: u64,
-}
-
-/// One queue as an operator sees it.
-#[derive(Clone, Copy, Debug)]
-pub struct QueueStatus<'a> {
-    /// Client identifier, or `$share/<group>/<filter>`.
-    pub name: &'a str,
-    /// Its number in the store; `None`: in memory only.
-    pub id: Option<QueueId>,
-    /// It outlives this process.
-    pub lasting: bool,
-    /// A client is connected that takes from it.
-    pub connected: bool,
-    /// Unsettled messages.
-    pub messages: u64,
-    /// Their sizes' sum.
-    pub bytes: u64,
-    /// Messages sent and not acknowledged.
-    pub inflight: u32,
-    /// Memory of its window in bytes.
-    pub in_memory_bytes: usize,
-    /// A part of it is on the disk alone.
-    pub spilled: bool,
-    /// What happened to its messages.
-    pub counters: QueueCounters,
-    /// When the oldest message was published that nobody has acknowledged, as far as it is known.
-    pub waiting_since: Option<Wall>,
-}
-
-impl Dispatcher {
-    pub(crate) fn queue_status<'a>(&'a self, queue: &'a Queue) -> QueueStatus<'a> {
-        let (name, connected) = match queue.owner() {
-            Owner::Session(key) => {
-                let session = &self.sessions[key];
-                (&*session.client_id, session.conn.is_some())
-            }
-            Owner::Group(key) => {
-                let group = &self.groups[key];
-                (group.name(), self.groups[key].is_connected(&self.sessions))
-            }
-        };
-        QueueStatus {
-            name,
-            id: queue.id(),
-            lasting: queue.is_lasting(),
-            connected,
-            messages: queue.messages(),
-            bytes: queue.bytes(),
-            inflight: queue.unsettled(),
-            in_memory_bytes: queue.window_memory(),
-            spilled: queue.is_spilled(),
-            counters: queue.counters(),
-            waiting_since: self.oldest_of(queue),
-        }
-    }
-
-    /// When the oldest message of a queue was published, whether it waits or is in flight, as far as it is
-    /// known.
-    pub(crate) fn oldest_of(&self, queue: &Queue) -> Option<Wall> {
-        let in_flight = |session: SessionKey, own: QueueKey| self.sessions[session].inflight.oldest_of(own);
-        let sent = match queue.owner() {
-            Owner::Session(key) => in_flight(key, self.sessions[key].queue),
-            Owner::Group(key) => {
-                let group = &self.groups[key];
-                group.members().iter().filter_map(|member| in_flight(member.session, group.queue())).min()
-            }
-        };
-        // What waits for a removed rule is not late.
-        let waiting = match queue.messages_unmatched() {
-            0 => queue.waiting_since(),
-            _ => queue.next_matched().map(|entry| entry.message.published()),
-        };
-        sent.into_iter().chain(waiting).min()
-    }
 }

@@ -25,7 +25,8 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::link::sharding::ShardingConfig;
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::status::{BrokerShare, UpstreamsStatus};
+use tidegate_model::time::{Calendar, Mono, Now, Wall};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::placement::{Placement, queue_of};
@@ -62,25 +63,6 @@ pub(crate) struct Sharding {
     stored: BTreeMap<Box<str>, ShardingState>,
     /// When to check whether a change may continue.
     check_at: Option<Mono>,
-}
-
-/// How the brokers of a bridge share its topics.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShardingStatus {
-    /// The name of the bridge.
-    pub bridge: Box<str>,
-    /// Topics are shared by this list.
-    pub in_force: BrokerList,
-    /// Since when.
-    pub since: Wall,
-    /// The list of the configuration, if it is another one.
-    pub wanted: Option<BrokerList>,
-    /// Messages that wait in all queues of the bridge.
-    pub messages: u64,
-    /// New messages wait until the older ones have left.
-    pub pauses: bool,
-    /// The sum of such pauses since the start, in milliseconds.
-    pub paused_millis: u64,
 }
 
 impl Sharding {
@@ -126,15 +108,19 @@ impl Sharding {
         in_force.map(|(name, _)| name.clone()).chain(waiting.map(|(name, _)| name.into())).collect()
     }
 
-    pub(super) fn status(&self, tables: SessionQueues<'_>) -> impl Iterator<Item = ShardingStatus> {
-        self.running.iter().map(move |ShardedBridge { state, wanted, members, flow, .. }| ShardingStatus {
-            bridge: wanted.bridge.clone(),
-            in_force: state.list.clone(),
-            since: state.since,
-            wanted: (state.list != wanted.list).then(|| wanted.list.clone()),
+    pub(super) fn status(
+        &self,
+        tables: SessionQueues<'_>,
+        calendar: &Calendar,
+    ) -> impl Iterator<Item = UpstreamsStatus> {
+        self.running.iter().map(move |ShardedBridge { state, wanted, members, flow, .. }| UpstreamsStatus {
+            bridge: wanted.bridge.to_string(),
+            brokers: BrokerShare::list(&state.list),
+            since: calendar.date(state.since).0,
+            next: if state.list == wanted.list { Vec::new() } else { BrokerShare::list(&wanted.list) },
             messages: messages_to_send(members.iter(), tables),
             pauses: !state.barriers.is_empty(),
-            paused_millis: flow.paused_millis,
+            paused_ms: flow.paused_millis,
         })
     }
 

@@ -24,8 +24,8 @@ fn numbers(wanted: impl Fn(usize) -> bool) -> Vec<String> {
 }
 
 impl Rig {
-    fn unmatched(&self) -> Vec<crate::links::unmatched::Unmatched> {
-        self.broker.bridges().filter_map(|bridge| bridge.unmatched).collect()
+    fn unmatched(&self) -> Vec<tidegate_model::status::NoRule> {
+        self.broker.bridges(self.now().wall).filter_map(|bridge| bridge.no_rule).collect()
     }
 
     /// The messages that wait for removed rules, once they are counted.
@@ -33,7 +33,7 @@ impl Rig {
         for _ in 0..100 {
             self.advance_secs(1);
             let unmatched = self.unmatched();
-            if unmatched.iter().all(|bridge| !bridge.is_counting) {
+            if unmatched.iter().all(|bridge| !bridge.at_least) {
                 return unmatched.iter().map(|bridge| bridge.messages).sum();
             }
         }
@@ -46,7 +46,7 @@ fn what_waits_for_a_removed_rule_is_passed_over_and_leaves_in_order_when_the_rul
     for memory in [false, true] {
         let mut rig = without_rule(memory);
         assert_eq!(rig.count_unmatched(), 1000, "the central broker is not needed for it");
-        assert_eq!(rig.unmatched()[0].filters, ["b".to_owned()].into());
+        assert_eq!(rig.unmatched()[0].filters, ["b"]);
         let link = rig.link();
         assert_eq!(rig.drain(link), numbers(|n| n % 3 == 1));
         rig.publish_to(&["a"]);

@@ -1,9 +1,7 @@
 //! The counters of the broker and the hub that have no field of their own in a status.
 
-use tidegate_admin::report::status::ByCause;
+use tidegate_model::status::{ByCause, causes};
 use tidegate_net::hub::Hub;
-
-use super::causes;
 
 /// By the names that they have in `/status` and in the metrics.
 pub(super) fn events(hub: &Hub) -> ByCause {

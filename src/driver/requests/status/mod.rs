@@ -1,40 +1,29 @@
-//! Builds status snapshots and the overview on the broker thread.
+//! Assembles status snapshots and the overview on the broker thread.
 //!
 //! Snapshots take a bounded share of that thread's time; see [`serve`].
 
-mod bridges;
 mod events;
 mod queues;
-mod unpack;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tidegate_admin::Overview;
-use tidegate_admin::report::ledger::BridgeStatus;
 use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, Row};
-use tidegate_admin::report::status::{
-    BacklogSnapshot, BrokerShare, ByCause, LinkSnapshot, Memory, QUEUES_LISTED_MAX, Retained, Sessions,
-    Status, StoreCapacity, StoreStatus, Traffic, UpstreamsStatus, Work,
-};
 use tidegate_admin::request::{Slot, StatusRequest};
-use tidegate_bridge::status::LinkStatus;
-use tidegate_broker::Broker;
-use tidegate_broker::links::sharding::ShardingStatus;
 use tidegate_model::limits::{CONNECTION_BYTES, SESSION_BYTES};
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::ledger::DropCause;
-use tidegate_model::link::sharding::BrokerList;
+use tidegate_model::status::{BridgeStatus, Memory, QUEUES_LISTED_MAX, Status, Traffic, causes};
 use tidegate_model::storage::{Recovered, Space};
 use tidegate_model::time::{Now, Wall};
 use tidegate_net::hub::Hub;
 use tidegate_settings::{Settings, memory_parts, memory_sum};
-use tidegate_store::{BacklogStatus, Counters, StoreTools, Unavailable};
+use tidegate_store::{Counters, StoreTools};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -89,7 +78,7 @@ impl Reporter {
     /// Samples the bridges, so that trends and times do not depend on when a status is requested. Returns the
     /// time until the next sample.
     pub fn sample(&self, hub: &mut Hub, now: Now) -> Duration {
-        let status = self.of_bridges(hub, now);
+        let status = self.with_bridges(Status::default(), hub, now);
         if status.links.is_empty() {
             return SAMPLE_IDLE;
         }
@@ -122,83 +111,35 @@ impl Reporter {
         let broker = hub.broker();
         let gauges = broker.gauges();
         let (queues, queues_total) = queues::largest(broker, queues_max, now.wall);
-        let store = counters
-            .zip(self.store.as_ref())
-            .map_or_else(StoreStatus::default, |(c, tools)| self.store(c, tools, broker));
+        let mut store = counters.zip(self.store.as_ref()).map(|(counters, tools)| tools.status(counters));
+        if let Some(store) = &mut store
+            && let Ok(file) = std::fs::metadata(&self.store_path)
+        {
+            store.file_bytes = file.blocks() * 512;
+        }
         Status {
             version: env!("CARGO_PKG_VERSION").into(),
             queues,
             queues_total,
-            sessions: Sessions {
-                connected: (gauges.sessions - gauges.sessions_offline) as u64,
-                disconnected: gauges.sessions_offline as u64,
-                connected_max: broker.stats().connected_max,
-                expired: broker.stats().sessions_expired,
-            },
-            subscriptions: gauges.subscriptions as u64,
-            shared_subscriptions: gauges.groups as u64,
-            work: work(broker, &gauges),
-            retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
-            store,
-            upstreams: broker.sharings().map(|sharing| upstreams(sharing, broker)).collect(),
-            unpack: broker.unpack_stats().map(unpack::status),
             memory: self.memory(hub, &gauges, counters),
-            ..self.of_bridges(hub, now)
+            ..self.with_bridges(broker.status(&gauges, store), hub, now)
         }
     }
 
-    /// The part of a status that needs no pass over all queues and sessions.
-    fn of_bridges(&self, hub: &Hub, now: Now) -> Status {
-        let broker = hub.broker();
-        let bridges = bridges::ledgers(broker, now);
+    /// Adds the part of a status that needs no pass over all queues and sessions.
+    fn with_bridges(&self, status: Status, hub: &Hub, now: Now) -> Status {
+        let (broker, links) = (hub.broker(), self.links.all());
+        let bridges: Vec<BridgeStatus> = broker.bridges(now.wall).collect();
         Status {
             uptime_ms: now.mono.as_millis(),
             started_wall: broker.calendar().date(now.wall).0.saturating_sub(now.mono.as_millis()),
             traffic: traffic(hub, &self.gate, &bridges),
             bridges,
-            links: self.links.all().iter().map(|link| link_snapshot(link, broker, now)).collect(),
-            ..Status::default()
-        }
-    }
-
-    fn store(&self, c: &Counters, tools: &StoreTools, broker: &Broker) -> StoreStatus {
-        let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let bytes = causes([
-            ("ring", get(&c.ring_bytes)),
-            ("checkpoint", get(&c.cold_bytes)),
-            ("header", get(&c.header_bytes)),
-            ("scratch", get(&c.scratch_bytes)),
-        ]);
-        let enqueued = get(&c.messages_enqueued);
-        let written: u64 = bytes.values().sum();
-        let messages = enqueued + broker.stats().retained_stored;
-        let (room, is_full) = (broker.disk().room(), broker.disk().is_full());
-        let file = std::fs::metadata(&self.store_path);
-        let loss = tools.loss();
-        StoreStatus {
-            commits: get(&c.commits),
-            commits_here: 0,
-            syncs: causes([
-                ("ring", get(&c.ring_syncs)),
-                ("checkpoint", get(&c.cold_syncs)),
-                ("header", get(&c.header_syncs)),
-            ]),
-            bytes_written: bytes,
-            messages_enqueued: enqueued,
-            messages_settled: get(&c.messages_settled),
-            message_bytes: get(&c.message_bytes_enqueued),
-            bytes_written_per_message: if messages == 0 { 0.0 } else { written as f64 / messages as f64 },
-            ring_used_bytes: get(&c.ring_used_bytes),
-            ring_size_bytes: get(&c.ring_size_bytes),
-            checkpoints: get(&c.checkpoints),
-            file_bytes: file.map_or_else(|_| get(&c.file_bytes), |file| file.blocks() * 512),
-            used_bytes: room.map_or(0, |room| room.used),
-            // What a full store has left is for its own work.
-            room_bytes: room.map(|room| if is_full { 0 } else { room.total.saturating_sub(room.used) }),
-            capacity: if is_full { StoreCapacity::Full } else { StoreCapacity::Free },
-            set_aside: loss.as_ref().and_then(|loss| Some(loss.set_aside.as_ref()?.display().to_string())),
-            loss: loss.as_ref().map(Into::into),
-            backlogs: tools.backlogs().iter().map(|backlog| backlog_snapshot(backlog, broker)).collect(),
+            links: links
+                .iter()
+                .map(|link| broker.link_status(link.snapshot_at(now.mono), now.wall))
+                .collect(),
+            ..status
         }
     }
 
@@ -227,89 +168,6 @@ impl Reporter {
         let worst_case_bytes = self.worst_case_bytes.saturating_add(access_bytes);
         Memory { tracked, rss_bytes: rss_bytes(), worst_case_bytes }
     }
-}
-
-fn backlog_snapshot(backlog: &BacklogStatus, broker: &Broker) -> BacklogSnapshot {
-    let state = match &backlog.away {
-        Some(why) => why.word(),
-        None if backlog.is_full || broker.disk().backlog_is_full(&backlog.name) => "full",
-        None => "in_use",
-    };
-    let remedy =
-        |why: &Unavailable| format!("{}. {}", sentence(why), why.remedy(&backlog.name, &backlog.path));
-    BacklogSnapshot {
-        name: backlog.name.to_string(),
-        file: backlog.path.display().to_string(),
-        state: state.to_owned(),
-        away: backlog.away.as_ref().map(remedy),
-        stored_bytes: backlog.stored_bytes,
-        file_bytes: backlog.file_bytes,
-        bytes_written: backlog.written_bytes,
-        queues: backlog.queues,
-    }
-}
-
-/// With a capital letter in front.
-fn sentence(why: &Unavailable) -> String {
-    let text = why.to_string();
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
-}
-
-fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Now) -> LinkSnapshot {
-    let snapshot = link.snapshot();
-    let (progress, now) = (bridges::progress(&snapshot, now), now.wall);
-    let queues = broker.queues_of_link(&format!("{LINK_PREFIX}{}", snapshot.name));
-    let oldest = queues.iter().filter_map(|queue| queue.waiting_since).min();
-    let counters = snapshot.counters;
-    let date = |at: Option<u64>| at.map(|at| broker.calendar().date(Wall(at)).0);
-    LinkSnapshot {
-        state: format!("{:?}", snapshot.state).to_lowercase(),
-        connected_since: date(snapshot.connected_since_millis),
-        address: snapshot.address,
-        address_since: date(snapshot.address_since_millis),
-        at_home: snapshot.is_at_home,
-        home_away_since: date(snapshot.home_away_since_millis),
-        home_error: snapshot.home_error,
-        handovers: causes([("away", counters.fail_overs), ("back", counters.returns)]),
-        stage: snapshot.stage.map(|stage| format!("{stage:?}").to_lowercase()),
-        next_attempt: date(snapshot.backoff_until_millis),
-        refused_filters: snapshot.refused_filters,
-        remarks: snapshot.remarks,
-        token_since: snapshot.token.map(|token| token.from).filter(|from| *from > 0),
-        token_expires: snapshot.token.map(|token| token.until),
-        reconnects: counters.connects.saturating_sub(1),
-        sent: counters.sent,
-        acked: counters.acked,
-        resent: counters.resent,
-        parked: counters.parked,
-        received: counters.received,
-        last_error: snapshot.last_error,
-        queue_messages: queues.iter().map(|queue| queue.queued).sum(),
-        queue_bytes: queues.iter().map(|queue| queue.queued_bytes).sum(),
-        queue_oldest_ms: oldest.map(|since| broker.calendar().age_millis(since, now)),
-        name: snapshot.name,
-        progress,
-    }
-}
-
-fn upstreams(sharing: ShardingStatus, broker: &Broker) -> UpstreamsStatus {
-    let list = |list: BrokerList| {
-        list.into_iter().map(|(name, weight)| BrokerShare { name: name.into(), weight }).collect()
-    };
-    UpstreamsStatus {
-        bridge: sharing.bridge.into(),
-        brokers: list(sharing.in_force),
-        since: broker.calendar().date(sharing.since).0,
-        next: sharing.wanted.map(list).unwrap_or_default(),
-        messages: sharing.messages,
-        pauses: sharing.pauses,
-        paused_ms: sharing.paused_millis,
-    }
-}
-
-fn causes<const N: usize>(pairs: [(&str, u64); N]) -> ByCause {
-    pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// Every message that was dropped anywhere, once. Full queues of bridges count with all other queues.
@@ -372,24 +230,6 @@ fn traffic(hub: &Hub, gate: &Gate, bridges: &[BridgeStatus]) -> Traffic {
     }
 }
 
-fn work(broker: &Broker, gauges: &tidegate_broker::Gauges) -> Work {
-    let stats = broker.stats();
-    Work {
-        named_queues: gauges.named_queues as u64,
-        transactions_open: gauges.transactions_open as u64,
-        transactions_prepared: gauges.transactions_prepared as u64,
-        transactions_disk_bytes: gauges.transaction_disk_bytes,
-        transactions: causes([
-            ("committed", stats.transactions_committed),
-            ("aborted", stats.transactions_aborted),
-            ("timed_out", stats.prepared_timed_out),
-            ("spilled", stats.transactions_spilled),
-        ]),
-        dead_letters: stats.dead_letters,
-        returned: stats.returned,
-    }
-}
-
 /// The resident set of the process; 0 if unknown.
 fn rss_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
@@ -427,7 +267,8 @@ pub async fn serve(
                         reply.send(queues::select(reactor.hub.borrow().broker(), &which, reactor.now().wall));
                 }
                 StatusRequest::Bridge(name, reply) => {
-                    let status = reporter.of_bridges(&reactor.hub.borrow(), reactor.now());
+                    let status =
+                        reporter.with_bridges(Status::default(), &reactor.hub.borrow(), reactor.now());
                     let _ = reply.send(reporter.observer.bridge(&name, &status, &reporter.links.setups()));
                 }
                 StatusRequest::Overview(reply) => {

@@ -1,17 +1,16 @@
 //! The queues in a status, and pages of all queues.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 
-use tidegate_admin::report::status::{LargestQueues, QueueStatus, QueueTotals};
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
-use tidegate_broker::Broker;
+use tidegate_broker::{Broker, QueueSummary};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::status::{QueueStatus, QueueTotals};
 use tidegate_model::time::Wall;
 use tidegate_model::topic::QUEUE_PREFIX;
-
-use super::causes;
 
 pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
     let mut largest = LargestQueues::new(most);
@@ -23,7 +22,7 @@ pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueSta
         total.in_memory_bytes += queue.in_memory_bytes as u64;
         total.inflight += u64::from(queue.inflight);
         total.spilled += u64::from(queue.spilled);
-        largest.offer(queue.bytes, || status(broker, &queue, wall));
+        largest.offer(queue.bytes, || queue.status(broker.calendar(), wall));
     }
     (largest.into_vec(), total)
 }
@@ -36,7 +35,7 @@ pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Opt
             let is_meant =
                 |queue: &str| queue == name || bridge.as_ref().is_some_and(|of| of.contains(queue));
             let found = broker.queues().filter(|queue| is_meant(queue.name));
-            let queues = found.map(|queue| status(broker, &queue, wall)).collect();
+            let queues = found.map(|queue| queue.status(broker.calendar(), wall)).collect();
             Some(SelectedQueues { queues, ..SelectedQueues::default() })
         }
         QueueSelection::Page(query) => list(broker, query, wall),
@@ -44,7 +43,7 @@ pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Opt
 }
 
 fn list(broker: &Broker, query: &QueueListQuery, wall: Wall) -> Option<SelectedQueues> {
-    let rank = |queue: &tidegate_broker::QueueStatus<'_>| match query.sort {
+    let rank = |queue: &QueueSummary<'_>| match query.sort {
         QueueSort::Bytes => u64::MAX - queue.bytes,
         QueueSort::Messages => u64::MAX - queue.messages,
         QueueSort::Oldest => queue.waiting_since.map_or(u64::MAX, |since| since.0),
@@ -68,8 +67,9 @@ fn list(broker: &Broker, query: &QueueListQuery, wall: Wall) -> Option<SelectedQ
     let window = Window { offset: query.offset, limit: query.limit.unwrap_or(0), reverse: query.reverse };
     let page = page(keys, cursor, window);
     let places: BTreeMap<&str, usize> = page.names.into_iter().zip(0..).collect();
-    let placed =
-        broker.queues().filter_map(|queue| Some((*places.get(queue.name)?, status(broker, &queue, wall))));
+    let placed = broker
+        .queues()
+        .filter_map(|queue| Some((*places.get(queue.name)?, queue.status(broker.calendar(), wall))));
     let queues = placed.collect::<BTreeMap<_, _>>().into_values().collect();
     Some(SelectedQueues { queues, total: page.total, empty, has_more: page.has_more })
 }
@@ -83,30 +83,70 @@ fn broker_name(shown: &str) -> String {
     }
 }
 
-fn status(broker: &Broker, queue: &tidegate_broker::QueueStatus<'_>, wall: Wall) -> QueueStatus {
-    QueueStatus {
-        name: queue.name.to_owned(),
-        messages: queue.messages,
-        bytes: queue.bytes,
-        in_memory_bytes: queue.in_memory_bytes as u64,
-        inflight: u64::from(queue.inflight),
-        oldest_age_ms: queue.waiting_since.map(|since| broker.calendar().age_millis(since, wall)),
-        spilled: queue.spilled,
-        dropped: causes([
-            ("denied", queue.counters.denied),
-            ("expired", queue.counters.expired),
-            ("queue_full_oldest", queue.counters.dropped_oldest),
-            ("queue_full_newest", queue.counters.dropped_new),
-            ("refused_by_client", queue.counters.refused),
-        ]),
-        enqueued: queue.counters.enqueued,
-        taken: queue.counters.delivered,
-        consumers: consumers(broker, queue),
+/// Collects the largest queues of any number without building a [`QueueStatus`] for each.
+#[derive(Debug)]
+struct LargestQueues {
+    most: usize,
+    /// Bytes and index in `kept`, smallest first.
+    smallest: BinaryHeap<Reverse<(u64, usize)>>,
+    kept: Vec<QueueStatus>,
+}
+
+impl LargestQueues {
+    /// None yet; keeps at most so many.
+    fn new(most: usize) -> Self {
+        Self { most, smallest: BinaryHeap::new(), kept: Vec::new() }
+    }
+
+    /// Takes a queue of `bytes` bytes if it is among the largest so far; only then `status` is called.
+    fn offer(&mut self, bytes: u64, status: impl FnOnce() -> QueueStatus) {
+        if self.kept.len() < self.most {
+            self.smallest.push(Reverse((bytes, self.kept.len())));
+            self.kept.push(status());
+            return;
+        }
+        if let Some(mut least) = self.smallest.peek_mut()
+            && least.0.0 < bytes
+        {
+            let place = least.0.1;
+            *least = Reverse((bytes, place));
+            self.kept[place] = status();
+        }
+    }
+
+    /// The largest ones, largest first; equal ones by name.
+    fn into_vec(self) -> Vec<QueueStatus> {
+        let mut queues = self.kept;
+        queues.sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| a.name.cmp(&b.name)));
+        queues
     }
 }
 
-/// Who takes from a queue now.
-fn consumers(broker: &Broker, queue: &tidegate_broker::QueueStatus<'_>) -> u64 {
-    let named = queue.name.starts_with(QUEUE_PREFIX).then(|| broker.consumers_of(queue.name)).flatten();
-    named.map_or(queue.connected.into(), |count| count as u64)
+#[cfg(test)]
+mod tests {
+    use tidegate_model::status::QUEUES_LISTED_MAX;
+
+    use super::*;
+
+    #[test]
+    fn only_the_largest_queues_are_listed_and_the_largest_comes_first() {
+        let mut largest = LargestQueues::new(QUEUES_LISTED_MAX);
+        let mut built = 0;
+        for bytes in (0..3000u64).rev() {
+            largest.offer(bytes, || {
+                built += 1;
+                QueueStatus { name: format!("q{bytes}"), bytes, ..QueueStatus::default() }
+            });
+        }
+        largest.offer(u64::MAX, || QueueStatus {
+            name: "top".into(),
+            bytes: u64::MAX,
+            ..QueueStatus::default()
+        });
+        let listed = largest.into_vec();
+        assert_eq!(built, QUEUES_LISTED_MAX, "small queues cost no status");
+        assert_eq!(listed.len(), QUEUES_LISTED_MAX);
+        assert_eq!((listed[0].name.as_str(), listed[1].name.as_str()), ("top", "q2999"));
+        assert_eq!(listed.last().unwrap().name, "q2001");
+    }
 }

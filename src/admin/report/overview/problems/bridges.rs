@@ -2,16 +2,15 @@
 
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::ledger::DropCause;
+use tidegate_model::status::{BridgeStatus, LastRefusal, Status};
 use tidegate_model::text::{counted, messages, name, span, topic, waiting};
 
 use super::Rank::{Backlog, Blocked, DataAtRisk, NoRule, NothingMatches, Unreliable};
 use super::links::{self, LATE_MILLIS, last_rejection};
 use super::{Diagnosis, Fault, argument};
-use crate::report::ledger::{self, BridgeStatus, LastRefusal};
 use crate::report::overview::Severity::{Bad, Info, Warn};
 use crate::report::overview::trend::{Change, DROPS_MILLIS, Published};
 use crate::report::overview::{Facts, Watch};
-use crate::report::status::Status;
 
 /// Rules that have matched before are reported after this long without a match.
 const NO_MATCH_MILLIS: u64 = 3_600_000;
@@ -28,7 +27,7 @@ pub(super) enum BridgeFault<'a> {
     },
     /// Messages wait for a bridge that is no longer configured.
     Removed,
-    RuleRemoved(&'a ledger::NoRule),
+    RuleRemoved(&'a tidegate_model::status::NoRule),
     /// Rejected messages stay in the bridge's queue.
     DeadLettersFull(&'a LastRefusal),
     DeletionsMissed,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidegate_model::refusals::Cause;
+use tidegate_model::status::Status;
 use tidegate_model::text::{counted, name, span};
 
 use super::Rank::{ClientsRejected, Listed};
@@ -10,7 +11,6 @@ use super::{Diagnosis, argument};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::overview::{Facts, RejectedClient, Silent};
 use crate::report::refused::Refused;
-use crate::report::status::Status;
 
 /// Rejected clients that are listed.
 const REJECTED_MAX: usize = 8;

@@ -1,13 +1,13 @@
 //! Problems of the clock, and of certificates and tokens that expire.
 
 use tidegate_files::validity::{Urgency, Validity};
+use tidegate_model::status::{LinkSnapshot, Status};
 use tidegate_model::text::{messages, name, span};
 
 use super::Diagnosis;
 use super::Rank::{self, Harmless, Listed};
 use crate::report::overview::Facts;
 use crate::report::overview::Severity::{Info, Warn};
-use crate::report::status::{LinkSnapshot, Status};
 
 const SET_THE_CLOCK: &str =
     "Configure a reachable NTP server, or add a real-time clock. To check: timedatectl";
@@ -39,7 +39,7 @@ pub(super) struct Expiry {
 
 pub(super) fn find<'a>(status: &'a Status, facts: &'a Facts) -> Vec<ClockFault<'a>> {
     let without_time = |link: &'a LinkSnapshot| {
-        let count = *link.progress.counters.get("without_time")?;
+        let count = link.counters.without_time;
         (count > 0).then_some(ClockFault::SentWithoutTime { link: &link.name, count })
     };
     let found = status.links.iter().filter_map(without_time);

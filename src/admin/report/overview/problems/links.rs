@@ -1,14 +1,13 @@
 //! Problems of one connection to a central broker.
 
+use tidegate_model::status::{BridgeStatus, LastRefusal, LinkSnapshot, LinkStage, Status};
 use tidegate_model::text::{cause, messages, name, span, topic};
 
 use super::Rank::{Blocked, Harmless, Listed, NoSubscribers, Offline, SomeRejected, Throttled, Unreliable};
 use super::{Diagnosis, Fault, LINK_AWAY, LINK_LOGIN, argument, join};
-use crate::report::ledger::{BridgeStatus, LastRefusal};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::overview::connections::CONNECTING_MILLIS;
 use crate::report::overview::{Facts, Watch};
-use crate::report::status::{LinkSnapshot, Status};
 
 /// A message that has waited this long is late, and a connection without progress for this long is stuck.
 pub(crate) const LATE_MILLIS: u64 = 10_000;
@@ -163,14 +162,14 @@ impl LinkFault<'_> {
         match *self {
             Self::Offline { millis, at_least } => {
                 let time = format!("{}{}", if at_least { "at least " } else { "" }, span(millis / 1000));
-                let (code, what) = match link.stage.as_deref() {
-                    Some("credentials") => (LINK_LOGIN, format!("No password for {shown}")),
-                    Some("login") => (LINK_LOGIN, format!("{shown} has rejected the login")),
+                let (code, what) = match link.stage {
+                    Some(LinkStage::Credentials) => (LINK_LOGIN, format!("No password for {shown}")),
+                    Some(LinkStage::Login) => (LINK_LOGIN, format!("{shown} has rejected the login")),
                     _ => (LINK_AWAY, format!("No connection to {shown}")),
                 };
                 Diagnosis::new(code, Warn, Offline, format!("No connection to {shown} for {time}"))
                     .text(format!("{what} for {time}{}.", why(&link.last_error)))
-                    .remedy(offline_remedy(link.stage.as_deref()))
+                    .remedy(offline_remedy(link.stage))
                     .count(link.queue_messages)
                     .since(now.saturating_sub(millis))
             }
@@ -269,24 +268,24 @@ pub(super) fn last_rejection(last: &LastRefusal) -> String {
     format!("The last one was on {on}, {ago} ago: {}.", cause(&last.reason))
 }
 
-fn offline_remedy(stage: Option<&str>) -> &'static str {
+fn offline_remedy(stage: Option<LinkStage>) -> &'static str {
     match stage {
-        Some("credentials") => {
+        Some(LinkStage::Credentials) => {
             "Check password_file, azure_key_file or password_command as the service's user. The bridge reads it again at each attempt."
         }
-        Some("lookup") => {
+        Some(LinkStage::Lookup) => {
             "The host name does not resolve. Check the bridge's url and the DNS settings of this gateway."
         }
-        Some("connect") => {
+        Some(LinkStage::Connect) => {
             "Check that the central broker is running, the port is correct, and no firewall blocks it."
         }
-        Some("tls") => {
+        Some(LinkStage::Tls) => {
             "Check the host name against the central broker's certificate, then ca_file and the clock: date"
         }
-        Some("login") => {
+        Some(LinkStage::Login) => {
             "Check client_id, the user name and the password, here and at the central broker. password_file is read again at each attempt."
         }
-        Some("subscribe") => {
+        Some(LinkStage::Subscribe) => {
             "The central broker accepts the login but does not acknowledge the subscriptions. Check its log."
         }
         _ => "Messages are queued, and the bridge reconnects automatically.",

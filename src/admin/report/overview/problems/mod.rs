@@ -13,6 +13,7 @@ mod store;
 use std::cmp::Reverse;
 
 use tidegate_model::refusals::text::word;
+use tidegate_model::status::{BridgeStatus, Health, HealthState, LinkSnapshot, Status};
 use tidegate_model::text::name;
 use tidegate_model::text::url::encode_segment;
 
@@ -27,8 +28,6 @@ pub use store::StalledSession;
 use store::StoreFault;
 
 use super::{Action, Facts, Problem, Severity, Watch};
-use crate::report::ledger::BridgeStatus;
-use crate::report::status::{Health, HealthState, LinkSnapshot, Status};
 
 /// Problems that are listed.
 const PROBLEMS_MAX: usize = 20;

@@ -1,6 +1,7 @@
 //! Problems of the store, its disk and the local queues.
 
 use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::status::{BacklogSnapshot, Status, StoreCapacity, StoreStatus, dropped_when_full};
 use tidegate_model::text::{counted, messages, name, span, topic};
 use tidegate_model::topic::QUEUE_PREFIX;
 
@@ -9,7 +10,6 @@ use super::{DISK_FULL, Diagnosis, join};
 use crate::report::overview::Severity::{Bad, Info, Warn};
 use crate::report::overview::losses::local_drops;
 use crate::report::overview::{DiskUsage, Facts, Problem, Watch};
-use crate::report::status::{BacklogSnapshot, Status, StoreCapacity, StoreStatus, dropped_when_full};
 
 /// A disk that will be full within this time is reported.
 const FULL_SOON_S: u64 = 7 * 86_400;

@@ -1,5 +1,4 @@
-//! The ledger of each bridge and the progress of each of its connections, as parts of a
-//! [`Status`](crate::Status).
+//! The ledger of each bridge, and how several central brokers share its topics.
 //!
 //! [`Terms::entered`] and [`Terms::left`] name every term once. The terminal, the metrics and the fleet's
 //! health report are made from these lists, so none of them can miss a term.
@@ -7,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::link::ledger::{BridgeLedger, DropCause, Inflow, Ledger, Outflow};
 
-use super::status::ByCause;
+use super::ByCause;
+use crate::link::ledger::{BridgeLedger, DropCause, Inflow, Ledger, Outflow};
+use crate::link::sharding::BrokerList;
 
 /// One bridge, with all its queues and central brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct NoRule {
     pub at_least: bool,
 }
 
-/// The terms of a [ledger](tidegate_model::link::ledger). The first four add up to the rest, without
+/// The terms of a [ledger](crate::link::ledger). The first four add up to the rest, without
 /// `no_subscribers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -81,113 +81,57 @@ pub struct Terms {
     pub dropped: ByCause,
 }
 
-/// How the connection to one central broker gets on.
+/// How several central brokers share the topics of a bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LinkProgress {
-    /// Time since the last connection ended. `None`: it is connected, or has not been yet.
-    pub offline_ms: Option<u64>,
-    /// Length of the last outage that is over.
-    pub last_outage_ms: u64,
-    /// The first message that was sent and is not acknowledged.
-    pub unacknowledged: Option<Unacknowledged>,
-    /// The last message that the central broker refused.
-    pub last_refusal: Option<LastRefusal>,
-    /// Time since bytes of the oldest message in flight last reached the peer, if that message is slow to
-    /// cross.
-    pub transmitted_ms: Option<u64>,
-    /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
-    pub receive_maximum: Option<u16>,
-    /// The rate that the bridge has chosen because the central broker did not take more, in messages a
-    /// minute.
-    pub throttled_per_min: Option<u64>,
-    /// Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.
-    pub subscriber_wait_ms: Option<u64>,
-    /// Set if the last acknowledgement was PUBACK 0x10.
-    pub no_subscribers: Option<NoSubscribers>,
-    /// What the bridge has packed. `None`: it has no `pack`.
-    pub pack: Option<PackStatus>,
-    /// All that the connection has counted since it was configured.
-    pub counters: ByCause,
+pub struct UpstreamsStatus {
+    /// The name of the bridge.
+    pub bridge: String,
+    /// Topics are shared by this list.
+    pub brokers: Vec<BrokerShare>,
+    /// Since when, in milliseconds since the Unix epoch.
+    pub since: u64,
+    /// The list of the configuration, while it waits until fewer messages do. Empty: it is in force.
+    pub next: Vec<BrokerShare>,
+    /// Messages that wait in all queues of the bridge.
+    pub messages: u64,
+    /// New messages wait just now until those from before a change have left.
+    pub pauses: bool,
+    /// For so long they have done so since the start, in milliseconds.
+    pub paused_ms: u64,
 }
 
-/// See [`LinkProgress::no_subscribers`].
+/// One of several central brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NoSubscribers {
-    /// Time since that acknowledgement.
-    pub age_ms: u64,
-    /// Time since the last PUBACK 0x00. `None`: this central broker has sent none since the start.
-    pub routed_ms: Option<u64>,
-    /// The central broker has had subscribers, and `subscriber_wait` is on.
-    pub had_subscribers: bool,
+pub struct BrokerShare {
+    /// Its name. Empty: the only broker of the bridge until lately.
+    pub name: String,
+    /// Its weight.
+    pub weight: u8,
 }
 
-/// The packs of one connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PackStatus {
-    /// Their topic at the central broker.
-    pub topic: String,
-    /// The longest time that a message waits for others.
-    pub within_ms: u64,
-    /// Packs and pieces sent, repetitions included.
-    pub packs: u64,
-    /// Bytes of the topics and payloads of the messages in them.
-    pub bytes_before: u64,
-    /// Bytes of their own topics and payloads.
-    pub bytes_after: u64,
-}
-
-impl LinkProgress {
-    /// For so long a message may wait for a pack without being late.
-    #[must_use]
-    pub fn pack_within_ms(&self) -> u64 {
-        self.pack.as_ref().map_or(0, |pack| pack.within_ms)
+impl BrokerShare {
+    /// One for each broker of the list.
+    pub fn list(list: &BrokerList) -> Vec<Self> {
+        list.iter().map(|(name, weight)| Self { name: name.to_string(), weight: *weight }).collect()
     }
 }
 
-/// See [`LinkProgress::unacknowledged`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Unacknowledged {
-    /// Its local topic.
-    pub topic: String,
-    /// Time since it was sent.
-    pub age_ms: u64,
-}
-
-/// See [`LinkProgress::last_refusal`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LastRefusal {
-    /// Its local topic.
-    pub topic: String,
-    /// What the central broker said or did.
-    pub reason: String,
-    /// Time since then.
-    pub age_ms: u64,
-    /// Messages that the central broker has acknowledged since then.
-    pub acknowledged_since: u64,
-}
-
 impl BridgeStatus {
-    /// From what the broker has counted.
+    /// With the fields that come from the ledger.
     #[must_use]
-    pub fn new(counted: &BridgeLedger, filters: Vec<String>, oldest_ms: Option<u64>) -> Self {
+    pub fn new(counted: &BridgeLedger) -> Self {
         let topic = |cause: DropCause| {
             Some((cause.code().to_owned(), counted.ledger.last_dropped(cause)?.to_owned()))
         };
         Self {
             name: counted.bridge.to_string(),
-            filters,
             ledger: Terms::new(&counted.ledger, counted.waiting),
             dropped_topics: DropCause::ALL.into_iter().filter_map(topic).collect(),
             in_memory: counted.in_memory,
             set_aside: counted.set_aside,
-            no_rule: None,
-            oldest_ms,
-            retained_deletions_missed: 0,
+            ..Self::default()
         }
     }
 

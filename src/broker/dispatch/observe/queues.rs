@@ -1,0 +1,118 @@
+//! A queue as an operator sees it.
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::status::{QueueStatus, causes};
+use tidegate_model::storage::QueueId;
+use tidegate_model::time::{Calendar, Wall};
+use tidegate_model::topic::QUEUE_PREFIX;
+
+use crate::dispatch::Dispatcher;
+use crate::queue::{Owner, Queue, QueueCounters};
+
+/// What queues are searched, sorted and summed by. It allocates nothing, since there is one for each queue;
+/// only those that are shown get a [`QueueStatus`].
+#[derive(Clone, Copy, Debug)]
+pub struct QueueSummary<'a> {
+    /// Client identifier, or `$share/<group>/<filter>`.
+    pub name: &'a str,
+    /// Its number in the store; `None`: in memory only.
+    pub id: Option<QueueId>,
+    /// It outlives this process.
+    pub lasting: bool,
+    /// A client is connected that takes from it.
+    pub connected: bool,
+    /// Its consumers if it is a named queue; otherwise 1 if it is `connected`.
+    consumers: usize,
+    /// Unsettled messages.
+    pub messages: u64,
+    /// Their sizes' sum.
+    pub bytes: u64,
+    /// Messages sent and not acknowledged.
+    pub inflight: u32,
+    /// Memory of its window in bytes.
+    pub in_memory_bytes: usize,
+    /// A part of it is on the disk alone.
+    pub spilled: bool,
+    /// What happened to its messages.
+    pub counters: QueueCounters,
+    /// When the oldest message was published that nobody has acknowledged, as far as it is known.
+    pub waiting_since: Option<Wall>,
+}
+
+impl QueueSummary<'_> {
+    /// The queue in a status.
+    pub fn status(&self, calendar: &Calendar, now: Wall) -> QueueStatus {
+        let counters = &self.counters;
+        QueueStatus {
+            name: self.name.to_owned(),
+            messages: self.messages,
+            bytes: self.bytes,
+            in_memory_bytes: self.in_memory_bytes as u64,
+            inflight: self.inflight.into(),
+            oldest_age_ms: self.waiting_since.map(|since| calendar.age_millis(since, now)),
+            spilled: self.spilled,
+            dropped: causes([
+                ("denied", counters.denied),
+                ("expired", counters.expired),
+                ("queue_full_oldest", counters.dropped_oldest),
+                ("queue_full_newest", counters.dropped_new),
+                ("refused_by_client", counters.refused),
+            ]),
+            enqueued: counters.enqueued,
+            taken: counters.delivered,
+            consumers: self.consumers as u64,
+        }
+    }
+}
+
+impl Dispatcher {
+    pub(crate) fn queue_summary<'a>(&'a self, queue: &'a Queue) -> QueueSummary<'a> {
+        let (name, connected) = match queue.owner() {
+            Owner::Session(key) => {
+                let session = &self.sessions[key];
+                (&*session.client_id, session.conn.is_some())
+            }
+            Owner::Group(key) => {
+                let group = &self.groups[key];
+                (group.name(), self.groups[key].is_connected(&self.sessions))
+            }
+        };
+        let consumers = match queue.owner() {
+            Owner::Group(key) if name.starts_with(QUEUE_PREFIX) => self.groups[key].members().len(),
+            _ => connected.into(),
+        };
+        QueueSummary {
+            name,
+            id: queue.id(),
+            lasting: queue.is_lasting(),
+            connected,
+            consumers,
+            messages: queue.messages(),
+            bytes: queue.bytes(),
+            inflight: queue.unsettled(),
+            in_memory_bytes: queue.window_memory(),
+            spilled: queue.is_spilled(),
+            counters: queue.counters(),
+            waiting_since: self.oldest_of(queue),
+        }
+    }
+
+    /// When the oldest message of a queue was published, whether it waits or is in flight, as far as it is
+    /// known.
+    pub(crate) fn oldest_of(&self, queue: &Queue) -> Option<Wall> {
+        let in_flight = |session: SessionKey, own: QueueKey| self.sessions[session].inflight.oldest_of(own);
+        let sent = match queue.owner() {
+            Owner::Session(key) => in_flight(key, self.sessions[key].queue),
+            Owner::Group(key) => {
+                let group = &self.groups[key];
+                group.members().iter().filter_map(|member| in_flight(member.session, group.queue())).min()
+            }
+        };
+        // What waits for a removed rule is not late.
+        let waiting = match queue.messages_unmatched() {
+            0 => queue.waiting_since(),
+            _ => queue.next_matched().map(|entry| entry.message.published()),
+        };
+        sent.into_iter().chain(waiting).min()
+    }
+}

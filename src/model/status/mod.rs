@@ -1,0 +1,284 @@
+//! The snapshot that the admin interface shows: plain data, written as JSON, read back by the command line.
+//! Broker, bridges and store fill their parts, and the driver assembles them.
+//!
+//! Every field has a default, so that a client of another version still reads what it knows. Lists are
+//! bounded: queues by [`QUEUES_LISTED_MAX`]; bridges, causes and parts by the configuration and the code that
+//! names them. Units come last in names.
+
+mod bridge;
+mod link;
+mod queue;
+mod store;
+mod unpack;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use bridge::{BridgeStatus, BrokerShare, NoRule, Terms, UpstreamsStatus};
+pub use link::{
+    LastRefusal, LinkCounters, LinkProgress, LinkSnapshot, LinkStage, LinkState, NoSubscribers, PackStatus,
+    Unacknowledged,
+};
+pub use queue::{QueueStatus, QueueTotals, dropped_when_full};
+pub use store::{BacklogSnapshot, LossStatus, StoreCapacity, StoreStatus};
+pub use unpack::UnpackStatus;
+
+/// Queues that a [`Status`] lists: those with the most bytes.
+pub const QUEUES_LISTED_MAX: usize = 1000;
+
+/// Counters by the name of their cause. Causes are named by code, never by peers.
+pub type ByCause = BTreeMap<String, u64>;
+
+/// Counters from their names and values.
+pub fn causes<const N: usize>(pairs: [(&str, u64); N]) -> ByCause {
+    pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// Everything there is to see of a running gateway.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// Version of the program.
+    pub version: String,
+    /// Milliseconds since the process started.
+    pub uptime_ms: u64,
+    /// When the process started, in milliseconds since the Unix epoch on the stable timeline.
+    pub started_wall: u64,
+    /// State and reasons, as `/health` returns them.
+    pub health: Health,
+    /// What went through since the start.
+    pub traffic: Traffic,
+    /// The queues with the most bytes, largest first, at most [`QUEUES_LISTED_MAX`].
+    pub queues: Vec<QueueStatus>,
+    /// Sums over all queues, listed or not.
+    pub queues_total: QueueTotals,
+    /// Counts of sessions.
+    pub sessions: Sessions,
+    /// Subscriptions of all sessions.
+    pub subscriptions: u64,
+    /// Of these, shared ones: each group counts once.
+    pub shared_subscriptions: u64,
+    /// Named queues and transactions.
+    pub work: Work,
+    /// Retained messages.
+    pub retained: Retained,
+    /// Commits, writes and space of the store.
+    pub store: StoreStatus,
+    /// The ledger of each bridge.
+    pub bridges: Vec<BridgeStatus>,
+    /// Bridges to central brokers.
+    pub links: Vec<LinkSnapshot>,
+    /// Bridges whose topics are shared by several central brokers.
+    pub upstreams: Vec<UpstreamsStatus>,
+    /// What was unpacked; `None` without `[[unpack]]`.
+    pub unpack: Option<UnpackStatus>,
+    /// Memory in use, and its worst case.
+    pub memory: Memory,
+}
+
+/// How the gateway is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// The overall state.
+    pub state: HealthState,
+    /// Why it is not simply ready; sentences for a person.
+    pub reasons: Vec<String>,
+}
+
+/// Health in one word.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HealthState {
+    /// The broker does not respond. Only the admin interface reports this state.
+    NotLive,
+    /// It answers, and does not serve clients yet or any more.
+    #[default]
+    Live,
+    /// It serves clients.
+    Ready,
+    /// It serves clients, and something needs attention.
+    Degraded,
+}
+
+impl HealthState {
+    /// The name used in JSON and tables.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::NotLive => "not_live",
+            Self::Live => "live",
+            Self::Ready => "ready",
+            Self::Degraded => "degraded",
+        }
+    }
+
+    /// The broker answers.
+    #[must_use]
+    pub fn is_live(self) -> bool {
+        self != Self::NotLive
+    }
+
+    /// It serves clients.
+    #[must_use]
+    pub fn is_ready(self) -> bool {
+        matches!(self, Self::Ready | Self::Degraded)
+    }
+}
+
+/// Counters since the start. Arrays are indexed by QoS.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traffic {
+    /// Messages from clients.
+    pub messages_in: [u64; 3],
+    /// Messages to clients.
+    pub messages_out: [u64; 3],
+    /// Their topics and payloads in bytes.
+    pub bytes_in: [u64; 3],
+    /// Their topics and payloads in bytes.
+    pub bytes_out: [u64; 3],
+    /// Packets from clients, of any type.
+    pub packets_in: u64,
+    /// Packets to clients, of any type.
+    pub packets_out: u64,
+    /// Connections that are not read just now because their last message or commit waits for room.
+    pub waiting_for_room: u64,
+    /// Messages and commits that had to wait for room.
+    pub waited_for_room: u64,
+    /// Bytes read from clients.
+    pub socket_bytes_in: u64,
+    /// Bytes written to clients.
+    pub socket_bytes_out: u64,
+    /// Sockets accepted.
+    pub sockets: u64,
+    /// Sessions opened or resumed.
+    pub connects: u64,
+    /// Connections that ended after they had a session.
+    pub disconnects: u64,
+    /// Connections open now.
+    pub connections: u64,
+    /// Logins refused for a wrong name, password or certificate.
+    pub auth_failures: u64,
+    /// Denials by logins and the ACL, by operation.
+    #[serde(default)]
+    pub denied: ByCause,
+    /// Packets that were no valid packets.
+    pub malformed: u64,
+    /// Connections that were rejected before they had a session, by cause.
+    pub refused_connections: ByCause,
+    /// Messages dropped, by cause.
+    pub dropped: ByCause,
+    /// Messages that matched no bridge and no subscriber.
+    pub unmatched: u64,
+    /// All other counters of the broker, by name.
+    pub events: ByCause,
+}
+
+/// Counts of sessions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sessions {
+    /// With a connection.
+    pub connected: u64,
+    /// Without one, kept for its return.
+    pub disconnected: u64,
+    /// Most of them with a connection at a time.
+    pub connected_max: u64,
+    /// Sessions that expired while offline.
+    pub expired: u64,
+}
+
+/// Named queues and transactions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Work {
+    /// Named queues.
+    pub named_queues: u64,
+    /// Transactions that are open now.
+    pub transactions_open: u64,
+    /// Transactions that are prepared and not decided.
+    pub transactions_prepared: u64,
+    /// Bytes that transactions have on the disk.
+    pub transactions_disk_bytes: u64,
+    /// Transactions by what became of them: `committed`, `aborted`, and of these `timed_out`; `spilled`
+    /// outgrew the memory for them.
+    pub transactions: ByCause,
+    /// Messages that became dead letters.
+    pub dead_letters: u64,
+    /// Messages that consumers gave back to their queue.
+    pub returned: u64,
+}
+
+/// Retained messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Retained {
+    /// Number of retained messages.
+    pub messages: u64,
+    /// Their sizes' sum in bytes.
+    pub bytes: u64,
+}
+
+impl Status {
+    /// When it was made, in milliseconds since the Unix epoch.
+    pub fn now(&self) -> u64 {
+        self.started_wall + self.uptime_ms
+    }
+
+    /// The sum of a term over the ledgers of all bridges.
+    pub fn sum_of(&self, term: impl Fn(&Terms) -> u64) -> u64 {
+        self.bridges.iter().map(|bridge| term(&bridge.ledger)).sum()
+    }
+
+    /// The connections of a bridge; none if it was removed.
+    pub fn links_of<'a>(&'a self, bridge: &'a str) -> impl Iterator<Item = &'a LinkSnapshot> + Clone {
+        self.links.iter().filter(move |link| link.bridge() == bridge)
+    }
+
+    /// How long the messages of a bridge may wait for a pack.
+    pub fn pack_within_ms(&self, bridge: &str) -> u64 {
+        self.links_of(bridge).map(|link| link.progress.pack_within_ms()).max().unwrap_or(0)
+    }
+}
+
+/// Memory in use, and its worst case.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// What the broker counts itself, in bytes, by part.
+    pub tracked: BTreeMap<String, u64>,
+    /// Resident set of the process in bytes; 0 if unknown.
+    pub rss_bytes: u64,
+    /// The most that the limits allow, in bytes.
+    pub worst_case_bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_survives_json_and_unknown_or_missing_fields_do_no_harm() {
+        let mut status = Status { version: "1.2.3".into(), uptime_ms: 5, ..Status::default() };
+        status.queues.push(QueueStatus {
+            name: "a".into(),
+            oldest_age_ms: Some(7),
+            ..QueueStatus::default()
+        });
+        status.traffic.dropped.insert("expired".into(), 3);
+        status.health.state = HealthState::Degraded;
+        let json = serde_json::to_string(&status).unwrap();
+        assert_eq!(serde_json::from_str::<Status>(&json).unwrap(), status);
+        let sparse: Status = serde_json::from_str(r#"{"version":"9","from_the_future":1}"#).unwrap();
+        assert_eq!(sparse, Status { version: "9".into(), ..Status::default() });
+    }
+
+    #[test]
+    fn ready_and_degraded_serve_clients_and_live_does_not() {
+        assert!(HealthState::Ready.is_ready() && HealthState::Degraded.is_ready());
+        assert!(HealthState::Live.is_live() && !HealthState::Live.is_ready());
+        assert!(!HealthState::NotLive.is_live());
+    }
+}
