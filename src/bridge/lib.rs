@@ -9,7 +9,7 @@
 //! | [`config`] | the settings of a link, its topic rules, and their checks |
 //! | [`proxy`] | the handshakes of HTTP and SOCKS5 proxies |
 //! | [`targets`] | which central broker a link uses: failover and sharding |
-//! | [`link`] | the state machine: window, timeouts, reconnects, rate limits, poison messages, packs |
+//! | [`link`] | the state machine: window, timeouts, reconnects, rate limits, rejected messages, packs |
 //! | [`orders`] | what the state machine and a protocol tell each other |
 //! | `upstream` | the protocols: orders to bytes, bytes to outcomes |
 //! | [`uplink`] | the state machine joined with its protocol |
@@ -23,7 +23,7 @@
 //! Invariants:
 //! * A delivery is settled only on the central broker's acknowledgement, or is counted as a dead letter, as
 //!   expired, or as matched by no rule.
-//! * A message becomes a dead letter only if the central broker has refused it for good, or takes others.
+//! * A message becomes a dead letter only if the central broker rejects it permanently, or accepts others.
 //! * An inbound message of QoS 1 or 2 is acknowledged only after the local broker has made it durable.
 //! * Each priority is resent in its first order, under the first packet identifiers, with DUP set.
 //!   Messages in packs are packed anew instead.

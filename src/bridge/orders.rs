@@ -1,7 +1,6 @@
-//! What a link tells an upstream, and what it hears from it, whatever protocol they speak. Pure data.
+//! What a link sends to a central broker and receives from it, whatever the protocol. Pure data.
 //!
-//! A protocol has a folder of its own beside this file. It turns an [`Order`] into bytes and bytes into an
-//! [`Outcome`].
+//! Each protocol has a folder in `upstream`. It turns an [`Order`] into bytes and bytes into an [`Outcome`].
 
 use bytes::Bytes;
 
@@ -41,13 +40,13 @@ pub struct OutMessage {
     pub stamps: Stamps,
     /// It may have been sent before.
     pub duplicate: bool,
-    /// The upstream keeps it as the last value of its topic.
+    /// The RETAIN flag.
     pub retain: bool,
     /// Topic name at the upstream.
     pub topic: String,
     /// Payload and properties.
     pub message: Message,
-    /// What is left of its life, in seconds.
+    /// What is left of its expiry interval, in seconds.
     pub expiry_secs: Option<u32>,
 }
 
@@ -58,11 +57,11 @@ pub enum Order {
     Send(OutMessage),
     /// A message from the upstream is safe here. The upstream may forget it.
     Accept(Receipt),
-    /// Ask for a sign of life. Answered with [`Outcome::Alive`].
+    /// Send a ping. Answered with [`Outcome::Alive`].
     Probe,
-    /// Say goodbye.
+    /// Disconnect cleanly.
     Goodbye,
-    /// Say goodbye, since the link goes to another address.
+    /// Disconnect cleanly, since the link goes to another address.
     Leave {
         /// The upstream is to forget the link. Otherwise the link has the same session at the other address.
         forget: bool,
@@ -72,18 +71,18 @@ pub enum Order {
 /// What the upstream allows on this connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// Messages that may wait for an answer; `None`: as many as the link likes.
+    /// Messages that may wait for an answer; `None`: no limit.
     pub window: Option<u16>,
-    /// It keeps no last values.
+    /// It does not support retained messages.
     pub no_retain: bool,
-    /// What it still knows of this link.
+    /// Whether it has kept the session.
     pub memory: Memory,
 }
 
-/// Whether an upstream knows a link from an earlier connection.
+/// Whether the upstream has kept the session of an earlier connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Memory {
-    /// It was not asked to remember anything.
+    /// The link has asked for no session.
     #[default]
     Unwanted,
     /// It resumes the session.
@@ -92,13 +91,13 @@ pub enum Memory {
     New,
 }
 
-/// How an upstream is to treat the link.
+/// The session that a link asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SessionTerms {
-    /// It belongs here: the upstream remembers it for as long as the configuration says.
+    /// At home: the session lasts as long as the configuration says.
     #[default]
     Long,
-    /// It is here while its home is down: the upstream soon forgets it.
+    /// At a standby: the session expires soon.
     Short,
     /// The same, and nothing is subscribed: another link does that.
     Silent,
@@ -111,13 +110,13 @@ pub struct InMessage {
     pub receipt: Option<Receipt>,
     /// Quality of service.
     pub qos: Qos,
-    /// It is the last value of its topic.
+    /// The RETAIN flag.
     pub retain: bool,
     /// Topic name at the upstream.
     pub topic: String,
     /// Payload.
     pub payload: Bytes,
-    /// What is left of its life, in seconds.
+    /// What is left of its expiry interval, in seconds.
     pub expiry_secs: Option<u32>,
     /// Application properties.
     pub properties: Properties,
@@ -126,11 +125,11 @@ pub struct InMessage {
 /// How the upstream refuses a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// It never takes this message.
+    /// Permanently: not authorized, invalid topic, too large.
     ForGood,
-    /// It does not say whether it would take the message another time.
+    /// With an error that does not say whether a retry may succeed.
     Perhaps,
-    /// It gets more than it takes now. That says nothing about the message.
+    /// A rate limit or a quota is exceeded. That says nothing about the message.
     TooMuch,
 }
 
@@ -145,7 +144,7 @@ pub enum Cause {
     Closed,
     /// The upstream ended the connection because of a message.
     MessageRefused,
-    /// The upstream ended the connection because it gets too much.
+    /// The upstream ended the connection because a rate limit or a quota is exceeded.
     TooMuch,
     /// The upstream ended the connection and gave a reason that has nothing to do with messages. Some do so
     /// because of a message.
@@ -156,7 +155,7 @@ pub enum Cause {
     TakenOver,
     /// The upstream was silent for too long.
     Silent,
-    /// The upstream lives, and never answers for some of the messages that it got.
+    /// The upstream answers pings, but leaves some messages unanswered.
     Unanswered,
     /// The upstream broke the rules of the protocol.
     Nonsense,
@@ -169,14 +168,14 @@ impl Cause {
     }
 }
 
-/// What an upstream has to say.
+/// What the upstream has sent, or the end of its connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took the login.
+    /// It has accepted the login.
     Welcome(Terms),
     /// It has answered for all filters: messages may flow.
     Ready,
-    /// It does not let a filter in. Nothing comes through it.
+    /// It has rejected a subscription.
     FilterRefused {
         /// As the upstream got it.
         filter: String,
@@ -185,8 +184,8 @@ pub enum Outcome {
     },
     /// An operator should know this about the upstream.
     Remark(String),
-    /// It has taken a message over.
-    Taken(Tag),
+    /// It has acknowledged a message.
+    Acknowledged(Tag),
     /// It has received a message to which nobody subscribes (PUBACK 0x10).
     Unrouted(Tag),
     /// It has refused a message.
@@ -200,7 +199,7 @@ pub enum Outcome {
     },
     /// It sends a message.
     Message(InMessage),
-    /// It sends a message that cannot be taken in: too large, or damaged.
+    /// It sends a message that is too large or malformed.
     Unfit {
         /// To be accepted all the same, or it comes again. `None`: it needs no answer (QoS 0).
         receipt: Option<Receipt>,
@@ -209,9 +208,9 @@ pub enum Outcome {
         /// What is wrong with it.
         why: String,
     },
-    /// It answered a [`Order::Probe`].
+    /// It has answered [`Order::Probe`].
     Alive,
-    /// It answered something that nobody asked.
+    /// It has sent an answer that matches no request.
     Stray,
     /// The connection is over.
     Over {

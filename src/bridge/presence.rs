@@ -4,7 +4,7 @@
 //! Only the newest report is kept, in memory. After an outage it is sent before the backlog.
 //!
 //! On a new connection both are acknowledged before any other message is sent. So a central broker that
-//! disconnects at these topics does so with no message in flight, and none is suspected of being poison.
+//! disconnects at these topics does so with no message in flight, and no message is taken for the cause.
 //!
 //! Bounds: one report of [`REPORT_BYTES_MAX`], [`ANSWER_MILLIS_MAX`] of waiting at each connection.
 

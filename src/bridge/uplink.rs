@@ -17,7 +17,7 @@ use crate::redact::Redactor;
 use crate::status::LinkState;
 use crate::upstream::{self, Conversation};
 
-/// While more bytes than this are crossing, the answer to a keep-alive behind them cannot be expected.
+/// While more bytes than this are in transit, the answer to a keep-alive behind them cannot be expected.
 const BUSY_BYTES: usize = 4 << 10;
 
 /// A link with the central broker's protocol.
@@ -27,7 +27,7 @@ pub struct Uplink {
     pub link: Link,
     session: Box<dyn Conversation>,
     redactor: Redactor,
-    /// The rest of a large message, which waits until the peer has taken more.
+    /// The rest of a large message, which waits until the peer's TCP has acknowledged more.
     held: BytesMut,
 }
 
@@ -191,7 +191,7 @@ impl Uplink {
         }
     }
 
-    /// Adds what the protocol wants to say, and the link's next order. `false`: there is none.
+    /// Adds the protocol's own packets, and the link's next order. `false`: there is none.
     fn add_one(&mut self, out: &mut BytesMut, now: Now) -> bool {
         if !self.link.is_syncing() {
             self.session.take_output(out);

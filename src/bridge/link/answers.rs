@@ -41,7 +41,7 @@ impl Link {
     }
 
     /// PUBACK 0x10. A message that stays queued was neither acknowledged nor rejected, so it says nothing
-    /// about poison messages or rate limits.
+    /// about rejections or rate limits.
     #[inline(never)]
     pub(super) fn on_unrouted(&mut self, tag: Tag, now: Now) {
         let Some(is_pack) = self.window.sent(tag).map(|entry| entry.is_pack()) else {
@@ -81,7 +81,7 @@ impl Link {
         }
     }
 
-    /// What every answer for a message shows. `false`: it was not in flight.
+    /// Tells the parts of an answer, whichever it is. `false`: its message was not in flight.
     pub(super) fn answered(&mut self, tag: Tag, now: Now) -> bool {
         let Some(entry) = self.window.sent(tag) else {
             self.outbox.counters.stray_acks += 1;
@@ -141,7 +141,7 @@ impl Link {
         Mono::earliest([Some(self.acks.deadline()), self.isolation_deadline(), probe])
     }
 
-    /// When the connection has lived so long with an unanswered message that others need not wait for it.
+    /// When other messages stop waiting for the answer to one that was sent alone or under a found rate.
     fn isolation_deadline(&self) -> Option<Mono> {
         let is_tight = self.rejections.is_isolating(&self.window) || self.rate_probe.rate().is_some();
         (is_tight && !self.acks.is_relaxed()).then(|| self.acks.progress_at().plus_millis(SOON_MILLIS))

@@ -32,8 +32,8 @@ impl LiveFirst {
         }
     }
 
-    /// The link is up. The local broker hands out as much as the link
-    /// may hold, so half of that counts as a large backlog.
+    /// The link is up. The local broker hands out as much as the link may hold, so half of that counts as a
+    /// large backlog.
     pub(super) fn up(&mut self, config: &LinkConfig, backlog: Backlog, outbox: &mut Outbox) {
         self.is_catching_up |= config.live_first
             && (2 * backlog.messages >= config.window.into()

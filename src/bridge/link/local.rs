@@ -55,10 +55,7 @@ impl Link {
         let (config, outbox) = (&*self.config, &mut self.outbox);
         match event {
             ClientEvent::Connected(connected) => self.on_session(priority, connected.subscribers_note, now),
-            ClientEvent::Deliver(delivery) if self.packer.is_some() => {
-                self.admit_to_pack(priority, delivery, now)
-            }
-            ClientEvent::Deliver(delivery) => self.admit_plain(priority, delivery),
+            ClientEvent::Deliver(delivery) => self.admit(priority, delivery, now),
             ClientEvent::Published { tag, outcome, .. } => {
                 self.inbound.published(tag, outcome, outbox, now.mono)
             }
@@ -66,7 +63,7 @@ impl Link {
                 log_refused_filters(config, priority, &outcomes, outbox)
             }
             ClientEvent::Wanted { .. } => {
-                // The protocol has taken the filters. The next answer comes when they change.
+                // The protocol has got the filters. The next answer comes when they change.
                 self.subscribe_first.answered();
                 watch_demand(config, outbox);
                 if self.state() == LinkState::Idle {
@@ -122,7 +119,7 @@ impl Link {
         self.outbox.is_syncing()
     }
 
-    /// The protocol's own output was written. `is_subscribe_due`: a filter of its still waits.
+    /// The protocol's own output was written. `is_subscribe_due`: a SUBSCRIBE is still to come.
     #[inline]
     pub(crate) fn handle_protocol_output(&mut self, is_subscribe_due: impl FnOnce() -> bool) {
         if self.subscribe_first.hold().is_on() && !is_subscribe_due() {

@@ -153,7 +153,7 @@ impl Link {
             Outcome::Ready => self.on_ready(now),
             Outcome::FilterRefused { filter, why } => outbox.filter_refused(filter, why),
             Outcome::Remark(text) => outbox.remark(&text),
-            Outcome::Taken(tag) => self.on_acknowledged(tag, false, now),
+            Outcome::Acknowledged(tag) => self.on_acknowledged(tag, false, now),
             Outcome::Unrouted(tag) => self.on_unrouted(tag, now),
             Outcome::Refused { tag, how, why } => self.on_refused(tag, how, &why, now),
             Outcome::Message(message) => self.inbound.receive(message, self.config.via_id(), outbox, now),

@@ -3,7 +3,8 @@
 //! 1. The delivery waits: for a pack, in the window, or with QoS 0 in a queue of its own.
 //! 2. [`Link::poll_send`] chooses what goes next, and asks each part that may hold it back.
 //! 3. The message is mapped by its rule, or the pack is made, and gets its tag.
-//! 4. The driver says whether the protocol has written it.
+//! 4. [`Uplink::fill`](crate::uplink::Uplink::fill) has the protocol encode it into the socket's buffer, and
+//!    says whether that has worked.
 //!
 //! The way back is in `answers`.
 
@@ -50,8 +51,16 @@ impl Next {
 
 // 1. The delivery waits.
 impl Link {
+    #[inline]
+    pub(super) fn admit(&mut self, priority: Priority, delivery: Delivery, now: Now) {
+        match self.packer {
+            Some(_) => self.admit_to_pack(priority, delivery, now),
+            None => self.admit_plain(priority, delivery),
+        }
+    }
+
     #[inline(never)]
-    pub(super) fn admit_to_pack(&mut self, priority: Priority, delivery: Delivery, now: Now) {
+    fn admit_to_pack(&mut self, priority: Priority, delivery: Delivery, now: Now) {
         let Some(packer) = &mut self.packer else { return };
         let (message, is_queued) = (&delivery.message, delivery.id.is_some());
         match (packer.route(message, &self.mapper), delivery.id) {
@@ -73,7 +82,8 @@ impl Link {
         }
     }
 
-    pub(super) fn admit_plain(&mut self, priority: Priority, delivery: Delivery) {
+    /// A delivery without an ID has QoS 0, and is in no queue of the local broker.
+    fn admit_plain(&mut self, priority: Priority, delivery: Delivery) {
         if delivery.id.is_none() {
             if !self.connector.is_up() {
                 return self.outbox.drop_qos0(priority, DropCause::Qos0Offline, &delivery.message);
@@ -271,8 +281,7 @@ impl Link {
                     // The rule asks for QoS 0: handing it over is all that can be known about it.
                     self.skip_as(Outflow::SentQos0);
                 } else {
-                    // After a restart the DUP flag is set on all that may have been sent. Only what was
-                    // counts.
+                    // The DUP flag would count too many: after a restart all that may have been sent have it.
                     self.outbox.counters.resent += u64::from(was_sent);
                     self.put_in_flight(&mut out, &state, now.mono);
                 }

@@ -226,7 +226,7 @@ fn the_deadline_for_acknowledgements_counts_from_the_last_progress() {
     deliver(&mut link, 2);
     let tags: Vec<Tag> = sends(&mut link, SECOND).iter().map(|message| message.tag.unwrap()).collect();
     link.handle_timeout(at(5 * SECOND));
-    link.handle_outcome(Outcome::Taken(tags[0]), at(5 * SECOND));
+    link.handle_outcome(Outcome::Acknowledged(tags[0]), at(5 * SECOND));
     link.handle_timeout(at(9 * SECOND));
     assert_eq!(link.state(), LinkState::Up);
     assert_eq!(link.next_deadline(), Some(Mono(10 * SECOND)));
@@ -256,7 +256,7 @@ fn patience_doubles_after_a_stall_without_progress_up_to_a_bound_and_shrinks_wit
     bring_up(&mut link, now);
     for n in 2..40 {
         let tag = sends(&mut link, now)[0].tag.unwrap();
-        link.handle_outcome(Outcome::Taken(tag), at(now));
+        link.handle_outcome(Outcome::Acknowledged(tag), at(now));
         deliver(&mut link, n);
     }
     sends(&mut link, now);
@@ -312,7 +312,7 @@ fn on_the_way_home_nothing_new_is_sent_and_the_link_leaves_when_all_is_answered(
     link.handle_probe(None, at(SECOND));
     deliver(&mut link, 2);
     assert!(orders(&mut link, SECOND).is_empty(), "the first message is not answered");
-    link.handle_outcome(Outcome::Taken(tag), at(SECOND));
+    link.handle_outcome(Outcome::Acknowledged(tag), at(SECOND));
     assert!(orders(&mut link, SECOND).is_empty());
     assert_eq!(link.poll_probe(at(SECOND)), Some(ProbeDepth::Login));
     link.handle_probe(None, at(SECOND));
@@ -475,7 +475,7 @@ fn what_was_held_belongs_to_the_broker_again_after_a_detachment() {
     let tag = sends(&mut link, 0)[0].tag.unwrap();
     link.handle_detached(at(1));
     assert_eq!(link.poll_transport(), Some(Transport::Close));
-    link.handle_outcome(Outcome::Taken(tag), at(1));
+    link.handle_outcome(Outcome::Acknowledged(tag), at(1));
     assert!(locals(&mut link).is_empty());
     let mut snapshot = LinkSnapshot::default();
     link.report(&mut snapshot, at(1));

@@ -105,7 +105,7 @@ impl<'a> Exchange<'a> {
         let answer = async {
             loop {
                 match self.next(connection).await {
-                    Outcome::Taken(_) | Outcome::Unrouted(_) => return Ok(()),
+                    Outcome::Acknowledged(_) | Outcome::Unrouted(_) => return Ok(()),
                     Outcome::Refused { why, .. } | Outcome::Over { why, .. } => return Err(why),
                     Outcome::Remark(text) => report(Progress::Remark(text)),
                     _ => {}

@@ -1,10 +1,10 @@
 //! Pauses between attempts, without end: decorrelated jitter, reset only by a connection that lasted. Pure:
 //! the random numbers come from a seed.
 //!
-//! Connections that the central broker accepts and closes soon, several in a row, while nothing is in flight
-//! that it could dislike, or one that ends because the session was taken over, point to a second client with
-//! the same identifier. Then the pauses grow to the upper half of their range, so that the two do not fight
-//! at full speed, and an alarm is raised until a connection lasts.
+//! Two things point to a second client with the same identifier: a connection ends because its session was
+//! taken over, or the central broker closes several in a row soon after the login, with nothing in flight.
+//! Then the pauses grow to the upper half of their range, so that the two clients displace each other less
+//! often, and an alarm is raised until a connection lasts.
 
 /// Accepted connections that the central broker closed early, while they were idle, before the alarm is
 /// raised.

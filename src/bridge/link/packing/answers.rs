@@ -12,7 +12,7 @@ use crate::link::outbox::Outbox;
 use crate::link::window::Window;
 use crate::orders::{Cause, Memory, Refused, Tag};
 
-/// Failures in a row from which on they are no accident.
+/// After so many failures in a row, a cut of the uplink is not assumed to be the cause.
 const FAILURES_MANY: u32 = 2;
 /// A message in pieces starts again so often for a central broker that has never resumed a session.
 const RESTARTS_MAX: u8 = 2;

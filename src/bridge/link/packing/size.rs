@@ -1,6 +1,6 @@
 //! How large packs are made. Pure.
 //!
-//! A central broker may have a limit on size that it does not announce. So a pack that it does not take is
+//! A central broker may have a limit on size that it does not announce. So a pack that it rejects is
 //! halved. The refusal may have had another cause, so the limit is doubled after a while, and later each time
 //! that this fails.
 
@@ -10,14 +10,14 @@ const BYTES_MIN: usize = 512;
 const BYTES_SAFE: usize = 1 << 10;
 /// Acknowledged packs after which a limit is doubled, at first and at most.
 const ACKS_TO_GROW: (u32, u32) = (16, 4_096);
-/// Bytes of messages that 16 bytes of a pack hold: before the first pack, and at most.
+/// The compression ratio in sixteenths: what is assumed before the first pack, and the most.
 const RATIO: (usize, usize) = (64, 512);
 
 /// What is known about the size of packs.
 #[derive(Debug)]
 pub(super) struct PackSize {
     configured: usize,
-    /// Below `configured`, since the central broker has not taken a larger pack.
+    /// Below `configured`, since the central broker has not accepted a larger pack.
     limit: Option<usize>,
     /// The largest pack that was acknowledged on this connection.
     proven: usize,
@@ -89,7 +89,7 @@ impl PackSize {
         }
     }
 
-    /// A pack of `bytes` was not taken. `false`: it is too small to be halved.
+    /// A pack of `bytes` was not accepted. `false`: it is too small to be halved.
     pub(super) fn halve(&mut self, bytes: usize) -> bool {
         if bytes <= BYTES_MIN {
             return false;

@@ -1,8 +1,8 @@
 //! What the configuration lets a link send in a second: messages and bytes. Pure.
 //!
-//! Whatever leaves is paid for with time. The next message may leave as soon as everything before it is paid
-//! for, however large it is itself: so the largest one leaves too. A link that pauses saves up to half a
-//! second of its bytes. So what leaves at a time after a pause is at most a second's worth, or one message.
+//! Each limit is a token bucket that one message may overdraw: the next message leaves as soon as everything
+//! before it is paid for, however large it is. An idle link saves up to half a second of its bytes. So the
+//! burst after a pause is at most a second's worth, or one message.
 //!
 //! Once the bytes are used up, the link waits until it has saved a TCP segment's worth, and sends those
 //! messages together. One by one, each would pay for headers of TLS, TCP and IP of its own.

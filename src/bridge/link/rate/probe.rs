@@ -1,4 +1,4 @@
-//! Finds out how many messages a second a broker takes. Pure.
+//! Finds the rate limit of a central broker, in messages a second. Pure.
 //!
 //! Nothing is held back before the broker has shown that it gets too much: it said so, or it answered for
 //! the older part of a burst and never for the newer one. The rate starts at what the broker took in the
@@ -14,7 +14,7 @@
 
 use tidegate_model::time::Mono;
 
-/// Share of the messages taken in the last second that the first rate allows.
+/// Share of the messages accepted in the last second that the first rate allows.
 const FIRST_SHARE: f64 = 0.95;
 /// Lowest first rate, in messages a second.
 const FIRST_MIN: f64 = 1.0;
@@ -127,7 +127,7 @@ pub struct RateProbe {
 }
 
 impl RateProbe {
-    /// When the broker takes the next message; `None`: now.
+    /// When the next message may be sent; `None`: now.
     pub fn wait(&mut self, now: Mono) -> Option<Mono> {
         if self.next_at <= now {
             return None;
@@ -196,7 +196,7 @@ impl RateProbe {
         *self = Self { recent, acknowledged_at, sent_at: self.sent_at, ..Self::default() };
     }
 
-    /// The broker gets more than it takes.
+    /// The broker's rate limit is exceeded.
     pub fn too_much(&mut self, now: Mono) {
         // What was sent before the rate was lowered says nothing about the new rate.
         let is_raised = matches!(self.phase, Phase::SlowStart(_));
@@ -218,7 +218,7 @@ impl RateProbe {
         (self.lowered_at, self.used_at) = (Some(now), now);
     }
 
-    /// The rate for a broker that has taken some messages, and not all.
+    /// The rate for a broker that has accepted some messages, and not all.
     fn lower(&mut self, now: Mono) -> f64 {
         let shown = f64::from(self.recent.sum()) * FIRST_SHARE;
         let Some(failed) = self.rate else { return shown.max(FIRST_MIN) };
@@ -243,8 +243,8 @@ impl RateProbe {
         self.ceiling_until = now.plus_millis(self.ceiling_millis);
     }
 
-    /// The broker has closed a connection that lived for `millis`, after it had taken `count` messages.
-    /// Some brokers do so when they get too much.
+    /// The broker has closed a connection that lived for `millis`, after it had accepted `count` messages.
+    /// Some brokers do so at their rate limit.
     pub fn closed(&mut self, count: u64, millis: u64, now: Mono) {
         if self.rate.is_some() {
             return self.too_much(now);
@@ -264,7 +264,7 @@ impl RateProbe {
         }
     }
 
-    /// The rate was lowered because of something else.
+    /// Restores the rate: the failures that lowered it had another cause.
     pub fn take_back(&mut self) {
         self.alike = None;
         if let Some(rate) = self.before.take() {

@@ -5,7 +5,7 @@
 //!
 //! A try is always the oldest message of its topic and priority, so a subscriber that appears at any moment
 //! gets each topic in order. One that appears between two rounds gets everything in order. The exception:
-//! if the first message of a connection gets no answer for [`ANSWER_MILLIS_MAX`], it may be a poison message,
+//! if the first message of a connection gets no answer for [`ANSWER_MILLIS_MAX`], it may never get one,
 //! and those behind it follow as usual.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -93,7 +93,7 @@ impl Tries {
             return Err(overdue_at.min(self.until));
         }
         let Some(round_at) = self.round_at else {
-            // A pack is no poison message, and the one behind it must never arrive without it.
+            // A pack is never skipped: the one behind it must not arrive without it.
             return if is_pack && window.packs_in_flight() > 0 { Err(self.until) } else { Ok(window.peek()) };
         };
         if self.round.is_empty() && round_at <= now {

@@ -45,7 +45,7 @@ fn a_central_broker_that_takes_nothing_makes_no_dead_letter_and_gets_everything_
     }
 }
 
-/// Errors of RabbitMQ that do not blame the message. None of its ERROR frames has a `receipt-id`.
+/// Errors of RabbitMQ that do not name the message as the cause. None of its ERROR frames has a `receipt-id`.
 const BROKER_ERRORS: [&str; 4] = [
     "ERROR\nmessage:not_found\n\nNOT_FOUND - home node 'rabbit@b' of durable queue 'q' is down or inaccessible\0",
     "ERROR\nmessage:precondition_failed\n\nPRECONDITION_FAILED - inequivalent arg 'x-queue-type' for queue 'q'\0",

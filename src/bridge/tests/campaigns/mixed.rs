@@ -1,4 +1,4 @@
-//! Everything at a time, chosen by a seed: what an upstream dislikes and what it does then, how messages
+//! Everything at a time, chosen by a seed: what an upstream rejects and in which way, how messages
 //! look, how slow it is, where the uplink breaks.
 
 use super::cloud::Refusal;
@@ -123,7 +123,7 @@ const FAILED_ONCE: [u64; 15] =
     [170, 364, 545, 728, 738, 837, 1388, 1991, 2168, 2612, 2671, 3210, 3348, 4137, 5025];
 
 #[test]
-fn whatever_comes_together_the_bad_messages_alone_are_set_apart_and_the_others_arrive_in_order() {
+fn whatever_comes_together_the_bad_messages_alone_become_dead_letters_and_the_others_arrive_in_order() {
     let seeds = if messages() > 2_000 { 5_000 } else { 200 };
     (0..seeds).for_each(|seed| run(seed, messages().min(2_000), false));
     (seeds..seeds + seeds / 4).for_each(|seed| run(seed, messages().min(2_000), true));

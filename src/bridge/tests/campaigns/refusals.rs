@@ -91,7 +91,7 @@ fn acknowledgements_that_come_half_a_minute_late_cost_no_message() {
 }
 
 #[test]
-fn no_cut_of_the_uplink_sets_a_message_apart() {
+fn no_cut_of_the_uplink_makes_a_dead_letter() {
     let seeds = if messages() > 2_000 { 0..200u64 } else { 0..20 };
     for seed in seeds {
         let mut jitter = Jitter::new(seed);
@@ -117,7 +117,7 @@ fn no_cut_of_the_uplink_sets_a_message_apart() {
 }
 
 #[test]
-fn an_uplink_with_slow_answers_that_is_cut_all_the_time_sets_nothing_apart() {
+fn an_uplink_with_slow_answers_that_is_cut_all_the_time_makes_no_dead_letter() {
     for seed in 0..if messages() > 2_000 { 1_000 } else { 20 } {
         let mut jitter = Jitter::new(seed);
         let mut world = World::new(config(20, 0), Habits::default(), 300, &[]);

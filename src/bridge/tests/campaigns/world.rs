@@ -79,7 +79,7 @@ struct Queue {
     noise: usize,
     /// One message of QoS 0 comes with each so many others; 0: none.
     poison_qos0: u32,
-    /// The upstream does not like one in so many of them; 0: it likes all.
+    /// The upstream rejects one in so many of them; 0: none.
     bad_qos0: u32,
     window: usize,
     unsettled: BTreeMap<u16, u32>,

@@ -11,7 +11,7 @@ fn to(protocol: Protocol, port: u16, topic: &str) -> LinkConfig {
 }
 
 #[tokio::test]
-async fn a_message_whose_topic_becomes_too_long_is_set_apart_and_the_others_flow() {
+async fn a_message_whose_topic_becomes_too_long_becomes_a_dead_letter_and_the_others_flow() {
     for protocol in BOTH {
         let upstream = Upstream::start(protocol).await;
         let link = Running::start(to(protocol, upstream.port(), "devices/gw/topic=%t"));

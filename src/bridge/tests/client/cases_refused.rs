@@ -61,7 +61,7 @@ async fn serve(peer: &mut Peer, way: Way, taken: &mut Vec<String>, tries: &mut u
 }
 
 #[tokio::test]
-async fn the_message_that_is_refused_is_set_apart_and_the_others_arrive_in_order() {
+async fn the_message_that_is_refused_becomes_a_dead_letter_and_the_others_arrive_in_order() {
     for (protocol, way) in WAYS {
         let upstream = Upstream::start(protocol).await;
         let link = Running::start(config(protocol, upstream.port()));

@@ -120,7 +120,7 @@ impl Demand {
         all
     }
 
-    /// When [`filters`](Self::filters) may say something else, though nothing was heard.
+    /// When [`filters`](Self::filters) changes by the passing of time alone.
     pub fn next_deadline(&self) -> Option<Mono> {
         self.due
     }
@@ -140,7 +140,7 @@ impl OnDemand {
         let stays = now.plus_millis(LINGER_MILLIS);
         let others =
             std::mem::take(&mut self.recent).into_iter().filter(|(name, _)| !names.contains_key(name));
-        // What a wanted filter brings needs none of its own.
+        // A filter that a wanted one covers is not needed.
         let others = others.filter(|(name, _)| !names.keys().any(|wanted| topic::covers(wanted, name)));
         let until = |until: Option<Mono>| match until {
             Some(until) if !names.is_empty() => until,

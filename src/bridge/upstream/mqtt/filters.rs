@@ -24,12 +24,12 @@ pub const FILTERS_PER_SUBSCRIBE_MAX: usize = 8;
 /// Connections that may end at one filter.
 const CLOSES_MAX: u8 = 2;
 
-/// What to tell the central broker.
+/// The next request to the central broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Send what these match.
+    /// SUBSCRIBE.
     Subscribe(Vec<(String, Qos)>),
-    /// Send it no more.
+    /// UNSUBSCRIBE.
     Unsubscribe(Vec<String>),
 }
 
@@ -42,7 +42,7 @@ struct Filter {
     /// The central broker has it.
     is_held: bool,
     /// The central broker has ended a connection at this filter, or at one that was asked for with it.
-    is_suspect: bool,
+    goes_alone: bool,
     closes: u8,
     left_out_at: Option<Mono>,
 }
@@ -50,7 +50,7 @@ struct Filter {
 impl Filter {
     fn new(name: &str, qos: Qos) -> Self {
         let name = name.to_owned();
-        Self { name, qos, is_asked: false, is_held: false, is_suspect: false, closes: 0, left_out_at: None }
+        Self { name, qos, is_asked: false, is_held: false, goes_alone: false, closes: 0, left_out_at: None }
     }
 
     /// It has to be asked for.
@@ -158,26 +158,26 @@ impl Filters {
 
     fn ask(&mut self) -> Vec<(String, Qos)> {
         let held = self.unwanted.len() + self.all.iter().filter(|filter| filter.is_held).count();
-        // A configuration may have more rules. Then it is the central broker's to say so.
+        // A configuration may have more rules than that. Then the central broker decides.
         let mut room =
             if self.unwanted.is_empty() { usize::MAX } else { SUBSCRIPTIONS_MAX.saturating_sub(held) };
         let mut asked = Vec::new();
         for filter in self.all.iter_mut().filter(|filter| filter.is_due()) {
             let is_full = asked.len() == FILTERS_PER_SUBSCRIBE_MAX || (room == 0 && !filter.is_held);
-            if is_full || (filter.is_suspect && !asked.is_empty()) {
+            if is_full || (filter.goes_alone && !asked.is_empty()) {
                 break;
             }
             room = room.saturating_sub(usize::from(!filter.is_held));
             filter.is_asked = true;
             asked.push((filter.name.clone(), filter.qos));
-            if filter.is_suspect {
+            if filter.goes_alone {
                 break;
             }
         }
         asked
     }
 
-    /// Filters for the central broker to forget. Those come last whose messages will come through another one
+    /// Filters to unsubscribe from. A filter comes last if its messages will come through another one
     /// that is not there yet.
     fn obsolete(&self) -> Vec<String> {
         let due: Vec<&Filter> = self.all.iter().filter(|filter| filter.is_due()).collect();
@@ -193,7 +193,7 @@ impl Filters {
         let mut refused = Vec::new();
         for (name, code) in std::mem::take(&mut self.asked).into_iter().zip(codes) {
             if let Some(filter) = self.all.iter_mut().find(|filter| filter.name == name) {
-                (filter.is_suspect, filter.closes, filter.is_held) = (false, 0, *code < FAILURE);
+                (filter.goes_alone, filter.closes, filter.is_held) = (false, 0, *code < FAILURE);
             }
             if *code >= FAILURE {
                 refused.push((name, reason_text(*code)));
@@ -207,7 +207,7 @@ impl Filters {
     pub fn closed(&mut self, now: Mono) -> Option<String> {
         let asked = std::mem::take(&mut self.asked);
         let mut asked: Vec<&mut Filter> = self.all.iter_mut().filter(|f| asked.contains(&f.name)).collect();
-        asked.iter_mut().for_each(|filter| filter.is_suspect = true);
+        asked.iter_mut().for_each(|filter| filter.goes_alone = true);
         let [alone] = &mut asked[..] else { return None };
         alone.closes += 1;
         if alone.closes < CLOSES_MAX {

@@ -21,7 +21,7 @@ pub const RETRY_MILLIS: u64 = 3_600_000;
 /// For so long a central broker must end each login silently before one is tried that deletes the session
 /// there.
 const SILENCE_MILLIS: u64 = 60_000;
-/// And so often.
+/// The least number of such logins.
 const SILENCES_MIN: u32 = 5;
 /// Connections in a row that may end while the central broker is told about the gateway.
 const CLOSES_MAX: u8 = 2;
@@ -69,7 +69,7 @@ enum Stored {
     Nothing,
 }
 
-/// Logins with a session that were refused since the last one that was taken.
+/// Logins with a session that were refused since the last one that was accepted.
 #[derive(Clone, Copy, Debug)]
 struct Rounds {
     stored: Stored,
@@ -102,7 +102,7 @@ struct AddressState {
     login_mode: LoginMode,
     /// The central broker has accepted a login of this login mode.
     is_proven: bool,
-    /// Only silence speaks against the wanted login mode.
+    /// The wanted login mode was only ever refused without an answer.
     by_silence: bool,
     /// This login mode has worked after a silent refusal of the wanted one, which is tried once more.
     fallback: Option<LoginMode>,

@@ -327,7 +327,7 @@ impl Session {
         let outcome = match self.tag(id) {
             None => Outcome::Stray,
             Some(tag) if reason == packets::NO_MATCHING_SUBSCRIBERS => Outcome::Unrouted(tag),
-            Some(tag) if reason < packets::FAILURE => Outcome::Taken(tag),
+            Some(tag) if reason < packets::FAILURE => Outcome::Acknowledged(tag),
             Some(tag) => Outcome::Refused { tag, how: refusal(reason), why: reason_text(reason) },
         };
         self.outcomes.push_back(outcome);

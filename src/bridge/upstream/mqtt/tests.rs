@@ -173,7 +173,7 @@ fn a_message_keeps_its_identifier_and_answers_find_their_tag() {
         session.send(&Order::Send(message), Mono(0), &mut out).unwrap();
         let id = [out[5], out[6]];
         assert_eq!(u16::from_be_bytes(id), (tag % 65_000) as u16 + 1);
-        assert_eq!(receive(&mut session, &[0x40, 2, id[0], id[1]], 0), [Outcome::Taken(Tag(tag))]);
+        assert_eq!(receive(&mut session, &[0x40, 2, id[0], id[1]], 0), [Outcome::Acknowledged(Tag(tag))]);
         let refused = receive(&mut session, &[0x40, 3, id[0], id[1], 0x97], 0);
         assert!(matches!(refused[..], [Outcome::Refused { how: Refused::TooMuch, .. }]));
     }
@@ -260,5 +260,5 @@ fn a_puback_tells_whether_the_message_had_subscribers() {
     open(&mut session, 0);
     receive(&mut session, &[0x20, 3, 0, 0, 0], 0);
     let outcomes = receive(&mut session, &[0x40, 3, 0, 1, 0x10, 0x40, 3, 0, 1, 0], 0);
-    assert_eq!(outcomes, [Outcome::Unrouted(Tag(0)), Outcome::Taken(Tag(0))]);
+    assert_eq!(outcomes, [Outcome::Unrouted(Tag(0)), Outcome::Acknowledged(Tag(0))]);
 }

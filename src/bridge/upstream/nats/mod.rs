@@ -198,7 +198,7 @@ impl Nats {
     /// Before `Welcome`, any answer for the waiting message shows that a stream is there.
     fn report(&mut self, outcome: Outcome) -> Received {
         match outcome {
-            Outcome::Taken(_) | Outcome::Refused { .. } if !self.is_open => {
+            Outcome::Acknowledged(_) | Outcome::Refused { .. } if !self.is_open => {
                 self.waiting = self.waiting.take().filter(|_| !self.is_home);
                 self.welcome()
             }
@@ -227,7 +227,7 @@ impl Nats {
                 let remark =
                     self.order.acknowledged(tag, stream.unwrap_or_default(), seq.unwrap_or_default());
                 self.remark = remark.or(self.remark.take());
-                Outcome::Taken(tag)
+                Outcome::Acknowledged(tag)
             }
         };
         if matches!(outcome, Outcome::Over { .. }) {

@@ -86,8 +86,8 @@ fn a_message_carries_its_id_in_the_header_that_streams_read() {
 fn the_answer_of_the_stream_decides_what_becomes_of_a_message() {
     let refused = |how| Outcome::Refused { tag: Tag(1), how, why: "why not (10054)".into() };
     for (text, expected) in [
-        ("{\"stream\":\"S\",\"seq\":1}", Some(Outcome::Taken(Tag(1)))),
-        ("{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}", Some(Outcome::Taken(Tag(1)))),
+        ("{\"stream\":\"S\",\"seq\":1}", Some(Outcome::Acknowledged(Tag(1)))),
+        ("{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}", Some(Outcome::Acknowledged(Tag(1)))),
         (
             "{\"error\":{\"code\":400,\"err_code\":10054,\"description\":\"why\\nnot\"}}",
             Some(refused(Refused::ForGood)),
@@ -141,7 +141,7 @@ fn while_a_link_waits_for_a_stream_each_connection_costs_one_message_and_the_lin
     }
     send(&mut session, 1);
     let known = answer(1, "{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}");
-    assert_eq!(receive(&mut session, &known), [Outcome::Taken(Tag(1))]);
+    assert_eq!(receive(&mut session, &known), [Outcome::Acknowledged(Tag(1))]);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn what_others_answer_counts_for_nothing() {
     }
     assert_eq!(receive(&mut session, &answer(2, "{\"stream\":\"S\",\"seq\":1}")), [Outcome::Stray]);
     let twice = answer(1, "{\"stream\":\"S\",\"seq\":1}").repeat(2);
-    assert_eq!(receive(&mut session, &twice), [Outcome::Taken(Tag(1)), Outcome::Stray]);
+    assert_eq!(receive(&mut session, &twice), [Outcome::Acknowledged(Tag(1)), Outcome::Stray]);
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn a_subject_with_a_subscriber_and_no_stream_is_named() {
 fn a_slow_stream_or_uplink_is_not_taken_for_a_missing_stream() {
     assert_eq!(receive(&mut after_silence(), &names(1)), []);
     let late = answer(1, "{\"stream\":\"S\",\"seq\":1}") + &names(0);
-    assert_eq!(receive(&mut after_silence(), &late), [Outcome::Taken(Tag(1))]);
+    assert_eq!(receive(&mut after_silence(), &late), [Outcome::Acknowledged(Tag(1))]);
 }
 
 #[test]
@@ -308,5 +308,7 @@ fn a_stream_that_has_stored_messages_out_of_order_is_named() {
     let stored = |tag, stream, seq| answer(tag, &format!("{{\"stream\":\"{stream}\",\"seq\":{seq}}}"));
     assert_eq!(receive(&mut session, &(stored(1, "A", 9) + &stored(2, "B", 8))).len(), 2, "two streams");
     let found = receive(&mut session, &stored(3, "B", 7));
-    assert!(matches!(&found[..], [Outcome::Taken(_), Outcome::Remark(text)] if text.contains("window = 1")));
+    assert!(
+        matches!(&found[..], [Outcome::Acknowledged(_), Outcome::Remark(text)] if text.contains("window = 1"))
+    );
 }

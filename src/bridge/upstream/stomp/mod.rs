@@ -114,7 +114,7 @@ impl Stomp {
                 let theirs = frame.headers.get("heart-beat").and_then(|text| HeartBeat::parse(&text));
                 return Received::Welcome(self.heartbeats(theirs.unwrap_or_default()), remarks);
             }
-            (Command::Receipt, Some(tag)) => Outcome::Taken(tag),
+            (Command::Receipt, Some(tag)) => Outcome::Acknowledged(tag),
             (Command::Error, Some(tag)) => {
                 let why = error_text(frame);
                 Outcome::Refused { tag, how: refusal(&why), why }

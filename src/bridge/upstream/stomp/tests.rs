@@ -109,7 +109,7 @@ fn receipts_and_complaints_name_their_message() {
     let text = "RECEIPT\nreceipt-id:41\n\n\0\n\nRECEIPT\nreceipt-id:goodbye\n\n\0ERROR\nreceipt-id:42\nmessage:not\\nallowed\n\n\0";
     let why = "not allowed".to_owned();
     let refused = Outcome::Refused { tag: Tag(42), how: Refused::Perhaps, why };
-    assert_eq!(receive(&mut session, text), [Outcome::Taken(Tag(41)), Outcome::Stray, refused]);
+    assert_eq!(receive(&mut session, text), [Outcome::Acknowledged(Tag(41)), Outcome::Stray, refused]);
     for cut in 1..text.len() {
         let mut input = BytesMut::from(&text.as_bytes()[..cut]);
         let early = std::iter::from_fn(|| session.receive(&mut input, Mono(0))).count();
