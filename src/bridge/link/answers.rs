@@ -89,7 +89,7 @@ impl Link {
         };
         self.acks.answered(entry, now.mono);
         self.retained.answered(entry.sequence(), &mut self.outbox);
-        self.rejections.answered(entry);
+        self.rejections.answered(entry, &self.window, now.mono);
         true
     }
 
@@ -100,6 +100,7 @@ impl Link {
             match action {
                 Action::Report { topic, why } => self.outbox.note_refusal(&topic, &why),
                 Action::RestoreRate => self.rate_probe.take_back(),
+                Action::KeepRate => self.rate_probe.keep(),
                 Action::DeadLetter { entry, why } => self.dead_letter_sent(&entry, &why),
                 Action::SetAside(entry) => {
                     let command = LinkCommand::SetAside { delivery: entry.delivery() };

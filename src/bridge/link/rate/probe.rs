@@ -264,6 +264,11 @@ impl RateProbe {
         }
     }
 
+    /// The rate was lowered for good reason: [`take_back`](Self::take_back) goes back no further than this.
+    pub fn keep(&mut self) {
+        self.before = None;
+    }
+
     /// Restores the rate: the failures that lowered it had another cause.
     pub fn take_back(&mut self) {
         self.alike = None;

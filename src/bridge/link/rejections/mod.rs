@@ -5,8 +5,9 @@
 //! message is first isolated, and becomes a dead letter only if it fails while later ones are accepted.
 //!
 //! A message *fails* if it is rejected, is left unanswered by a broker that responds, or is the only one in
-//! flight at a disconnect. With others in flight, a disconnect only *interrupts* it. It is *overtaken* once a
-//! later message is accepted. An accepted message leaves in any state. [`State::after`] is this table:
+//! flight at a disconnect. With others in flight, a disconnect only *interrupts* it, and so does a rate limit
+//! before it is isolated. It is *overtaken* once a later message is accepted. An accepted message leaves in any
+//! state. [`State::after`] is this table:
 //!
 //! | state | it is sent | event | next state |
 //! |---|---|---|---|
@@ -18,7 +19,7 @@
 //! | `Resumed` | alone | fails | `Deferred`; `Quarantined` if overtaken |
 //! | `Quarantined` | no; the others flow | [`STREAK`] are accepted in a row, or its topic is [blocked](topics) | dead letter |
 //! | `Quarantined` | | a retry is due | `Retried` |
-//! | `Retried` | alone | fails | `Quarantined`; dead letter after [`QUARANTINE_MILLIS`] |
+//! | `Retried` | alone | fails | `Quarantined`; dead letter after [`QUARANTINE_MILLIS`] or [more](QUARANTINE_SILENT_MILLIS) |
 //! | `Deferred`, `Quarantined`, `Retried` | | a message that had failed is accepted | `Resumed`, not overtaken |
 //! | any that has failed before | | fails with a DISCONNECT that names a message as the reason | dead letter |
 //!
@@ -71,12 +72,16 @@ const STREAK: u64 = 32;
 const STREAK_AT_END: u64 = 4;
 /// Without a streak, a quarantined message is retried for so long.
 const QUARANTINE_MILLIS: u64 = 120_000;
+/// The same if it gets no answer. Each try takes `ack_timeout` or more then, so there are few.
+const QUARANTINE_SILENT_MILLIS: u64 = 900_000;
 /// How long a topic stays blocked, and how long a failed message that was accepted is remembered.
 const MEMORY_MILLIS: u64 = 600_000;
 /// Strikes that block a topic.
 const STRIKES_MAX: u8 = 8;
 /// Topics with strikes. Beyond it the oldest one is forgotten.
 const TOPICS_MAX: usize = 64;
+/// An answer that comes out of order has the topics of so many of the oldest messages watched.
+const WATCHED_MAX: usize = 8;
 /// A disconnect is a strike against the topics of so many of the last QoS 0 messages.
 const QOS0_TOPICS_MAX: usize = 4;
 
@@ -90,6 +95,8 @@ pub enum Action {
     },
     /// A message has caused the failures, so they have shown no rate limit.
     RestoreRate,
+    /// A message that had failed was accepted, so a rate limit may well be the cause.
+    KeepRate,
     DeadLetter {
         entry: Entry,
         why: Box<str>,
@@ -300,12 +307,26 @@ impl Rejections {
 impl Rejections {
     /// It has answered for a message, in whichever way.
     #[inline]
-    pub fn answered(&mut self, entry: &Entry) {
+    pub fn answered(&mut self, entry: &Entry, window: &Window, now: Mono) {
+        if entry.sequence() > self.connection.newest_answered + 1 {
+            self.watch_passed_over(entry.sequence(), window, now);
+        }
         let connection = &mut self.connection;
         (connection.newest_answered, connection.rejected) =
             (connection.newest_answered.max(entry.sequence()), None);
         while let Some((message, _)) = connection.qos0.pop_front_if(|(_, at)| *at < entry.sent_at()) {
             self.topics.accepted(&message, Kind::Qos0);
+        }
+    }
+
+    /// Older messages are still unanswered. If they fail later, all that is accepted from now on counts against
+    /// their topics: by then the window may hold nothing else to try.
+    #[inline(never)]
+    fn watch_passed_over(&mut self, sequence: u64, window: &Window, now: Mono) {
+        for (_, older) in window.entries().take(WATCHED_MAX) {
+            if older.is_in_flight() && older.sequence() < sequence {
+                self.topics.watch(older.message(), older.kind(), now);
+            }
         }
     }
 
@@ -330,6 +351,7 @@ impl Rejections {
         if accepted.is_retry() || matches!(accepted, State::Isolated { failures: 1.. }) {
             self.flaky_until = now.plus_millis(MEMORY_MILLIS);
             self.topics.forget_strikes();
+            self.actions.push_back(Action::KeepRate);
             self.recover(window);
         } else if self.has_deferred(window) {
             for tag in window.tags(|entry| *entry.state() == State::Deferred) {
@@ -400,12 +422,17 @@ impl Rejections {
             false => "the central broker never acknowledges this message, but works otherwise".to_owned(),
         };
         let is_explicit = end.cause == Cause::MessageRefused && is_single && !self.accepts_nothing();
+        let failure =
+            Failure { is_explicit, is_silent: !is_closed, ..self.failure(&why, end.answer_micros, now) };
+        // A rate limit hits whichever message comes next, so it fails only one that is isolated already.
+        let is_rate = matches!(end.cause, Cause::TooMuch | Cause::Unanswered) && !self.connection.is_alone;
+        let is_only_cause = is_single && !follows_qos0 && !is_rate;
         for tag in tags {
             let is_passed_over =
                 window.sent(tag).is_some_and(|entry| entry.sequence() < self.connection.newest_answered);
             let has_arrived = end.crossing != Some(tag) || is_explicit;
-            if has_arrived && (is_passed_over || is_ignored || (is_single && !follows_qos0)) {
-                self.fail(window, tag, Failure { is_explicit, ..self.failure(&why, end.answer_micros, now) });
+            if has_arrived && (is_passed_over || is_ignored || is_only_cause) {
+                self.fail(window, tag, failure);
             } else if !is_cut {
                 self.apply(window, tag, Event::Interrupted);
             }
@@ -426,7 +453,8 @@ impl Rejections {
         let failures_max =
             FAILURES_MAX << u8::from(answer_micros >= SLOW_MICROS) << u8::from(now < self.flaky_until);
         let is_congested = now < self.congested_until;
-        Failure { why, at: now, is_explicit: false, is_overtaken: false, is_congested, failures_max }
+        let (is_explicit, is_silent, is_overtaken) = (false, false, false);
+        Failure { why, at: now, is_explicit, is_silent, is_overtaken, is_congested, failures_max }
     }
 
     /// Applies a failure, and counts what has become of the message.

@@ -2,7 +2,7 @@
 
 use tidegate_model::time::Mono;
 
-use super::QUARANTINE_MILLIS;
+use super::{QUARANTINE_MILLIS, QUARANTINE_SILENT_MILLIS};
 
 /// What the bridge holds against a message in its window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,8 +52,11 @@ pub(super) struct Failure<'a> {
     pub(super) at: Mono,
     /// The central broker has said that a message was the reason.
     pub(super) is_explicit: bool,
+    /// It has neither answered nor disconnected.
+    pub(super) is_silent: bool,
     /// It has accepted a later message.
     pub(super) is_overtaken: bool,
+    /// It has lately accepted a message that was deferred or quarantined.
     pub(super) is_congested: bool,
     /// Failures that end the isolation.
     pub(super) failures_max: u8,
@@ -81,8 +84,8 @@ impl State {
             (Quarantined(quarantine), Retry) => Retried(quarantine),
             (Quarantined(quarantine), Confirmed) => DeadLetter(quarantine.why),
             (Retried(quarantine), Failed(failure)) => {
-                let is_over = failure.at.millis_since(quarantine.since) >= QUARANTINE_MILLIS;
-                if is_over && !failure.is_congested {
+                let millis = if failure.is_silent { QUARANTINE_SILENT_MILLIS } else { QUARANTINE_MILLIS };
+                if failure.at.millis_since(quarantine.since) >= millis && !failure.is_congested {
                     DeadLetter(quarantine.why)
                 } else {
                     Quarantined(quarantine)

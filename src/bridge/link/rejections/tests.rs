@@ -52,13 +52,12 @@ impl Bridge {
                 self.now = at.unwrap_or(until).min(until);
             }
             for (tag, number) in flight {
-                self.sent.push(number);
                 if !accepts(number) {
                     self.disconnect(cause);
                     break;
                 }
                 let entry = self.window.settle(tag).unwrap();
-                self.rejections.answered(&entry);
+                self.rejections.answered(&entry, &self.window, self.now);
                 self.rejections.accepted(&entry, &mut self.window, self.now);
                 self.accepted.push(number);
             }
@@ -76,6 +75,7 @@ impl Bridge {
             && self.rejections.allows(&state, &self.window)
         {
             self.rejections.sent(&state);
+            self.sent.push(id.get());
             flight.push((self.window.send(self.now).0, id.get()));
         }
         flight
@@ -100,7 +100,7 @@ fn a_message_at_which_the_broker_disconnects_is_sent_six_times_and_the_others_ar
     let mut is_first = true;
     // The first disconnect also costs the acknowledgements of the messages in front.
     bridge.run(10, Cause::Closed, |number| !std::mem::take(&mut is_first) && number != 3);
-    assert_eq!((bridge.tries(3), &bridge.dead[..]), (5, &[3][..]));
+    assert_eq!((bridge.tries(3), &bridge.dead[..]), (6, &[3][..]));
     assert_eq!(bridge.accepted, [1, 2, 4, 5, 6, 7, 8, 9, 10]);
 }
 

@@ -29,7 +29,7 @@ struct Row {
     kind: Kind,
     bytes_min: usize,
     strikes: u8,
-    /// Messages on other topics that were accepted since the first strike.
+    /// Messages on other topics that were accepted since the row was made.
     others: u8,
     struck_at: Mono,
     is_blocked: bool,
@@ -65,10 +65,8 @@ impl BlockedTopics {
     /// Otherwise a central broker that accepts next to nothing would get every topic blocked.
     pub fn strike(&mut self, message: &Message, kind: Kind, needs_others: bool, now: Mono) {
         self.rows.retain(|row| now.millis_since(row.struck_at) < 2 * MEMORY_MILLIS);
-        let mut row = self.rows.extract_if(.., |row| row.is_of(message, kind)).next().unwrap_or_else(|| {
-            let (topic, bytes_min) = (message.topic().into(), usize::MAX);
-            Row { topic, kind, bytes_min, strikes: 0, others: 0, struck_at: now, is_blocked: false }
-        });
+        let known = self.rows.extract_if(.., |row| row.is_of(message, kind)).next();
+        let mut row = known.unwrap_or_else(|| Row::new(message, kind, now));
         row.bytes_min = row.bytes_min.min(message.payload().len());
         (row.strikes, row.struck_at) = (row.strikes.saturating_add(1), now);
         row.is_blocked |= row.strikes >= STRIKES_MAX && (!needs_others || row.others >= STRIKES_MAX - 1);
@@ -76,6 +74,13 @@ impl BlockedTopics {
             self.rows.remove(0);
         }
         self.rows.push(row);
+    }
+
+    /// Begins to count the messages on other topics before the first strike. It displaces no other row.
+    pub(super) fn watch(&mut self, message: &Message, kind: Kind, now: Mono) {
+        if self.rows.len() < TOPICS_MAX && !self.rows.iter().any(|row| row.is_of(message, kind)) {
+            self.rows.insert(0, Row::new(message, kind, now));
+        }
     }
 
     #[inline]
@@ -93,6 +98,11 @@ impl BlockedTopics {
 }
 
 impl Row {
+    fn new(message: &Message, kind: Kind, now: Mono) -> Self {
+        let (topic, bytes_min) = (message.topic().into(), usize::MAX);
+        Self { topic, kind, bytes_min, strikes: 0, others: 0, struck_at: now, is_blocked: false }
+    }
+
     fn is_of(&self, message: &Message, kind: Kind) -> bool {
         self.kind == kind && self.topic.as_bytes() == message.topic_bytes()
     }

@@ -138,7 +138,9 @@ fn consume_slowly(seed: u64) {
 
 #[test]
 fn what_a_full_queue_refuses_while_it_takes_others_arrives_by_itself() {
-    (0..if messages() > 2_000 { 1_500 } else { 60 }).for_each(consume_slowly);
+    // In these the queue is silent, and new messages take each place that it gets for minutes.
+    let failed_once = [727, 819, 1_265, 1_380];
+    (0..if messages() > 2_000 { 1_500 } else { 60 }).chain(failed_once).for_each(consume_slowly);
 }
 
 #[test]
@@ -235,7 +237,7 @@ fn a_forbidden_topic_costs_the_others_next_to_nothing_however_it_is_refused() {
         (Refusal::PubAck(0x83), 120),
         (Refusal::Disconnect(0x87), 60),
         (Refusal::Close, 60),
-        (Refusal::Ignore, 400),
+        (Refusal::Ignore, 120),
     ];
     for (refusal, seconds) in ways {
         let bad: Vec<u32> = (0..1_000).map(|n| 2 * n + 1).collect();

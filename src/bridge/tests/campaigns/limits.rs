@@ -56,6 +56,19 @@ fn messages_keep_their_order_at_a_limit_though_some_answers_are_slow() {
 }
 
 #[test]
+fn poison_messages_do_not_keep_the_limit_from_being_found() {
+    for over in [Over::Discard, Over::PubAck(0x97), Over::Disconnect(0x96), Over::Close] {
+        let (habits, bad) = (Habits { limit: Some(10), over, ..Habits::default() }, [70, 71, 400]);
+        let mut world = World::new(config(100, 0), habits, 600, &bad);
+        world.latency = 10_000;
+        // The limit alone makes it a minute.
+        world.run(world.now + 120 * SECOND);
+        assert!(world.is_done() && world.cloud.order.is_sorted(), "{over:?}: {:?}", world.status());
+        assert_eq!(world.dead_numbers(), bad, "{over:?}");
+    }
+}
+
+#[test]
 fn an_upstream_without_a_limit_gets_everything_at_once() {
     let mut world = World::new(config(100, 0), Habits::default(), messages(), &[]);
     world.latency = 10_000;

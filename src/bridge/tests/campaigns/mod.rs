@@ -45,7 +45,7 @@ fn check(world: &World, bad: &[u32], what: &str) {
     assert!(world.dead.iter().all(|(_, detail)| !detail.is_empty()));
     assert_eq!(world.cloud.order.len() + bad.len(), count, "{what}: all others arrive");
     for (number, (_, times)) in &world.cloud.arrivals {
-        let most = if bad.contains(number) { 6 } else { 3 };
+        let most = if bad.contains(number) { 7 } else { 3 };
         assert!(*times <= most, "{what}: message {number} came {times} times");
     }
     assert!(!world.status().alarm, "{what}: nobody else uses the client identifier");

@@ -44,8 +44,9 @@ fn run(habits: Habits, window: u16, bad: &[u32], seconds: f64) -> World {
 #[test]
 fn bad_messages_are_found_and_the_others_flow_on_for_each_way_to_refuse() {
     for refusal in WAYS {
-        for bad in places(messages()) {
-            run(Habits { refusal, ..Habits::default() }, 100, &bad, 30.0);
+        // Each of ten in a row costs four connections, a second apart.
+        for (bad, seconds) in places(messages()).into_iter().zip([30.0, 30.0, 45.0]) {
+            run(Habits { refusal, ..Habits::default() }, 100, &bad, seconds);
         }
     }
 }
@@ -155,7 +156,7 @@ fn the_window_in_front_of_a_bad_message_is_not_sent_again_at_each_try() {
     let world = run(Habits { ack_millis: 40, ..Habits::default() }, 1_000, &[700], 30.0);
     let status = world.status();
     assert!(status.counters.resent < 2_500, "{status:?}");
-    assert!(world.connects <= 6);
+    assert!(world.connects <= 7, "one for each of its six tries, and one for the rest");
 }
 
 #[test]
