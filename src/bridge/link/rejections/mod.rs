@@ -6,8 +6,8 @@
 //!
 //! A message *fails* if it is rejected, is left unanswered by a broker that responds, or is the only one in
 //! flight at a disconnect. With others in flight, a disconnect only *interrupts* it, and so does a rate limit
-//! before it is isolated. It is *overtaken* once a later message is accepted. An accepted message leaves in any
-//! state. [`State::after`] is this table:
+//! before it is isolated. It is *overtaken* once a later message is accepted. An accepted message leaves in
+//! any state. [`State::after`] is this table:
 //!
 //! | state | it is sent | event | next state |
 //! |---|---|---|---|
@@ -19,7 +19,7 @@
 //! | `Resumed` | alone | fails | `Deferred`; `Quarantined` if overtaken |
 //! | `Quarantined` | no; the others flow | [`STREAK`] are accepted in a row, or its topic is [blocked](topics) | dead letter |
 //! | `Quarantined` | | a retry is due | `Retried` |
-//! | `Retried` | alone | fails | `Quarantined`; dead letter after [`QUARANTINE_MILLIS`] or [more](QUARANTINE_SILENT_MILLIS) |
+//! | `Retried` | alone | fails | `Quarantined`; dead letter after [`QUARANTINE_MILLIS`] at the earliest |
 //! | `Deferred`, `Quarantined`, `Retried` | | a message that had failed is accepted | `Resumed`, not overtaken |
 //! | any that has failed before | | fails with a DISCONNECT that names a message as the reason | dead letter |
 //!
@@ -319,8 +319,8 @@ impl Rejections {
         }
     }
 
-    /// Older messages are still unanswered. If they fail later, all that is accepted from now on counts against
-    /// their topics: by then the window may hold nothing else to try.
+    /// Older messages are still unanswered. If they fail later, all that is accepted from now on counts
+    /// against their topics: by then the window may hold nothing else to try.
     #[inline(never)]
     fn watch_passed_over(&mut self, sequence: u64, window: &Window, now: Mono) {
         for (_, older) in window.entries().take(WATCHED_MAX) {

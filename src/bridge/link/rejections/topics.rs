@@ -3,6 +3,7 @@
 //! Each rejected message costs several connections, so a device that sends one every second would starve all
 //! others. Such a message is a *strike* against its topic, and an accepted one clears the topic. After
 //! [`STRIKES_MAX`] the topic is blocked for [`MEMORY_MILLIS`]; one more strike soon after blocks it again.
+//! The central broker must have accepted messages on other topics meanwhile: see [`BlockedTopics::strike`].
 //! A block covers only messages of the same [`Kind`] that are as large as the smallest rejected one.
 
 use tidegate_model::message::Message;

@@ -34,14 +34,14 @@ async fn a_message_whose_topic_becomes_too_long_becomes_a_dead_letter_and_the_ot
 async fn a_topic_that_ends_the_connection_does_not_silence_others_that_share_its_name_at_the_upstream() {
     let upstream = Upstream::start(Protocol::V4).await;
     let link = Running::start(to(Protocol::V4, upstream.port(), "devices/gw/events/"));
-    for connects in 1..=4 {
+    for connects in 1..=8 {
         let mut peer = upstream.login().await;
         link.until("up", |s| s.counters.connects == connects && s.state == LinkState::Up).await;
         assert!(link.broker.send_qos0("bad"));
         peer.publish().await;
     }
     let mut peer = upstream.login().await;
-    link.until("up", |s| s.counters.connects == 5 && s.state == LinkState::Up).await;
+    link.until("up", |s| s.counters.connects == 9 && s.state == LinkState::Up).await;
     assert!(link.broker.send_qos0("bad"));
     link.until("one dropped", |s| s.counters.qos0_dropped == 1).await;
     assert!(link.broker.send_qos0("good"));

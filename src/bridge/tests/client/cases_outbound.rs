@@ -194,7 +194,7 @@ async fn a_message_that_the_upstream_refuses_for_good_is_parked_and_its_place_is
 }
 
 #[tokio::test]
-async fn a_message_refused_for_an_unnamed_reason_is_parked_after_three_tries_on_the_same_connection() {
+async fn a_message_refused_for_an_unnamed_reason_is_parked_once_others_flow_on_the_same_connection() {
     let upstream = Upstream::start(Protocol::V5).await;
     let link = Running::start(config(Protocol::V5, upstream.port()));
     link.broker.enqueue_numbers(0..2);
@@ -207,10 +207,25 @@ async fn a_message_refused_for_an_unnamed_reason_is_parked_after_three_tries_on_
         assert_eq!((numbers(std::slice::from_ref(&poison)), poison.dup), (vec![0], false));
         peer.puback_reason(poison.id, 0x80).await;
     }
-    let settled = [("out/1".to_owned(), true), ("out/0".to_owned(), false)];
-    link.broker.until("one accepted, one parked", |b| b.settled == settled).await;
-    link.broker.enqueue_numbers(2..3);
-    assert_eq!(numbers(&peer.serve(1).await), [2], "the connection lives on");
+    link.broker.enqueue_numbers(2..42);
+    let mut accepted = Vec::new();
+    while accepted.len() < 40 {
+        let published = peer.publish().await;
+        match numbers(std::slice::from_ref(&published))[0] {
+            0 => peer.puback_reason(published.id, 0x80).await,
+            number => {
+                accepted.push(number);
+                peer.puback(published.id).await;
+            }
+        }
+    }
+    assert!(accepted.is_sorted());
+    link.broker.until("all are settled", |b| b.settled.len() == 42).await;
+    let parked =
+        link.broker.with(|b| b.settled.iter().filter(|(_, taken)| !taken).cloned().collect::<Vec<_>>());
+    assert_eq!(parked, [("out/0".to_owned(), false)]);
+    link.broker.enqueue_numbers(42..43);
+    assert_eq!(numbers(&peer.serve(1).await), [42], "the connection lives on");
     link.stop().await;
 }
 
