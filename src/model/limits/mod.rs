@@ -94,7 +94,7 @@ pub const SESSION_BYTES: u64 = 2560;
 /// Memory of a session's second queue, for topics with the durability `memory`, in bytes.
 const MEMORY_QUEUE_BYTES: u64 = 1024;
 
-/// The fraction of the read buffers that is reserved for small packets, see `net::hub::large`.
+/// The fraction of the read buffers that is reserved for small packets, see `net::hub::read_buffers`.
 pub const SMALL_PACKETS_PART: u64 = 4;
 
 /// `relaxed` messages are a flood once they take so much memory within [`FLOOD_MILLIS`]: about a hundred
