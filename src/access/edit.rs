@@ -32,7 +32,6 @@ pub enum Change<'a> {
 }
 
 /// The text of a file with another line for `user`. Pass it to [`reconciled`] before it is written.
-#[must_use]
 pub fn changed(text: &str, user: &str, change: Change<'_>) -> String {
     let line = match change {
         Change::Set(hash) => Some(format!("{user}:{hash}")),
@@ -52,7 +51,6 @@ pub fn changed(text: &str, user: &str, change: Change<'_>) -> String {
 
 /// The web UI's file `own`, with an empty line for each user whose line in `configured` has changed since.
 /// All lines keep their numbers.
-#[must_use]
 pub fn in_force(own: &str, configured: &str) -> String {
     let (noted, hashes): (HashMap<_, _>, _) =
         (own.lines().filter_map(replaced).collect(), hashes(configured));
@@ -64,7 +62,6 @@ pub fn in_force(own: &str, configured: &str) -> String {
 }
 
 /// What is [`in_force`] of `own`, each user with the comment that says what it replaces.
-#[must_use]
 pub fn reconciled(own: &str, configured: &str) -> String {
     let hashes = hashes(configured);
     let mut out = String::with_capacity(own.len());
@@ -99,7 +96,6 @@ fn fingerprint(hash: Option<&str>) -> String {
 }
 
 /// Whether the text has a line for the user.
-#[must_use]
 pub fn names(text: &str, user: &str) -> bool {
     text.lines().any(|line| has(line, user))
 }
@@ -109,7 +105,6 @@ fn has(line: &str, user: &str) -> bool {
 }
 
 /// 64 random bits as four pronounceable words (proquints), such as `lusab-babad-gutih-tugad`.
-#[must_use]
 pub fn proquint(random: [u8; 8]) -> String {
     const CONSONANTS: &[u8; 16] = b"bdfghjklmnprstvz";
     const VOWELS: &[u8; 4] = b"aiou";

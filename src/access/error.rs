@@ -21,7 +21,6 @@ pub struct LineError {
 
 impl LineError {
     /// The message as `FILE:LINE: what`.
-    #[must_use]
     pub fn in_file(&self, file: &str) -> String {
         format!("{file}:{}: {}", self.line, self.what)
     }

@@ -129,13 +129,11 @@ impl Gate {
     }
 
     /// When the client was challenged; `None` if it has no open challenge.
-    #[must_use]
     pub fn challenged_since(&self, id: u64) -> Option<Mono> {
         self.exchanges.open.get(&id).map(|open| open.since)
     }
 
     /// Clients that have been challenged and have not answered.
-    #[must_use]
     pub fn challenged(&self) -> usize {
         self.exchanges.len()
     }

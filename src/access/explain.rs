@@ -65,7 +65,6 @@ pub fn explain(rights: &Rights, question: &AclQuery<'_>, limits: &Limits) -> Res
 }
 
 /// The deciding rule in a few words, for a log line. Begins with a comma.
-#[must_use]
 pub fn in_short(rights: &Rights, decision: &Decision) -> String {
     match (rule_of(decision), decision.reason) {
         (Some(place), _) => format!(", by the rule at {}", place_of(rights, place)),
@@ -127,7 +126,6 @@ fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut
 }
 
 /// Describes the rules that would apply to the client if its names could be substituted.
-#[must_use]
 pub fn unusable_rules(set: &RuleSet, user: Option<&str>, client: &str) -> Vec<String> {
     let names = Names { user, client };
     let mut found = Vec::new();

@@ -40,7 +40,6 @@ pub use users::Users;
 
 /// A topic with a client's names in the places of `%u` and `%c`; `None` when one of them could mean more than
 /// a level of its own.
-#[must_use]
 pub fn fill_in_names(topic: &str, user: Option<&str>, client: &str) -> Option<String> {
     pattern::fill_in(topic, &pattern::Names { user, client }).ok().map(Into::into)
 }

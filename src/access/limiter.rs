@@ -29,7 +29,6 @@ pub struct Limiter {
 
 impl Limiter {
     /// Lets every address fail so many times in a minute; 0: any number of times.
-    #[must_use]
     pub fn new(per_minute: u32) -> Self {
         Self { per_minute, failures: HashMap::new() }
     }
@@ -40,7 +39,6 @@ impl Limiter {
     }
 
     /// Whether the address may try a password.
-    #[must_use]
     pub fn allows(&self, address: AddressKey, now: Mono) -> bool {
         let left = self.failures.get(&address).map_or(0, |failures| self.weight(failures, now));
         self.per_minute == 0 || address.0.is_none() || left + 1000 <= u64::from(self.per_minute) * 1000

@@ -150,7 +150,6 @@ pub struct Gate {
 
 impl Gate {
     /// `seed` is random and secret.
-    #[must_use]
     pub fn new(policy: Policy, seed: &[u8; 32]) -> Self {
         Self {
             limiter: Limiter::new(policy.failures_per_minute),
@@ -192,7 +191,6 @@ impl Gate {
     }
 
     /// What clients are checked against.
-    #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
@@ -263,7 +261,6 @@ impl Gate {
     }
 
     /// Logins that wait, without those that are being checked.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -341,7 +338,6 @@ fn by_password(user: &Arc<str>) -> Identity {
 impl Job {
     /// Checks the login; `system_secs` is the system's clock in seconds since 1970. Takes tens of
     /// milliseconds.
-    #[must_use]
     pub fn run(self, system_secs: u64, memory: &mut HashMemory) -> Done {
         let found = self.found(system_secs, memory);
         Done { job: self, found }
@@ -364,7 +360,6 @@ impl Job {
 }
 
 /// The key of an address: an IPv6 network of 64 bits counts as one, as it belongs to one host or site.
-#[must_use]
 pub fn address_key(octets: &[u8]) -> AddressKey {
     let mut key = [0; 16];
     match octets.len() {

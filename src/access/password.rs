@@ -119,7 +119,6 @@ impl Stored {
     }
 
     /// The SCRAM verifier, if this is one.
-    #[must_use]
     pub fn scram(&self) -> Option<&Verifier> {
         match &self.0 {
             Kind::Scram(verifier) => Some(verifier),
@@ -139,7 +138,6 @@ impl Stored {
     }
 
     /// Hashes a new password. `salt` is random.
-    #[must_use]
     pub fn create(password: &[u8], salt: &[u8; SALT_BYTES]) -> String {
         let mut hash = [0; HASH_BYTES];
         let params =
@@ -152,7 +150,6 @@ impl Stored {
     }
 
     /// Whether this is the password. Takes tens of milliseconds by design.
-    #[must_use]
     pub fn verify(&self, password: &[u8], room: &mut HashMemory) -> bool {
         match &self.0 {
             Kind::Argon2 { algorithm, version, cost: [memory, passes, lanes], salt, hash } => {
@@ -178,7 +175,6 @@ impl Stored {
     }
 
     /// Memory that [`verify`](Self::verify) takes, in bytes.
-    #[must_use]
     pub fn memory(&self) -> u64 {
         match self.0 {
             Kind::Argon2 { cost: [memory, ..], .. } => u64::from(memory) << 10,
@@ -187,7 +183,6 @@ impl Stored {
     }
 
     /// A measure of the time that [`verify`](Self::verify) takes.
-    #[must_use]
     pub fn rounds(&self) -> u64 {
         match &self.0 {
             Kind::Argon2 { cost: [memory, passes, _], .. } => u64::from(*memory) * u64::from(*passes),

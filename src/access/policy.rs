@@ -22,7 +22,6 @@ pub struct AccessRules {
 impl AccessRules {
     /// The part of the worst-case sum for the ACL and the users: its name and its bytes. A reload holds the
     /// files' text and the new tables beside those in force. `None`: there are no such files.
-    #[must_use]
     pub fn memory_part(&self) -> Option<(String, u64)> {
         const COPIES: u64 = 3;
         let rules = self.rules.as_ref().map_or(0, |rules| rules.memory());

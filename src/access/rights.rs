@@ -91,7 +91,6 @@ pub struct Rights {
 impl Rights {
     /// Of the client `client` that has logged in as `user`, with the rules of its token behind those of the
     /// file.
-    #[must_use]
     pub fn new(file: &Arc<RuleSet>, user: Option<&str>, client: &str, token: Option<&Arc<RuleSet>>) -> Self {
         let names = Names { user, client };
         let (mut runs, mut has_unfit_name) = (Vec::<Run>::new(), false);
@@ -123,14 +122,12 @@ impl Rights {
     }
 
     /// Bytes of its own, beside the rule sets that it shares.
-    #[must_use]
     pub fn memory(&self) -> usize {
         self.user.as_deref().map_or(0, str::len) + self.client.len() + size_of_val(&*self.runs)
     }
 
     /// Whether it may publish to a topic.
     #[inline]
-    #[must_use]
     pub fn write(&self, topic: &str) -> Decision {
         if topic.starts_with(SYS_PREFIX) {
             return Decision { allowed: false, reason: Reason::BrokerTopic };
@@ -140,7 +137,6 @@ impl Rights {
 
     /// Whether it may get messages of a topic.
     #[inline]
-    #[must_use]
     pub fn read(&self, topic: &str) -> Decision {
         self.about_topic(Actions::READ, topic)
     }
@@ -158,7 +154,6 @@ impl Rights {
     }
 
     /// Whether it may subscribe to a filter (without `$share/<group>/`).
-    #[must_use]
     pub fn subscribe(&self, filter: &str, shared: bool) -> Decision {
         let decision = self.about_filter(filter);
         if !decision.allowed || !shared || self.reads_all(filter) {
@@ -203,7 +198,6 @@ impl Rights {
     }
 
     /// Whether everything that a filter matches may be read. `false` may also mean that it was not found out.
-    #[must_use]
     pub fn reads_all(&self, filter: &str) -> bool {
         for (rule, _) in self.about(Actions::READ) {
             let topic = self.filter_of(rule);
@@ -239,7 +233,6 @@ impl Rights {
     }
 
     /// The rules that apply, in their order, each with its place.
-    #[must_use]
     pub fn texts(&self) -> Vec<String> {
         let text = |(rule, place): (&Rule, RuleLocation)| {
             let set = self.set(place);
@@ -265,7 +258,6 @@ impl Rights {
 
     /// The decision if no rule matches. A token with rules denies everything else.
     #[inline]
-    #[must_use]
     pub fn default_allow(&self) -> bool {
         self.token.is_none() && self.file.default_allow()
     }

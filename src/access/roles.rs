@@ -79,7 +79,6 @@ pub struct Operators {
 
 impl Operators {
     /// What a user may do; `None`: nothing.
-    #[must_use]
     pub fn role_of(&self, user: &str) -> Option<Role> {
         let is_in = |members: &[Member]| members.iter().any(|member| self.is_meant(member, user));
         if is_in(&self.roles.operators) {
@@ -96,19 +95,16 @@ impl Operators {
     }
 
     /// How the password of a user is stored; `None`: it has none.
-    #[must_use]
     pub fn stored(&self, user: &str) -> Option<&Stored> {
         self.users.as_ref()?.find(user)
     }
 
     /// Whether any user can log in with a password.
-    #[must_use]
     pub fn takes_passwords(&self) -> bool {
         self.users.is_some() && self.roles.all().next().is_some()
     }
 
     /// Warnings about configured users and groups that do not exist.
-    #[must_use]
     pub fn unknown(&self) -> Vec<String> {
         let sentence = |(key, member): (&str, &Member)| match member {
             Member::User(name) if self.stored(name).is_none() => Some(format!(

@@ -111,7 +111,6 @@ pub struct RuleSet {
 
 impl RuleSet {
     /// No rules: `default_allow` decides everything.
-    #[must_use]
     pub fn empty(source: &str, default_allow: bool) -> Self {
         Self { source: source.into(), default_allow, ..Self::default() }
     }
@@ -212,19 +211,16 @@ impl RuleSet {
     }
 
     /// There is a group of this name.
-    #[must_use]
     pub(crate) fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }
 
     /// The user is in the group.
-    #[must_use]
     pub fn is_member(&self, group: &str, user: &str) -> bool {
         self.groups.get(group).is_some_and(|members| members.contains(user))
     }
 
     /// Some client may publish to some topic of the filter. `true` may also mean that it was not found out.
-    #[must_use]
     pub fn lets_somebody_write(&self, filter: &str) -> bool {
         for rule in self.rules.iter().filter(|rule| rule.actions.has(Actions::WRITE)) {
             let levels = rule.topic.split('/').map(|level| if has_names(level) { "+" } else { level });
@@ -244,7 +240,6 @@ impl RuleSet {
     }
 
     /// The users that rules name, directly or by a group, each with the line of its first rule. Sorted.
-    #[must_use]
     pub fn named_users(&self) -> Vec<(u32, &str)> {
         let first =
             self.by_user.iter().filter_map(|(user, at)| Some((self.rule(*at.first()?).line, &**user)));
@@ -254,19 +249,16 @@ impl RuleSet {
     }
 
     /// The file that holds it.
-    #[must_use]
     pub fn source(&self) -> &str {
         &self.source
     }
 
     /// The decision if no rule matches.
-    #[must_use]
     pub fn default_allow(&self) -> bool {
         self.default_allow
     }
 
     /// Its memory in bytes, at most.
-    #[must_use]
     pub fn memory(&self) -> usize {
         // Its places in the lists, which may be half empty, and up to four allocations.
         const RULE_BYTES: usize = 2 * size_of::<Rule>() + 256;
@@ -289,13 +281,11 @@ impl RuleSet {
     }
 
     /// The number of rules.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.rules.len()
     }
 
     /// Whether there is no rule.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }

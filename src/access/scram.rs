@@ -102,7 +102,6 @@ impl Verifier {
 
     /// For a new password. `salt` is random. Takes milliseconds for each thousand of iterations on a small
     /// machine.
-    #[must_use]
     pub fn create(password: &[u8], salt: &[u8; SALT_BYTES], iterations: NonZeroU32) -> Self {
         let salted = salted(password, salt, iterations);
         let stored_key = hash(&mac(&salted, b"Client Key"));
@@ -110,7 +109,6 @@ impl Verifier {
     }
 
     /// For a user who has none: the same for the same name and `key`, and no proof is right for it.
-    #[must_use]
     pub fn decoy(key: &hmac::Key, user: &str, iterations: NonZeroU32) -> Self {
         let make = |what: &[u8]| {
             let mut context = hmac::Context::with_key(key);
@@ -123,14 +121,12 @@ impl Verifier {
     }
 
     /// Whether this is the password, for a client that sends it as it is.
-    #[must_use]
     pub fn verify(&self, password: &[u8]) -> bool {
         let client_key = mac(&salted(password, &self.salt, self.iterations), b"Client Key");
         hash(&client_key).ct_eq(&self.stored_key).into()
     }
 
     /// The iterations of PBKDF2.
-    #[must_use]
     pub fn iterations(&self) -> NonZeroU32 {
         self.iterations
     }
@@ -223,7 +219,6 @@ pub struct Exchange {
 
 impl Exchange {
     /// Answers the first message. `nonce` has never been used before and cannot be guessed.
-    #[must_use]
     pub fn open(first: &ClientFirst<'_>, verifier: Verifier, nonce: &[u8; NONCE_BYTES]) -> Self {
         let nonce = format!("{}{}", first.nonce, STANDARD.encode(nonce));
         let salt = STANDARD.encode(&verifier.salt);
@@ -234,19 +229,16 @@ impl Exchange {
     }
 
     /// The server's first message.
-    #[must_use]
     pub fn challenge(&self) -> &[u8] {
         &self.transcript.as_bytes()[self.challenge_at..]
     }
 
     /// What it is checked against.
-    #[must_use]
     pub fn verifier(&self) -> &Verifier {
         &self.verifier
     }
 
     /// Memory that it takes beside its own size, in bytes.
-    #[must_use]
     pub fn kept_bytes(&self) -> usize {
         self.transcript.len() + self.binding.len() + self.nonce.len() + self.verifier.salt.len()
     }

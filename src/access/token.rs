@@ -187,7 +187,6 @@ impl TokenKeys {
 }
 
 /// Whether a password has the shape of a token.
-#[must_use]
 pub(crate) fn is_jwt(password: &[u8]) -> bool {
     // A JSON object's beginning in base64.
     password.starts_with(b"ey") && password.iter().filter(|byte| **byte == b'.').count() == 2

@@ -52,7 +52,6 @@ impl Users {
     }
 
     /// Reads the good lines of a file, and says what is wrong with the others: their users cannot log in.
-    #[must_use]
     pub fn parse_valid_lines(text: &str) -> (Self, Vec<LineError>) {
         let (mut users, mut wrong) = (Self::default(), Vec::new());
         for (line, text) in lines(text) {
@@ -118,26 +117,22 @@ impl Users {
     }
 
     /// What a user's proof is checked against.
-    #[must_use]
     pub fn verifier(&self, user: &str) -> Option<&Verifier> {
         self.find(user)?.scram()
     }
 
     /// The iterations that most users with SCRAM have: what somebody who is not there seems to have. `None`:
     /// nobody has SCRAM.
-    #[must_use]
     pub(crate) fn scram_iterations(&self) -> Option<NonZeroU32> {
         self.scram.iter().max_by_key(|(iterations, users)| (**users, **iterations)).map(|(most, _)| *most)
     }
 
     /// What decoys are made from, if the file says it.
-    #[must_use]
     pub fn decoy_secret(&self) -> Option<&[u8; DECOY_BYTES]> {
         self.decoy_secret.as_ref()
     }
 
     /// All names, in their order.
-    #[must_use]
     pub fn names(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.stored.keys().map(|name| &**name).collect();
         names.sort_unstable();
@@ -145,20 +140,17 @@ impl Users {
     }
 
     /// What is stored for a user.
-    #[must_use]
     pub fn find(&self, user: &str) -> Option<&Stored> {
         self.stored.get(user)
     }
 
     /// The hash that an unknown user's password is checked against, so that it takes as long as for a known
     /// user.
-    #[must_use]
     pub fn decoy(&self) -> Option<&Stored> {
         self.decoy.as_ref()
     }
 
     /// Memory that the costliest check takes, in bytes.
-    #[must_use]
     pub fn memory(&self) -> u64 {
         self.stored.values().map(Stored::memory).max().unwrap_or(0)
     }
@@ -176,7 +168,6 @@ impl Users {
 
     /// What users of this file lose when `new` takes its place: those that are no longer there, and those of
     /// whom SCRAM is no longer accepted; in the order of their names.
-    #[must_use]
     pub fn lost_with(&self, new: Option<&Self>) -> (Vec<&str>, Vec<&str>) {
         let find = |user: &str| new.and_then(|new| new.find(user));
         let (mut gone, mut scram) = (Vec::new(), Vec::new());
@@ -193,19 +184,16 @@ impl Users {
     }
 
     /// The number of users.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.stored.len()
     }
 
     /// Whether the configured file has users, apart from those of [`overrule`](Self::overrule).
-    #[must_use]
     pub fn has_own(&self) -> bool {
         self.has_own
     }
 
     /// Whether there is no user.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.stored.is_empty()
     }

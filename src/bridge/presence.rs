@@ -37,7 +37,6 @@ pub struct Presence {
 
 impl Presence {
     /// Every link of the bridge has the same topics, each at its own central broker.
-    #[must_use]
     pub fn is_shared(&self) -> bool {
         self.health.is_some()
     }
@@ -108,7 +107,6 @@ pub struct PresenceReporter {
 
 impl PresenceReporter {
     /// Nothing was told yet. `None`: nothing ever is.
-    #[must_use]
     pub fn new(topics: Option<Presence>) -> Self {
         Self { topics, ..Self::default() }
     }
@@ -149,7 +147,6 @@ impl PresenceReporter {
     }
 
     /// Nothing else is to be sent before the central broker has answered, or before then.
-    #[must_use]
     pub fn waits_until(&self) -> Option<Mono> {
         self.answer_by
     }
@@ -185,7 +182,6 @@ impl PresenceReporter {
     }
 
     /// The topic that says whether the gateway is there, if the central broker takes it.
-    #[must_use]
     pub fn online(&self) -> Option<&str> {
         let topics = self.topics.as_ref().filter(|_| !self.refused.contains(&About::Online));
         topics.map(|topics| topics.online.as_str())

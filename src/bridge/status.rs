@@ -47,7 +47,6 @@ struct Heard {
 
 impl LinkStatus {
     /// The status of a link that has not started yet.
-    #[must_use]
     pub fn new(name: &str) -> Self {
         let snapshot = LinkSnapshot { name: name.to_owned(), ..LinkSnapshot::default() };
         Self { inner: Mutex::new(snapshot), ..Self::default() }
@@ -82,14 +81,12 @@ impl LinkStatus {
     }
 
     /// See [`end_for_good`](Self::end_for_good).
-    #[must_use]
     pub fn ends_for_good(&self) -> bool {
         self.is_last.load(Ordering::Relaxed)
     }
 
     /// For so long nothing has come from the upstream, as far as those who ask have seen. The first question
     /// begins it, and so does each connection. After an hour on one connection everything counts as silence.
-    #[must_use]
     pub fn silence(&self, now: Mono) -> Duration {
         let (counters, is_taking_in) = {
             let seen = self.lock();
@@ -136,19 +133,16 @@ impl LinkStatus {
     }
 
     /// A copy as the link has left it after its last turn.
-    #[must_use]
     pub fn snapshot(&self) -> LinkSnapshot {
         self.lock().clone()
     }
 
     /// Where the link is.
-    #[must_use]
     pub fn state(&self) -> LinkState {
         self.lock().state
     }
 
     /// Messages flow.
-    #[must_use]
     pub fn is_up(&self) -> bool {
         self.state() == LinkState::Up
     }
@@ -165,7 +159,6 @@ impl LinkStatus {
 }
 
 /// The wall time that corresponds to `at`, which may lie before or after `now`.
-#[must_use]
 pub fn wall_at(now: Now, at: Mono) -> Wall {
     Wall((now.wall.0 + at.millis_since(now.mono)).saturating_sub(now.mono.millis_since(at)))
 }

@@ -33,7 +33,6 @@ pub struct Uplink {
 
 impl Uplink {
     /// A link that is not attached yet. `seed` feeds the jitter of its pauses.
-    #[must_use]
     pub fn new(config: LinkConfig, seed: u64) -> Self {
         let session = upstream::begin(&config);
         Self { session, redactor: Redactor::default(), held: BytesMut::new(), link: Link::new(config, seed) }
@@ -130,13 +129,11 @@ impl Uplink {
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.
-    #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         Mono::earliest([self.link.next_deadline(), self.link.send_queue_due(), self.session.next_deadline()])
     }
 
     /// It is time for [`handle_send_queue`](Self::handle_send_queue).
-    #[must_use]
     pub fn wants_send_queue(&self, now: Now) -> bool {
         self.link.send_queue_due().is_some_and(|at| at <= now.mono)
     }
@@ -151,7 +148,6 @@ impl Uplink {
     }
 
     /// A message is written only in part.
-    #[must_use]
     pub fn is_mid_message(&self) -> bool {
         !self.held.is_empty()
     }
@@ -165,7 +161,6 @@ impl Uplink {
     }
 
     /// There is room for more input from the central broker.
-    #[must_use]
     pub fn wants_read(&self) -> bool {
         self.link.wants_read() && self.session.output_bytes() < WRITE_BUFFER_BYTES_HIGH
     }

@@ -36,7 +36,6 @@ impl Broker {
     }
 
     /// Dates and ages of instants on the timeline.
-    #[must_use]
     #[inline]
     pub fn calendar(&self) -> &Arc<Calendar> {
         &self.dispatcher.calendar

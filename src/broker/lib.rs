@@ -109,7 +109,6 @@ enum Phase {
 
 impl Broker {
     /// An empty broker. `seed` makes the client identifiers that it assigns hard to guess.
-    #[must_use]
     pub fn new(limits: Limits, seed: u64) -> Self {
         Self {
             unpack: Unpack::new(limits.unpack.clone()),
@@ -124,13 +123,11 @@ impl Broker {
     }
 
     /// The bounds in force.
-    #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.dispatcher.limits
     }
 
     /// The memory that clients' state counts against.
-    #[must_use]
     pub fn pools(&self) -> &Pools {
         &self.dispatcher.pools
     }
@@ -152,7 +149,6 @@ impl Broker {
     }
 
     /// `None` without `[[unpack]]`.
-    #[must_use]
     pub fn unpack_stats(&self) -> Option<UnpackStatus> {
         self.unpack.stats()
     }
@@ -299,7 +295,6 @@ impl Broker {
     }
 
     /// Effects wait to be taken.
-    #[must_use]
     pub fn has_effects(&self) -> bool {
         !self.dispatcher.effects.is_empty()
     }
@@ -339,13 +334,11 @@ impl Broker {
     }
 
     /// The topic filters that cause most of the writes to the disk, each with its share in percent.
-    #[must_use]
     pub fn write_shares(&self) -> Vec<(String, u8)> {
         self.dispatcher.journal.write_shares()
     }
 
     /// Operations wait to be taken, and are not held.
-    #[must_use]
     pub fn has_batch(&self) -> bool {
         self.phase != Phase::Failed
             && self.dispatcher.journal.memory() > 0
@@ -354,7 +347,6 @@ impl Broker {
 
     /// Memory of the operations that the next batch will hold so far, in bytes. The store bounds the size of
     /// one batch, so a driver takes it before it grows large.
-    #[must_use]
     pub fn batch_memory(&self) -> usize {
         self.dispatcher.journal.memory()
     }

@@ -34,7 +34,6 @@ impl Pools {
     }
 
     /// What counts against `limits.session_state_max`, in bytes.
-    #[must_use]
     pub fn session_state_bytes(&self) -> usize {
         self.clients.used() + self.deliveries.used() + self.unreleased.used()
     }

@@ -11,7 +11,6 @@ const TIMERS_PER_TURN_MAX: usize = 256;
 
 impl Broker {
     /// When [`tick`](Self::tick) has to be called next. The past: at once, work is left over.
-    #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         if self.phase == Phase::Failed {
             return None;

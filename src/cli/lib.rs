@@ -169,13 +169,11 @@ impl SettingsArgs {
 }
 
 /// The definition of the command line, for manual pages and completions.
-#[must_use]
 pub fn command() -> clap::Command {
     Cli::command()
 }
 
 /// Runs the command line of this process. Wrong usage ends the process here, with [`EXIT_USAGE`].
-#[must_use]
 pub fn main() -> ExitCode {
     if let Some(folder) = manual::requested() {
         return finish(manual::write(&folder).map(|()| ExitCode::SUCCESS).map_err(Into::into));

@@ -5,7 +5,6 @@ use tidegate_model::text::duration;
 pub use tidegate_model::text::wrap::{COLUMNS, wrapped};
 
 /// `28 times in 14 min, most recently 2.0 s ago.` Times are milliseconds since 1970.
-#[must_use]
 pub fn times(count: u64, first: u64, last: u64, now: u64) -> String {
     let ago = duration(now.saturating_sub(last));
     match count {

@@ -125,7 +125,6 @@ pub fn identity(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, Certi
 }
 
 /// As [`doubts`], for a certificate in PEM form.
-#[must_use]
 pub fn pem_warnings(text: &str, is_servers: bool) -> Vec<String> {
     match CertificateDer::from_pem_slice(text.as_bytes()) {
         Ok(der) => doubts(&der, is_servers),
@@ -134,7 +133,6 @@ pub fn pem_warnings(text: &str, is_servers: bool) -> Vec<String> {
 }
 
 /// Warnings about a certificate. `is_servers`: a server presents it.
-#[must_use]
 pub fn doubts(der: &CertificateDer<'_>, is_servers: bool) -> Vec<String> {
     let Ok((_, certificate)) = X509Certificate::from_der(der) else { return vec!["is damaged".into()] };
     let mut found = Vec::new();
@@ -153,7 +151,6 @@ pub fn doubts(der: &CertificateDer<'_>, is_servers: bool) -> Vec<String> {
 }
 
 /// A warning if the certificate has expired, expires soon, or is not valid yet.
-#[must_use]
 pub fn validity_warning(certificate: &X509Certificate<'_>) -> Option<String> {
     let now = ASN1Time::now();
     let validity = certificate.validity();
@@ -172,14 +169,12 @@ pub fn validity_warning(certificate: &X509Certificate<'_>) -> Option<String> {
 }
 
 /// The validity of the first certificate of a file; `None`: there is none to read.
-#[must_use]
 pub fn validity(path: &Path) -> Option<Validity> {
     let chain = certificates("cert_file", path).ok()?;
     Some(validity_of(&X509Certificate::from_der(&chain[0]).ok()?.1))
 }
 
 /// Subject and validity of the first `most` certificates of a file; none if it cannot be read.
-#[must_use]
 pub fn subjects(path: &Path, most: usize) -> Vec<(String, Validity)> {
     let describe = |der: &CertificateDer<'_>| {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;

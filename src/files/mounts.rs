@@ -19,7 +19,6 @@ pub struct MissingDisk {
 
 impl MissingDisk {
     /// The missing disk for this folder, which need not exist yet.
-    #[must_use]
     pub fn of(folder: &Path) -> Option<Self> {
         let folder = std::path::absolute(folder).ok()?;
         let there = folder.ancestors().find(|part| part.exists())?;

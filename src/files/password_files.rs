@@ -14,13 +14,11 @@ pub struct PasswordFiles {
 
 impl PasswordFiles {
     /// The web UI's file, if it exists and is not the configured one.
-    #[must_use]
     pub fn second(self) -> Option<PathBuf> {
         (self.own.exists() && !self.are_one()).then_some(self.own)
     }
 
     /// Both are the same file.
-    #[must_use]
     pub fn are_one(&self) -> bool {
         let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         real(&self.configured) == real(&self.own)

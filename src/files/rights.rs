@@ -24,19 +24,16 @@ fn name_in(table: &str, id: u32) -> String {
 }
 
 /// The name of a user, or the number of one without a name.
-#[must_use]
 pub fn user_name(id: u32) -> String {
     name_in("/etc/passwd", id)
 }
 
 /// The name of a group, or the number of one without a name.
-#[must_use]
 pub(crate) fn group_name(id: u32) -> String {
     name_in("/etc/group", id)
 }
 
 /// What is wrong with a file that cannot be opened or read, and what to do. Follows the name of the file.
-#[must_use]
 pub fn cannot_read(path: &Path, error: &Error) -> String {
     match error.kind() {
         ErrorKind::PermissionDenied => format!("cannot be opened: {error}; {}", remedy(path, false)),
@@ -57,7 +54,6 @@ fn missing_folder(path: &Path) -> Option<PathBuf> {
 }
 
 /// Describes the owner and mode that deny access, and the command that grants it.
-#[must_use]
 pub fn remedy(path: &Path, to_write: bool) -> String {
     let (user, group) = (user_name(geteuid().as_raw()), group_name(getegid().as_raw()));
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -84,7 +80,6 @@ pub fn remedy(path: &Path, to_write: bool) -> String {
 }
 
 /// What to do about an address that cannot be bound.
-#[must_use]
 pub fn cannot_listen(error: &Error, addr: SocketAddr) -> String {
     let port = addr.port();
     match Errno::from_io_error(error) {
@@ -106,13 +101,11 @@ pub fn cannot_listen(error: &Error, addr: SocketAddr) -> String {
 }
 
 /// The message for a Unix socket whose folder is missing.
-#[must_use]
 pub fn no_folder(path: &Path) -> String {
     format!("there is no folder {} yet", path.parent().unwrap_or(path).display())
 }
 
 /// A message if the path exists and is not a socket.
-#[must_use]
 pub fn not_a_socket(path: &Path) -> Option<&'static str> {
     let meta = fs::symlink_metadata(path).ok()?;
     (!meta.file_type().is_socket()).then_some("the path exists and is not a socket: choose another one")
@@ -120,7 +113,6 @@ pub fn not_a_socket(path: &Path) -> Option<&'static str> {
 
 /// Why this user cannot, or must not, write into a folder, which may have to be made first, and what to do;
 /// `None`: it can.
-#[must_use]
 pub fn cannot_write(folder: &Path) -> Option<String> {
     let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
     if let Some(disk) = MissingDisk::of(&folder).filter(|disk| !disk.is_used) {
@@ -152,7 +144,6 @@ pub fn cannot_write(folder: &Path) -> Option<String> {
 }
 
 /// Why this user cannot read and write a file that exists, and what to do; `None`: it can.
-#[must_use]
 pub fn cannot_write_file(path: &Path) -> Option<String> {
     let is_denied = rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK) == Err(Errno::ACCESS);
     (is_denied && path.exists())

@@ -42,7 +42,6 @@ struct State {
 
 impl SystemClock {
     /// Reads what the calendar needs at a start. Monotonic time counts from `started`.
-    #[must_use]
     pub fn read_start(started: Instant) -> Start {
         // Only at the start: the real-time clock may be behind a slow bus.
         let rtc = std::fs::read_to_string(RTC).unwrap_or_default();
@@ -53,7 +52,6 @@ impl SystemClock {
     }
 
     /// Goes on from the `timeline` and the `calendar` that were resumed at `start`.
-    #[must_use]
     pub fn new(started: Instant, start: Start, timeline: Timeline, calendar: Arc<Calendar>) -> Self {
         let state = State { calendar, last: (start.mono, start.system.date) };
         Self { started, timeline, state: Mutex::new(state) }
@@ -80,13 +78,11 @@ impl SystemClock {
 
 /// The system's date; 0 for one before 1970. The standard library's clock ends in 2038 where the C library
 /// counts seconds in 32 bits, as it does on 32-bit ARM up to Debian 11.
-#[must_use]
 pub fn date() -> Wall {
     Wall(millis(ClockId::Realtime))
 }
 
 /// The system has its time from a server.
-#[must_use]
 pub fn is_synchronized() -> bool {
     Path::new(SYNCHRONIZED).exists()
 }

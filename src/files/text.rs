@@ -122,7 +122,6 @@ const DECEPTIVE: [(char, char, &str, &str); 17] = [
 ];
 
 /// Names the first character of a line that looks like another one: what it is, where, and what to type.
-#[must_use]
 pub fn deceptive(line: &str) -> Option<String> {
     let found = |c: char| DECEPTIVE.iter().find(|(first, last, ..)| (*first..=*last).contains(&c));
     let (column, (c, known)) =
@@ -133,7 +132,6 @@ pub fn deceptive(line: &str) -> Option<String> {
 
 /// As [`deceptive`], for characters that nobody sees and that may have been typed by mistake wherever they
 /// stand.
-#[must_use]
 pub fn unseen(line: &str) -> Option<String> {
     let is_unseen = |c: char| {
         !c.is_ascii()

@@ -25,13 +25,11 @@ pub enum Urgency {
 
 impl Validity {
     /// In milliseconds.
-    #[must_use]
     pub fn lifetime(self) -> u64 {
         self.until.saturating_sub(self.from)
     }
 
     /// `None`: the expiry is far at the date `now`.
-    #[must_use]
     pub fn urgency(self, now: u64) -> Option<Urgency> {
         let left = self.until.saturating_sub(now);
         let is_below = |share: u64, days: u64| left < (self.lifetime() / share).min(days * DAY_MILLIS);

@@ -1,7 +1,6 @@
 //! Patterns with `*` for client identifiers and queue names.
 
 /// `*` in `pattern` stands for any run of characters. Linear in `text` for each `*`, never recursive.
-#[must_use]
 pub fn pattern_matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);

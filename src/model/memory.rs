@@ -40,21 +40,18 @@ pub struct Charge {
 }
 
 /// What an allocation of `bytes` takes from the system: allocators round up and keep a header.
-#[must_use]
 #[inline]
 pub fn heap_bytes(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
 }
 
 /// Memory of the subscription identifiers of a queued message, in bytes, as if no other shared the list.
-#[must_use]
 #[inline]
 pub fn ids_bytes(options: &DeliveryOptions) -> usize {
     options.subscription_ids.as_deref().map_or(0, |ids| heap_bytes(size_of_val(ids) + 16))
 }
 
 /// Bytes of all identifiers but the first, for counts whose fixed size has room for one.
-#[must_use]
 #[inline]
 pub fn further_ids_bytes(ids: &[u32]) -> usize {
     size_of_val(ids).saturating_sub(size_of::<u32>())
@@ -62,20 +59,17 @@ pub fn further_ids_bytes(ids: &[u32]) -> usize {
 
 impl Pool {
     /// An empty pool.
-    #[must_use]
     pub fn new(bytes_max: u64) -> Self {
         let max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         Self(Rc::new(Account { used: Cell::new(0), max }))
     }
 
     /// A charge of no bytes yet.
-    #[must_use]
     pub fn charge(&self) -> Charge {
         Charge { pool: self.clone(), bytes: 0 }
     }
 
     /// The sum of all charges.
-    #[must_use]
     #[inline]
     pub fn used(&self) -> usize {
         self.0.used.get()
@@ -87,14 +81,12 @@ impl Pool {
     }
 
     /// So many more bytes fit.
-    #[must_use]
     #[inline]
     pub fn has_room(&self, bytes: usize) -> bool {
         bytes <= self.free()
     }
 
     /// So many more bytes fit, and one `part` of the pool stays free for what matters more.
-    #[must_use]
     #[inline]
     pub fn has_room_above(&self, bytes: usize, part: usize) -> bool {
         self.has_room(bytes.saturating_add(self.0.max / part))
@@ -102,7 +94,6 @@ impl Pool {
 
     /// One client's table may grow to this size. The fuller the pool, the smaller the tables, so a few
     /// clients cannot take all of it.
-    #[must_use]
     #[inline]
     pub fn has_fair_room(&self, bytes: usize) -> bool {
         bytes <= self.free() / FAIR_PART
@@ -111,14 +102,12 @@ impl Pool {
 
 impl Charge {
     /// The pool that it counts against.
-    #[must_use]
     #[inline]
     pub fn pool(&self) -> &Pool {
         &self.pool
     }
 
     /// Its size.
-    #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes

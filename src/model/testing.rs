@@ -6,7 +6,6 @@ use proptest::test_runner::{Config, FileFailurePersistence};
 const REGRESSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/regressions.txt");
 
 /// For each `proptest!` below `src`.
-#[must_use]
 pub fn proptest_config() -> Config {
     let kept = FileFailurePersistence::Direct(REGRESSIONS);
     Config { failure_persistence: Some(Box::new(kept)), ..Config::default() }

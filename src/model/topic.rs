@@ -16,7 +16,6 @@ const SHARE_PREFIX: &str = "$share/";
 pub const QUEUE_PREFIX: &str = "$queue/";
 
 /// The topic or filter names a queue. Costs one comparison for those that do not start with `$`.
-#[must_use]
 #[inline]
 pub fn is_queue(topic: &str) -> bool {
     topic.as_bytes().first() == Some(&b'$') && topic.as_bytes().starts_with(QUEUE_PREFIX.as_bytes())
@@ -27,7 +26,6 @@ pub const TEMP_PREFIX: &str = "$temp/";
 
 /// Whether a client may subscribe to a filter (without `$share/<group>/`): one of temporary topics must be
 /// its own.
-#[must_use]
 #[inline]
 pub fn may_subscribe_temp(filter: &str, client_id: &str) -> bool {
     let Some(rest) = filter.strip_prefix(TEMP_PREFIX) else { return true };
@@ -109,7 +107,6 @@ impl Filter {
 
     /// The subscription is shared.
     #[inline]
-    #[must_use]
     pub fn is_shared(&self) -> bool {
         self.share.is_some()
     }
@@ -126,13 +123,11 @@ impl fmt::Display for Filter {
 }
 
 /// The filter contains `+` or `#` as a level; it can match more than the topic of its own name.
-#[must_use]
 pub fn has_wildcard(filter: &str) -> bool {
     filter.split('/').any(|level| level == "+" || level == "#")
 }
 
 /// Whether a checked filter (without `$share/<group>/`) matches a checked topic name.
-#[must_use]
 pub fn matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && is_wild(filter) {
         return false;
@@ -152,7 +147,6 @@ pub fn matches(filter: &str, topic: &str) -> bool {
 
 /// Whether every topic that `filter` matches is matched by `pattern`. Both are checked filters without
 /// `$share/<group>/`.
-#[must_use]
 pub fn covers(pattern: &str, filter: &str) -> bool {
     if is_wild(pattern) && filter.starts_with('$') {
         return false;
@@ -172,7 +166,6 @@ pub fn covers(pattern: &str, filter: &str) -> bool {
 }
 
 /// The filter that matches what both checked filters match, if there is such a topic.
-#[must_use]
 pub fn intersection<'a>(one: &'a str, other: &'a str) -> Option<Cow<'a, str>> {
     if one == other {
         return Some(Cow::Borrowed(one));
@@ -206,7 +199,6 @@ pub fn intersection<'a>(one: &'a str, other: &'a str) -> Option<Cow<'a, str>> {
 }
 
 /// Whether some topic matches both filters.
-#[must_use]
 pub fn overlap(one: &str, other: &str) -> bool {
     intersection(one, other).is_some()
 }

@@ -78,7 +78,6 @@ pub struct Framing {
 impl Framing {
     /// The server's side of a connection whose handshake is done. `text`: the protocol inside may come in
     /// text frames.
-    #[must_use]
     pub fn new(text: bool, frame_bytes_max: u64) -> Self {
         Self {
             masks: None,
@@ -94,7 +93,6 @@ impl Framing {
     }
 
     /// The client's side, for a protocol in binary frames. `seed` is random and a secret.
-    #[must_use]
     pub fn of_client(seed: u64) -> Self {
         Self { masks: Some(Masks(seed)), ..Self::new(false, u64::MAX) }
     }

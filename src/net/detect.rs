@@ -25,7 +25,6 @@ pub enum DetectedProtocol {
 
 impl DetectedProtocol {
     /// `None` if the bytes begin no known protocol.
-    #[must_use]
     pub fn of(bytes: &[u8]) -> Option<Self> {
         let begins = |start: &[u8]| bytes.starts_with(start);
         let is_mqtt = || bytes.iter().take(7).skip(2).any(|byte| *byte == b'M');
@@ -42,7 +41,6 @@ impl DetectedProtocol {
     }
 
     /// Its name in messages.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Tls => "TLS",
@@ -55,7 +53,6 @@ impl DetectedProtocol {
 }
 
 /// The rejection for a peer whose first bytes show another protocol than `wanted`, on a port without TLS.
-#[must_use]
 pub(crate) fn wrong_port(bytes: &[u8], wanted: Protocol) -> Option<(Cause, String)> {
     let spoken = DetectedProtocol::of(bytes)?;
     match (spoken, wanted) {

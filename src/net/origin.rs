@@ -49,7 +49,6 @@ pub struct Origin {
 
 impl Origin {
     /// A plain connection to the first listener.
-    #[must_use]
     pub fn plain(peer: PeerAddress) -> Self {
         Self { peer, listener: 0, secure: false, trailing_lf: false, user: None }
     }

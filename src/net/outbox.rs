@@ -57,14 +57,12 @@ pub struct Outbox {
 
 impl Outbox {
     /// Bytes that wait.
-    #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
         self.copied.len() - self.written + self.shared_bytes - self.shared_written
     }
 
     /// Nothing waits.
-    #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -88,7 +86,6 @@ impl Outbox {
     }
 
     /// What is to be written next, at most [`WRITE_SEGMENTS_MAX`] runs of bytes.
-    #[must_use]
     pub fn slices(&self) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity((self.shared.len() * 2 + 1).min(WRITE_SEGMENTS_MAX));
         let (mut at, mut skip) = (self.written, self.shared_written);
@@ -109,7 +106,6 @@ impl Outbox {
     }
 
     /// The only run of bytes, when there is just one: the common case, for a plain write.
-    #[must_use]
     #[inline]
     pub fn single(&self) -> Option<&[u8]> {
         self.shared.is_empty().then(|| &self.copied[self.written..])

@@ -52,7 +52,6 @@ pub struct Traffic {
 
 impl Traffic {
     /// Messages from clients, and their bytes.
-    #[must_use]
     pub fn received(&self) -> (u64, u64) {
         (self.messages_in.iter().sum(), self.message_bytes_in.iter().sum())
     }

@@ -61,7 +61,6 @@ pub struct AccessSettings {
 
 impl AccessSettings {
     /// Clients can prove who they are.
-    #[must_use]
     pub(crate) fn authenticates(&self) -> bool {
         self.password_file.is_some() || self.jwt.is_some()
     }
@@ -134,7 +133,6 @@ impl AccessSettings {
     }
 
     /// The password files; `None`: there are none.
-    #[must_use]
     pub fn files(&self) -> Option<PasswordFiles> {
         let configured = self.password_file.clone()?;
         Some(PasswordFiles { configured, own: self.page_file.clone() })
@@ -160,7 +158,6 @@ impl AccessSettings {
     }
 
     /// Warnings about empty files that lock all clients out, and about roles of unknown users.
-    #[must_use]
     pub fn empty_files(&self, access: &Access) -> Vec<String> {
         let has_users = access.policy.users.as_ref().is_none_or(|users| !users.is_empty());
         let has_rules =
@@ -182,7 +179,6 @@ impl AccessSettings {
     }
 
     /// Warnings about secret files that all users of this machine can read.
-    #[must_use]
     pub fn exposed_files(&self) -> Vec<String> {
         let secret = self.jwt.as_ref().filter(|jwt| jwt.algorithm == "HS256").map(|jwt| &jwt.key_file);
         let files = self.password_file.iter().chain(secret);

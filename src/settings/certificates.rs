@@ -63,7 +63,6 @@ pub fn server_config(files: &ListenerTls) -> Result<ServerConfig, TlsSetupError>
 }
 
 /// Warnings about a listener's certificates.
-#[must_use]
 pub fn listener_doubts(files: &ListenerTls) -> Vec<String> {
     let Ok(chain) = certificates("cert_file", &files.cert_file) else { return Vec::new() };
     let name = files.cert_file.display();
@@ -77,7 +76,6 @@ pub fn listener_doubts(files: &ListenerTls) -> Vec<String> {
 }
 
 /// Checks the TLS files of a bridge. `Ok` is a warning; `Err` keeps the bridge down.
-#[must_use]
 pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, CertificateError>> {
     let mut found = Vec::new();
     if let Some(file) = &tls.ca_file {

@@ -9,7 +9,6 @@ use crate::Settings;
 
 impl Settings {
     /// A warning for each such rule, unless the ACL denies it.
-    #[must_use]
     pub fn open_fleet_topics(&self, access: &Access) -> Vec<String> {
         let is_open =
             |filter: &String| access.rules.rules.as_ref().is_none_or(|acl| acl.lets_somebody_write(filter));

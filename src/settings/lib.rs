@@ -84,7 +84,6 @@ pub struct AdminSettings {
 
 impl AdminSettings {
     /// Where the web UI is served; `None`: nowhere.
-    #[must_use]
     pub fn url(&self) -> Option<String> {
         self.http.map(|address| tidegate_model::text::url_of(address, self.tls.is_some()))
     }

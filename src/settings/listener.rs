@@ -23,13 +23,11 @@ pub enum Transport {
 
 impl Transport {
     /// Its bytes are encrypted by TLS.
-    #[must_use]
     pub(crate) fn is_tls(self) -> bool {
         matches!(self, Self::Tls | Self::Wss)
     }
 
     /// Its bytes come in WebSocket frames.
-    #[must_use]
     pub fn is_websocket(self) -> bool {
         matches!(self, Self::Ws | Self::Wss)
     }
@@ -118,7 +116,6 @@ pub struct Listener {
 
 impl Listener {
     /// The address of a listener that has one.
-    #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
         match &self.endpoint {
             Endpoint::Ip(addr) => Some(*addr),
@@ -127,13 +124,11 @@ impl Listener {
     }
 
     /// Both are for all addresses of this machine and for the same port, one with IPv6 and one with IPv4.
-    #[must_use]
     pub(crate) fn completes(&self, other: &Self) -> bool {
         matches!((self.addr(), other.addr()), (Some(a), Some(b)) if completes(a, b))
     }
 
     /// The system refuses one of the two because the other one has its address already.
-    #[must_use]
     pub(crate) fn excludes(&self, other: &Self) -> bool {
         match (self.addr(), other.addr()) {
             (Some(a), Some(b)) => excludes(a, b),
@@ -147,7 +142,6 @@ fn completes(a: SocketAddr, b: SocketAddr) -> bool {
 }
 
 /// Only one of the two addresses can be listened on.
-#[must_use]
 pub fn excludes(a: SocketAddr, b: SocketAddr) -> bool {
     let holds = |all: SocketAddr, one: SocketAddr| {
         all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4()) && !completes(a, b)

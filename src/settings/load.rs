@@ -37,7 +37,6 @@ pub struct Environment {
 
 impl Environment {
     /// Reads the process's own; variables that are not UTF-8 are left out.
-    #[must_use]
     pub fn of_this_process() -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))

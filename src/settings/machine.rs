@@ -9,20 +9,17 @@ const GROUPS: &str = "/sys/fs/cgroup";
 const MACHINE_IDS: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
 
 /// The machine's name, if it is text.
-#[must_use]
 pub fn host_name() -> Option<String> {
     Some(rustix::system::uname().nodename().to_str().ok()?.to_owned())
 }
 
 /// The content of the machine id's file. Before an image's first boot it is not a valid id.
-#[must_use]
 pub fn machine_id() -> Option<String> {
     MACHINE_IDS.iter().find_map(|file| std::fs::read_to_string(file).ok())
 }
 
 /// Memory that this process may use, in bytes: the machine's, or the lowest limit of the control groups that
 /// it is in.
-#[must_use]
 pub fn memory_bytes() -> Option<u64> {
     // A 32-bit process cannot use more than it can name.
     let machine = installed(&std::fs::read_to_string("/proc/meminfo").ok()?)?.min(usize::MAX as u64);

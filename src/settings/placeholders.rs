@@ -182,20 +182,17 @@ fn unknown(word: &str, later: &[char]) -> PlaceholderError {
 }
 
 /// Whether the value of a key, such as `bridge.client_id`, holds placeholders.
-#[must_use]
 pub fn are_in(key: &str) -> bool {
     KEYS.contains(&key)
 }
 
 /// Whether the value of a key keeps some of its placeholders, and each other percent sign doubled, when it is
 /// loaded.
-#[must_use]
 pub fn are_left_in(key: &str) -> bool {
     LATER.iter().any(|(known, _)| *known == key)
 }
 
 /// A text as a value has to be written that is to mean this very text.
-#[must_use]
 pub fn quoted(text: &str) -> String {
     let nothing = || Err(NameError::Recursive);
     let names = Names { host: nothing(), gateway: nothing(), machine: nothing() };

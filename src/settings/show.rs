@@ -72,7 +72,6 @@ const TLS_BYTES_MAX: u64 = 40 << 10;
 const WEBSOCKET_BYTES_MAX: u64 = 18 << 10;
 
 /// Everything that may be in memory at once beside the program itself, in bytes, by part.
-#[must_use]
 pub fn memory_parts(limits: &Limits, bridges: &[LinkConfig], listeners: &[Listener]) -> Vec<(String, u64)> {
     let fixed = limits.memory_parts().into_iter().map(|(name, bytes)| (name.to_owned(), bytes));
     let kind = |name: &str, each: u64, is_kind: fn(&Listener) -> bool| {
@@ -104,13 +103,11 @@ fn link_memory(link: &LinkConfig) -> u64 {
 }
 
 /// The sum of `parts`.
-#[must_use]
 pub fn memory_sum(parts: &[(String, u64)]) -> u64 {
     parts.iter().fold(0, |sum, (_, bytes)| sum.saturating_add(*bytes))
 }
 
 /// `parts` and their sum, one line each.
-#[must_use]
 pub fn memory_table(parts: &[(String, u64)]) -> String {
     let mut table = String::new();
     let rows = parts.iter().map(|(name, bytes)| (name.as_str(), *bytes));

@@ -25,7 +25,6 @@ const MOSQUITTO_OPTIONS: [&str; 8] = [
 
 impl Settings {
     /// Warnings about ACL rules that match less than their author expects.
-    #[must_use]
     pub fn acl_slips(&self, access: &Access) -> Vec<String> {
         let Some(rules) = &access.rules.rules else { return Vec::new() };
         let stars = rules.topics().filter_map(|(line, topic)| Some((line, star(topic)?)));

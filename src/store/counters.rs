@@ -12,7 +12,6 @@ macro_rules! counters {
 
         impl Counters {
             /// All numbers with their names, for a metrics page.
-            #[must_use]
             pub fn all(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Ordering::Relaxed)),)*]
             }

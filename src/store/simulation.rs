@@ -141,13 +141,11 @@ impl InlineStore {
     }
 
     /// The loss that no operator has acknowledged.
-    #[must_use]
     pub fn loss(&self) -> Option<crate::Loss> {
         self.shared.loss.current()
     }
 
     /// The status of the backlog files.
-    #[must_use]
     pub fn backlogs(&self) -> Vec<BacklogStatus> {
         self.backlogs.status(&self.shared)
     }
@@ -197,13 +195,11 @@ impl InlineStore {
     }
 
     /// Memory of what was submitted and is not applied yet.
-    #[must_use]
     pub fn pending_memory(&self) -> u64 {
         self.shared.counters.pending_bytes.load(Ordering::Relaxed)
     }
 
     /// The store's metrics.
-    #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
     }
@@ -214,19 +210,16 @@ impl InlineStore {
     }
 
     /// Something was handed over and is not done, or is done and not committed.
-    #[must_use]
     pub fn has_work(&self) -> bool {
         !self.queue.is_empty() || !self.loads.is_empty() || self.writer.has_staged()
     }
 
     /// A checkpoint is in progress, or about to be.
-    #[must_use]
     pub fn is_folding(&self) -> bool {
         self.due.is_some() || self.fold.is_some()
     }
 
     /// A checkpoint has begun to write and not ended, or it met a failure.
-    #[must_use]
     pub fn is_mid_fold(&self) -> bool {
         self.fold.is_some() || self.died_folding
     }

@@ -42,7 +42,6 @@ pub enum ClientError {
 
 impl ClientError {
     /// The gateway's own sentence, if it gave one.
-    #[must_use]
     pub fn sentence(&self) -> String {
         let given = match self {
             Self::Refused { body, .. } => serde_json::from_str::<serde_json::Value>(body).ok(),

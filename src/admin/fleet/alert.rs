@@ -31,7 +31,6 @@ fn holds(alert: Alert, gateway: &Gateway, now: u64) -> Option<String> {
 }
 
 /// One line about all gateways for which one of the conditions holds.
-#[must_use]
 pub fn line(alerts: &[Alert], table: &Table, now: u64) -> Option<String> {
     let gateways = table.worst_first();
     let found = gateways.iter().filter_map(|(name, gateway)| {

@@ -38,14 +38,12 @@ pub(super) struct StandaloneLink {
 }
 
 /// Seconds since 1970.
-#[must_use]
 pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 /// Listens to the gateways below `topic`, for which `config` has the broker and the login. Needs a runtime of
 /// tokio.
-#[must_use]
 pub fn listen(config: LinkConfig, topic: &str) -> Subscriber {
     let rule = |about: &str| Rule {
         filter: format!("+/{about}"),

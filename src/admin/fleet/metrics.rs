@@ -70,7 +70,6 @@ fn real(value: u64) -> f64 {
 }
 
 /// Everything in the Prometheus text format.
-#[must_use]
 pub fn render(seen: FleetSnapshot) -> String {
     let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(seen));

@@ -69,7 +69,6 @@ impl Report {
     }
 
     /// Serializes the report.
-    #[must_use]
     pub(crate) fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("plain fields are always written")
     }

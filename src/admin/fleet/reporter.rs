@@ -41,7 +41,6 @@ pub struct Reporter {
 
 impl Reporter {
     /// For the bridge with this name, which carries a report at least every `every`.
-    #[must_use]
     pub fn new(link: String, every: Duration) -> Self {
         let every_millis = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
         Self {

@@ -37,7 +37,6 @@ pub struct FleetRequest {
 
 impl FleetRequest {
     /// Encodes the request.
-    #[must_use]
     pub fn write(&self) -> String {
         let answer_to =
             self.answer_to.as_ref().map_or_else(String::new, |topic| format!("{ANSWER_TO}{topic}\n"));
@@ -45,7 +44,6 @@ impl FleetRequest {
     }
 
     /// `None`: it is none, or wants something to be changed.
-    #[must_use]
     pub fn read(payload: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(payload).ok()?;
         let mut lines = text.lines();
@@ -56,7 +54,6 @@ impl FleetRequest {
     }
 
     /// The path is one of the read-only ones.
-    #[must_use]
     pub(crate) fn is_read_only(&self) -> bool {
         let path = self.path.split('?').next().unwrap_or_default();
         let is_seen = |seen: &&str| path == *seen || (seen.ends_with('/') && path.starts_with(*seen));
@@ -65,7 +62,6 @@ impl FleetRequest {
 }
 
 /// Encodes a response. One that is too long is replaced by an error, never truncated.
-#[must_use]
 pub(crate) fn write_answer(code: u16, body: &str) -> String {
     if body.len() > ANSWER_BYTES_MAX - 8 {
         let error = r#"{"error":"the answer is longer than 64 KiB: ask at the gateway itself"}"#;
@@ -75,7 +71,6 @@ pub(crate) fn write_answer(code: u16, body: &str) -> String {
 }
 
 /// Code and body of an answer; `None`: it is none.
-#[must_use]
 pub(crate) fn read_answer(payload: &[u8]) -> Option<(u16, &str)> {
     let (code, body) = std::str::from_utf8(payload).ok()?.split_once("\n\n")?;
     Some((code.parse().ok()?, body))

@@ -17,7 +17,6 @@ const BELOW: &str = "/answers/";
 
 /// The response, as a message for the bridge that brought the request. `None`: the request is malformed or
 /// has no response topic. Blocks until the admin interface on `socket` has responded.
-#[must_use]
 pub fn answer(incoming: &Message, socket: &Path) -> Option<Message> {
     let (topic, request) = read(incoming)?;
     Some(message(&topic, &found(socket, &request), incoming))

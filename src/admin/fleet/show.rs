@@ -23,7 +23,6 @@ const HEAD: [Heading; 7] = [
 
 /// One line for each gateway that needs attention, the worst first, and a summary of the rest. `all`: one
 /// line for each gateway.
-#[must_use]
 pub fn render(table: &Table, all: bool, now: u64) -> String {
     if table.is_empty() {
         return "No gateway has reported to this broker yet.\n".to_owned();

@@ -37,7 +37,6 @@ pub enum GatewayState {
 
 impl GatewayState {
     /// The name used in JSON and tables.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Away => "away",
@@ -61,7 +60,6 @@ pub struct Gateway {
 
 impl Gateway {
     /// Combines `online` and the report.
-    #[must_use]
     pub fn state(&self) -> GatewayState {
         match (self.online, &self.report) {
             (Some(false), _) => GatewayState::Away,
@@ -73,7 +71,6 @@ impl Gateway {
 
     /// Since when it is in this state, in seconds since 1970. If it went offline unobserved: the time of its
     /// last report.
-    #[must_use]
     pub fn since(&self) -> Option<u64> {
         match self.state() {
             GatewayState::Away => self.changed.or_else(|| Some(self.report.as_ref()?.at)),
@@ -83,7 +80,6 @@ impl Gateway {
     }
 
     /// A lower bound of its time offline in seconds: it may have left just before its next report was due.
-    #[must_use]
     pub fn away_at_least(&self, now: u64) -> Option<u64> {
         if self.state() != GatewayState::Away {
             return None;
@@ -122,7 +118,6 @@ impl Table {
     }
 
     /// All of them, the worst first, and of equal ones those first that have been so for longest.
-    #[must_use]
     pub fn worst_first(&self) -> Vec<(&str, &Gateway)> {
         let mut all: Vec<_> = self.gateways.iter().map(|(name, gateway)| (&**name, gateway)).collect();
         all.sort_by_key(|(name, gateway)| (gateway.state(), gateway.since().unwrap_or(u64::MAX), *name));
@@ -130,19 +125,16 @@ impl Table {
     }
 
     /// How many there are.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.gateways.len()
     }
 
     /// No gateway is known.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.gateways.is_empty()
     }
 
     /// Messages ignored because the table was full.
-    #[must_use]
     pub fn left_out(&self) -> u64 {
         self.left_out
     }

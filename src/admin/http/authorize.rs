@@ -51,7 +51,6 @@ pub struct User(pub Arc<str>);
 
 impl Authorizer {
     /// For a web UI at `url`. Without `broker` there are no password logins.
-    #[must_use]
     pub fn new(url: Option<String>, broker: Option<Requester>) -> Self {
         Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, broker }))
     }

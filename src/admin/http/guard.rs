@@ -69,13 +69,11 @@ impl<L: Listener> Capped<L> {
     }
 
     /// Takes requests of this size, in bytes.
-    #[must_use]
     pub(crate) fn for_requests_of(self, request_bytes_max: usize) -> Self {
         Self { request_bytes_max, ..self }
     }
 
     /// Evicts idle connections for new ones.
-    #[must_use]
     pub fn evicting(self, host_of: fn(&L::Addr) -> IpAddr) -> Self {
         Self { host_of: Some(host_of), ..self }
     }

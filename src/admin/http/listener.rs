@@ -53,7 +53,6 @@ pub struct Peer {
 
 impl Peer {
     /// The peer of a request; `None` on the Unix socket.
-    #[must_use]
     pub fn of(request: &Request) -> Option<&Self> {
         request.extensions().get::<ConnectInfo<Self>>().map(|ConnectInfo(peer)| peer)
     }
@@ -64,13 +63,11 @@ impl Peer {
     }
 
     /// Its IP address.
-    #[must_use]
     pub fn host(&self) -> std::net::IpAddr {
         self.address.ip().to_canonical()
     }
 
     /// It is on this machine.
-    #[must_use]
     pub(crate) fn is_local(&self) -> bool {
         self.address.ip().to_canonical().is_loopback()
     }

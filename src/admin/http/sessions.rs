@@ -81,7 +81,6 @@ impl Sessions {
     }
 
     /// Whose session it is.
-    #[must_use]
     pub fn who(&self, secret: &Secret, now: u64) -> Option<&Who> {
         find(&self.open, secret, now).map(|at| &self.open[at].who)
     }
@@ -97,7 +96,6 @@ fn find(entries: &[Entry], secret: &Secret, now: u64) -> Option<usize> {
 }
 
 /// A secret in hexadecimal digits.
-#[must_use]
 pub fn written(secret: &Secret) -> String {
     secret.iter().fold(String::with_capacity(64), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
@@ -106,7 +104,6 @@ pub fn written(secret: &Secret) -> String {
 }
 
 /// The secret in a text; `None`: it is none.
-#[must_use]
 pub fn read(text: &str) -> Option<Secret> {
     let bytes = text.as_bytes();
     if bytes.len() != 64 {

@@ -151,7 +151,6 @@ pub struct LinkSetup {
 
 impl BridgeEnvelope {
     /// From a status that `watch` has sampled. `None`: there is no such bridge.
-    #[must_use]
     pub fn new(name: &str, status: &Status, setups: &[LinkSetup], watch: &Watch) -> Option<Self> {
         let bridge = status.bridges.iter().find(|bridge| bridge.name == name)?;
         let links = || status.links.iter().filter(|link| link.bridge() == name);

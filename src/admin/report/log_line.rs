@@ -5,7 +5,6 @@ use tidegate_model::text::wrap::hanging;
 use tidegate_model::text::{duration, instant, without_errno};
 
 /// `2026-12-24 09:35:02 UTC  WARN  text`, wrapped to `columns`. `at` is milliseconds since 1970.
-#[must_use]
 pub fn render(at: u64, level: &str, text: &str, columns: usize) -> String {
     let text = without_errno(&plain(text, usize::MAX));
     let words: Vec<String> = text.split(' ').map(|word| timed(word).unwrap_or_else(|| word.into())).collect();

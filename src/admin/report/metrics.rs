@@ -344,7 +344,6 @@ fn queue_drops(status: &Status, out: &mut Samples) {
 }
 
 /// The metrics of `status` in the Prometheus text format.
-#[must_use]
 pub fn render(status: Status) -> String {
     let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(Snapshot(status)));

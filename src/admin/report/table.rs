@@ -18,7 +18,6 @@ const QUEUES_SHOWN_MAX: usize = 20;
 const NAME_CHARS_MAX: usize = 32;
 
 /// Several lines of text, the last one ended too.
-#[must_use]
 pub fn render(status: &Status) -> String {
     let mut out = String::new();
     head(&mut out, status);
@@ -26,7 +25,6 @@ pub fn render(status: &Status) -> String {
 }
 
 /// The same without version and health.
-#[must_use]
 pub fn figures(status: &Status) -> String {
     let mut out = String::new();
     memory(&mut out, status);
@@ -46,7 +44,6 @@ pub fn figures(status: &Status) -> String {
 }
 
 /// `1.5 MiB` and the like.
-#[must_use]
 #[expect(clippy::cast_precision_loss, reason = "one decimal is shown")]
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -256,7 +253,6 @@ fn failover(link: &LinkSnapshot, now: u64) -> String {
 }
 
 /// A stage of a connection attempt, in words.
-#[must_use]
 pub fn step(stage: &str) -> &str {
     match stage {
         "credentials" => "reading the password",

@@ -168,7 +168,6 @@ pub struct ClientListQuery {
 
 impl ClientListQuery {
     /// A client with these names and addresses is to be listed.
-    #[must_use]
     pub fn means(&self, texts: &[Option<&str>]) -> bool {
         let find = self.find.to_lowercase();
         find.is_empty() || texts.iter().flatten().any(|text| text.to_lowercase().contains(&find))

@@ -41,7 +41,6 @@ pub enum When {
 
 impl When {
     /// The moment, if it is `now`.
-    #[must_use]
     pub fn at(self, now: Wall) -> Wall {
         match self {
             Self::Ago(millis) => Wall(now.0.saturating_sub(millis)),
@@ -65,7 +64,6 @@ pub enum ConditionError {
 
 impl Conditions {
     /// No condition is given, so all messages match.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -160,7 +160,6 @@ pub enum RequestError {
 }
 
 /// Makes both ends of the channel. It has room for the slots of all kinds.
-#[must_use]
 pub fn request_channel() -> (Requester, mpsc::Receiver<(Request, Slot)>) {
     let (sender, receiver) = mpsc::channel(Kind::ALL.map(Kind::slots).iter().sum());
     let slots = Arc::new(Kind::ALL.map(|kind| Arc::new(Semaphore::new(kind.slots()))));
@@ -185,7 +184,6 @@ impl Kind {
         [Self::Status, Self::Queue, Self::Client, Self::Message, Self::Login, Self::Reload];
 
     /// How many requests of this kind may wait for the broker thread.
-    #[must_use]
     pub const fn slots(self) -> usize {
         match self {
             Self::Status | Self::Queue | Self::Client | Self::Message => 16,

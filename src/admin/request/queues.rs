@@ -154,7 +154,6 @@ pub enum QueueAction {
 
 impl QueueAction {
     /// It changes something.
-    #[must_use]
     pub fn is_change(&self) -> bool {
         !matches!(self, Self::Show { .. })
     }
@@ -233,7 +232,6 @@ pub enum QueueRequest {
 
 impl QueueRequest {
     /// It changes something.
-    #[must_use]
     pub fn is_change(&self) -> bool {
         match self {
             Self::Queues | Self::Peek(..) | Self::Transactions | Self::Retry(_) => false,

@@ -118,7 +118,6 @@ pub fn keep(level: &str, part: &str, text: &str) {
 }
 
 /// The lines behind number `after`; 0: all that are kept.
-#[must_use]
 pub fn lines(after: u64) -> Lines {
     tail().after(after, millis())
 }

@@ -136,7 +136,6 @@ impl Target {
 
 /// Identifies the folder of a file by device and inode, because services and containers may see another
 /// folder at the same path. A missing folder is represented by its nearest ancestor. `None`: not accessible.
-#[must_use]
 pub fn folder_of(file: &Path) -> Option<String> {
     let is_missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
     let mut folders = file.ancestors().skip(1).map(Path::metadata);
@@ -145,13 +144,11 @@ pub fn folder_of(file: &Path) -> Option<String> {
 }
 
 /// All counters of a store.
-#[must_use]
 pub fn stats_of(tools: &StoreTools) -> Value {
     tools.stats().into_iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect()
 }
 
 /// What a check of a store has found.
-#[must_use]
 pub fn verification(found: &Verification) -> Value {
     json!({
         "queues": found.queues,

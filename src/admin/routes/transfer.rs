@@ -45,7 +45,6 @@ pub(crate) fn router(broker: Requester) -> Router {
 }
 
 /// A message as a line, without its end.
-#[must_use]
 pub fn line(message: &Peeked) -> String {
     let bytes = message.payload.as_ref().and_then(|payload| STANDARD.decode(payload).ok());
     let mut line = json!({
@@ -106,7 +105,6 @@ async fn write(broker: Requester, mut cursor: Cursor, first: FoundPart, lines: m
 }
 
 /// The warning about messages that are too large to export.
-#[must_use]
 pub fn without_payload(count: usize) -> String {
     format!("lines without a payload, because their messages are too large: {count}")
 }

@@ -151,13 +151,11 @@ impl Address {
 
 impl LinkConfig {
     /// The path of the WebSocket at the address with this index, if there is one.
-    #[must_use]
     pub fn websocket(&self, index: usize) -> Option<&str> {
         self.websockets.get(index)?.as_deref()
     }
 
     /// The address with this index, for display.
-    #[must_use]
     pub fn url(&self, index: usize) -> Option<String> {
         let address = self.addresses.get(index)?;
         let Some(path) = self.websocket(index) else {

@@ -23,7 +23,6 @@ pub enum Kind {
 
 impl Kind {
     /// What the central broker at this URL speaks, by the scheme.
-    #[must_use]
     pub fn of(url: &str) -> Self {
         match split_scheme(url).map(|(scheme, _)| scheme).as_deref() {
             Some("stomp" | "stomps" | "stomp+ssl") => Self::Stomp,
@@ -33,7 +32,6 @@ impl Kind {
     }
 
     /// The beginning of a URL, without the `://`.
-    #[must_use]
     pub fn scheme(self, tls: bool) -> &'static str {
         match (self, tls) {
             (Self::Mqtt, false) => "mqtt",
@@ -56,7 +54,6 @@ impl Kind {
 
 /// The topic as a name whose levels have dots between them: `hall 1/v1.0` becomes `hall%201.v1%2E0`.
 /// Different topics stay different, and no part of them means anything to a broker.
-#[must_use]
 pub fn dotted(topic: &str) -> String {
     let level = |level: &str| match level {
         "" => "_".to_owned(),

@@ -200,37 +200,31 @@ impl Default for LinkConfig {
 
 impl LinkConfig {
     /// Logins have a password, from any source.
-    #[must_use]
     pub fn has_password(&self) -> bool {
         self.password.is_some() || self.password_file.is_some() || self.generates_passwords()
     }
 
     /// Each login gets a new password.
-    #[must_use]
     pub fn generates_passwords(&self) -> bool {
         !self.password_command.is_empty() || self.azure_key_file.is_some()
     }
 
     /// The client identifier of the bridge's session at the local broker.
-    #[must_use]
     pub fn session_id(&self) -> String {
         format!("$bridge/{}", self.name)
     }
 
     /// Its protocol says whether a message had subscribers (PUBACK 0x10).
-    #[must_use]
     pub fn tells_of_subscribers(&self) -> bool {
         self.kind == Kind::Mqtt && self.protocol == Protocol::V5
     }
 
     /// Most messages that are ever in flight.
-    #[must_use]
     pub fn window_max(&self) -> u16 {
         if self.adaptive_window { self.window.max(ADAPTIVE_WINDOW_MAX) } else { self.window }
     }
 
     /// The bridge's queues, in the order in which they leave.
-    #[must_use]
     pub fn priorities(&self) -> Vec<Priority> {
         let is_used = |priority: &Priority| {
             *priority == Priority::Normal
@@ -242,13 +236,11 @@ impl LinkConfig {
     }
 
     /// The local topic that tells whether the bridge is up (`1`) or not (`0`), retained.
-    #[must_use]
     pub fn state_topic(&self) -> String {
         tidegate_model::link::state_topic(&self.name)
     }
 
     /// The name of this gateway in `VIA_PROPERTY`.
-    #[must_use]
     pub fn via_id(&self) -> &str {
         if self.gateway_id.is_empty() { &self.client_id } else { &self.gateway_id }
     }

@@ -37,7 +37,6 @@ impl Default for PackConfig {
 
 impl PackConfig {
     /// The most memory that packing adds to a link with so many queues, in bytes.
-    #[must_use]
     pub fn memory_bytes(queues: u64) -> u64 {
         let messages = u64::from(HELD_MESSAGES_MAX) + QOS0_MESSAGES_MAX as u64;
         let queue = messages * MESSAGE_OVERHEAD_BYTES + QOS0_BYTES_MAX as u64;
@@ -47,7 +46,6 @@ impl PackConfig {
 
 impl LinkConfig {
     /// The parent of the pack topic, if no `out` rule forwards anything below it.
-    #[must_use]
     pub fn unused_pack_parent(&self) -> Option<&str> {
         let parent = pack::parent(&self.pack.as_ref()?.topic)?;
         let below = format!("{parent}#");

@@ -14,14 +14,12 @@ impl LinkConfig {
     /// The central broker is to retain what this broker retains on the topics of the rule. Not with
     /// `remote_topic`: the services that need it take each message as an event, so a value that is resent
     /// would be a new one.
-    #[must_use]
     pub fn syncs_retained(&self, rule: &Rule) -> bool {
         self.kind == Kind::Mqtt && rule.retain && rule.remote_topic.is_none()
     }
 
     /// What the bridge's session for a priority subscribes to here. A new filter brings the retained values
     /// along, unless they are kept equal anyway.
-    #[must_use]
     pub fn local_subscriptions(&self, priority: Priority) -> Vec<SubscribeFilter> {
         let rules = RuleSet::new(Direction::Out, &self.out);
         let mut filters = rules.local_subscriptions(priority, RetainHandling::SendIfNew);
@@ -51,7 +49,6 @@ impl LinkConfig {
 }
 
 /// The bridges that forward retained values, with all their links.
-#[must_use]
 pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
     let mut bridges: Vec<RetainedBridge> = Vec::new();
     for first in links.iter().filter(|link| !link.is_over()) {

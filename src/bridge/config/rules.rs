@@ -52,14 +52,12 @@ pub struct RuleSet {
 
 impl RuleSet {
     /// Keeps a copy of `rules`, which [`check`] has accepted.
-    #[must_use]
     pub fn new(direction: Direction, rules: &[Rule]) -> Self {
         let with_filter = |rule: &Rule| (rule.clone(), source_filter(direction, rule));
         Self { direction, rules: rules.iter().map(with_filter).collect() }
     }
 
     /// There are no rules: nothing crosses.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
@@ -72,7 +70,6 @@ impl RuleSet {
     /// What one of a bridge's sessions subscribes to at the local broker: each filter of its priority once,
     /// at the highest level that its rules ask for. Rules of other priorities count too, if both match some
     /// topic: the first rule that matches decides.
-    #[must_use]
     pub fn local_subscriptions(
         &self,
         priority: Priority,
@@ -108,13 +105,11 @@ impl RuleSet {
     }
 
     /// The topics on which QoS 0 messages join the bridge's queues. `None`: no rule says `keep_qos0`.
-    #[must_use]
     pub fn keep_qos0(&self) -> Option<KeepQos0> {
         KeepQos0::new(self.subscriptions().map(|(filter, rule)| (filter, rule.keep_qos0)))
     }
 
     /// The filters of the priorities that leave before this one: what they match does not join its queue.
-    #[must_use]
     pub fn earlier_filters(&self, priority: Priority) -> Vec<Box<str>> {
         let earlier = self.subscriptions().filter(|(_, rule)| rule.priority < priority);
         earlier.map(|(filter, _)| filter.into()).collect()
@@ -123,7 +118,6 @@ impl RuleSet {
     /// The topic under which a message crosses, and the rule that says so; `None`: it does not cross. On the
     /// way up it may be longer than MQTT can carry: then the message cannot be sent, and becomes a dead
     /// letter.
-    #[must_use]
     pub fn map(&self, topic: &str) -> Option<(String, &Rule)> {
         self.rules.iter().find_map(|(rule, filter)| {
             let (from, to) = match self.direction {
@@ -169,7 +163,6 @@ pub enum Path {
 }
 
 /// Checks the path of an inbound message for the gateway `own_id`.
-#[must_use]
 pub fn path(properties: &Properties, own_id: &str) -> Path {
     if is_looping(properties, own_id) { Path::Loop } else { Path::Fresh }
 }
@@ -361,7 +354,6 @@ fn valid_filter(filter: &str) -> Result<(), FilterError> {
 }
 
 /// Messages that go out would come back in, unless the protocol prevents it.
-#[must_use]
 pub fn remote_filters_overlap(config: &LinkConfig) -> bool {
     overlapping(config).is_some()
 }

@@ -62,7 +62,6 @@ pub type QueuePosition = (Priority, DeliveryId);
 
 impl LinkConfig {
     /// The central broker gets ids with some messages.
-    #[must_use]
     pub fn sends_ids(&self) -> bool {
         self.pack.is_some() || self.out.iter().any(|rule| self.sends_id(rule))
     }

@@ -45,19 +45,16 @@ impl Template {
     }
 
     /// The topic occurs in it, so that different topics stay different.
-    #[must_use]
     pub fn holds_topic(&self) -> bool {
         self.pieces.len() > 1
     }
 
     /// The name at the central broker for `topic`.
-    #[must_use]
     pub fn fill(&self, topic: &str) -> String {
         if self.holds_topic() { self.pieces.join(&encode(topic)) } else { self.pieces[0].clone() }
     }
 
     /// A filter that matches every name that [`fill`](Self::fill) makes.
-    #[must_use]
     pub fn filter(&self) -> String {
         // No topic has this character, so it marks the levels with a topic in them.
         let marked = self.pieces.join("\0");
@@ -70,13 +67,11 @@ impl Template {
 impl Rule {
     /// Whether RETAIN is forwarded. The retained value of a topic that others share would belong to none of
     /// them.
-    #[must_use]
     pub fn keeps_retain(&self) -> bool {
         self.retain && self.remote_topic.as_ref().is_none_or(Template::holds_topic)
     }
 
     /// The message with its local topic in a user property, if the rule asks for it.
-    #[must_use]
     pub fn with_topic(&self, message: &Message) -> Message {
         let Some(name) = &self.topic_property else { return message.clone() };
         let mut properties = message.properties().cloned().unwrap_or_default();

@@ -75,7 +75,6 @@ pub struct LinkClock {
 
 impl LinkClock {
     /// The reading now.
-    #[must_use]
     pub fn now(&self) -> Now {
         self.timeline.at(Mono(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)))
     }

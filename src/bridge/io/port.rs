@@ -38,7 +38,6 @@ pub struct PortPeer {
 }
 
 /// Makes both ends. `receive_max` is the window that the bridge's `Connect` will offer.
-#[must_use]
 pub fn port(receive_max: u16) -> (Port, PortPeer) {
     let (command_tx, command_rx) = mpsc::channel(PORT_COMMANDS_MAX);
     let deliveries = usize::from(receive_max) + usize::from(QUARANTINED_MAX);

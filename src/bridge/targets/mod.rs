@@ -109,7 +109,6 @@ pub struct Home {
 
 impl Home {
     /// Home is tried first.
-    #[must_use]
     pub fn new(config: &LinkConfig) -> Self {
         let urls: Vec<String> = (0..config.addresses.len()).filter_map(|at| config.url(at)).collect();
         let apart = format!("apart {:016x}", fnv(urls.join(" ").as_bytes()));
@@ -160,25 +159,21 @@ impl Home {
     }
 
     /// The address that is in use or tried. 0 is home.
-    #[must_use]
     pub fn address(&self) -> usize {
         self.address
     }
 
     /// The address through which messages went last.
-    #[must_use]
     pub fn in_use(&self) -> usize {
         self.in_use
     }
 
     /// Home has not worked since then.
-    #[must_use]
     pub fn away_since(&self) -> Option<Mono> {
         self.down_since
     }
 
     /// How the central broker at the address is to treat the link.
-    #[must_use]
     pub fn stay(&self) -> SessionTerms {
         match self.standbys {
             _ if self.address == 0 => SessionTerms::Long,
@@ -189,7 +184,6 @@ impl Home {
     }
 
     /// An attempt that begins now is aborted then: home has had its time, and a standby may be tried.
-    #[must_use]
     pub fn failover_at(&self, now: Mono) -> Option<Mono> {
         let is_waiting = matches!(self.stage, Stage::Home) && self.addresses > 1;
         self.failover_at.filter(|until| is_waiting && *until > now)
@@ -324,7 +318,6 @@ impl Home {
     }
 
     /// Home has answered for long enough: nothing new is sent.
-    #[must_use]
     pub fn is_returning(&self) -> bool {
         matches!(&self.stage, Stage::Standby(watch) if watch.is_returning())
     }
@@ -355,7 +348,6 @@ impl Home {
     }
 
     /// When one of these has something to do while a connection is up.
-    #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let Stage::Standby(watch) = &self.stage else { return None };
         watch.next_deadline()

@@ -29,14 +29,12 @@ impl TopicKeys for Keys {
 }
 
 /// The hash of a topic's key. Levels count the same, whatever stands between them at the central brokers.
-#[must_use]
 pub fn key_of(there: &str, rule: &Rule) -> u64 {
     if rule.is_dotted { rule.key.hash(&there.replace('.', "/")) } else { rule.key.hash(there) }
 }
 
 impl LinkConfig {
     /// The name of the bridge that the link belongs to.
-    #[must_use]
     pub fn bridge(&self) -> &str {
         match &self.upstream {
             Some(_) => self.name.split('/').next().unwrap_or_default(),
@@ -45,31 +43,26 @@ impl LinkConfig {
     }
 
     /// The name of its central broker among several; empty: there is one.
-    #[must_use]
     pub fn broker(&self) -> &str {
         self.upstream.as_ref().map_or("", |upstream| &upstream.name)
     }
 
     /// The configuration does not list its central broker any more.
-    #[must_use]
     pub fn is_over(&self) -> bool {
         self.upstream.as_ref().is_some_and(|upstream| upstream.is_over)
     }
 
     /// It receives what waits in a session under the client identifier that this gateway had before.
-    #[must_use]
     pub fn drains_old_session(&self) -> bool {
         self.is_over() && !self.inbound.is_empty()
     }
 
     /// Its central broker is to send it nothing new.
-    #[must_use]
     pub fn is_quiet(&self) -> bool {
         self.upstream.as_ref().is_some_and(|upstream| upstream.is_quiet)
     }
 
     /// Its client identifier and the URL of its home, if inbound messages may wait there. Otherwise empty.
-    #[must_use]
     pub fn known_as(&self) -> Vec<String> {
         let url = self.url(0).filter(|_| !self.inbound.is_empty());
         url.map_or_else(Vec::new, |url| vec![self.client_id.clone(), url])
@@ -85,7 +78,6 @@ impl LinkConfig {
 
     /// Another one of `links` has the same client ID at a central broker that this link goes to. Then the
     /// session there is the other one's, and a second login would disconnect that one.
-    #[must_use]
     pub fn has_namesake(&self, links: &[Self]) -> bool {
         links.iter().any(|other| !other.is_over() && other.client_id == self.client_id && self.meets(other))
     }
@@ -105,7 +97,6 @@ impl LinkConfig {
 
     /// The link can go on as `new` without a restart: its home is the same, and only its share of the
     /// bridge or its standbys differ.
-    #[must_use]
     pub fn can_become(&self, new: &Self) -> bool {
         let is_same_cluster = || (&self.addresses, &self.websockets) == (&new.addresses, &new.websockets);
         self.upstream.is_some()
@@ -116,7 +107,6 @@ impl LinkConfig {
     }
 
     /// The same link with the addresses and the share of the bridge that `new` has.
-    #[must_use]
     pub fn with_part_of(&self, new: &Self) -> Self {
         Self {
             addresses: new.addresses.clone(),
@@ -132,7 +122,6 @@ impl LinkConfig {
     /// Names it after one of several central brokers. Its client identifier has that name too, at every
     /// broker, so that a rule that forbids this is noticed before the first time that one broker stands in
     /// for another.
-    #[must_use]
     pub fn for_broker(mut self, name: &str, weight: u8) -> Self {
         self.name = format!("{}/{name}", self.bridge());
         self.client_id = format!("{}-{name}", self.client_id);
@@ -254,7 +243,6 @@ fn weight(link: &LinkConfig) -> u8 {
 }
 
 /// What the configuration says of the central brokers of each bridge.
-#[must_use]
 pub fn wanted(links: &[LinkConfig]) -> Vec<ShardingConfig> {
     let one = |bridge: Vec<&LinkConfig>| ShardingConfig {
         bridge: bridge[0].bridge().into(),
@@ -288,7 +276,6 @@ pub struct Destination {
 }
 
 /// Where the messages on a topic go, for each bridge.
-#[must_use]
 pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
     let one = |bridge: Vec<&LinkConfig>| {
         let (first, list) = (bridge[0], brokers(&bridge));
@@ -307,7 +294,6 @@ pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
 
 /// The central brokers of each bridge that has several: name, part of the topics in percent, client
 /// identifier there, and who stands in for it while it is down.
-#[must_use]
 pub fn shares(links: &[LinkConfig]) -> Vec<(String, Vec<Share>)> {
     let several = bridges(links).into_iter().filter(|bridge| bridge[0].upstream.is_some());
     let share = |bridge: &[&LinkConfig], link: &LinkConfig| {

@@ -100,7 +100,6 @@ pub trait Conversation: Debug + Send {
 }
 
 /// The conversation of a bridge that has not connected yet.
-#[must_use]
 pub fn begin(config: &LinkConfig) -> Box<dyn Conversation> {
     match config.kind {
         Kind::Mqtt => Box::new(mqtt::Session::new(config.clone())),

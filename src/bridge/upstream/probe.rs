@@ -31,7 +31,6 @@ pub struct LoginProbe {
 
 impl LoginProbe {
     /// Nothing is known of the central broker.
-    #[must_use]
     pub fn new(config: &LinkConfig) -> Self {
         // What waits at the central broker stays there.
         let config = LinkConfig { presence: None, inbound_window: 1, ..config.clone() };

@@ -120,7 +120,6 @@ pub struct Session<D> {
 
 impl<D: Dialect> Session<D> {
     /// For a bridge that has not connected yet.
-    #[must_use]
     pub fn new(dialect: D) -> Self {
         Self {
             dialect,

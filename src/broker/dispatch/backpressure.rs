@@ -54,7 +54,6 @@ impl Handled {
     }
 
     /// The command, if it is to be tried again.
-    #[must_use]
     pub fn not_now(self) -> Option<NotNow> {
         match self {
             Self::NotNow(later) => Some(later),

@@ -118,14 +118,12 @@ impl Journal {
     }
 
     /// Memory of the answers that wait, in bytes, without the messages of deliveries.
-    #[must_use]
     #[inline]
     pub fn answers_memory(&self) -> u64 {
         self.lines.bytes()
     }
 
     /// That memory is above its high mark.
-    #[must_use]
     #[inline]
     pub fn has_many_answers(&self) -> bool {
         self.lines.bytes() > self.answers_bytes_high
@@ -227,14 +225,12 @@ impl Journal {
     }
 
     /// When everything that waits for the session is durable, on an earlier connection too.
-    #[must_use]
     pub fn all_of(&self, session: SessionKey) -> Moment {
         let of_session = self.lines.iter().filter(|waiter| waiter.session == session);
         Moment(of_session.map(|waiter| waiter.condition.batch).max().unwrap_or_default())
     }
 
     /// Answers that wait.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.lines.len()
     }
@@ -281,7 +277,6 @@ impl Journal {
 
     /// Nothing is left of the open batch, though it had operations or somebody waits for it. It will not be
     /// submitted, and [`discard_batch`](Self::discard_batch) must be called.
-    #[must_use]
     #[inline]
     pub fn is_batch_cancelled(&self) -> bool {
         !self.batch.has_work() && (self.batch.has_cancelled() || self.urgent)

@@ -69,7 +69,6 @@ enum Probe {
 
 impl HoldCredit {
     /// For a publisher whose first message comes now.
-    #[must_use]
     pub fn new(now: Mono) -> Self {
         Self {
             micros: 0,
@@ -83,7 +82,6 @@ impl HoldCredit {
     }
 
     /// For a publisher that is never held.
-    #[must_use]
     pub fn never() -> Self {
         Self { probe: Probe::Never, ..Self::new(Mono(0)) }
     }
@@ -178,7 +176,6 @@ impl FreeCommits {
 
 impl super::Journal {
     /// The next message is written at once, whatever its publisher's credit is.
-    #[must_use]
     pub fn has_free_commit(&self, now: Mono) -> bool {
         self.free_commits.has_one(now)
     }

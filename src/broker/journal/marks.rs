@@ -35,13 +35,11 @@ impl Marks {
     }
 
     /// When the message may leave, if it joined the queue in an atomic step. A later moment is possible.
-    #[must_use]
     pub fn joined(&self, seq: Seq) -> Moment {
         if seq <= self.joined.1 { Moment(self.joined.0) } else { Moment::PAST }
     }
 
     /// A message has joined the queue in an atomic step, at that moment or later.
-    #[must_use]
     pub fn has_joined_since(&self, moment: Moment) -> bool {
         self.joined.0 >= moment.0
     }
@@ -58,13 +56,11 @@ impl Marks {
 
 impl Journal {
     /// The message was enqueued before the open batch.
-    #[must_use]
     pub fn is_in_an_earlier_batch(&self, marks: &Marks, seq: Seq) -> bool {
         marks.is_older(seq, self.open)
     }
 
     /// Unsettled messages of the queue in the open batch.
-    #[must_use]
     pub fn unsubmitted(&self, marks: &Marks) -> u64 {
         if marks.enqueued.0 == self.open { marks.unsettled.into() } else { 0 }
     }

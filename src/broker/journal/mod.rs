@@ -102,7 +102,6 @@ pub struct Journal {
 
 impl Journal {
     /// Nothing is written yet. `linger_millis` is `store.linger`.
-    #[must_use]
     pub fn new(linger_millis: u32, answers_bytes_high: u64) -> Self {
         Self {
             open: BatchId(1),
@@ -131,27 +130,23 @@ impl Journal {
     }
 
     /// When the operations are durable that join the batch now.
-    #[must_use]
     #[inline]
     pub fn moment(&self) -> Moment {
         Moment(self.open)
     }
 
     /// When everything done so far is durable.
-    #[must_use]
     pub fn all(&self) -> Moment {
         Moment(if self.batch.memory() > 0 { self.open } else { self.submitted() })
     }
 
     /// That moment has come.
-    #[must_use]
     #[inline]
     pub fn is_durable(&self, moment: Moment) -> bool {
         moment.0 <= self.durable
     }
 
     /// An atomic step is in progress, and is durable at this moment. Nothing that it causes leaves earlier.
-    #[must_use]
     #[inline]
     pub fn atomic_step(&self) -> Option<Moment> {
         self.atomic
@@ -173,14 +168,12 @@ impl Journal {
     }
 
     /// Memory that the open batch keeps alive, in bytes. It falls when a message is cancelled.
-    #[must_use]
     #[inline]
     pub fn memory(&self) -> usize {
         self.batch.memory()
     }
 
     /// The open batch is to be submitted, or the store has to catch up, before more joins it.
-    #[must_use]
     #[inline]
     pub fn is_full(&self) -> bool {
         self.batch.memory() >= self.batch_bytes_max
@@ -193,7 +186,6 @@ impl Journal {
     }
 
     /// The place of the next operation. It has changed if anything has joined the batch.
-    #[must_use]
     pub fn next_place(&self) -> Place {
         self.batch.end()
     }
@@ -256,14 +248,12 @@ impl Journal {
     }
 
     /// When the open batch must go to the store, if it is held.
-    #[must_use]
     #[inline]
     pub fn held_until(&self) -> Option<Mono> {
         if self.urgent { None } else { self.holds.until() }
     }
 
     /// When [`take_batch`](Self::take_batch) or [`next_answer`](Self::next_answer) has work next.
-    #[must_use]
     #[inline]
     pub fn deadline(&self) -> Option<Mono> {
         Mono::earliest([self.held_until(), self.lines.next_probe_end()])

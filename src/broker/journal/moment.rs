@@ -11,7 +11,6 @@ impl Moment {
     pub const PAST: Self = Self(BatchId(0));
 
     /// Both belong to one batch.
-    #[must_use]
     pub fn is_same(self, other: Self) -> bool {
         self.0 == other.0
     }

@@ -151,7 +151,6 @@ impl Broker {
     }
 
     /// Consumers of a named queue, subscriptions included; `None`: there is no such queue.
-    #[must_use]
     pub fn consumers_of(&self, topic: &str) -> Option<usize> {
         let key = *self.dispatcher.groups.by_name().get(topic)?;
         Some(self.dispatcher.groups[key].members().len())

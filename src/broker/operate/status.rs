@@ -93,13 +93,11 @@ pub struct SessionStatus<'a> {
 
 impl Broker {
     /// Counters.
-    #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.dispatcher.stats
     }
 
     /// Gauges. Looks at every queue and session: not for each turn.
-    #[must_use]
     pub fn gauges(&self) -> Gauges {
         Gauges {
             connections: self.dispatcher.sessions.by_conn().len(),
@@ -192,13 +190,11 @@ impl Broker {
     }
 
     /// The connection of a client, if it has one.
-    #[must_use]
     pub fn connection_of(&self, client_id: &str) -> Option<ConnId> {
         self.dispatcher.sessions[*self.dispatcher.sessions.by_client().get(client_id)?].conn
     }
 
     /// The client identifier is one that this broker makes up for clients without one.
-    #[must_use]
     pub fn is_assigned(client_id: &str) -> bool {
         client_id
             .strip_prefix("auto-")
@@ -206,7 +202,6 @@ impl Broker {
     }
 
     /// The session of a client.
-    #[must_use]
     pub fn session(&self, client_id: &str) -> Option<SessionStatus<'_>> {
         let key = *self.dispatcher.sessions.by_client().get(client_id)?;
         Some(self.session_status(&self.dispatcher.sessions[key]))
@@ -221,7 +216,6 @@ impl Broker {
     }
 
     /// The will of a client, until it is published or cancelled.
-    #[must_use]
     pub fn will_of(&self, client_id: &str) -> Option<&Will> {
         self.wills.of(client_id)
     }

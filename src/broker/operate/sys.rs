@@ -72,13 +72,11 @@ impl Broker {
     }
 
     /// Somebody has subscribed to topics below `$SYS/`.
-    #[must_use]
     pub fn sys_is_wanted(&self) -> bool {
         self.operate.sys.subscriptions > 0
     }
 
     /// A new subscription waits for its first values, and knows that it is granted.
-    #[must_use]
     #[inline]
     pub fn sys_is_asked(&self) -> bool {
         !self.operate.sys.asks.is_empty()

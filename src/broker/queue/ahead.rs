@@ -26,7 +26,6 @@ pub(super) struct Ahead {
 
 impl Queue {
     /// The first waiting message in memory from `seq` on.
-    #[must_use]
     pub fn next_waiting(&self, seq: Seq) -> Option<&Entry> {
         self.window.from(seq)
     }
@@ -56,7 +55,6 @@ impl Queue {
     }
 
     /// The message is in flight out of turn, or was until the page in flight was asked for.
-    #[must_use]
     pub fn is_taken(&self, seq: Seq) -> bool {
         let ahead = self.ahead.as_ref();
         ahead.is_some_and(|ahead| ahead.taken.contains(&seq) || ahead.settled.contains(&seq))
@@ -84,7 +82,6 @@ impl Queue {
 
     /// The message `seq` waits to be handed out, in memory or in the store alone. Of one that was settled the
     /// answer means nothing.
-    #[must_use]
     pub fn waits(&self, seq: Seq) -> bool {
         let is_in_window = self.window.from(seq).is_some_and(|entry| entry.seq == seq);
         is_in_window || ((self.loaded_to..self.tail).contains(&seq) && !self.is_taken(seq))
@@ -123,7 +120,6 @@ impl Queue {
     }
 
     /// The page in flight is for looking only.
-    #[must_use]
     pub fn is_probing(&self) -> bool {
         self.ahead.as_ref().is_some_and(|ahead| ahead.probing)
     }
@@ -138,7 +134,6 @@ impl Queue {
 
     /// The page in flight, which is for looking only, holds what those may want for whom it was asked, and
     /// not everything.
-    #[must_use]
     pub fn is_filtered(&self) -> bool {
         self.ahead.as_ref().is_some_and(|ahead| ahead.filtered)
     }

@@ -25,19 +25,16 @@ impl Queue {
 
     /// When the message may leave, if it has joined the queue together with something else; a later moment is
     /// possible.
-    #[must_use]
     pub fn joined(&self, seq: Seq) -> Moment {
         self.marks.joined(seq)
     }
 
     /// A message has joined the queue together with something else, at that moment or later.
-    #[must_use]
     pub fn has_joined_since(&self, moment: Moment) -> bool {
         self.marks.has_joined_since(moment)
     }
 
     /// The message was enqueued before the open batch.
-    #[must_use]
     pub fn is_in_an_earlier_batch(&self, seq: Seq, journal: &Journal) -> bool {
         journal.is_in_an_earlier_batch(&self.marks, seq)
     }

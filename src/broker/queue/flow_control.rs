@@ -35,7 +35,6 @@ pub struct Wait {
 
 impl Wait {
     /// The same publisher waits for another queue now, or for the same one again.
-    #[must_use]
     pub fn renewed(self, again: &Self) -> Self {
         Self { queue: again.queue, ..self }
     }
@@ -103,7 +102,6 @@ impl Pace {
     }
 
     /// Publishers may wait for the consumer, as far as the past tells.
-    #[must_use]
     pub fn is_backoff_over(&self, now: Mono) -> bool {
         self.clocks.as_ref().is_none_or(|clocks| now >= clocks.paused_until)
     }

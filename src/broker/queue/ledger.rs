@@ -41,7 +41,6 @@ impl Queue {
     }
 
     /// Its ledger with the messages that wait, unqueued ones included. `None`: it belongs to no bridge.
-    #[must_use]
     pub fn ledger(&self) -> Option<(&Ledger, u64)> {
         self.counters.account.as_ref().map(|account| (&account.ledger, self.messages + account.unqueued))
     }

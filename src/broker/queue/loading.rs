@@ -17,7 +17,6 @@ impl Queue {
     /// The page as it is to be understood: the store does not know of numbers that were left out behind all
     /// that it has, so a page that holds nothing and does not move on says that everything before the tail of
     /// then is settled.
-    #[must_use]
     pub fn completed(&self, mut page: Page) -> Page {
         if let Load::Asked { from, until, .. } = self.load
             && page.from == from
@@ -40,7 +39,6 @@ impl Queue {
     }
 
     /// The page was asked for, and takes more memory than was reserved for it.
-    #[must_use]
     pub fn is_oversize(&self, page: &Page) -> bool {
         matches!(self.load, Load::Asked { from, reserved, .. } if from == page.from && page.memory() > reserved as u64)
     }

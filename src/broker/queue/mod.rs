@@ -149,7 +149,6 @@ pub struct Queue {
 
 impl Queue {
     /// An empty queue; without an identifier it is volatile.
-    #[must_use]
     pub fn new(owner: Owner, serial: u32, id: Option<QueueId>, limits: QueueLimits) -> Self {
         Self {
             owner,
@@ -181,7 +180,6 @@ impl Queue {
     }
 
     /// A queue as recovery found it: everything unsettled is in the store alone.
-    #[must_use]
     pub fn recovered(owner: Owner, serial: u32, found: &RecoveredQueue, limits: QueueLimits) -> Self {
         let tail = found.tail.max(1);
         let head = if found.messages == 0 { tail } else { found.head.clamp(1, tail) };
@@ -198,37 +196,31 @@ impl Queue {
     }
 
     /// Who consumes it.
-    #[must_use]
     pub fn owner(&self) -> Owner {
         self.owner
     }
 
     /// Its serial number within this run.
-    #[must_use]
     pub fn serial(&self) -> u32 {
         self.serial
     }
 
     /// Its identifier in the store; `None` when it is volatile.
-    #[must_use]
     pub fn id(&self) -> Option<QueueId> {
         self.id
     }
 
     /// The store has no copy of its messages.
-    #[must_use]
     pub fn is_volatile(&self) -> bool {
         self.id.is_none()
     }
 
     /// It is in the store for lack of memory only.
-    #[must_use]
     pub fn is_scratch(&self) -> bool {
         self.scratch
     }
 
     /// It outlives this process.
-    #[must_use]
     pub fn is_lasting(&self) -> bool {
         self.id.is_some() && !self.scratch
     }
@@ -239,37 +231,31 @@ impl Queue {
     }
 
     /// The next message's sequence number.
-    #[must_use]
     pub fn tail(&self) -> Seq {
         self.tail
     }
 
     /// Messages from here on were not handed out, or wait to be handed out again.
-    #[must_use]
     pub fn handed_to(&self) -> Seq {
         self.handed_to
     }
 
     /// Unsettled messages.
-    #[must_use]
     pub fn messages(&self) -> u64 {
         self.messages
     }
 
     /// Sum of the unsettled messages' sizes.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Messages handed out and not settled.
-    #[must_use]
     pub fn unsettled(&self) -> u32 {
         self.unsettled
     }
 
     /// Sum of the sizes of all messages that its consumers have settled.
-    #[must_use]
     pub fn settled_bytes(&self) -> u64 {
         self.settled_bytes
     }
@@ -281,70 +267,59 @@ impl Queue {
     }
 
     /// Memory of the window in bytes.
-    #[must_use]
     pub fn window_memory(&self) -> usize {
         self.window.memory()
     }
 
     /// Messages in the window.
-    #[must_use]
     pub fn window_len(&self) -> usize {
         self.window.len()
     }
 
     /// Some waiting messages are in the store alone.
-    #[must_use]
     #[inline]
     pub fn is_spilled(&self) -> bool {
         self.loaded_to < self.tail
     }
 
     /// Messages older than `seq` that are in the store alone; 0 when `seq` is the next one to be loaded.
-    #[must_use]
     #[inline]
     pub fn spilled_below(&self, seq: Seq) -> u64 {
         seq.saturating_sub(self.loaded_to)
     }
 
     /// From here on messages are in the store alone.
-    #[must_use]
     pub fn spilled_from(&self) -> Seq {
         self.loaded_to
     }
 
     /// What happens at its bounds.
-    #[must_use]
     pub fn overflow(&self) -> Overflow {
         self.limits.overflow
     }
 
     /// The file for what waits long in it, by its place in the configuration; `None`: the store's own.
-    #[must_use]
     pub fn backlog(&self) -> Option<u8> {
         self.limits.backlog
     }
 
     /// Messages wait to be handed out.
-    #[must_use]
     #[inline]
     pub fn has_waiting(&self) -> bool {
         self.window.len() > 0 || self.is_spilled()
     }
 
     /// What happened so far.
-    #[must_use]
     pub fn counters(&self) -> QueueCounters {
         self.counters.all()
     }
 
     /// Where a page request stands.
-    #[must_use]
     pub fn load(&self) -> Load {
         self.load
     }
 
     /// When the oldest waiting message was published, as far as it is known.
-    #[must_use]
     pub fn waiting_since(&self) -> Option<Wall> {
         match self.window.front() {
             Some(entry) => Some(entry.message.published()),
@@ -353,7 +328,6 @@ impl Queue {
     }
 
     /// What the explicit bounds make of one more message.
-    #[must_use]
     #[inline]
     pub fn verdict(&self, size: u32) -> Verdict {
         if self.limits.messages_max.is_none() && self.limits.bytes_max.is_none() {
@@ -363,7 +337,6 @@ impl Queue {
     }
 
     /// The queue drops its oldest messages and holds more than its bounds allow.
-    #[must_use]
     pub fn is_over_bound(&self) -> bool {
         self.limits.overflow == Overflow::DropHead
             && (self.limits.messages_max.is_some_and(|max| self.messages > max)
@@ -371,7 +344,6 @@ impl Queue {
     }
 
     /// Messages beyond the bound.
-    #[must_use]
     pub fn overshoot(&self) -> u64 {
         let by_count = self.limits.messages_max.map_or(0, |max| self.messages.saturating_sub(max));
         let mean = self.bytes.checked_div(self.messages).unwrap_or(0).max(1);
@@ -422,7 +394,6 @@ impl Queue {
     }
 
     /// The next message to hand out, if it is in memory.
-    #[must_use]
     #[inline]
     pub fn front(&self) -> Option<&Entry> {
         self.window.front()

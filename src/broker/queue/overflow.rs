@@ -32,14 +32,12 @@ pub enum Verdict {
 
 /// The bounds for the queue called `name` (a client identifier, or `$share/group/filter`): those of the first
 /// rule that matches, otherwise the general ones.
-#[must_use]
 pub fn limits_for(limits: &Limits, name: &str) -> QueueLimits {
     let rule = limits.queue_rules.iter().find(|rule| pattern_matches(&rule.client_pattern, name));
     rule.map_or(limits.queue, |rule| rule.limits)
 }
 
 /// `queue` after `size` more bytes in one more message stays within `limits`, or what to do.
-#[must_use]
 pub fn verdict(limits: &QueueLimits, messages: u64, bytes: u64, size: u32) -> Verdict {
     let fits = limits.messages_max.is_none_or(|max| messages < max)
         && limits.bytes_max.is_none_or(|max| bytes.saturating_add(u64::from(size)) <= max);
@@ -53,7 +51,6 @@ pub fn verdict(limits: &QueueLimits, messages: u64, bytes: u64, size: u32) -> Ve
 
 impl Queue {
     /// It is empty, or would take a message of `size` bytes even if it held `times` as much.
-    #[must_use]
     pub fn has_room_to_spare(&self, times: u64, size: u32) -> bool {
         self.messages == 0
             || verdict(&self.limits, self.messages * times, self.bytes * times, size) == Verdict::Accept

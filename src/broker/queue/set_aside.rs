@@ -40,13 +40,11 @@ impl Queue {
     }
 
     /// Messages that were set aside because their consumer refused them.
-    #[must_use]
     pub fn messages_aside(&self) -> u64 {
         self.aside.messages - self.aside.unmatched
     }
 
     /// Many messages would find room here: as many as `wanted`, or half of what may be in it.
-    #[must_use]
     pub fn has_much_room(&self, wanted: u64) -> bool {
         let fits = |max: Option<u64>, held: u64| {
             max.is_none_or(|max| held.saturating_add(wanted.min(max / 2)) <= max)

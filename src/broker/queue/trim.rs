@@ -32,7 +32,6 @@ impl Queue {
     }
 
     /// The number of the last message in the window.
-    #[must_use]
     pub fn last_in_window(&self) -> Option<Seq> {
         self.window.back().map(|entry| entry.seq)
     }

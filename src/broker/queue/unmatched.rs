@@ -51,32 +51,27 @@ impl Queue {
     }
 
     /// As they were [set](Self::set_out_filters).
-    #[must_use]
     pub fn out_filters(&self) -> Option<&OutFilters> {
         self.unmatched.as_ref().map(|unmatched| &unmatched.filters)
     }
 
     /// No rule matches this message of the queue.
-    #[must_use]
     #[inline]
     pub fn is_unmatched(&self, entry: &Entry) -> bool {
         self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry))
     }
 
     /// Unmatched messages, as far as they are counted.
-    #[must_use]
     pub fn messages_unmatched(&self) -> u64 {
         self.unmatched.as_ref().map_or(0, |unmatched| unmatched.messages)
     }
 
     /// Unsettled messages that are not known to be unmatched.
-    #[must_use]
     pub fn messages_to_send(&self) -> u64 {
         self.messages.saturating_sub(self.messages_unmatched())
     }
 
     /// The part of the queue in which unmatched messages are still to be counted.
-    #[must_use]
     pub fn uncounted(&self) -> Option<Range<Seq>> {
         let uncounted = self.unmatched.as_ref().map(|unmatched| unmatched.counted_to..unmatched.range.end);
         uncounted.filter(|range| !range.is_empty() && self.messages > 0)
@@ -90,7 +85,6 @@ impl Queue {
     }
 
     /// Where unmatched messages may be. `None`: there are none.
-    #[must_use]
     pub fn unmatched_range(&self) -> Option<Range<Seq>> {
         let may_have_some = self.messages_unmatched() > 0 || self.uncounted().is_some();
         self.unmatched.as_ref().filter(|_| may_have_some).map(|unmatched| unmatched.range.clone())
@@ -114,7 +108,6 @@ impl Queue {
     }
 
     /// Of a queue in memory: the first waiting message that is not unmatched.
-    #[must_use]
     pub fn next_matched(&self) -> Option<&Entry> {
         let Some(unmatched) = &self.unmatched else { return self.front() };
         let next = |entry: &&Entry| self.window.from(entry.seq + 1);

@@ -33,14 +33,12 @@ impl Entry {
 
 /// Memory that an entry for `message` keeps alive, in bytes, without subscription identifiers: those count
 /// once it is in a window.
-#[must_use]
 #[inline]
 pub fn entry_memory(message: &Message) -> usize {
     message.memory() + size_of::<Entry>()
 }
 
 /// What one more entry for `message` adds to the memory of all windows, in bytes.
-#[must_use]
 pub fn added_memory(message: &Message) -> usize {
     size_of::<Entry>() + if message.is_in_window() { 0 } else { message.memory() }
 }
@@ -66,13 +64,11 @@ pub struct Budget {
 
 impl Budget {
     /// `bytes_max` bounds everything together, and nothing may overshoot it.
-    #[must_use]
     pub fn new(bytes_max: u64) -> Self {
         Self::with_overshoot(bytes_max, 0)
     }
 
     /// Deliveries go on, one at a time, until they hold `overshoot_bytes` beyond `bytes_max`.
-    #[must_use]
     pub fn with_overshoot(bytes_max: u64, overshoot_bytes: u64) -> Self {
         Self {
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
@@ -93,7 +89,6 @@ impl Budget {
     }
 
     /// Changes whenever there may be room for what found none.
-    #[must_use]
     pub fn room_made(&self) -> u64 {
         self.room
     }
@@ -174,34 +169,29 @@ impl Budget {
     /// What cannot be reclaimed exceeds the bound. A single message is loaded even then, so a member that
     /// holds one gets no second one. Windows that can be loaded again do not count: two queues would evict
     /// each other's pages without end.
-    #[must_use]
     #[inline]
     pub fn is_exhausted(&self) -> bool {
         self.unreclaimable() > self.bytes_max
     }
 
     /// It exceeds the overshoot too: no member of a group gets a message to hold.
-    #[must_use]
     #[inline]
     pub fn is_at_ceiling(&self) -> bool {
         self.unreclaimable() > self.ceiling
     }
 
     /// Everything together exceeds the overshoot too, with windows that can be loaded again and reservations.
-    #[must_use]
     pub fn is_overdrawn(&self) -> bool {
         self.used + self.reserved > self.ceiling
     }
 
     /// Some memory counts as that of windows which can be loaded again.
-    #[must_use]
     pub fn has_stored_windows(&self) -> bool {
         self.used > self.volatile + self.unsettled
     }
 
     /// Not even a single message is loaded until a commit releases deliveries. Without such deliveries one
     /// is, so that consumers of groups never stop the queue of a session.
-    #[must_use]
     pub fn awaits_commit(&self) -> bool {
         self.pending > 0 && self.is_at_ceiling()
     }
@@ -212,20 +202,17 @@ impl Budget {
     }
 
     /// `bytes` more fit.
-    #[must_use]
     pub fn has_room(&self, bytes: usize) -> bool {
         self.used + self.reserved + bytes <= self.bytes_max
     }
 
     /// `bytes` more fit into the half that queues without a copy in the store may take, so that they cannot
     /// starve the others.
-    #[must_use]
     pub fn has_volatile_room(&self, bytes: usize) -> bool {
         self.volatile + bytes <= self.bytes_max / 2 && self.has_room(bytes)
     }
 
     /// Bytes that a queue may still take; `volatile`: one without a copy in the store.
-    #[must_use]
     pub fn free(&self, volatile: bool) -> usize {
         let all = self.bytes_max.saturating_sub(self.used + self.reserved);
         if volatile { all.min((self.bytes_max / 2).saturating_sub(self.volatile)) } else { all }
@@ -255,19 +242,16 @@ impl Budget {
     }
 
     /// The bound.
-    #[must_use]
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
     /// Bytes held.
-    #[must_use]
     pub fn used(&self) -> usize {
         self.used
     }
 
     /// Bytes held by queues whose entries the store has too.
-    #[must_use]
     pub fn reclaimable(&self) -> usize {
         self.used - self.volatile
     }

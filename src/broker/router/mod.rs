@@ -67,7 +67,6 @@ impl Decides {
     const NONE: Self = Self(u8::MAX);
 
     /// Its place in the list that [`Router::set_rules`] was given.
-    #[must_use]
     #[inline]
     pub fn index(self) -> Option<usize> {
         (self != Self::NONE).then_some(usize::from(self.0))
@@ -128,13 +127,11 @@ impl Default for Router {
 
 impl Router {
     /// No subscriptions.
-    #[must_use]
     pub fn new() -> Self {
         Self::with_cache(ROUTE_CACHE_TOPICS_MAX, ROUTE_CACHE_BYTES_MAX)
     }
 
     /// No subscriptions, and other bounds of the cache; 0 switches it off.
-    #[must_use]
     pub fn with_cache(topics_max: usize, bytes_max: usize) -> Self {
         Self {
             trie: Trie::new(),
@@ -153,7 +150,6 @@ impl Router {
     }
 
     /// The most that a subscription with this filter adds to the trie, in bytes, even for a moment.
-    #[must_use]
     pub fn growth(&self, filter: &str) -> usize {
         self.trie.growth(filter)
     }
@@ -240,19 +236,16 @@ impl Router {
     }
 
     /// Subscriptions: pairs of a sink and a filter.
-    #[must_use]
     pub fn subscriptions(&self) -> usize {
         self.trie.subscriptions() - self.rules
     }
 
     /// Estimated memory in bytes, the cache included.
-    #[must_use]
     pub fn memory(&self) -> usize {
         self.trie.memory() + self.cache.memory() + self.scratch.capacity() * size_of::<(Subscriber, Terms)>()
     }
 
     /// Topics and bytes in the cache, for gauges.
-    #[must_use]
     pub fn cached(&self) -> (usize, usize) {
         (self.cache.len(), self.cache.memory())
     }

@@ -87,7 +87,6 @@ pub struct Retained {
 
 impl Retained {
     /// Nothing is retained; `retained_messages_max` and `retained_bytes_max` will hold.
-    #[must_use]
     pub fn new(limits: &Limits) -> Self {
         Self {
             messages_max: usize::try_from(limits.retained_messages_max).unwrap_or(usize::MAX),
@@ -137,7 +136,6 @@ impl Retained {
     }
 
     /// [`set`](Self::set) would not refuse the message.
-    #[must_use]
     pub fn has_room_for(&self, message: &Message) -> bool {
         self.bytes_with(message, self.find(message.topic())).is_ok()
     }
@@ -172,7 +170,6 @@ impl Retained {
     }
 
     /// The topic's message.
-    #[must_use]
     pub fn get(&self, topic: &str) -> Option<&Message> {
         self.find(topic).map(|slot| self.message(slot))
     }
@@ -181,7 +178,6 @@ impl Retained {
     /// 1), after the place `after` in the order of topics. What is retained or removed between two slices is
     /// seen or not seen depending on its place; everything else comes exactly once. Expired messages are not
     /// left out.
-    #[must_use]
     pub fn matching_after(&self, filter: &str, after: Option<&str>, messages_max: usize) -> RetainedSlice {
         let mut slice = RetainedSlice::default();
         if !topic::has_wildcard(filter) {
@@ -246,31 +242,26 @@ impl Retained {
     }
 
     /// When the next message expires.
-    #[must_use]
     pub fn next_expiry(&self) -> Option<Wall> {
         self.expiring.first().map(|(at, _)| *at)
     }
 
     /// Messages.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.by_topic.len()
     }
 
     /// Nothing is retained.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Memory in bytes: the sum of [`cost`](Self::cost).
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// What retaining `message` counts against `retained_bytes_max`.
-    #[must_use]
     pub fn cost(message: &Message) -> u64 {
         let expiry = message.expires().map_or(0, |_| EXPIRY_BYTES);
         let topic = message.topic_bytes().len();

@@ -74,7 +74,6 @@ impl SessionAccess {
     }
 
     /// It gets no messages of the group.
-    #[must_use]
     pub fn is_suspended(&self, group: GroupKey) -> bool {
         self.suspended.contains(&group)
     }
@@ -103,7 +102,6 @@ pub enum Proof {
 
 impl WillOwner {
     /// The owner of the will of a client with this identity.
-    #[must_use]
     pub fn of(identity: &Identity) -> Self {
         let proof = match (&identity.rules, identity.method) {
             (Some(rules), _) => Proof::TokenRules(Some(Arc::clone(rules))),

@@ -34,13 +34,11 @@ fn table_bytes(capacity: usize) -> usize {
 
 impl Inbound {
     /// An empty set that counts against `pool`.
-    #[must_use]
     pub fn new(pool: &Pool) -> Self {
         Self { tags: None, charge: pool.charge() }
     }
 
     /// One more identifier fits, or the table may grow for it.
-    #[must_use]
     pub fn has_room(&self) -> bool {
         let (len, capacity) = self.tags.as_ref().map_or((0, 0), |tags| (tags.len(), tags.capacity()));
         len < capacity || self.charge.pool().has_fair_room(table_bytes(2 * len + 4))
@@ -54,7 +52,6 @@ impl Inbound {
     }
 
     /// When the message `tag` is durable, if it was received.
-    #[must_use]
     pub fn durable_at(&self, tag: ReplyTag) -> Option<Moment> {
         self.tags.as_ref()?.get(&tag).map(|received| received.at)
     }
@@ -84,14 +81,12 @@ impl Inbound {
     }
 
     /// All identifiers, in ascending order.
-    #[must_use]
     pub fn tags(&self) -> Vec<ReplyTag> {
         self.sorted(|_| true)
     }
 
     /// The identifiers of messages that are durable, in ascending order: those whose repetition may be
     /// answered at once.
-    #[must_use]
     pub fn durable_tags(&self, journal: &Journal) -> Vec<ReplyTag> {
         self.sorted(|at| journal.is_durable(at))
     }
@@ -105,7 +100,6 @@ impl Inbound {
     }
 
     /// How many.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.tags.as_ref().map_or(0, |tags| tags.len())
     }

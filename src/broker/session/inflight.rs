@@ -53,7 +53,6 @@ pub struct Held {
 
 impl Held {
     /// What it counts for in the memory of queues, in bytes.
-    #[must_use]
     #[inline]
     pub fn memory(&self) -> usize {
         entry_memory(&self.message) + ids_bytes(&self.options)
@@ -113,13 +112,11 @@ fn table_bytes(slots: usize) -> usize {
 
 impl InFlight {
     /// An empty table that counts against `pool`.
-    #[must_use]
     pub fn new(pool: &Pool) -> Self {
         Self { slots: Vec::new(), used: 0, displaced: 0, count: 0, bytes: 0, last: 0, charge: pool.charge() }
     }
 
     /// One more delivery has a slot, or the table may grow for it. One message is always allowed.
-    #[must_use]
     #[inline]
     pub fn has_slot(&self) -> bool {
         usize::from(self.count) * 2 < self.slots.len() || self.may_grow()
@@ -131,27 +128,23 @@ impl InFlight {
     }
 
     /// Deliveries that count against the window: all but those that wait to be resent.
-    #[must_use]
     pub fn count(&self) -> u16 {
         self.count
     }
 
     /// Bytes of the messages in flight.
-    #[must_use]
     #[cfg(test)]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Nothing is unsettled, and nothing waits to be resent.
-    #[must_use]
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.used == 0
     }
 
     /// A message of `size` bytes fits; one message is always allowed.
-    #[must_use]
     #[inline]
     pub fn has_room(&self, size: u32, messages_max: u16, bytes_max: u32) -> bool {
         self.count == 0 || (self.count < messages_max && self.bytes + u64::from(size) <= u64::from(bytes_max))
@@ -265,7 +258,6 @@ impl InFlight {
     }
 
     /// The delivery under `id`.
-    #[must_use]
     pub fn get(&self, id: DeliveryId) -> Option<&Slot> {
         self.slots[self.find(id)?].as_ref()
     }
@@ -333,7 +325,6 @@ impl InFlight {
     }
 
     /// When a queue's oldest unacknowledged delivery was published.
-    #[must_use]
     pub fn oldest_of(&self, queue: QueueKey) -> Option<Wall> {
         let waits = |slot: &&Slot| matches!(slot.stage, Awaits::Ack | Awaits::Received);
         let own =

@@ -155,7 +155,6 @@ pub struct Session {
 
 impl Session {
     /// A session without a connection.
-    #[must_use]
     pub fn new(client_id: Arc<str>, queue: QueueKey, number: Option<QueueId>, pools: &Pools) -> Self {
         let mut identity_charge = pools.clients.charge();
         identity_charge.set(identity_bytes(&client_id, None, None));
@@ -242,35 +241,30 @@ impl Session {
     }
 
     /// It survives its connection, and restarts.
-    #[must_use]
     #[inline]
     pub fn is_durable(&self) -> bool {
         self.number.is_some()
     }
 
     /// Its part in the group rests: it may not read all of it.
-    #[must_use]
     #[inline]
     pub fn is_suspended(&self, group: GroupKey) -> bool {
         self.access.as_ref().is_some_and(|access| access.is_suspended(group))
     }
 
     /// The connection that takes deliveries now.
-    #[must_use]
     #[inline]
     pub fn ready(&self) -> Option<ConnId> {
         if self.open && !self.congested && self.paused_until.is_none() { self.conn } else { None }
     }
 
     /// Messages of its queue from here on wait for older ones in other queues.
-    #[must_use]
     #[inline]
     pub fn held_from(&self) -> Seq {
         self.share.as_ref().map_or(Seq::MAX, |share| share.held_from)
     }
 
     /// A delivery of `size` bytes may go out now.
-    #[must_use]
     #[inline]
     pub fn takes(&self, size: u32, bytes_max: u32) -> bool {
         self.ready().is_some()

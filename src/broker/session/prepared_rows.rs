@@ -36,7 +36,6 @@ pub enum StoredPart {
 }
 
 /// The key of a part; part 0 is the head.
-#[must_use]
 pub fn part_key(number: u32, part: u32) -> Box<[u8]> {
     let mut key = number.to_be_bytes().to_vec();
     key.extend_from_slice(&part.to_be_bytes());
@@ -54,7 +53,6 @@ pub fn split_part_key(key: &[u8]) -> Result<(u32, u32), BadRow> {
 }
 
 /// The head of a transaction.
-#[must_use]
 pub fn head_row(xid: &str, since: Wall) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_varint(&mut out, since.0);
@@ -73,7 +71,6 @@ pub fn read_head(value: &[u8]) -> Result<(Box<str>, Wall), BadRow> {
 }
 
 /// A message that a transaction publishes.
-#[must_use]
 pub fn publish_row(message: &Message) -> Box<[u8]> {
     let mut out = vec![VERSION, PUBLISHES];
     message.encode(&mut out);
@@ -81,7 +78,6 @@ pub fn publish_row(message: &Message) -> Box<[u8]> {
 }
 
 /// A delivery that a transaction settles.
-#[must_use]
 pub fn dequeue_row(queue: QueueId, seq: Seq, how: u8, held: &Held) -> Box<[u8]> {
     let mut out = vec![VERSION, SETTLES, how];
     put_varint(&mut out, u64::from(queue.0));
@@ -93,7 +89,6 @@ pub fn dequeue_row(queue: QueueId, seq: Seq, how: u8, held: &Held) -> Box<[u8]> 
 }
 
 /// Messages that a transaction publishes from a queue of its own, and `samples` of them.
-#[must_use]
 pub fn spill_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
     let mut out = vec![VERSION, PUBLISHES_QUEUE];
     put_varint(&mut out, u64::from(queue.0));
@@ -139,7 +134,6 @@ pub fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
 }
 
 /// A decision.
-#[must_use]
 pub fn decision_row(xid: &str, committed: bool) -> Box<[u8]> {
     let mut out = vec![VERSION, u8::from(committed)];
     out.extend_from_slice(xid.as_bytes());

@@ -68,7 +68,6 @@ pub struct Owner {
 
 impl SessionRow {
     /// The stored form.
-    #[must_use]
     pub fn encode(&self) -> Box<[u8]> {
         let mut out = vec![VERSION];
         put_varint(&mut out, u64::from(self.queue.0));
@@ -123,7 +122,6 @@ fn take_owner(kind: u8, name: &[u8]) -> Result<Option<Owner>, BadRow> {
 }
 
 /// A subscription's terms as they are stored.
-#[must_use]
 pub fn encode_subscription(options: &SubscribeOptions, subscription_id: Option<u32>) -> Box<[u8]> {
     let handling = match options.retain_handling {
         RetainHandling::Send => 0u8,
@@ -162,7 +160,6 @@ pub fn decode_subscription(mut input: &[u8]) -> Result<(SubscribeOptions, Option
 }
 
 /// A key that starts with a session's number.
-#[must_use]
 pub fn numbered_key(number: QueueId, rest: &[u8]) -> Box<[u8]> {
     let mut key = Vec::with_capacity(4 + rest.len());
     key.extend_from_slice(&number.0.to_be_bytes());
@@ -171,7 +168,6 @@ pub fn numbered_key(number: QueueId, rest: &[u8]) -> Box<[u8]> {
 }
 
 /// The key of a QoS 2 state.
-#[must_use]
 pub fn qos2_key(number: QueueId, id: u16) -> Box<[u8]> {
     numbered_key(number, &id.to_be_bytes())
 }
@@ -195,13 +191,11 @@ pub fn tag_of(rest: &[u8]) -> Result<ReplyTag, BadRow> {
 }
 
 /// The value of an inbound QoS 2 state.
-#[must_use]
 pub fn encode_inbound() -> Box<[u8]> {
     [VERSION].into()
 }
 
 /// The value of an outbound QoS 2 state.
-#[must_use]
 pub fn encode_outbound(stage: Awaits, seq: Seq) -> Box<[u8]> {
     let mut out = Vec::with_capacity(1 + varint_len(seq));
     out.push(if stage == Awaits::Completed { 2 } else { 1 });
@@ -227,7 +221,6 @@ pub fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Awa
 }
 
 /// The value of a group: its queue.
-#[must_use]
 pub fn encode_group(queue: QueueId) -> Box<[u8]> {
     let mut out = vec![];
     put_varint(&mut out, u64::from(queue.0));
@@ -243,7 +236,6 @@ pub fn decode_group(mut value: &[u8]) -> Result<QueueId, BadRow> {
 }
 
 /// The value of a named queue: its queue, and its mark.
-#[must_use]
 pub fn encode_named(queue: QueueId, mark: Seq) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_varint(&mut out, u64::from(queue.0));
@@ -262,7 +254,6 @@ pub fn decode_named(mut value: &[u8]) -> Result<(QueueId, Seq), BadRow> {
 }
 
 /// A will as it is stored.
-#[must_use]
 pub fn encode_will(will: &Will, knows_owner: bool) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_varint(&mut out, u64::from(will.delay_secs));
@@ -272,7 +263,6 @@ pub fn encode_will(will: &Will, knows_owner: bool) -> Box<[u8]> {
 }
 
 /// The message that a will becomes when it is published at `wall`.
-#[must_use]
 pub fn will_message(will: &Will, wall: Wall) -> Message {
     let head = MessageHead {
         qos: will.qos,

@@ -27,7 +27,6 @@ pub struct Share {
 
 impl Share {
     /// The session of a link that leaves nothing to others.
-    #[must_use]
     pub fn of(main_session: SessionKey) -> Self {
         Self {
             main_session,
@@ -41,7 +40,6 @@ impl Share {
     }
 
     /// A message on this topic may join the session's queue. `leads`: that of the main session.
-    #[must_use]
     pub fn has(&self, topic: &str, leads: bool) -> bool {
         self.live.is_none_or(|live| live == leads)
             && !self.others.iter().any(|filter| topic::matches(filter, topic))

@@ -30,7 +30,6 @@ impl Broker {
     }
 
     /// [`take_decisions`](Self::take_decisions) has something.
-    #[must_use]
     #[inline]
     pub fn has_decisions(&self) -> bool {
         !self.transactions.owners.decisions.is_empty()

@@ -56,7 +56,6 @@ pub struct Tally {
 
 impl Tally {
     /// Every message is acknowledged and has arrived.
-    #[must_use]
     pub fn is_drained(&self) -> bool {
         self.acknowledged == self.published && self.arrived == self.published
     }
@@ -64,7 +63,6 @@ impl Tally {
 
 impl Checker {
     /// For `devices` devices that have not published anything.
-    #[must_use]
     pub fn new(devices: usize) -> Self {
         Self { devices: (0..devices).map(|_| Track::default()).collect(), ..Self::default() }
     }
@@ -126,7 +124,6 @@ impl Checker {
         self.resent += messages as u64;
     }
 
-    #[must_use]
     pub fn tally(&self) -> Tally {
         Tally {
             published: self.published,
@@ -142,7 +139,6 @@ impl Checker {
     }
 
     /// Up to `count_max` messages, as device and number, that were acknowledged and have not arrived.
-    #[must_use]
     pub fn examples_of_missing(&self, count_max: usize) -> Vec<(usize, u32)> {
         let marks = self.devices.iter().enumerate().flat_map(|(device, track)| {
             track.marks.iter().zip(1u32..).map(move |(mark, number)| (*mark, device, number))

@@ -40,7 +40,6 @@ pub struct SharedChecker(Arc<Mutex<Checker>>);
 
 impl SharedChecker {
     /// Shares `checker`.
-    #[must_use]
     pub fn new(checker: Checker) -> Self {
         Self(Arc::new(Mutex::new(checker)))
     }
@@ -96,7 +95,6 @@ pub struct Device {
 
 impl Device {
     /// A device that has not connected.
-    #[must_use]
     pub fn new(index: usize, checker: SharedChecker) -> Self {
         Self {
             index,
@@ -200,7 +198,6 @@ pub struct Consumer {
 
 impl Consumer {
     /// A consumer that has not connected; `subscribed` is set once its subscription is granted.
-    #[must_use]
     pub fn new(checker: SharedChecker, subscribed: tokio::sync::watch::Sender<bool>) -> Self {
         Self { checker, subscribed }
     }

@@ -32,7 +32,6 @@ pub struct Screen {
 
 impl Screen {
     /// Standard output.
-    #[must_use]
     pub fn stdout(args: &DemoArgs) -> Self {
         let picture = Picture::new(args.devices, args.seconds);
         let variable = |name: &str| std::env::var(name).unwrap_or_default();
@@ -46,7 +45,6 @@ impl Screen {
     }
 
     /// Time since the demo began.
-    #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
@@ -162,7 +160,6 @@ pub struct Outcome {
 
 impl Outcome {
     /// Nothing was lost and everything arrived.
-    #[must_use]
     pub fn is_success(&self) -> bool {
         self.tally.missing == 0 && self.tally.is_drained()
     }
@@ -188,7 +185,6 @@ fn summary(outcome: &Outcome, style: Style) -> String {
 }
 
 /// The table and the verdict.
-#[must_use]
 pub fn table(outcome: &Outcome) -> String {
     let tally = &outcome.tally;
     let per_message = outcome.written.bytes.checked_div(outcome.written.messages);

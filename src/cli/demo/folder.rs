@@ -41,7 +41,6 @@ impl Folder {
         Err(io::Error::new(io::ErrorKind::AlreadyExists, "every name for the demo's folder is taken"))
     }
 
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -41,7 +41,6 @@ pub enum Event {
 
 impl Event {
     /// One sentence; `waiting` messages are in the gateway.
-    #[must_use]
     pub fn sentence(self, waiting: u64) -> String {
         let waiting = number(waiting);
         match self {
@@ -88,7 +87,6 @@ pub struct Picture {
 }
 
 /// `12,345`
-#[must_use]
 pub fn number(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::new();
@@ -103,7 +101,6 @@ pub fn number(value: u64) -> String {
 
 impl Picture {
     /// Nothing has happened yet.
-    #[must_use]
     pub fn new(devices: u16, seconds: u64) -> Self {
         Self { devices, seconds, ..Self::default() }
     }
@@ -141,7 +138,6 @@ impl Picture {
     }
 
     /// The lines, each at most `width` columns wide.
-    #[must_use]
     pub fn lines(&self, width: usize, style: Style) -> Vec<String> {
         let width = width.min(WIDTH_MAX);
         let mut lines = self.way(width, style);
@@ -285,7 +281,6 @@ const BOLD: &str = "\x1b[1m";
 const PLAIN: &str = "\x1b[0m";
 
 /// `text` in a colour, if there are colours.
-#[must_use]
 pub fn painted(text: &str, good: bool, style: Style) -> String {
     paint(text, if good { GREEN } else { RED }, style)
 }

@@ -49,7 +49,6 @@ pub fn convert(file: &str, text: &str, open: bool, report: &mut Report) -> Strin
 }
 
 /// A file that allows nothing.
-#[must_use]
 pub fn nothing_allowed() -> String {
     "# The rules of Mosquitto's acl_file could not be read: nothing is allowed.\n".to_owned()
 }

@@ -52,13 +52,11 @@ const ALIASES: [(&str, &str); 9] = [
 ];
 
 /// The name that an option has here.
-#[must_use]
 pub fn canonical(name: &str) -> &str {
     ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, known)| known)
 }
 
 /// What is known about an option, by its canonical name.
-#[must_use]
 pub fn find(name: &str) -> Option<&'static MosquittoOption> {
     OPTIONS.iter().find(|known| match known.name.strip_suffix('*') {
         Some(start) => name.len() > start.len() && name.starts_with(start),

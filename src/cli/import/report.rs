@@ -20,7 +20,6 @@ pub enum Verdict {
 
 impl Verdict {
     /// The prefix of a report line.
-    #[must_use]
     pub fn words(self) -> &'static str {
         match self {
             Self::Same => "nothing to do",
@@ -138,30 +137,25 @@ impl Report {
     }
 
     /// Whether anything is known about a line.
-    #[must_use]
     pub fn is_settled(&self, line: LineId) -> bool {
         self.findings[line.0].verdict.is_some()
     }
 
     /// Where a line stands.
-    #[must_use]
     pub fn place(&self, line: LineId) -> &SourceLine {
         &self.findings[line.0].place
     }
 
-    #[must_use]
     pub fn findings(&self) -> &[Finding] {
         &self.findings
     }
 
     /// How many have this verdict.
-    #[must_use]
     pub fn count(&self, verdict: Verdict) -> usize {
         self.findings.iter().filter(|finding| finding.verdict == Some(verdict)).count()
     }
 
     /// Nothing was left behind.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         self.findings.iter().all(|finding| finding.verdict.is_some_and(|verdict| verdict != Verdict::Dropped))
     }

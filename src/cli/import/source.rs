@@ -40,7 +40,6 @@ impl Section {
     }
 
     /// The option as it was given last.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<&Line> {
         self.lines.iter().rfind(|line| line.name == name)
     }
@@ -52,12 +51,10 @@ impl Section {
 
     /// Whether Mosquitto opens this listener: one without a `listener` line only if it was given something to
     /// serve.
-    #[must_use]
     pub fn opens(&self) -> bool {
         self.head.is_some() || self.lines.iter().any(opens)
     }
 
-    #[must_use]
     pub fn lines(&self) -> &[Line] {
         &self.lines
     }

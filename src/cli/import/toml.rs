@@ -25,13 +25,11 @@ struct Key {
 
 impl Table {
     /// `[name]`
-    #[must_use]
     pub fn section(name: &str) -> Self {
         Self { header: format!("[{name}]"), keys: Vec::new() }
     }
 
     /// `[[name]]`
-    #[must_use]
     pub fn element(name: &str) -> Self {
         Self { header: format!("[[{name}]]"), keys: Vec::new() }
     }
@@ -51,13 +49,11 @@ impl Table {
     }
 
     /// The value of a key, as TOML.
-    #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         self.keys.iter().find(|key| key.name == name).map(|key| key.value.as_str())
     }
 
     /// There are no keys.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
@@ -79,7 +75,6 @@ impl Table {
 }
 
 /// The whole file: `head` in comments, then the tables, in order; empty sections are left out.
-#[must_use]
 pub fn document(head: &[String], tables: &[Table]) -> String {
     let mut out = String::new();
     for line in head {

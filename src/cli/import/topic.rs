@@ -59,19 +59,16 @@ impl Written {
 
 impl Rules {
     /// Something comes down.
-    #[must_use]
     pub fn has_inbound(&self) -> bool {
         !self.inbound.is_empty()
     }
 
     /// What goes up could come down again.
-    #[must_use]
     pub fn come_back(&self) -> bool {
         self.out.iter().any(|out| self.inbound.iter().any(|inbound| overlap(out, inbound)))
     }
 
     /// The line has a part in that.
-    #[must_use]
     pub fn is_both_ways(&self, line: LineId) -> bool {
         let pairs = self.out.iter().flat_map(|out| self.inbound.iter().map(move |inbound| (out, inbound)));
         let mut pairs = pairs.filter(|(out, inbound)| out.line == line || inbound.line == line);
@@ -79,7 +76,6 @@ impl Rules {
     }
 
     /// As sections of the file.
-    #[must_use]
     pub fn tables(&self) -> Vec<Table> {
         let out = self.out.iter().map(|rule| rule.table("bridge.out"));
         out.chain(self.inbound.iter().map(|rule| rule.table("bridge.in"))).collect()

@@ -35,7 +35,6 @@ impl RunningLinks {
     }
 
     /// When to call [`end_idle`](Self::end_idle). `None`: all links are in the configuration.
-    #[must_use]
     pub fn check_after(&self) -> Option<Duration> {
         let is_waiting = |link: &LinkConfig| link.drains_old_session() && !link.is_quiet();
         let pause = if self.configs.iter().any(is_waiting) { DRAIN_CHECK_EVERY } else { IDLE_CHECK_EVERY };

@@ -42,7 +42,6 @@ pub struct Links {
 }
 
 /// Makes both ends.
-#[must_use]
 pub fn links_channel() -> (Links, mpsc::Receiver<Order>) {
     let (orders, receiver) = mpsc::channel(ORDERS_MAX);
     (Links { statuses: Arc::default(), setups: Arc::default(), orders }, receiver)
@@ -50,7 +49,6 @@ pub fn links_channel() -> (Links, mpsc::Receiver<Order>) {
 
 impl Links {
     /// Their statuses, in the order of the configuration.
-    #[must_use]
     pub fn all(&self) -> Vec<Arc<LinkStatus>> {
         self.lock().clone()
     }
@@ -105,14 +103,12 @@ impl Links {
     }
 
     /// The link is up, at its own central broker.
-    #[must_use]
     pub fn is_at_home(&self, name: &str) -> bool {
         let is_it = |link: LinkSnapshot| link.name == name && link.state == LinkState::Up && link.at_home;
         self.all().iter().map(|status| status.snapshot()).any(is_it)
     }
 
     /// The link is at its own central broker, and has taken in what waited there.
-    #[must_use]
     pub fn has_taken_all(&self, name: &str, now: Mono) -> bool {
         let all = self.all();
         let own = all.iter().find(|link| link.snapshot().name == name);

@@ -16,7 +16,6 @@ pub struct AcceptRate {
 
 impl AcceptRate {
     /// `None`: as fast as they come.
-    #[must_use]
     pub fn new(per_second_max: Option<u32>) -> Self {
         let step_micros = per_second_max.map_or(0, |rate| 1_000_000 / u64::from(rate.max(1)));
         Self { step_micros, due: Mono(0) }

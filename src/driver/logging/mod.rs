@@ -74,7 +74,6 @@ pub struct Directives {
 
 impl Directives {
     /// As they were written.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.directives
     }
@@ -101,13 +100,11 @@ impl LevelSwitch {
 
 impl LogGuard {
     /// What changes the level.
-    #[must_use]
     pub fn level_switch(&self) -> LevelSwitch {
         self.level.clone().unwrap_or(LevelSwitch { handle: None, variable: None })
     }
 
     /// Lines that were dropped since the start.
-    #[must_use]
     pub fn lines_dropped(&self) -> usize {
         self.dropped.dropped_lines()
     }

@@ -32,7 +32,6 @@ pub struct Refusals {
 
 impl Refusals {
     /// The counts by their names.
-    #[must_use]
     pub fn by_cause(&self) -> [(&'static str, u64); 7] {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
@@ -89,7 +88,6 @@ pub struct Pass {
 
 impl Gate {
     /// For these listeners.
-    #[must_use]
     pub fn new(listeners: &[Listener], limits: &Limits) -> Self {
         let counts = Counts { listeners: vec![0; listeners.len()], addresses: HashMap::new() };
         Self {

@@ -42,24 +42,20 @@ pub struct Clock {
 
 impl Clock {
     /// Counts from `started`.
-    #[must_use]
     pub fn new(started: Instant, timeline: Timeline, system: &'static SystemClock) -> Self {
         Self { started, timeline, system }
     }
 
     /// The same clock for the thread of the bridges.
-    #[must_use]
     pub fn for_links(&self) -> LinkClock {
         LinkClock { started: self.started, timeline: self.timeline, system: Some(self.system) }
     }
 
-    #[must_use]
     pub fn now(&self) -> Now {
         self.timeline.at(Mono(self.started.elapsed().as_micros() as u64))
     }
 
     /// Converts `mono` to an [`Instant`].
-    #[must_use]
     pub fn instant(&self, mono: Mono) -> Instant {
         self.started + Duration::from_micros(mono.0)
     }
@@ -131,7 +127,6 @@ pub struct Reactor {
 
 impl Reactor {
     /// Around a hub and an open store.
-    #[must_use]
     pub fn new(hub: Hub, store: Store, clock: Clock, store_queue_bytes_max: u64) -> Self {
         Self {
             hub: RefCell::new(hub),
@@ -159,7 +154,6 @@ impl Reactor {
 
     /// The current time. Also passes jumps of the system date to the broker; the timers call this at least
     /// once a second.
-    #[must_use]
     pub fn now(&self) -> Now {
         let now = self.clock.now();
         if self.date_due.get() <= now.mono {
@@ -180,13 +174,11 @@ impl Reactor {
     }
 
     /// The broker's calendar.
-    #[must_use]
     pub fn calendar(&self) -> Arc<Calendar> {
         Arc::clone(self.hub.borrow().broker().calendar())
     }
 
     /// When `mono` is, for timers.
-    #[must_use]
     pub fn instant(&self, mono: Mono) -> tokio::time::Instant {
         self.clock.instant(mono).into()
     }
@@ -230,13 +222,11 @@ impl Reactor {
     }
 
     /// Those who feed the store wait. The hub sees to that for sockets, and a bridge's task for itself.
-    #[must_use]
     pub fn store_is_behind(&self) -> bool {
         self.with_store(|store| self.hub.borrow().is_store_behind_at(store.pending_memory())) == Some(true)
     }
 
     /// The store is so far behind that nothing more may be read.
-    #[must_use]
     pub fn store_queue_is_full(&self) -> bool {
         self.answers_are_full.get()
             || self.with_store(|store| store.pending_memory() > self.store_queue_bytes_max) == Some(true)
@@ -274,7 +264,6 @@ impl Reactor {
     }
 
     /// How to write to a connection.
-    #[must_use]
     pub fn peer(&self, id: ConnId) -> Option<Rc<PeerIo>> {
         match self.peers.borrow().get(index(id)) {
             Some(Some((owner, io))) if *owner == id => Some(Rc::clone(io)),
@@ -283,7 +272,6 @@ impl Reactor {
     }
 
     /// Nothing waits between the connection's outbox and its socket.
-    #[must_use]
     pub fn layers_are_empty(&self, id: ConnId) -> bool {
         self.peer(id).is_none_or(|peer| match &*peer {
             PeerIo::Socket { layers: Some(layers), .. } => !layers.borrow().has_output(),
@@ -341,7 +329,6 @@ impl Reactor {
     }
 
     /// No connection is left.
-    #[must_use]
     pub fn is_quiet(&self) -> bool {
         self.hub.borrow().connections() == 0
     }

@@ -38,7 +38,6 @@ pub enum Level {
 
 impl Level {
     /// The level that follows this one when the disk is so full.
-    #[must_use]
     pub fn next(self, percent: u8) -> Self {
         let is_above =
             |mark: u8, level: Self| percent >= if self >= level { mark - SLACK_PERCENT } else { mark };
@@ -72,7 +71,6 @@ pub async fn watch(reactor: Rc<Reactor>) {
 }
 
 /// The sessions that fill a disk, the largest first.
-#[must_use]
 pub fn stalled_sessions(broker: &Broker) -> Vec<StalledSession> {
     let gives_way = broker.limits().stalled_sessions_give_way;
     let of_one = |queue: QueueSummary<'_>| StalledSession {
@@ -131,7 +129,6 @@ fn log_level(broker: &Broker, room: &Room, before: Level, now: Level) {
 }
 
 /// Those for whom the most bytes wait.
-#[must_use]
 pub fn largest(broker: &Broker) -> String {
     let names: Vec<String> = largest_queues(broker)
         .iter()

@@ -60,7 +60,6 @@ pub struct Decoded<'a> {
 
 impl Layers {
     /// For a connection whose handshakes are done.
-    #[must_use]
     pub fn new(tls: Option<Box<TlsMachine>>, websocket: Option<WebSocket>) -> Self {
         Self {
             tls,
@@ -106,13 +105,11 @@ impl Layers {
     }
 
     /// The peer has closed, or violated the protocol of a layer: nothing more is to be read.
-    #[must_use]
     pub fn is_over(&self) -> bool {
         self.over
     }
 
     /// Something waits for the socket.
-    #[must_use]
     pub fn has_output(&self) -> bool {
         self.written < self.out.len()
     }

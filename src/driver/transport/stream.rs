@@ -41,7 +41,6 @@ pub enum Detached {
 
 impl Stream {
     /// Two halves, for the reader and the flusher.
-    #[must_use]
     pub fn split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Tcp(stream) => {

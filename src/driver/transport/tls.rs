@@ -139,7 +139,6 @@ impl ListenerCertificates {
     }
 
     /// What the next connection is served with.
-    #[must_use]
     pub fn current(&self) -> Arc<ServerConfig> {
         if self.snapshot().checked_at.elapsed() >= CHECK_INTERVAL {
             self.refresh();
@@ -209,7 +208,6 @@ impl Certificates {
     }
 
     /// When those end that are in force.
-    #[must_use]
     pub fn ends(&self) -> Vec<CertificateEnd> {
         let of = |listener: &Arc<ListenerCertificates>| {
             let validity = listener.snapshot().validity?;

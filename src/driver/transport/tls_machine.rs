@@ -48,13 +48,11 @@ impl TlsMachine {
     }
 
     /// The keys are not agreed on yet.
-    #[must_use]
     pub fn is_handshaking(&self) -> bool {
         self.connection.is_handshaking()
     }
 
     /// What the peer has shown.
-    #[must_use]
     pub fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
         self.connection.peer_certificates()
     }

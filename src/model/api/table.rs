@@ -59,7 +59,6 @@ impl<K: Key, V> Default for Table<K, V> {
 
 impl<K: Key, V> Table<K, V> {
     /// The key that the next value gets.
-    #[must_use]
     pub fn next_key(&self) -> K {
         K::at(self.slots.vacant_key())
     }
@@ -83,7 +82,6 @@ impl<K: Key, V> Table<K, V> {
 
     /// The value of a key.
     #[inline]
-    #[must_use]
     pub fn get(&self, key: K) -> Option<&V> {
         self.slots.get(key.index())
     }
@@ -96,19 +94,16 @@ impl<K: Key, V> Table<K, V> {
 
     /// Whether the key is in use.
     #[inline]
-    #[must_use]
     pub fn contains(&self, key: K) -> bool {
         self.slots.contains(key.index())
     }
 
     /// The number of values.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
     /// Whether there is no value.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }

@@ -278,7 +278,6 @@ const LOGINS_BYTES: u64 = 6 * MIB;
 impl Limits {
     /// Bytes of the largest message that the store takes. A record has three quarters of the ring, and a
     /// little comes with each message.
-    #[must_use]
     pub fn storable_bytes_max(&self) -> u64 {
         self.ring_bytes / 16 * 11
     }
@@ -349,13 +348,11 @@ impl Default for Limits {
 impl Limits {
     /// Whether the queue window is configured. It then also bounds queues whose consumers keep up, which may
     /// otherwise use all free memory.
-    #[must_use]
     pub fn queue_window_is_set(&self) -> bool {
         self.queue_window_bytes_max != QUEUE_WINDOW_BYTES
     }
 
     /// The sum, in bytes, of everything that these limits allow to be in memory at once.
-    #[must_use]
     pub fn memory_worst_case(&self) -> u64 {
         self.memory_parts().iter().map(|(_, bytes)| bytes).sum()
     }
@@ -368,46 +365,39 @@ impl Limits {
     }
 
     /// Memory of the read caches of the store's files, in bytes.
-    #[must_use]
     pub fn read_caches_bytes(&self) -> u64 {
         (1 + self.backlogs.len() as u64) * READ_CACHE_BYTES
     }
 
     /// Memory of the answers that wait for the store, in bytes; beyond it no socket is read.
-    #[must_use]
     #[inline]
     pub fn answers_bytes_max(&self) -> u64 {
         self.store_queue_bytes_max / 4 * 3
     }
 
     /// Beyond so many bytes of such answers, the clients that add to them are not read.
-    #[must_use]
     pub fn answers_bytes_high(&self) -> u64 {
         self.store_queue_bytes_max / 2
     }
 
     /// What deliveries may hold beyond the memory for queues, in bytes: four messages of the largest size.
-    #[must_use]
     pub fn overshoot_bytes_max(&self) -> u64 {
         (4 * u64::from(self.packet_bytes_max)).max(MIB)
     }
 
     /// Beyond so many bytes of that, no further delivery adds to it. The rest is for the one that crosses the
     /// mark.
-    #[must_use]
     pub fn overshoot_bytes_high(&self) -> u64 {
         self.overshoot_bytes_max() - u64::from(self.packet_bytes_max)
     }
 
     /// What pages from the store may take beyond their reservations, in bytes. One message crosses
     /// [`PAGES_EXCESS_BYTES_HIGH`], and the store reads on while the broker handles what it has taken.
-    #[must_use]
     pub fn pages_excess_bytes_max(&self) -> u64 {
         2 * (PAGES_EXCESS_BYTES_HIGH + u64::from(self.packet_bytes_max) + MESSAGE_EXTRA_BYTES)
     }
 
     /// The parts of [`memory_worst_case`](Self::memory_worst_case) with the names of their keys.
-    #[must_use]
     pub fn memory_parts(&self) -> [(&'static str, u64); 18] {
         let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));
         let (sessions, session_bytes) = match self.topic_rules.iter().any(is_memory) {

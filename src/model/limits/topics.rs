@@ -67,7 +67,6 @@ pub const WHOLE_DISK: u8 = 100;
 
 impl TopicRule {
     /// Orders rules from the most specific to the least.
-    #[must_use]
     pub fn by_precision(one: &Self, other: &Self) -> Ordering {
         levels(&one.filter).cmp(levels(&other.filter))
     }

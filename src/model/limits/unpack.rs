@@ -42,13 +42,11 @@ const INTERRUPTED_BYTES: u64 = MIB;
 
 impl Limits {
     /// Memory for the bytes of incomplete messages. The others are read from the store with their last piece.
-    #[must_use]
     pub fn piece_cache_bytes_max(&self) -> u64 {
         PIECE_CACHE_BYTES.max(self.packet_bytes_max.into())
     }
 
     /// The most memory that `[[unpack]]` takes, in bytes, however many filters there are.
-    #[must_use]
     pub fn unpack_bytes_max(&self) -> u64 {
         let unsynced = 2 * self.store_queue_bytes_max;
         // A message that is complete is copied twice.

@@ -18,7 +18,6 @@ impl KeepQos0 {
 
     /// Whether QoS 0 messages on this topic are queued.
     #[inline]
-    #[must_use]
     pub fn keeps(&self, topic: &str) -> bool {
         self.0.iter().find(|(filter, _)| topic::matches(filter, topic)).is_some_and(|(_, keeps)| *keeps)
     }

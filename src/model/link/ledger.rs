@@ -93,14 +93,12 @@ impl Outflow {
     const DROPPED_FROM: usize = 7;
 
     /// What a consumer's positive or negative acknowledgement means.
-    #[must_use]
     #[inline]
     pub fn settled(accepted: bool) -> Self {
         if accepted { Self::Acknowledged } else { Self::Dropped(DropCause::Refused) }
     }
 
     /// The consumer did not take the message.
-    #[must_use]
     #[inline]
     pub fn is_refusal(self) -> bool {
         matches!(self, Self::DeadLetter | Self::Dropped(DropCause::Refused))
@@ -136,7 +134,6 @@ impl DropCause {
     ];
 
     /// Its name in JSON and in metrics, which never changes.
-    #[must_use]
     pub fn code(self) -> &'static str {
         match self {
             Self::Qos0Offline => "qos0_offline",
@@ -182,31 +179,26 @@ impl Ledger {
     }
 
     /// Messages that entered this way.
-    #[must_use]
     pub fn entered(&self, inflow: Inflow) -> u64 {
         self.inflows[inflow as usize]
     }
 
     /// Messages that left this way.
-    #[must_use]
     pub fn left(&self, outflow: Outflow) -> u64 {
         self.outflows[outflow.index()]
     }
 
     /// Messages dropped for any cause.
-    #[must_use]
     pub fn dropped(&self) -> u64 {
         self.outflows[Outflow::DROPPED_FROM..].iter().sum()
     }
 
     /// The topic of the last message that was dropped for this cause, if it is known.
-    #[must_use]
     pub fn last_dropped(&self, cause: DropCause) -> Option<&str> {
         Some(self.last_dropped[cause as usize].as_str()).filter(|topic| !topic.is_empty())
     }
 
     /// Whether the equation holds with this many messages waiting.
-    #[must_use]
     pub fn balances(&self, waiting: u64) -> bool {
         self.inflows.iter().sum::<u64>() == self.outflows.iter().sum::<u64>() + waiting
     }

@@ -26,7 +26,6 @@ pub const ANSWERS: &str = "$fleet/answers/";
 /// Whether the message is a fleet response of this gateway. No ledger counts it, because no client published
 /// it.
 #[inline]
-#[must_use]
 pub fn is_answer(message: &Message) -> bool {
     message.qos() == Qos::AtMostOnce && message.topic_bytes().starts_with(ANSWERS.as_bytes())
 }
@@ -38,7 +37,6 @@ pub const LINK_PREFIX: &str = "$bridge/";
 const STATE_PREFIX: &str = "$SYS/broker/connection/";
 
 /// The topic that tells whether the link with this name is up.
-#[must_use]
 pub fn state_topic(link: &str) -> String {
     format!("{STATE_PREFIX}{link}/state")
 }
@@ -49,13 +47,11 @@ pub fn is_own_state(client_id: &str, topic: &str) -> bool {
 }
 
 /// The link or client whose state the topic holds.
-#[must_use]
 pub fn state_of(topic: &str) -> Option<&str> {
     topic.strip_prefix(STATE_PREFIX)?.strip_suffix("/state")
 }
 
 /// The message is all that Mosquitto sends as a state: `1` or `0`, without properties.
-#[must_use]
 pub fn is_state(payload: &[u8], properties: Option<&Properties>) -> bool {
     matches!(payload, b"0" | b"1") && properties.is_none_or(|properties| *properties == Properties::default())
 }
@@ -68,7 +64,6 @@ pub const HOPS_MAX: usize = 16;
 
 /// Whether the message has crossed the gateway `own` before, or too many others.
 #[inline]
-#[must_use]
 pub fn is_looping(properties: &Properties, own: &str) -> bool {
     let hops = || properties.user.iter().filter(|(name, _)| &**name == VIA_PROPERTY);
     hops().count() >= HOPS_MAX || hops().any(|(_, gateway)| &**gateway == own)

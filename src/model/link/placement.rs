@@ -28,7 +28,6 @@ const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// FNV-1a over 64 bits.
-#[must_use]
 pub fn fnv(bytes: &[u8]) -> u64 {
     extend_hash(FNV_OFFSET, bytes)
 }
@@ -58,7 +57,6 @@ pub enum KeyLevels {
 
 impl KeyLevels {
     /// The [`fnv`] of the topic's key. Levels that the topic lacks are left out.
-    #[must_use]
     pub fn hash(&self, topic: &str) -> u64 {
         match self {
             Self::All => fnv(topic.as_bytes()),
@@ -98,7 +96,6 @@ impl Broker {
 
 impl Brokers {
     /// Each broker's name, which is unique, and its weight.
-    #[must_use]
     pub fn new<'a>(list: impl IntoIterator<Item = (&'a str, u8)>) -> Self {
         let broker = |(name, weight): (&str, u8)| {
             let own = fnv(name.as_bytes());
@@ -114,7 +111,6 @@ impl Brokers {
 
     /// The indexes of the brokers for the [`fnv`] of a key: the master first, then its successors. Brokers
     /// with weight 0 are left out.
-    #[must_use]
     pub fn rank(&self, key: u64) -> Vec<usize> {
         let scored = self.weighted().map(|(at, broker)| (Reverse(broker.score(key)), &broker.name, at));
         let mut scored: Vec<_> = scored.collect();
@@ -124,7 +120,6 @@ impl Brokers {
 
     /// The first of the [`rank`](Self::rank), or, with more than one master, the one of the first `masters`
     /// that this gateway uses. `gateway` is the [`fnv`] of its name. `None`: no broker has a weight.
-    #[must_use]
     pub fn master(&self, key: u64, masters: u8, gateway: u64) -> Option<usize> {
         if masters > 1 {
             let rank = self.rank(key);
@@ -138,7 +133,6 @@ impl Brokers {
 
 /// The brokers that may replace `own`, in the order in which this gateway tries them. Each gateway has its
 /// own order, so the load of a failed broker spreads over the others.
-#[must_use]
 pub fn backups<'a>(list: &[(&'a str, u8)], own: &str, gateway: &str) -> Vec<&'a str> {
     let others: Vec<(&str, u8)> = list.iter().copied().filter(|(name, _)| *name != own).collect();
     let rank = Brokers::new(others.iter().copied()).rank(fnv(format!("{gateway}/{own}").as_bytes()));
@@ -147,7 +141,6 @@ pub fn backups<'a>(list: &[(&'a str, u8)], own: &str, gateway: &str) -> Vec<&'a 
 
 /// The indexes of a cluster's hosts in the order in which this gateway tries them, so that gateways spread
 /// over the hosts.
-#[must_use]
 pub fn spread(hosts: &[&str], gateway: &str) -> Vec<usize> {
     Brokers::new(hosts.iter().map(|host| (*host, 1))).rank(fnv(gateway.as_bytes()))
 }

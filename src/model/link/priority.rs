@@ -30,14 +30,12 @@ impl Priority {
     }
 
     /// The queue of this priority, where `link` is the link's own queue.
-    #[must_use]
     pub fn queue_of(self, link: &str) -> String {
         format!("{link}{}", self.suffix())
     }
 
     /// The link's own queue, and the priority of the queue called `name`. `None`: it is not the queue of a
     /// link.
-    #[must_use]
     pub fn split(name: &str) -> Option<(&str, Self)> {
         if !name.starts_with(LINK_PREFIX) {
             return None;

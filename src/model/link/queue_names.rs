@@ -19,7 +19,6 @@ pub struct BridgeQueues<'a> {
 
 impl<'a> BridgeQueues<'a> {
     /// Reads a name with or without `$bridge/`. `None`: it has an unknown suffix.
-    #[must_use]
     pub fn parse(name: &'a str) -> Option<Self> {
         let name = name.strip_prefix(LINK_PREFIX).unwrap_or(name);
         let (link, suffix) = name.split_at(name.find(':').unwrap_or(name.len()));
@@ -32,7 +31,6 @@ impl<'a> BridgeQueues<'a> {
     }
 
     /// Whether the queue called `queue` is among them.
-    #[must_use]
     pub fn contains(&self, queue: &str) -> bool {
         let Some((link, priority)) = Priority::split(queue) else { return false };
         let broker = link.strip_prefix(LINK_PREFIX).and_then(|link| link.strip_prefix(self.link));

@@ -32,7 +32,6 @@ pub struct ShardingConfig {
 
 impl ShardingConfig {
     /// The bridge has one central broker, without a name.
-    #[must_use]
     pub fn is_plain(&self) -> bool {
         matches!(&self.list[..], [(name, _)] if name.is_empty())
     }

@@ -93,7 +93,6 @@ fn whole(millis: u64) -> i64 {
 
 impl Message {
     /// The value of the first user property of this name.
-    #[must_use]
     pub fn user_property(&self, name: &str) -> Option<&str> {
         let user = &self.properties()?.user;
         user.iter().find(|(found, _)| **found == *name).map(|(_, value)| &**value)

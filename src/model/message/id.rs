@@ -25,13 +25,11 @@ impl MessageId {
     pub const RESENT_ABOVE: u64 = 1 << 52;
 
     /// It names such a copy, not a publication.
-    #[must_use]
     pub fn is_resent(self) -> bool {
         self.number > Self::RESENT_ABOVE
     }
 
     /// Reads exactly what [`Display`](fmt::Display) writes.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (run, number) = text.split_once('-').filter(|(run, _)| run.len() == RUN_DIGITS)?;
         let run = run.bytes().try_fold(0u64, |run, digit| {

@@ -48,7 +48,6 @@ pub enum Qos {
 impl Qos {
     /// The level for the two low bits of `bits`; `None` for the reserved value 3.
     #[inline]
-    #[must_use]
     pub fn from_bits(bits: u8) -> Option<Self> {
         match bits & 3 {
             0 => Some(Self::AtMostOnce),
@@ -113,7 +112,6 @@ impl Message {
     /// # Panics
     /// When the topic is longer than 65,535 bytes or the payload than 4 GiB: the callers' parsers refuse
     /// both.
-    #[must_use]
     pub fn new(topic: &str, payload: &[u8], head: MessageHead) -> Self {
         let mut data = Vec::with_capacity(topic.len() + payload.len());
         data.extend_from_slice(topic.as_bytes());
@@ -126,7 +124,6 @@ impl Message {
     ///
     /// # Panics
     /// When a range lies outside `data` or a length does not fit its width.
-    #[must_use]
     #[inline(always)]
     pub(crate) fn from_parts(
         data: Bytes,
@@ -158,7 +155,6 @@ impl Message {
     /// As [`new`](Self::new), but shares `whole` where the topic lies in it and a large payload makes up all
     /// but an eighth of it: the rest, the start of the next packet for instance, would stay in memory with
     /// the message.
-    #[must_use]
     pub fn within(whole: Option<&Bytes>, topic: &str, payload: &[u8], head: MessageHead) -> Self {
         let place = |part: &[u8], whole: &Bytes| {
             let at = (part.as_ptr() as usize).checked_sub(whole.as_ptr() as usize)?;
@@ -175,7 +171,6 @@ impl Message {
     }
 
     /// The same topic and payload, shared, with another head.
-    #[must_use]
     pub fn with_head(&self, head: MessageHead) -> Self {
         let m = &*self.0;
         let (topic_at, payload_at) = (m.topic_at as usize, m.payload_at as usize);
@@ -184,7 +179,6 @@ impl Message {
     }
 
     /// The same message with other properties.
-    #[must_use]
     pub fn with_properties(&self, properties: Properties) -> Self {
         self.with_head(MessageHead {
             qos: self.qos(),
@@ -196,21 +190,18 @@ impl Message {
     }
 
     /// The same message with this id.
-    #[must_use]
     pub fn with_id(&self, id: MessageId) -> Self {
         self.with_properties(Properties { id: Some(id), ..self.properties().cloned().unwrap_or_default() })
     }
 
     /// Its id. Only messages for a bridge that sends ids have one.
     #[inline]
-    #[must_use]
     pub fn id(&self) -> Option<MessageId> {
         self.properties()?.id
     }
 
     /// The topic name.
     #[inline]
-    #[must_use]
     pub fn topic(&self) -> &str {
         let at = self.0.topic_at as usize;
         std::str::from_utf8(&self.0.data[at..at + usize::from(self.0.topic_len)])
@@ -218,7 +209,6 @@ impl Message {
     }
 
     /// The topic name's bytes: no UTF-8 check, for encoders.
-    #[must_use]
     #[inline]
     pub fn topic_bytes(&self) -> &[u8] {
         let at = self.0.topic_at as usize;
@@ -226,7 +216,6 @@ impl Message {
     }
 
     /// The payload.
-    #[must_use]
     #[inline]
     pub fn payload(&self) -> &[u8] {
         let at = self.0.payload_at as usize;
@@ -235,21 +224,18 @@ impl Message {
 
     /// The payload as a shared slice, for large ones that are sent without a copy.
     #[inline]
-    #[must_use]
     pub fn payload_shared(&self) -> Bytes {
         let at = self.0.payload_at as usize;
         self.0.data.slice(at..at + self.0.payload_len as usize)
     }
 
     /// The publisher's quality of service.
-    #[must_use]
     #[inline]
     pub fn qos(&self) -> Qos {
         self.0.qos
     }
 
     /// The publisher's RETAIN flag.
-    #[must_use]
     #[inline]
     pub fn retain(&self) -> bool {
         self.0.retain
@@ -257,47 +243,40 @@ impl Message {
 
     /// When it was accepted.
     #[inline]
-    #[must_use]
     pub fn published(&self) -> Wall {
         self.0.published
     }
 
     /// When it must no longer be delivered.
-    #[must_use]
     #[inline]
     pub fn expires(&self) -> Option<Wall> {
         self.0.expires
     }
 
     /// When it expires on the timeline: before [`expires`](Self::expires), if that has missed downtime.
-    #[must_use]
     #[inline]
     pub fn due(&self, calendar: &Calendar) -> Option<Wall> {
         self.0.expires.map(|at| calendar.due(self.0.published, at))
     }
 
     /// The date at which it expires.
-    #[must_use]
     pub fn expiry_date(&self, calendar: &Calendar) -> Option<Wall> {
         self.0.expires.map(|at| calendar.date_of_deadline(self.0.published, at))
     }
 
     /// It must no longer be delivered at `wall`.
-    #[must_use]
     #[inline]
     pub fn is_expired(&self, calendar: &Calendar, wall: Wall) -> bool {
         self.due(calendar).is_some_and(|at| at <= wall)
     }
 
     /// Application properties, if there are any.
-    #[must_use]
     #[inline]
     pub fn properties(&self) -> Option<&Properties> {
         self.0.properties.as_deref()
     }
 
     /// Length of the stored encoding in bytes: the unit of every byte counter.
-    #[must_use]
     #[inline]
     pub fn size(&self) -> u32 {
         self.0.size
@@ -305,7 +284,6 @@ impl Message {
 
     /// Memory that this message keeps alive, in bytes (shared by all its clones).
     #[inline]
-    #[must_use]
     pub fn memory(&self) -> usize {
         size_of::<Inner>()
             + 2 * size_of::<usize>()
@@ -337,14 +315,12 @@ impl Message {
 
     /// A window of a queue holds it.
     #[inline]
-    #[must_use]
     pub fn is_in_window(&self) -> bool {
         self.0.windows.load(Relaxed) > 0
     }
 
     /// The identity of the allocation: unique among live messages, and equal for clones.
     #[inline]
-    #[must_use]
     pub fn address(&self) -> usize {
         Arc::as_ptr(&self.0) as usize
     }

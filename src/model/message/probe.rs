@@ -60,20 +60,17 @@ pub struct Probe {
 
 impl Probe {
     /// Matches messages published at `from` or later, and before `until`.
-    #[must_use]
     pub fn published(from: Wall, until: Wall) -> Self {
         Self { steps: vec![Step::Published { from, until }], names: Vec::new() }
     }
 
     /// Whether the probe is valid: summaries hold timeline instants, so date conditions need the timeline to
     /// equal the date.
-    #[must_use]
     pub fn holds_with(&self, calendar: &crate::time::Calendar) -> bool {
         !self.names.iter().any(|name| super::fields::is_date(name)) || calendar.is_timeline()
     }
 
     /// Whether one of the messages may be wanted.
-    #[must_use]
     pub fn may_match(&self, messages: &impl Summary) -> bool {
         let mut stack: SmallVec<[(bool, bool); 8]> = SmallVec::new();
         for step in &self.steps {
@@ -107,7 +104,6 @@ impl Probe {
     }
 
     /// The disjunction of the probes; `None` if there are none, or it would be too long.
-    #[must_use]
     pub fn any_of(probes: impl IntoIterator<Item = Self>) -> Option<Self> {
         probes.into_iter().map(Some).reduce(|all, next| all?.join(next?, Step::Or)).flatten()
     }
@@ -135,7 +131,6 @@ impl Probe {
 
     /// Whether this one message may match: the most selective filter possible, for tests.
     #[cfg(any(test, feature = "simulation"))]
-    #[must_use]
     pub(crate) fn may_match_message(&self, message: &super::Message) -> bool {
         self.may_match(&SingleMessage { message, names: &self.names })
     }

@@ -33,7 +33,6 @@ pub struct Properties {
 impl Properties {
     /// Nothing is set.
     #[inline]
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.payload_is_text
             && !self.payload_is_bytes
@@ -45,7 +44,6 @@ impl Properties {
     }
 
     /// Bytes that they take in a box of their own.
-    #[must_use]
     pub fn memory(&self) -> usize {
         self.encoded_len() + 128 + self.user.len() * USER_PROPERTY_BYTES
     }

@@ -50,7 +50,6 @@ pub struct Header(Hasher);
 
 impl Header {
     /// The header of this name.
-    #[must_use]
     pub fn named(name: &str) -> Self {
         Self(Hasher::default().bytes(name.as_bytes()))
     }
@@ -66,7 +65,6 @@ impl Header {
     }
 
     /// The [`item`] of this header with this value and, for a number, its floor and ceiling.
-    #[must_use]
     pub fn describe(self, value: Field<'_>) -> (u64, Option<(i64, i64)>) {
         let (form, number) = match value {
             Field::Text(text) => match parse_number(text) {
@@ -81,13 +79,11 @@ impl Header {
 }
 
 /// The hash of a header: equal ones have equal hashes, however their values are written.
-#[must_use]
 pub fn item(name: &str, value: Field<'_>) -> u64 {
     Header::named(name).describe(value).0
 }
 
 /// The hash of a header's name.
-#[must_use]
 pub fn name_hash(name: &str) -> u32 {
     Hasher::default().bytes(name.as_bytes()).finish() as u32
 }

@@ -119,7 +119,6 @@ pub struct Entry {
 
 impl Entry {
     /// The message as if it was published at `published`. It has no id.
-    #[must_use]
     pub fn into_message(self, published: Wall) -> Message {
         let expires = self.expiry_secs.map(|seconds| published.plus_secs(seconds.into()));
         let Self { qos, retain, properties, .. } = self;
@@ -127,7 +126,6 @@ impl Entry {
     }
 
     /// The same, borrowed.
-    #[must_use]
     pub fn as_item(&self) -> Item<'_> {
         let Self { qos, retain, expiry_secs, time, id, .. } = *self;
         let properties = self.properties.as_deref();
@@ -137,20 +135,17 @@ impl Entry {
 
 /// What all topics in a pack must begin with: `sites/17/` for `sites/17/pack`. `None`: no pack may have this
 /// topic, because its parent is empty or it begins with `$`.
-#[must_use]
 pub fn parent(pack_topic: &str) -> Option<&str> {
     let parent = &pack_topic[..=pack_topic.rfind('/')?];
     (parent != "/" && !parent.starts_with('$')).then_some(parent)
 }
 
 /// Whether a pack on `pack_topic` may hold a message on `topic`.
-#[must_use]
 pub fn may_hold(pack_topic: &str, topic: &str) -> bool {
     parent(pack_topic).is_some_and(|parent| topic.starts_with(parent)) && topic != pack_topic
 }
 
 /// The CRC-32 of gzip.
-#[must_use]
 pub fn checksum(payload: &[u8]) -> u32 {
     let mut crc = flate2::Crc::new();
     crc.update(payload);

@@ -51,7 +51,6 @@ type Rank = (usize, Reverse<u64>, Arc<str>);
 
 impl Seen {
     /// Beyond `memory_bytes_max` the topic with the most blocks forgets its oldest.
-    #[must_use]
     pub fn new(memory_bytes_max: usize) -> Self {
         let (topics, ranks, changes) = Default::default();
         Self { topics, ranks, changes, counter: 0, memory_bytes: 0, memory_bytes_max }
@@ -72,7 +71,6 @@ impl Seen {
     }
 
     /// Whether this message has come out before.
-    #[must_use]
     pub fn contains(&self, pack_topic: &str, queue: &str, id: MessageId) -> bool {
         let blocks = self.topics.get(pack_topic).map_or(&[][..], Vec::as_slice);
         blocks.iter().rev().any(|block| block.contains(queue, id))
@@ -107,13 +105,11 @@ impl Seen {
     }
 
     /// In bytes.
-    #[must_use]
     pub fn memory(&self) -> usize {
         self.memory_bytes
     }
 
     /// The number of pack topics.
-    #[must_use]
     pub fn topics(&self) -> usize {
         self.topics.len()
     }

@@ -57,7 +57,6 @@ pub struct Writer {
 
 impl Writer {
     /// An empty pack. A name that a reader would refuse is shortened, and ends in its checksum.
-    #[must_use]
     pub fn new(head: &Head) -> Self {
         let (queue, via) = (short_name(&head.queue), head.via.as_deref().map(short_name));
         let mut writer =
@@ -75,26 +74,22 @@ impl Writer {
     }
 
     /// The number of messages.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
     /// It has no message.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
     /// The size before compression.
-    #[must_use]
     pub fn text_bytes(&self) -> usize {
         self.text.len()
     }
 
     /// A pack of at most `bytes_max` with all messages, or else with about as many of the first as fit.
     /// `None`: not even one fits.
-    #[must_use]
     pub fn finish(&self, bytes_max: usize) -> Option<Packed> {
         let bytes_max = bytes_max.min(PACK_BYTES_MAX);
         let mut messages = self.len();

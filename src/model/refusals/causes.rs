@@ -16,7 +16,6 @@ macro_rules! causes {
             pub const ALL: &[Cause] = &[$(Cause::$cause),*];
 
             /// Its name in JSON and metrics, which never changes.
-            #[must_use]
             pub fn code(self) -> &'static str {
                 match self { $(Cause::$cause => $code,)* }
             }

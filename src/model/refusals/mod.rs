@@ -152,7 +152,6 @@ impl Refusals {
     }
 
     /// All entries, the latest first.
-    #[must_use]
     pub fn entries(&self) -> Vec<&Entry> {
         let mut entries: Vec<&Entry> = self.entries.iter().collect();
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.seen));
@@ -188,7 +187,6 @@ impl Refusals {
 
 impl Entry {
     /// A client identifier, truncated and sanitized as in entries.
-    #[must_use]
     pub fn shown_client(client: &str) -> Box<str> {
         plain(client, CLIENT_BYTES_MAX)
     }
@@ -222,7 +220,6 @@ impl Entry {
 
     /// What was refused; empty where the cause says all. Several names are listed, of sentences the latest
     /// counts.
-    #[must_use]
     pub fn detail(&self) -> String {
         match self.cause.lists_names() {
             true => self.details.join("; "),
@@ -231,13 +228,11 @@ impl Entry {
     }
 
     /// The message for the operator.
-    #[must_use]
     pub fn text(&self) -> String {
         self.fill_in(self.cause.templates().0)
     }
 
     /// The remedy for the operator.
-    #[must_use]
     pub fn hint(&self) -> String {
         self.fill_in(self.cause.templates().1)
     }

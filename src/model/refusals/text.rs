@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 /// The text with at most `bytes_max` bytes. A control character becomes a question mark. A direction mark, a
 /// line separator or an invisible character is written out, as in `\u{202e}`.
-#[must_use]
 pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
     let mut out = String::with_capacity(text.len().min(bytes_max));
     // Where the text ends if it has to be cut.
@@ -28,7 +27,6 @@ pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
 }
 
 /// The character is invisible, ends a line, controls a terminal or turns the direction of writing.
-#[must_use]
 pub fn is_unprintable(c: char) -> bool {
     let unseen = ['\u{ad}', '\u{61c}', '\u{180e}', '\u{feff}'].contains(&c);
     let ranges = ['\u{200b}'..='\u{200f}', '\u{2028}'..='\u{202e}', '\u{2060}'..='\u{206f}'];
@@ -58,7 +56,6 @@ pub fn word(text: &str, unknown: &str, out: &mut String) {
 }
 
 /// A queue's name for people, such as `the queue jobs`.
-#[must_use]
 pub fn owner(queue: &str, bytes_max: usize) -> String {
     let known =
         [("$queue/", "the queue "), ("$bridge/", "the bridge "), ("$share/", "the shared subscription ")];
@@ -68,7 +65,6 @@ pub fn owner(queue: &str, bytes_max: usize) -> String {
 }
 
 /// A number with thousands separators.
-#[must_use]
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);

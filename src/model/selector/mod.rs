@@ -135,25 +135,21 @@ impl Selector {
     }
 
     /// The selector as it was written.
-    #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }
 
     /// Whether the condition is true of a message.
-    #[must_use]
     pub fn selects(&self, fields: &impl Fields) -> bool {
         self.truth(fields) == Some(true)
     }
 
     /// The value of the condition for a message.
-    #[must_use]
     pub fn truth(&self, fields: &impl Fields) -> Truth {
         eval::truth(&self.program, fields)
     }
 
     /// Memory that it takes, in bytes, at most.
-    #[must_use]
     pub fn memory(&self) -> usize {
         self.text.len() * (1 + size_of::<Op>())
     }

@@ -42,7 +42,6 @@ impl<'a> Operand<'a> {
 
 impl Selector {
     /// The condition by which the store can skip segments; `None` if there is none.
-    #[must_use]
     pub fn probe(&self) -> Option<Probe> {
         let mut builder = Builder::default();
         self.program.iter().for_each(|op| builder.take(op));

@@ -120,7 +120,6 @@ impl BrokerShare {
 
 impl BridgeStatus {
     /// With the fields that come from the ledger.
-    #[must_use]
     pub fn new(counted: &BridgeLedger) -> Self {
         let topic = |cause: DropCause| {
             Some((cause.code().to_owned(), counted.ledger.last_dropped(cause)?.to_owned()))
@@ -136,7 +135,6 @@ impl BridgeStatus {
     }
 
     /// Waiting messages that the bridge sends when it can.
-    #[must_use]
     pub fn backlog(&self) -> u64 {
         self.ledger
             .waiting
@@ -165,7 +163,6 @@ impl Terms {
     }
 
     /// The left side of the equation, by the names of the fields.
-    #[must_use]
     pub fn entered(&self) -> [(&'static str, u64); 4] {
         [
             ("waiting_at_start", self.waiting_at_start),
@@ -176,7 +173,6 @@ impl Terms {
     }
 
     /// The right side, but for what waits and what was dropped.
-    #[must_use]
     pub fn left(&self) -> [(&'static str, u64); 6] {
         [
             ("acknowledged", self.acknowledged),
@@ -189,7 +185,6 @@ impl Terms {
     }
 
     /// Every term that is not 0. Drops are called `dropped_CAUSE`.
-    #[must_use]
     pub fn flat(&self) -> ByCause {
         let terms = self
             .entered()
@@ -202,13 +197,11 @@ impl Terms {
     }
 
     /// Messages that went to the central broker.
-    #[must_use]
     pub fn forwarded(&self) -> u64 {
         self.acknowledged + self.sent_qos0
     }
 
     /// Messages dropped for one of these causes.
-    #[must_use]
     pub fn dropped_for(&self, causes: &[DropCause]) -> u64 {
         causes.iter().filter_map(|cause| self.dropped.get(cause.code())).sum()
     }

@@ -122,13 +122,11 @@ impl LinkSnapshot {
     }
 
     /// The name of the bridge.
-    #[must_use]
     pub fn bridge(&self) -> &str {
         self.name.split_once('/').map_or(&self.name, |(bridge, _)| bridge)
     }
 
     /// The name of the central broker among several. Empty: there is one.
-    #[must_use]
     pub fn broker(&self) -> &str {
         self.name.split_once('/').map_or("", |(_, broker)| broker)
     }
@@ -287,7 +285,6 @@ pub struct LinkProgress {
 
 impl LinkProgress {
     /// For so long a message may wait for a pack without being late.
-    #[must_use]
     pub fn pack_within_ms(&self) -> u64 {
         self.pack.as_ref().map_or(0, |pack| pack.within_ms)
     }

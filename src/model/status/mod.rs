@@ -104,7 +104,6 @@ pub enum HealthState {
 
 impl HealthState {
     /// The name used in JSON and tables.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NotLive => "not_live",
@@ -115,13 +114,11 @@ impl HealthState {
     }
 
     /// The broker answers.
-    #[must_use]
     pub fn is_live(self) -> bool {
         self != Self::NotLive
     }
 
     /// It serves clients.
-    #[must_use]
     pub fn is_ready(self) -> bool {
         matches!(self, Self::Ready | Self::Degraded)
     }

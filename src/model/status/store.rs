@@ -48,13 +48,11 @@ pub struct StoreStatus {
 
 impl StoreStatus {
     /// Sum of the bytes written.
-    #[must_use]
     pub fn bytes_written_total(&self) -> u64 {
         self.bytes_written.values().sum()
     }
 
     /// Sum of the syncs.
-    #[must_use]
     pub fn syncs_total(&self) -> u64 {
         self.syncs.values().sum()
     }

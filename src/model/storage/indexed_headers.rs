@@ -42,13 +42,11 @@ impl IndexedHeaders {
     }
 
     /// The key of a queue's row in [`Space::Broker`].
-    #[must_use]
     pub fn key(queue: QueueId) -> Box<[u8]> {
         [KEY, &queue.0.to_be_bytes()].concat().into()
     }
 
     /// The row's value.
-    #[must_use]
     pub fn encode(&self) -> Box<[u8]> {
         let mut out = vec![VERSION];
         self.0.iter().for_each(|name| put_bytes(&mut out, name.as_bytes()));
@@ -56,14 +54,12 @@ impl IndexedHeaders {
     }
 
     /// The queue whose row this is; `None`: it is something else.
-    #[must_use]
     pub fn queue_of(space: Space, key: &[u8]) -> Option<QueueId> {
         let key = key.strip_prefix(KEY).filter(|_| space == Space::Broker)?;
         Some(QueueId(u32::from_be_bytes(key.try_into().ok()?)))
     }
 
     /// What a value says; nothing, if a newer release has written it.
-    #[must_use]
     pub fn decode(value: &[u8]) -> Self {
         let Some((&VERSION, mut rest)) = value.split_first() else { return Self::default() };
         let mut names = Vec::new();

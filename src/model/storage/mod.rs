@@ -62,7 +62,6 @@ pub enum Space {
 
 impl Space {
     /// The space for a stored discriminant.
-    #[must_use]
     pub fn from_u8(byte: u8) -> Option<Self> {
         use Space::*;
         [
@@ -197,7 +196,6 @@ impl Committed {
 
     /// Every batch up to and including this one is durable.
     #[inline]
-    #[must_use]
     pub fn through(self) -> BatchId {
         self.through
     }
@@ -224,7 +222,6 @@ pub struct PageRequest {
 
 impl PageRequest {
     /// The memory that is reserved for the page, in bytes. Only its last message may exceed it.
-    #[must_use]
     #[inline]
     pub fn memory(&self) -> u64 {
         u64::from(self.bytes_max) + u64::from(self.messages_max) * PAGE_ENTRY_BYTES as u64
@@ -244,7 +241,6 @@ pub struct PageEntry {
 
 impl PageEntry {
     /// Its memory with its message, in bytes.
-    #[must_use]
     #[inline]
     pub fn memory(&self) -> u64 {
         (size_of::<Self>() + self.message.memory() + ids_bytes(&self.options)) as u64
@@ -273,7 +269,6 @@ pub struct Page {
 
 impl Page {
     /// The memory of its entries, in bytes.
-    #[must_use]
     pub fn memory(&self) -> u64 {
         self.entries.iter().map(PageEntry::memory).sum()
     }
@@ -303,13 +298,11 @@ pub struct Room {
 impl Room {
     /// Whether anything fits.
     #[inline]
-    #[must_use]
     pub fn capacity(&self) -> Capacity {
         if self.used < self.total + self.reserve { Capacity::Free } else { Capacity::Full }
     }
 
     /// How full it is; at most 100.
-    #[must_use]
     pub fn percent(&self) -> u8 {
         let percent = (u128::from(self.used) * 100).checked_div(self.total.into());
         percent.map_or(100, |percent| percent.min(100) as u8)
@@ -318,7 +311,6 @@ impl Room {
 
 /// What a message of this [`Message::size`] takes of a [`Room`] if it does not compress: its part of a page,
 /// or its pages.
-#[must_use]
 #[inline]
 pub fn disk_bytes(size: u32) -> u64 {
     const PAGE: u32 = 64 << 10;

@@ -14,7 +14,6 @@ use crate::time::{Wall, rfc3339};
 pub const CAUSE_BYTES_MAX: usize = 2000;
 
 /// `34 s`, `14 min`, `3 h 12 min`, `30 h`, `12 days`, `5 months`, `3 years`.
-#[must_use]
 pub fn span(seconds: u64) -> String {
     const HOUR: u64 = 3600;
     const DAY: u64 = 24 * HOUR;
@@ -30,7 +29,6 @@ pub fn span(seconds: u64) -> String {
 }
 
 /// A [`span`] of milliseconds, with tenths below ten seconds: `1.5 s`, `34 s`.
-#[must_use]
 pub fn duration(millis: u64) -> String {
     match millis / 1000 {
         seconds @ 0..10 => format!("{seconds}.{} s", millis % 1000 / 100),
@@ -39,39 +37,33 @@ pub fn duration(millis: u64) -> String {
 }
 
 /// `2026-12-24 09:35:02 UTC` of milliseconds since 1970. Every time that a command shows is in UTC.
-#[must_use]
 pub fn instant(millis: u64) -> String {
     let text = rfc3339(Wall(millis)).replace('T', " ");
     format!("{} UTC", text.split('.').next().unwrap_or_default())
 }
 
 /// An [`instant`] without its date: `09:35:02 UTC`.
-#[must_use]
 pub fn time_of_day(millis: u64) -> String {
     instant(millis).split_once(' ').map_or_else(String::new, |(_, time)| time.to_owned())
 }
 
 /// `1 message`, `48,210 messages`.
-#[must_use]
 pub fn messages(count: u64) -> String {
     counted(count, "message", "messages")
 }
 
 /// `1 message waits`, `48,210 messages wait`.
-#[must_use]
 pub fn waiting(count: u64) -> String {
     counted(count, "message waits", "messages wait")
 }
 
 /// A count with the singular or the plural.
-#[must_use]
 pub fn counted(count: u64, one: &str, many: &str) -> String {
     let number = crate::refusals::text::grouped(count);
     format!("{number} {}", if count == 1 { one } else { many })
 }
 
 /// Without each ` (os error 111)`, which repeats the words before it.
-#[must_use]
 pub fn without_errno(text: &str) -> String {
     let mut parts = text.split(" (os error ");
     let first = parts.next().unwrap_or_default().to_owned();
@@ -82,7 +74,6 @@ pub fn without_errno(text: &str) -> String {
 }
 
 /// An error message without its errno and its full stop.
-#[must_use]
 pub fn reason(text: &str) -> &str {
     let text = text.trim_end_matches('.');
     match text.rsplit_once(" (os error ") {
@@ -92,25 +83,21 @@ pub fn reason(text: &str) -> &str {
 }
 
 /// A [`reason`] that a peer has given, to stand in a sentence.
-#[must_use]
 pub fn cause(text: &str) -> Box<str> {
     crate::refusals::text::plain(reason(text), CAUSE_BYTES_MAX)
 }
 
 /// A topic or a filter, bounded and sanitized.
-#[must_use]
 pub fn topic(text: &str) -> Box<str> {
     crate::refusals::text::plain(text, crate::link::ledger::TOPIC_BYTES_MAX)
 }
 
 /// A name from a peer or a user, bounded and sanitized.
-#[must_use]
 pub fn name(text: &str) -> Box<str> {
     crate::refusals::text::plain(text, 60)
 }
 
 /// An address as a URL.
-#[must_use]
 pub fn url_of(address: SocketAddr, is_secure: bool) -> String {
     format!("{}://{address}", if is_secure { "https" } else { "http" })
 }

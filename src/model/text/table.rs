@@ -15,7 +15,6 @@ pub enum Column {
 
 impl Column {
     /// Pads `text` with spaces. A wider text stays whole; see [`cut`].
-    #[must_use]
     pub fn pad(self, text: &str) -> String {
         let (Self::Left(columns) | Self::Right(columns)) = self;
         let spaces = " ".repeat(columns.saturating_sub(width(text)));
@@ -37,7 +36,6 @@ pub struct Table<'a> {
 
 impl Table<'_> {
     /// One row, without trailing spaces or a line end. Cells beyond the last column are not padded.
-    #[must_use]
     pub fn row(&self, cells: &[&dyn Display]) -> String {
         let column = |at: usize| self.columns.get(at).copied().unwrap_or(Column::Left(0));
         let cells: Vec<_> =
@@ -57,7 +55,6 @@ pub enum Heading {
 
 /// A table for a terminal of `columns`, each column as wide as its cells. No cell is cut: a name in the first
 /// column that does not fit gets the line above its row, and a text in the last column the line below.
-#[must_use]
 pub fn fitted<const N: usize>(head: [Heading; N], rows: &[[String; N]], columns: usize) -> String {
     const GAP: usize = 2;
     let titles = head.map(|(Heading::Text(title) | Heading::Number(title))| title.to_owned());
@@ -87,13 +84,11 @@ pub fn fitted<const N: usize>(head: [Heading; N], rows: &[[String; N]], columns:
 }
 
 /// The terminal columns that `text` takes.
-#[must_use]
 pub fn width(text: &str) -> usize {
     text.width()
 }
 
 /// `text` in at most `columns`, with `…` in place of its end.
-#[must_use]
 pub fn cut(text: &str, columns: usize) -> String {
     match columns {
         _ if width(text) <= columns => text.to_owned(),
@@ -103,7 +98,6 @@ pub fn cut(text: &str, columns: usize) -> String {
 }
 
 /// As [`cut`], with `…` in the middle: names of devices often differ only at their ends.
-#[must_use]
 pub fn cut_middle(text: &str, columns: usize) -> String {
     if width(text) <= columns || columns < 3 {
         return cut(text, columns);

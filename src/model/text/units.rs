@@ -165,7 +165,6 @@ fn sum_of_parts(text: &str, units: &[(&[&str], u64)]) -> Option<u64> {
 }
 
 /// A measured time or a timeout for a sentence: `250 ms`, `1.5 s`, `90 s`, `14 min`.
-#[must_use]
 pub fn duration(millis: u64) -> String {
     match (millis, millis % 1000 / 100) {
         (0..1000, _) => format!("{millis} ms"),

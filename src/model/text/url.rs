@@ -62,26 +62,22 @@ impl<'a> Url<'a> {
     }
 
     /// Whether more than a slash follows the port.
-    #[must_use]
     pub fn has_path(&self) -> bool {
         !matches!(self.path, "" | "/")
     }
 }
 
 /// The scheme in lower case, and what follows `://`.
-#[must_use]
 pub fn split_scheme(text: &str) -> Option<(String, &str)> {
     text.trim().split_once("://").map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest))
 }
 
 /// `host:port`, with an IPv6 address in brackets.
-#[must_use]
 pub fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// `url` with `***` in place of a password.
-#[must_use]
 pub fn redacted(url: &str) -> Cow<'_, str> {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     let parts = rest.rsplit_once('@').and_then(|(login, host)| Some((login.split_once(':')?.0, host)));
@@ -89,13 +85,11 @@ pub fn redacted(url: &str) -> Cow<'_, str> {
 }
 
 /// Percent-encodes all but letters, digits and `-._~`, as for the value of a query parameter.
-#[must_use]
 pub fn encode(bytes: impl AsRef<[u8]>) -> String {
     percent_encode(bytes.as_ref(), RESERVED).to_string()
 }
 
 /// As [`encode`], and dots too: clients would resolve a path segment `..`.
-#[must_use]
 pub fn encode_segment(text: &str) -> String {
     const SEGMENT: &AsciiSet = &RESERVED.add(b'.');
     percent_encode(text.as_bytes(), SEGMENT).to_string()

@@ -15,7 +15,6 @@ enum LongWords {
 }
 
 /// A paragraph of at most [`COLUMNS`], indented by `indent` spaces. A longer word stays whole, for `grep`.
-#[must_use]
 pub fn wrapped(text: &str, indent: usize) -> String {
     let indent = " ".repeat(indent);
     fill(&format!("{indent}{text}"), &indent, COLUMNS, LongWords::Keep)
@@ -23,13 +22,11 @@ pub fn wrapped(text: &str, indent: usize) -> String {
 
 /// `text` with no line wider than `columns`. A line continues below its indent, or behind a label such as
 /// `store     `.
-#[must_use]
 pub fn fitted(text: &str, columns: usize) -> String {
     text.lines().map(|line| hanging(line, &" ".repeat(continuation(line)), columns)).collect()
 }
 
 /// One line as lines of at most `columns`. All but the first begin with `prefix`.
-#[must_use]
 pub fn hanging(line: &str, prefix: &str, columns: usize) -> String {
     if width(line) <= columns { format!("{line}\n") } else { fill(line, prefix, columns, LongWords::Split) }
 }

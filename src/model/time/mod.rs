@@ -24,14 +24,12 @@ impl Mono {
 
     /// Milliseconds from `earlier` to `self`; 0 when `earlier` is later.
     #[inline]
-    #[must_use]
     pub fn millis_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0) / 1000
     }
 
     /// Whole milliseconds since the process started.
     #[inline]
-    #[must_use]
     pub fn as_millis(self) -> u64 {
         self.0 / 1000
     }
@@ -39,7 +37,6 @@ impl Mono {
     /// The first of the deadlines that are set. Each round asks for it, and chained iterators take several
     /// times as long.
     #[inline]
-    #[must_use]
     pub fn earliest<const N: usize>(deadlines: [Option<Self>; N]) -> Option<Self> {
         let first = deadlines.iter().fold(u64::MAX, |first, at| at.map_or(first, |at| first.min(at.0)));
         deadlines.iter().any(Option::is_some).then_some(Self(first))
@@ -60,7 +57,6 @@ impl Wall {
 
     /// Milliseconds from `earlier` to `self`; 0 when `earlier` is later.
     #[inline]
-    #[must_use]
     pub fn millis_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -85,14 +81,12 @@ impl Timeline {
     /// Anchors the timeline at process start: `system` is the system clock then, `newest_stored` the latest
     /// time that the store has seen. Time never runs backwards across a restart, even when the system clock
     /// does.
-    #[must_use]
     pub fn anchored(system: Wall, newest_stored: Wall) -> Self {
         Self { anchor: system.max(newest_stored) }
     }
 
     /// The reading at `mono`.
     #[inline]
-    #[must_use]
     pub fn at(&self, mono: Mono) -> Now {
         Now { mono, wall: Wall(self.anchor.0.saturating_add(mono.as_millis())) }
     }
@@ -100,7 +94,6 @@ impl Timeline {
 
 /// A date in the format of RFC 3339, in UTC: `2026-12-24T09:35:02.007Z`. Dates after the year 9999 are
 /// written as its last millisecond.
-#[must_use]
 pub fn rfc3339(Wall(millis): Wall) -> String {
     let at = ::time::UtcDateTime::from_unix_timestamp_nanos(i128::from(millis) * 1_000_000);
     let at = at.unwrap_or(::time::UtcDateTime::MAX);
@@ -110,7 +103,6 @@ pub fn rfc3339(Wall(millis): Wall) -> String {
 }
 
 /// Reads a date in UTC from 1970 on: `2026-03-01`, optionally with `T06:30` or ` 06:30:15`, and with `Z`.
-#[must_use]
 pub fn parse_utc(text: &str) -> Option<Wall> {
     fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
         text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))

@@ -71,7 +71,6 @@ impl Sent {
     }
 
     /// How long ago anything came from it, in milliseconds; as exact as a second.
-    #[must_use]
     pub fn silent_millis(&self, now: Now) -> u64 {
         now.mono.as_millis().saturating_sub(u64::from(self.heard_s) * 1000)
     }

@@ -94,7 +94,6 @@ pub fn upgrade(input: &[u8], path: Option<&str>) -> Result<Option<Upgrade>, Refu
 
 /// What a client speaks that has not said so, by the frames that it sends first; `None`: the first byte
 /// inside has not arrived.
-#[must_use]
 pub fn protocol_inside(frames: &[u8]) -> Option<Protocol> {
     let (first, length) = (frames.first()?, frames.get(1)? & 0x7f);
     let is_message = first & 0x0f <= 2 && length > 0;

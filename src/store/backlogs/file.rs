@@ -78,7 +78,6 @@ impl BacklogFile {
     }
 
     /// Whether orphaned segments are removed before new ones are added. Always true outside of tests.
-    #[must_use]
     pub fn removes_orphans(&self) -> bool {
         #[cfg(test)]
         if self.keeps_orphans.load(std::sync::atomic::Ordering::Relaxed) {
@@ -133,7 +132,6 @@ pub struct Identity {
 impl Identity {
     /// Whether the file is at checkpoint `serial`, or is ahead of it only by checkpoints that the main file
     /// never recorded.
-    #[must_use]
     pub fn continues(&self, serial: u64) -> bool {
         match self.owner.and_then(|owner| owner.referred) {
             Some(referred) => self.serial == serial || referred == serial,

@@ -143,30 +143,25 @@ pub struct Moved {
 
 impl Backlogs {
     /// `store` is the salt of the main file, and `known` are its records.
-    #[must_use]
     pub fn new(store: u64, known: Vec<BacklogRecord>) -> Self {
         Self { store, known, ..Self::default() }
     }
 
-    #[must_use]
     pub fn all(&self) -> &[Backlog] {
         self.list.get().map(|list| &**list).unwrap_or_default()
     }
 
-    #[must_use]
     pub fn files(&self) -> Vec<Arc<BacklogFile>> {
         self.all().iter().filter_map(Backlog::file).collect()
     }
 
     /// The open file that queues refer to by this number.
-    #[must_use]
     pub fn file(&self, number: u8) -> Option<Arc<BacklogFile>> {
         self.all().iter().find(|backlog| backlog.number == number)?.file()
     }
 
     /// Counts how often a file was opened. A reader that found one unavailable can tell by this whether it
     /// has come back.
-    #[must_use]
     pub fn returns(&self) -> u64 {
         self.returns.load(Ordering::Acquire)
     }
@@ -249,19 +244,16 @@ impl Backlog {
     }
 
     /// The file, if it is in use.
-    #[must_use]
     pub fn file(&self) -> Option<Arc<BacklogFile>> {
         self.file.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Its index in the configuration; `None`: it was removed from there.
-    #[must_use]
     pub fn index(&self) -> Option<u8> {
         self.index
     }
 
     /// While it is full, checkpoints write its messages to the main file.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.state().capacity == Capacity::Full
     }

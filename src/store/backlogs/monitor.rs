@@ -27,7 +27,6 @@ const PAUSE_MIN: Duration = Duration::from_secs(5);
 
 impl BacklogOptions {
     /// The warning for a backlog file on the main file's file system.
-    #[must_use]
     pub fn same_disk_warning(&self) -> String {
         same_disk_warning(&self.name, &self.place.path())
     }
@@ -44,7 +43,6 @@ fn same_disk_warning(name: &str, path: &Path) -> String {
 
 impl Backlogs {
     /// The files that the store knew when it was opened.
-    #[must_use]
     pub fn known(&self) -> &[BacklogRecord] {
         &self.known
     }
@@ -126,7 +124,6 @@ impl Backlogs {
         }
     }
 
-    #[must_use]
     pub fn status(&self, shared: &Shared) -> Vec<BacklogStatus> {
         self.all().iter().map(|backlog| backlog.status(shared)).collect()
     }

@@ -89,7 +89,6 @@ impl BacklogLocation for FileLocation {
 
 impl FileLocation {
     /// The file `path` of the store whose own file is `store`.
-    #[must_use]
     pub fn new(path: &Path, store: &Path) -> Self {
         let disk = TimedDisk::new(Duration::from_secs(BACKLOG_WAIT_SECONDS_MAX));
         Self { path: path.to_owned(), store: store.to_owned(), disk }

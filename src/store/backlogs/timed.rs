@@ -50,14 +50,12 @@ struct Helper {
 
 impl TimedDisk {
     /// A call may take `wait_max`, and longer while much waits for a sync.
-    #[must_use]
     pub fn new(wait_max: Duration) -> Arc<Self> {
         let (unsynced_bytes, hangs, helpers) = Default::default();
         Arc::new(Self { wait_max, unsynced_bytes, hangs, helpers })
     }
 
     /// Whether a call has timed out and not returned yet.
-    #[must_use]
     pub fn hangs(&self) -> bool {
         self.helpers().hangs()
     }
@@ -107,7 +105,6 @@ impl TimedDisk {
 
 impl Calls {
     /// Whether a call to the disk has timed out since the series began.
-    #[must_use]
     pub fn has_ended(&self) -> bool {
         self.disk.hangs.load(Ordering::Acquire) != self.hangs_before
     }

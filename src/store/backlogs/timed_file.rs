@@ -20,7 +20,6 @@ pub struct TimedFile {
 
 impl TimedFile {
     /// The file works as long as the series lasts.
-    #[must_use]
     pub fn around(file: Arc<dyn Media>, calls: &Calls) -> Arc<dyn Media> {
         Arc::new(Self { file: Some(file), calls: calls.clone() })
     }

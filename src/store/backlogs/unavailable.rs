@@ -41,7 +41,6 @@ impl From<StoreError> for Unavailable {
 
 impl Unavailable {
     /// The code in the status.
-    #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
@@ -54,7 +53,6 @@ impl Unavailable {
     }
 
     /// The remedy for the operator. `name` is the file's name in the configuration.
-    #[must_use]
     pub fn remedy(&self, name: &str, path: &Path) -> String {
         let path = path.display();
         let discard =

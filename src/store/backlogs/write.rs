@@ -22,7 +22,6 @@ use crate::hot::{Packing, QueuePlan, Snapshot};
 
 impl QueuePlan {
     /// Another file may still have messages of this settled run.
-    #[must_use]
     pub fn is_needed_elsewhere(&self, run: &(Seq, Seq)) -> bool {
         let packed = |part: &Part| self.packed.iter().find(|packed| packed.file == part.file);
         self.parts.iter().any(|part| match packed(part) {
@@ -32,7 +31,6 @@ impl QueuePlan {
     }
 
     /// The floor that the backlog files allow. `floor` applies to files that were not repacked.
-    #[must_use]
     pub fn floor_elsewhere(&self, floor: Seq) -> Seq {
         let packed = |part: &Part| self.packed.iter().find(|packed| packed.file == part.file);
         let floors = self.parts.iter().map(|part| packed(part).map_or(floor, |packed| packed.floor));
@@ -66,7 +64,6 @@ fn end_in(parts: &[Part], file: u8) -> Seq {
 impl FilePlan {
     /// Takes this file's work out of the snapshot. New messages are taken only for queues assigned to the
     /// configuration index `place`.
-    #[must_use]
     pub fn take(snapshot: &mut Snapshot, file: u8, place: Option<u8>) -> Self {
         let mut file_plan = Self { packing: snapshot.packing, is_last: snapshot.is_last, ..Self::default() };
         for (at, plan) in snapshot.queues.iter_mut().enumerate() {
@@ -99,12 +96,10 @@ impl FilePlan {
         file_plan
     }
 
-    #[must_use]
     pub fn queues(&self) -> &[QueuePlan] {
         &self.queues
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.queues.is_empty() && self.deleted.is_empty()
     }

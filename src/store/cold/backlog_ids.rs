@@ -32,7 +32,6 @@ pub struct BacklogRecord {
     pub is_elsewhere: bool,
 }
 
-#[must_use]
 pub fn encode(list: &[BacklogRecord]) -> Vec<u8> {
     let mut out = vec![VERSION];
     for known in list {
@@ -46,7 +45,6 @@ pub fn encode(list: &[BacklogRecord]) -> Vec<u8> {
 }
 
 /// Reads the stored form; `None` when it is none.
-#[must_use]
 pub fn decode(raw: &[u8]) -> Option<Vec<BacklogRecord>> {
     let (&VERSION, mut rest) = raw.split_first()? else { return None };
     let mut list = Vec::new();
@@ -76,7 +74,6 @@ pub struct Owner {
 }
 
 impl Owner {
-    #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let mut out = vec![VERSION];
         put_varint(&mut out, self.salt);
@@ -86,7 +83,6 @@ impl Owner {
     }
 
     /// Reads the stored form; `None` when it is none.
-    #[must_use]
     pub fn decode(raw: &[u8]) -> Option<Self> {
         let (&VERSION, mut rest) = raw.split_first()? else { return None };
         let (salt, serial) = (take_varint(&mut rest)?, take_varint(&mut rest)?);

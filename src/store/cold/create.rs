@@ -75,7 +75,6 @@ pub fn open_beside(
 }
 
 /// The seeds of the standard library's hash maps come from the system's random numbers.
-#[must_use]
 pub fn random_salt() -> u64 {
     std::hash::RandomState::new().build_hasher().finish()
 }

@@ -89,7 +89,6 @@ pub struct Meta {
 
 impl Meta {
     /// The stored form: varints in the order of the fields.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let numbers = [
@@ -122,7 +121,6 @@ impl Meta {
 
 /// A queue's stored row: varints, the number of runs, then each run's start and length. If it has messages in
 /// other files, their number follows, and each file's number and the queue's end there.
-#[must_use]
 pub fn encode_queue(stamp: &Stamp, segments: u64, runs: &[(Seq, Seq)], parts: &[Part]) -> Vec<u8> {
     let mut out = Vec::new();
     let numbers = [stamp.floor, stamp.tail, stamp.messages, stamp.bytes, segments, runs.len() as u64];
@@ -223,7 +221,6 @@ impl Cold {
     }
 
     /// Changes whenever cached segments may be out of date.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
@@ -239,7 +236,6 @@ impl Cold {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    #[must_use]
     pub fn region(&self) -> &Region {
         &self.region
     }

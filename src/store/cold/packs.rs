@@ -38,7 +38,6 @@ pub struct Pack {
 
 impl Pack {
     /// Its stored size.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.messages.iter().map(|message| u64::from(message.size())).sum()
     }
@@ -56,7 +55,6 @@ type QueueSet = SmallVec<[u32; 8]>;
 
 impl Shares {
     /// Finds the messages that several of the queues want. Packs are numbered from `next` on.
-    #[must_use]
     pub fn plan(queues: &[QueuePlan], next: u64) -> Self {
         let mut shares = Self::default();
         if queues.iter().filter(|plan| !plan.entries.is_empty()).nth(1).is_none() {
@@ -73,12 +71,10 @@ impl Shares {
     }
 
     /// Where the message lies, if it is stored once.
-    #[must_use]
     pub fn place(&self, message: &Message) -> Option<PackLocation> {
         if self.places.is_empty() { None } else { self.places.get(&message.address()).copied() }
     }
 
-    #[must_use]
     pub fn packs(&self) -> &[Pack] {
         &self.packs
     }

@@ -45,7 +45,6 @@ pub const FILL_BYTES: [usize; 5] = [VALUE_BYTES_MAX, 32_600, 16_300, 8_100, 4_05
 pub type SegmentKey = [u8; 12];
 
 /// The key of the segment of `queue` that begins with `first`.
-#[must_use]
 pub fn segment_key(queue: QueueId, first: Seq) -> SegmentKey {
     let mut key = [0; 12];
     key[..4].copy_from_slice(&queue.0.to_be_bytes());
@@ -53,14 +52,12 @@ pub fn segment_key(queue: QueueId, first: Seq) -> SegmentKey {
     key
 }
 
-#[must_use]
 pub fn split_key(key: &SegmentKey) -> (QueueId, Seq) {
     let queue = u32::from_be_bytes(key[..4].try_into().expect("four bytes"));
     (QueueId(queue), u64::from_be_bytes(key[4..].try_into().expect("eight bytes")))
 }
 
 /// The key of a chunk of a large message.
-#[must_use]
 pub fn chunk_key(queue: QueueId, seq: Seq, chunk: u32) -> [u8; 16] {
     let mut key = [0; 16];
     key[..12].copy_from_slice(&segment_key(queue, seq));
@@ -162,7 +159,6 @@ impl Packable for StoredEntry {
 }
 
 impl Index {
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(INDEX_BYTES + 2 * self.packs.len());
         out.extend_from_slice(&self.last.to_le_bytes());
@@ -179,7 +175,6 @@ impl Index {
     }
 
     /// Reads the stored form; `None` when it is none.
-    #[must_use]
     pub fn decode(raw: &[u8]) -> Option<Self> {
         let (fixed, mut list) = raw.split_at_checked(INDEX_BYTES)?;
         let mut packs = Vec::new();
@@ -287,7 +282,6 @@ fn put_body(body: &Body<'_>, out: &mut Vec<u8>) {
 const SHARED_WORD: u8 = 1;
 
 /// The largest page size that values of these sizes fill.
-#[must_use]
 pub fn fill_target(sizes: impl Iterator<Item = usize>) -> usize {
     let mut total = 0;
     for size in sizes {

@@ -35,7 +35,6 @@ pub struct LoadSender(Arc<Inner>);
 pub struct LoadReceiver(Arc<Inner>);
 
 /// Makes both ends.
-#[must_use]
 pub fn load_queue() -> (LoadSender, LoadReceiver) {
     let inner = Arc::new(Inner::default());
     (LoadSender(inner.clone()), LoadReceiver(inner))
@@ -58,7 +57,6 @@ impl Drop for LoadSender {
 
 impl LoadReceiver {
     /// Waits for the next request; `None`: there will be no more.
-    #[must_use]
     pub fn recv(&self) -> Option<PageRequest> {
         let mut state = self.0.lock();
         loop {

@@ -84,7 +84,6 @@ pub struct StoreOptions {
 
 impl StoreOptions {
     /// The options that `limits` ask for.
-    #[must_use]
     pub fn new(path: PathBuf, limits: &Limits) -> Self {
         let backlogs = backlogs_of(&path, limits);
         Self {
@@ -278,26 +277,22 @@ impl Store {
 
     /// Sum of [`Batch::memory`] of what was submitted and is not applied yet. Above its bound the driver
     /// reads no sockets.
-    #[must_use]
     #[inline]
     pub fn pending_memory(&self) -> u64 {
         self.shared.counters.pending_bytes.load(Ordering::Relaxed)
     }
 
     /// Size of the ring that the file was made with. Whatever is submitted at a time has to fit into it.
-    #[must_use]
     pub fn ring_bytes(&self) -> u64 {
         self.ring_bytes
     }
 
     /// The store's metrics.
-    #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
     }
 
     /// A handle for operators' requests, usable from any thread while the store is open.
-    #[must_use]
     pub fn tools(&self) -> StoreTools {
         let (shared, backlogs) = (self.shared.clone(), self.backlogs.clone());
         StoreTools::new(shared, backlogs, self.gate.clone(), self.worker.clone(), self.settings)

@@ -16,7 +16,6 @@ const HEAD_BYTES: u64 = 16;
 
 /// Takes out of `batch` what may be durable before it, in batches of about `bytes_max`, in order. Their
 /// receipts say nothing of `batch`.
-#[must_use]
 pub fn take_ahead(batch: &mut Batch, bytes_max: u64) -> Vec<Batch> {
     let (mut parts, mut bytes, mut new) = (vec![Vec::new()], 0, HashSet::new());
     for op in std::mem::take(&mut batch.ops) {

@@ -60,7 +60,6 @@ impl StoreTools {
     }
 
     /// All counters and gauges.
-    #[must_use]
     pub fn stats(&self) -> Vec<(&'static str, u64)> {
         self.backlogs.check_capacity(&self.shared);
         self.shared.counters.all()
@@ -168,7 +167,6 @@ impl StoreTools {
     }
 
     /// The loss that no operator has acknowledged yet.
-    #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.shared.loss.current()
     }
@@ -183,7 +181,6 @@ impl StoreTools {
     }
 
     /// The status of the backlog files.
-    #[must_use]
     pub fn backlogs(&self) -> Vec<BacklogStatus> {
         self.backlogs.status(&self.shared)
     }

@@ -56,7 +56,6 @@ pub struct Worker {
 
 impl Worker {
     /// After recovery.
-    #[must_use]
     pub fn new(
         writer: Writer,
         shared: Arc<Shared>,
@@ -79,7 +78,6 @@ impl Worker {
     }
 
     /// What the writer thread waits for.
-    #[must_use]
     pub fn sleep_policy(&self) -> SleepPolicy {
         let now = Instant::now();
         match self.flush_by {
@@ -96,13 +94,11 @@ impl Worker {
     }
 
     /// Something waits for room in the ring.
-    #[must_use]
     pub fn is_blocked(&self) -> bool {
         self.blocked
     }
 
     /// Nothing waits, and nothing has been done for a while.
-    #[must_use]
     pub fn is_idle(&self) -> bool {
         !self.blocked && self.flush_by.is_none() && self.worked_at.elapsed() >= IDLE_AFTER
     }

@@ -125,7 +125,6 @@ pub struct Writer {
 
 impl Writer {
     /// After recovery.
-    #[must_use]
     pub fn new(shared: Arc<Shared>, backlogs: Arc<Backlogs>, ring: Ring) -> Self {
         set(&shared.counters.ring_size_bytes, ring.size());
         set(&shared.counters.ring_used_bytes, ring.used());
@@ -156,49 +155,41 @@ impl Writer {
     }
 
     /// Some batch waits for [`flush`](Self::flush).
-    #[must_use]
     pub fn has_staged(&self) -> bool {
         self.staged.is_some()
     }
 
     /// Bytes that the staged batches will take in the ring.
-    #[must_use]
     pub fn staged_bytes(&self) -> u64 {
         if self.encoder.is_empty() { 0 } else { self.encoder.frame_bytes() }
     }
 
     /// Bytes that are worth a commit of their own.
-    #[must_use]
     pub fn gathered_bytes(&self) -> u64 {
         self.staged_bytes() + self.scratch_bytes
     }
 
     /// Size of the ring.
-    #[must_use]
     pub fn ring_bytes(&self) -> u64 {
         self.ring.size()
     }
 
     /// The largest record that the ring takes.
-    #[must_use]
     pub fn record_bytes_max(&self) -> u64 {
         self.ring.record_bytes_max()
     }
 
     /// A record that has so many bytes takes in no further batch.
-    #[must_use]
     pub fn group_bytes_max(&self) -> u64 {
         GROUP_BYTES_MAX.min(self.ring.size() / 4)
     }
 
     /// Where the records begin and end that the ring must keep.
-    #[must_use]
     pub fn needed(&self) -> (u64, u64) {
         (self.ring.tail(), self.ring.head())
     }
 
     /// A checkpoint has been started and not ended.
-    #[must_use]
     pub fn checkpoint_running(&self) -> bool {
         self.is_checkpointing
     }

@@ -39,7 +39,6 @@ pub struct Extents {
 
 impl Extents {
     /// Where the next message begins.
-    #[must_use]
     pub fn end(&self) -> u64 {
         self.end
     }
@@ -64,7 +63,6 @@ impl Extents {
 
     /// An empty list that continues this one in the same extent. Appends to it take effect with
     /// [`join`](Self::join).
-    #[must_use]
     pub fn continued(&self) -> Self {
         let last = self.extents.back().filter(|_| self.end < self.extents_end());
         let start = self.extents_end() - if last.is_some() { EXTENT_BYTES } else { 0 };
@@ -81,7 +79,6 @@ impl Extents {
     }
 
     /// The file offset of the stream offset `at`, and the bytes that follow it in its extent.
-    #[must_use]
     pub fn place(&self, at: u64) -> Option<(u64, u64)> {
         let index = usize::try_from(at.checked_sub(self.start)? / EXTENT_BYTES).ok()?;
         let within = at % EXTENT_BYTES;
@@ -90,7 +87,6 @@ impl Extents {
     }
 
     /// The places and lengths of up to `len` written bytes from `at` on.
-    #[must_use]
     pub fn parts(&self, at: u64, len: u64) -> Vec<(u64, u64)> {
         let (mut at, end) = (at, self.end.min(at.saturating_add(len)));
         let mut parts = Vec::new();
@@ -105,7 +101,6 @@ impl Extents {
     }
 
     /// A stream offset at or before the message `seq`, and not before its extent.
-    #[must_use]
     pub fn find(&self, seq: Seq) -> u64 {
         let after = self.extents.partition_point(|extent| extent.first <= seq);
         let begins = |at: usize| {

@@ -97,7 +97,6 @@ pub struct PackedQueue {
 
 impl Hot {
     /// An empty tier with this bound on settled runs.
-    #[must_use]
     pub fn with_runs_max(runs_max: usize) -> Self {
         Self { runs_max, ..Self::default() }
     }
@@ -118,13 +117,11 @@ impl Hot {
     }
 
     /// Whether the settled runs exceed their bound.
-    #[must_use]
     pub fn needs_repack(&self) -> bool {
         self.sums.runs > self.runs_max.max(self.runs_futile)
     }
 
     /// Whether there are so many runs that batches must wait for repacking.
-    #[must_use]
     pub fn needs_repack_first(&self) -> bool {
         self.sums.runs > 2 * self.runs_max
     }
@@ -265,7 +262,6 @@ impl Hot {
     }
 
     /// A scratch queue with messages that are in memory alone.
-    #[must_use]
     pub fn next_spilling(&self) -> Option<QueueId> {
         self.spilling.last().copied()
     }
@@ -282,7 +278,6 @@ impl Hot {
     }
 
     /// Where in the scratch file up to `len` bytes of the queue are, from `at` on; `None`: the queue is gone.
-    #[must_use]
     pub fn scratch_parts(&self, id: QueueId, at: u64, len: u64) -> Option<Vec<(u64, u64)>> {
         self.queues.get(&id)?.extents.as_ref().map(|extents| extents.parts(at, len))
     }
@@ -295,14 +290,12 @@ impl Hot {
     }
 
     /// Some change is not in the cold tier yet.
-    #[must_use]
     pub fn has_changes(&self) -> bool {
         let is_clean = self.dirty.is_empty() && self.deleted.is_empty() && self.rows.is_empty();
         !is_clean || self.wants_all_parts
     }
 
     /// The record of the oldest unsettled hot message.
-    #[must_use]
     pub fn oldest_live(&self) -> Option<Lsn> {
         let first = |queue: &HotQueue| queue.entries.iter().find(|e| e.message.is_some()).map(|e| e.lsn);
         self.queues
@@ -421,7 +414,6 @@ impl Hot {
     }
 
     /// All queues as [`tidegate_model::storage::Recovered`] lists them.
-    #[must_use]
     pub fn recovered_queues(&self) -> Vec<RecoveredQueue> {
         let mut all: Vec<_> = self
             .queues
@@ -436,7 +428,6 @@ impl Hot {
     }
 
     /// What the ring has changed of the rows in the wanted spaces.
-    #[must_use]
     pub fn row_changes(&self, is_wanted: impl Fn(Space) -> bool) -> Vec<RowChange> {
         let wanted = self.rows.iter().filter(|(key, _)| is_wanted(key.0));
         wanted.map(|(key, value)| (key.clone(), value.clone())).collect()

@@ -210,7 +210,6 @@ impl HotQueue {
     }
 
     /// One message is settled.
-    #[must_use]
     pub fn is_settled(&self, seq: Seq) -> bool {
         seq < self.floor || self.runs.range(..=seq).next_back().is_some_and(|(_, end)| seq < *end)
     }
@@ -335,7 +334,6 @@ impl HotQueue {
     }
 
     /// How many entries have records before `lsn`.
-    #[must_use]
     pub fn entries_before(&self, lsn: Lsn) -> usize {
         self.entries.partition_point(|entry| entry.lsn < lsn)
     }
@@ -362,7 +360,6 @@ impl HotQueue {
     }
 
     /// Unsettled messages and their bytes.
-    #[must_use]
     pub fn total(&self) -> (u64, u64) {
         (self.cold_messages + self.hot_messages, self.cold_bytes + self.hot_bytes)
     }

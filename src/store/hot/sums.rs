@@ -18,7 +18,6 @@ pub struct Sums {
 
 impl Sums {
     /// Of one queue; a scratch queue has nothing in the ring.
-    #[must_use]
     pub fn of(queue: &HotQueue) -> Self {
         if queue.extents.is_some() {
             return Self::default();
@@ -29,7 +28,6 @@ impl Sums {
     }
 
     /// What the unsettled messages in the ring will take on the disk.
-    #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         self.live_bytes + self.padding_bytes
     }

@@ -73,7 +73,6 @@ impl Errors {
 }
 
 /// Without power nothing works.
-#[must_use]
 pub fn power_is_off() -> io::Error {
     io::Error::other("the power is off")
 }

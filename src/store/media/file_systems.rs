@@ -18,7 +18,6 @@ const OVERLAY: u64 = 0x794c_7630;
 const OVERLAY_WORDS: [&str; 2] = ["boot=overlay", "overlayroot=tmpfs"];
 
 /// The largest length that the file may have: `ulimit -f`, and 4 GiB less one byte on FAT.
-#[must_use]
 pub fn file_bytes_max(file: &File) -> Option<u64> {
     let fat = fstatfs(file).is_ok_and(|found| kind(&found) == MSDOS).then_some(u64::from(u32::MAX));
     [getrlimit(Resource::Fsize).current, fat].into_iter().flatten().min()
@@ -36,7 +35,6 @@ pub fn write_in_place(file: &File) {
 
 /// Why files in this folder, which need not exist yet, are gone when the machine loses power; `None`: they
 /// are not, as far as can be seen.
-#[must_use]
 pub fn volatile(folder: &Path) -> Option<&'static str> {
     let there = folder.ancestors().find(|path| path.exists())?;
     match kind(&statfs(there).ok()?) {

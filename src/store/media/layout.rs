@@ -76,13 +76,11 @@ pub struct Superblock {
 
 impl Superblock {
     /// Where the ballast begins.
-    #[must_use]
     pub fn ballast_at(&self) -> u64 {
         RING_AT + self.ring_bytes
     }
 
     /// Where spare pages are: at the beginning of the ballast.
-    #[must_use]
     pub fn spare_pages(&self) -> Range<u64> {
         let bytes = (self.ballast_bytes / SPARE_PART / BLOCK_BYTES * BLOCK_BYTES).min(SPARE_BYTES_MAX);
         let at = self.ballast_at();
@@ -90,7 +88,6 @@ impl Superblock {
     }
 
     /// Where redb begins.
-    #[must_use]
     pub fn cold_at(&self) -> u64 {
         self.ballast_at() + self.ballast_bytes
     }

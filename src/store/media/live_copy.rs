@@ -28,7 +28,6 @@ pub const COPIED_IN_USE: &str = "the file is a copy (cp, rsync) of a store that 
     cleanly. Only `tidegate store backup` makes a consistent copy of a running gateway";
 
 /// The medium holds a copy of a store that was open. To be asked before it is opened.
-#[must_use]
 pub fn is_copy_of_open_store(media: &dyn Media) -> bool {
     let Ok(superblock) = Superblock::read(media) else { return false };
     let Some(birth) = stamped_birth(media, &superblock) else { return false };

@@ -401,7 +401,6 @@ pub(crate) fn rename_by_link(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Whether another process has locked the file.
-#[must_use]
 pub fn is_in_use(path: &Path) -> bool {
     let file = OpenOptions::new().read(true).write(true).open(path);
     file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
@@ -541,7 +540,6 @@ impl Media for RealFile {
 }
 
 /// The path with something added to its name.
-#[must_use]
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);

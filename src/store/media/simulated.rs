@@ -177,7 +177,6 @@ fn apply(image: &mut Vec<u8>, change: &Change) {
 
 impl SimMedia {
     /// A medium that holds `image`, all of it durable.
-    #[must_use]
     pub fn holding(image: Vec<u8>) -> Self {
         let used: BTreeSet<u64> = (0..(image.len() as u64).div_ceil(PAGE)).collect();
         let written = used.clone();
@@ -223,13 +222,11 @@ impl SimMedia {
     }
 
     /// As readers see it now.
-    #[must_use]
     pub fn image(&self) -> Vec<u8> {
         self.state().now.clone()
     }
 
     /// The power has failed.
-    #[must_use]
     pub fn is_off(&self) -> bool {
         self.state().is_off()
     }
@@ -247,7 +244,6 @@ impl SimMedia {
     }
 
     /// A sync or a write has failed.
-    #[must_use]
     pub fn has_failed_once(&self) -> bool {
         self.state().failures > 0 || self.unlinked_now().is_some_and(|beside| beside.has_failed_once())
     }
@@ -323,7 +319,6 @@ impl SimMedia {
     }
 
     /// What the next process finds after this one was killed: everything written, synced or not.
-    #[must_use]
     pub fn after_kill(&self) -> Self {
         let state = self.state();
         let kept = State {
@@ -377,7 +372,6 @@ impl SimMedia {
     }
 
     /// A sync or a write is still to fail, or one has failed.
-    #[must_use]
     pub fn is_failing(&self) -> bool {
         let state = self.state();
         let fails = state.sync_error_in.is_some() || state.write_error_in.is_some() || state.failures > 0;
@@ -386,7 +380,6 @@ impl SimMedia {
     }
 
     /// Space in use.
-    #[must_use]
     pub fn occupied_bytes(&self) -> u64 {
         self.state().used.len() as u64 * PAGE
     }

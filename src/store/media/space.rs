@@ -83,7 +83,6 @@ struct Disk {
 
 impl Space {
     /// For the file that the superblock describes.
-    #[must_use]
     pub fn new(
         media: Arc<dyn Media>,
         superblock: &Superblock,
@@ -108,14 +107,12 @@ impl Space {
     }
 
     /// Where the file has room for second copies of pages.
-    #[must_use]
     pub fn spare_pages(&self) -> Range<u64> {
         self.spare_pages.clone()
     }
 
     /// The room, as of the last [`poll`](Self::poll), if `more` bytes are in use beside redb's pages. Does
     /// not touch the disk.
-    #[must_use]
     pub fn room(&self, more: u64) -> Room {
         let most = self.pages_max.load(Ordering::Relaxed);
         // An empty file takes messages, however small its bound is.
@@ -126,13 +123,11 @@ impl Space {
     }
 
     /// The file can take `more` bytes, if need be in place of the ballast.
-    #[must_use]
     pub fn fits(&self, more: u64) -> bool {
         self.room(more).used < self.pages_max.load(Ordering::Relaxed)
     }
 
     /// More pages may be free than were counted.
-    #[must_use]
     pub fn is_stale(&self) -> bool {
         self.is_stale.load(Ordering::Relaxed)
     }
@@ -169,7 +164,6 @@ impl Space {
 
     /// By how many bytes the file and the scratch file would exceed their limit with the whole ballast and
     /// `need` more bytes.
-    #[must_use]
     pub fn excess(&self, beside: u64, need: u64) -> u64 {
         let Ok(disk) = self.measure(&mut self.state(), beside) else { return 0 };
         (disk.taken + self.ballast_bytes()).saturating_add(need).saturating_sub(disk.limit)

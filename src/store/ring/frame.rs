@@ -40,12 +40,10 @@ pub struct FrameMark {
 
 impl Frame {
     /// A frame that holds these bytes.
-    #[must_use]
     pub fn starting_with(buffer: Vec<u8>) -> Self {
         Self { buffer, ..Self::default() }
     }
 
-    #[must_use]
     pub fn len(&self) -> usize {
         self.buffer.len() + self.body_bytes
     }
@@ -57,7 +55,6 @@ impl Frame {
     }
 
     /// The state for [`rewind`](Self::rewind).
-    #[must_use]
     pub fn mark(&self) -> FrameMark {
         FrameMark { buffer: self.buffer.len(), bodies: self.bodies.len() }
     }

@@ -52,7 +52,6 @@ pub struct Ring {
 
 impl Ring {
     /// The ring as the superblock describes it, with nothing before the checkpoint `from`.
-    #[must_use]
     pub fn new(media: Arc<dyn Media>, superblock: &Superblock, from: Point) -> Self {
         Self {
             media,
@@ -67,44 +66,37 @@ impl Ring {
     }
 
     /// Where the next record begins.
-    #[must_use]
     pub fn head(&self) -> Lsn {
         self.head
     }
 
     /// Where the records that are still needed begin.
-    #[must_use]
     pub fn tail(&self) -> Lsn {
         self.tail
     }
 
-    #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
     /// Bytes that records still need.
-    #[must_use]
     pub fn used(&self) -> u64 {
         self.head - self.tail
     }
 
     /// Bytes kept for records without enqueues: acknowledgements must go on when the ring has no room for
     /// messages.
-    #[must_use]
     pub fn reserve(&self) -> u64 {
         (self.size / 8).next_multiple_of(BLOCK_BYTES)
     }
 
     /// Largest record. Even with a reserve for acknowledgements it fits once a checkpoint has emptied the
     /// ring.
-    #[must_use]
     pub fn record_bytes_max(&self) -> u64 {
         self.size / 4 * 3 / BLOCK_BYTES * BLOCK_BYTES
     }
 
     /// Bytes free for a record.
-    #[must_use]
     pub fn room(&self, enqueues: bool) -> u64 {
         (self.size - self.used()).saturating_sub(if enqueues { self.reserve() } else { 0 })
     }
@@ -141,13 +133,11 @@ impl Ring {
     }
 
     /// The point at the head: everything is before it.
-    #[must_use]
     pub fn head_point(&self) -> Point {
         Point { lsn: self.head, epoch: self.epoch }
     }
 
     /// The last boundary at or before `limit`; `None` when that is before the tail.
-    #[must_use]
     pub fn point_at_or_before(&self, limit: Lsn) -> Option<Point> {
         if limit >= self.head {
             return Some(self.head_point());
@@ -157,7 +147,6 @@ impl Ring {
     }
 
     /// The first boundary at or after `limit`.
-    #[must_use]
     pub fn point_at_or_after(&self, limit: Lsn) -> Point {
         let before = self.marks.partition_point(|mark| mark.lsn < limit);
         self.marks.get(before).copied().unwrap_or_else(|| self.head_point())

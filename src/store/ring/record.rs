@@ -42,7 +42,6 @@ const WALL: u8 = 7;
 const SKIP: u8 = 8;
 
 /// Bytes that a frame with this body takes in the ring.
-#[must_use]
 pub fn frame_bytes(body: usize) -> u64 {
     ((HEADER_BYTES + body) as u64).next_multiple_of(BLOCK_BYTES)
 }
@@ -80,25 +79,21 @@ impl Default for Encoder {
 }
 
 impl Encoder {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.frame.buffer.len() == HEADER_BYTES
     }
 
     /// Some operation is an enqueue.
-    #[must_use]
     pub fn has_enqueues(&self) -> bool {
         self.enqueues
     }
 
     /// Bytes that the record takes in the ring.
-    #[must_use]
     pub fn frame_bytes(&self) -> u64 {
         frame_bytes(self.frame.len() - HEADER_BYTES)
     }
 
     /// The state for [`rewind`](Self::rewind).
-    #[must_use]
     pub fn mark(&self) -> Mark {
         Mark { frame: self.frame.mark(), enqueues: self.enqueues }
     }
@@ -271,14 +266,12 @@ pub struct Header {
 
 impl Header {
     /// The header at the front of `block` if it is one for `lsn`.
-    #[must_use]
     pub fn parse(block: &[u8], lsn: Lsn) -> Option<Self> {
         let fits = le32(block) == MAGIC && le64(&block[8..]) == lsn && le32(&block[28..]) == 0;
         fits.then(|| Self { epoch: le64(&block[16..]), body: le32(&block[24..]) as usize })
     }
 
     /// The checksum of `frame` (header and body) is right.
-    #[must_use]
     pub fn is_sound(frame: &mut [u8], salt: u64) -> bool {
         let stored = le32(&frame[4..]);
         frame[4..8].fill(0);

@@ -47,13 +47,11 @@ impl Default for RoomReport {
 
 impl RoomReport {
     /// Some file is three quarters full.
-    #[must_use]
     pub fn is_tight(&self) -> bool {
         self.is_tight.load(Ordering::Relaxed)
     }
 
     /// This many settled bytes are worth a checkpoint to free their room.
-    #[must_use]
     pub fn sweep_bytes(&self) -> u64 {
         self.sweep_bytes.load(Ordering::Relaxed)
     }
@@ -100,7 +98,6 @@ impl Shared {
     }
 
     /// The main file has room for the messages in the ring.
-    #[must_use]
     pub fn ring_fits(&self) -> bool {
         let coming = self.capped(self.hot().sums.disk_bytes());
         self.cold.region().space().fits(coming + self.scratch.bytes_in_use())
@@ -117,7 +114,6 @@ impl Shared {
     }
 
     /// The most that a checkpoint of these queues adds to a file.
-    #[must_use]
     pub fn need_of(&self, queues: &[QueuePlan]) -> u64 {
         let entries = queues.iter().flat_map(|fold| &fold.entries);
         self.capped(entries.map(|entry| disk_bytes(entry.message.size())).sum())
@@ -125,7 +121,6 @@ impl Shared {
 
     /// Caps bytes that were counted for each queue, though a message is stored once. No page is less than
     /// half full.
-    #[must_use]
     pub fn capped(&self, bytes: u64) -> u64 {
         bytes.min(2 * self.counters.ring_used_bytes.load(Ordering::Relaxed))
     }

@@ -45,7 +45,6 @@ impl Damage {
     const ALL: [Self; 4] = [Self::Copy, Self::File, Self::Ring, Self::Backlog];
 
     /// Its name in JSON.
-    #[must_use]
     pub fn code(self) -> &'static str {
         match self {
             Self::Ring => "ring",
@@ -86,7 +85,6 @@ pub struct Loss {
 impl Loss {
     /// Damage that has cost so many messages. Only of a backlog file is the number exact: the main file may
     /// have lost what would tell.
-    #[must_use]
     pub fn of(damage: Damage, messages: u64) -> Self {
         Self { messages, at_least: damage != Damage::Backlog, causes: damage as u8, ..Self::default() }
     }
@@ -97,7 +95,6 @@ impl Loss {
     }
 
     /// The remedy for the operator.
-    #[must_use]
     pub fn remedy(&self) -> &'static str {
         if self.causes == Damage::Copy as u8 {
             "The disk is not at fault. Make copies with `tidegate store backup`, and put them back with `tidegate store restore`."
@@ -152,13 +149,11 @@ pub struct LossRecord(Mutex<Option<Loss>>);
 
 impl LossRecord {
     /// As the store's row has it.
-    #[must_use]
     pub fn new(stored: Option<Loss>) -> Self {
         Self(Mutex::new(stored))
     }
 
     /// `None`: nothing is lost, or an operator has acknowledged it.
-    #[must_use]
     pub fn current(&self) -> Option<Loss> {
         self.lock().clone()
     }

@@ -64,7 +64,6 @@ pub struct Shared {
 
 impl Shared {
     /// After recovery.
-    #[must_use]
     pub fn new(
         media: Arc<dyn Media>,
         hot: Hot,
@@ -136,7 +135,6 @@ impl Shared {
     }
 
     /// The store has failed: nothing is written and no receipt given any more.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
@@ -173,7 +171,6 @@ impl Shared {
     }
 
     /// Whether new messages may come in, as last told to the driver.
-    #[must_use]
     pub fn capacity(&self) -> Capacity {
         *self.capacity.lock().unwrap_or_else(PoisonError::into_inner)
     }

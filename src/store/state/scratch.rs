@@ -99,14 +99,12 @@ impl Scratch {
     }
 
     /// Bytes that the file takes on the disk, at most.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         let extents = self.extents();
         u64::from(extents.count).saturating_sub(extents.empty.len() as u64) * EXTENT_BYTES
     }
 
     /// Bytes of it that queues have.
-    #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
         let Extents { count, free, empty, resting, .. } = &*self.extents();
         u64::from(*count).saturating_sub((free.len() + empty.len() + resting.len()) as u64) * EXTENT_BYTES
@@ -158,7 +156,6 @@ impl Scratch {
     }
 
     /// Something waits in memory for space on the disk.
-    #[must_use]
     pub fn is_stuck(&self) -> bool {
         self.stuck.load(Ordering::Relaxed)
     }

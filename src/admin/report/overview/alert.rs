@@ -53,7 +53,6 @@ impl FromStr for Alert {
 
 impl Alert {
     /// The sentence, if the condition holds.
-    #[must_use]
     pub fn holds(self, overview: &Overview) -> Option<String> {
         match self {
             Self::Away(seconds) => {

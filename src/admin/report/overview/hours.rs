@@ -42,7 +42,6 @@ pub struct Hour {
 
 impl Hour {
     /// The row that holds it.
-    #[must_use]
     pub fn row(self) -> (Box<[u8]>, Box<[u8]>) {
         let place = (self.number % HOURS_MAX) as u16;
         let mut value = vec![VERSION];
@@ -62,7 +61,6 @@ impl Hour {
     }
 
     /// Decodes a row; `None` if it is of another kind or of a newer version.
-    #[must_use]
     pub(crate) fn of_row(key: &[u8], value: &[u8]) -> Option<Self> {
         key.strip_prefix(KEY)?;
         let (&VERSION, mut rest) = value.split_first()? else { return None };

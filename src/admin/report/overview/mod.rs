@@ -397,7 +397,6 @@ pub struct History {
 
 impl Overview {
     /// Builds the overview from a status that `watch` has sampled.
-    #[must_use]
     pub fn new(status: &Status, facts: &Facts, watch: &mut Watch) -> Self {
         let now = status.now();
         let found = problems::find(status, facts, watch);

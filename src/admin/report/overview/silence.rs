@@ -64,7 +64,6 @@ impl Silence {
     }
 
     /// Who was regular and is silent for `after_s` or longer, the latest first.
-    #[must_use]
     pub fn silent(&self, after_s: u32, now_s: u32) -> Vec<Silent> {
         let known =
             self.0.iter().map(|(client, pattern)| (client, pattern, now_s.saturating_sub(pattern.last_s)));

@@ -121,7 +121,6 @@ impl Totals {
 impl Watch {
     /// Restores what earlier processes have stored; rows of others are ignored. `now` is in milliseconds
     /// since 1970.
-    #[must_use]
     pub fn new(stored: &[Row], now: u64) -> Self {
         let hours = stored.iter().filter_map(|(key, value)| Hour::of_row(key, value)).collect();
         let mut watch = Self { hours: Hours::new(hours, now), ..Self::default() };

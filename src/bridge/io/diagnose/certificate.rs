@@ -39,7 +39,6 @@ pub struct Certificate {
 
 impl Certificate {
     /// Reads the DER form. `None`: it is malformed.
-    #[must_use]
     pub fn parse(der: &[u8]) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let until = parsed.validity().not_after.to_datetime();

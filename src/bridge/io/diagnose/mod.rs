@@ -109,7 +109,6 @@ type Report<'a> = &'a mut dyn FnMut(Progress);
 impl Diagnosis {
     /// For the address of `link` with this index. The message goes to `topic` at the central broker; `None`:
     /// none is sent.
-    #[must_use]
     pub fn new(link: &LinkConfig, index: usize, client_id: ClientId, topic: Option<String>) -> Self {
         let mut config = LinkConfig {
             presence: None,
@@ -126,7 +125,6 @@ impl Diagnosis {
     }
 
     /// The steps that follow `step`.
-    #[must_use]
     pub fn steps_after(&self, step: Step) -> Vec<Step> {
         let steps = [
             (Step::Dns, true),
@@ -250,14 +248,12 @@ impl Diagnosis {
 }
 
 /// The name at the central broker of a local topic. `None`: no rule forwards it.
-#[must_use]
 pub fn remote_topic(link: &LinkConfig, local: &str) -> Option<String> {
     RuleSet::new(Direction::Out, &link.out).map(local).map(|(remote, _)| remote)
 }
 
 /// A topic at the central broker that the bridge may write and that no real message uses. `None`: the rules
 /// have only fixed topics, whose consumers would take a test message for data.
-#[must_use]
 pub fn test_topic(link: &LinkConfig) -> Option<String> {
     let filters = link.out.iter().map(|rule| format!("{}{}", rule.local_prefix, rule.filter));
     filters

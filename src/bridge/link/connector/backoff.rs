@@ -19,7 +19,6 @@ pub struct Jitter(u64);
 
 impl Jitter {
     /// Starts from `seed`.
-    #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -67,7 +66,6 @@ pub struct Backoff {
 
 impl Backoff {
     /// Pauses between `min_millis` and `max_millis`; a connection of `stable_millis` resets them.
-    #[must_use]
     pub fn new(min_millis: u64, max_millis: u64, stable_millis: u64, seed: u64) -> Self {
         let min_millis = min_millis.max(1);
         let max_millis = max_millis.max(min_millis);
@@ -119,19 +117,16 @@ impl Backoff {
     }
 
     /// Connections do not last.
-    #[must_use]
     pub fn alarm(&self) -> bool {
         self.alarm
     }
 
     /// Something is to be reset once a connection has lasted.
-    #[must_use]
     pub fn is_grown(&self) -> bool {
         self.alarm || self.short_lives > 0 || self.last_millis > 0
     }
 
     /// The life after which a connection counts as lasting, in milliseconds.
-    #[must_use]
     pub fn stable_millis(&self) -> u64 {
         self.stable_millis
     }

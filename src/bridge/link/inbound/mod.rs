@@ -68,7 +68,6 @@ pub struct Inbound {
 
 impl Inbound {
     /// Nothing waits.
-    #[must_use]
     pub fn new(rules: &[Rule], messages_max: u16, bytes_max: u32) -> Self {
         Self {
             rules: RuleSet::new(Direction::In, rules),
@@ -156,7 +155,6 @@ impl Inbound {
     }
 
     /// When held messages are offered again. Not while an answer is missing: it may be a refusal.
-    #[must_use]
     pub fn retry_at(&self) -> Option<Mono> {
         self.retry_at.filter(|_| self.offered == 0)
     }
@@ -182,14 +180,12 @@ impl Inbound {
     }
 
     /// Read no more from the central broker for now.
-    #[must_use]
     pub fn pauses_reading(&self) -> bool {
         self.is_full() && self.retry_at.is_none()
     }
 
     /// Messages were forgotten, and there is room again: a new connection makes the central broker repeat
     /// them. A few that find no room for long come again with them, so that they do not block other topics.
-    #[must_use]
     pub fn wants_repetition(&self) -> bool {
         let are_few_stuck = || {
             self.retry_at().is_some()
@@ -206,13 +202,11 @@ impl Inbound {
     }
 
     /// All that came on this connection is stored here.
-    #[must_use]
     pub fn is_idle(&self) -> bool {
         self.open.is_empty() && !self.forgotten
     }
 
     /// Messages that the local broker has not answered yet.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.open.len()
     }

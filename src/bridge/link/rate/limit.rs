@@ -67,7 +67,6 @@ pub struct RateLimit {
 
 impl RateLimit {
     /// So many messages and bytes a second; `None`: any number.
-    #[must_use]
     pub fn new(messages: Option<u32>, bytes: Option<u32>) -> Self {
         Self {
             messages: TokenBucket::new(messages, SAVED_FOR_MESSAGES_NANOS),
@@ -81,13 +80,11 @@ impl RateLimit {
     }
 
     /// There is a bound.
-    #[must_use]
     pub fn is_bounded(&self) -> bool {
         self.messages.per_second.is_some() || self.bytes.per_second.is_some()
     }
 
     /// When the next message may leave; `None`: now.
-    #[must_use]
     pub fn wait(&self, now: Mono) -> Option<Mono> {
         Some(self.messages.opens_at().max(self.bytes.opens_at())).filter(|at| *at > now)
     }

@@ -139,7 +139,6 @@ impl RateProbe {
 
     /// Messages that may be in flight when an answer takes `answer_micros`; `None`: as many as the window
     /// allows. Few, so that not many are lost or change places when the rate is too high after all.
-    #[must_use]
     pub fn window(&self, answer_micros: u64) -> Option<usize> {
         self.rate.map(|rate| ((1.5 * rate * answer_micros as f64 / 1e6) as usize).max(1))
     }
@@ -280,13 +279,11 @@ impl RateProbe {
     }
 
     /// Messages a second; `None`: nothing is held back.
-    #[must_use]
     pub fn rate(&self) -> Option<f64> {
         self.rate
     }
 
     /// The same, if the broker has shown that it takes no more.
-    #[must_use]
     pub fn limit(&self) -> Option<f64> {
         self.rate.filter(|_| self.phase == Phase::Steady)
     }

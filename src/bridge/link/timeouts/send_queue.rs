@@ -47,13 +47,11 @@ impl SendQueue {
     }
 
     /// The offset up to which the peer is known to have everything.
-    #[must_use]
     pub fn acked(&self) -> u64 {
         self.acked
     }
 
     /// The round-trip time of the login.
-    #[must_use]
     pub fn rtt_micros(&self) -> u64 {
         self.rtt_micros
     }
@@ -95,7 +93,6 @@ impl SendQueue {
 
     /// When the next sample is wanted: `every_micros` after the last sign of progress, and sooner while bytes
     /// are held back.
-    #[must_use]
     pub fn sample_due(&self, progress_at: Mono, every_micros: u64) -> Option<Mono> {
         let sampled_at = self.sampled_at.filter(|_| self.written > self.acked)?;
         Some(match self.held_since {

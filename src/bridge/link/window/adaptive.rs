@@ -81,7 +81,6 @@ pub struct AdaptiveWindow {
 
 impl AdaptiveWindow {
     /// At least `messages_min` may be in flight, if their bytes fit.
-    #[must_use]
     pub fn new(messages_min: u16) -> Self {
         let floor = Flight { messages: messages_min.into(), bytes: BYTES_MIN };
         Self {
@@ -113,7 +112,6 @@ impl AdaptiveWindow {
     }
 
     /// The window is larger than `in_flight`.
-    #[must_use]
     pub fn has_room(&self, in_flight: Flight) -> bool {
         in_flight.messages < self.limit.messages && in_flight.bytes < self.limit.bytes
     }
@@ -159,13 +157,11 @@ impl AdaptiveWindow {
     }
 
     /// Bytes that may be in flight now.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.limit.bytes
     }
 
     /// Messages that may be in flight now.
-    #[must_use]
     pub fn messages(&self) -> u64 {
         self.limit.messages
     }

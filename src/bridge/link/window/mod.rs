@@ -91,7 +91,6 @@ enum Overtaker {
 
 impl Window {
     /// An empty window with the bounds of the configuration.
-    #[must_use]
     pub fn new(config: &LinkConfig) -> Self {
         Self {
             slots: VecDeque::new(),
@@ -274,13 +273,11 @@ impl Window {
     }
 
     /// [`Entry::sequence`] of the last send.
-    #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
     /// The oldest delivery that was sent and is not settled, whether or not it is in flight now.
-    #[must_use]
     pub fn first_sent(&self) -> Option<(Tag, &Entry)> {
         let first = self.slots.front()?.as_ref().filter(|entry| entry.sequence > 0)?;
         Some((Tag(self.base), first))
@@ -345,7 +342,6 @@ impl Window {
     }
 
     /// The delivery in flight that was sent first on this connection, and when.
-    #[must_use]
     pub fn oldest(&self) -> Option<(Tag, Mono)> {
         let in_flight = self.entries().filter(|(_, entry)| entry.is_in_flight);
         in_flight.min_by_key(|(_, entry)| entry.sequence).map(|(tag, entry)| (tag, entry.sent_at))
@@ -380,19 +376,16 @@ impl Window {
     }
 
     /// Deliveries sent on this connection and not yet answered.
-    #[must_use]
     pub fn in_flight(&self) -> usize {
         self.in_flight
     }
 
     /// Their number and size.
-    #[must_use]
     pub fn flight(&self) -> Flight {
         Flight { messages: self.in_flight as u64, bytes: self.in_flight_bytes }
     }
 
     /// Deliveries not settled.
-    #[must_use]
     pub fn unsettled(&self) -> usize {
         self.unsettled.iter().sum()
     }

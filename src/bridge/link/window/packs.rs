@@ -21,7 +21,6 @@ impl Window {
     }
 
     /// Packs that wait for an answer.
-    #[must_use]
     pub fn packs_in_flight(&self) -> usize {
         self.slots.iter().flatten().filter(|entry| entry.is_pack && entry.is_in_flight).count()
     }

@@ -40,7 +40,6 @@ impl<T> PriorityQueue<T> {
     }
 
     /// What goes next.
-    #[must_use]
     pub fn next(&self) -> Option<&T> {
         self.priorities[self.priority()?].front()
     }
@@ -56,7 +55,6 @@ impl<T> PriorityQueue<T> {
     }
 
     /// The first of this priority.
-    #[must_use]
     pub fn first_of(&self, priority: Priority) -> Option<&T> {
         self.priorities[priority as usize].front()
     }
@@ -84,7 +82,6 @@ impl<T> PriorityQueue<T> {
     }
 
     /// How many wait.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.priorities.iter().map(VecDeque::len).sum()
     }

@@ -125,7 +125,6 @@ struct KeepAlive {
 
 impl Session {
     /// For a bridge that has not connected yet.
-    #[must_use]
     pub fn new(config: LinkConfig) -> Self {
         let rules = RuleSet::new(Direction::In, &config.inbound);
         let wanted = LoginMode {

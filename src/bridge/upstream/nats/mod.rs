@@ -47,7 +47,6 @@ const TOO_LARGE: u32 = 10_054;
 const TOO_MANY_REQUESTS: u16 = 429;
 
 /// The conversation of a bridge with this configuration.
-#[must_use]
 pub fn session(config: &LinkConfig) -> Session<Nats> {
     Session::new(Nats::new(config))
 }

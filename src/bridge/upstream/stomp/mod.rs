@@ -37,7 +37,6 @@ const MESSAGE_ERRORS: [&str; 4] =
     ["access_refused", "invalid destination", "unknown destination", "precondition_failed - message size"];
 
 /// The conversation of a bridge with this configuration.
-#[must_use]
 pub fn session(config: &LinkConfig) -> Session<Stomp> {
     Session::new(Stomp::new(config))
 }

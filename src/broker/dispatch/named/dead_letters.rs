@@ -47,7 +47,6 @@ pub enum Reason {
 
 impl Reason {
     /// The value of [`REASON`].
-    #[must_use]
     pub fn text(self) -> &'static str {
         match self {
             Self::Rejected => "rejected",

@@ -112,7 +112,6 @@ pub struct Group {
 impl Group {
     /// A group without members yet. `name` is the whole filter as subscribed to, `filter` the part that
     /// selects topics.
-    #[must_use]
     pub fn new(name: &str, filter: &str, queue: QueueKey) -> Self {
         Self {
             name: name.into(),
@@ -128,38 +127,32 @@ impl Group {
     }
 
     /// `$share/<group>/<filter>` or `$queue/<name>`.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// What selects topics.
-    #[must_use]
     pub fn filter(&self) -> &str {
         &self.filter
     }
 
     /// The queue that the members share.
-    #[must_use]
     pub fn queue(&self) -> QueueKey {
         self.queue
     }
 
     /// The members, in the order they joined.
-    #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
     /// The highest quality of service that any member takes.
-    #[must_use]
     #[inline]
     pub fn qos_max(&self) -> Qos {
         self.qos_max
     }
 
     /// It outlives its members and takes every message.
-    #[must_use]
     #[inline]
     pub fn is_named(&self) -> bool {
         self.named.is_some()

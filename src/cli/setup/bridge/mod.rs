@@ -77,7 +77,6 @@ fn sentence(destination: &Destination) -> String {
 }
 
 /// Who gets which part of the topics, as comments for `tidegate check`.
-#[must_use]
 pub fn table(links: &[LinkConfig]) -> String {
     let mut out = String::new();
     for (bridge, shares) in shares(links) {

@@ -70,7 +70,6 @@ impl Reporter {
     }
 
     /// For a hub without listeners and without a store's file, as a simulation has it.
-    #[must_use]
     pub fn without_io(settings: &Settings, links: Links) -> Self {
         Self::new(settings, links, None, Arc::new(Gate::new(&[], &settings.limits)))
     }

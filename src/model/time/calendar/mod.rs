@@ -57,7 +57,6 @@ pub struct SystemDate {
 
 impl SystemDate {
     /// Whether the date counts as the true one.
-    #[must_use]
     pub fn is_set(self) -> bool {
         self.date >= DATE_MIN && self.state != ClockState::Unsynchronized
     }
@@ -92,7 +91,6 @@ impl Calendar {
     }
 
     /// The rows that turn `stored` into this calendar; `None` deletes a row.
-    #[must_use]
     pub fn rows_since(&self, stored: &Self) -> Vec<ChangedRow> {
         let gone = stored.boots.iter().filter(|boot| self.starting_at(boot.from).is_none());
         let changed = self.boots.iter().filter(|boot| stored.starting_at(boot.from) != Some(boot));
@@ -101,7 +99,6 @@ impl Calendar {
     }
 
     /// The timeline and the calendar of a process that starts. `newest` is the latest time in the store.
-    #[must_use]
     pub fn resume(&self, newest: Wall, start: Start) -> (Timeline, Self) {
         let mut boots = self.boots.clone();
         if boots.is_empty() && newest > Wall(0) {
@@ -119,7 +116,6 @@ impl Calendar {
     }
 
     /// The calendar after the system's date was read at `now`; `None`: it stays as it is.
-    #[must_use]
     pub fn observe(&self, system: SystemDate, now: Wall) -> Option<Self> {
         let (before, earlier) = self.boots.split_last()?;
         if before.is_set && system.date < DATE_MIN {
@@ -152,21 +148,18 @@ impl Calendar {
     }
 
     /// The best date known for an instant of the timeline.
-    #[must_use]
     #[inline]
     pub fn date(&self, at: Wall) -> Wall {
         self.date_of_deadline(at, at)
     }
 
     /// The date of a `deadline` that was set at `since`.
-    #[must_use]
     pub(crate) fn date_of_deadline(&self, since: Wall, deadline: Wall) -> Wall {
         let distance = self.boots.get(self.index(since)).map_or(0, |boot| boot.distance);
         Wall(deadline.0.saturating_add_signed(distance))
     }
 
     /// The true date of an instant; `None`: it was never learned.
-    #[must_use]
     pub fn true_date(&self, at: Wall, now: Wall) -> Option<Wall> {
         let date = self.date(at);
         let is_known = self.boots.get(self.index(at)).is_none_or(|boot| {
@@ -177,7 +170,6 @@ impl Calendar {
     }
 
     /// The instant with this date. For a date at which the gateway was off, the start that followed.
-    #[must_use]
     pub fn instant(&self, date: Wall) -> Wall {
         let mut end = Wall(u64::MAX);
         for boot in self.boots.iter().rev() {
@@ -191,45 +183,38 @@ impl Calendar {
     }
 
     /// The deadline for a date, by the clock as it is now.
-    #[must_use]
     pub fn deadline_at(&self, date: Wall) -> Wall {
         self.boots.last().map_or(date, |boot| boot.instant(date))
     }
 
     /// When a `deadline` that was set at `since` is due on the timeline: earlier, if downtime was missed.
     #[inline]
-    #[must_use]
     pub fn due(&self, since: Wall, deadline: Wall) -> Wall {
         Wall(deadline.0.saturating_sub(self.missed_since(since)))
     }
 
     /// Milliseconds that are known to have passed since an instant.
-    #[must_use]
     pub fn age_millis(&self, since: Wall, now: Wall) -> u64 {
         now.millis_since(since).saturating_add(self.missed_since(since))
     }
 
     /// Downtime after an instant that the timeline has missed, in milliseconds.
     #[inline]
-    #[must_use]
     pub fn missed_since(&self, at: Wall) -> u64 {
         self.missed.get(self.index(at)).copied().unwrap_or(0)
     }
 
     /// The date of this boot is known.
-    #[must_use]
     pub fn is_set(&self) -> bool {
         self.boots.last().is_none_or(|boot| boot.is_set)
     }
 
     /// The date of this boot is confirmed, so the downtime after it can be counted.
-    #[must_use]
     pub fn is_confirmed(&self) -> bool {
         self.boots.last().is_none_or(|boot| boot.is_confirmed)
     }
 
     /// Every instant of the timeline is its own date.
-    #[must_use]
     pub(crate) fn is_timeline(&self) -> bool {
         self.boots.iter().all(|boot| boot.distance == 0)
     }

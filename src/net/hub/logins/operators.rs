@@ -36,7 +36,6 @@ impl OperatorLogins {
 
 impl Logins {
     /// The current roles, users and groups.
-    #[must_use]
     pub fn operators(&self) -> Operators {
         self.operators.clone()
     }

@@ -26,7 +26,6 @@ thread_local! {
 
 /// Whether a panic of this thread in this source file will be caught. The panic hook then neither reports it
 /// nor aborts.
-#[must_use]
 pub fn panic_is_caught(file: &str) -> bool {
     match GUARD.get() {
         Guard::Nothing => false,

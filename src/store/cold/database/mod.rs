@@ -144,13 +144,11 @@ impl Region {
     }
 
     /// The bounds of the file's size.
-    #[must_use]
     pub fn space(&self) -> &Space {
         &self.space
     }
 
     /// Where it begins in the file.
-    #[must_use]
     pub fn base(&self) -> u64 {
         self.base
     }
@@ -199,7 +197,6 @@ impl Region {
     }
 
     /// The same, for a caller that tells [`Space::note_pages`] itself.
-    #[must_use]
     pub fn page_count(&self) -> Option<PageCount> {
         self.allocation().and_then(|allocation| allocation.count())
     }

@@ -60,7 +60,6 @@ pub struct PageCopies {
 
 impl PageCopies {
     /// Starts from the file's trailers; `room` is the range of its spare pages.
-    #[must_use]
     pub fn new(room: Range<u64>, trailers: &[HeaderCopy]) -> Self {
         let parts = trailers.iter().flat_map(|copy| whole_parts(&copy.parts)).copied().collect();
         Self { parts, room, ..Self::default() }
@@ -101,7 +100,6 @@ impl PageCopies {
     }
 
     /// For the next trailer.
-    #[must_use]
     pub fn parts(&self) -> &[u8] {
         &self.parts
     }
@@ -160,7 +158,6 @@ fn vital_rows() -> [VitalRows; 3] {
 }
 
 /// All readable copies of a file.
-#[must_use]
 pub fn read_all(media: &Arc<dyn Media>, trailers: &[HeaderCopy]) -> Copies {
     let mut copies = Copies::new();
     trailers.iter().for_each(|copy| read_parts(&copy.parts, &mut copies));

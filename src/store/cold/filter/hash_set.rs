@@ -17,7 +17,6 @@ pub const MARK_BITS_MAX: u32 = 8;
 const GROUP_BITS: usize = 2;
 
 /// Bytes for so many hashes, without their number.
-#[must_use]
 pub fn bytes_for(hashes: usize, mark_bits: u32) -> usize {
     (hashes * (GROUP_BITS + mark_bits as usize)).div_ceil(8)
 }
@@ -81,7 +80,6 @@ impl<'a> Marks<'a> {
     }
 
     /// Whether the hash may be in the set.
-    #[must_use]
     pub fn may_have(&self, hash: u64) -> bool {
         let (group, mark) = place(hash, self.hashes, self.mark_bits);
         // The group begins behind as many zeros as there are groups before it.

@@ -149,7 +149,6 @@ fn keep_distinct(items: &mut Vec<u64>) {
 }
 
 /// The filter of a segment that begins with `first` and holds these messages; `None`: it is not worth one.
-#[must_use]
 pub fn build(indexed: &IndexedHeaders, (first, last): (Seq, Seq), messages: &[&Message]) -> Option<Vec<u8>> {
     if messages.len() < MESSAGES_MIN {
         return None;
@@ -228,7 +227,6 @@ pub struct Filter<'a> {
 impl<'a> Filter<'a> {
     /// Parses the filter of the segment that begins with `first`. `None` if it is malformed, of another
     /// version, or was made for an earlier content of the segment.
-    #[must_use]
     pub fn read(raw: &'a [u8], first: Seq, index: &Index) -> Option<Self> {
         let (version, mut input) = raw.split_first_chunk::<2>()?;
         let mut number = || take_varint(&mut input);
@@ -247,7 +245,6 @@ impl<'a> Filter<'a> {
     }
 
     /// The buckets in which a message may match the probe.
-    #[must_use]
     pub fn buckets(&self, probe: &Probe) -> Buckets {
         let may_match = |at: &usize| probe.may_match(&Bucket { filter: self, marks: self.buckets[*at] });
         let last = self.buckets.len() - 1;
@@ -257,7 +254,6 @@ impl<'a> Filter<'a> {
     }
 
     /// Whether a rebuilt filter would be no more selective for this probe.
-    #[must_use]
     pub fn knows(&self, probe: &Probe) -> bool {
         self.messages < MESSAGES_FOR_NAMES || probe.names().all(|name| self.name(name_hash(name)).is_some())
     }

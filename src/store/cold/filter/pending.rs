@@ -36,7 +36,6 @@ pub struct PendingFilter {
 
 impl PendingFilter {
     /// Makes the filter of a segment that holds these messages; `None`: it is not worth one.
-    #[must_use]
     pub fn make(
         indexed: &IndexedHeaders,
         key: &SegmentKey,
@@ -90,30 +89,25 @@ impl PendingFilters {
     }
 
     /// The segment's filter, if it waits here.
-    #[must_use]
     pub fn find(&self, key: &SegmentKey) -> Option<Arc<[u8]>> {
         self.lock().filters.get(key).map(|found| found.filter.clone())
     }
 
     /// Lends them to a checkpoint: they stay here until it is durable.
-    #[must_use]
     pub fn take(&self) -> Taken<'_> {
         Taken(self)
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.lock().filters.is_empty()
     }
 
     /// Whether readers have built some, which makes an idle checkpoint worthwhile.
-    #[must_use]
     pub fn has_read(&self) -> bool {
         self.lock().has_read
     }
 
     /// Whether readers have built so many that a checkpoint is due.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.lock().bytes >= BYTES_MAX / 2
     }
@@ -126,7 +120,6 @@ pub struct Taken<'a>(&'a PendingFilters);
 impl Taken<'_> {
     /// Adds the filters that a checkpoint has built. Returns those to write, sorted by key: all, or none yet.
     /// `is_last`: this may be the last checkpoint. Once it is durable, [`forget`](Self::forget) must follow.
-    #[must_use]
     pub fn join(&self, made: Vec<PendingFilter>, is_last: bool) -> Vec<PendingFilter> {
         let mut waiting = self.0.lock();
         let bytes = waiting.bytes + made.iter().map(PendingFilter::size).sum::<usize>();
