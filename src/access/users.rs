@@ -10,6 +10,7 @@ use std::num::NonZeroU32;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hashbrown::HashMap;
+use tidegate_model::SharedSort;
 use tidegate_model::memory::heap_bytes;
 
 use crate::error::{LineError, LineFault, UserNameError};
@@ -135,7 +136,7 @@ impl Users {
     /// All names, in their order.
     pub fn names(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.stored.keys().map(|name| &**name).collect();
-        names.sort_unstable();
+        names.shared_sort();
         names
     }
 
@@ -178,8 +179,8 @@ impl Users {
                 Some(_) => {}
             }
         }
-        gone.sort_unstable();
-        scram.sort_unstable();
+        gone.shared_sort();
+        scram.shared_sort();
         (gone, scram)
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::SessionKey;
 
 use crate::Broker;
@@ -144,7 +145,7 @@ fn check_session(dispatcher: &Dispatcher, key: SessionKey, session: &Session) {
     }
     let waiting = session.inflight.iter().filter(|slot| slot.stage == Awaits::Resend);
     let mut waiting: Vec<_> = waiting.map(|slot| (slot.seq, slot.id)).collect();
-    waiting.sort_unstable();
+    waiting.shared_sort();
     let resend: Vec<_> = session.resend.iter().map(|(seq, id)| (*seq, *id)).collect();
     assert_eq!(waiting, resend, "`resend` names the deliveries that wait to be resent");
     if let Some(at) = session.end_at {

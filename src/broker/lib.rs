@@ -51,6 +51,7 @@ mod unpack;
 mod wills;
 
 use tidegate_access::Identity;
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId, LinkCommand};
 use tidegate_model::limits::Limits;
@@ -385,7 +386,7 @@ impl Broker {
             self.dispatcher.with_retained_sync(now, |sync, cx| sync.remove_marker(cx));
         }
         let mut keys: Vec<SessionKey> = self.dispatcher.sessions.by_conn().values().copied().collect();
-        keys.sort_unstable();
+        keys.shared_sort();
         for key in keys {
             self.close(key, CloseReason::ShuttingDown, now);
         }

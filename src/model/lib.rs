@@ -15,6 +15,7 @@ pub mod message;
 pub mod pack;
 pub mod refusals;
 pub mod selector;
+mod sort;
 pub mod status;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]
@@ -24,3 +25,5 @@ pub mod time;
 pub mod topic;
 pub mod varint;
 pub mod websocket;
+
+pub use sort::SharedSort;

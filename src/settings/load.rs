@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use config::ConfigError;
 use tidegate_files::rights::cannot_read;
 use tidegate_files::text;
+use tidegate_model::SharedSort;
 
 use crate::Settings;
 use crate::layers::{Layers, Merged};
@@ -112,7 +113,7 @@ pub fn load(
     let (mut resolved, origins) = resolved.map_err(|error| about_line(error, &deceptive))?;
     resolved.warnings.extend(deceptive.iter().map(|(place, said)| format!("{place}: {said}")));
     resolved.warnings.extend(left_out);
-    resolved.warnings.sort();
+    resolved.warnings.shared_sort();
     Ok(Loaded {
         settings: resolved.settings,
         warnings: resolved.warnings,
@@ -157,7 +158,7 @@ fn conf_files(file: &Path, left_out: &mut Vec<String>) -> Result<Vec<PathBuf>, S
             return Err(SettingsError::new(KeySource::File(folder), "", what));
         }
     }
-    files.sort();
+    files.shared_sort();
     Ok(files)
 }
 

@@ -6,6 +6,8 @@
 
 use config::{Value, ValueKind};
 
+use tidegate_model::SharedSort;
+
 use crate::load::Environment;
 use crate::place::{KeySource, Origins, SettingsError};
 
@@ -288,7 +290,7 @@ fn walk(
     match &mut value.kind {
         ValueKind::Table(table) => {
             let mut inner: Vec<_> = table.iter_mut().collect();
-            inner.sort_by_key(|(name, _)| *name);
+            inner.shared_sort_by_key(|(name, _)| *name);
             let below =
                 |at: &str, name: &str| if at.is_empty() { name.to_owned() } else { format!("{at}.{name}") };
             inner

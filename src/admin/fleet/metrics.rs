@@ -11,6 +11,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use tidegate_model::SharedSort;
+
 use super::report::Report;
 use super::table::{Gateway, GatewayState, Table};
 use crate::report::metrics::PREFIX;
@@ -113,7 +115,7 @@ impl Collector for FleetSnapshot {
 fn codes(report: &Report) -> impl Iterator<Item = &str> {
     let mut codes: Vec<&str> =
         report.problems.iter().map(|problem| problem.split(':').next().unwrap_or_default()).collect();
-    codes.sort_unstable();
+    codes.shared_sort();
     codes.dedup();
     codes.into_iter()
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tidegate_bridge::presence::REPORT_BYTES_MAX;
+use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::plain;
 
 use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
@@ -120,7 +121,9 @@ impl Table {
     /// All of them, the worst first, and of equal ones those first that have been so for longest.
     pub fn worst_first(&self) -> Vec<(&str, &Gateway)> {
         let mut all: Vec<_> = self.gateways.iter().map(|(name, gateway)| (&**name, gateway)).collect();
-        all.sort_by_key(|(name, gateway)| (gateway.state(), gateway.since().unwrap_or(u64::MAX), *name));
+        all.shared_sort_by_key(|(name, gateway)| {
+            (gateway.state(), gateway.since().unwrap_or(u64::MAX), *name)
+        });
         all
     }
 

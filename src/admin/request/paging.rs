@@ -3,6 +3,8 @@
 //! A page begins behind a cursor, which is the last name of the page before, or at an offset. A cursor visits
 //! each entry once while entries come and go. An offset suits ranks that change all the time, such as rates.
 
+use tidegate_model::SharedSort;
+
 /// The rank and the name of an entry. The lowest rank comes first.
 pub type Key<'a> = (u64, &'a str);
 
@@ -34,7 +36,7 @@ pub fn page<'a>(keys: impl Iterator<Item = Key<'a>>, cursor: Option<Key<'_>>, wi
     let order = |one: &Key<'_>, other: &Key<'_>| if window.reverse { other.cmp(one) } else { one.cmp(other) };
     let end = window.offset.saturating_add(window.limit);
     let trim = |kept: &mut Vec<Key<'a>>| {
-        kept.sort_unstable_by(|one, other| order(one, other));
+        kept.shared_sort_by(|one, other| order(one, other));
         kept.truncate(end);
     };
     let (mut kept, mut total, mut behind_cursor) = (Vec::new(), 0, 0);

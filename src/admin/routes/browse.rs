@@ -14,6 +14,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tidegate_model::SharedSort;
 use tidegate_model::message::dead_letter::{COUNT, DETAIL, ORIGIN, REASON};
 use tidegate_model::refusals::text::plain;
 
@@ -225,7 +226,7 @@ impl Groups {
     fn largest_first(self) -> Vec<Group> {
         let mut groups: Vec<Group> =
             self.known.into_iter().map(|(key, totals)| Group { key, totals }).collect();
-        groups.sort_by_key(|group| std::cmp::Reverse(group.totals.messages));
+        groups.shared_sort_by_key(|group| std::cmp::Reverse(group.totals.messages));
         groups
     }
 }

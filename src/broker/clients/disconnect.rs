@@ -1,6 +1,7 @@
 //! The end of connections and of sessions.
 
 use smallvec::SmallVec;
+use tidegate_model::SharedSort;
 use tidegate_model::api::SessionExpiry;
 use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
@@ -125,7 +126,7 @@ fn return_deliveries(dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> 
         .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
         .cloned()
         .collect();
-    slots.sort_unstable_by_key(|slot| slot.seq);
+    slots.shared_sort_by_key(|slot| slot.seq);
     let own = session.queue;
     session.sent_below = session.sent_below.max(dispatcher.queues[own].handed_to());
     let mut first: Option<Seq> = None;
@@ -145,7 +146,7 @@ fn return_deliveries(dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> 
         queue.rewind(first, &mut dispatcher.budget);
     }
     dispatcher.sessions[key].inflight.shrink();
-    touched.sort_unstable();
+    touched.shared_sort();
     touched.dedup();
     touched
 }

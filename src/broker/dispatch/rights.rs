@@ -2,6 +2,7 @@
 
 use tidegate_access::Identity;
 use tidegate_access::policy::AccessRules;
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::message::Message;
 use tidegate_model::storage::Space;
@@ -27,7 +28,7 @@ impl Dispatcher {
     /// Members that were suspended may get messages again.
     pub(crate) fn pump_all_groups(&mut self, now: Now) {
         let mut keys: Vec<SessionKey> = self.sessions.by_client().values().copied().collect();
-        keys.sort_unstable();
+        keys.shared_sort();
         for key in keys {
             for group in self.sessions[key].groups.clone() {
                 if is_memory(&self.groups[group]) {

@@ -7,6 +7,7 @@
 //! Bound: [`GROUPS_MAX`] groups. A new one takes over the count of the smallest (the Space-Saving algorithm),
 //! so a share is overstated by at most one part in so many.
 
+use tidegate_model::SharedSort;
 use tidegate_model::storage::{Batch, Op, Space};
 use tidegate_model::time::Mono;
 
@@ -82,7 +83,7 @@ impl Wear {
             Some((format!("{}{}", group.levels, if group.has_more { "/#" } else { "" }), percent as u8))
         };
         let mut shares: Vec<_> = self.groups.iter().filter_map(share).collect();
-        shares.sort_by_key(|(_, percent)| std::cmp::Reverse(*percent));
+        shares.shared_sort_by_key(|(_, percent)| std::cmp::Reverse(*percent));
         shares
     }
 }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{CloseReason, Note, RetainHandling, SessionExpiry, SessionKind, SubscribeFilter};
 use tidegate_model::link::LINK_PREFIX;
@@ -29,7 +30,7 @@ impl Broker {
         let all =
             self.dispatcher.sessions.by_client().iter().map(|(client_id, key)| (client_id.clone(), *key));
         let mut before: Vec<_> = all.filter(|(client_id, _)| client_id.starts_with(LINK_PREFIX)).collect();
-        before.sort_unstable();
+        before.shared_sort();
         before.iter().for_each(|(_, key)| self.follow_rules(*key, links, now));
         let with_ids = links.iter().filter(|link| link.sends_ids);
         self.dispatcher.ids_mut().give_for(with_ids.map(|link| link.client_id.clone()));

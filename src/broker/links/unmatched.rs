@@ -13,6 +13,7 @@
 
 use std::collections::BTreeSet;
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::Note;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::priority::Priority;
@@ -45,7 +46,7 @@ impl Links {
         for (key, filters) in noted.filter(|(key, _)| has_unmatched(tables, *key)) {
             let sum: &mut NoRule = sum.get_or_insert_default();
             sum.filters.extend(filters);
-            sum.filters.sort();
+            sum.filters.shared_sort();
             sum.filters.dedup();
             sum.messages += tables.of(key).map(|queue| queue.messages_unmatched()).sum::<u64>();
             sum.at_least |= tables.of(key).any(|queue| queue.uncounted().is_some());

@@ -8,6 +8,7 @@
 //! | either with `:high`, `:live`, `:normal` or `:low` | those of that priority |
 //! | either with `:unmatched` | all, but only the messages that wait for a removed rule |
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::link::queue_names::BridgeQueues;
@@ -44,7 +45,7 @@ impl Selection {
         if found.is_empty() {
             return Err(OperateError::NoSuchQueue);
         }
-        found.sort_unstable_by_key(|(client_id, _)| {
+        found.shared_sort_by_key(|(client_id, _)| {
             (Priority::split(client_id).map(|(_, priority)| priority), *client_id)
         });
         let sessions: Vec<SessionKey> = found.into_iter().map(|(_, key)| *key).collect();

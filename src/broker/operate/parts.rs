@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::{Page, PageRequest, QueueId, Seq};
@@ -132,7 +133,7 @@ pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<S
         }));
     }
     entries.retain(|entry| (range.start..next).contains(&entry.seq));
-    entries.sort_unstable_by_key(|entry| entry.seq);
+    entries.shared_sort_by_key(|entry| entry.seq);
     Part { entries, next, is_unavailable: false }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::storage::{QueueId, RecoveredQueue, Space};
 use tidegate_model::time::{Now, Wall};
@@ -46,7 +47,7 @@ impl QueueOwners {
     /// The queues that no row has named, in order.
     pub(super) fn into_orphans(self) -> Vec<RecoveredQueue> {
         let mut orphans: Vec<RecoveredQueue> = self.queues.into_values().collect();
-        orphans.sort_unstable_by_key(|orphan| orphan.queue);
+        orphans.shared_sort_by_key(|orphan| orphan.queue);
         orphans
     }
 

@@ -3,6 +3,7 @@
 //! Bounds: one entry for each packet identifier, and a fair part of the pool.
 
 use hashbrown::HashMap;
+use tidegate_model::SharedSort;
 use tidegate_model::api::ReplyTag;
 use tidegate_model::memory::{Charge, Pool};
 
@@ -95,7 +96,7 @@ impl Inbound {
         let entries = self.tags.iter().flat_map(|tags| tags.iter());
         let mut tags: Vec<ReplyTag> =
             entries.filter(|(_, known)| wanted(known.at)).map(|(tag, _)| *tag).collect();
-        tags.sort_unstable();
+        tags.shared_sort();
         tags
     }
 

@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 
+use tidegate_model::SharedSort;
 use tidegate_model::limits::Limits;
 use tidegate_model::limits::unpack::{
     INCOMPLETE_DISK_BYTES_MAX, INCOMPLETE_EXPIRY_MILLIS, INCOMPLETE_IDLE_MILLIS, INCOMPLETE_INDEX_BYTES_MAX,
@@ -275,7 +276,7 @@ impl Pieces {
     fn idle_for(&self, millis: u64, now: Mono) -> Vec<Key> {
         let idle = self.incomplete.iter().filter(|(_, message)| now.millis_since(message.touched) >= millis);
         let mut idle: Vec<_> = idle.collect();
-        idle.sort_by_key(|(_, message)| message.touched);
+        idle.shared_sort_by_key(|(_, message)| message.touched);
         idle.into_iter().map(|(key, _)| key.clone()).collect()
     }
 

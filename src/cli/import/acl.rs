@@ -7,6 +7,7 @@
 
 use std::fmt::Write;
 
+use tidegate_model::SharedSort;
 use tidegate_model::limits::Limits;
 use tidegate_model::topic::Filter;
 
@@ -162,7 +163,7 @@ fn write(file: &str, mut rules: Vec<Rule>, open: bool) -> String {
         rules.retain(|rule| rule.who != Who::Anonymous);
         out.push_str("allow all \"#\" anonymous\nallow read \"$SYS/#\" anonymous\n");
     }
-    rules.sort_by_key(|rule| (rule.who == Who::Everybody, rule.grants.is_some()));
+    rules.shared_sort_by_key(|rule| (rule.who == Who::Everybody, rule.grants.is_some()));
     for rule in rules {
         let start = match rule.grants {
             Some(actions) => format!("allow {actions}"),

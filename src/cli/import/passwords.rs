@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use tidegate_access::password::Stored;
 use tidegate_access::users::check_name;
+use tidegate_model::SharedSort;
 
 use super::error::PasswordLineError;
 use super::report::{Report, SourceLine, Verdict};
@@ -50,7 +51,7 @@ pub fn convert(file: &str, text: &str, report: &mut Report) -> Passwords {
     }
     report.whole(file, "password_file", Verdict::Carried, format!("{} users", users.len()));
     let mut lines: Vec<_> = users.iter().map(|(user, (number, hash))| (number, user, hash)).collect();
-    lines.sort();
+    lines.shared_sort();
     let memory = users.values().filter_map(|(_, hash)| Some(Stored::parse(hash).ok()?.memory())).max();
     let mut out = String::new();
     for (_, user, hash) in lines {

@@ -10,6 +10,7 @@ use tidegate_admin::report::overview::LinkView;
 use tidegate_admin::report::overview::alert::Alert;
 use tidegate_admin::report::table;
 use tidegate_admin::{Overview, Status};
+use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::text::table::{cut, cut_middle};
 use tidegate_model::text::wrap::{fitted, hanging};
@@ -145,7 +146,7 @@ fn main_figures(overview: &Overview) -> String {
     let mut out = format!("devices   {} connected\n", grouped(flow.devices));
     out += &format!("messages  {} waiting, {} dropped\n", grouped(flow.waiting), grouped(flow.dropped));
     let mut bridges: Vec<&LinkView> = overview.links.iter().collect();
-    bridges.sort_by_key(|bridge| bridge.state == "connected");
+    bridges.shared_sort_by_key(|bridge| bridge.state == "connected");
     for bridge in bridges.iter().take(BRIDGES_MAX) {
         let (name, state) = (cut_middle(&plain(&bridge.name, 200), 24), state_of(bridge));
         let since = span(overview.now.saturating_sub(bridge.since) / 1000);

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use tidegate_model::SharedSort;
+
 /// Stands in for a secret.
 const HIDDEN: &str = "***";
 /// What is shorter occurs in any text.
@@ -45,7 +47,7 @@ impl Censor {
         secrets.extend(named.map(|(_, value)| value.clone()));
         let mut secrets: Vec<String> =
             secrets.into_iter().filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect();
-        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        secrets.shared_sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         Self { secrets }
     }
 

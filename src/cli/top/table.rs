@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::table::Column::{Left, Right};
 use tidegate_model::text::table::{cut, cut_middle};
@@ -91,7 +92,7 @@ pub struct Row {
 
 /// Sorts by a column; rows that are alike by the first one.
 pub fn sort(rows: &mut [Row], column: usize) {
-    rows.sort_by(|a, b| {
+    rows.shared_sort_by(|a, b| {
         let by = |column: usize| a.cells[column].compare(&b.cells[column]);
         by(column).then_with(|| by(0))
     });

@@ -5,6 +5,7 @@
 
 use tidegate_bridge::config::LinkConfig;
 use tidegate_broker::Broker;
+use tidegate_model::SharedSort;
 use tidegate_model::api::Note;
 
 /// Filters at former addresses that are remembered.
@@ -24,7 +25,7 @@ pub(super) fn at_main_address(broker: &mut Broker, link: &LinkConfig) -> Vec<Str
         let prefix = format!("{main}\0");
         let here = former.extract_if(.., |text| text.starts_with(&prefix));
         asked.extend(here.map(|text| text[prefix.len()..].to_owned()));
-        asked.sort_unstable();
+        asked.shared_sort();
         asked.dedup();
         broker.renew_link_note(Note::Asked, &id, &asked);
     }

@@ -15,6 +15,7 @@ use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::targets::sharding;
 use tidegate_broker::Broker;
 use tidegate_broker::links::LinkSession;
+use tidegate_model::SharedSort;
 use tidegate_model::api::Note;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
@@ -135,7 +136,7 @@ fn as_configured(running: &LinkConfig) -> LinkConfig {
 fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
     let rules = RuleSet::new(Direction::Out, &link.out);
     let mut priorities = link.priorities();
-    priorities.sort_by_key(|priority| *priority != Priority::Normal);
+    priorities.shared_sort_by_key(|priority| *priority != Priority::Normal);
     let session = |priority: Priority| LinkSession {
         client_id: Arc::from(priority.queue_of(&link.session_id())),
         filters: match link.leftover.contains(&priority) {

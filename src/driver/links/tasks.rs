@@ -13,6 +13,7 @@ use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
 use tidegate_bridge::io::{LinkClock, run_link};
 use tidegate_bridge::status::{LinkSnapshot, LinkState, LinkStatus};
+use tidegate_model::SharedSort;
 use tidegate_model::time::Mono;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -85,7 +86,7 @@ impl Links {
         all.retain(|old| !started.iter().any(|(config, _)| config.name == name_of(old)));
         all.extend(started.iter().map(|(_, status)| Arc::clone(status)));
         all.retain(|status| names.contains(&name_of(status)));
-        all.sort_by_key(|status| names.iter().position(|name| *name == name_of(status)));
+        all.shared_sort_by_key(|status| names.iter().position(|name| *name == name_of(status)));
         *self.lock() = all;
         // An error means that the process is going down.
         let _ = self.orders.send(Order::Start(started)).await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tidegate_admin::report::overview::StalledSession;
 use tidegate_admin::report::table::bytes;
 use tidegate_broker::{Broker, FILLING_PERCENT, QueueSummary, SCARCE_PERCENT};
+use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::{owner, plain, word};
 use tidegate_model::storage::Room;
 use tidegate_model::text::messages;
@@ -155,7 +156,7 @@ fn largest_queues(broker: &Broker) -> Vec<QueueSummary<'_>> {
 
 fn largest_of<'a>(queues: impl Iterator<Item = QueueSummary<'a>>) -> Vec<QueueSummary<'a>> {
     let mut queues: Vec<QueueSummary<'a>> = queues.collect();
-    queues.sort_by_key(|queue| (Reverse(queue.bytes), queue.name));
+    queues.shared_sort_by_key(|queue| (Reverse(queue.bytes), queue.name));
     queues.truncate(NAMED_MAX);
     queues
 }

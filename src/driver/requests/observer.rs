@@ -11,6 +11,7 @@ use tidegate_admin::report::overview::{
 };
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
+use tidegate_model::SharedSort;
 use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::limits::Hold;
 use tidegate_model::link::LINK_PREFIX;
@@ -42,7 +43,7 @@ impl Observer {
         let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         let defined = settings.limits.queue_defs.iter().filter_map(|queue| queue.dead_letter.clone());
         let mut dead_letters: Vec<Box<str>> = defined.chain([DEAD_LETTERS.into()]).collect();
-        dead_letters.sort_unstable();
+        dead_letters.shared_sort();
         dead_letters.dedup();
         Self {
             watch: RefCell::default(),

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 pub use causes::Cause;
 
+use crate::SharedSort;
 use crate::time::{Mono, Now, Wall};
 use takeovers::Takeovers;
 use text::plain;
@@ -154,7 +155,7 @@ impl Refusals {
     /// All entries, the latest first.
     pub fn entries(&self) -> Vec<&Entry> {
         let mut entries: Vec<&Entry> = self.entries.iter().collect();
-        entries.sort_by_key(|entry| std::cmp::Reverse(entry.seen));
+        entries.shared_sort_by_key(|entry| std::cmp::Reverse(entry.seen));
         entries
     }
 

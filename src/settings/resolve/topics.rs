@@ -1,5 +1,6 @@
 //! `[[topic_rule]]`: how the messages of some topics are treated.
 
+use tidegate_model::SharedSort;
 use tidegate_model::limits::{Durability, Limits, Overflow, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
 use tidegate_model::text::units::Span;
 use tidegate_model::topic::{self, Filter};
@@ -43,7 +44,7 @@ pub fn topic_rules(
         let what = format!("expected at most {TOPIC_RULES_MAX} rules, found {}", rules.len());
         return check.fail("topic_rule", what);
     }
-    rules.sort_by(|(one, ..), (other, ..)| TopicRule::by_precision(one, other));
+    rules.shared_sort_by(|(one, ..), (other, ..)| TopicRule::by_precision(one, other));
     *raw = rules.iter().map(|(_, raw, _)| raw.clone()).collect();
     Ok(rules.into_iter().map(|(rule, ..)| rule).collect())
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use tidegate_model::SharedSort;
 use tidegate_model::storage::{Capacity, QueueId, StoreEvent};
 
 use super::file::{Identity, fill_empty};
@@ -76,7 +77,7 @@ impl Backlogs {
     /// survives a move.
     fn match_records(&self, shared: &Shared, options: &[BacklogOptions]) -> Vec<Option<BacklogRecord>> {
         let mut left: Vec<&BacklogRecord> = self.known.iter().collect();
-        left.sort_by_key(|known| queues_in(shared, known.number) == 0);
+        left.shared_sort_by_key(|known| queues_in(shared, known.number) == 0);
         let mut take = |is_it: &dyn Fn(&BacklogRecord) -> bool| {
             let at = left.iter().position(|known| is_it(known))?;
             Some(left.remove(at).clone())

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use hashbrown::HashMap;
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, TableHandle};
+use tidegate_model::SharedSort;
 use tidegate_model::storage::{QueueId, Seq};
 
 use crate::backlogs::Backlogs;
@@ -182,7 +183,7 @@ fn queues(scans: &mut [Scan], known: &[BacklogRecord], found: &mut Verification)
             found.expect(&format!("queue {}: bytes", id.0), queue.cold_bytes, sum.bytes);
         }
     }
-    away.sort_unstable();
+    away.shared_sort();
     away.dedup();
     for number in away {
         let name = known.iter().find(|known| known.number == number).map_or("?", |known| &known.name);
@@ -302,7 +303,7 @@ impl Scan {
                 sum = Sum { messages: sum.messages + 1, bytes: sum.bytes + size };
             }
         }
-        packs.sort_unstable();
+        packs.shared_sort();
         packs.dedup();
         if packs != index.packs {
             found.problem(format!("{place} refers to other packs than its index says"));
@@ -340,7 +341,7 @@ impl Scan {
             self.chunks("packs", (PACKS, id.value()), bytes, found)?;
         }
         let mut missing: Vec<_> = self.references.drain().map(|(pack, _)| pack).collect();
-        missing.sort_unstable();
+        missing.shared_sort();
         missing.into_iter().for_each(|pack| found.problem(format!("pack {pack} is missing")));
         self.orphans(found)
     }

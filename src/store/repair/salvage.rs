@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use redb::{Database, ReadTransaction, ReadableDatabase, TableHandle};
+use tidegate_model::SharedSort;
 use tidegate_model::storage::{QueueId, Seq, Space};
 
 use crate::cold::backlog_ids::{KNOWN_KEY, OWNER_KEY};
@@ -361,7 +362,7 @@ pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<Surviving,
             segments.push((*item.map_err(redb_error("read"))?.0.value(), at));
         }
     }
-    segments.sort_unstable();
+    segments.shared_sort();
     let mut there = Surviving::default();
     let mut next = queue.floor;
     for (key, at) in segments {

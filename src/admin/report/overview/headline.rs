@@ -3,6 +3,7 @@
 //! Problems make it in the order of their [`Rank`], and the next ones are named behind the explanation of the
 //! first. "All messages get through" is left only if there is none and no counter says otherwise.
 
+use tidegate_model::SharedSort;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::owner;
 use tidegate_model::status::Status;
@@ -75,7 +76,7 @@ impl Evidence<'_> {
         let mut found: Vec<_> =
             self.diagnoses().filter(stands_alone).map(|one| (one.rank, Finding::of(one))).collect();
         found.extend(summaries.into_iter().filter_map(|(rank, finding)| Some((rank, finding?))));
-        found.sort_by_key(|(rank, _)| *rank);
+        found.shared_sort_by_key(|(rank, _)| *rank);
         found
     }
 

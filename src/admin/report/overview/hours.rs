@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use tidegate_model::SharedSort;
 use tidegate_model::varint::{put_varint, take_varint};
 
 use super::History;
@@ -102,7 +103,7 @@ impl Hours {
     pub fn new(mut stored: Vec<Hour>, now: u64) -> Self {
         let this = number(now);
         stored.retain(|hour| hour.number <= this && this - hour.number < HOURS_MAX);
-        stored.sort_unstable_by_key(|hour| hour.number);
+        stored.shared_sort_by_key(|hour| hour.number);
         let mut hours = Self::default();
         stored.into_iter().for_each(|hour| hours.add(hour));
         hours

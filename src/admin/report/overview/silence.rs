@@ -5,6 +5,8 @@
 
 use hashbrown::HashMap;
 
+use tidegate_model::SharedSort;
+
 /// Devices that are watched.
 pub const KNOWN_MAX: usize = 1000;
 /// A device counts as regular after this many similar intervals.
@@ -78,7 +80,7 @@ impl Silence {
                 every_s: pattern.pause_s,
             })
             .collect();
-        found.sort_by(|a, b| (a.for_s, &a.client).cmp(&(b.for_s, &b.client)));
+        found.shared_sort_by(|a, b| (a.for_s, &a.client).cmp(&(b.for_s, &b.client)));
         found
     }
 }

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::DemandFilters;
 use tidegate_model::message::Qos;
 use tidegate_model::time::Mono;
@@ -226,7 +227,7 @@ fn apart<'a>(filters: impl Iterator<Item = &'a String>) -> Vec<String> {
         }
         apart.push(filter);
     }
-    apart.sort_unstable();
+    apart.shared_sort();
     apart
 }
 

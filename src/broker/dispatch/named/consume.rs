@@ -1,5 +1,6 @@
 //! Starting and ending consumers of named queues, and deliveries that clients reject.
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::SubscribeOutcome;
 use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::api::{ClientEvent, ConsumeOutcome, ConsumeRequest, ConsumerId, DeliveryId, ReplyTag};
@@ -82,7 +83,7 @@ impl Dispatcher {
             let queue = self.queues.reference(self.groups[group].queue());
             let mut slots: Vec<Slot> =
                 self.sessions[key].held_by(id, queue).filter(|_| requeue).cloned().collect();
-            slots.sort_unstable_by_key(|slot| slot.seq);
+            slots.shared_sort_by_key(|slot| slot.seq);
             for slot in slots {
                 self.sessions[key].inflight.remove(slot.id);
                 self.give_back(slot, now);

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use tidegate_model::SharedSort;
 use tidegate_model::limits::Limits;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::{Mono, Now, Wall};
@@ -165,7 +166,7 @@ impl Counts {
             bytes_per_s: per_s(count.bytes as f64),
         };
         let mut rates: Vec<TopicRate> = self.topics.drain().map(rate).collect();
-        rates.sort_by(|a, b| b.per_s.total_cmp(&a.per_s).then_with(|| a.topic.cmp(&b.topic)));
+        rates.shared_sort_by(|a, b| b.per_s.total_cmp(&a.per_s).then_with(|| a.topic.cmp(&b.topic)));
         (self.since, self.rates) = (now, Some(rates));
     }
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
+use tidegate_model::SharedSort;
 use tidegate_model::message::Qos;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::time::{Now, Wall};
@@ -92,7 +93,7 @@ impl Observer {
         let client = self.topics.hasher.hash_one(client_id);
         let own = self.topics.places.iter().filter(|place| place.client == client && place.sent.count > 0);
         let mut found: Vec<SentTo> = own.map(|place| place.sent.clone()).collect();
-        found.sort_by(|a, b| b.last.cmp(&a.last).then_with(|| a.topic.cmp(&b.topic)));
+        found.shared_sort_by(|a, b| b.last.cmp(&a.last).then_with(|| a.topic.cmp(&b.topic)));
         found.truncate(LISTED_MAX);
         found
     }

@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tidegate_model::SharedSort;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::storage::{Room, disk_bytes};
 use tidegate_model::time::Mono;
@@ -282,7 +283,9 @@ impl Disk {
             largest.push((key, id));
         }
         // Among equals a session comes first.
-        largest.sort_by_key(|&(key, _)| (Reverse(queues[key].bytes()), !owners.is_subscriber(&queues[key])));
+        largest.shared_sort_by_key(|&(key, _)| {
+            (Reverse(queues[key].bytes()), !owners.is_subscriber(&queues[key]))
+        });
     }
 }
 

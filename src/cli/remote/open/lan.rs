@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
+use tidegate_model::SharedSort;
+
 /// Addresses that are named.
 const ADDRESSES_MAX: usize = 2;
 
@@ -38,7 +40,7 @@ fn own(trie: &str) -> Vec<Ipv4Addr> {
             own.extend(last.filter(|address| !address.is_loopback() && !address.is_link_local()));
         }
     }
-    own.sort_unstable();
+    own.shared_sort();
     own.dedup();
     own
 }

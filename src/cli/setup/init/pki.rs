@@ -16,6 +16,7 @@ use rcgen::{
 use tidegate_bridge::io::diagnose::Certificate;
 use tidegate_files::certificates::certificates;
 use tidegate_files::system_clock::date;
+use tidegate_model::SharedSort;
 use tidegate_model::time::DATE_MIN;
 use tidegate_settings::Environment;
 
@@ -118,7 +119,7 @@ fn local_addresses(trie: &str) -> Vec<Ipv4Addr> {
     let pairs = trie.lines().zip(trie.lines().skip(1)).filter(|(_, next)| next.trim() == "/32 host LOCAL");
     let addresses = pairs.filter_map(|(line, _)| line.split_whitespace().last()?.parse::<Ipv4Addr>().ok());
     let mut addresses: Vec<_> = addresses.filter(|address| !address.is_loopback()).collect();
-    addresses.sort_unstable();
+    addresses.shared_sort();
     addresses.dedup();
     addresses
 }

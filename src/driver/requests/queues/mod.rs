@@ -12,6 +12,7 @@ use tidegate_admin::request::{Reply, RequestError};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
 use tidegate_broker::operate::OperateError;
+use tidegate_model::SharedSort;
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
@@ -132,7 +133,7 @@ fn queues(broker: &Broker) -> Vec<QueueLine> {
             })
         })
         .collect();
-    lines.sort_by(|a, b| a.name.cmp(&b.name));
+    lines.shared_sort_by(|a, b| a.name.cmp(&b.name));
     lines
 }
 

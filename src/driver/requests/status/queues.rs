@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::{Broker, QueueSummary};
+use tidegate_model::SharedSort;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::status::{QueueStatus, QueueTotals};
@@ -117,7 +118,7 @@ impl LargestQueues {
     /// The largest ones, largest first; equal ones by name.
     fn into_vec(self) -> Vec<QueueStatus> {
         let mut queues = self.kept;
-        queues.sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| a.name.cmp(&b.name)));
+        queues.shared_sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| a.name.cmp(&b.name)));
         queues
     }
 }

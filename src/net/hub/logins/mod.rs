@@ -18,6 +18,7 @@ use tidegate_access::logins::{Begin, Done, Job, Verdict, address_key};
 use tidegate_access::policy::{Access, AccessRules};
 use tidegate_access::roles::Operators;
 use tidegate_access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
+use tidegate_model::SharedSort;
 use tidegate_model::api::{ConnId, ConnectRequest};
 use tidegate_model::limits::Limits;
 use tidegate_model::time::Mono;
@@ -136,7 +137,7 @@ impl Logins {
         self.anonymous = anonymous;
         let invalid = clients.filter(|(_, origin, identity)| !self.stays_valid(origin, *identity, &policy));
         let mut invalid: Vec<ConnId> = invalid.map(|(id, ..)| id).collect();
-        invalid.sort_unstable();
+        invalid.shared_sort();
         self.gate.set_policy(policy);
         (rules, invalid)
     }

@@ -29,6 +29,8 @@ use std::time::Duration;
 
 use redb::{BackendError, StorageBackend};
 
+use tidegate_model::SharedSort;
+
 use super::damaged;
 use crate::counters::{Counters, add};
 use crate::error::{StoreError, is_no_space};
@@ -409,7 +411,7 @@ pub fn read_copies(media: &dyn Media) -> io::Result<Vec<HeaderCopy>> {
             copies.push(HeaderCopy { sequence, page, parts: trailer[PARTS_AT..].to_vec() });
         }
     }
-    copies.sort_by_key(|copy| std::cmp::Reverse(copy.sequence));
+    copies.shared_sort_by_key(|copy| std::cmp::Reverse(copy.sequence));
     Ok(copies)
 }
 

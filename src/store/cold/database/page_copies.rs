@@ -23,6 +23,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use lz4_flex::block::{compress, decompress};
 use redb::TableHandle;
+use tidegate_model::SharedSort;
 use tidegate_model::storage::Space;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -138,7 +139,7 @@ fn free_place(
 ) -> Option<u64> {
     let mut taken: Vec<_> =
         places.iter().filter(|(sum, _)| is_needed(sum)).map(|(_, place)| (place.start, place.end)).collect();
-    taken.sort_unstable();
+    taken.shared_sort();
     let mut at = room.start;
     for (start, end) in taken {
         if at + bytes <= start {

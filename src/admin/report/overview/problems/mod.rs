@@ -12,6 +12,7 @@ mod store;
 
 use std::cmp::Reverse;
 
+use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::word;
 use tidegate_model::status::{BridgeStatus, Health, HealthState, LinkSnapshot, Status};
 use tidegate_model::text::name;
@@ -119,7 +120,7 @@ pub(super) fn find<'a>(status: &'a Status, facts: &'a Facts, watch: &mut Watch) 
         Found { fault, diagnosis }
     };
     let mut found: Vec<Found<'a>> = faults.into_iter().map(describe).collect();
-    found.sort_by_key(|found| Reverse(found.diagnosis.problem.severity));
+    found.shared_sort_by_key(|found| Reverse(found.diagnosis.problem.severity));
     found.truncate(PROBLEMS_MAX);
     found
 }

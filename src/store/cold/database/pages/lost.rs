@@ -6,6 +6,8 @@
 
 use hashbrown::HashMap;
 
+use tidegate_model::SharedSort;
+
 use super::node::{ANY, Leaf, Link, Node, PageId, Widths, is_leaf, links, u16_at, u64_at};
 use super::set::{PageSet, add_used};
 use super::{Pages, Table};
@@ -174,7 +176,7 @@ impl Pages {
         }
         let mut tops: Vec<_> =
             found.into_iter().filter(|(number, _)| !below.has_all(*number..number + 1)).collect();
-        tops.sort_unstable_by_key(|(number, _)| *number);
+        tops.shared_sort_by_key(|(number, _)| *number);
         tops.into_iter().map(|(_, link)| link).collect()
     }
 
