@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use ring::hmac;
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use crate::logins::Gate;
 use crate::scram::{self, BadExchange, ClientFirst, Exchange, NONCE_BYTES, Verifier};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_model::topic::{self, Filter, TopicError};
 
 use crate::pattern::{Names, fill_in};

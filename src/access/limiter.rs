@@ -3,7 +3,7 @@
 //! Bound: [`ADDRESSES_MAX`]; beyond it the address with the oldest failure is evicted.
 
 use hashbrown::HashMap;
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use crate::AddressKey;
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use ring::hmac;
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use crate::exchange::Exchanges;
 use crate::limiter::Limiter;

@@ -14,8 +14,8 @@
 use std::ops::Range;
 
 use hashbrown::{HashMap, HashSet};
+use tidegate_model::Limits;
 use tidegate_model::glob::pattern_matches;
-use tidegate_model::limits::Limits;
 use tidegate_model::memory::heap_bytes;
 use tidegate_model::topic::Filter;
 

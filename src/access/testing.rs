@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 
 use crate::explain::{AclQuery, explain};
 use crate::rights::{Action, Rights};

@@ -47,7 +47,7 @@ pub use report::overview::Overview;
 use request::Requester;
 pub use tidegate_model::status::Status;
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_store::StoreTools;
 
 /// Milliseconds that open exchanges get to end when the process stops.

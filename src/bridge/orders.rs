@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 pub use crate::config::stamps::Stamps;
-use tidegate_model::message::{Message, Properties, Qos};
+use tidegate_model::{Message, Properties, Qos};
 
 /// User name and password of a login.
 #[derive(Clone, Default)]

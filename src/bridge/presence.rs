@@ -11,9 +11,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidegate_model::limits::Limits;
-use tidegate_model::time::Mono;
 use tidegate_model::topic::{TopicError, check_name, matches};
+use tidegate_model::{Limits, Mono};
 
 /// Longest report, in bytes. Nobody makes a longer one.
 pub const REPORT_BYTES_MAX: usize = 4096;

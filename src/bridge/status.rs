@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tidegate_model::status::causes;
 pub use tidegate_model::status::{LinkCounters, LinkSnapshot, LinkStage, LinkState};
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::{Mono, Now, Wall};
 use tokio::sync::Notify;
 
 use crate::config::LinkConfig;

@@ -6,9 +6,7 @@
 //! whenever [`Uplink::wants_send_queue`].
 
 use bytes::{Bytes, BytesMut};
-use tidegate_model::api::ClientEvent;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{ClientEvent, Mono, Now, Priority};
 
 use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use crate::link::{AHEAD_BYTES_MIN, Detached, Link, Transport};

@@ -3,8 +3,7 @@
 
 use std::collections::HashSet;
 
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::SessionKey;
+use tidegate_model::{SessionKey, SharedSort};
 
 use crate::Broker;
 use crate::dispatch::{Dispatcher, Timer};
@@ -22,7 +21,7 @@ impl Broker {
     }
 
     /// See [`Journal::spend_free_commits`](crate::journal::Journal::spend_free_commits).
-    pub fn spend_free_commits(&mut self, now: tidegate_model::time::Now) {
+    pub fn spend_free_commits(&mut self, now: tidegate_model::Now) {
         self.dispatcher.journal.spend_free_commits(now.mono);
     }
 

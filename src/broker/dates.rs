@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::SessionExpiry;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::storage::{Op, Recovered, Space};
-use tidegate_model::time::{Calendar, Now, Start, Timeline, Wall};
+use tidegate_model::storage::{Op, Space};
+use tidegate_model::time::Start;
+use tidegate_model::{Calendar, Now, Recovered, SessionExpiry, SessionKey, Timeline, Wall};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;

@@ -51,14 +51,12 @@ mod unpack;
 mod wills;
 
 use tidegate_access::Identity;
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId, LinkCommand};
-use tidegate_model::limits::Limits;
-use tidegate_model::link::ledger::Outflow;
 use tidegate_model::status::UnpackStatus;
 use tidegate_model::storage::{Batch, Space};
-use tidegate_model::time::Now;
+use tidegate_model::{
+    ClientCommand, ClientEvent, CloseReason, ConnId, Limits, LinkCommand, Now, Outflow, SessionKey,
+    SharedSort,
+};
 
 use clients::admission::ClientIds;
 use dispatch::Dispatcher;

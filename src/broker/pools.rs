@@ -1,6 +1,6 @@
 //! How the limits on memory are divided among what clients can make the broker keep.
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_model::memory::Pool;
 
 use crate::router::ROUTE_CACHE_BYTES_MAX;

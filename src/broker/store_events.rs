@@ -1,9 +1,7 @@
 //! Events of the store: commits, pages, disk space and failure.
 
-use tidegate_model::api::CloseReason;
 use tidegate_model::refusals::Cause;
-use tidegate_model::storage::{Page, StoreEvent};
-use tidegate_model::time::Now;
+use tidegate_model::{CloseReason, Now, Page, StoreEvent};
 
 use crate::{Broker, Disk, Phase, QueueSummary};
 

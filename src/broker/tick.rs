@@ -1,7 +1,6 @@
 //! Deadlines.
 
-use tidegate_model::api::CloseReason;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{CloseReason, Mono, Now};
 
 use crate::dispatch::Timer;
 use crate::{Broker, Phase};

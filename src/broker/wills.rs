@@ -12,10 +12,9 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tidegate_access::Identity;
 use tidegate_model::api::Will;
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::memory::{Charge, heap_bytes};
 use tidegate_model::storage::Space;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{Mono, Now, SessionKey};
 
 use crate::dispatch::{Dispatcher, Timer};
 use crate::recovery::RestoreError;

@@ -12,7 +12,7 @@ use tidegate_bridge::io::port::PortRequests;
 use tidegate_admin::request::Requester;
 use tidegate_admin::{AdminOptions, Owner};
 use tidegate_bridge::io::LinkClock;
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_settings::Settings;
 use tidegate_store::StoreTools;
 use tokio::runtime::{Builder, LocalOptions};

@@ -44,7 +44,7 @@ use tidegate_admin::http::listener::Certificate;
 use tidegate_admin::request::{self, Kind};
 use tidegate_broker::Broker;
 use tidegate_files::system_clock::SystemClock;
-use tidegate_model::storage::Recovered;
+use tidegate_model::Recovered;
 use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
 use tokio::runtime::{Builder, LocalOptions};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tidegate_access::policy::Access;
-use tidegate_model::storage::Recovered;
+use tidegate_model::Recovered;
 use tidegate_settings::{Listener, Settings};
 use tidegate_store::{Store, StoreError, StoreOptions, is_in_use};
 use tokio::sync::Notify;

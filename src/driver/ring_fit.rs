@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use tidegate_admin::report::table::bytes;
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_settings::Settings;
 
 use crate::reload::Load;

@@ -5,9 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use rustix::time::{ClockId, clock_gettime};
-use tidegate_model::time::{
-    Calendar, ClockState, JUMP_MILLIS_MIN, Mono, Start, SystemDate, Timeline, Wall, rfc3339,
-};
+use tidegate_model::time::{ClockState, JUMP_MILLIS_MIN, Start, SystemDate, rfc3339};
+use tidegate_model::{Calendar, Mono, Timeline, Wall};
 use tracing::warn;
 
 /// A busy thread reads the date at most this often.

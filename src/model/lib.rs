@@ -26,4 +26,17 @@ pub mod topic;
 pub mod varint;
 pub mod websocket;
 
+// What most files need.
+pub use api::protocol::Protocol;
+pub use api::table::{GroupKey, QueueKey, SessionKey};
+pub use api::{
+    ClientCommand, ClientEvent, CloseReason, ConnId, ConnectRequest, Delivery, DeliveryId, LinkCommand,
+    PublishOutcome, ReplyTag, SessionExpiry, SubscribeOptions,
+};
+pub use limits::{Durability, Hold, Limits, Overflow, QueueDef, QueueLimits, TopicRule};
+pub use link::ledger::{DropCause, Outflow};
+pub use link::priority::Priority;
+pub use message::{DeliveryOptions, Message, MessageHead, Properties, Qos};
 pub use sort::SharedSort;
+pub use storage::{Capacity, Page, PageRequest, QueueId, Recovered, Seq, StoreEvent};
+pub use time::{Calendar, Mono, Now, Timeline, Wall};

@@ -1,8 +1,7 @@
 //! The interface between the protocol adapters and the hub.
 
-use tidegate_model::api::{ClientCommand, ConnectRequest};
 use tidegate_model::refusals::Cause;
-use tidegate_model::time::{Calendar, Now};
+use tidegate_model::{Calendar, ClientCommand, ConnectRequest, Now};
 
 use crate::outbox::{BufferPool, Outbox};
 use crate::traffic::Traffic;

@@ -1,7 +1,7 @@
 //! Detects a peer's protocol from its first bytes. Most peers whose first packet is invalid have the wrong
 //! port.
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 use tidegate_model::refusals::Cause;
 
 /// How a PROXY protocol header of version 2 begins.

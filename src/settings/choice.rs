@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
-use tidegate_model::limits::Overflow;
+use tidegate_model::Overflow;
 
 use crate::keys::nearest;
 use crate::raw::{RawAlgorithm, RawDefault, RawSafety, RawSessions};

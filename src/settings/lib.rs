@@ -45,7 +45,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tidegate_bridge::config::LinkConfig;
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 
 pub use access::{ACCESS_FILE_BYTES_MAX, AccessSettings, JwtSettings};
 pub use keys::nearest;

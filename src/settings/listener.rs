@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 use tidegate_model::text::url::{Url, UrlError, split_scheme};
 
 /// What carries the protocol's bytes.

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_model::text::units::Size;
 use toml_edit::{DocumentMut, Item, Value};
 

@@ -11,9 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tidegate_model::storage::{
-    Batch, BatchId, Committed, Op, Page, PageRequest, Recovered, Space, StoreEvent,
-};
+use tidegate_model::storage::{Batch, BatchId, Committed, Op, Space};
+use tidegate_model::{Page, PageRequest, Recovered, StoreEvent};
 
 use crate::backlogs::{BacklogStatus, Backlogs, ColdReader};
 use crate::cold::create::Settings;

@@ -11,13 +11,13 @@ use divan::Bencher;
 use divan::counter::ItemsCount;
 use tidegate_broker::Broker;
 use tidegate_broker::router::{Router, Sink};
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::api::table::{Key, SessionKey};
-use tidegate_model::api::{ConnId, SubscribeOptions};
-use tidegate_model::limits::{Durability, Hold, Limits, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
-use tidegate_model::storage::{Batch, BatchId, Op, QueueId, StoreEvent, Target};
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::api::table::Key;
+use tidegate_model::limits::{TOPIC_RULES_MAX, WHOLE_DISK};
+use tidegate_model::storage::{Batch, BatchId, Op, Target};
+use tidegate_model::{
+    ConnId, DeliveryOptions, Durability, Hold, Limits, Message, MessageHead, Mono, Now, Protocol, Qos,
+    QueueId, SessionKey, StoreEvent, SubscribeOptions, TopicRule, Wall,
+};
 use tidegate_net::hub::{Hub, Output};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_store::{Media, Store, StoreOptions};

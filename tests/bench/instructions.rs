@@ -10,11 +10,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use tidegate_broker::Broker;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::{Hold, Limits};
-use tidegate_model::storage::StoreEvent;
-use tidegate_model::time::{Mono, Now, Timeline, Wall};
+use tidegate_model::{ConnId, Hold, Limits, Mono, Now, Protocol, StoreEvent, Timeline, Wall};
 use tidegate_net::hub::{Hub, Output};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_store::StoreOptions;

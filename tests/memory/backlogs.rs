@@ -1,8 +1,6 @@
 //! Many backlogs of large messages: pages that exceed their reservations, and messages that are returned.
 
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
+use tidegate_model::{ConnId, Limits, Protocol};
 
 use crate::random::Random;
 use crate::rig::Rig;

@@ -1,7 +1,7 @@
 //! Each kind of thing that clients can make the broker keep, asked for several times beyond its limit.
 
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol::{Mqtt, Stomp};
+use tidegate_model::ConnId;
+use tidegate_model::Protocol::{Mqtt, Stomp};
 
 use crate::packets::{
     EXPIRES, KEPT, ONE_AT_A_TIME, QOS_1, QOS_2, RETAIN, TAKES_ALIASES, alias, connect, connect_with_will,

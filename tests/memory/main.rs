@@ -18,10 +18,8 @@ mod store;
 
 use tidegate_access::{RuleSet, Users};
 use tidegate_broker::AccessRules;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::{CONNECTION_BYTES, Durability, Limits, SESSION_BYTES, TopicRule, WHOLE_DISK};
-use tidegate_model::storage::Recovered;
+use tidegate_model::limits::{CONNECTION_BYTES, SESSION_BYTES, WHOLE_DISK};
+use tidegate_model::{ConnId, Durability, Limits, Protocol, Recovered, TopicRule};
 
 use loads::Load;
 use random::Random;

@@ -1,6 +1,6 @@
 //! What packs make an unpacker keep, several times beyond its limits.
 
-use tidegate_model::api::protocol::Protocol::Mqtt;
+use tidegate_model::Protocol::Mqtt;
 use tidegate_model::limits::unpack::{INCOMPLETE_INDEX_BYTES_MAX, SEEN_BYTES_MAX};
 use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Head, Item, Writer};

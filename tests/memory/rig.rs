@@ -5,12 +5,8 @@ use std::sync::Arc;
 use allocation_counter::measure;
 use tidegate_access::RuleSet;
 use tidegate_broker::{AccessRules, Broker};
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::storage::{Recovered, StoreEvent};
-use tidegate_model::time::Now;
+use tidegate_model::{ConnId, Limits, Now, Protocol, Recovered, StoreEvent};
 use tidegate_net::hub::{Hub, Output};
 use tidegate_net::origin::{Origin, PeerAddress};
 

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use allocation_counter::measure;
-use tidegate_model::limits::Limits;
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Properties};
-use tidegate_model::storage::{Batch, BatchId, Op, PageRequest, QueueId, StoreEvent, Target, Targets};
-use tidegate_model::time::Wall;
+use tidegate_model::storage::{Batch, BatchId, Op, Target, Targets};
+use tidegate_model::{
+    DeliveryOptions, Limits, Message, MessageHead, PageRequest, Properties, QueueId, StoreEvent, Wall,
+};
 use tidegate_store::StoreOptions;
 use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
 

@@ -79,7 +79,8 @@ mod recipe {
     use std::ops::Range;
 
     use tidegate_files::system_clock::date;
-    use tidegate_model::time::{Wall, rfc3339};
+    use tidegate_model::Wall;
+    use tidegate_model::time::rfc3339;
 
     use super::*;
     use crate::harness::{DAY_SECS, Gateway, free_port};

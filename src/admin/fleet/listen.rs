@@ -11,9 +11,8 @@ use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::io::port::PortPeer;
 use tidegate_bridge::io::{LinkClock, run_link};
 use tidegate_bridge::status::LinkStatus;
-use tidegate_model::api::{ClientCommand, ClientEvent, Connected};
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::{Timeline, Wall};
+use tidegate_model::api::Connected;
+use tidegate_model::{ClientCommand, ClientEvent, Message, Qos, Timeline, Wall};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 

@@ -223,9 +223,8 @@ mod tests {
     fn the_ledgers_of_many_bridges_fit_into_a_report_and_lose_no_message() {
         let mut overview = overview(0, "connected", &[]);
         let mut ledger = tidegate_model::status::Terms { matched: 1 << 32, ..Default::default() };
-        ledger.dropped = tidegate_model::link::ledger::DropCause::ALL
-            .map(|cause| (cause.code().to_owned(), 1 << 32))
-            .into();
+        ledger.dropped =
+            tidegate_model::DropCause::ALL.map(|cause| (cause.code().to_owned(), 1 << 32)).into();
         let bridge =
             |n| BridgeView { name: format!("{n:064}"), ledger: ledger.clone(), ..BridgeView::default() };
         overview.bridges = (0..16).map(bridge).collect();

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::io::port::PortPeer;
-use tidegate_model::api::{ClientCommand, ClientEvent, Connected, Delivery};
-use tidegate_model::message::{Message, MessageHead, Properties, Qos};
-use tidegate_model::time::Wall;
+use tidegate_model::api::Connected;
+use tidegate_model::{ClientCommand, ClientEvent, Delivery, Message, MessageHead, Properties, Qos, Wall};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tidegate_model::link::ANSWERS;
-use tidegate_model::message::{Message, MessageHead, Properties};
+use tidegate_model::{Message, MessageHead, Properties};
 
 use super::request::{FleetRequest, write_answer};
 use crate::client::{self, ClientError};

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
+use tidegate_model::Wall;
 use tidegate_model::selector::{Selector, SelectorError};
 use tidegate_model::text::units::Span;
-use tidegate_model::time::{Wall, parse_utc};
+use tidegate_model::time::parse_utc;
 
 /// A filter as the user wrote it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -1,7 +1,7 @@
 //! Requests about messages: live traffic, topic rates, retained messages, publishing.
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::api::PublishOutcome;
+use tidegate_model::PublishOutcome;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Reply;

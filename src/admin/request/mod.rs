@@ -17,7 +17,8 @@ use std::time::Duration;
 use tidegate_access::logins::Verdict;
 use tidegate_access::roles::Operators;
 use tidegate_access::{Denied, Login};
-use tidegate_model::api::{PublishOutcome, TransactOutcome};
+use tidegate_model::PublishOutcome;
+use tidegate_model::api::TransactOutcome;
 use tidegate_model::status::Status;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_access::explain::{AclQuery, explain, unusable_rules};
 use tidegate_access::{Action, Rights, RuleSet};
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 
 use crate::http::authorize::refuse;
 use crate::request::Requester;

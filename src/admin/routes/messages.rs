@@ -13,11 +13,10 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidegate_model::api::PublishOutcome;
-use tidegate_model::limits::Limits;
 use tidegate_model::link::{FLEET_PREFIX, state_of, state_topic};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::topic::{check_name, has_wildcard};
+use tidegate_model::{Limits, PublishOutcome};
 use tracing::info;
 
 use super::{acl, no_answer};

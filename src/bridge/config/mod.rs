@@ -14,15 +14,15 @@ pub mod template;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use tidegate_model::message::Qos;
+use tidegate_model::Qos;
 
 use address::Address;
 use kind::Kind;
 use proxy::Proxy;
 use stamps::StampNames;
 use template::Template;
+use tidegate_model::Priority;
 use tidegate_model::link::placement::KeyLevels;
-use tidegate_model::link::priority::Priority;
 
 /// Bytes waiting to be written upstream, from which on nothing is added.
 pub const WRITE_BUFFER_BYTES_HIGH: usize = 64 << 10;

@@ -1,8 +1,8 @@
 //! What the configuration means for the retained values at the central brokers. Sans-IO.
 
+use tidegate_model::Priority;
 use tidegate_model::api::{RetainHandling, SubscribeFilter};
 use tidegate_model::link::placement::fnv;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
 
 use super::kind::Kind;

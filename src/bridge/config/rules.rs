@@ -18,12 +18,10 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::{RetainHandling, SubscribeFilter, SubscribeOptions};
+use tidegate_model::api::{RetainHandling, SubscribeFilter};
 use tidegate_model::link::is_looping;
 use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Properties, Qos};
-use tidegate_model::topic;
+use tidegate_model::{Priority, Properties, Qos, SubscribeOptions, topic};
 
 use super::error::{FilterError, RuleError};
 use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, pack, stamps, template};

@@ -8,10 +8,8 @@ use std::fmt;
 
 use serde::Deserializer as _;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
-use tidegate_model::api::DeliveryId;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageHead};
-use tidegate_model::time::{Wall, rfc3339};
+use tidegate_model::time::rfc3339;
+use tidegate_model::{DeliveryId, Message, MessageHead, Priority, Wall};
 
 use super::error::RuleError;
 use super::kind::Kind;
@@ -214,7 +212,8 @@ fn with_field(message: &Message, field: &str, time: &str) -> Message {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::{MessageId, Properties};
+    use tidegate_model::Properties;
+    use tidegate_model::message::MessageId;
 
     use super::*;
 

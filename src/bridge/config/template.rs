@@ -4,8 +4,8 @@
 //! `%t` stands for the topic, percent-encoded as in the query of a URL, so that it is a part of one level.
 //! `%%` is a percent sign. A user property can tell the topic instead.
 
+use tidegate_model::Message;
 use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::message::Message;
 use tidegate_model::text::url::encode;
 
 use super::error::RuleError;
@@ -129,7 +129,7 @@ pub(crate) fn check_property(name: &str, example: &'static str) -> Result<(), Ru
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

@@ -31,9 +31,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::{READ_EVERY_MILLIS, SystemClock};
-use tidegate_model::api::{ClientEvent, CloseReason};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::{Mono, Now, Timeline};
+use tidegate_model::{ClientEvent, CloseReason, Mono, Now, Priority, Timeline};
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep, sleep_until, timeout};
 use tracing::{debug, error, info, warn};

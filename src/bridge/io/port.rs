@@ -2,7 +2,7 @@
 //!
 //! Both channels are bounded; the broker bounds deliveries by the session's Receive Maximum.
 
-use tidegate_model::api::{ClientCommand, ClientEvent};
+use tidegate_model::{ClientCommand, ClientEvent};
 use tokio::sync::mpsc;
 
 use crate::link::window::QUARANTINED_MAX;

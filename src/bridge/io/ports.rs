@@ -5,8 +5,7 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use tidegate_model::api::{ClientCommand, ClientEvent};
-use tidegate_model::link::priority::Priority;
+use tidegate_model::{ClientCommand, ClientEvent, Priority};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender};
 

@@ -1,8 +1,6 @@
 //! The way back: the central broker's answer settles a delivery, and a missing one ends the connection.
 
-use tidegate_model::api::{ClientCommand, LinkCommand};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{ClientCommand, LinkCommand, Mono, Now, Priority};
 
 use super::rejections::{Action, SOON_MILLIS};
 use super::subscribers::Unrouted;

@@ -4,7 +4,7 @@
 //! queue, and so it stays if the backlog is small when the link is up again: that leaves at once. Otherwise
 //! what is published from then on joins the other queue, which leaves first.
 
-use tidegate_model::api::LinkCommand;
+use tidegate_model::LinkCommand;
 
 use super::outbox::Outbox;
 use crate::config::LinkConfig;

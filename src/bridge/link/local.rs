@@ -1,12 +1,10 @@
 //! The attachment to the local broker: the link's sessions, their subscriptions, and their events.
 
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, CloseReason, ConnectRequest, LinkCommand, Note, Refusal, ReplyTag,
-    SessionExpiry, SessionKind, SubscribeOutcome, Will,
+use tidegate_model::api::{Note, Refusal, SessionKind, SubscribeOutcome, Will};
+use tidegate_model::{
+    ClientCommand, ClientEvent, CloseReason, ConnectRequest, LinkCommand, Message, MessageHead, Now,
+    Priority, Qos, ReplyTag, SessionExpiry,
 };
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::time::Now;
 
 use super::Link;
 use super::outbox::{Notice, Outbox};

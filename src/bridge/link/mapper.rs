@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::{Calendar, Wall};
+use tidegate_model::{Calendar, DropCause, Message, Outflow, Qos, Wall};
 
 use crate::config::LinkConfig;
 use crate::config::rules::{Direction, RuleSet};
@@ -97,7 +95,7 @@ impl Mapper {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
     use crate::config::Rule;

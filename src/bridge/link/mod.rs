@@ -47,9 +47,7 @@ pub(crate) mod window;
 
 use std::sync::Arc;
 
-use tidegate_model::api::{ClientCommand, LinkCommand};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::{Calendar, Mono, Now};
+use tidegate_model::{Calendar, ClientCommand, LinkCommand, Mono, Now, Priority};
 
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;

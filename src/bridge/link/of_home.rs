@@ -30,7 +30,7 @@ impl OfHome {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::time::Mono;
+    use tidegate_model::Mono;
 
     use super::*;
 

@@ -10,11 +10,7 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
-use tidegate_model::api::Delivery;
-use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{Delivery, DropCause, Message, Mono, Now, Outflow, Priority, Qos};
 
 use super::packing::{Limits, Made, Route};
 use super::rejections::{Idle, Kind, State};

@@ -3,9 +3,7 @@
 //!
 //! Bound: [`QOS0_WAITING_MAX`] messages. Beyond it the newest of the lowest priority is dropped.
 
-use tidegate_model::api::Delivery;
-use tidegate_model::link::ledger::DropCause;
-use tidegate_model::link::priority::Priority;
+use tidegate_model::{Delivery, DropCause, Priority};
 
 use super::outbox::Outbox;
 use super::subscribe_first::Hold;
@@ -63,7 +61,7 @@ impl Qos0Queue {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::{Message, MessageHead};
+    use tidegate_model::{Message, MessageHead};
 
     use super::*;
     use crate::link::tests::delivery;

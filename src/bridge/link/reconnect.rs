@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::{LinkCommand, RetainedReport};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::Now;
+use tidegate_model::api::RetainedReport;
+use tidegate_model::{LinkCommand, Now, Priority};
 
 use super::Link;
 use super::connector::Traffic;

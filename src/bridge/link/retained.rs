@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::{LinkCommand, RetainedReport};
-use tidegate_model::message::Message;
+use tidegate_model::api::RetainedReport;
+use tidegate_model::{LinkCommand, Message};
 
 use super::outbox::Outbox;
 use crate::orders::OutMessage;
@@ -110,8 +110,7 @@ impl RetainedReports {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::ClientCommand;
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::{ClientCommand, MessageHead};
 
     use super::*;
 

@@ -6,8 +6,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::message::Message;
-use tidegate_model::time::Wall;
+use tidegate_model::{Message, Wall};
 
 /// Changes that are told apart. A further one prolongs the last.
 const HOLDS_MAX: usize = 8;

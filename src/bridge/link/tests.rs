@@ -1,9 +1,10 @@
 //! The link machine alone, driven by hand.
 
 use bytes::Bytes;
-use tidegate_model::api::{ClientEvent, Delivery, DeliveryId, LinkCommand, PublishOutcome, ReplyTag};
-use tidegate_model::message::{Message, MessageHead, Properties, Qos};
-use tidegate_model::time::Wall;
+use tidegate_model::{
+    ClientEvent, Delivery, DeliveryId, LinkCommand, Message, MessageHead, Properties, PublishOutcome, Qos,
+    ReplyTag, Wall,
+};
 
 use super::*;
 use crate::config::Rule;

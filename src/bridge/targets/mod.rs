@@ -24,8 +24,8 @@ mod watch;
 
 use crate::config::standbys::Standbys;
 pub use addresses::AddressMap;
+use tidegate_model::Mono;
 use tidegate_model::link::placement::fnv;
-use tidegate_model::time::Mono;
 use watch::Watch;
 pub use watch::{Parting, ProbeDepth};
 

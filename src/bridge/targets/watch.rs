@@ -4,7 +4,7 @@
 //! is in flight: it logs in at home and asks the standby for a PINGRESP. If that comes, each has sessions
 //! of its own.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 /// Longest pause between two probes of a home that answers, in milliseconds.
 const PROBE_PAUSE_MILLIS_MAX: u64 = 15_000;

@@ -19,8 +19,8 @@ mod stomp;
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
+use tidegate_model::Mono;
 use tidegate_model::api::DemandFilters;
-use tidegate_model::time::Mono;
 
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;

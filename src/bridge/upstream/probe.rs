@@ -4,7 +4,7 @@
 //! read, until it says something.
 
 use bytes::BytesMut;
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use super::{Conversation, EncodeError};
 use crate::config::LinkConfig;

@@ -11,8 +11,8 @@ use std::fmt::Debug;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::BytesMut;
+use tidegate_model::Mono;
 use tidegate_model::text::units::duration;
-use tidegate_model::time::Mono;
 
 use super::{Conversation, DecodeError, EncodeError};
 use crate::config::LinkConfig;

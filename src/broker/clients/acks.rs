@@ -1,9 +1,7 @@
 //! A client's acknowledgements, and their consequences outside of the dispatcher.
 
-use tidegate_model::api::CloseReason;
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::refusals::Cause;
-use tidegate_model::time::Now;
+use tidegate_model::{CloseReason, Now, SessionKey};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;

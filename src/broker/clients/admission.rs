@@ -1,9 +1,9 @@
 //! Whether a client may connect, and what it is granted. Nothing here changes a session.
 
 use tidegate_access::Identity;
-use tidegate_model::api::{ConnectRequest, Refusal, SessionExpiry, Will};
-use tidegate_model::limits::Limits;
+use tidegate_model::api::{Refusal, Will};
 use tidegate_model::link::{is_own_state, is_state};
+use tidegate_model::{ConnectRequest, Limits, SessionExpiry};
 
 use crate::dispatch::Dispatcher;
 use crate::session::Session;

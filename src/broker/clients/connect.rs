@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use tidegate_access::Identity;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientEvent, CloseReason, ConnId, ConnectRequest, Connected, Note, SessionExpiry};
-use tidegate_model::time::{Now, Wall};
+use tidegate_model::api::{Connected, Note};
+use tidegate_model::{
+    ClientEvent, CloseReason, ConnId, ConnectRequest, Now, SessionExpiry, SessionKey, Wall,
+};
 
 use super::admission;
 use crate::dispatch::Dispatcher;

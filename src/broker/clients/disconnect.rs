@@ -1,12 +1,9 @@
 //! The end of connections and of sessions.
 
 use smallvec::SmallVec;
-use tidegate_model::SharedSort;
-use tidegate_model::api::SessionExpiry;
-use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::storage::{Seq, Space};
-use tidegate_model::time::Now;
+use tidegate_model::storage::Space;
+use tidegate_model::{GroupKey, Now, Seq, SessionExpiry, SessionKey, SharedSort};
 
 use super::admission::granted_expiry;
 use crate::dispatch::Dispatcher;

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use tidegate_access::Identity;
 use tidegate_access::policy::AccessRules;
-use tidegate_model::api::{CloseReason, ConnId};
 use tidegate_model::refusals::Cause;
-use tidegate_model::time::Now;
+use tidegate_model::{CloseReason, ConnId, Now};
 
 use crate::Broker;
 

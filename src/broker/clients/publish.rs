@@ -1,11 +1,9 @@
 //! A client's PUBLISH: whether it may be published, and what its client learns. `Dispatcher::distribute`
 //! finds the receivers, checks for room and enqueues.
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientCommand, ClientEvent, PublishOutcome, PublishRequest};
+use tidegate_model::api::PublishRequest;
 use tidegate_model::link::is_state;
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, ClientEvent, Message, Now, PublishOutcome, Qos, SessionKey};
 
 use crate::Broker;
 use crate::dispatch::backpressure::{Handled, MayWait};

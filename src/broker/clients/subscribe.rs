@@ -1,13 +1,10 @@
 //! Subscribing and unsubscribing.
 
 use smallvec::SmallVec;
-use tidegate_model::api::table::{GroupKey, SessionKey};
-use tidegate_model::api::{
-    ClientEvent, ReplyTag, RetainHandling, SubscribeFilter, SubscribeOptions, SubscribeOutcome,
-};
+use tidegate_model::api::{RetainHandling, SubscribeFilter, SubscribeOutcome};
 use tidegate_model::storage::Space;
-use tidegate_model::time::Now;
 use tidegate_model::topic::{self, Filter};
+use tidegate_model::{ClientEvent, GroupKey, Now, ReplyTag, SessionKey, SubscribeOptions};
 
 use crate::Broker;
 use crate::dispatch::backpressure::Handled;

@@ -1,7 +1,6 @@
 //! What the hub asks to make clients wait: for room, for the store, or for consumers that are behind.
 
-use tidegate_model::api::{ClientCommand, ConnId};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{ClientCommand, ConnId, Mono, Now};
 
 use crate::Broker;
 use crate::journal::Moment;
@@ -40,7 +39,7 @@ impl Broker {
         self.dispatcher.journal.answers_memory()
     }
 
-    /// That memory is above [`answers_bytes_high`](tidegate_model::limits::Limits::answers_bytes_high).
+    /// That memory is above [`answers_bytes_high`](tidegate_model::Limits::answers_bytes_high).
     pub fn has_many_answers(&self) -> bool {
         self.dispatcher.journal.has_many_answers()
     }

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tidegate_access::policy::AccessRules;
 use tidegate_access::{Identity, Method, Reason, Rights, RuleSet};
-use tidegate_model::api::{ConnectRequest, Refusal, Will};
-use tidegate_model::limits::Limits;
+use tidegate_model::api::{Refusal, Will};
 use tidegate_model::link::{LINK_PREFIX, is_own_state};
 use tidegate_model::topic::Filter;
+use tidegate_model::{ConnectRequest, Limits};
 
 use crate::queue::group::table::Groups;
 use crate::session::Session;
@@ -158,7 +158,7 @@ impl Access {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::limits::Overflow;
+    use tidegate_model::Overflow;
 
     use super::*;
     use crate::dispatch::owners::fixture::Tables;

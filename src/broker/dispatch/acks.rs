@@ -1,10 +1,8 @@
 //! Answers and acknowledgements: what may leave at once and what waits for the store, and what clients
 //! acknowledge.
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientEvent, ConnId, ConsumeOutcome, Delivery, DeliveryId};
-use tidegate_model::link::ledger::Outflow;
-use tidegate_model::time::Now;
+use tidegate_model::api::ConsumeOutcome;
+use tidegate_model::{ClientEvent, ConnId, Delivery, DeliveryId, Now, Outflow, SessionKey};
 
 use super::Dispatcher;
 use super::effects::Effect;

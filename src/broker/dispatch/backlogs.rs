@@ -4,9 +4,7 @@
 //! A queue keeps its order. If its next messages are in a file that is unavailable, it waits for that file,
 //! and takes new messages meanwhile.
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::storage::Page;
-use tidegate_model::time::Now;
+use tidegate_model::{Now, Page, QueueKey};
 
 use super::Dispatcher;
 use crate::queue::{Load, Owner};

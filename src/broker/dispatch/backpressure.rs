@@ -9,12 +9,10 @@
 //! input: while the broker [is saturated](Dispatcher::is_saturated) the hub passes it no command, and its own
 //! work waits: wills, timers and retained messages. The bounds are exceeded by one command at most.
 
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, PublishRequest};
-use tidegate_model::limits::Overflow;
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::{Mono, Now};
-use tidegate_model::topic;
+use tidegate_model::api::PublishRequest;
+use tidegate_model::{
+    ClientCommand, ClientEvent, ConnId, Message, Mono, Now, Overflow, Qos, QueueKey, SessionKey, topic,
+};
 
 use super::Dispatcher;
 use super::flow_control::Receivers;

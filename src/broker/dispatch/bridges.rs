@@ -1,11 +1,9 @@
 //! Where the path of a message asks the parts that serve bridges: the retained sync and the ledgers.
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{Account, ClientEvent};
+use tidegate_model::api::Account;
 use tidegate_model::link::is_answer;
-use tidegate_model::link::ledger::{DropCause, Inflow, Outflow};
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::time::Now;
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::{ClientEvent, DeliveryOptions, DropCause, Message, Now, Outflow, Qos, SessionKey};
 
 use super::Dispatcher;
 use super::acks::AckOutcome;

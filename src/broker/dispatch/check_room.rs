@@ -1,9 +1,6 @@
 //! Plans a message without publishing it, for transactions and packs: they must know that all will fit.
 
-use tidegate_model::api::PublishOutcome;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::message::Message;
-use tidegate_model::topic;
+use tidegate_model::{Message, PublishOutcome, SessionKey, topic};
 
 use super::Dispatcher;
 use super::publish::is_sys;

@@ -1,12 +1,9 @@
 //! Delivery: from a queue to a client's window.
 
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::api::{ClientEvent, Delivery};
-use tidegate_model::limits::Overflow;
-use tidegate_model::link::ledger::{DropCause, Inflow};
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Now;
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::{
+    ClientEvent, Delivery, DeliveryOptions, DropCause, Message, Now, Overflow, Qos, QueueKey, Seq, SessionKey,
+};
 
 use super::Dispatcher;
 use super::classes::is_memory;

@@ -1,7 +1,6 @@
 //! What the broker hands to its driver beside the batches.
 
-use tidegate_model::api::{ClientEvent, ConnId};
-use tidegate_model::storage::PageRequest;
+use tidegate_model::{ClientEvent, ConnId, PageRequest};
 
 /// Something for the driver to do, in order.
 #[derive(Clone, Debug)]

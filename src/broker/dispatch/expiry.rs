@@ -12,8 +12,7 @@
 //! Bounds: one pass per queue in [`PASS_MILLIS_MIN`]; pages as for deliveries, but only a part of those in
 //! flight, and only while memory is plentiful.
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::{Mono, Now, QueueKey, Wall};
 
 use super::Dispatcher;
 use super::paging::loads::PageSize;

@@ -15,10 +15,7 @@
 //! `queue::flow_control`.
 
 use hashbrown::HashMap;
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::limits::Limits;
-use tidegate_model::message::Message;
-use tidegate_model::time::Mono;
+use tidegate_model::{Limits, Message, Mono, QueueKey, SessionKey};
 
 use super::owners::Owners;
 use crate::queue::flow_control::{ConsumerState, FlowCheck, Wait};
@@ -335,7 +332,7 @@ fn stays_awaited(key: QueueKey, queues: &mut Queues, owners: Owners<'_>, now: Mo
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::limits::Overflow;
+    use tidegate_model::Overflow;
 
     use super::*;
     use crate::dispatch::owners::fixture::Tables;

@@ -1,11 +1,7 @@
 //! Carries out what `space` decides about the messages that fill a disk: expired ones leave, and the oldest ones
 //! of `drop-head` make room.
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::limits::Overflow;
-use tidegate_model::link::ledger::DropCause;
-use tidegate_model::storage::{Seq, StoreEvent};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{DropCause, Mono, Now, Overflow, QueueKey, Seq, StoreEvent};
 
 use super::Dispatcher;
 use super::owners::Owners;

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidegate_model::message::{Message, MessageId};
+use tidegate_model::Message;
+use tidegate_model::message::MessageId;
 
 use crate::router::{Route, Sink};
 use crate::session::Session;
@@ -76,8 +77,7 @@ impl Ids {
 #[cfg(test)]
 mod tests {
     use tidegate_model::api::SessionKind;
-    use tidegate_model::limits::Limits;
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::{Limits, MessageHead};
 
     use super::*;
     use crate::pools::Pools;

@@ -5,7 +5,8 @@
 //! is written like a `relaxed` message, unless the central broker acknowledges it first. Where another
 //! message would be refused, it is dropped for that queue and counted.
 
-use tidegate_model::limits::{Durability, KEEP_QOS0_WITHIN_MILLIS, TopicRule};
+use tidegate_model::limits::KEEP_QOS0_WITHIN_MILLIS;
+use tidegate_model::{Durability, TopicRule};
 
 use super::publish::is_sys;
 use crate::session::Session;

@@ -4,10 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::api::table::QueueKey;
 use tidegate_model::link::ANSWERS;
-use tidegate_model::link::ledger::{BridgeLedger, DropCause, Ledger, Outflow};
-use tidegate_model::time::Wall;
+use tidegate_model::link::ledger::{BridgeLedger, Ledger};
+use tidegate_model::{DropCause, Outflow, QueueKey, Wall};
 
 use super::placement::bridge_name;
 use super::session_queues::SessionQueues;
@@ -88,9 +87,9 @@ impl Ledgers {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::table::{Key, SessionKey};
-    use tidegate_model::limits::Limits;
+    use tidegate_model::api::table::Key;
     use tidegate_model::link::ledger::Inflow;
+    use tidegate_model::{Limits, SessionKey};
 
     use super::*;
 

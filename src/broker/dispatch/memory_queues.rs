@@ -5,13 +5,10 @@
 //! drops its oldest messages. It ends with the session, or with the process. A named queue and a shared
 //! subscription keep one order for all their messages, so they store these like others.
 
-use tidegate_model::api::SubscribeOptions;
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::limits::{Overflow, QueueLimits};
-use tidegate_model::link::ledger::DropCause;
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Now;
+use tidegate_model::{
+    DropCause, GroupKey, Message, Now, Overflow, Qos, QueueKey, QueueLimits, Seq, SessionKey,
+    SubscribeOptions,
+};
 
 use super::Dispatcher;
 use super::classes::Treatment;

@@ -49,10 +49,8 @@ mod timers;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::limits::Limits;
 use tidegate_model::memory::Charge;
-use tidegate_model::time::Calendar;
+use tidegate_model::{Calendar, Limits, SessionKey};
 
 use crate::journal::{Journal, Moment};
 use crate::pools::{Pools, route_cache_bytes};

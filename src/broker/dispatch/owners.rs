@@ -1,9 +1,7 @@
 //! Who consumes a queue. Disk space and flow control decide by it, and change nothing of it.
 
-use tidegate_model::api::SessionExpiry;
-use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Priority;
+use tidegate_model::{Priority, QueueKey, SessionExpiry, SessionKey};
 
 use super::classes::{Treatment, is_memory};
 use crate::queue::group::table::Groups;
@@ -113,10 +111,8 @@ impl<'a> Owners<'a> {
 /// Sessions with their queues, for the tests of parts.
 #[cfg(test)]
 pub(super) mod fixture {
-    use tidegate_model::api::ConnId;
-    use tidegate_model::limits::{Limits, Overflow, QueueLimits};
     use tidegate_model::link::ledger::Inflow;
-    use tidegate_model::time::Wall;
+    use tidegate_model::{ConnId, Limits, Overflow, QueueLimits, Wall};
 
     use super::*;
     use crate::journal::Moment;

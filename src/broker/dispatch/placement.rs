@@ -12,13 +12,12 @@
 
 use std::cell::RefCell;
 
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::glob::pattern_matches;
-use tidegate_model::limits::{Limits, QueueLimits, QueueRule};
+use tidegate_model::limits::QueueRule;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::placement::Brokers;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::sharding::{BrokerList, ShardingConfig};
+use tidegate_model::{Limits, Priority, QueueLimits, SessionKey};
 
 use crate::queue::overflow::limits_for;
 use crate::session::share::Share;
@@ -176,7 +175,8 @@ pub(crate) fn bridge_name(client_id: &str) -> Option<&str> {
 mod tests {
     use std::sync::Arc;
 
-    use tidegate_model::api::table::{Key, QueueKey};
+    use tidegate_model::QueueKey;
+    use tidegate_model::api::table::Key;
     use tidegate_model::link::sharding::TopicKeys;
 
     use super::*;

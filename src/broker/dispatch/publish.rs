@@ -8,15 +8,13 @@
 //! 4. *Offer* each copy to its consumer.
 //! 5. *Acknowledge* the publisher, when the journal says that the operation is durable.
 
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::api::{ClientEvent, PublishOutcome, ReplyTag};
-use tidegate_model::limits::Overflow;
-use tidegate_model::link::ledger::{DropCause, Inflow};
+use tidegate_model::link::ledger::Inflow;
 use tidegate_model::message::fields::Dated;
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::storage::{Seq, Space, Targets};
-use tidegate_model::time::Now;
-use tidegate_model::topic;
+use tidegate_model::storage::{Space, Targets};
+use tidegate_model::{
+    ClientEvent, DeliveryOptions, DropCause, GroupKey, Message, Now, Overflow, PublishOutcome, Qos, QueueKey,
+    ReplyTag, Seq, SessionKey, topic,
+};
 
 use super::classes::Treatment;
 use super::space::{Claim, Displacing, NoSpace, Shortage};

@@ -7,10 +7,7 @@
 //! Bounds: an entry for each client with such a commit on its way to the disk, and
 //! [`BEHIND_BYTES_MAX`] of messages from clients that cannot wait; what exceeds it is dropped.
 
-use tidegate_model::api::PublishOutcome;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::time::Now;
+use tidegate_model::{DeliveryOptions, Message, Now, PublishOutcome, Qos, SessionKey};
 
 use super::Dispatcher;
 use super::backpressure::MayWait;
@@ -152,7 +149,7 @@ impl Dispatcher {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
     use crate::session::table::Sessions;

@@ -1,11 +1,8 @@
 //! Creating and removing queues, and returning deliveries to them.
 
-use tidegate_model::api::table::{GroupKey, QueueKey};
-use tidegate_model::link::ledger::Outflow;
+use tidegate_model::storage::Space;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{Seq, Space};
-use tidegate_model::time::Now;
-use tidegate_model::topic;
+use tidegate_model::{GroupKey, Now, Outflow, QueueKey, Seq, topic};
 
 use super::Dispatcher;
 use super::named::dead_letters::{DeadLetter, Reason};

@@ -3,13 +3,11 @@
 
 use tidegate_access::Identity;
 use tidegate_access::explain::in_short;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ConnId, ConnectRequest, PublishOutcome, Refusal, SubscribeOutcome};
-use tidegate_model::limits::Limits;
-use tidegate_model::message::Message;
+use tidegate_model::api::{Refusal, SubscribeOutcome};
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::owner;
 use tidegate_model::topic::{self, Filter};
+use tidegate_model::{ConnId, ConnectRequest, Limits, Message, PublishOutcome, SessionKey};
 
 use super::Dispatcher;
 use super::observe::notices::Why;

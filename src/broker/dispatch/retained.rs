@@ -6,13 +6,9 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::PublishOutcome;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::limits::Hold;
 use tidegate_model::link::ledger::Inflow;
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Space, Targets};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{DeliveryOptions, Hold, Message, Mono, Now, PublishOutcome, Qos, SessionKey};
 
 use super::Dispatcher;
 use super::publish::is_sys;

@@ -1,10 +1,8 @@
 //! The retained values with their rows in the store, and when they expire.
 
-use tidegate_model::limits::{Limits, RETAINED_DEFER_MILLIS};
-use tidegate_model::message::{Message, Qos};
+use tidegate_model::limits::RETAINED_DEFER_MILLIS;
 use tidegate_model::storage::Space;
-use tidegate_model::time::{Mono, Now, Wall};
-use tidegate_model::topic;
+use tidegate_model::{Limits, Message, Mono, Now, Qos, Wall, topic};
 
 use crate::journal::{Journal, Moment};
 use crate::router::{Retained, SetOutcome};
@@ -129,7 +127,7 @@ impl RetainedValues {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

@@ -2,12 +2,9 @@
 
 use tidegate_access::Identity;
 use tidegate_access::policy::AccessRules;
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::message::Message;
 use tidegate_model::storage::Space;
-use tidegate_model::time::Now;
 use tidegate_model::topic::Filter;
+use tidegate_model::{Message, Now, SessionKey, SharedSort};
 
 use super::Dispatcher;
 use super::access::Access;

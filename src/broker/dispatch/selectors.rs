@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::selector::Selector;
-use tidegate_model::storage::{QueueId, Space};
+use tidegate_model::storage::Space;
+use tidegate_model::{QueueId, SessionKey};
 
 use super::Dispatcher;
 use crate::session::Session;

@@ -1,6 +1,6 @@
 //! Finds the queues of a session: its own, and the one for what it has in memory alone.
 
-use tidegate_model::api::table::SessionKey;
+use tidegate_model::SessionKey;
 
 use crate::queue::Queue;
 use crate::queue::group::table::Groups;

@@ -7,9 +7,8 @@
 //! its own copy there. Further queues, and shared subscriptions, go through the ring, and recovery deletes
 //! them.
 
-use tidegate_model::api::DeliveryId;
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::storage::{Seq, Targets};
+use tidegate_model::storage::Targets;
+use tidegate_model::{DeliveryId, QueueKey, Seq, SessionKey};
 
 use super::Dispatcher;
 use crate::queue::table::Queues;

@@ -1,11 +1,10 @@
 //! Enters subscriptions into their sessions and the router, and counts them and their memory.
 
-use tidegate_model::api::table::{GroupKey, SessionKey};
-use tidegate_model::api::{SubscribeFilter, SubscribeOptions, SubscribeOutcome};
+use tidegate_model::api::{SubscribeFilter, SubscribeOutcome};
 use tidegate_model::memory::heap_bytes;
 use tidegate_model::storage::Space;
-use tidegate_model::time::Now;
 use tidegate_model::topic::{self, Filter};
+use tidegate_model::{GroupKey, Now, SessionKey, SubscribeOptions};
 
 use super::Dispatcher;
 use crate::queue::group::Member;

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::time::Mono;
+use tidegate_model::{Mono, QueueKey, SessionKey};
 
 use crate::queue::expiry::Pass;
 use crate::queue::table::Queues;
@@ -92,8 +91,8 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
+    use tidegate_model::Limits;
     use tidegate_model::api::table::Key;
-    use tidegate_model::limits::Limits;
 
     use super::*;
     use crate::queue::Owner;

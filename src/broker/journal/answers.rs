@@ -5,11 +5,9 @@
 //! of QoS 2 is never cancelled by a consumer. The answers of a connection leave in the order in which they
 //! were given, see [`lines`](super::lines).
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientEvent, ConnId, ReplyTag};
 use tidegate_model::memory::heap_bytes;
 use tidegate_model::storage::{BatchId, Committed};
-use tidegate_model::time::Mono;
+use tidegate_model::{ClientEvent, ConnId, Mono, ReplyTag, SessionKey};
 
 use super::holds::Deadline;
 use super::lines::Lines;

@@ -17,8 +17,8 @@
 //!
 //! A few commits wear no card, so [`FreeCommits`] are made without a hold. A first try by hand is quick.
 
+use tidegate_model::Mono;
 use tidegate_model::limits::AUTO_HOLD_MILLIS_MAX;
-use tidegate_model::time::Mono;
 
 use super::AckPolicy;
 

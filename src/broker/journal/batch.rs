@@ -4,7 +4,8 @@
 //! and leaves a placeholder. A steady flow that is settled in time keeps one batch open for hours, so
 //! [`compact`](OpenBatch::compact) removes the placeholders at the front.
 
-use tidegate_model::storage::{Op, QueueId, Space};
+use tidegate_model::QueueId;
+use tidegate_model::storage::{Op, Space};
 
 use super::COPY_BYTES;
 

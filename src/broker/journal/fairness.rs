@@ -4,9 +4,8 @@
 //! and each `sync` message would wait behind megabytes. So beside such a publisher, the part of a flood
 //! beyond [`FLOOD_BYTES_MIN`] is held like messages of a `group` topic, for [`FLOOD_MILLIS`] at most.
 
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::{FLOOD_BYTES_MIN, FLOOD_MILLIS, SYNC_PRECEDENCE_MILLIS};
-use tidegate_model::time::Mono;
+use tidegate_model::{Mono, SessionKey};
 
 /// See the module's text.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use super::batch::{OpenBatch, Place};
 

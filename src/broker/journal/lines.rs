@@ -10,8 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use hashbrown::HashMap;
-use tidegate_model::api::ConnId;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono};
 
 use super::answers::Condition;
 use super::{Place, Waiter};

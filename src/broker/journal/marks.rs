@@ -2,7 +2,8 @@
 //!
 //! Bound: three marks, whatever the queue holds.
 
-use tidegate_model::storage::{BatchId, Op, QueueId, Seq};
+use tidegate_model::storage::{BatchId, Op};
+use tidegate_model::{QueueId, Seq};
 
 use super::{Journal, Moment, Place};
 

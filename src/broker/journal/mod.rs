@@ -42,11 +42,9 @@ mod split_points;
 mod wear;
 
 use hashbrown::HashMap;
-use tidegate_model::api::ConnId;
 use tidegate_model::memory::further_ids_bytes;
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::{Batch, BatchId, Op, QueueId, Seq, Space, Target, Targets};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::storage::{Batch, BatchId, Op, Space, Target, Targets};
+use tidegate_model::{ConnId, DeliveryOptions, Message, Mono, Now, QueueId, Seq};
 
 pub use answers::{ANSWER_BYTES, AckPolicy, Waiter};
 pub use auto_hold::HoldCredit;

@@ -43,7 +43,7 @@ impl Journal {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::time::Now;
+    use tidegate_model::Now;
 
     use super::*;
 

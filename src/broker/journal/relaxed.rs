@@ -9,8 +9,8 @@
 
 use std::collections::VecDeque;
 
+use tidegate_model::Mono;
 use tidegate_model::storage::BatchId;
-use tidegate_model::time::Mono;
 
 use super::holds::Deadline;
 use super::{Journal, Place};

@@ -5,9 +5,9 @@
 //! only its latest value is written. It stays in the one batch, so it is durable together with what belongs
 //! to it, and any other commit takes it along.
 
+use tidegate_model::Mono;
 use tidegate_model::limits::RETAINED_DEFER_MILLIS;
 use tidegate_model::storage::{Op, Space};
-use tidegate_model::time::Mono;
 
 use super::{Journal, Place};
 

@@ -68,8 +68,8 @@ impl Journal {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::storage::{Op, QueueId};
-    use tidegate_model::time::Now;
+    use tidegate_model::storage::Op;
+    use tidegate_model::{Now, QueueId};
 
     use super::*;
     use crate::journal::Marks;

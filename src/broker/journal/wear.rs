@@ -7,9 +7,8 @@
 //! Bound: [`GROUPS_MAX`] groups. A new one takes over the count of the smallest (the Space-Saving algorithm),
 //! so a share is overstated by at most one part in so many.
 
-use tidegate_model::SharedSort;
 use tidegate_model::storage::{Batch, Op, Space};
-use tidegate_model::time::Mono;
+use tidegate_model::{Mono, SharedSort};
 
 use super::Journal;
 

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::api::{ConnId, Note};
-use tidegate_model::link::ledger::{DropCause, Outflow};
+use tidegate_model::api::Note;
 use tidegate_model::link::{LINK_PREFIX, is_answer};
-use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::status::{BridgeStatus, LinkSnapshot, UpstreamsStatus};
-use tidegate_model::time::{Now, Wall};
+use tidegate_model::{ConnId, DeliveryOptions, DropCause, Message, Now, Outflow, Wall};
 
 use super::Links;
 use crate::{Broker, SessionStatus};

@@ -10,11 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ClientEvent, ConnId};
-use tidegate_model::limits::Limits;
-use tidegate_model::time::Wall;
-use tidegate_model::topic;
+use tidegate_model::{ClientEvent, ConnId, Limits, SessionKey, Wall, topic};
 
 use crate::dispatch::effects::Effect;
 use crate::journal::Moment;

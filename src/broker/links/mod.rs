@@ -28,11 +28,9 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use tidegate_model::api::SubscribeFilter;
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::link::{ASK, LINK_PREFIX, is_looping, is_own_state};
-use tidegate_model::message::Message;
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, Mono, SessionKey};
 
 use crate::dispatch::Dispatcher;
 use crate::journal::Moment;
@@ -70,7 +68,7 @@ pub struct LinkSession {
     pub filters: Vec<SubscribeFilter>,
     /// What these filters match joins the queue of another session of the bridge.
     pub others: Vec<Box<str>>,
-    /// It gets new messages only while the bridge's last [`Lead`](tidegate_model::api::LinkCommand::Lead) has
+    /// It gets new messages only while the bridge's last [`Lead`](tidegate_model::LinkCommand::Lead) has
     /// this value. `None`: always.
     pub live: Option<bool>,
     /// The topics on which QoS 0 messages join its queue. `None`: they never do.

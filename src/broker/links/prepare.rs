@@ -6,14 +6,11 @@
 
 use std::sync::Arc;
 
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{CloseReason, Note, RetainHandling, SessionExpiry, SessionKind, SubscribeFilter};
+use tidegate_model::api::{Note, RetainHandling, SessionKind, SubscribeFilter};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::RetainedBridge;
 use tidegate_model::link::sharding::ShardingConfig;
-use tidegate_model::time::Now;
+use tidegate_model::{CloseReason, Now, Priority, SessionExpiry, SessionKey, SharedSort};
 
 use super::unmatched::{has_unmatched, out_filters};
 use super::{Abandoned, LinkSession};

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use heapless::Deque;
-use tidegate_model::message::Message;
+use tidegate_model::Message;
 
 /// Requests that wait for the driver. More are dropped: their senders get no answer and ask again.
 const REQUESTS_MAX: usize = 8;

@@ -111,8 +111,8 @@ impl LinkNotes {
 
 #[cfg(test)]
 mod tests {
+    use tidegate_model::Now;
     use tidegate_model::storage::Op;
-    use tidegate_model::time::Now;
 
     use super::*;
 

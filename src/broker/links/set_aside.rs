@@ -4,13 +4,9 @@
 //! continues. Once a minute the broker checks whether the dead-letter queue has room for them. Then the link
 //! attaches anew and gets them again.
 
-use tidegate_model::api::DeliveryId;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::ledger::Outflow;
-use tidegate_model::message::Message;
 use tidegate_model::refusals::Cause;
-use tidegate_model::time::Now;
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{DeliveryId, Message, Now, Outflow, SessionKey};
 
 use super::Links;
 use crate::dispatch::Dispatcher;

@@ -13,14 +13,9 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::SharedSort;
 use tidegate_model::api::Note;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::status::NoRule;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Now;
-use tidegate_model::topic;
+use tidegate_model::{Now, Priority, Seq, SessionKey, SharedSort, topic};
 
 use super::{LinkSession, Links};
 use crate::dispatch::placement::bridge_name;

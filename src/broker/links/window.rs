@@ -1,19 +1,19 @@
 //! What a link holds of its queue: it resizes its window to follow the uplink, and has deliveries set aside
 //! to get those behind them.
 
-use tidegate_model::api::DeliveryId;
+use tidegate_model::DeliveryId;
 
 use crate::queue::table::Queues;
 use crate::session::Session;
 use crate::session::inflight::{Slot, WINDOW_MESSAGES_MAX};
 
 impl Session {
-    /// See [`LinkCommand::Window`](tidegate_model::api::LinkCommand::Window).
+    /// See [`LinkCommand::Window`](tidegate_model::LinkCommand::Window).
     pub(crate) fn resize_window(&mut self, messages: u16) {
         self.window_max = messages.clamp(1, WINDOW_MESSAGES_MAX).max(self.inflight.count());
     }
 
-    /// See [`LinkCommand::Lead`](tidegate_model::api::LinkCommand::Lead).
+    /// See [`LinkCommand::Lead`](tidegate_model::LinkCommand::Lead).
     pub(crate) fn lead(&mut self, is_live: bool) {
         self.share.iter_mut().for_each(|share| share.leads = is_live);
     }

@@ -1,8 +1,6 @@
 //! The jobs of operators, as the driver calls them: one bounded step in each call.
 
-use tidegate_model::api::CloseReason;
-use tidegate_model::message::Message;
-use tidegate_model::time::Now;
+use tidegate_model::{CloseReason, Message, Now};
 
 use super::names::{Selection, check_readable, named_queue};
 use super::search::Step;

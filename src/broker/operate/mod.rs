@@ -24,8 +24,7 @@ pub(crate) mod status;
 pub(crate) mod sys;
 mod transfer;
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{Mono, Now, QueueKey};
 
 use crate::dispatch::Dispatcher;
 use crate::queue::Owner;

@@ -8,11 +8,9 @@
 //! | either with `:high`, `:live`, `:normal` or `:low` | those of that priority |
 //! | either with `:unmatched` | all, but only the messages that wait for a removed rule |
 
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
 use super::OperateError;
 use crate::dispatch::session_queues::SessionQueues;

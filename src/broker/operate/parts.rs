@@ -7,11 +7,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::QueueKey;
 use tidegate_model::message::probe::Probe;
-use tidegate_model::storage::{Page, PageRequest, QueueId, Seq};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{Mono, Now, Page, PageRequest, QueueId, QueueKey, Seq, SharedSort};
 
 use super::{Condition, OPERATE_BYTES_MAX};
 use crate::dispatch::Dispatcher;

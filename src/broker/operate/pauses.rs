@@ -6,8 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{Mono, Now, SessionKey};
 
 use crate::dispatch::Dispatcher;
 

@@ -1,6 +1,6 @@
 //! An operator's view of the retained messages.
 
-use tidegate_model::time::Now;
+use tidegate_model::Now;
 
 use crate::Broker;
 use crate::dispatch::observe::tap::{WatchError, message_filter};

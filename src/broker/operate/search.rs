@@ -7,12 +7,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use tidegate_model::api::Selector;
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::message::Message;
 use tidegate_model::message::fields::Dated;
 use tidegate_model::message::probe::Probe;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::{Now, Wall};
+use tidegate_model::{Message, Now, QueueKey, Seq, Wall};
 
 use super::names::Selection;
 use super::parts::{PageReader, Part, memory_part};

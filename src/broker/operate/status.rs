@@ -1,9 +1,8 @@
 //! The broker's part of a status, and views of its queues and sessions for operators.
 
-use tidegate_model::api::{ConnId, SessionExpiry, Will};
-use tidegate_model::message::Qos;
+use tidegate_model::api::Will;
 use tidegate_model::status::{Retained, Sessions, Status, StoreCapacity, StoreStatus, Work, causes};
-use tidegate_model::time::Wall;
+use tidegate_model::{ConnId, Qos, SessionExpiry, Wall};
 
 use crate::Broker;
 use crate::dispatch::classes::is_memory;

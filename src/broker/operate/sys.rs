@@ -7,11 +7,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::ConnId;
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
-use tidegate_model::time::Now;
-use tidegate_model::topic;
+use tidegate_model::{ConnId, DeliveryOptions, Message, MessageHead, Now, Qos, SessionKey, topic};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;

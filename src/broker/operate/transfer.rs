@@ -1,13 +1,10 @@
 //! Takes waiting messages out of a queue, and puts messages into one: purge, move and import.
 
-use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::message::dead_letter::ORIGIN;
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead};
-use tidegate_model::time::Now;
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{DeliveryOptions, Message, MessageHead, Now, Priority, QueueKey, SessionKey};
 
 use super::names::Selection;
 use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError};

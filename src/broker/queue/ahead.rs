@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::storage::Seq;
+use tidegate_model::Seq;
 
 use super::window::{Budget, Entry};
 use super::{Discard, Load, Queue};
@@ -139,11 +139,7 @@ impl Queue {
     }
 
     /// The page to scan has arrived; `None`: it was not asked for. What was taken is not in the answer.
-    pub fn end_probe(
-        &mut self,
-        page: tidegate_model::storage::Page,
-        budget: &mut Budget,
-    ) -> Option<Vec<Entry>> {
+    pub fn end_probe(&mut self, page: tidegate_model::Page, budget: &mut Budget) -> Option<Vec<Entry>> {
         let Load::Asked { from, reserved, .. } = self.load else { return None };
         if page.from != from {
             return None;

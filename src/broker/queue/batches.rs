@@ -3,7 +3,7 @@
 //! Invariants: marks only rise. Bounds: a number or two of each kind, whatever the queue holds, and
 //! [`GONE_MAX`] for an operator's peek.
 
-use tidegate_model::storage::Seq;
+use tidegate_model::Seq;
 
 use super::Queue;
 use crate::journal::{Journal, Moment};
@@ -78,9 +78,8 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::table::{Key, SessionKey};
-    use tidegate_model::limits::QueueLimits;
-    use tidegate_model::storage::QueueId;
+    use tidegate_model::api::table::Key;
+    use tidegate_model::{QueueId, QueueLimits, SessionKey};
 
     use super::*;
     use crate::queue::Owner;

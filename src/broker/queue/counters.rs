@@ -1,6 +1,7 @@
 //! What happened to the messages of one queue.
 
-use tidegate_model::link::ledger::{DropCause, Inflow, Outflow};
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::{DropCause, Outflow};
 
 use super::ledger::Account;
 

@@ -1,6 +1,6 @@
 //! Where the search of a queue for expired messages stands.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 /// Where the next pass over expired messages stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

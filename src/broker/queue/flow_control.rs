@@ -4,7 +4,7 @@
 //! Bounds: publishers wait `PROGRESS_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES`
 //! meanwhile. Other consumers of the same publishers are idle for `IDLE_MICROS_MAX` and a tenth of the time.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use super::QueueRef;
 

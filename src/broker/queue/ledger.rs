@@ -6,8 +6,8 @@
 //! The two functions that change a queue's length take the message's origin or outcome as an argument, so no
 //! path can skip the count.
 
-use tidegate_model::link::ledger::{DropCause, Inflow, Ledger, Outflow};
-use tidegate_model::message::{Message, Qos};
+use tidegate_model::link::ledger::{Inflow, Ledger};
+use tidegate_model::{DropCause, Message, Outflow, Qos};
 
 use super::overflow::Verdict;
 use super::{Discard, Queue};

@@ -1,7 +1,7 @@
 //! Pages of a spilled queue on their way from the store: one at a time, and what it holds joins the window.
 
 use tidegate_model::memory::ids_bytes;
-use tidegate_model::storage::{Page, Seq};
+use tidegate_model::{Page, Seq};
 
 use super::window::{Budget, Entry, added_memory};
 use super::{Load, Queue};

@@ -30,12 +30,12 @@ pub(crate) mod window;
 
 use std::collections::BTreeSet;
 
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::limits::{Overflow, QueueLimits};
-use tidegate_model::link::ledger::{DropCause, Inflow, Outflow};
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::{QueueId, RecoveredQueue, Seq};
-use tidegate_model::time::Wall;
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::storage::RecoveredQueue;
+use tidegate_model::{
+    DeliveryOptions, DropCause, GroupKey, Message, Outflow, Overflow, QueueId, QueueKey, QueueLimits, Seq,
+    SessionKey, Wall,
+};
 
 use crate::journal::{Marks, Moment};
 use ahead::Ahead;

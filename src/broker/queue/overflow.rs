@@ -1,7 +1,7 @@
 //! Bounds of a queue and what happens at them.
 
 use tidegate_model::glob::pattern_matches;
-use tidegate_model::limits::{Limits, Overflow, QueueLimits};
+use tidegate_model::{Limits, Overflow, QueueLimits};
 
 use super::Queue;
 

@@ -1,7 +1,7 @@
 //! Messages that their consumer does not take and that have nowhere else to go: they stay unsettled in their
 //! queue, out of its way, until it is read from there again.
 
-use tidegate_model::storage::Seq;
+use tidegate_model::Seq;
 
 use super::Queue;
 

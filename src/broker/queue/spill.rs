@@ -1,6 +1,6 @@
 //! A volatile queue gets a copy in the store, and a scratch queue gives it up.
 
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::{QueueId, Seq};
 
 use super::flow_control::ConsumerState;
 use super::window::{Budget, Entry};

@@ -3,8 +3,8 @@
 use std::ops::{Index, IndexMut};
 
 use hashbrown::HashMap;
-use tidegate_model::api::table::{GroupKey, QueueKey, Table};
-use tidegate_model::storage::QueueId;
+use tidegate_model::api::table::Table;
+use tidegate_model::{GroupKey, QueueId, QueueKey};
 
 use super::{Queue, QueueRef};
 

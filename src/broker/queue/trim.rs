@@ -3,7 +3,7 @@
 //! A page brings everything that is unsettled. So the cursor moves back behind a message in flight only if
 //! that is remembered as [taken out of turn](super::ahead).
 
-use tidegate_model::storage::Seq;
+use tidegate_model::Seq;
 
 use super::Queue;
 use super::window::Budget;

@@ -9,8 +9,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidegate_model::storage::Seq;
-use tidegate_model::topic;
+use tidegate_model::{Seq, topic};
 
 use super::Queue;
 use super::window::{Budget, Entry};

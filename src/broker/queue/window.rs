@@ -9,8 +9,7 @@ use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, VecDeque};
 
 use tidegate_model::memory::ids_bytes;
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::Seq;
+use tidegate_model::{DeliveryOptions, Message, Seq};
 
 /// One message of a queue, waiting to be handed out.
 #[derive(Clone, Debug)]

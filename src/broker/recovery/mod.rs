@@ -8,13 +8,11 @@ mod owners;
 mod salvage;
 
 use bytes::Bytes;
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::limits::Limits;
-use tidegate_model::message::{BadRecord, Message};
+use tidegate_model::message::BadRecord;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{FROM_BACKUP_KEY, Recovered, RecoveredQueue, Row, SALVAGE_KEY, Space};
-use tidegate_model::time::Now;
+use tidegate_model::storage::{FROM_BACKUP_KEY, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use tidegate_model::topic::Filter;
+use tidegate_model::{Limits, Message, Now, QueueKey, Recovered};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;

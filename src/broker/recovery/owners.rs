@@ -3,11 +3,8 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::storage::{QueueId, RecoveredQueue, Space};
-use tidegate_model::time::{Now, Wall};
-use tidegate_model::topic;
+use tidegate_model::storage::{RecoveredQueue, Space};
+use tidegate_model::{Now, QueueId, QueueKey, SessionKey, SharedSort, Wall, topic};
 
 use super::{RestoreError, stored_filter};
 use crate::dates::plan_session_end;

@@ -6,10 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::{
-    QueueId, Recovered, RecoveredQueue, Row, Salvage, Seq, Space, Target, Targets,
-};
+use tidegate_model::storage::{RecoveredQueue, Row, Salvage, Space, Target, Targets};
+use tidegate_model::{DeliveryOptions, Message, QueueId, Recovered, Seq};
 
 use crate::dispatch::Dispatcher;
 use crate::session::inflight::Awaits;

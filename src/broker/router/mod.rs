@@ -22,11 +22,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tidegate_model::api::SubscribeOptions;
-use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::memory::{Charge, Pool, heap_bytes};
-use tidegate_model::message::Qos;
-use tidegate_model::topic;
+use tidegate_model::{GroupKey, Qos, SessionKey, SubscribeOptions, topic};
 
 use cache::Cache;
 use trie::{Inserted, Trie};

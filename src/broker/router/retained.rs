@@ -19,10 +19,7 @@ use std::ops::Bound;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use memchr::memchr;
-use tidegate_model::limits::Limits;
-use tidegate_model::message::Message;
-use tidegate_model::time::Wall;
-use tidegate_model::topic;
+use tidegate_model::{Limits, Message, Wall, topic};
 
 use super::{heap_bytes, reserve_one};
 
@@ -384,7 +381,7 @@ fn beyond(key: &[u8]) -> Verdict {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

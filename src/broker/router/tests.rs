@@ -1,7 +1,8 @@
 //! The router against a list of subscriptions and [`tidegate_model::topic::matches`].
 
 use proptest::prelude::*;
-use tidegate_model::api::table::{GroupKey, Key, SessionKey};
+use tidegate_model::api::table::Key;
+use tidegate_model::{GroupKey, SessionKey};
 
 use super::*;
 
@@ -24,7 +25,7 @@ fn texts(levels: &[&str], depth: usize) -> Vec<String> {
 
 fn filters(depth: usize) -> Vec<String> {
     let levels: Vec<&str> = LEVELS.into_iter().chain(["+", "#"]).collect();
-    let limits = tidegate_model::limits::Limits::default();
+    let limits = tidegate_model::Limits::default();
     texts(&levels, depth)
         .into_iter()
         .filter(|text| tidegate_model::topic::Filter::parse(text, &limits).is_ok())
@@ -346,7 +347,7 @@ fn is_more_specific(one: &str, other: &str) -> bool {
 
 #[test]
 fn the_most_specific_rule_decides_in_ten_thousand_random_sets() {
-    use tidegate_model::limits::{Durability, TopicRule};
+    use tidegate_model::{Durability, TopicRule};
     let (filters, topics) = (filters(3), texts(&LEVELS, 3));
     let mut state = 7_u64;
     let mut below = |n: usize| {

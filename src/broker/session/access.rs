@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tidegate_access::{Identity, Method, Rights, RuleSet};
-use tidegate_model::api::table::GroupKey;
+use tidegate_model::GroupKey;
 use tidegate_model::link::is_own_state;
 
 use super::Session;

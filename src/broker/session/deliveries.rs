@@ -1,10 +1,9 @@
 //! What acknowledgements change in one session, and the rows that remember its QoS 2 handshakes.
 
 use smallvec::SmallVec;
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::api::{ClientEvent, ConsumerId, DeliveryId, ReplyTag};
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::storage::{Seq, Space};
+use tidegate_model::api::ConsumerId;
+use tidegate_model::storage::Space;
+use tidegate_model::{ClientEvent, DeliveryId, Message, Qos, QueueKey, ReplyTag, Seq};
 
 use super::Session;
 use super::inflight::{Awaits, Slot};

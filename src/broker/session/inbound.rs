@@ -3,9 +3,8 @@
 //! Bounds: one entry for each packet identifier, and a fair part of the pool.
 
 use hashbrown::HashMap;
-use tidegate_model::SharedSort;
-use tidegate_model::api::ReplyTag;
 use tidegate_model::memory::{Charge, Pool};
+use tidegate_model::{ReplyTag, SharedSort};
 
 use crate::journal::{Journal, Moment, Place};
 

@@ -13,12 +13,9 @@
 
 use std::num::NonZeroU16;
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::api::{ConsumerId, DeliveryId};
+use tidegate_model::api::ConsumerId;
 use tidegate_model::memory::{Charge, Pool, ids_bytes};
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Wall;
+use tidegate_model::{DeliveryId, DeliveryOptions, Message, QueueKey, Seq, Wall};
 
 use crate::journal::Moment;
 use crate::queue::QueueRef;

@@ -26,13 +26,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tidegate_model::api::table::{GroupKey, QueueKey};
-use tidegate_model::api::{ConnId, ConsumerId, DeliveryId, SessionExpiry, SessionKind, SubscribeOptions};
+use tidegate_model::api::{ConsumerId, SessionKind};
 use tidegate_model::memory::Charge;
-use tidegate_model::message::Qos;
 use tidegate_model::selector::Selector;
-use tidegate_model::storage::{QueueId, Seq, Space};
-use tidegate_model::time::{Mono, Wall};
+use tidegate_model::storage::Space;
+use tidegate_model::{
+    ConnId, DeliveryId, GroupKey, Mono, Qos, QueueId, QueueKey, Seq, SessionExpiry, SubscribeOptions, Wall,
+};
 
 use crate::journal::{HoldCredit, Journal, Moment};
 use crate::pools::Pools;
@@ -278,7 +278,7 @@ impl Session {
     /// A transient session that takes deliveries on connection 1, for the tests of a single part.
     pub(crate) fn for_test(client_id: &str) -> Self {
         use tidegate_model::api::table::Key;
-        let pools = Pools::new(&tidegate_model::limits::Limits::default());
+        let pools = Pools::new(&tidegate_model::Limits::default());
         Self {
             conn: Some(ConnId(1)),
             open: true,

@@ -11,10 +11,8 @@
 //! ```
 
 use bytes::Bytes;
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::{QueueId, Seq};
-use tidegate_model::time::Wall;
 use tidegate_model::varint::{put_varint, take_varint};
+use tidegate_model::{DeliveryOptions, Message, QueueId, Seq, Wall};
 
 use super::inflight::Held;
 use super::rows::BadRow;
@@ -172,7 +170,7 @@ fn take_u32(input: &mut &[u8]) -> Result<u32, BadRow> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

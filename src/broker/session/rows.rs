@@ -23,11 +23,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tidegate_model::api::{DeliveryId, ReplyTag, RetainHandling, SessionExpiry, SubscribeOptions, Will};
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::storage::{QueueId, Seq};
-use tidegate_model::time::Wall;
+use tidegate_model::api::{RetainHandling, Will};
 use tidegate_model::varint::{put_varint, take_varint, varint_len};
+use tidegate_model::{
+    DeliveryId, Message, MessageHead, Qos, QueueId, ReplyTag, Seq, SessionExpiry, SubscribeOptions, Wall,
+};
 
 use super::inflight::Awaits;
 
@@ -321,7 +321,7 @@ fn take_u32(input: &mut &[u8], what: &'static str) -> Result<u32, BadRow> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::Properties;
+    use tidegate_model::Properties;
 
     use super::*;
 

@@ -1,9 +1,7 @@
 //! What the queue of a link leaves to other queues: those of the same link, and those for other central
 //! brokers of the same bridge.
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::storage::Seq;
-use tidegate_model::topic;
+use tidegate_model::{Seq, SessionKey, topic};
 
 /// One session of a link that has several, or whose bridge has several links.
 #[derive(Clone, Debug)]

@@ -4,10 +4,9 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::table::{SessionKey, Table};
+use tidegate_model::api::table::Table;
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::storage::Seq;
+use tidegate_model::{ConnId, Seq, SessionKey};
 
 use super::Session;
 use crate::queue::Owner;

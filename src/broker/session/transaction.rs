@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_access::Rights;
-use tidegate_model::api::{ConnId, DeliveryId, PublishOutcome, TransactOutcome, TransactionId};
+use tidegate_model::api::{TransactOutcome, TransactionId};
 use tidegate_model::memory::heap_bytes;
-use tidegate_model::message::{Message, MessageHead};
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::{ConnId, DeliveryId, Message, MessageHead, PublishOutcome, QueueId, Seq};
 
 use super::prepared_rows::spill_row;
 use crate::queue::QueueRef;

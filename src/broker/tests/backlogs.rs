@@ -1,5 +1,5 @@
-use tidegate_model::limits::{QueueLimits, QueueRule};
-use tidegate_model::storage::{Capacity, Page};
+use tidegate_model::limits::QueueRule;
+use tidegate_model::{Capacity, Page, QueueLimits};
 
 use super::*;
 

@@ -1,7 +1,6 @@
 mod flow_control;
 
-use tidegate_model::limits::{Overflow, QueueDef, QueueLimits};
-use tidegate_model::storage::Capacity;
+use tidegate_model::{Capacity, Overflow, QueueDef, QueueLimits};
 
 use super::queues::QUEUE;
 use super::*;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use tidegate_access::RuleSet;
 use tidegate_access::policy::AccessRules;
-use tidegate_model::limits::{DEAD_LETTERS, Overflow, QueueDef, QueueLimits};
+use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::message::fields::Dated;
-use tidegate_model::storage::Capacity;
 use tidegate_model::testing::Random;
+use tidegate_model::{Capacity, Overflow, QueueDef, QueueLimits};
 
 use super::queues::{QUEUE, consumer};
 use super::*;

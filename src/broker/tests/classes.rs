@@ -1,9 +1,9 @@
 //! Topics with rules of their own: when publishers are told, and when their messages are written.
 
 use tidegate_model::api::*;
-use tidegate_model::limits::{Durability, Hold, Limits, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
-use tidegate_model::message::Qos;
-use tidegate_model::storage::{Batch, Committed, Op, StoreEvent};
+use tidegate_model::limits::WHOLE_DISK;
+use tidegate_model::storage::{Batch, Committed, Op};
+use tidegate_model::{Durability, Hold, Limits, Overflow, Qos, QueueLimits, StoreEvent, TopicRule};
 
 use super::hold::{PUBLISHER, World};
 use super::{Rig, payload};
@@ -155,8 +155,8 @@ fn an_exactly_once_handshake_on_a_relaxed_topic_waits_for_nothing() {
         found
     };
     let publish = |world: &mut World| {
-        let head = tidegate_model::message::MessageHead { qos: Qos::ExactlyOnce, ..Default::default() };
-        let message = tidegate_model::message::Message::new("relaxed/a", b"1", head);
+        let head = tidegate_model::MessageHead { qos: Qos::ExactlyOnce, ..Default::default() };
+        let message = tidegate_model::Message::new("relaxed/a", b"1", head);
         world.command(durable, ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message }));
     };
     publish(&mut world);

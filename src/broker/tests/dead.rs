@@ -1,4 +1,4 @@
-use tidegate_model::limits::{QueueDef, QueueLimits};
+use tidegate_model::{QueueDef, QueueLimits};
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
@@ -326,10 +326,10 @@ fn a_link_goes_on_while_the_disk_is_full_and_meets_what_it_has_set_aside_later()
         rig.broker.store_event(StoreEvent::Capacity(capacity), rig.now());
         rig.turn();
     };
-    capacity(&mut rig, tidegate_model::storage::Capacity::Full);
+    capacity(&mut rig, tidegate_model::Capacity::Full);
     assert_eq!(pass_on(&mut rig, link).len(), 6);
     assert_eq!(rig.queue("$bridge/up").messages, 2);
-    capacity(&mut rig, tidegate_model::storage::Capacity::Free);
+    capacity(&mut rig, tidegate_model::Capacity::Free);
     rig.advance_secs(60);
     assert!(matches!(rig.heard(link)[..], [ClientEvent::Close(CloseReason::Administrative)]));
     let link = attach(&mut rig);

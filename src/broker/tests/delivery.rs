@@ -1,4 +1,4 @@
-use tidegate_model::message::MessageHead;
+use tidegate_model::MessageHead;
 
 use super::*;
 

@@ -1,5 +1,5 @@
+use tidegate_model::QueueDef;
 use tidegate_model::api::Note;
-use tidegate_model::limits::QueueDef;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use tidegate_model::api::*;
 use tidegate_model::limits::{FLOOD_MILLIS, SYNC_PRECEDENCE_MILLIS};
-use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::{Message, MessageHead, Qos};
 
 use super::classes::limits;
 use super::hold::World;

@@ -1,10 +1,8 @@
 //! Acknowledgements that are held: what every consumer settles in time is never handed to the store.
 
 use tidegate_model::api::*;
-use tidegate_model::limits::{Hold, Limits};
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::storage::{Batch, Committed, Op, StoreEvent};
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::storage::{Batch, Committed, Op};
+use tidegate_model::{Hold, Limits, Message, MessageHead, Mono, Now, Qos, StoreEvent, Wall};
 
 use crate::{Broker, Effect};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::limits::QueueDef;
+use tidegate_model::QueueDef;
 use tidegate_model::testing::Random;
 
 use super::queues::consumer;

@@ -37,11 +37,10 @@ mod wills;
 use std::collections::BTreeMap;
 
 use tidegate_model::api::*;
-use tidegate_model::limits::{Hold, Limits};
-use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::storage::{PageRequest, StoreEvent};
-use tidegate_model::time::{Mono, Now, Timeline, Wall};
+use tidegate_model::{
+    Hold, Limits, Message, MessageHead, Mono, Now, PageRequest, Qos, StoreEvent, Timeline, Wall,
+};
 
 use crate::{Broker, Effect};
 

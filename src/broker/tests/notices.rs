@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tidegate_access::RuleSet;
 use tidegate_access::policy::AccessRules;
-use tidegate_model::limits::{BacklogFile, Durability, QueueLimits, QueueRule, TopicRule};
+use tidegate_model::limits::{BacklogFile, QueueRule};
 use tidegate_model::refusals::Cause;
-use tidegate_model::storage::Capacity;
+use tidegate_model::{Capacity, Durability, QueueLimits, TopicRule};
 
 use super::*;
 

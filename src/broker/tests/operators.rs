@@ -1,4 +1,4 @@
-use tidegate_model::limits::QueueDef;
+use tidegate_model::QueueDef;
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;

@@ -1,5 +1,5 @@
-use tidegate_model::limits::{Overflow, QueueLimits, QueueRule};
-use tidegate_model::storage::Capacity;
+use tidegate_model::limits::QueueRule;
+use tidegate_model::{Capacity, Overflow, QueueLimits};
 
 use super::*;
 

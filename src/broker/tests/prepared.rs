@@ -1,5 +1,5 @@
-use tidegate_model::limits::{QueueDef, QueueLimits};
 use tidegate_model::storage::Space;
+use tidegate_model::{QueueDef, QueueLimits};
 
 use super::queues::consumer;
 use super::*;

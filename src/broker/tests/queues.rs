@@ -1,5 +1,5 @@
-use tidegate_model::limits::QueueDef;
-use tidegate_model::storage::{Recovered, Space};
+use tidegate_model::storage::Space;
+use tidegate_model::{QueueDef, Recovered};
 
 use super::*;
 
@@ -320,7 +320,7 @@ fn a_bound_queue_is_filled_by_plain_publishing_and_keeps_the_topics() {
 
 #[test]
 fn a_full_queue_refuses_as_it_is_defined() {
-    let limits = tidegate_model::limits::QueueLimits { messages_max: Some(1), ..Default::default() };
+    let limits = tidegate_model::QueueLimits { messages_max: Some(1), ..Default::default() };
     let mut rig = rig_with(vec![QueueDef { name: "jo*".into(), limits, ..QueueDef::default() }]);
     let publisher = rig.transient("p");
     rig.put(publisher, &["1", "2"]);

@@ -1,4 +1,5 @@
-use tidegate_model::storage::{QueueId, Recovered, Space};
+use tidegate_model::storage::Space;
+use tidegate_model::{QueueId, Recovered};
 
 use super::*;
 

@@ -1,5 +1,5 @@
-use tidegate_model::limits::{Overflow, QueueLimits};
 use tidegate_model::storage::Space;
+use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
 use crate::dispatch::retained::slice_messages_max;

@@ -6,12 +6,13 @@ mod offline;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use tidegate_model::limits::{Durability, Overflow, QueueLimits, QueueRule, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::{QueueRule, WHOLE_DISK};
 use tidegate_model::link::placement::{Brokers, fnv};
 use tidegate_model::link::sharding::{CHANGE_MESSAGES_MAX, ShardingConfig, TopicKeys};
 use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::status::BrokerShare;
 use tidegate_model::testing::Random;
+use tidegate_model::{Durability, Overflow, QueueLimits, TopicRule};
 
 use super::*;
 use crate::links::LinkSession;

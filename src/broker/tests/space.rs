@@ -1,7 +1,8 @@
 //! Who gives way when a disk fills.
 
-use tidegate_model::limits::{BacklogFile, Durability, Hold, Overflow, QueueLimits, QueueRule, TopicRule};
+use tidegate_model::limits::{BacklogFile, QueueRule};
 use tidegate_model::storage::Room;
+use tidegate_model::{Durability, Hold, Overflow, QueueLimits, TopicRule};
 
 use super::*;
 

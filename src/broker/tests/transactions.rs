@@ -1,4 +1,5 @@
-use tidegate_model::limits::{Durability, Overflow, QueueDef, QueueLimits, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::WHOLE_DISK;
+use tidegate_model::{Durability, Overflow, QueueDef, QueueLimits, TopicRule};
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use tidegate_access::RuleSet;
 use tidegate_access::policy::AccessRules;
-use tidegate_model::limits::{Overflow, QueueLimits, QueueRule};
+use tidegate_model::limits::QueueRule;
 use tidegate_model::link::VIA_PROPERTY;
 use tidegate_model::message::MessageId;
 use tidegate_model::message::dead_letter::{DETAIL, REASON};
 use tidegate_model::pack::{self, Head, Item, Writer};
 use tidegate_model::status::UnpackStatus;
+use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
 use crate::Handled;

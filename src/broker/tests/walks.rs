@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use tidegate_model::limits::QueueDef;
+use tidegate_model::QueueDef;
 use tidegate_model::message::fields::Dated;
 
 use super::queues::{QUEUE, consumer};
@@ -34,7 +34,7 @@ fn selecting(text: &str) -> ConsumeRequest {
 fn put_keys(rig: &mut Rig, publisher: ConnId, keys: impl Iterator<Item = (usize, &'static str)>) {
     for (n, key) in keys {
         let user = vec![("key".into(), key.into())];
-        let properties = Some(Box::new(tidegate_model::message::Properties { user, ..Default::default() }));
+        let properties = Some(Box::new(tidegate_model::Properties { user, ..Default::default() }));
         let head = MessageHead { qos: Qos::AtLeastOnce, properties, ..MessageHead::default() };
         let message = Message::new(QUEUE, format!("{key}{n}").as_bytes(), head);
         rig.send(publisher, ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message }));

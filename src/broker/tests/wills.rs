@@ -1,5 +1,6 @@
-use tidegate_model::limits::{Durability, TopicRule, WHOLE_DISK};
-use tidegate_model::storage::{Capacity, Space};
+use tidegate_model::limits::WHOLE_DISK;
+use tidegate_model::storage::Space;
+use tidegate_model::{Capacity, Durability, TopicRule};
 
 use super::*;
 
@@ -209,11 +210,11 @@ fn a_will_that_finds_the_store_full_is_published_later() {
     let (observer, _) = rig.durable("observer");
     rig.subscribe(observer, "w", Qos::AtLeastOnce);
     let conn = with_will(&mut rig, "a", 0, SessionExpiry::Never);
-    rig.broker.store_event(StoreEvent::Capacity(tidegate_model::storage::Capacity::Full), rig.now());
+    rig.broker.store_event(StoreEvent::Capacity(tidegate_model::Capacity::Full), rig.now());
     rig.lose(conn);
     rig.advance_secs(60);
     assert!(rig.payloads(observer).is_empty());
-    rig.broker.store_event(StoreEvent::Capacity(tidegate_model::storage::Capacity::Free), rig.now());
+    rig.broker.store_event(StoreEvent::Capacity(tidegate_model::Capacity::Free), rig.now());
     rig.advance_secs(5);
     assert_eq!(rig.drain(observer), ["gone"]);
 }

@@ -1,7 +1,7 @@
 //! What the driver asks about prepared transactions, for operators and for the log.
 
+use tidegate_model::Now;
 use tidegate_model::api::TransactOutcome;
-use tidegate_model::time::Now;
 
 use super::owners::ClientDecision;
 use super::prepared::{Part, PreparedStatus};

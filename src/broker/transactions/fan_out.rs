@@ -5,9 +5,7 @@
 //! time as fit into a batch. The cost is at least [`RECORD_TIMES`] what they take in the record, so a step
 //! that costs no more than the ring's size fits into the ring.
 
-use tidegate_model::api::PublishOutcome;
-use tidegate_model::message::Message;
-use tidegate_model::storage::Page;
+use tidegate_model::{Message, Page, PublishOutcome};
 
 use crate::dispatch::Dispatcher;
 use crate::journal::{ANSWER_BYTES, BATCH_BYTES_MAX, COPY_BYTES};

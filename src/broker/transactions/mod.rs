@@ -15,15 +15,11 @@ mod on_disk;
 pub(crate) mod owners;
 pub(crate) mod prepared;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnId, DeliveryId, PublishOutcome, ReplyTag, TransactOutcome,
-    TransactionAction, TransactionId,
+use tidegate_model::api::{TransactOutcome, TransactionAction, TransactionId};
+use tidegate_model::{
+    ClientCommand, ClientEvent, ConnId, DeliveryId, Message, Now, Outflow, PublishOutcome, ReplyTag, Seq,
+    SessionKey,
 };
-use tidegate_model::link::ledger::Outflow;
-use tidegate_model::message::Message;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Now;
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::{Handled, MayWait};

@@ -16,13 +16,14 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::table::{GroupKey, SessionKey};
-use tidegate_model::api::{ConnId, ReplyTag, TransactOutcome};
+use tidegate_model::api::TransactOutcome;
 use tidegate_model::limits::DEAD_LETTERS;
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead};
-use tidegate_model::storage::{Page, PageRequest, QueueId, RecoveredQueue, Seq, Space, Target, Targets};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::storage::{RecoveredQueue, Space, Target, Targets};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
+use tidegate_model::{
+    ConnId, DeliveryOptions, GroupKey, Message, MessageHead, Mono, Now, Page, PageRequest, QueueId, ReplyTag,
+    Seq, SessionKey,
+};
 
 use super::{Transactions, answer_transacted, fan_out, publish_committed};
 use crate::dispatch::Dispatcher;

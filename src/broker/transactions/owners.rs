@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tidegate_model::api::table::SessionKey;
+use tidegate_model::SessionKey;
 use tidegate_model::storage::Space;
 
 use super::Transactions;

@@ -10,14 +10,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{
-    ClientCommand, DeliveryId, PublishOutcome, ReplyTag, TransactOutcome, TransactionId,
+use tidegate_model::api::{TransactOutcome, TransactionId};
+use tidegate_model::storage::{RecoveredQueue, Space};
+use tidegate_model::{
+    ClientCommand, DeliveryId, Message, Mono, Now, Outflow, PublishOutcome, QueueId, ReplyTag, Seq,
+    SessionKey, Wall,
 };
-use tidegate_model::link::ledger::Outflow;
-use tidegate_model::message::Message;
-use tidegate_model::storage::{QueueId, RecoveredQueue, Seq, Space};
-use tidegate_model::time::{Mono, Now, Wall};
 
 use super::{Transactions, answer_transacted, fan_out, plan_all, plan_transaction, publish_committed};
 use crate::dispatch::backpressure::{Handled, MayWait};

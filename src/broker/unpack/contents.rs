@@ -5,13 +5,11 @@
 //! with the note of its ids. The store writes all parts as one record if they fit into one, and otherwise
 //! splits between them: a crash then leaves the first parts, and the rest comes out when the pack is resent.
 
-use tidegate_model::limits::Limits;
 use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::message::{Message, MessageId, Properties};
+use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Entry, Head, Piece};
 use tidegate_model::storage::Space;
-use tidegate_model::time::Wall;
-use tidegate_model::topic;
+use tidegate_model::{Limits, Message, Properties, Wall, topic};
 
 use super::pieces::{Added, Key};
 use super::{Arrival, SEEN_ROW, Setback, Unpack};

@@ -29,19 +29,16 @@ mod unsynced;
 
 use std::sync::Arc;
 
-use tidegate_model::api::PublishOutcome;
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::limits::unpack::SEEN_BYTES_MAX;
 use tidegate_model::message::dead_letter::DETAIL;
-use tidegate_model::message::{Message, Qos};
 use tidegate_model::pack::{self, Pack, Seen};
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::status::UnpackStatus;
-use tidegate_model::storage::{Page, QueueId, RecoveredQueue, Space};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::storage::{RecoveredQueue, Space};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
+use tidegate_model::{Message, Mono, Now, Page, PublishOutcome, Qos, QueueId, SessionKey};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;

@@ -6,11 +6,9 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use tidegate_model::api::ConnId;
 use tidegate_model::limits::unpack::{BARRIER_MILLIS, INTERRUPTED_PACKS_MAX};
-use tidegate_model::message::{Message, Qos};
 use tidegate_model::pack::{Entry, Pack};
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Message, Mono, Qos};
 
 use super::Arrival;
 use crate::session::Session;

@@ -14,17 +14,17 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::SharedSort;
-use tidegate_model::limits::Limits;
 use tidegate_model::limits::unpack::{
     INCOMPLETE_DISK_BYTES_MAX, INCOMPLETE_EXPIRY_MILLIS, INCOMPLETE_IDLE_MILLIS, INCOMPLETE_INDEX_BYTES_MAX,
     INCOMPLETE_PER_TOPIC_MAX,
 };
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead, MessageId};
+use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Entry, Head, Piece};
-use tidegate_model::storage::{Page, PageRequest, QueueId, RecoveredQueue, Seq, Space, Target, Targets};
-use tidegate_model::time::Mono;
+use tidegate_model::storage::{RecoveredQueue, Space, Target, Targets};
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+use tidegate_model::{
+    DeliveryOptions, Limits, Message, MessageHead, Mono, Page, PageRequest, QueueId, Seq, SharedSort,
+};
 
 use super::Setback;
 use crate::dispatch::{Dispatcher, Timer};

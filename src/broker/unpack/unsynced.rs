@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 
 use crate::journal::{Journal, Moment};
 

@@ -7,9 +7,8 @@
 
 use std::fmt::Write;
 
-use tidegate_model::SharedSort;
-use tidegate_model::limits::Limits;
 use tidegate_model::topic::Filter;
+use tidegate_model::{Limits, SharedSort};
 
 use super::error::ValueError;
 use super::report::{LineId, Report, SourceLine, Verdict};

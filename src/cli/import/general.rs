@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_model::text::units::Size;
 
 use super::report::{Report, Verdict};

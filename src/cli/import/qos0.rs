@@ -2,7 +2,7 @@
 //! `keep_qos0`.
 
 use tidegate_bridge::config::Rule;
-use tidegate_model::message::Qos;
+use tidegate_model::Qos;
 
 use super::report::Report;
 use super::source::{Line, Source};

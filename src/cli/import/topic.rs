@@ -3,8 +3,7 @@
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::rules::Mistake;
 use tidegate_bridge::config::{self, LinkConfig, RULES_MAX, Rule};
-use tidegate_model::message::Qos;
-use tidegate_model::topic;
+use tidegate_model::{Qos, topic};
 
 use super::error::{BridgeError, ValueError};
 use super::qos0::Qos0;

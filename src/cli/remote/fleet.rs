@@ -18,7 +18,7 @@ use tidegate_admin::report::overview::alert::Alert;
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::{self, LinkConfig, Secret, TlsConfig};
-use tidegate_model::message::Message;
+use tidegate_model::Message;
 use tokio::time::{Instant, timeout};
 
 use crate::{EXIT_USAGE, output, say};

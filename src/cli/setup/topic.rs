@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use tidegate_model::limits::{AUTO_HOLD_MILLIS_MAX, Durability, Hold, Limits, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::{AUTO_HOLD_MILLIS_MAX, WHOLE_DISK};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::topic;
+use tidegate_model::{Durability, Hold, Limits, TopicRule, topic};
 use tidegate_settings::SettingsError;
 
 use crate::SettingsArgs;

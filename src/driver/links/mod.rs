@@ -15,11 +15,9 @@ use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::targets::sharding;
 use tidegate_broker::Broker;
 use tidegate_broker::links::LinkSession;
-use tidegate_model::SharedSort;
 use tidegate_model::api::Note;
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::Now;
+use tidegate_model::{Now, Priority, SharedSort};
 use tracing::warn;
 
 pub use running::RunningLinks;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tidegate_admin::request::reload::{BridgeChange, Waiting};
 use tidegate_bridge::config::LinkConfig;
-use tidegate_model::time::Now;
+use tidegate_model::Now;
 use tidegate_net::hub::Hub;
 use tracing::info;
 

@@ -13,8 +13,7 @@ use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
 use tidegate_bridge::io::{LinkClock, run_link};
 use tidegate_bridge::status::{LinkSnapshot, LinkState, LinkStatus};
-use tidegate_model::SharedSort;
-use tidegate_model::time::Mono;
+use tidegate_model::{Mono, SharedSort};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 use tidegate_model::refusals::{Cause, Who};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::{Listener, Transport};

@@ -1,6 +1,6 @@
 //! How fast connections are accepted.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 /// Connections that may come at once after a pause, in seconds of the rate.
 const BURST_SECONDS: u64 = 1;

@@ -18,7 +18,7 @@ use std::{fs, io};
 use rustix::io::Errno;
 use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
 use tidegate_files::rights;
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 use tidegate_net::origin::PeerAddress;
 use tidegate_settings::{Endpoint, Listener};
 use tokio::net::{TcpListener, UnixListener};

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_settings::Listener;
 
 /// What befell connections that never became clients, since the process started.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tidegate_model::api::ConnId;
+use tidegate_model::ConnId;
 use tidegate_net::hub::{Hub, Turn};
 use tokio::io::ReadBuf;
 use tokio::time::{Instant, timeout_at};

@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use tidegate_bridge::io::port::PORT_UNQUEUED_MAX;
 use tidegate_broker::ClientDecision;
-use tidegate_model::api::{ClientEvent, ConnId, Delivery};
-use tidegate_model::storage::StoreEvent;
-use tidegate_model::time::Now;
+use tidegate_model::{ClientEvent, ConnId, Delivery, Now, StoreEvent};
 use tidegate_net::hub::{Hub, Output};
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, warn};

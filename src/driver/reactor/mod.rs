@@ -17,9 +17,7 @@ use std::time::{Duration, Instant};
 
 use tidegate_bridge::io::LinkClock;
 use tidegate_files::system_clock::{READ_EVERY_MILLIS, SystemClock};
-use tidegate_model::api::{ClientEvent, ConnId};
-use tidegate_model::storage::StoreEvent;
-use tidegate_model::time::{Calendar, Mono, Now, Timeline};
+use tidegate_model::{Calendar, ClientEvent, ConnId, Mono, Now, StoreEvent, Timeline};
 use tidegate_net::hub::{COARSE_READ_BYTES_MAX, Hub};
 use tidegate_store::{Store, StoreError};
 use tokio::sync::{Notify, mpsc};

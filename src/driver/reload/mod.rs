@@ -13,7 +13,7 @@ use tidegate_access::Users;
 use tidegate_access::policy::Access;
 use tidegate_admin::request::reload::ReloadReport;
 use tidegate_admin::request::{Reply, RequestError, Slot};
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_settings::{Listener, Loaded, Settings, SettingsError};
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, info, warn};

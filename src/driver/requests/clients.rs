@@ -11,10 +11,10 @@ use tidegate_admin::request::clients::{
 use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::{Broker, SessionStatus};
-use tidegate_model::api::{SessionExpiry, Will};
+use tidegate_model::api::Will;
 use tidegate_model::refusals::{Cause, Entry};
 use tidegate_model::text::counted;
-use tidegate_model::time::{Now, Wall};
+use tidegate_model::{Now, SessionExpiry, Wall};
 use tidegate_net::hub::Hub;
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Listener;

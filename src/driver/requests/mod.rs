@@ -20,7 +20,7 @@ use std::rc::Rc;
 use tidegate_admin::request::reload::ReloadReport;
 use tidegate_admin::request::{Reply, Request, Slot, StatusRequest};
 use tidegate_bridge::io::port::PortPeer;
-use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_model::{ClientCommand, ConnId};
 use tidegate_settings::Listener;
 use tokio::sync::mpsc;
 

@@ -11,14 +11,12 @@ use tidegate_admin::report::overview::{
 };
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
-use tidegate_model::SharedSort;
 use tidegate_model::limits::DEAD_LETTERS;
-use tidegate_model::limits::Hold;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::ENTRIES_MAX;
 use tidegate_model::status::{Health, Status};
-use tidegate_model::time::Mono;
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{Hold, Mono, SharedSort};
 use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
 

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use tidegate_admin::request::messages::PublishBody;
 use tidegate_bridge::io::port::port;
 use tidegate_broker::Broker;
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnectRequest, PublishOutcome, PublishRequest, ReplyTag, SessionExpiry,
-    SessionKind,
+use tidegate_model::api::{PublishRequest, SessionKind};
+use tidegate_model::{
+    ClientCommand, ClientEvent, ConnectRequest, Message, MessageHead, PublishOutcome, Qos, ReplyTag,
+    SessionExpiry,
 };
-use tidegate_model::message::{Message, MessageHead, Qos};
 use tokio::sync::oneshot;
 
 use crate::reactor::Reactor;

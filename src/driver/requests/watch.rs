@@ -10,8 +10,7 @@ use tidegate_admin::request::messages::{
 };
 use tidegate_broker::Broker;
 use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, TappedMessage, TopicRate, WatchError, message_filter};
-use tidegate_model::message::Message;
-use tidegate_model::time::{Calendar, Now};
+use tidegate_model::{Calendar, Message, Now};
 use tokio::sync::mpsc;
 
 use super::publish::publish;

@@ -4,8 +4,7 @@
 //! [`LATE_MICROS`] its messages pass for a moment each second. Bound: one entry for each connection.
 
 use hashbrown::HashMap;
-use tidegate_model::api::ConnId;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono};
 
 /// A read that brings less has emptied the socket.
 const FULL_READ_BYTES_MIN: usize = 8 << 10;

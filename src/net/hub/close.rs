@@ -1,9 +1,8 @@
 //! Closing connections. One first *ends*: its input is ignored, and its last bytes are written. Then the
 //! driver closes its socket.
 
-use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId};
 use tidegate_model::refusals::Cause;
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, ClientEvent, CloseReason, ConnId, Now};
 
 use super::Hub;
 use crate::origin::PeerAddress;

@@ -8,9 +8,7 @@ use std::net::IpAddr;
 use std::ops::{Index, IndexMut};
 
 use slab::Slab;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::time::{Mono, Wall};
+use tidegate_model::{ConnId, Mono, Protocol, Wall};
 
 use super::outboxes::Marks;
 use super::peer::Peer;

@@ -6,8 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use tidegate_model::api::ConnId;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono};
 
 use super::connections::Connections;
 

@@ -11,8 +11,7 @@ use std::collections::VecDeque;
 
 use tidegate_broker::NotNow;
 use tidegate_broker::queue::flow_control::Wait;
-use tidegate_model::api::{ClientCommand, ConnId};
-use tidegate_model::time::Mono;
+use tidegate_model::{ClientCommand, ConnId, Mono};
 
 /// The commands of each reason may take this fraction of the read buffers.
 const HELD_SHARE: u64 = 2;

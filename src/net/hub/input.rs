@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use tidegate_broker::{Handled, NotNow};
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, PublishOutcome};
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, ClientEvent, ConnId, Now, PublishOutcome};
 
 use super::Hub;
 use super::read_order::Sender;

@@ -4,8 +4,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::ConnId;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono};
 
 const LOGINS_MAX: usize = 1024;
 /// Once their names take so many bytes, only short ones are added.

@@ -4,9 +4,9 @@
 use tidegate_access::Denied;
 use tidegate_access::logins::{Done, Job};
 use tidegate_access::policy::Access;
-use tidegate_model::api::{ClientEvent, CloseReason, ConnectRequest, Refusal};
+use tidegate_model::api::Refusal;
 use tidegate_model::refusals::Who;
-use tidegate_model::time::Now;
+use tidegate_model::{ClientEvent, CloseReason, ConnectRequest, Now};
 
 use super::Hub;
 use super::logins::{Decision, Progress};

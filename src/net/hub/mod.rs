@@ -46,12 +46,9 @@ pub use senders::Sent;
 pub use tests::stomp_machine::{fuzz as fuzz_stomp, fuzz_bytes as fuzz_stomp_bytes};
 
 use tidegate_broker::{Broker, Effect};
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::api::{ClientCommand, ConnId};
-use tidegate_model::limits::Limits;
 use tidegate_model::refusals::{Cause, Refusals, Who};
-use tidegate_model::storage::{Batch, PageRequest, StoreEvent};
-use tidegate_model::time::Now;
+use tidegate_model::storage::Batch;
+use tidegate_model::{ClientCommand, ConnId, Limits, Now, PageRequest, Protocol, StoreEvent};
 
 use crate::origin::Origin;
 use crate::stomp as net_stomp;

@@ -9,8 +9,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::ConnId;
-use tidegate_model::limits::Limits;
+use tidegate_model::{ConnId, Limits};
 
 use super::connections::{Connections, Slot};
 use crate::outbox::BufferPool;

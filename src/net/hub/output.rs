@@ -3,10 +3,8 @@
 use std::io::IoSlice;
 
 use tidegate_broker::Effect;
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
-use tidegate_model::message::Message;
 use tidegate_model::refusals::Who;
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, ClientEvent, ConnId, Message, Now};
 
 use super::Hub;
 use super::connections::Slot;

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use tidegate_broker::Moment;
-use tidegate_model::api::ConnId;
+use tidegate_model::ConnId;
 
 /// The paused connections. Each is here once.
 #[derive(Debug, Default)]

@@ -4,9 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tidegate_broker::Broker;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
-use tidegate_model::time::{Calendar, Mono, Now};
+use tidegate_model::{Calendar, ClientCommand, ClientEvent, ConnId, Mono, Now, Protocol};
 
 use crate::adapter::{Encoded, Misbehavior, Step, Writer};
 use crate::origin::Origin;

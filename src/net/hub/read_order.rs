@@ -10,9 +10,8 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::ConnId;
 use tidegate_model::limits::SMALL_PACKETS_PART;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono};
 
 use super::connections::{Connections, Slot};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tidegate_access::Denied;
 use tidegate_broker::Broker;
+use tidegate_model::Now;
 use tidegate_model::refusals::{Cause, Line, Refusals, Who};
-use tidegate_model::time::Now;
 use tracing::info;
 
 use super::connections::Slot;

@@ -2,8 +2,7 @@
 
 use std::cell::Cell;
 
-use tidegate_model::api::ConnId;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{ConnId, Mono, Now};
 
 /// Requests within this time share their result.
 const SAMPLE_MILLIS_MIN: u64 = 2000;

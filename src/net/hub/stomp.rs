@@ -4,9 +4,8 @@
 //! whose events go to the same adapter. So it is stored, resumed and bounded like any other session.
 
 use tidegate_broker::Handled;
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
 use tidegate_model::refusals::Cause;
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, ClientEvent, ConnId, Now};
 
 use super::Hub;
 use super::peer::Peer;

@@ -1,7 +1,6 @@
 //! What happens when time passes.
 
-use tidegate_model::api::CloseReason;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{CloseReason, Mono, Now};
 
 use super::Hub;
 

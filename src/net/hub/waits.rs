@@ -8,8 +8,7 @@
 //! the driver stop reading altogether.
 
 use tidegate_broker::NotNow;
-use tidegate_model::api::{ClientCommand, ConnId};
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, ConnId, Now};
 
 use super::Hub;
 use super::busy::PASSING_MICROS;

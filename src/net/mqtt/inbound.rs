@@ -3,12 +3,11 @@
 use std::num::NonZeroU16;
 
 use bytes::Bytes;
-use tidegate_model::api::{
-    ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, RetainHandling, SessionExpiry,
-    SessionKind, SubscribeFilter, SubscribeOptions, Will,
+use tidegate_model::api::{PublishRequest, RetainHandling, SessionKind, SubscribeFilter, Will};
+use tidegate_model::{
+    ClientCommand, ConnectRequest, DeliveryId, Message, MessageHead, Now, Properties, ReplyTag,
+    SessionExpiry, SubscribeOptions, Wall,
 };
-use tidegate_model::message::{Message, MessageHead, Properties};
-use tidegate_model::time::{Now, Wall};
 use tidegate_mqtt::connection::{DuplicateAnswer, Event, InboundPublish};
 use tidegate_mqtt::packet::{
     Ack, Connect, Disconnect, RetainHandling as Handling, Subscribe, SubscribeFilters, Will as WireWill,

@@ -2,7 +2,7 @@
 //!
 //! A connection's conversation (versions, limits, keep-alive, aliases, quotas) is kept by
 //! [`tidegate_mqtt::Connection`]; sessions, windows and messages are kept by the broker. An MQTT packet
-//! identifier is a [`ReplyTag`] on the way in and a [`DeliveryId`](tidegate_model::api::DeliveryId) on the
+//! identifier is a [`ReplyTag`] on the way in and a [`DeliveryId`](tidegate_model::DeliveryId) on the
 //! way out.
 
 mod inbound;
@@ -11,11 +11,8 @@ mod reason_texts;
 mod violations;
 
 use bytes::Bytes;
-use tidegate_model::api::{ClientCommand, ReplyTag, SessionExpiry};
-use tidegate_model::limits::Limits;
 use tidegate_model::memory::{Charge, Pool};
-use tidegate_model::message::Qos;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{ClientCommand, Limits, Mono, Now, Qos, ReplyTag, SessionExpiry};
 use tidegate_mqtt::connection::{Received, Violation};
 use tidegate_mqtt::{Connection, ConnectionLimits, DecodeError, DecodeLimits, ReasonCode};
 
@@ -207,18 +204,18 @@ fn tag(id: tidegate_mqtt::PacketId) -> ReplyTag {
     ReplyTag(id.get())
 }
 
-fn qos_in(qos: tidegate_mqtt::Qos) -> tidegate_model::message::Qos {
+fn qos_in(qos: tidegate_mqtt::Qos) -> tidegate_model::Qos {
     match qos {
-        tidegate_mqtt::Qos::AtMostOnce => tidegate_model::message::Qos::AtMostOnce,
-        tidegate_mqtt::Qos::AtLeastOnce => tidegate_model::message::Qos::AtLeastOnce,
-        tidegate_mqtt::Qos::ExactlyOnce => tidegate_model::message::Qos::ExactlyOnce,
+        tidegate_mqtt::Qos::AtMostOnce => tidegate_model::Qos::AtMostOnce,
+        tidegate_mqtt::Qos::AtLeastOnce => tidegate_model::Qos::AtLeastOnce,
+        tidegate_mqtt::Qos::ExactlyOnce => tidegate_model::Qos::ExactlyOnce,
     }
 }
 
-fn qos_out(qos: tidegate_model::message::Qos) -> tidegate_mqtt::Qos {
+fn qos_out(qos: tidegate_model::Qos) -> tidegate_mqtt::Qos {
     match qos {
-        tidegate_model::message::Qos::AtMostOnce => tidegate_mqtt::Qos::AtMostOnce,
-        tidegate_model::message::Qos::AtLeastOnce => tidegate_mqtt::Qos::AtLeastOnce,
-        tidegate_model::message::Qos::ExactlyOnce => tidegate_mqtt::Qos::ExactlyOnce,
+        tidegate_model::Qos::AtMostOnce => tidegate_mqtt::Qos::AtMostOnce,
+        tidegate_model::Qos::AtLeastOnce => tidegate_mqtt::Qos::AtLeastOnce,
+        tidegate_model::Qos::ExactlyOnce => tidegate_mqtt::Qos::ExactlyOnce,
     }
 }

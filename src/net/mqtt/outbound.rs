@@ -1,11 +1,10 @@
 //! Events become MQTT packets.
 
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, Connected, Delivery, PublishOutcome, ReplyTag, SessionExpiry,
-};
+use tidegate_model::api::Connected;
 use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::message::{Properties, Qos};
-use tidegate_model::time::{Now, Wall};
+use tidegate_model::{
+    ClientCommand, ClientEvent, Delivery, Now, Properties, PublishOutcome, Qos, ReplyTag, SessionExpiry, Wall,
+};
 use tidegate_mqtt::connection::{Acceptance, SendError};
 use tidegate_mqtt::property::PropertyIter;
 use tidegate_mqtt::types::SubscriptionId;

@@ -1,7 +1,8 @@
 //! Reason codes and Reason Strings. The connection leaves a string out if the client does not want it or has
 //! no room.
 
-use tidegate_model::api::{CloseReason, Refusal, SubscribeOutcome};
+use tidegate_model::CloseReason;
+use tidegate_model::api::{Refusal, SubscribeOutcome};
 use tidegate_mqtt::{Property, ReasonCode};
 
 use super::qos_out;

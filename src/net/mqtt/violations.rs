@@ -1,6 +1,6 @@
 //! Describes MQTT protocol violations for the operator.
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_mqtt::DecodeError;

@@ -19,9 +19,7 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use tidegate_model::api::Delivery;
-use tidegate_model::message::{MessageHead, Properties, Qos};
-use tidegate_model::time::{Calendar, Now, Wall};
+use tidegate_model::{Calendar, Delivery, MessageHead, Now, Properties, Qos, Wall};
 use tidegate_stomp::Headers;
 use tidegate_stomp::frame::is_control_header;
 

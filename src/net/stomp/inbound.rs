@@ -3,13 +3,11 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use tidegate_model::api::{
-    ClientCommand, ConnectRequest, ConsumeRequest, ConsumerId, PublishRequest, ReplyTag, SessionExpiry,
-    SessionKind, SubscribeFilter, SubscribeOptions,
-};
-use tidegate_model::message::{Message, Qos};
+use tidegate_model::api::{ConsumeRequest, ConsumerId, PublishRequest, SessionKind, SubscribeFilter};
 use tidegate_model::selector::Selector;
-use tidegate_model::time::{Calendar, Now};
+use tidegate_model::{
+    Calendar, ClientCommand, ConnectRequest, Message, Now, Qos, ReplyTag, SessionExpiry, SubscribeOptions,
+};
 use tidegate_stomp::connection::{
     Ack, Connect, Event, Failure, ReceiptTag, Send, Subscribe, SubscriptionTag,
 };

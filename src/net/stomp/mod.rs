@@ -26,10 +26,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, ConnectRequest, ReplyTag};
-use tidegate_model::limits::Limits;
 use tidegate_model::memory::{Charge, Pool};
-use tidegate_model::time::{Calendar, Mono, Now};
+use tidegate_model::{
+    Calendar, ClientCommand, ClientEvent, ConnId, ConnectRequest, Limits, Mono, Now, ReplyTag,
+};
 use tidegate_stomp::connection::{ReceiptTag, Received, SubscriptionTag, Violation};
 use tidegate_stomp::{
     Connection, ConnectionLimits, ConnectionOptions, ConnectionSettings, DecodeError, DecodeLimits,

@@ -1,11 +1,10 @@
 //! Events become STOMP frames.
 
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, CloseReason, Connected, ConsumeOutcome, Delivery, PublishOutcome, Refusal,
-    ReplyTag, SessionExpiry, SubscribeOutcome, TransactOutcome,
-};
-use tidegate_model::message::Qos;
+use tidegate_model::api::{Connected, ConsumeOutcome, Refusal, SubscribeOutcome, TransactOutcome};
 use tidegate_model::message::fields::Dated;
+use tidegate_model::{
+    ClientCommand, ClientEvent, CloseReason, Delivery, PublishOutcome, Qos, ReplyTag, SessionExpiry,
+};
 use tidegate_stomp::connection::{Acceptance, Delivery as WireDelivery, SendError, SubscriptionTag};
 use tracing::debug;
 

@@ -64,7 +64,7 @@ impl Settling {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::DeliveryId;
+    use tidegate_model::DeliveryId;
 
     use super::*;
 

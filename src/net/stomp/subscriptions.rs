@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
-use tidegate_model::api::DeliveryId;
+use tidegate_model::DeliveryId;
 use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::selector::{Fields, Selector};
 use tidegate_stomp::connection::SubscriptionTag;

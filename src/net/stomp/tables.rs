@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
 
-use tidegate_model::api::ConnId;
+use tidegate_model::ConnId;
 use tidegate_model::memory::Charge;
 
 use super::settling::Settling;

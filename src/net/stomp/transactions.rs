@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::{ClientCommand, DeliveryId, TransactionAction, TransactionId};
+use tidegate_model::api::{TransactionAction, TransactionId};
 use tidegate_model::memory::Charge;
-use tidegate_model::message::Message;
+use tidegate_model::{ClientCommand, DeliveryId, Message};
 use tidegate_stomp::connection::{Ack, Event, ReceiptTag, TransactionEnd, TransactionTag};
 
 use super::inbound::Refused;

@@ -1,6 +1,6 @@
 //! Describes the mistakes of STOMP clients for the operator.
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_stomp::DecodeError;

@@ -1,6 +1,6 @@
 //! The opening handshake: an HTTP request that asks for a WebSocket with a sub-protocol of ours.
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 use tidegate_model::refusals::Cause;
 use tungstenite::error::{Error, ProtocolError};
 use tungstenite::handshake::machine::TryParse;

@@ -1,6 +1,6 @@
 //! Frames as a client sends them, cut in every way.
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 use tidegate_model::refusals::Cause;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_model::text::units::{Bound, Count, Size, Span, SpanOrAuto};
 
 use super::declare::{CENTURY_SECS, DAY_MILLIS, DAY_SECS, DISK_BYTES_MAX, GIB, KIB, MIB, Seconds, TIB, keys};

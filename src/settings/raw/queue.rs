@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use tidegate_model::limits::{Overflow, QueueDef, QueueLimits};
 use tidegate_model::text::units::{Bound, Count, Size, Span};
+use tidegate_model::{Overflow, QueueDef, QueueLimits};
 
 use super::declare::{DISK_BYTES_MAX, KIB, keys};
 use crate::choice::Word;

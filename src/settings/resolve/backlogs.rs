@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use tidegate_model::limits::{BACKLOGS_MAX, BacklogFile, Limits};
+use tidegate_model::Limits;
+use tidegate_model::limits::{BACKLOGS_MAX, BacklogFile};
 
 use super::Check;
 use crate::keys::nearest;

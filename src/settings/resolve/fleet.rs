@@ -5,9 +5,8 @@ use std::time::Duration;
 use tidegate_bridge::config::kind::Kind;
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::presence::{Presence, check_state_topic};
-use tidegate_model::limits::Limits;
-use tidegate_model::message::Qos;
 use tidegate_model::topic::check_name;
+use tidegate_model::{Limits, Qos};
 
 use super::Check;
 use crate::place::SettingsError;

@@ -1,7 +1,8 @@
 //! The numeric bounds, and the checks that involve more than one of them.
 
-use tidegate_model::limits::{Hold, Limits, QueueLimits, QueueRule};
+use tidegate_model::limits::QueueRule;
 use tidegate_model::text::units::Size;
+use tidegate_model::{Hold, Limits, QueueLimits};
 
 use super::Check;
 use super::backlogs::{backlogs, of_rules};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 
 use super::Check;
 use crate::choice::Word;

@@ -6,7 +6,8 @@
 
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
-use tidegate_model::limits::{BASE_BYTES, Limits};
+use tidegate_model::Limits;
+use tidegate_model::limits::BASE_BYTES;
 use tidegate_model::text::units::{Count, Size};
 
 use super::Check;

@@ -1,7 +1,7 @@
 //! `[[queue_def]]`: what is known of named queues.
 
-use tidegate_model::limits::{Limits, QueueDef};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
+use tidegate_model::{Limits, QueueDef};
 
 use super::Check;
 use super::backlogs::named;

@@ -1,9 +1,9 @@
 //! `[[topic_rule]]`: how the messages of some topics are treated.
 
-use tidegate_model::SharedSort;
-use tidegate_model::limits::{Durability, Limits, Overflow, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::{TOPIC_RULES_MAX, WHOLE_DISK};
 use tidegate_model::text::units::Span;
 use tidegate_model::topic::{self, Filter};
+use tidegate_model::{Durability, Limits, Overflow, SharedSort, TopicRule};
 
 use super::Check;
 use crate::place::{KeySource, SettingsError};

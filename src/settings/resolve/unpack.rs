@@ -1,9 +1,8 @@
 //! `[[unpack]]`: the topics on which packs arrive.
 
-use tidegate_model::limits::Limits;
 use tidegate_model::limits::unpack::FILTERS_MAX;
-use tidegate_model::pack;
 use tidegate_model::topic::{self, Filter};
+use tidegate_model::{Limits, pack};
 
 use super::Check;
 use crate::place::SettingsError;

@@ -6,7 +6,7 @@ use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::{LinkConfig, Protocol, Rule, TlsConfig};
-use tidegate_model::message::Qos;
+use tidegate_model::Qos;
 
 use super::Case;
 use crate::effective_toml;

@@ -1,6 +1,6 @@
 //! Defaults on small machines, and doubts about large sums.
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 
 use super::Case;
 use crate::{memory_parts, memory_sum};

@@ -12,8 +12,8 @@ mod upstreams;
 
 use std::path::{Path, PathBuf};
 
-use tidegate_model::limits::{Overflow, QueueLimits};
 use tidegate_model::text::units::Size;
+use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
 

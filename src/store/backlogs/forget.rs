@@ -1,7 +1,7 @@
 //! `tidegate store forget`: abandons the messages of a backlog file that will not come back.
 
 use redb::ReadableDatabase;
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::{QueueId, Seq};
 
 use super::Backlogs;
 use super::monitor::has_any;

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use tidegate_model::storage::{Capacity, StoreEvent};
+use tidegate_model::{Capacity, StoreEvent};
 
 use crate::cold::backlog_ids::{self, BacklogRecord, Owner};
 use crate::cold::create::Settings;

@@ -5,8 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use tidegate_model::SharedSort;
-use tidegate_model::storage::{Capacity, QueueId, StoreEvent};
+use tidegate_model::{Capacity, QueueId, SharedSort, StoreEvent};
 
 use super::file::{Identity, fill_empty};
 use super::salvage::note_damage;

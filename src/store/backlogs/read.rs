@@ -7,7 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use tidegate_model::storage::{PageEntry, Seq};
+use tidegate_model::Seq;
+use tidegate_model::storage::PageEntry;
 
 use super::{BacklogFile, Backlogs, catch_damage};
 use crate::cold::read::{ColdQuery, FileReader, Source};

@@ -1,8 +1,9 @@
 //! Measures the room of all files, the main one included: what the ring holds for a backlog file counts
 //! there, unless that file is full or unavailable.
 
+use tidegate_model::Capacity;
 use tidegate_model::limits::BACKLOGS_MAX;
-use tidegate_model::storage::{Capacity, Room};
+use tidegate_model::storage::Room;
 
 use super::Backlogs;
 use crate::hot::Hot;

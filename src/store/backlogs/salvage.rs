@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use tidegate_model::storage::{QueueId, Recovered};
+use tidegate_model::{QueueId, Recovered};
 
 use super::file::Identity;
 use super::monitor::has_any;

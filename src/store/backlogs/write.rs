@@ -5,7 +5,7 @@
 
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable};
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::{QueueId, Seq};
 
 use super::file::BacklogFile;
 use crate::cold::backlog_ids::{OWNER_KEY, Owner};

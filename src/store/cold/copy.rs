@@ -1,7 +1,8 @@
 //! Copies the cold tier's tables to another file, and merges those of several files.
 
 use redb::{Database, ReadTransaction, ReadableTable};
-use tidegate_model::storage::{FROM_BACKUP_KEY, QueueId, Seq, Space};
+use tidegate_model::storage::{FROM_BACKUP_KEY, Space};
+use tidegate_model::{QueueId, Seq};
 
 use super::backlog_ids::{self, BacklogRecord, KNOWN_KEY, OWNER_KEY};
 use super::segment::{SegmentKey, segment_key};

@@ -26,9 +26,9 @@ use std::sync::{
 };
 
 use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
-use tidegate_model::storage::{QueueId, Row, Seq, Space};
-use tidegate_model::time::Wall;
+use tidegate_model::storage::{Row, Space};
 use tidegate_model::varint::{put_varint, take_varint};
+use tidegate_model::{QueueId, Seq, Wall};
 
 use crate::error::StoreError;
 use crate::hot::queue::{HotQueue, Part, Stamp};

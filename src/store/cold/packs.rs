@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
 use smallvec::SmallVec;
-use tidegate_model::message::Message;
+use tidegate_model::Message;
 
 use super::segment::{INLINE_BYTES_MAX, fill_target};
 use crate::hot::QueuePlan;
@@ -142,8 +142,7 @@ fn groups(queues: &[QueuePlan]) -> BTreeMap<QueueSet, Vec<&Message>> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::DeliveryOptions;
-    use tidegate_model::storage::QueueId;
+    use tidegate_model::{DeliveryOptions, QueueId};
 
     use super::*;
     use crate::hot::CheckpointEntry;

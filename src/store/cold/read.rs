@@ -7,10 +7,10 @@ use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable};
 use tidegate_model::limits::READ_CACHE_BYTES;
 use tidegate_model::memory::{PAGE_ENTRY_BYTES, ids_bytes};
-use tidegate_model::message::Message;
 use tidegate_model::message::probe::Probe;
+use tidegate_model::storage::PageEntry;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{PageEntry, QueueId, Seq};
+use tidegate_model::{Message, QueueId, Seq};
 
 use super::filter::pending::{PendingFilter, PendingFilters};
 use super::filter::table::{SegmentQuery, wanted};

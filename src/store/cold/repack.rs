@@ -14,9 +14,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use redb::ReadableTable;
-use tidegate_model::message::Message;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::{Message, QueueId, Seq};
 
 use super::packs::Shares;
 use super::read::{find, is_settled};

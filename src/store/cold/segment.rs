@@ -17,9 +17,9 @@
 //! last segment that refers to it.
 
 use bytes::Bytes;
-use tidegate_model::message::{BadRecord, DeliveryOptions, Message};
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::message::BadRecord;
 use tidegate_model::varint::{put_varint, take_varint};
+use tidegate_model::{DeliveryOptions, Message, QueueId, Seq};
 
 use super::compress::{Compressor, plain};
 use super::filter::{ALL, BUCKET_MESSAGES, Buckets};

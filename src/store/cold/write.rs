@@ -3,9 +3,8 @@
 
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable, Table, WriteTransaction};
-use tidegate_model::message::Message;
-use tidegate_model::storage::{QueueId, Seq};
 use tidegate_model::varint::{put_varint, take_varint};
+use tidegate_model::{Message, QueueId, Seq};
 
 use super::backlog_ids::KNOWN_KEY;
 use super::filter::pending::{PendingFilter, Taken};

@@ -3,7 +3,8 @@
 //! The store is opened on another thread, and the system's allocator keeps what one thread has freed from the
 //! others. Rows that were read there would take their memory a second time when the broker takes them up.
 
-use tidegate_model::storage::{Recovered, Space};
+use tidegate_model::Recovered;
+use tidegate_model::storage::Space;
 
 use super::Store;
 use crate::cold::create::Settings;

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use tidegate_model::storage::{Batch, PageRequest};
+use tidegate_model::PageRequest;
+use tidegate_model::storage::Batch;
 
 use super::checkpoint::Outcome;
 

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use tidegate_model::storage::PageRequest;
+use tidegate_model::PageRequest;
 
 #[derive(Debug, Default)]
 struct State {

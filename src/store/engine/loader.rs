@@ -6,8 +6,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use tidegate_model::storage::PageEntry;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{Page, PageEntry, PageRequest, Seq};
+use tidegate_model::{Page, PageRequest, Seq};
 
 use crate::backlogs::{Backlogs, ColdReader, QueryResult};
 use crate::cold::read::ColdQuery;

@@ -29,8 +29,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use tidegate_model::limits::{BacklogFile, Limits};
-use tidegate_model::storage::{Batch, PageRequest, Recovered, StoreEvent};
+use tidegate_model::limits::BacklogFile;
+use tidegate_model::storage::Batch;
+use tidegate_model::{Limits, PageRequest, Recovered, StoreEvent};
 
 use crate::backlogs::{BacklogOptions, Backlogs, FileLocation};
 use crate::cold::create::Settings;

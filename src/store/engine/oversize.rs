@@ -9,7 +9,8 @@
 //! which a restart could begin. A transaction has none. The receipt comes after the last part.
 
 use hashbrown::HashSet;
-use tidegate_model::storage::{Batch, BatchId, Op, QueueId};
+use tidegate_model::QueueId;
+use tidegate_model::storage::{Batch, BatchId, Op};
 
 /// What a message takes in a record beside its own bytes, about.
 const HEAD_BYTES: u64 = 16;

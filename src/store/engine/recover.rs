@@ -8,9 +8,8 @@
 use std::sync::Arc;
 
 use tidegate_model::message::BadRecord;
-use tidegate_model::storage::{
-    FROM_BACKUP_KEY, QueueId, Recovered, Row, SALVAGE_KEY, Salvage, Space as RowSpace,
-};
+use tidegate_model::storage::{FROM_BACKUP_KEY, Row, SALVAGE_KEY, Salvage, Space as RowSpace};
+use tidegate_model::{QueueId, Recovered};
 
 use super::checkpoint;
 use super::deferred::is_deferred;

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use tidegate_model::storage::{Page, PageRequest, StoreEvent};
+use tidegate_model::{Page, PageRequest, StoreEvent};
 
 use super::checkpoint::{self, Outcome};
 use super::inbox::{Ending, Gate, SleepPolicy, Waiting};

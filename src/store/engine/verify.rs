@@ -9,8 +9,7 @@ use std::sync::atomic::Ordering;
 
 use hashbrown::HashMap;
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, TableHandle};
-use tidegate_model::SharedSort;
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::{QueueId, Seq, SharedSort};
 
 use crate::backlogs::Backlogs;
 use crate::cold::FILES;

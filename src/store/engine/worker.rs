@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
-use tidegate_model::storage::{Batch, StoreEvent};
+use tidegate_model::StoreEvent;
+use tidegate_model::storage::Batch;
 
 use super::inbox::{Item, LINGER_BYTES_MAX, SleepPolicy, Waiting};
 use super::load_queue::LoadSender;

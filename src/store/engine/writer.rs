@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hashbrown::HashSet;
-use tidegate_model::storage::{Batch, BatchId, Capacity, Committed, Op, QueueId};
+use tidegate_model::storage::{Batch, BatchId, Committed, Op};
+use tidegate_model::{Capacity, QueueId};
 
 use super::checkpoint::Outcome;
 use crate::backlogs::Backlogs;

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::storage::Seq;
+use tidegate_model::Seq;
 
 /// The allocation unit of the scratch file.
 pub const EXTENT_BYTES: u64 = 256 << 10;

@@ -14,10 +14,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use tidegate_model::message::Message;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{Op, QueueId, RecoveredQueue, Row, Seq, Space, Target};
-use tidegate_model::time::Wall;
+use tidegate_model::storage::{Op, RecoveredQueue, Row, Space, Target};
+use tidegate_model::{Message, QueueId, Seq, Wall};
 
 use crate::error::StoreError;
 use crate::ring::Point;
@@ -413,7 +412,7 @@ impl Hot {
         self.dead_bytes += snapshot.dead_bytes;
     }
 
-    /// All queues as [`tidegate_model::storage::Recovered`] lists them.
+    /// All queues as [`tidegate_model::Recovered`] lists them.
     pub fn recovered_queues(&self) -> Vec<RecoveredQueue> {
         let mut all: Vec<_> = self
             .queues

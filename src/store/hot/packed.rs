@@ -1,6 +1,6 @@
 //! The result of repacking in a backlog file.
 
-use tidegate_model::storage::Seq;
+use tidegate_model::Seq;
 
 /// A queue in a file whose segments were repacked.
 #[derive(Clone, Debug)]

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tidegate_model::memory::{USER_PROPERTY_BYTES, further_ids_bytes};
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::{Seq, disk_bytes};
+use tidegate_model::storage::disk_bytes;
+use tidegate_model::{DeliveryOptions, Message, Seq};
 
 use super::extents::Extents;
 use crate::ring::record::Lsn;
@@ -378,7 +378,7 @@ fn lists_bytes(message: &Message, options: &DeliveryOptions) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{QueueId, Seq};
-use tidegate_model::time::Wall;
+use tidegate_model::{DeliveryOptions, Message, QueueId, Seq, Wall};
 
 use super::packed::PackedPart;
 use super::queue::{Part, Stamp};

@@ -22,9 +22,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::{Op, QueueId, Row, Salvage, Seq, Space, Target};
+use tidegate_model::storage::{Op, Row, Salvage, Space, Target};
 use tidegate_model::varint::{put_varint, take_varint};
+use tidegate_model::{DeliveryOptions, Message, QueueId, Seq};
 
 use crate::cold::Cold;
 use crate::error::StoreError;

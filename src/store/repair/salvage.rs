@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use redb::{Database, ReadTransaction, ReadableDatabase, TableHandle};
-use tidegate_model::SharedSort;
-use tidegate_model::storage::{QueueId, Seq, Space};
+use tidegate_model::storage::Space;
+use tidegate_model::{QueueId, Seq, SharedSort};
 
 use crate::cold::backlog_ids::{KNOWN_KEY, OWNER_KEY};
 use crate::cold::create::Settings;

@@ -16,10 +16,10 @@
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
-use tidegate_model::message::{BadRecord, DeliveryOptions, Message};
-use tidegate_model::storage::{Batch, Op, QueueId, Seq, Space, Target, Targets};
-use tidegate_model::time::Wall;
+use tidegate_model::message::BadRecord;
+use tidegate_model::storage::{Batch, Op, Space, Target, Targets};
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+use tidegate_model::{DeliveryOptions, Message, QueueId, Seq, Wall};
 
 use super::frame::{BODY_BYTES_MIN, Frame, FrameMark};
 use crate::media::layout::{BLOCK_BYTES, le32, le64};

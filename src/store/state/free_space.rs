@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use tidegate_model::limits::BACKLOGS_MAX;
-use tidegate_model::storage::{Capacity, Room, StoreEvent, disk_bytes};
+use tidegate_model::storage::{Room, disk_bytes};
+use tidegate_model::{Capacity, StoreEvent};
 
 use crate::counters::set;
 use crate::hot::QueuePlan;

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
-use tidegate_model::storage::{Capacity, StoreEvent};
+use tidegate_model::{Capacity, StoreEvent};
 
 use self::free_space::RoomReport;
 pub use self::free_space::Rooms;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use tidegate_model::limits::PAGES_EXCESS_BYTES_HIGH;
-use tidegate_model::storage::{Page, PageRequest, StoreEvent};
+use tidegate_model::{Page, PageRequest, StoreEvent};
 
 use super::Notify;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::{PageEntry, QueueId, Seq};
+use tidegate_model::storage::PageEntry;
+use tidegate_model::{DeliveryOptions, Message, QueueId, Seq};
 
 use super::Shared;
 use super::scratch_write::HEAD_BYTES;

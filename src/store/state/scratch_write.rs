@@ -7,7 +7,7 @@
 
 use std::io;
 
-use tidegate_model::storage::QueueId;
+use tidegate_model::QueueId;
 
 use super::Shared;
 use super::scratch::{NOWHERE, Scratch};

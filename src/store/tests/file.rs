@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use tidegate_model::message::{DeliveryOptions, Qos};
 use tidegate_model::storage::*;
+use tidegate_model::{DeliveryOptions, Qos};
 
 use super::support::*;
 use crate::engine::create_media;

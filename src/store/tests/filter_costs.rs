@@ -5,10 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use tidegate_model::message::{Message, MessageHead, Properties, Qos};
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
-use tidegate_model::time::Wall;
+use tidegate_model::{Message, MessageHead, Properties, Qos, Wall};
 
 use super::filters::{Zipf, ask, env, processor_time};
 use super::support::*;

@@ -8,12 +8,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tidegate_model::message::probe::Probe;
-use tidegate_model::message::{Message, MessageHead, Properties, Qos};
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
-use tidegate_model::time::Wall;
+use tidegate_model::{Message, MessageHead, Properties, Qos, Wall};
 
 use super::backlogs::{IMAGES, open, with_card};
 use super::support::*;

@@ -7,9 +7,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tidegate_model::message::{DeliveryOptions, Qos};
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
+use tidegate_model::{DeliveryOptions, Qos};
 
 use super::support::*;
 use crate::StoreOptions;

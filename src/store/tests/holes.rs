@@ -17,7 +17,7 @@ fn few_runs(path: &std::path::Path) -> StoreOptions {
     StoreOptions { settled_runs_max: RUNS_MAX, ..options(path) }
 }
 
-fn body(seq: Seq) -> tidegate_model::message::Message {
+fn body(seq: Seq) -> tidegate_model::Message {
     // Some are stored in chunks of their own.
     numbered(seq, if seq % 3000 < 2 { 70_000 } else { 60 })
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
 
@@ -119,7 +119,7 @@ impl Media for Card {
     }
 }
 
-fn noise(n: u64, len: usize) -> tidegate_model::message::Message {
+fn noise(n: u64, len: usize) -> tidegate_model::Message {
     let mut random = Random(n);
     let payload: Vec<u8> =
         (0..len.div_ceil(8)).flat_map(|_| random.number().to_le_bytes()).take(len).collect();

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use tidegate_model::Wall;
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
-use tidegate_model::time::Wall;
 
 use super::support::{enqueue, numbered, settle};
 

@@ -64,7 +64,7 @@ fn messages_are_in_exact_order_across_the_borders_of_16_and_32_bits() {
 }
 
 /// Every other size: 1 MiB less one byte, exactly, and one more.
-fn body(n: u64) -> tidegate_model::message::Message {
+fn body(n: u64) -> tidegate_model::Message {
     let mut random = Random(n);
     let len = MIB - 1 + (n % 3) as usize;
     let payload: Vec<u8> =

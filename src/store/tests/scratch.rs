@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
+use tidegate_model::{DeliveryOptions, Message};
 
 use super::support::*;
 use crate::media::Media;

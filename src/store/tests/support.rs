@@ -7,12 +7,10 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidegate_model::limits::Limits;
 use tidegate_model::message::probe::Probe;
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
-use tidegate_model::time::Wall;
+use tidegate_model::{DeliveryOptions, Limits, Message, MessageHead, Qos, Wall};
 
 use crate::backlogs::{BacklogLocation, Fill};
 use crate::media::simulated::SimMedia;

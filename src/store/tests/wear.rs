@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use tidegate_model::limits::Limits;
+use tidegate_model::Limits;
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
 
@@ -34,7 +34,7 @@ struct Wear {
 }
 
 /// What a sensor says: text, of which little changes from one message to the next.
-fn reading(n: u64, len: usize) -> tidegate_model::message::Message {
+fn reading(n: u64, len: usize) -> tidegate_model::Message {
     let (line, value) = (n % 7, Random(n | 1).number() % 10_000);
     let mut text = format!(
         "{{\"line\":{line},\"time\":{},\"temperature\":{}.{:02},\"unit\":\"C\",\"status\":\"ok\"",
@@ -50,7 +50,7 @@ fn reading(n: u64, len: usize) -> tidegate_model::message::Message {
     message(&format!("plant/7/line/{line}/temperature"), text.as_bytes())
 }
 
-type Sample = fn(u64, usize) -> tidegate_model::message::Message;
+type Sample = fn(u64, usize) -> tidegate_model::Message;
 
 fn outage(folder: &std::path::Path, sample: Sample, len: usize, per_commit: u64, commits: u64) -> Wear {
     let path = folder.join(format!("wear-{len}-{per_commit}.db"));

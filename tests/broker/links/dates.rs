@@ -2,7 +2,8 @@
 
 use std::time::UNIX_EPOCH;
 
-use tidegate_model::time::{Wall, rfc3339};
+use tidegate_model::Wall;
+use tidegate_model::time::rfc3339;
 
 use super::*;
 use crate::harness::DAY_SECS;

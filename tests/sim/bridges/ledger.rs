@@ -1,8 +1,9 @@
 //! The ledger of a bridge with all features on. After every step it must balance, and its terms must agree
 //! with what the devices, the operator and the wire have seen.
 
-use tidegate_model::limits::{Durability, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::WHOLE_DISK;
 use tidegate_model::status::{BridgeStatus, Terms};
+use tidegate_model::{Durability, Overflow, QueueLimits, TopicRule};
 
 use super::retained::{RINGS, Run, SINGLE, random_links};
 use super::*;

@@ -14,11 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::{LinkConfig, Rule};
-use tidegate_model::api::ConnId;
-use tidegate_model::limits::Limits;
 use tidegate_model::link::placement::backups;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{MessageHead, Qos};
+use tidegate_model::{ConnId, Limits, MessageHead, Priority, Qos};
 
 use crate::kit::{NEVER, Random, SECOND, Tally, commands, seeds};
 use world::{World, limits};

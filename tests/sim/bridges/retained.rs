@@ -3,7 +3,7 @@
 
 use tidegate_bridge::targets::sharding;
 use tidegate_model::api::Will;
-use tidegate_model::limits::{Overflow, QueueLimits};
+use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
 

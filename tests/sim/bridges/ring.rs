@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::ClientEvent;
+use tidegate_model::ClientEvent;
 
 use super::*;
 

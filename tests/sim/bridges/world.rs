@@ -6,10 +6,9 @@ use std::sync::LazyLock;
 use tidegate_bridge::link::Detached;
 use tidegate_bridge::status::{LinkSnapshot, LinkState};
 use tidegate_broker::Broker;
-use tidegate_model::api::{ClientCommand, CloseReason, ConnectRequest, SessionExpiry, Will};
+use tidegate_model::api::Will;
 use tidegate_model::message::MessageId;
-use tidegate_model::pack;
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, CloseReason, ConnectRequest, Now, SessionExpiry, pack};
 use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
 

@@ -1,11 +1,10 @@
 //! The commands of a client that talks to the broker without a protocol.
 
-use tidegate_model::api::{
-    ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, SessionExpiry, SessionKind,
-    SubscribeFilter, SubscribeOptions,
+use tidegate_model::api::{PublishRequest, SessionKind, SubscribeFilter};
+use tidegate_model::{
+    ClientCommand, ConnectRequest, DeliveryId, Message, MessageHead, Now, Qos, ReplyTag, SessionExpiry,
+    SubscribeOptions,
 };
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::time::Now;
 
 /// Resumes the session if there is one. A name that begins with `$` is a bridge's.
 pub fn login(name: &str, expiry: SessionExpiry, receive_max: u16) -> ConnectRequest {

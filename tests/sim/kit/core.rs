@@ -4,11 +4,10 @@
 use std::collections::VecDeque;
 
 use tidegate_broker::{Broker, Effect};
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, Delivery, SessionExpiry};
-use tidegate_model::limits::{Hold, Limits};
-use tidegate_model::message::Qos;
-use tidegate_model::storage::{Recovered, StoreEvent};
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::{
+    ClientCommand, ClientEvent, ConnId, Delivery, Hold, Limits, Mono, Now, Qos, Recovered, SessionExpiry,
+    StoreEvent, Wall,
+};
 use tidegate_store::simulation::InlineStore;
 
 use super::commands;

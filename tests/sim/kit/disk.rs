@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use tidegate_model::limits::Limits;
-use tidegate_model::message::Message;
-use tidegate_model::storage::{PageRequest, Recovered, RecoveredQueue};
+use tidegate_model::storage::RecoveredQueue;
+use tidegate_model::{Limits, Message, PageRequest, Recovered};
 use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
 use tidegate_store::{StoreError, StoreOptions};
 

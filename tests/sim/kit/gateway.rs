@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use tidegate_admin::Overview;
-use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Wall};
+use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
+use tidegate_model::{Mono, Wall};
 use tidegate_settings::{Environment, Overrides, Settings};
 use tidegate_store::simulation::{InlineStore, SimMedia};
 

@@ -1,10 +1,8 @@
 //! What the driver does between a hub, its store and its sockets.
 
 use tidegate_broker::Broker;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::storage::{PageRequest, StoreEvent};
-use tidegate_model::time::{Now, SystemDate};
+use tidegate_model::time::SystemDate;
+use tidegate_model::{ConnId, Now, PageRequest, Protocol, StoreEvent};
 use tidegate_net::hub::{Hub, Output};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_store::simulation::InlineStore;

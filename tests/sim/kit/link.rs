@@ -12,9 +12,7 @@ use tidegate_bridge::status::LinkStatus;
 use tidegate_bridge::targets::ProbeDepth;
 use tidegate_bridge::uplink::Uplink;
 use tidegate_bridge::{LoginProbe, ProbeResult};
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, Delivery};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{ClientCommand, ClientEvent, ConnId, Delivery, Mono, Now, Priority};
 use tidegate_net::hub::Hub;
 
 use super::net::{Host, Net, Read, Socket};

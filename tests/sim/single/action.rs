@@ -6,7 +6,7 @@ use super::queue_action::{self, OperatorAction, WorkerAction};
 use super::roles::{self, BRIDGE, CLIENTS, GROUP_FILTER, QUEUE_CONSUMER, QUEUE_FILTERS};
 use super::worker::WORKERS;
 use crate::kit::Random;
-use tidegate_model::limits::Hold;
+use tidegate_model::Hold;
 
 const YEAR_MILLIS: i64 = 365 * 24 * 3_600_000;
 

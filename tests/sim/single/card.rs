@@ -6,7 +6,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tidegate_model::limits::{Limits, QueueDef, QueueLimits, QueueRule};
+use tidegate_model::limits::QueueRule;
+use tidegate_model::{Limits, QueueDef, QueueLimits};
 use tidegate_store::simulation::{CutStyle, SimMedia};
 
 use super::action::{Action, Pace, Step};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_model::{ClientCommand, ConnId};
 use tidegate_mqtt::PacketType;
 
 use super::action::Draft;

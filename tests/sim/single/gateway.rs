@@ -6,11 +6,11 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use tidegate_broker::Broker;
-use tidegate_model::limits::{Hold, Limits, Overflow, QueueLimits, QueueRule};
+use tidegate_model::limits::QueueRule;
 use tidegate_model::memory::{Charge, Pool};
-use tidegate_model::message::Message;
-use tidegate_model::storage::{QueueId, Recovered, Space};
-use tidegate_model::time::{Mono, Now, Start, Timeline};
+use tidegate_model::storage::Space;
+use tidegate_model::time::Start;
+use tidegate_model::{Hold, Limits, Message, Mono, Now, Overflow, QueueId, QueueLimits, Recovered, Timeline};
 use tidegate_net::hub::Hub;
 use tidegate_store::StoreOptions;
 use tidegate_store::simulation::{InlineStore, SimMedia};

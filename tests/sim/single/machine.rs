@@ -1,6 +1,7 @@
 //! The clocks of the simulated machine, and the time by which the models judge expiry.
 
-use tidegate_model::time::{ClockState, Mono, Start, SystemDate, Wall};
+use tidegate_model::time::{ClockState, Start, SystemDate};
+use tidegate_model::{Mono, Wall};
 
 use crate::kit::gateway::DATE_AT_START;
 

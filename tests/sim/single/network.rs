@@ -1,7 +1,6 @@
 //! The connections between the clients and the gateway, and one round of the gateway's driver.
 
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::{ConnId, Protocol};
 use tidegate_net::hub::Turn;
 
 use super::action::Pace;

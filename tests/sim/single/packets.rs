@@ -2,10 +2,8 @@
 
 use std::num::NonZeroU16;
 
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnectRequest, Delivery, SessionExpiry, SubscribeOutcome,
-};
-use tidegate_model::message::Qos;
+use tidegate_model::api::SubscribeOutcome;
+use tidegate_model::{ClientCommand, ClientEvent, ConnectRequest, Delivery, Qos, SessionExpiry};
 use tidegate_mqtt::{DecodeLimits, Decoded, Packet, PacketId, PacketType, ReasonCode, Version, decode_next};
 
 use super::roles::Role;

@@ -1,6 +1,6 @@
 //! The named queues of the simulation, each with bounds of its own.
 
-use tidegate_model::limits::{QueueDef, QueueLimits};
+use tidegate_model::{QueueDef, QueueLimits};
 
 /// A named queue.
 #[derive(Clone, Copy, Debug)]

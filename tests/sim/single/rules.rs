@@ -1,6 +1,6 @@
 //! Rules for topics, and what each of them lets a crash take.
 
-use tidegate_model::limits::{Durability, TopicRule};
+use tidegate_model::{Durability, TopicRule};
 
 /// The durability of each topic with a rule. `t/0` has none.
 const ALL: [(&str, Durability); 3] =

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::ConnId;
+use tidegate_model::ConnId;
 
 #[derive(Debug)]
 pub struct Wire {

@@ -1,6 +1,6 @@
 //! Carries out the actions of workers and operators.
 
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::Protocol;
 
 use super::jobs::transaction::{DONE, NOTHING};
 use super::queue_action::{OperatorAction, WorkerAction};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tidegate_model::api::ConnId;
+use tidegate_model::ConnId;
 use tidegate_stomp::client::{Client, Extra, Login};
 use tidegate_stomp::{AckMode, Command, DecodeLimits, FrameWriter, HeartBeat, Version};
 

@@ -43,7 +43,7 @@ pub struct World {
     pub clients: Vec<Client>,
     pub workers: Vec<Worker>,
     /// Connections whose peers are gone.
-    pub(super) orphans: Vec<tidegate_model::api::ConnId>,
+    pub(super) orphans: Vec<tidegate_model::ConnId>,
     pub model: TopicModel,
     pub job_model: JobModel,
     /// Seeded anew for each step.

@@ -3,9 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
-use tidegate_model::api::{ClientEvent, ConnId, DeliveryId, PublishOutcome, SessionExpiry};
-use tidegate_model::limits::Limits;
 use tidegate_model::storage::RecoveredQueue;
+use tidegate_model::{ClientEvent, ConnId, DeliveryId, Limits, PublishOutcome, SessionExpiry};
 
 use crate::kit::core::{Core, START, small_store};
 use crate::kit::disk::{self, Disks};

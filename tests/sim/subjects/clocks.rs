@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 
 use tidegate_broker::Broker;
-use tidegate_model::api::{ClientCommand, ConnId, SessionExpiry};
-use tidegate_model::limits::{Hold, Limits};
-use tidegate_model::message::Message;
-use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Timeline, Wall};
+use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
+use tidegate_model::{ClientCommand, ConnId, Hold, Limits, Message, Mono, SessionExpiry, Timeline, Wall};
 use tidegate_store::simulation::CutStyle;
 
 use crate::kit::core::Core;

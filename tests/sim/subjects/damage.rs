@@ -3,12 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnId, Delivery, ReplyTag, SessionExpiry, TransactOutcome,
-    TransactionAction, TransactionId,
+use tidegate_model::api::{TransactOutcome, TransactionAction, TransactionId};
+use tidegate_model::{
+    ClientCommand, ClientEvent, ConnId, Delivery, Hold, Limits, Message, ReplyTag, SessionExpiry,
 };
-use tidegate_model::limits::{Hold, Limits};
-use tidegate_model::message::Message;
 use tidegate_store::simulation::SimMedia;
 
 use crate::kit::commands;

@@ -1,7 +1,6 @@
 //! How much a pass over a long queue of expired messages reads from the real store.
 
-use tidegate_model::api::{ConnId, SessionExpiry};
-use tidegate_model::limits::{Hold, Limits};
+use tidegate_model::{ConnId, Hold, Limits, SessionExpiry};
 
 use crate::kit::core::Core;
 

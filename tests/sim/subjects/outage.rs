@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use tidegate_model::api::{ConnId, SessionExpiry};
-use tidegate_model::limits::{Durability, Limits, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::WHOLE_DISK;
+use tidegate_model::{ConnId, Durability, Limits, SessionExpiry, TopicRule};
 
 use crate::kit::commands;
 use crate::kit::core::Core;

@@ -9,15 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tidegate_broker::Broker;
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnId, ConsumeRequest, ConsumerId, Delivery, PublishOutcome, ReplyTag,
-    SessionExpiry,
-};
-use tidegate_model::limits::Limits;
-use tidegate_model::message::{Message, MessageHead, Properties};
+use tidegate_model::api::{ConsumeRequest, ConsumerId};
 use tidegate_model::selector::Selector;
-use tidegate_model::storage::QueueId;
-use tidegate_model::time::Now;
+use tidegate_model::{
+    ClientCommand, ClientEvent, ConnId, Delivery, Limits, Message, MessageHead, Now, Properties,
+    PublishOutcome, QueueId, ReplyTag, SessionExpiry,
+};
 use tidegate_store::StoreOptions;
 
 use crate::kit::core::{Core, START, small_store};

@@ -10,10 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, DeliveryId, PublishOutcome, SessionExpiry};
-use tidegate_model::limits::{BacklogFile, Durability, Limits, Overflow, QueueLimits, QueueRule, TopicRule};
-use tidegate_model::message::MessageHead;
-use tidegate_model::storage::{Capacity, StoreEvent};
+use tidegate_model::limits::{BacklogFile, QueueRule};
+use tidegate_model::{
+    Capacity, ClientCommand, ClientEvent, ConnId, DeliveryId, Durability, Limits, MessageHead, Overflow,
+    PublishOutcome, QueueLimits, SessionExpiry, StoreEvent, TopicRule,
+};
 use tidegate_store::simulation::SimMedia;
 
 use crate::kit::core::{Core, START, small_store};

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
+use tidegate_model::{ConnId, Protocol};
 use tidegate_stomp::{Command, DecodeLimits, Decoded, Version, decode_next};
 
 use crate::kit::disk::{Disks, NotStarted, RECOVERY_OPERATIONS};

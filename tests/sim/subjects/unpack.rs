@@ -9,12 +9,12 @@
 mod sender;
 
 use tidegate_broker::Broker;
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, ConnId, DeliveryId, RetainHandling, SessionExpiry, SubscribeOptions,
-};
-use tidegate_model::limits::{Limits, QueueLimits, QueueRule};
-use tidegate_model::message::Qos;
+use tidegate_model::api::RetainHandling;
+use tidegate_model::limits::QueueRule;
 use tidegate_model::storage::Space;
+use tidegate_model::{
+    ClientCommand, ClientEvent, ConnId, DeliveryId, Limits, Qos, QueueLimits, SessionExpiry, SubscribeOptions,
+};
 use tidegate_store::simulation::Sabotage;
 
 use crate::kit::core::{Core, START};

@@ -1,6 +1,6 @@
 //! What was dropped, and the one sentence on whether anything is lost.
 
-use tidegate_model::link::ledger::DropCause;
+use tidegate_model::DropCause;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::status::{Status, dropped_when_full};
 

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::date;
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, MessageHead, Mono, Qos};
 use tokio::time::timeout;
 
 use super::{ClientId, Failure, Fault, Progress, Report, Step, no_answer};

@@ -1,6 +1,6 @@
 //! After a failure: which address comes next, and after which pause.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use super::Connector;
 use super::backoff::Ended;

@@ -18,9 +18,9 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::{LinkCommand, Note};
+use tidegate_model::api::Note;
 use tidegate_model::text::units::duration;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{LinkCommand, Mono, Now};
 
 use super::outbox::{Notice, Outbox};
 use crate::config::LinkConfig;

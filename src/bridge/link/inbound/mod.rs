@@ -19,9 +19,7 @@ mod receive;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use tidegate_model::api::{PublishOutcome, ReplyTag};
-use tidegate_model::message::Message;
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, Mono, PublishOutcome, ReplyTag};
 
 use crate::config::Rule;
 use crate::config::rules::{Direction, RuleSet};
@@ -242,7 +240,7 @@ fn tag(number: u64) -> ReplyTag {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

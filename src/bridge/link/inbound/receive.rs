@@ -1,9 +1,7 @@
 //! From the central broker's PUBLISH through the `in` rules to the local broker, and back to its
 //! acknowledgement.
 
-use tidegate_model::api::{LinkCommand, PublishOutcome, ReplyTag};
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{LinkCommand, Message, MessageHead, Mono, Now, PublishOutcome, Qos, ReplyTag};
 
 use super::Inbound;
 use crate::config::rules::{Path, path};

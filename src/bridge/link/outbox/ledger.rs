@@ -2,12 +2,10 @@
 //!
 //! Bound: reports on unqueued messages that follow each other are merged, one for each queue and outflow.
 
-use tidegate_model::api::{Account, ClientCommand, DeliveryId, LinkCommand};
+use tidegate_model::api::Account;
 use tidegate_model::link::is_answer;
-use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::Message;
 use tidegate_model::message::dead_letter::{DETAIL, UPSTREAM};
+use tidegate_model::{ClientCommand, DeliveryId, DropCause, LinkCommand, Message, Outflow, Priority};
 
 use super::Outbox;
 use crate::link::window::Entry;
@@ -109,7 +107,7 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

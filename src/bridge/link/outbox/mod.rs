@@ -10,10 +10,9 @@ mod remarks;
 use std::collections::VecDeque;
 
 use heapless::Deque;
-use tidegate_model::api::{ClientCommand, LinkCommand, PublishRequest, ReplyTag};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::Message;
+use tidegate_model::api::PublishRequest;
 use tidegate_model::status::LastRefusal;
+use tidegate_model::{ClientCommand, LinkCommand, Message, Priority, ReplyTag};
 
 use crate::status::{LinkCounters, LinkSnapshot};
 pub use notice::Notice;

@@ -1,6 +1,6 @@
 //! What a link wants logged.
 
-use tidegate_model::message::Message;
+use tidegate_model::Message;
 
 /// Something that an operator may want to read.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,9 +3,7 @@
 //! A pack that fails is halved if its size may be the cause. Otherwise its priority pauses, with exponential
 //! backoff, and the other priorities and plain messages go on.
 
-use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::Mono;
+use tidegate_model::{DropCause, Mono, Outflow, Priority};
 
 use super::Packer;
 use crate::link::outbox::Outbox;

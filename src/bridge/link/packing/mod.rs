@@ -17,14 +17,11 @@ mod queue;
 mod size;
 mod write;
 
-use tidegate_model::api::Delivery;
 use tidegate_model::link::is_answer;
 use tidegate_model::link::placement::fnv;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageId, Qos};
-use tidegate_model::pack;
+use tidegate_model::message::MessageId;
 use tidegate_model::status::PackStatus;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{Delivery, Message, Mono, Now, Priority, Qos, pack};
 
 use super::mapper::Mapper;
 use super::subscribe_first::Hold;

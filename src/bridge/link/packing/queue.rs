@@ -8,9 +8,8 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::DeliveryId;
-use tidegate_model::message::{Message, MessageId};
-use tidegate_model::time::Mono;
+use tidegate_model::message::MessageId;
+use tidegate_model::{DeliveryId, Message, Mono};
 
 use crate::config::pack::{QOS0_BYTES_MAX, QOS0_MESSAGES_MAX};
 use crate::orders::Tag;

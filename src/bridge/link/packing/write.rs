@@ -1,10 +1,7 @@
 //! Makes the pack or the piece whose turn has come.
 
-use tidegate_model::api::Delivery;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::pack::{self, Head, Item, Writer};
-use tidegate_model::time::{Now, Wall};
+use tidegate_model::{Delivery, Message, MessageHead, Now, Priority, Qos, Wall};
 
 use super::queue::{Member, PackQueue, SentPack};
 use super::size::PackSize;

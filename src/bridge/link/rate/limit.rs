@@ -7,7 +7,7 @@
 //! Once the bytes are used up, the link waits until it has saved a TCP segment's worth, and sends those
 //! messages together. One by one, each would pay for headers of TLS, TCP and IP of its own.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 /// What a pause saves of the bytes, in nanoseconds. A timer that is late by less costs nothing.
 const SAVED_FOR_BYTES_NANOS: u64 = 500_000_000;

@@ -12,7 +12,7 @@
 //!
 //! The rate holds only for messages that are answered, since it is found by answers.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 /// Share of the messages accepted in the last second that the first rate allows.
 const FIRST_SHARE: f64 = 0.95;

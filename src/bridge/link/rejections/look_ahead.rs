@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::time::{Mono, Wall};
+use tidegate_model::{Mono, Wall};
 
 use super::{Action, SOON_MILLIS, State};
 use crate::link::window::{Entry, QUARANTINED_MAX, Window};

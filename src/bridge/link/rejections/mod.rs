@@ -43,8 +43,7 @@ mod topics;
 use std::collections::VecDeque;
 
 use heapless::Deque;
-use tidegate_model::message::Message;
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, Mono};
 
 use super::window::{Entry, Window};
 use crate::config::LinkConfig;

@@ -1,6 +1,6 @@
 //! The state of one message, and its transitions. The head of [`rejections`](super) shows them as a table.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use super::{QUARANTINE_MILLIS, QUARANTINE_SILENT_MILLIS};
 

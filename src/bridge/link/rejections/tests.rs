@@ -1,8 +1,6 @@
 //! The rejections with a window alone, against central brokers that are one closure each.
 
-use tidegate_model::api::DeliveryId;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::MessageHead;
+use tidegate_model::{DeliveryId, MessageHead, Priority};
 
 use super::*;
 

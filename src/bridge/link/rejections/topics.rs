@@ -6,8 +6,7 @@
 //! The central broker must have accepted messages on other topics meanwhile: see [`BlockedTopics::strike`].
 //! A block covers only messages of the same [`Kind`] that are as large as the smallest rejected one.
 
-use tidegate_model::message::Message;
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, Mono};
 
 use super::{MEMORY_MILLIS, STRIKES_MAX, TOPICS_MAX};
 

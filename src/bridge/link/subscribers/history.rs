@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::{Mono, Now, Wall};
 
 /// The state of a central broker that has answered PUBACK 0x00.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,10 +16,9 @@ mod history;
 mod tests;
 mod tries;
 
-use tidegate_model::api::{LinkCommand, Note};
-use tidegate_model::link::priority::Priority;
+use tidegate_model::api::Note;
 use tidegate_model::status::NoSubscribers;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{LinkCommand, Mono, Now, Priority};
 
 use super::outbox::Outbox;
 use super::window::{Entry, Window};

@@ -1,6 +1,4 @@
-use tidegate_model::api::DeliveryId;
-use tidegate_model::message::{Message, MessageHead};
-use tidegate_model::time::Wall;
+use tidegate_model::{DeliveryId, Message, MessageHead, Wall};
 
 use super::*;
 

@@ -10,8 +10,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::Mono;
+use tidegate_model::{Mono, Priority};
 
 use crate::link::window::{Entry, Window};
 

@@ -11,8 +11,8 @@
 
 mod send_queue;
 
+use tidegate_model::Mono;
 use tidegate_model::text::units::duration;
-use tidegate_model::time::Mono;
 
 use super::window::{Entry, Window};
 use crate::orders::Tag;
@@ -285,9 +285,7 @@ impl AckTimer {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::DeliveryId;
-    use tidegate_model::link::priority::Priority;
-    use tidegate_model::message::{Message, MessageHead};
+    use tidegate_model::{DeliveryId, Message, MessageHead, Priority};
 
     use super::*;
 

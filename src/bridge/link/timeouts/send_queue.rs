@@ -9,7 +9,7 @@
 //!
 //! Without samples nothing is held back, and only acknowledgements of messages are progress.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 /// Unacknowledged bytes that are always allowed. Smaller messages are never split.
 pub const AHEAD_BYTES_MIN: usize = 32 << 10;

@@ -11,7 +11,7 @@
 //! A standing queue hides the base round-trip time. When no sample has come near it for a while, the window
 //! drains once and the next message measures it anew.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 /// The window before the first sample, in bytes.
 const BYTES_INITIAL: u64 = 16 << 10;

@@ -5,8 +5,7 @@
 //! of reach of the queue's bounds and expiry, so it holds no more than `window` on an uplink that needs no
 //! more.
 
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::Mono;
+use tidegate_model::{Mono, Priority};
 
 use super::adaptive::AdaptiveWindow;
 use super::{Entry, QUARANTINED_MAX, Window};

@@ -1,9 +1,6 @@
 //! One delivery in the window.
 
-use tidegate_model::api::DeliveryId;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageHead};
-use tidegate_model::time::Mono;
+use tidegate_model::{DeliveryId, Message, MessageHead, Mono, Priority};
 
 use super::adaptive::Flight;
 use crate::link::rejections::{Kind, State};

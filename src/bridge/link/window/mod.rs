@@ -28,9 +28,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::Message;
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, Mono, Priority};
 
 use super::rejections::State;
 use crate::config::LinkConfig;

@@ -1,6 +1,6 @@
 //! Deliveries that are sent out of turn, as [tries](crate::link::subscribers). All others keep their order.
 
-use tidegate_model::link::priority::Priority;
+use tidegate_model::Priority;
 
 use super::{Entry, Overtaker, SPREAD_MAX, Window};
 use crate::orders::Tag;

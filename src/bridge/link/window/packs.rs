@@ -1,6 +1,6 @@
 //! Packs in the window. Each is one entry, from its placeholder to its answer or the end of its connection.
 
-use tidegate_model::message::Message;
+use tidegate_model::Message;
 
 use super::Window;
 use crate::orders::Tag;

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::link::priority::Priority;
+use tidegate_model::Priority;
 
 /// So many others may leave before one of a lower priority does.
 const PASSED_MAX: u8 = 15;

@@ -1,8 +1,7 @@
 //! The window alone, driven by hand.
 
 use proptest::prelude::*;
-use tidegate_model::api::DeliveryId;
-use tidegate_model::message::MessageHead;
+use tidegate_model::{DeliveryId, MessageHead};
 
 use super::*;
 

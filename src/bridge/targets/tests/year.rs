@@ -1,9 +1,7 @@
 //! A year of a gateway on a mobile uplink: the link machine in virtual time, with a home that is offline now
 //! and then.
 
-use tidegate_model::api::ClientEvent;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::{ClientEvent, Mono, Now, Priority, Wall};
 
 use crate::config::{LinkConfig, Rule};
 use crate::link::backoff::Jitter;

@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, LinkCommand, PublishOutcome, PublishRequest, ReplyTag,
+use tidegate_model::api::PublishRequest;
+use tidegate_model::{
+    ClientCommand, ClientEvent, LinkCommand, Mono, Now, Properties, PublishOutcome, Qos, ReplyTag, Wall,
 };
-use tidegate_model::message::{Properties, Qos};
-use tidegate_model::time::{Mono, Now, Wall};
 
 use super::world::config;
 use super::*;

@@ -18,7 +18,7 @@ mod uplinks;
 mod wire;
 mod world;
 
-use tidegate_model::link::priority::Priority;
+use tidegate_model::Priority;
 
 use crate::config::LinkConfig;
 use crate::link::backoff::Jitter;

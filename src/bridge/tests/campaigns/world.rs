@@ -3,14 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
-use tidegate_model::api::{
-    Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, LinkCommand, Note, SubscribeOutcome,
-};
-use tidegate_model::link::ledger::Outflow;
-use tidegate_model::link::priority::Priority;
+use tidegate_model::api::{Account, Connected, Note, SubscribeOutcome};
 use tidegate_model::message::dead_letter::DETAIL;
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::{
+    ClientCommand, ClientEvent, Delivery, DeliveryId, LinkCommand, Message, MessageHead, Mono, Now, Outflow,
+    Priority, Qos, Wall,
+};
 
 use super::cloud::{Cloud, Habits, Reply};
 use super::wire::{Shape, Wire};

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use tidegate_model::api::{
-    ClientCommand, ClientEvent, CloseReason, ConnectRequest, Connected, Delivery, DeliveryId, LinkCommand,
-    PublishOutcome, PublishRequest, ReplyTag, SubscribeFilter, SubscribeOutcome,
+use tidegate_model::api::{Connected, PublishRequest, SubscribeFilter, SubscribeOutcome};
+use tidegate_model::{
+    ClientCommand, ClientEvent, CloseReason, ConnectRequest, Delivery, DeliveryId, LinkCommand, Message,
+    MessageHead, PublishOutcome, Qos, ReplyTag,
 };
-use tidegate_model::message::{Message, MessageHead, Qos};
 use tokio::sync::{mpsc, watch};
 
 use super::PATIENCE;

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use tidegate_model::api::{PublishOutcome, ReplyTag};
 use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::message::Qos;
+use tidegate_model::{PublishOutcome, Qos, ReplyTag};
 
 use super::upstream::Upstream;
 use super::*;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::message::{Message, MessageHead, Properties, Qos};
+use tidegate_model::{Message, MessageHead, Properties, Qos};
 
 use super::upstream::{Peer, Published, Upstream};
 use super::*;

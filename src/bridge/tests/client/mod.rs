@@ -18,7 +18,7 @@ mod upstream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tidegate_model::time::{Timeline, Wall};
+use tidegate_model::{Timeline, Wall};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -27,7 +27,7 @@ use super::login_fallback::LoginMode;
 use super::packets::{ConnAck, Incoming, LoginRefused, SUCCESS};
 use crate::presence::OFFLINE;
 use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::message::{Properties, Qos};
+use tidegate_model::{Properties, Qos};
 
 use crate::config::{LinkConfig, Protocol};
 use crate::orders::{Credentials, InMessage, OutMessage, Receipt};

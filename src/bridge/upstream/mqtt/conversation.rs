@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
+use tidegate_model::Mono;
 use tidegate_model::api::DemandFilters;
 use tidegate_model::text::units::duration;
-use tidegate_model::time::Mono;
 
 use super::codec::Codec;
 use super::login_fallback::Refusal;

@@ -11,11 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::SharedSort;
 use tidegate_model::api::DemandFilters;
-use tidegate_model::message::Qos;
-use tidegate_model::time::Mono;
-use tidegate_model::topic;
+use tidegate_model::{Mono, Qos, SharedSort, topic};
 
 use crate::config::Rule;
 

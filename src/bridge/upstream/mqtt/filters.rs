@@ -11,9 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::message::Qos;
-use tidegate_model::time::Mono;
-use tidegate_model::topic;
+use tidegate_model::{Mono, Qos, topic};
 
 use super::demand::SUBSCRIPTIONS_MAX;
 use super::login_fallback::RETRY_MILLIS;

@@ -11,7 +11,7 @@
 //!
 //! A fallback is kept for [`RETRY_MILLIS`]. The first login after that tries the configured mode again.
 
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use crate::config::Protocol;
 use crate::targets::AddressMap;

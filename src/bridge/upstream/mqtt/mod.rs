@@ -35,7 +35,7 @@ use std::num::NonZeroU16;
 use bytes::BytesMut;
 
 use codec::Codec;
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use crate::config::rules::{Direction, RuleSet, remote_filters_overlap};
 use crate::config::standbys::Standbys;

@@ -6,8 +6,7 @@
 use std::num::NonZeroU16;
 
 use bytes::BytesMut;
-use tidegate_model::message::{Message, MessageHead};
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, MessageHead, Mono};
 
 use super::packets::{FAILURE, reason_text};
 use super::{Session, Stage};

@@ -3,7 +3,7 @@
 //! At a standby the bridge has a separate session. The filters of the session at home are kept meanwhile.
 
 use bytes::{BufMut, BytesMut};
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use super::filters::Request;
 use super::{CLOSES_CONNECTION, Session};

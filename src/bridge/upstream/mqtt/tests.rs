@@ -1,7 +1,7 @@
 //! The protocol alone, with a central broker whose packets are written by hand.
 
 use bytes::BytesMut;
-use tidegate_model::message::{Message, MessageHead};
+use tidegate_model::{Message, MessageHead};
 
 use super::*;
 use crate::config::Rule;

@@ -1,8 +1,7 @@
 //! The protocol alone, with a server whose lines are written by hand.
 
 use bytes::BytesMut;
-use tidegate_model::message::{Message, MessageHead};
-use tidegate_model::time::{Mono, Wall};
+use tidegate_model::{Message, MessageHead, Mono, Wall};
 
 use super::*;
 use crate::config::Rule;

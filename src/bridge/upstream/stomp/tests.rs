@@ -1,7 +1,6 @@
 //! The protocol alone, with a central broker whose frames are written by hand.
 
-use tidegate_model::message::{Message, MessageHead, Properties};
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, MessageHead, Mono, Properties};
 
 use super::*;
 use crate::config::Rule;

@@ -9,8 +9,8 @@ mod changed;
 
 pub(crate) use changed::stored_mark;
 
-use tidegate_model::limits::{Durability, Hold, Limits, TopicRule, WHOLE_DISK};
-use tidegate_model::time::Mono;
+use tidegate_model::limits::WHOLE_DISK;
+use tidegate_model::{Durability, Hold, Limits, Mono, TopicRule};
 
 use crate::journal::AckPolicy;
 use crate::queue::group::Group;

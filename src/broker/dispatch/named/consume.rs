@@ -1,12 +1,8 @@
 //! Starting and ending consumers of named queues, and deliveries that clients reject.
 
-use tidegate_model::SharedSort;
-use tidegate_model::api::SubscribeOutcome;
-use tidegate_model::api::table::{GroupKey, SessionKey};
-use tidegate_model::api::{ClientEvent, ConsumeOutcome, ConsumeRequest, ConsumerId, DeliveryId, ReplyTag};
-use tidegate_model::link::ledger::Outflow;
-use tidegate_model::time::Now;
+use tidegate_model::api::{ConsumeOutcome, ConsumeRequest, ConsumerId, SubscribeOutcome};
 use tidegate_model::topic::Filter;
+use tidegate_model::{ClientEvent, DeliveryId, GroupKey, Now, Outflow, ReplyTag, SessionKey, SharedSort};
 
 use super::dead_letters::{DeadLetter, Reason};
 use crate::dispatch::Dispatcher;

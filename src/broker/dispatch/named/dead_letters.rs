@@ -6,11 +6,9 @@
 //! has none of its own. When the dead-letter queue takes nothing, a message that was rejected stays where it
 //! is (`links::set_aside` has more for those of bridges); one that has expired is dropped.
 
-use tidegate_model::api::table::GroupKey;
 use tidegate_model::message::dead_letter::{COUNT, DETAIL, ORIGIN, REASON, TIME, UPSTREAM};
-use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Properties, Qos};
-use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{DeliveryOptions, GroupKey, Message, MessageHead, Now, Properties, Qos, Wall};
 
 use crate::dispatch::Dispatcher;
 use crate::queue::QueueRef;
@@ -157,10 +155,9 @@ pub(crate) fn dead_letter(
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::table::{Key, QueueKey};
-    use tidegate_model::limits::QueueDef;
+    use tidegate_model::api::table::Key;
     use tidegate_model::memory::Pool;
-    use tidegate_model::storage::QueueId;
+    use tidegate_model::{QueueDef, QueueId, QueueKey};
 
     use super::*;
     use crate::queue::group::named::Named;

@@ -6,11 +6,9 @@
 //! [MQTT-4.8.2-5].
 
 use tidegate_model::api::ConsumerId;
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::link::ledger::{Inflow, Outflow};
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::storage::{Seq, Space, Targets};
-use tidegate_model::time::Now;
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::storage::{Space, Targets};
+use tidegate_model::{DeliveryOptions, GroupKey, Message, Now, Outflow, Qos, QueueKey, Seq, SessionKey};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::is_memory;

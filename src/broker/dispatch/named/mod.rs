@@ -15,12 +15,10 @@ mod selective;
 pub(super) mod throttle;
 mod transfer;
 
-use tidegate_model::api::table::{GroupKey, QueueKey};
-use tidegate_model::api::{ConsumeOutcome, PublishOutcome, SubscribeOutcome};
+use tidegate_model::api::{ConsumeOutcome, SubscribeOutcome};
 use tidegate_model::glob::pattern_matches;
-use tidegate_model::limits::{Limits, QueueDef, QueueLimits};
-use tidegate_model::storage::Seq;
 use tidegate_model::topic::{self, QUEUE_PREFIX};
+use tidegate_model::{GroupKey, Limits, PublishOutcome, QueueDef, QueueKey, QueueLimits, Seq};
 
 use super::Dispatcher;
 use super::placement::limits_of_client;

@@ -1,11 +1,7 @@
 //! Deliveries to consumers with a selector and to browsers. [`crate::queue::group::scan`] decides what they
 //! get.
 
-use tidegate_model::api::table::{GroupKey, QueueKey};
-use tidegate_model::api::{ClientEvent, Delivery};
-use tidegate_model::message::{DeliveryOptions, Qos};
-use tidegate_model::storage::Page;
-use tidegate_model::time::Now;
+use tidegate_model::{ClientEvent, Delivery, DeliveryOptions, GroupKey, Now, Page, Qos, QueueKey};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::deliver::qos0_delivery;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::api::table::GroupKey;
+use tidegate_model::GroupKey;
 
 use crate::queue::window::Budget;
 

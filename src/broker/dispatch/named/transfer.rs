@@ -3,11 +3,9 @@
 //! The copy joins its new queue in the batch in which the original leaves the old one, and is delivered when
 //! that batch is durable: it is in one of them, never in both, never in neither.
 
-use tidegate_model::api::table::QueueKey;
 use tidegate_model::link::ledger::Inflow;
-use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::Targets;
-use tidegate_model::time::Now;
+use tidegate_model::{DeliveryOptions, Message, Now, Qos, QueueKey};
 
 use crate::dispatch::Dispatcher;
 use crate::queue::Owner;

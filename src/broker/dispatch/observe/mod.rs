@@ -7,8 +7,7 @@ pub(crate) mod stats;
 pub mod tap;
 mod topics;
 
-use tidegate_model::message::Message;
-use tidegate_model::time::Now;
+use tidegate_model::{Message, Now};
 
 use crate::session::Session;
 use notices::Notice;

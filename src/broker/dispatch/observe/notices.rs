@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::ConnId;
+use tidegate_model::ConnId;
 use tidegate_model::refusals::Cause;
 
 use super::Observer;

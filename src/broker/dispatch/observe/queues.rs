@@ -1,10 +1,8 @@
 //! A queue as an operator sees it.
 
-use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::status::{QueueStatus, causes};
-use tidegate_model::storage::QueueId;
-use tidegate_model::time::{Calendar, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{Calendar, QueueId, QueueKey, SessionKey, Wall};
 
 use crate::dispatch::Dispatcher;
 use crate::queue::{Owner, Queue, QueueCounters};

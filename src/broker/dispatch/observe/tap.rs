@@ -8,11 +8,8 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use tidegate_model::SharedSort;
-use tidegate_model::limits::Limits;
-use tidegate_model::message::{Message, Qos};
-use tidegate_model::time::{Mono, Now, Wall};
 use tidegate_model::topic::{Filter, TopicError, matches};
+use tidegate_model::{Limits, Message, Mono, Now, Qos, SharedSort, Wall};
 
 use super::Observer;
 
@@ -258,7 +255,7 @@ pub fn message_filter(filter: &str, limits: &Limits) -> Result<Box<str>, WatchEr
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::MessageHead;
+    use tidegate_model::MessageHead;
 
     use super::*;
 

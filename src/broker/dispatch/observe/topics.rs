@@ -12,11 +12,9 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
-use tidegate_model::SharedSort;
-use tidegate_model::message::Qos;
 use tidegate_model::refusals::text::plain;
-use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::matches;
+use tidegate_model::{Now, Qos, SharedSort, Wall};
 
 use super::Observer;
 use crate::session::Session;
@@ -140,7 +138,7 @@ pub(super) fn is_counted(noted: &mut u32, now: Now) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::time::Mono;
+    use tidegate_model::Mono;
 
     use super::*;
 

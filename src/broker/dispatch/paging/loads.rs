@@ -2,10 +2,8 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::limits::Limits;
 use tidegate_model::memory::PAGE_ENTRY_BYTES;
-use tidegate_model::storage::PageRequest;
+use tidegate_model::{Limits, PageRequest, QueueKey};
 
 use crate::queue::group::scan::ScanPage;
 use crate::queue::table::Queues;
@@ -135,10 +133,9 @@ impl Loads {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::table::{Key, SessionKey};
+    use tidegate_model::api::table::Key;
     use tidegate_model::link::ledger::Inflow;
-    use tidegate_model::storage::QueueId;
-    use tidegate_model::time::Wall;
+    use tidegate_model::{QueueId, SessionKey, Wall};
 
     use super::*;
     use crate::journal::Moment;

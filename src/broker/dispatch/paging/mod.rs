@@ -13,10 +13,7 @@
 pub(super) mod loads;
 pub(super) mod reclaim;
 
-use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::link::ledger::DropCause;
-use tidegate_model::storage::{Page, PageRequest};
-use tidegate_model::time::Now;
+use tidegate_model::{DropCause, Now, Page, PageRequest, QueueKey, SessionKey};
 
 use super::Dispatcher;
 use super::effects::Effect;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::api::table::QueueKey;
+use tidegate_model::QueueKey;
 
 use crate::Stats;
 use crate::queue::group::table::Groups;

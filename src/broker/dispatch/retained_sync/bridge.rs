@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 use tidegate_model::link::placement::fnv;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::RetainedRule;
 use tidegate_model::link::sharding::BrokerList;
-use tidegate_model::message::Message;
 use tidegate_model::storage::Space;
-use tidegate_model::time::{Mono, Wall};
+use tidegate_model::{Message, Mono, Priority, Wall};
 
 use super::gaps::{CentralId, Change, Gaps};
 use super::prepare::target_of;

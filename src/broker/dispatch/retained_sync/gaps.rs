@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use tidegate_model::message::Message;
-use tidegate_model::storage::{QueueId, Space};
+use tidegate_model::storage::Space;
+use tidegate_model::{Message, QueueId};
 
 use super::rows;
 use crate::journal::Journal;

@@ -35,13 +35,11 @@ mod rows;
 mod tests;
 mod write_ahead;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::limits::{Durability, Hold, Limits};
 use tidegate_model::link::placement::fnv;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, MessageId, Properties, Qos};
-use tidegate_model::time::{Calendar, Mono, Now};
-use tidegate_model::topic;
+use tidegate_model::message::MessageId;
+use tidegate_model::{
+    Calendar, Durability, Hold, Limits, Message, Mono, Now, Priority, Properties, Qos, SessionKey, topic,
+};
 
 use super::placement::Placements;
 use super::publish::is_sys;

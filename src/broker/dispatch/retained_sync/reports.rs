@@ -5,9 +5,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{ConnId, RetainedReport};
-use tidegate_model::message::Message;
+use tidegate_model::api::RetainedReport;
+use tidegate_model::{ConnId, Message, SessionKey};
 
 use super::bridge::{Bridge, Target};
 use super::gaps::CentralId;

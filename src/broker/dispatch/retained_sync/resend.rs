@@ -11,10 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::storage::Seq;
-use tidegate_model::time::{Mono, Wall};
+use tidegate_model::{Message, MessageHead, Mono, Qos, Seq, SessionKey, Wall};
 
 use super::bridge::Bridge;
 use super::gaps::CentralId;

@@ -10,9 +10,8 @@
 //! Numbers are varints, and texts and lists begin with their lengths. A bridge without a readable row is new.
 
 use tidegate_model::link::retained::RetainedRule;
-use tidegate_model::storage::QueueId;
-use tidegate_model::time::Wall;
 use tidegate_model::varint::{put_bytes, put_varint, take_varint};
+use tidegate_model::{QueueId, Wall};
 
 use super::RetainedSync;
 use super::bridge::{Bridge, Link, Sweep, Target};

@@ -1,8 +1,8 @@
 //! The retained sync without a dispatcher.
 
-use tidegate_model::api::{ConnId, RetainedReport, SessionKind};
+use tidegate_model::api::{RetainedReport, SessionKind};
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
-use tidegate_model::message::MessageHead;
+use tidegate_model::{ConnId, MessageHead};
 
 use super::*;
 use crate::pools::Pools;

@@ -12,9 +12,8 @@
 //!
 //! Bound: [`DEFERRED_BYTES_MAX`] of QoS 0 messages that wait with such a change.
 
-use tidegate_model::message::Message;
 use tidegate_model::storage::Space;
-use tidegate_model::time::Mono;
+use tidegate_model::{Message, Mono};
 
 use super::{Context, RetainedSync, rows};
 use crate::journal::{Journal, Moment};

@@ -5,8 +5,9 @@
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 
+use tidegate_model::Capacity;
 use tidegate_model::limits::BACKLOGS_MAX;
-use tidegate_model::storage::{Capacity, Room};
+use tidegate_model::storage::Room;
 
 use crate::journal::{Journal, Moment};
 use crate::queue::Queue;

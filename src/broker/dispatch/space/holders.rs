@@ -7,10 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tidegate_model::SharedSort;
-use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::storage::{Room, disk_bytes};
-use tidegate_model::time::Mono;
+use tidegate_model::{Mono, QueueKey, SessionKey, SharedSort};
 
 use super::files::{File, FileId};
 use super::{Disk, FILLING_PERCENT, NEARLY_EMPTY_BYTES, SCARCE_PERCENT};

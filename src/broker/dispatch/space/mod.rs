@@ -20,10 +20,9 @@ mod oldest;
 #[cfg(test)]
 mod tests;
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::limits::{KEEP_QOS0_DISK_PERCENT, Limits, WHOLE_DISK};
-use tidegate_model::storage::{Capacity, Room, disk_bytes};
-use tidegate_model::time::Mono;
+use tidegate_model::limits::{KEEP_QOS0_DISK_PERCENT, WHOLE_DISK};
+use tidegate_model::storage::{Room, disk_bytes};
+use tidegate_model::{Capacity, Limits, Mono, QueueKey};
 
 use super::owners::Owners;
 use crate::journal::Journal;

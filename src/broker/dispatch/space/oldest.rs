@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::limits::{Overflow, WHOLE_DISK};
+use tidegate_model::limits::WHOLE_DISK;
+use tidegate_model::{Overflow, QueueKey};
 
 use super::files::FileId;
 use super::{Disk, NEARLY_EMPTY_BYTES, NoSpace, REPLACING_EIGHTHS};

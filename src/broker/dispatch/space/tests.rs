@@ -1,4 +1,4 @@
-use tidegate_model::limits::Overflow;
+use tidegate_model::Overflow;
 
 use super::*;
 use crate::dispatch::owners::fixture::Tables;

@@ -15,10 +15,8 @@
 //!
 //! Each priority has barriers of its own: a topic has one priority, so an alarm does not wait for readings.
 
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::{Mono, Now, Priority, Seq};
 
 use super::row::{Barrier, Barriers};
 use super::{ShardedBridge, messages_to_send};

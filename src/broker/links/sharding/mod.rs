@@ -21,12 +21,10 @@ mod row;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_model::api::SessionKind;
-use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::sharding::ShardingConfig;
 use tidegate_model::status::{BrokerShare, UpstreamsStatus};
-use tidegate_model::time::{Calendar, Mono, Now, Wall};
+use tidegate_model::{Calendar, Mono, Now, Priority, SessionKey, Wall};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::placement::{Placement, queue_of};

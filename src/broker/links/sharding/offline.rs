@@ -8,10 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::priority::Priority;
 use tidegate_model::link::{LINK_PREFIX, state_topic};
-use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::{Mono, Now, Priority, SessionKey, Wall};
 
 use super::ShardedBridge;
 use crate::dispatch::session_queues::SessionQueues;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use tidegate_model::link::sharding::BrokerList;
-use tidegate_model::storage::{Seq, Space};
-use tidegate_model::time::Wall;
+use tidegate_model::storage::Space;
 use tidegate_model::varint::{put_bytes, put_varint, take_varint};
+use tidegate_model::{Seq, Wall};
 
 use crate::journal::Journal;
 use crate::journal::fields::{put_list, take_list, take_text};

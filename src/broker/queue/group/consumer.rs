@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use tidegate_model::api::{ConsumeRequest, ConsumerId, Selector};
 use tidegate_model::message::fields::Dated;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Calendar;
+use tidegate_model::{Calendar, Seq};
 
 use super::Member;
 use crate::queue::window::{Budget, Entry};
@@ -103,7 +102,7 @@ impl Consumer {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use tidegate_model::api::ReplyTag;
+    use tidegate_model::ReplyTag;
 
     use super::*;
 

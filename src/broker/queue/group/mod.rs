@@ -13,10 +13,7 @@ pub(crate) mod scan;
 pub(crate) mod table;
 
 use tidegate_model::api::ConsumerId;
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::limits::Limits;
-use tidegate_model::message::{DeliveryOptions, Qos};
-use tidegate_model::time::Calendar;
+use tidegate_model::{Calendar, DeliveryOptions, GroupKey, Limits, Qos, QueueKey, SessionKey};
 
 use super::Queue;
 use super::table::Queues;

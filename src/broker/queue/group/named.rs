@@ -14,13 +14,13 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::table::QueueKey;
-use tidegate_model::limits::{DEAD_LETTERS, Limits, QueueDef};
+use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::message::probe::Probe;
+use tidegate_model::storage::Space;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{QueueId, Seq, Space};
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{Limits, QueueDef, QueueId, QueueKey, Seq};
 
 use super::Group;
 use crate::journal::{Journal, Moment};
@@ -219,8 +219,8 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
+    use tidegate_model::Now;
     use tidegate_model::storage::Committed;
-    use tidegate_model::time::Now;
 
     use super::*;
 

@@ -13,8 +13,7 @@ use std::sync::Arc;
 
 use tidegate_model::message::fields::Dated;
 use tidegate_model::message::probe::Probe;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Wall;
+use tidegate_model::{Seq, Wall};
 
 use super::{Conditions, Consumer, Group, Member};
 use crate::queue::window::Entry;
@@ -220,13 +219,10 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::api::table::{GroupKey, Key};
+    use tidegate_model::api::table::Key;
     use tidegate_model::api::{ConsumeRequest, Selector};
-    use tidegate_model::limits::Limits;
     use tidegate_model::link::ledger::Inflow;
-    use tidegate_model::message::{DeliveryOptions, Message, MessageHead};
-    use tidegate_model::storage::QueueId;
-    use tidegate_model::time::Calendar;
+    use tidegate_model::{Calendar, DeliveryOptions, GroupKey, Limits, Message, MessageHead, QueueId};
 
     use super::super::consumer::tests::request;
     use super::super::tests::{consumer, group};

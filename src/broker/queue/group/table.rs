@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 
 use hashbrown::HashMap;
-use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey, Table};
-use tidegate_model::api::{ConsumerId, SubscribeOptions};
-use tidegate_model::limits::Limits;
+use tidegate_model::api::ConsumerId;
+use tidegate_model::api::table::Table;
 use tidegate_model::memory::{Charge, Pool, heap_bytes};
-use tidegate_model::message::Qos;
+use tidegate_model::storage::Space;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{QueueId, Seq, Space};
+use tidegate_model::{GroupKey, Limits, Qos, QueueId, QueueKey, Seq, SessionKey, SubscribeOptions};
 
 use super::named::AUTO_DELETE_KEY;
 use super::{Group, Member};

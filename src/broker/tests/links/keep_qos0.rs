@@ -1,8 +1,7 @@
 //! QoS 0 messages in the queue of a bridge.
 
-use tidegate_model::limits::{Durability, QueueLimits, TopicRule};
 use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::storage::Capacity;
+use tidegate_model::{Capacity, Durability, QueueLimits, TopicRule};
 
 use super::*;
 

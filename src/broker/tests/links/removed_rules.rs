@@ -1,6 +1,6 @@
 //! What waits for a rule that was removed, and names that stand for several queues.
 
-use tidegate_model::limits::{Durability, TopicRule};
+use tidegate_model::{Durability, TopicRule};
 
 use super::*;
 

@@ -1,7 +1,6 @@
 //! Options one by one.
 
-use tidegate_model::limits::{Limits, Overflow};
-use tidegate_model::message::Qos;
+use tidegate_model::{Limits, Overflow, Qos};
 
 use super::*;
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
 use tidegate_model::refusals::Cause;
 use tidegate_model::websocket::Framing;
+use tidegate_model::{Limits, Protocol};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_net::proxy_protocol::{self, Parsed};
 use tidegate_net::websocket::{protocol_inside, upgrade};

@@ -20,9 +20,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
 use tidegate_model::refusals::Cause;
+use tidegate_model::{Limits, Protocol};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Listener;
 use tokio::runtime::{Builder, LocalOptions};

@@ -12,13 +12,11 @@ use tidegate_admin::request::{Reply, RequestError};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
 use tidegate_broker::operate::OperateError;
-use tidegate_model::SharedSort;
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
-use tidegate_model::message::{Message, MessageHead, Properties, Qos};
-use tidegate_model::time::{Calendar, Now, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{Calendar, Message, MessageHead, Now, Properties, Qos, SharedSort, Wall};
 use tokio::task::spawn_local;
 
 use crate::links::tasks::Links;

@@ -11,9 +11,7 @@ use tidegate_admin::request::queues::{
 };
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::operate::{Condition, Found, OPERATE_MESSAGES_MAX, OperateError, SearchAction, Stretch};
-use tidegate_model::message::Message;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Wall;
+use tidegate_model::{Message, Seq, Wall};
 
 use super::{peeked, reply_when_durable};
 use crate::reactor::Reactor;

@@ -6,12 +6,11 @@ use std::collections::{BTreeMap, BinaryHeap};
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::{Broker, QueueSummary};
-use tidegate_model::SharedSort;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::status::{QueueStatus, QueueTotals};
-use tidegate_model::time::Wall;
 use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{SharedSort, Wall};
 
 pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
     let mut largest = LargestQueues::new(most);

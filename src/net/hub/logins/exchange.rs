@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use tidegate_access::{AuthStart, scram};
-use tidegate_model::api::{ConnId, ConnectRequest};
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, ConnectRequest, Mono};
 use tracing::debug;
 
 use super::{DEADLINES_MIN, Logins, Pending, Progress, address_of, certificate_user, kept_bytes};

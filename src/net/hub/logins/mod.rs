@@ -18,10 +18,7 @@ use tidegate_access::logins::{Begin, Done, Job, Verdict, address_key};
 use tidegate_access::policy::{Access, AccessRules};
 use tidegate_access::roles::Operators;
 use tidegate_access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
-use tidegate_model::SharedSort;
-use tidegate_model::api::{ConnId, ConnectRequest};
-use tidegate_model::limits::Limits;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, ConnectRequest, Limits, Mono, SharedSort};
 
 use super::connections::{Connections, Slot};
 use crate::adapter::Credentials;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use tidegate_access::logins::{Begin, Verdict};
 use tidegate_access::roles::Operators;
 use tidegate_access::{Denied, Login};
-use tidegate_model::time::Mono;
+use tidegate_model::Mono;
 
 use super::Logins;
 

@@ -9,9 +9,8 @@
 
 mod reservations;
 
-use tidegate_model::api::ConnId;
 use tidegate_model::limits::SMALL_PACKETS_PART;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono};
 
 use super::connections::{Connections, Slot};
 use crate::traffic::Traffic;

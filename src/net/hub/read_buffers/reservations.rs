@@ -10,8 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tidegate_model::api::ConnId;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono};
 
 /// How long a peer may send nothing of its packet while others wait, in milliseconds.
 const SILENCE_MILLIS_MAX: u64 = 10_000;

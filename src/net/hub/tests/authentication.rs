@@ -9,10 +9,7 @@ use tidegate_access::scram::answer_to;
 use tidegate_access::scram::{ITERATIONS_MIN, SALT_BYTES, Verifier};
 use tidegate_access::{Policy, Users};
 use tidegate_broker::Broker;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
-use tidegate_model::time::{Mono, Now, Timeline, Wall};
+use tidegate_model::{ConnId, Limits, Mono, Now, Protocol, Timeline, Wall};
 
 use crate::hub::Hub;
 use crate::hub::tests::rig;

@@ -3,10 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::ConnId;
-use tidegate_model::storage::StoreEvent;
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::time::Now;
+use tidegate_model::{ConnId, Now, StoreEvent};
 
 use crate::hub::{Hub, Output};
 

@@ -3,11 +3,8 @@
 use std::collections::BTreeMap;
 
 use tidegate_broker::Broker;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::time::{Mono, Now, Timeline, Wall};
+use tidegate_model::{ConnId, Limits, Mono, Now, Protocol, Timeline, Wall};
 
 use crate::hub::Hub;
 use crate::origin::{Origin, PeerAddress};

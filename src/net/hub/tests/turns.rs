@@ -6,8 +6,8 @@ mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::storage::{BatchId, Committed, StoreEvent};
-use tidegate_model::time::{Mono, Timeline, Wall};
+use tidegate_model::storage::{BatchId, Committed};
+use tidegate_model::{Mono, StoreEvent, Timeline, Wall};
 
 use super::codec::{self, Connect, Publish, text};
 use crate::hub::connections::index;
@@ -430,7 +430,7 @@ fn packets_arrive_whole_whatever_the_reads_cut_them_into() {
 
 #[test]
 fn nothing_overtakes_a_message_that_is_refused_by_closing_the_connection() {
-    let queue = tidegate_model::limits::QueueLimits { messages_max: Some(1), ..Default::default() };
+    let queue = tidegate_model::QueueLimits { messages_max: Some(1), ..Default::default() };
     let mut rig = Rig::new(Limits { queue, ..Limits::default() });
     let away = rig.open();
     rig.receive(away, &connect("away", false, 0));

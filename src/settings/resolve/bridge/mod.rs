@@ -14,11 +14,8 @@ use tidegate_bridge::config::rules::Mistake;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::template::Template;
 use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig};
-use tidegate_model::limits::Limits;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::message::Qos;
 use tidegate_model::text::units::{Count, Size};
-use tidegate_model::topic;
+use tidegate_model::{Limits, Priority, Qos, topic};
 
 use super::{Check, fleet};
 use crate::Listener;

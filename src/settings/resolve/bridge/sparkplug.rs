@@ -7,8 +7,7 @@
 use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::targets::sharding::key_of;
-use tidegate_model::link::priority::Priority;
-use tidegate_model::topic;
+use tidegate_model::{Priority, topic};
 
 const NAMESPACE: &str = "spBv1.0";
 /// What an edge node publishes. Topics of the types that begin with `D` end with a device.

@@ -24,14 +24,12 @@ mod hash_set;
 pub(crate) mod pending;
 pub(super) mod table;
 
-use tidegate_model::message::Message;
 use tidegate_model::message::fields::Fields;
 use tidegate_model::message::probe::{Probe, Summary};
 use tidegate_model::message::values::{Header, name_hash};
-use tidegate_model::storage::Seq;
 use tidegate_model::storage::indexed_headers::{IndexedHeaders, NAMES_MAX, TOPIC};
-use tidegate_model::time::Wall;
 use tidegate_model::varint::{put_varint, take_varint};
+use tidegate_model::{Message, Seq, Wall};
 
 use super::segment::{Index, SEGMENT_MESSAGES_MAX};
 use hash_set::{MARK_BITS_MAX, Marks, bytes_for, put_marks};
@@ -300,8 +298,8 @@ impl Summary for Bucket<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::message::{MessageHead, Properties};
     use tidegate_model::selector::Selector;
+    use tidegate_model::{MessageHead, Properties};
 
     use super::*;
 

@@ -10,9 +10,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashMap;
-use tidegate_model::message::Message;
-use tidegate_model::storage::Seq;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
+use tidegate_model::{Message, Seq};
 
 use crate::cold::filter;
 use crate::cold::segment::{Index, SegmentKey, split_key};

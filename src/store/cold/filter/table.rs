@@ -4,7 +4,7 @@
 use std::ops::Bound;
 
 use redb::{CursorError, ReadableTable};
-use tidegate_model::message::Message;
+use tidegate_model::Message;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 
 use super::pending::{PendingFilter, PendingFilters, Taken};

@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
 use flate2::{Compress, Compression, Crc, FlushCompress};
-use tidegate_model::message::{MessageId, Qos};
+use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Head, Item, PACK_BYTES_MAX, ReadError, Writer};
-use tidegate_model::time::Wall;
+use tidegate_model::{Qos, Wall};
 
 use super::*;
 use crate::harness::{Packet, Proxy, program};

@@ -7,7 +7,7 @@ pub mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::api::ConnId;
+use tidegate_model::ConnId;
 
 use crate::kit::Verdict;
 use crate::single::jobs::transaction::Transaction;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use tidegate_broker::links::LinkSession;
-use tidegate_model::api::{SubscribeFilter, SubscribeOptions};
+use tidegate_model::api::SubscribeFilter;
 use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::message::Qos;
+use tidegate_model::{Qos, SubscribeOptions};
 
 use super::{Number, Sent, TopicModel, Verdict};
 use crate::single::roles::{BRIDGE, BRIDGE_FILTER, CLIENTS, matches, name};

@@ -3,10 +3,9 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::api::{ClientCommand, ConnId, LinkCommand, PublishOutcome};
-use tidegate_model::message::{Message, MessageId, Qos};
+use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Head, Item, Writer};
-use tidegate_model::time::Now;
+use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Now, PublishOutcome, Qos};
 
 use crate::kit::core::Core;
 use crate::kit::{Random, commands};

@@ -1,7 +1,7 @@
 //! Problems of a bridge as a whole: its rules, its backlog and what it drops.
 
+use tidegate_model::DropCause;
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::ledger::DropCause;
 use tidegate_model::status::{BridgeStatus, LastRefusal, Status};
 use tidegate_model::text::{counted, messages, name, span, topic, waiting};
 

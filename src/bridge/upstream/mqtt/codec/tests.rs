@@ -1,6 +1,6 @@
 //! What the codec makes of whole, cut and damaged packets.
 
-use tidegate_model::message::{Message, MessageHead};
+use tidegate_model::{Message, MessageHead};
 
 use super::*;
 

@@ -12,11 +12,8 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tidegate_broker::Broker;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::time::{Mono, Now, Timeline, Wall};
+use tidegate_model::{ConnId, Limits, Mono, Now, Protocol, Timeline, Wall};
 
 use super::rig;
 use crate::hub::Hub;

@@ -17,11 +17,8 @@ pub use raw::fuzz_bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 use tidegate_broker::Broker;
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::{Limits, QueueDef};
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::time::{Mono, Now, Timeline, Wall};
+use tidegate_model::{ConnId, Limits, Mono, Now, Protocol, QueueDef, Timeline, Wall};
 
 use crate::hub::Hub;
 use crate::origin::{Origin, PeerAddress};

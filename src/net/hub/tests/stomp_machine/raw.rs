@@ -1,8 +1,6 @@
 //! Any bytes at all against the hub: no model, but what must hold whatever clients send.
 
-use tidegate_model::api::ConnId;
-use tidegate_model::api::protocol::Protocol;
-use tidegate_model::time::Mono;
+use tidegate_model::{ConnId, Mono, Protocol};
 
 use super::{Choices, World, wire};
 use crate::origin::{Origin, PeerAddress};

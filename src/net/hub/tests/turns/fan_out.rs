@@ -1,10 +1,10 @@
 //! Whatever causes a copy for many sessions takes bounded memory, and is complete once the store has caught
 //! up.
 
-use tidegate_model::api::{ConnectRequest, PublishRequest, ReplyTag, SessionExpiry, SessionKind};
-use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::api::{PublishRequest, SessionKind};
 use tidegate_model::storage::Op;
 use tidegate_model::storage::fake::FakeStore;
+use tidegate_model::{ConnectRequest, Message, MessageHead, Qos, ReplyTag, SessionExpiry};
 
 use super::*;
 
@@ -96,7 +96,7 @@ impl Site {
 }
 
 fn limits() -> Limits {
-    Limits { hold: tidegate_model::limits::Hold::OFF, ..Limits::default() }
+    Limits { hold: tidegate_model::Hold::OFF, ..Limits::default() }
 }
 
 fn connect_with_will(client: &str, keep_alive: u16) -> Vec<u8> {

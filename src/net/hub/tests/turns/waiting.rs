@@ -1,6 +1,6 @@
 //! Publishers that are not read until there is room, or until a consumer has caught up.
 
-use tidegate_model::limits::{Hold, Overflow, QueueLimits};
+use tidegate_model::{Hold, Overflow, QueueLimits};
 
 use super::*;
 
