@@ -22,30 +22,30 @@ struct Failures {
 
 /// Counts failures by address.
 #[derive(Debug)]
-pub struct Limiter {
+pub(crate) struct Limiter {
     per_minute: u32,
     failures: HashMap<AddressKey, Failures>,
 }
 
 impl Limiter {
     /// Lets every address fail so many times in a minute; 0: any number of times.
-    pub fn new(per_minute: u32) -> Self {
+    pub(crate) fn new(per_minute: u32) -> Self {
         Self { per_minute, failures: HashMap::new() }
     }
 
     /// Another bound; what was counted stays.
-    pub fn set_per_minute(&mut self, per_minute: u32) {
+    pub(crate) fn set_per_minute(&mut self, per_minute: u32) {
         self.per_minute = per_minute;
     }
 
     /// Whether the address may try a password.
-    pub fn allows(&self, address: AddressKey, now: Mono) -> bool {
+    pub(crate) fn allows(&self, address: AddressKey, now: Mono) -> bool {
         let left = self.failures.get(&address).map_or(0, |failures| self.weight(failures, now));
         self.per_minute == 0 || address.0.is_none() || left + 1000 <= u64::from(self.per_minute) * 1000
     }
 
     /// The address sent a wrong password.
-    pub fn failed(&mut self, address: AddressKey, now: Mono) {
+    pub(crate) fn failed(&mut self, address: AddressKey, now: Mono) {
         if self.per_minute == 0 || address.0.is_none() {
             return;
         }

@@ -33,9 +33,9 @@ pub const WAITING_MAX: usize = 4096;
 /// Memory of the logins that wait, in bytes, with what their connections keep for them.
 pub const WAITING_BYTES_MAX: usize = 4 << 20;
 /// User name and password, or token, in bytes.
-pub const LOGIN_BYTES_MAX: usize = 16 << 10;
+pub(crate) const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// Size of the cache of verified passwords.
-pub const VERIFIED_MAX: usize = 16_384;
+pub(crate) const VERIFIED_MAX: usize = 16_384;
 /// Addresses that are remembered with each password.
 const ADDRESSES_PER_PASSWORD: usize = 4;
 

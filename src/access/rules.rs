@@ -26,7 +26,7 @@ use crate::pattern::{covers, has_names, intersection};
 /// Rules of one file.
 pub const RULES_MAX: usize = 100_000;
 /// Members of all groups of one file.
-pub const MEMBERS_MAX: usize = 100_000;
+pub(crate) const MEMBERS_MAX: usize = 100_000;
 
 /// What a rule is about, as a set of bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

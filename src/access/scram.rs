@@ -22,7 +22,7 @@ use subtle::ConstantTimeEq;
 /// What the method is called on the wire.
 pub const METHOD: &str = "SCRAM-SHA-256";
 /// Longest message of a client in bytes.
-pub const MESSAGE_BYTES_MAX: usize = 4096;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4096;
 /// Iterations that a stored line must have: the least that RFC 7677 allows.
 pub const ITERATIONS_MIN: u32 = 4096;
 /// Iterations of a new line: a small device computes them at each login.
@@ -109,7 +109,7 @@ impl Verifier {
     }
 
     /// For a user who has none: the same for the same name and `key`, and no proof is right for it.
-    pub fn decoy(key: &hmac::Key, user: &str, iterations: NonZeroU32) -> Self {
+    pub(crate) fn decoy(key: &hmac::Key, user: &str, iterations: NonZeroU32) -> Self {
         let make = |what: &[u8]| {
             let mut context = hmac::Context::with_key(key);
             context.update(what);

@@ -19,7 +19,7 @@ use crate::error::TokenKeyError;
 use crate::{Identity, Method, RuleSet};
 
 /// Rules in one token.
-pub const TOKEN_RULES_MAX: usize = 256;
+pub(crate) const TOKEN_RULES_MAX: usize = 256;
 /// Bytes of a secret for HS256, as RFC 7518, 3.2 asks for.
 pub const SECRET_BYTES_MIN: usize = 32;
 /// Seconds by which the issuer's clock may be ahead of ours.

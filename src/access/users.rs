@@ -19,7 +19,7 @@ use crate::password::Stored;
 use crate::scram::Verifier;
 
 /// Users of one file.
-pub const USERS_MAX: usize = 100_000;
+pub(crate) const USERS_MAX: usize = 100_000;
 /// Longest user name in bytes.
 pub const USER_BYTES_MAX: usize = 1024;
 /// What the line of the decoys' secret begins with.
@@ -147,7 +147,7 @@ impl Users {
 
     /// The hash that an unknown user's password is checked against, so that it takes as long as for a known
     /// user.
-    pub fn decoy(&self) -> Option<&Stored> {
+    pub(crate) fn decoy(&self) -> Option<&Stored> {
         self.decoy.as_ref()
     }
 

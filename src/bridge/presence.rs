@@ -21,7 +21,7 @@ pub const ANSWER_MILLIS_MAX: u64 = 5_000;
 /// The payload of the `online` topic while the bridge is up.
 const ONLINE: &[u8] = b"1";
 /// Its payload after the will, or after a shutdown.
-pub const OFFLINE: &[u8] = b"0";
+pub(crate) const OFFLINE: &[u8] = b"0";
 
 /// The topics at the central broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub enum About {
 
 /// A retained message to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PresenceUpdate {
+pub(crate) struct PresenceUpdate {
     /// Which presence topic it is for.
     pub about: About,
     /// The topic at the central broker.
@@ -91,7 +91,7 @@ pub struct PresenceUpdate {
 
 /// Knows what the central broker was told, over all connections of a bridge.
 #[derive(Clone, Debug, Default)]
-pub struct PresenceReporter {
+pub(crate) struct PresenceReporter {
     topics: Option<Presence>,
     report: Option<Bytes>,
     /// The central broker does not have the newest report.
@@ -106,12 +106,12 @@ pub struct PresenceReporter {
 
 impl PresenceReporter {
     /// Nothing was told yet. `None`: nothing ever is.
-    pub fn new(topics: Option<Presence>) -> Self {
+    pub(crate) fn new(topics: Option<Presence>) -> Self {
         Self { topics, ..Self::default() }
     }
 
     /// There is a newer report. It replaces the one before.
-    pub fn report(&mut self, report: Bytes) {
+    pub(crate) fn report(&mut self, report: Bytes) {
         if report.len() <= REPORT_BYTES_MAX {
             self.report = Some(report);
             self.is_pending = true;
@@ -120,7 +120,7 @@ impl PresenceReporter {
 
     /// A connection is ready: what to tell first. With `wants_answers` the central broker has to answer for
     /// each.
-    pub fn begin(&mut self, wants_answers: bool, now: Mono) -> Vec<PresenceUpdate> {
+    pub(crate) fn begin(&mut self, wants_answers: bool, now: Mono) -> Vec<PresenceUpdate> {
         self.refused.clear();
         self.is_pending = true;
         let updates = self.updates();
@@ -132,7 +132,7 @@ impl PresenceReporter {
 
     /// What the central broker should be told now, if there is something new. That the gateway is there is
     /// repeated: the central broker may have found the connection before this one dead only now.
-    pub fn updates(&mut self) -> Vec<PresenceUpdate> {
+    pub(crate) fn updates(&mut self) -> Vec<PresenceUpdate> {
         if !std::mem::take(&mut self.is_pending) {
             return Vec::new();
         }
@@ -146,12 +146,12 @@ impl PresenceReporter {
     }
 
     /// Nothing else is to be sent before the central broker has answered, or before then.
-    pub fn waits_until(&self) -> Option<Mono> {
+    pub(crate) fn waits_until(&self) -> Option<Mono> {
         self.answer_by
     }
 
     /// The central broker has answered. `Some`: it refuses this topic.
-    pub fn answered(&mut self, about: About, is_accepted: bool) -> Option<&str> {
+    pub(crate) fn answered(&mut self, about: About, is_accepted: bool) -> Option<&str> {
         self.awaited.retain(|awaited| *awaited != about);
         self.is_unresponsive = false;
         if self.awaited.is_empty() {
@@ -169,19 +169,19 @@ impl PresenceReporter {
     }
 
     /// The central broker was waited for long enough.
-    pub fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         self.is_unresponsive = true;
         self.answer_by = None;
     }
 
     /// The connection is gone.
-    pub fn closed(&mut self) {
+    pub(crate) fn closed(&mut self) {
         self.awaited.clear();
         self.answer_by = None;
     }
 
     /// The topic that says whether the gateway is there, if the central broker takes it.
-    pub fn online(&self) -> Option<&str> {
+    pub(crate) fn online(&self) -> Option<&str> {
         let topics = self.topics.as_ref().filter(|_| !self.refused.contains(&About::Online));
         topics.map(|topics| topics.online.as_str())
     }

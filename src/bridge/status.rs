@@ -107,7 +107,7 @@ impl LinkStatus {
 
     /// Ends when [`take_report`](Self::take_report) or [`take_wanted`](Self::take_wanted) gives something
     /// new.
-    pub async fn has_news(&self) {
+    pub(crate) async fn has_news(&self) {
         self.news.notified().await;
     }
 
@@ -117,7 +117,7 @@ impl LinkStatus {
     }
 
     /// The newest report, once.
-    pub fn take_report(&self) -> Option<Bytes> {
+    pub(crate) fn take_report(&self) -> Option<Bytes> {
         self.report.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
@@ -159,7 +159,7 @@ impl LinkStatus {
 }
 
 /// The wall time that corresponds to `at`, which may lie before or after `now`.
-pub fn wall_at(now: Now, at: Mono) -> Wall {
+pub(crate) fn wall_at(now: Now, at: Mono) -> Wall {
     Wall((now.wall.0 + at.millis_since(now.mono)).saturating_sub(now.mono.millis_since(at)))
 }
 

@@ -36,7 +36,7 @@ pub fn expiry(password: &str) -> Option<u64> {
 /// Milliseconds from the date `now` to the next attempt to replace a token. The first one is made with a
 /// third of the lifetime left, before [`Validity::urgency`] reports anything. Later ones are denser near the
 /// expiry.
-pub fn renewal_delay(token: Validity, now: u64) -> u64 {
+pub(crate) fn renewal_delay(token: Validity, now: u64) -> u64 {
     let retry = (token.until.abs_diff(now) / 2).clamp(RETRY_MILLIS.0, RETRY_MILLIS.1);
     let first = token.until - token.lifetime() / 3;
     first.checked_sub(now).map_or(retry, |delay| delay.max(RETRY_MILLIS.0))
@@ -44,7 +44,7 @@ pub fn renewal_delay(token: Validity, now: u64) -> u64 {
 
 /// The resource URI `HUB/devices/DEVICE[/modules/MODULE]` for the user name of Azure IoT Hub, which is
 /// `HUB/DEVICE[/MODULE]/?api-version=...`.
-pub fn azure_resource(username: &str) -> Option<String> {
+pub(crate) fn azure_resource(username: &str) -> Option<String> {
     let path = username.split('?').next()?.trim_end_matches('/');
     let parts: Vec<&str> = path.split('/').take_while(|part| !part.starts_with("api-version=")).collect();
     match parts[..] {
@@ -56,13 +56,13 @@ pub fn azure_resource(username: &str) -> Option<String> {
 }
 
 /// The key in `text`: a device key in base64, or a device's connection string.
-pub fn azure_key(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn azure_key(text: &str) -> Option<Vec<u8>> {
     let field = text.split(';').find_map(|field| field.trim().strip_prefix("SharedAccessKey="));
     STANDARD.decode(field.unwrap_or(text).trim()).ok().filter(|key| !key.is_empty())
 }
 
 /// A SAS token for `resource` that is valid from the date `now`, in milliseconds.
-pub fn sas_token(resource: &str, key: &[u8], now: u64) -> String {
+pub(crate) fn sas_token(resource: &str, key: &[u8], now: u64) -> String {
     let (resource, expiry) = (encode(resource), now / 1000 + SAS_LIFETIME_SECS);
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     let signature = STANDARD.encode(hmac::sign(&key, format!("{resource}\n{expiry}").as_bytes()));

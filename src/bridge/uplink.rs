@@ -68,7 +68,7 @@ impl Uplink {
     }
 
     /// There is a new report of the gateway's health for the central broker.
-    pub fn handle_report(&mut self, report: Option<Bytes>) {
+    pub(crate) fn handle_report(&mut self, report: Option<Bytes>) {
         report.into_iter().for_each(|report| self.session.report(report));
     }
 

@@ -361,7 +361,8 @@ impl Broker {
     }
 
     /// Ends the client's connection as an operator's request; `false` when it has none.
-    pub fn disconnect_client(&mut self, client_id: &str, now: Now) -> bool {
+    #[cfg(test)]
+    fn disconnect_client(&mut self, client_id: &str, now: Now) -> bool {
         let Some(key) = self.dispatcher.sessions.of_client(client_id) else { return false };
         self.close(key, CloseReason::Administrative, now)
     }

@@ -41,11 +41,11 @@ use tidegate_model::text::wrap::COLUMNS;
 use tidegate_settings::{Environment, Loaded, Overrides, SettingsError, load};
 
 /// Something failed.
-pub const EXIT_FAILURE: u8 = 1;
+pub(crate) const EXIT_FAILURE: u8 = 1;
 /// The command line or the configuration is wrong.
-pub const EXIT_USAGE: u8 = 2;
+pub(crate) const EXIT_USAGE: u8 = 2;
 /// A configuration was imported or reloaded only in part.
-pub const EXIT_INCOMPLETE: u8 = 3;
+pub(crate) const EXIT_INCOMPLETE: u8 = 3;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -16,7 +16,7 @@ const ROWS: usize = 24;
 
 /// The room on a terminal. A terminal of smaller or unknown size counts as 80 x 24.
 #[derive(Clone, Copy, Debug)]
-pub struct Screen {
+pub(crate) struct Screen {
     pub columns: usize,
     /// Lines that stay in view above the next prompt.
     pub lines: usize,
@@ -24,7 +24,7 @@ pub struct Screen {
 
 impl Screen {
     /// Of standard output; `None`: it is not a terminal.
-    pub fn stdout() -> Option<Self> {
+    pub(crate) fn stdout() -> Option<Self> {
         Self::of(io::stdout())
     }
 
@@ -36,12 +36,12 @@ impl Screen {
 }
 
 /// The width for a table on standard output.
-pub fn columns() -> usize {
+pub(crate) fn columns() -> usize {
     Screen::stdout().map_or(COLUMNS, |screen| screen.columns)
 }
 
 /// A time as a column of a list. In a pipe its zone is the suffix `Z`, since scripts count the columns.
-pub fn time_column(time: String, screen: Option<Screen>) -> String {
+pub(crate) fn time_column(time: String, screen: Option<Screen>) -> String {
     if screen.is_some() { time } else { time.replace(" UTC", "Z") }
 }
 
@@ -51,7 +51,7 @@ pub fn show(text: &str) -> anyhow::Result<()> {
 }
 
 /// As [`show`]. If the text scrolls on a terminal, `verdict` follows as its last line.
-pub fn show_with_verdict(text: &str, verdict: &str) -> anyhow::Result<()> {
+pub(crate) fn show_with_verdict(text: &str, verdict: &str) -> anyhow::Result<()> {
     let screen = Screen::stdout();
     let text = fit(text, screen);
     if screen.is_some_and(|screen| text.lines().count() > screen.lines) {
@@ -61,7 +61,7 @@ pub fn show_with_verdict(text: &str, verdict: &str) -> anyhow::Result<()> {
 }
 
 /// Writes a configuration to standard output. On a terminal its comments are wrapped, and it stays valid.
-pub fn show_toml(text: &str) -> anyhow::Result<()> {
+pub(crate) fn show_toml(text: &str) -> anyhow::Result<()> {
     match Screen::stdout() {
         Some(screen) => say(&text.lines().map(|line| toml_line(line, screen.columns)).collect::<String>()),
         None => say(text),
@@ -79,7 +79,7 @@ pub fn complain(text: &str) {
 }
 
 /// Asks on standard error, and reads the answer. Anything but yes is no.
-pub fn confirm(question: &str) -> io::Result<bool> {
+pub(crate) fn confirm(question: &str) -> io::Result<bool> {
     eprint!("{} ", fit(&format!("{question} [y/N]"), Screen::of(io::stderr())).trim_end());
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;

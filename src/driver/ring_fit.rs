@@ -18,7 +18,7 @@ const TRANSACTIONS_IN_RING_MIN: u64 = 2;
 const LINK_ADDS_BYTES: u64 = 128 << 10;
 
 /// Lowers what is too large for a ring of so many bytes. Returns a warning for each value.
-pub fn fit_to_ring(settings: &mut Settings, ring_bytes: u64) -> Vec<String> {
+pub(crate) fn fit_to_ring(settings: &mut Settings, ring_bytes: u64) -> Vec<String> {
     let mut lowered = Vec::new();
     let limits = &mut settings.limits;
     limits.ring_bytes = ring_bytes;

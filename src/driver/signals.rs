@@ -19,11 +19,11 @@ const WATCHDOG_BEAT_MIN: Duration = Duration::from_millis(10);
 /// The signals that this process watches. Without it SIGHUP would end the process, and SIGTERM would not
 /// where it is the first one of a container.
 #[derive(Debug)]
-pub struct Signals(Option<[Signal; 3]>);
+pub(crate) struct Signals(Option<[Signal; 3]>);
 
 impl Signals {
     /// Installs the handlers.
-    pub fn watch() -> Self {
+    pub(crate) fn watch() -> Self {
         let watched = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal);
         match watched {
             [Ok(term), Ok(int), Ok(hup)] => Self(Some([term, int, hup])),
@@ -37,7 +37,7 @@ impl Signals {
     }
 
     /// Waits for SIGTERM or SIGINT and returns its name. SIGHUP is passed on to `hangups`.
-    pub async fn wait_for_stop(&mut self, hangups: &Notify) -> &'static str {
+    pub(crate) async fn wait_for_stop(&mut self, hangups: &Notify) -> &'static str {
         let Some([term, int, hup]) = &mut self.0 else { return std::future::pending().await };
         loop {
             tokio::select! {
@@ -52,7 +52,7 @@ impl Signals {
 /// A panic is a bug of ours in a thread that others wait for: end the process at once, the supervisor
 /// restarts it and recovery does the rest. Only what a damaged store makes of its reader is expected, and
 /// caught.
-pub fn abort_on_panic() {
+pub(crate) fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         if tidegate_store::panic_is_caught(info.location().map_or("", |place| place.file())) {
@@ -66,7 +66,7 @@ pub fn abort_on_panic() {
 
 /// Raises the limit of open descriptors to the hard limit, since each client takes one. Returns it; `None` is
 /// unlimited.
-pub fn raise_descriptor_limit() -> Option<u64> {
+pub(crate) fn raise_descriptor_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     match setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }) {
@@ -79,30 +79,30 @@ pub fn raise_descriptor_limit() -> Option<u64> {
 }
 
 /// Tells the service manager that clients are served.
-pub fn notify_ready() {
+pub(crate) fn notify_ready() {
     info!("ready");
     let _ = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status("serves clients")]);
 }
 
 /// Tells the service manager that this process is well and waits for another one to end.
-pub fn notify_standing_by() {
+pub(crate) fn notify_standing_by() {
     let _ = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status("waits for the store")]);
 }
 
 /// Asks the service manager for so much more time to start.
-pub fn notify_opening(time: Duration) {
+pub(crate) fn notify_opening(time: Duration) {
     let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
     let _ =
         sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status("opens the store")]);
 }
 
 /// Tells the service manager that the end has begun.
-pub fn notify_stopping() {
+pub(crate) fn notify_stopping() {
     let _ = sd_notify::notify(&[NotifyState::Stopping]);
 }
 
 /// Notifies the systemd watchdog, if enabled. If the broker thread hangs, systemd restarts the process.
-pub async fn feed_watchdog() {
+pub(crate) async fn feed_watchdog() {
     let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     let mut beat = tokio::time::interval((timeout / WATCHDOG_BEATS).max(WATCHDOG_BEAT_MIN));
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -53,7 +53,7 @@ pub struct Credentials {
 
 /// A client's mistake, for the log of rejections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Misbehavior {
+pub(crate) struct Misbehavior {
     pub cause: Cause,
     /// The `{detail}` of the cause's message.
     pub detail: String,
@@ -70,7 +70,7 @@ pub(crate) struct Writer<'a> {
 
 /// The result of encoding an event.
 #[derive(Debug)]
-pub enum Encoded {
+pub(crate) enum Encoded {
     /// It is in the outbox.
     Done,
     /// It exceeds the client's Maximum Packet Size, and the delivery counts as done [MQTT-3.1.2-25].

@@ -10,9 +10,9 @@ use std::io::IoSlice;
 use bytes::Bytes;
 
 /// Payloads from this size on are sent from where they lie; below it a copy is cheaper than one more segment.
-pub const SHARED_BYTES_MIN: usize = 4096;
+pub(crate) const SHARED_BYTES_MIN: usize = 4096;
 /// Segments of one vectored write.
-pub const WRITE_SEGMENTS_MAX: usize = 64;
+pub(crate) const WRITE_SEGMENTS_MAX: usize = 64;
 /// Buffers that the pool keeps.
 const POOL_BUFFERS_MAX: usize = 64;
 /// Larger buffers are freed instead of being kept.
@@ -78,7 +78,7 @@ impl Outbox {
     }
 
     /// Appends `bytes` without a copy.
-    pub fn push_shared(&mut self, bytes: Bytes) {
+    pub(crate) fn push_shared(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
             self.shared_bytes += bytes.len();
             self.shared.push_back((self.copied.len(), bytes));
@@ -148,7 +148,7 @@ impl Outbox {
     }
 
     /// Gives back a buffer that was asked for and not used.
-    pub fn release_unused(&mut self, pool: &mut BufferPool) {
+    pub(crate) fn release_unused(&mut self, pool: &mut BufferPool) {
         if self.is_empty() {
             self.release(pool);
         }

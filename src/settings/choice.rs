@@ -16,7 +16,7 @@ use crate::{CertificateUser, ClientCertificate, LogFormat};
 pub struct Word<T>(pub T);
 
 /// A type whose values have words.
-pub trait Choice: Copy + 'static {
+pub(crate) trait Choice: Copy + 'static {
     /// Each word and what it stands for.
     const ALL: &'static [(&'static str, Self)];
 

@@ -57,7 +57,7 @@ pub fn section(path: &str) -> Option<Section> {
 }
 
 /// The keys that can be set by an environment variable or a flag: those of plain tables, as `section.key`.
-pub fn plain_keys() -> impl Iterator<Item = String> {
+pub(crate) fn plain_keys() -> impl Iterator<Item = String> {
     section("").into_iter().flat_map(|root| root.keys()).flat_map(|name| match section(name) {
         Some(Section::Table(keys)) => keys.iter().map(|key| format!("{name}.{key}")).collect(),
         _ => Vec::new(),

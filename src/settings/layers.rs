@@ -86,7 +86,7 @@ impl Layers {
     }
 
     /// Takes each `--set`.
-    pub fn set_flags(&mut self, flags: &[String]) -> Result<(), SettingsError> {
+    pub(crate) fn set_flags(&mut self, flags: &[String]) -> Result<(), SettingsError> {
         for flag in flags {
             let Some((key, value)) = typed::pair(flag) else {
                 let place = KeySource::Flag(format!("--set {flag}"));

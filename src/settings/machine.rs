@@ -14,7 +14,7 @@ pub fn host_name() -> Option<String> {
 }
 
 /// The content of the machine id's file. Before an image's first boot it is not a valid id.
-pub fn machine_id() -> Option<String> {
+pub(crate) fn machine_id() -> Option<String> {
     MACHINE_IDS.iter().find_map(|file| std::fs::read_to_string(file).ok())
 }
 

@@ -86,13 +86,13 @@ pub(crate) struct Origins(BTreeMap<String, KeySource>);
 
 impl Origins {
     /// `place` sets `key`.
-    pub fn set(&mut self, key: impl Into<String>, place: KeySource) {
+    pub(crate) fn set(&mut self, key: impl Into<String>, place: KeySource) {
         self.0.insert(key.into(), place);
     }
 
     /// Takes up what a file sets, under other names. An element that was there before stays where it was
     /// first written.
-    pub fn add(&mut self, file: Self, name: impl Fn(&str) -> String) {
+    pub(crate) fn add(&mut self, file: Self, name: impl Fn(&str) -> String) {
         for (path, place) in file.0 {
             let path = name(&path);
             if path.ends_with(']') {
@@ -104,22 +104,22 @@ impl Origins {
     }
 
     /// The source of exactly this key.
-    pub fn exactly(&self, key: &str) -> Option<&KeySource> {
+    pub(crate) fn exactly(&self, key: &str) -> Option<&KeySource> {
         self.0.get(key)
     }
 
     /// Forgets `section` and everything below it.
-    pub fn forget(&mut self, section: &str) {
+    pub(crate) fn forget(&mut self, section: &str) {
         self.0.retain(|key, _| !key.starts_with(section));
     }
 
     /// Exactly this key was set.
-    pub fn is_set(&self, key: &str) -> bool {
+    pub(crate) fn is_set(&self, key: &str) -> bool {
         self.0.contains_key(key)
     }
 
     /// The source of `key`, or else of its section.
-    pub fn of(&self, key: &str) -> KeySource {
+    pub(crate) fn of(&self, key: &str) -> KeySource {
         let mut key = key;
         loop {
             if let Some(place) = self.0.get(key) {
@@ -133,7 +133,7 @@ impl Origins {
     }
 
     /// An error about `key`, with its source.
-    pub fn error(&self, key: &str, what: impl ToString) -> SettingsError {
+    pub(crate) fn error(&self, key: &str, what: impl ToString) -> SettingsError {
         SettingsError::new(self.of(key), key, what)
     }
 }

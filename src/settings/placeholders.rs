@@ -190,7 +190,7 @@ pub fn are_in(key: &str) -> bool {
 
 /// Whether the value of a key keeps some of its placeholders, and each other percent sign doubled, when it is
 /// loaded.
-pub fn are_left_in(key: &str) -> bool {
+pub(crate) fn are_left_in(key: &str) -> bool {
     LATER.iter().any(|(known, _)| *known == key)
 }
 

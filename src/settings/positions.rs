@@ -38,7 +38,7 @@ const SECTIONS: [&str; 19] = [
 ///
 /// # Errors
 /// The first syntax error, unknown key, or section of the wrong kind.
-pub fn note_positions(
+pub(crate) fn note_positions(
     file: &Path,
     text: &str,
     counts: &mut BTreeMap<&'static str, usize>,

@@ -24,7 +24,7 @@ pub type Places = BTreeMap<String, Vec<usize>>;
 pub struct Tree(Map<String, Value>);
 
 /// The key that names the elements of a list.
-pub fn name_key(list: &str) -> Option<&'static str> {
+pub(crate) fn name_key(list: &str) -> Option<&'static str> {
     match list {
         "bridge" | "queue_def" | "backlog" => Some("name"),
         "listener" => Some("url"),
@@ -70,7 +70,7 @@ impl Tree {
     }
 
     /// How many elements the list `inner` of an element has.
-    pub fn count_inner(&self, list: &str, index: usize, inner: &str) -> usize {
+    pub(crate) fn count_inner(&self, list: &str, index: usize, inner: &str) -> usize {
         let element = elements(self.0.get(list)).get(index);
         element.map_or(0, |element| match &element.kind {
             ValueKind::Table(keys) => elements(keys.get(inner)).len(),
@@ -165,7 +165,7 @@ impl Tree {
     }
 
     /// The tree as it is read by its types.
-    pub fn into_config(self) -> Config {
+    pub(crate) fn into_config(self) -> Config {
         let mut config = Config::default();
         config.cache = self.0.into();
         config
@@ -224,7 +224,7 @@ fn change(known: &mut Value, with: Value) {
 }
 
 /// The key takes a list of texts, such as `bridge.urls`. `path` has no indexes.
-pub fn takes_texts(path: &str) -> bool {
+pub(crate) fn takes_texts(path: &str) -> bool {
     let names: Vec<&str> = path.split('.').collect();
     let mut value = Value::from(Vec::<Value>::new());
     for (depth, name) in names.iter().enumerate().rev() {

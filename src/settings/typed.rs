@@ -29,7 +29,7 @@ pub fn value<'a>(key: &str, text: &'a str) -> &'a str {
 }
 
 /// The intended name of a variable that sets nothing because an underscore is missing.
-pub fn meant(variable: &str) -> Option<String> {
+pub(crate) fn meant(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix(SHORT_PREFIX).filter(|_| !variable.starts_with(VARIABLE_PREFIX))?;
     let key = rest.to_ascii_lowercase().replace("__", "_");
     let plain = plain_keys().find(|known| known.replace('.', "_") == key);

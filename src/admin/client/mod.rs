@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// Milliseconds for a whole exchange; more than the server needs to find that its broker is stalled.
-pub const ANSWER_MILLIS_MAX: u64 = 5000;
+pub(crate) const ANSWER_MILLIS_MAX: u64 = 5000;
 
 /// Most headers of a response.
 const HEADERS_MAX: usize = 32;

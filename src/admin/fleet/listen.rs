@@ -59,7 +59,7 @@ pub fn listen(config: LinkConfig, topic: &str) -> Subscriber {
 
 impl StandaloneLink {
     /// Also returns the ports on which it attaches to the local broker.
-    pub fn start(config: LinkConfig) -> (Self, mpsc::Receiver<PortPeer>) {
+    pub(crate) fn start(config: LinkConfig) -> (Self, mpsc::Receiver<PortPeer>) {
         let status = Arc::new(LinkStatus::new(&config.name));
         let timeline = Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0));
         let clock = LinkClock { system: None, started: Instant::now(), timeline };
@@ -69,7 +69,7 @@ impl StandaloneLink {
         (Self { status, stop, task }, attaching)
     }
 
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         let _link_is_gone = self.stop.send(true);
         let _stopped = self.task.await;
     }

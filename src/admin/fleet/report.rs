@@ -15,9 +15,9 @@ pub(crate) const PROBLEM_BYTES_MAX: usize = 64;
 /// Ledgers of one report. Those of further bridges are added up under [`OTHER_BRIDGES`].
 pub(crate) const LEDGERS_MAX: usize = 4;
 /// No bridge has this name.
-pub const OTHER_BRIDGES: &str = "*";
+pub(crate) const OTHER_BRIDGES: &str = "*";
 /// The `state` of a gateway that needs attention.
-pub const DEGRADED: &str = "degraded";
+pub(crate) const DEGRADED: &str = "degraded";
 
 /// The payload of `TOPIC/GATEWAY/health`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -28,7 +28,7 @@ const READ_ONLY_PATHS: [&str; 9] = [
 
 /// A remote request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FleetRequest {
+pub(crate) struct FleetRequest {
     /// Path and query.
     pub path: String,
     /// Where the answer is to go at the central broker.
@@ -37,14 +37,14 @@ pub struct FleetRequest {
 
 impl FleetRequest {
     /// Encodes the request.
-    pub fn write(&self) -> String {
+    pub(crate) fn write(&self) -> String {
         let answer_to =
             self.answer_to.as_ref().map_or_else(String::new, |topic| format!("{ANSWER_TO}{topic}\n"));
         format!("GET {}\n{answer_to}\n", self.path)
     }
 
     /// `None`: it is none, or wants something to be changed.
-    pub fn read(payload: &[u8]) -> Option<Self> {
+    pub(crate) fn read(payload: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(payload).ok()?;
         let mut lines = text.lines();
         let path = lines.next()?.strip_prefix("GET ")?.split(' ').next()?.to_owned();

@@ -14,7 +14,7 @@ use tidegate_model::refusals::text::plain;
 use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
 
 /// Gateways that are remembered; those beyond are counted.
-pub const GATEWAYS_MAX: usize = 10_000;
+pub(crate) const GATEWAYS_MAX: usize = 10_000;
 /// Bytes of a gateway's name.
 const NAME_BYTES_MAX: usize = 128;
 /// Bytes of a version.

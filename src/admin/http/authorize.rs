@@ -29,7 +29,7 @@ pub(crate) const COOKIE: &str = "tidegate";
 
 /// The sessions of the web UI. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Authorizer(Arc<Inner>);
+pub(crate) struct Authorizer(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -43,7 +43,7 @@ struct Inner {
 
 /// The actor, for the log. Absent on the Unix socket.
 #[derive(Clone, Debug)]
-pub struct By(pub String);
+pub(crate) struct By(pub String);
 
 /// The actor, if it logged in with a password: the ACL applies to what it publishes.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub struct User(pub Arc<str>);
 
 impl Authorizer {
     /// For a web UI at `url`. Without `broker` there are no password logins.
-    pub fn new(url: Option<String>, broker: Option<Requester>) -> Self {
+    pub(crate) fn new(url: Option<String>, broker: Option<Requester>) -> Self {
         Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, broker }))
     }
 

@@ -26,10 +26,10 @@ use tokio::time::{Instant, Sleep};
 pub const CONNECTIONS_MAX: usize = 32;
 
 /// Head and body of a request, in bytes.
-pub const REQUEST_BYTES_MAX: usize = 16 << 10;
+pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// Milliseconds from one progress of an answer to the next, or from the start to the first.
-pub const EXCHANGE_MILLIS_MAX: u64 = 30_000;
+pub(crate) const EXCHANGE_MILLIS_MAX: u64 = 30_000;
 
 /// How long a connection that has sent nothing is safe from eviction.
 const SILENT_GRACE: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ const IDLE_GRACE: Duration = Duration::from_secs(2);
 
 /// A listener that admits [`CONNECTIONS_MAX`] connections at a time.
 #[derive(Debug)]
-pub struct Capped<L: Listener> {
+pub(crate) struct Capped<L: Listener> {
     listener: L,
     /// Gives the host of a peer. `None`: no connection is evicted.
     host_of: Option<fn(&L::Addr) -> IpAddr>,
@@ -52,7 +52,7 @@ pub struct Capped<L: Listener> {
 
 impl<L: Listener> Capped<L> {
     /// Admits connections of `listener`.
-    pub fn new(listener: L) -> Self {
+    pub(crate) fn new(listener: L) -> Self {
         Self::with(listener, CONNECTIONS_MAX, Duration::from_millis(EXCHANGE_MILLIS_MAX))
     }
 
@@ -74,7 +74,7 @@ impl<L: Listener> Capped<L> {
     }
 
     /// Evicts idle connections for new ones.
-    pub fn evicting(self, host_of: fn(&L::Addr) -> IpAddr) -> Self {
+    pub(crate) fn evicting(self, host_of: fn(&L::Addr) -> IpAddr) -> Self {
         Self { host_of: Some(host_of), ..self }
     }
 
@@ -148,7 +148,7 @@ impl<L: Listener> Listener for Capped<L> {
 
 /// A byte stream with the bounds of one connection.
 #[derive(Debug)]
-pub struct Guarded<S> {
+pub(crate) struct Guarded<S> {
     io: S,
     exchange: Duration,
     deadline: Pin<Box<Sleep>>,

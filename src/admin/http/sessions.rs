@@ -14,7 +14,7 @@ use tidegate_access::roles::Role;
 /// Keys that wait for their use.
 const KEYS_MAX: usize = 8;
 /// How long a key waits.
-pub const KEY_MILLIS: u64 = 600_000;
+pub(crate) const KEY_MILLIS: u64 = 600_000;
 /// Sessions at a time.
 const SESSIONS_MAX: usize = 32;
 /// How long one lasts.
@@ -42,7 +42,7 @@ struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     keys: Vec<Entry>,
     open: Vec<Entry>,
 }
@@ -64,7 +64,7 @@ impl Sessions {
     }
 
     /// Opens a session.
-    pub fn open(&mut self, secret: Secret, who: Who, now: u64) {
+    pub(crate) fn open(&mut self, secret: Secret, who: Who, now: u64) {
         self.open.retain(|entry| entry.until > now);
         if self.open.len() >= SESSIONS_MAX {
             self.open.remove(self.to_evict(who.role));
@@ -81,12 +81,12 @@ impl Sessions {
     }
 
     /// Whose session it is.
-    pub fn who(&self, secret: &Secret, now: u64) -> Option<&Who> {
+    pub(crate) fn who(&self, secret: &Secret, now: u64) -> Option<&Who> {
         find(&self.open, secret, now).map(|at| &self.open[at].who)
     }
 
     /// Ends a session.
-    pub fn close(&mut self, secret: &Secret) {
+    pub(crate) fn close(&mut self, secret: &Secret) {
         self.open.retain(|entry| !bool::from(entry.secret.ct_eq(secret)));
     }
 }

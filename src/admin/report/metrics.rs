@@ -23,13 +23,13 @@ use tidegate_model::status::{
 pub const PREFIX: &str = "tidegate";
 
 /// `Content-Type` of the text.
-pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
+pub(crate) const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
 /// Queues that have metrics of their own.
-pub const QUEUES_LABELLED_MAX: usize = 100;
+pub(crate) const QUEUES_LABELLED_MAX: usize = 100;
 
 /// Longest label value in bytes.
-pub const LABEL_BYTES_MAX: usize = 128;
+pub(crate) const LABEL_BYTES_MAX: usize = 128;
 
 type Labels = Vec<(&'static str, String)>;
 

@@ -20,13 +20,13 @@ pub(super) struct Cursor {
 
 impl Cursor {
     /// Starts at the position `from`; 0 is the head. With `whole` the messages come with their payloads.
-    pub fn new(queue: String, filter: MessageFilter, whole: bool, from: u64) -> Self {
+    pub(crate) fn new(queue: String, filter: MessageFilter, whole: bool, from: u64) -> Self {
         let action = QueueAction::Show { whole };
         Self { search: Search { queue, filter, action, count: 0, from, end: 0 }, missing: None }
     }
 
     /// The next part, with at most `count` messages. The last part has no `next`.
-    pub async fn read(&mut self, broker: &Requester, count: usize) -> Result<FoundPart, RequestError> {
+    pub(crate) async fn read(&mut self, broker: &Requester, count: usize) -> Result<FoundPart, RequestError> {
         for _ in 0..TRIES_MAX {
             let search = Box::new(Search { count, ..self.search.clone() });
             let QueueResponse::Found(part) = call(broker, QueueRequest::Search(search), "").await? else {

@@ -26,7 +26,7 @@ use crate::http::chunks;
 use crate::request::Requester;
 
 /// Viewers at a time.
-pub const VIEWERS_MAX: usize = 8;
+pub(crate) const VIEWERS_MAX: usize = 8;
 /// The last of them are reserved for operators.
 const OPERATOR_PERMITS: usize = 2;
 /// Longest stream. Browsers reconnect by themselves.

@@ -17,7 +17,7 @@ use tidegate_model::refusals::text::plain;
 /// Lines that are kept.
 pub const LINES_MAX: usize = 500;
 /// Their memory in bytes.
-pub const BYTES_MAX: usize = 100 << 10;
+pub(crate) const BYTES_MAX: usize = 100 << 10;
 /// A longer text is cut.
 const TEXT_BYTES_MAX: usize = 2000;
 /// Memory of a line beside its texts.

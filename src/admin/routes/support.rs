@@ -41,7 +41,7 @@ pub(crate) struct Source {
 impl Source {
     /// With `arguments` this program writes a bundle about the gateway behind `socket` to its standard
     /// output.
-    pub fn new(arguments: Arc<[OsString]>, socket: PathBuf) -> Self {
+    pub(crate) fn new(arguments: Arc<[OsString]>, socket: PathBuf) -> Self {
         Self { arguments, socket, permit: Arc::new(Semaphore::new(1)) }
     }
 }

@@ -34,7 +34,7 @@ use crate::request::{NoReply, RequestError, Requester};
 /// Messages that an export reads at a time.
 const PART_MESSAGES: usize = 256;
 /// Bytes of an import on the Unix socket: the largest message that an export writes is among them.
-pub const IMPORT_BYTES_MAX: usize = 8 << 20;
+pub(crate) const IMPORT_BYTES_MAX: usize = 8 << 20;
 
 /// For operators.
 pub(crate) fn router(broker: Requester) -> Router {

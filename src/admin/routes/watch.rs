@@ -24,7 +24,7 @@ use crate::request::messages::{MessageRequest, Topics, WatchUpdate};
 use crate::request::{Request, Requester};
 
 /// Longest watch.
-pub const WATCH_MAX: Duration = Duration::from_secs(600);
+pub(crate) const WATCH_MAX: Duration = Duration::from_secs(600);
 /// The interval of keep-alive comments while there are no messages.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);
 

@@ -29,13 +29,13 @@ pub const WRITE_BUFFER_BYTES_HIGH: usize = 64 << 10;
 /// Most messages in flight on one link.
 pub const WINDOW_MAX: u16 = 16_384;
 /// Most messages in flight when the window follows the uplink.
-pub const ADAPTIVE_WINDOW_MAX: u16 = 1_024;
+pub(crate) const ADAPTIVE_WINDOW_MAX: u16 = 1_024;
 /// Upstream addresses of one link.
 pub const ADDRESSES_MAX: usize = 16;
 /// Topic rules of one link and direction.
 pub const RULES_MAX: usize = 256;
 /// QoS 0 messages that wait for a place in the write buffer; beyond it they are dropped and counted.
-pub const QOS0_WAITING_MAX: usize = 256;
+pub(crate) const QOS0_WAITING_MAX: usize = 256;
 
 /// One upstream link, checked by [`rules::check`]. Plain data, filled by the settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -205,7 +205,7 @@ impl LinkConfig {
     }
 
     /// Each login gets a new password.
-    pub fn generates_passwords(&self) -> bool {
+    pub(crate) fn generates_passwords(&self) -> bool {
         !self.password_command.is_empty() || self.azure_key_file.is_some()
     }
 
@@ -215,12 +215,12 @@ impl LinkConfig {
     }
 
     /// Its protocol says whether a message had subscribers (PUBACK 0x10).
-    pub fn tells_of_subscribers(&self) -> bool {
+    pub(crate) fn tells_of_subscribers(&self) -> bool {
         self.kind == Kind::Mqtt && self.protocol == Protocol::V5
     }
 
     /// Most messages that are ever in flight.
-    pub fn window_max(&self) -> u16 {
+    pub(crate) fn window_max(&self) -> u16 {
         if self.adaptive_window { self.window.max(ADAPTIVE_WINDOW_MAX) } else { self.window }
     }
 

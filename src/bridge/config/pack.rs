@@ -8,11 +8,11 @@ use super::{LinkConfig, Protocol};
 
 /// Messages of one queue that a bridge holds while it packs. They fill a satellite uplink of 1 Mbit/s with
 /// small readings.
-pub const HELD_MESSAGES_MAX: u16 = 5_120;
+pub(crate) const HELD_MESSAGES_MAX: u16 = 5_120;
 /// QoS 0 messages of one priority that wait for a pack or for its acknowledgement. More are dropped.
-pub const QOS0_MESSAGES_MAX: usize = 2_048;
+pub(crate) const QOS0_MESSAGES_MAX: usize = 2_048;
 /// The same in bytes; one message is always allowed.
-pub const QOS0_BYTES_MAX: usize = 512 << 10;
+pub(crate) const QOS0_BYTES_MAX: usize = 512 << 10;
 /// Memory that a held message takes beside its bytes.
 const MESSAGE_OVERHEAD_BYTES: u64 = 400;
 /// Memory of the compressor.

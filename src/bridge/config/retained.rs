@@ -14,7 +14,7 @@ impl LinkConfig {
     /// The central broker is to retain what this broker retains on the topics of the rule. Not with
     /// `remote_topic`: the services that need it take each message as an event, so a value that is resent
     /// would be a new one.
-    pub fn syncs_retained(&self, rule: &Rule) -> bool {
+    pub(crate) fn syncs_retained(&self, rule: &Rule) -> bool {
         self.kind == Kind::Mqtt && rule.retain && rule.remote_topic.is_none()
     }
 

@@ -56,7 +56,7 @@ pub struct Stamps {
 }
 
 /// The queue that a message waits in, and its delivery there.
-pub type QueuePosition = (Priority, DeliveryId);
+pub(crate) type QueuePosition = (Priority, DeliveryId);
 
 impl LinkConfig {
     /// The central broker gets ids with some messages.

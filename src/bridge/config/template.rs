@@ -45,7 +45,7 @@ impl Template {
     }
 
     /// The topic occurs in it, so that different topics stay different.
-    pub fn holds_topic(&self) -> bool {
+    pub(crate) fn holds_topic(&self) -> bool {
         self.pieces.len() > 1
     }
 
@@ -72,7 +72,7 @@ impl Rule {
     }
 
     /// The message with its local topic in a user property, if the rule asks for it.
-    pub fn with_topic(&self, message: &Message) -> Message {
+    pub(crate) fn with_topic(&self, message: &Message) -> Message {
         let Some(name) = &self.topic_property else { return message.clone() };
         let mut properties = message.properties().cloned().unwrap_or_default();
         properties.user.push((name.as_str().into(), message.topic().into()));

@@ -27,7 +27,7 @@ const LOOKUP_STACK_BYTES: usize = 512 << 10;
 pub type Lookup = Arc<dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
 /// The system's resolver.
-pub fn system_lookup() -> Lookup {
+pub(crate) fn system_lookup() -> Lookup {
     Arc::new(|host, port| Ok((host, port).to_socket_addrs()?.collect()))
 }
 
@@ -122,7 +122,7 @@ pub async fn connect(
 ///
 /// # Errors
 /// The socket cannot be set up, or the peer does not accept within `connect_timeout`.
-pub async fn connect_to(target: SocketAddr, config: &LinkConfig) -> Result<TcpStream, ConnectError> {
+pub(crate) async fn connect_to(target: SocketAddr, config: &LinkConfig) -> Result<TcpStream, ConnectError> {
     let limit = Duration::from_millis(config.connect_timeout_millis);
     let socket = socket_for(target, config)?;
     let stream = timeout(limit, socket.connect(target))

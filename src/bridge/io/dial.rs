@@ -34,7 +34,7 @@ pub type Dialing = Pin<Box<dyn Future<Output = DialStep> + Send>>;
 
 /// Opens connections, one at a time.
 #[derive(Clone)]
-pub struct Dialer {
+pub(crate) struct Dialer {
     config: Arc<LinkConfig>,
     resolver: Arc<Mutex<Resolver>>,
     tls: Arc<TlsClient>,
@@ -42,22 +42,22 @@ pub struct Dialer {
 
 impl Dialer {
     /// For the addresses of this bridge.
-    pub fn new(config: Arc<LinkConfig>, lookup: Lookup) -> Self {
+    pub(crate) fn new(config: Arc<LinkConfig>, lookup: Lookup) -> Self {
         Self { config, resolver: Arc::new(Mutex::new(Resolver::new(lookup))), tls: Arc::default() }
     }
 
     /// The bridge has other addresses. An attempt in progress is not affected.
-    pub fn relist(&mut self, config: Arc<LinkConfig>) {
+    pub(crate) fn relist(&mut self, config: Arc<LinkConfig>) {
         self.config = config;
     }
 
     /// The latest connection has served its purpose. See [`TlsClient::confirm`].
-    pub fn confirm(&self) {
+    pub(crate) fn confirm(&self) {
         self.tls.confirm();
     }
 
     /// Gets the credentials for an attempt.
-    pub fn credentials(&self, index: usize) -> Dialing {
+    pub(crate) fn credentials(&self, index: usize) -> Dialing {
         let config = Arc::clone(&self.config);
         Box::pin(async move {
             match fetch(&config).await {
@@ -68,7 +68,7 @@ impl Dialer {
     }
 
     /// Looks up whom to connect to: the proxy, or the central broker.
-    pub fn resolve(&self, index: usize) -> Dialing {
+    pub(crate) fn resolve(&self, index: usize) -> Dialing {
         let Self { config, resolver, .. } = self.clone();
         Box::pin(async move {
             let address = &config.addresses[index];
@@ -85,7 +85,7 @@ impl Dialer {
     }
 
     /// Opens the TCP connection.
-    pub fn connect(&self, index: usize, found: Vec<SocketAddr>) -> Dialing {
+    pub(crate) fn connect(&self, index: usize, found: Vec<SocketAddr>) -> Dialing {
         let Self { config, resolver, tls } = self.clone();
         Box::pin(async move {
             match connect(found, &config).await {
@@ -100,7 +100,7 @@ impl Dialer {
     }
 
     /// All steps, until the central broker's protocol can log in.
-    pub async fn reach(&self, index: usize) -> Result<Box<dyn Wire>, DialError> {
+    pub(crate) async fn reach(&self, index: usize) -> Result<Box<dyn Wire>, DialError> {
         let mut dialing = self.resolve(index);
         loop {
             dialing = match dialing.await {

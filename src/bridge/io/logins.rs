@@ -22,7 +22,7 @@ type Fetching = Pin<Box<dyn Future<Output = Result<Login, CredentialsError>> + S
 /// A driver calls [`take_renewed`](Self::take_renewed) at the start of an attempt, [`set`](Self::set) with
 /// the credentials for it, [`take_credentials`](Self::take_credentials) when it is connected,
 /// [`logged_in`](Self::logged_in) while it is up, and [`closed`](Self::closed) when it has ended.
-pub struct Logins {
+pub(crate) struct Logins {
     config: Arc<LinkConfig>,
     /// For the attempt in progress.
     credentials: Credentials,
@@ -35,7 +35,7 @@ pub struct Logins {
 }
 
 impl Logins {
-    pub fn new(config: Arc<LinkConfig>) -> Self {
+    pub(crate) fn new(config: Arc<LinkConfig>) -> Self {
         Self {
             config,
             credentials: Credentials::default(),
@@ -47,25 +47,25 @@ impl Logins {
     }
 
     /// The validity of the token in use, for the status.
-    pub fn token(&self) -> Option<Validity> {
+    pub(crate) fn token(&self) -> Option<Validity> {
         self.token
     }
 
     /// The token that a renewal has fetched, unless it has expired since.
-    pub fn take_renewed(&mut self) -> Option<Login> {
+    pub(crate) fn take_renewed(&mut self) -> Option<Login> {
         self.renewed.take().filter(|login| login.token.is_none_or(|token| token.until > date().0))
     }
 
-    pub fn set(&mut self, login: Login) {
+    pub(crate) fn set(&mut self, login: Login) {
         (self.credentials, self.token) = (login.credentials, login.token);
     }
 
-    pub fn take_credentials(&mut self) -> Credentials {
+    pub(crate) fn take_credentials(&mut self) -> Credentials {
         std::mem::take(&mut self.credentials)
     }
 
     /// The connection is up. `true`: for the first time.
-    pub fn logged_in(&mut self) -> bool {
+    pub(crate) fn logged_in(&mut self) -> bool {
         let is_new = !std::mem::replace(&mut self.is_logged_in, true);
         if is_new {
             self.schedule_renewal();
@@ -84,7 +84,7 @@ impl Logins {
     }
 
     /// The connection has ended. A generated token ends with it: the next attempt gets a new one.
-    pub fn closed(&mut self) {
+    pub(crate) fn closed(&mut self) {
         (self.is_logged_in, self.renewal) = (false, None);
         self.token = self.token.filter(|_| !self.config.generates_passwords());
     }
@@ -93,7 +93,7 @@ impl Logins {
     ///
     /// # Errors
     /// An attempt to get one has failed. The next one is scheduled.
-    pub async fn renewed(&mut self) -> Result<(), CredentialsError> {
+    pub(crate) async fn renewed(&mut self) -> Result<(), CredentialsError> {
         loop {
             let Some(renewal) = &mut self.renewal else { return pending().await };
             let fetched = renewal.await;

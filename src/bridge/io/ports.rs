@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use super::port::{PortRequests, port};
 
 /// Open ports. Dropping them ends the connections of the bridge's sessions.
-pub struct Ports {
+pub(crate) struct Ports {
     /// To the broker.
     pub commands: Commands,
     /// From the broker.
@@ -20,14 +20,14 @@ pub struct Ports {
 }
 
 /// What the bridge tells the broker.
-pub struct Commands {
+pub(crate) struct Commands {
     open: Vec<(Priority, Sender<ClientCommand>)>,
     /// A command that found its port full.
     stalled: Option<(Priority, ClientCommand)>,
 }
 
 /// What the broker tells the bridge.
-pub struct Events {
+pub(crate) struct Events {
     open: Vec<(Priority, Receiver<ClientEvent>)>,
     /// Which one is asked first.
     first: usize,
@@ -35,7 +35,7 @@ pub struct Events {
 
 impl Ports {
     /// Asks for a port for each priority, for so many deliveries each. `None`: nobody gives any.
-    pub async fn ask(priorities: &[Priority], window: u16, requests: &PortRequests) -> Option<Self> {
+    pub(crate) async fn ask(priorities: &[Priority], window: u16, requests: &PortRequests) -> Option<Self> {
         let (mut commands, mut events) = (Vec::new(), Vec::new());
         for priority in priorities {
             let (own, peer) = port(window);
@@ -52,7 +52,11 @@ impl Ports {
 
 impl Events {
     /// Waits for events and appends up to `at_most` of one port. 0: the broker has closed that port.
-    pub async fn receive(&mut self, events: &mut Vec<ClientEvent>, at_most: usize) -> (Priority, usize) {
+    pub(crate) async fn receive(
+        &mut self,
+        events: &mut Vec<ClientEvent>,
+        at_most: usize,
+    ) -> (Priority, usize) {
         self.first = (self.first + 1) % self.open.len();
         let (late, early) = self.open.split_at_mut(self.first);
         poll_fn(|cx| {
@@ -69,7 +73,7 @@ impl Events {
 
 impl Commands {
     /// Passes commands on until one finds its port full.
-    pub fn tell(&mut self, mut next: impl FnMut() -> Option<(Priority, ClientCommand)>) {
+    pub(crate) fn tell(&mut self, mut next: impl FnMut() -> Option<(Priority, ClientCommand)>) {
         while let Some((priority, command)) = self.stalled.take().or_else(&mut next) {
             match self.port(priority).map(|port| port.try_send(command)) {
                 Some(Err(TrySendError::Full(command))) => {
@@ -84,7 +88,7 @@ impl Commands {
     }
 
     /// The same, but waits for room. Ends early when the broker has closed a port.
-    pub async fn tell_all(&mut self, mut next: impl FnMut() -> Option<(Priority, ClientCommand)>) {
+    pub(crate) async fn tell_all(&mut self, mut next: impl FnMut() -> Option<(Priority, ClientCommand)>) {
         while let Some((priority, command)) = self.stalled.take().or_else(&mut next) {
             if let Some(port) = self.port(priority)
                 && port.send(command).await.is_err()
@@ -95,7 +99,7 @@ impl Commands {
     }
 
     /// Waits until there is room for the command that waits, for ever if none does.
-    pub async fn room(&self) {
+    pub(crate) async fn room(&self) {
         match self.stalled.as_ref().and_then(|(priority, _)| self.port(*priority)) {
             // An error means that the broker has closed the port: the end of the events tells the same.
             Some(port) => drop(port.reserve().await),

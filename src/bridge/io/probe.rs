@@ -21,11 +21,11 @@ use crate::targets::ProbeDepth;
 use crate::upstream::probe::{LoginProbe, ProbeResult};
 
 /// Login modes that one probe or test tries.
-pub const LOGINS_MAX: usize = 6;
+pub(crate) const LOGINS_MAX: usize = 6;
 
 /// Why the first address is not usable yet.
 #[derive(Debug, thiserror::Error)]
-pub enum ProbeError {
+pub(crate) enum ProbeError {
     #[error(transparent)]
     Dial(#[from] DialError),
     #[error("no answer to the login within {}", duration(*.0))]
@@ -38,10 +38,10 @@ pub enum ProbeError {
 }
 
 /// A probe in progress. It returns the prober with the result.
-pub type Probing = Pin<Box<dyn Future<Output = (Box<Prober>, Result<(), ProbeError>)> + Send>>;
+pub(crate) type Probing = Pin<Box<dyn Future<Output = (Box<Prober>, Result<(), ProbeError>)> + Send>>;
 
 /// Runs one probe at a time.
-pub struct Prober {
+pub(crate) struct Prober {
     config: Arc<LinkConfig>,
     dialer: Dialer,
     login_probe: LoginProbe,
@@ -50,19 +50,19 @@ pub struct Prober {
 
 impl Prober {
     /// For this bridge.
-    pub fn new(config: Arc<LinkConfig>, lookup: Lookup, clock: LinkClock) -> Self {
+    pub(crate) fn new(config: Arc<LinkConfig>, lookup: Lookup, clock: LinkClock) -> Self {
         // Its own dialer: a lookup that hangs must not block the bridge itself.
         let dialer = Dialer::new(config.clone(), lookup);
         Self { login_probe: LoginProbe::new(&config), dialer, config, clock }
     }
 
     /// A probe has found no session of the bridge at the first address.
-    pub fn take_lost_session(&mut self) -> bool {
+    pub(crate) fn take_lost_session(&mut self) -> bool {
         self.login_probe.take_lost_session()
     }
 
     /// Starts a probe.
-    pub fn start(mut self: Box<Self>, depth: ProbeDepth) -> Probing {
+    pub(crate) fn start(mut self: Box<Self>, depth: ProbeDepth) -> Probing {
         Box::pin(async move {
             let result = self.run(depth).await;
             if result.is_ok() {

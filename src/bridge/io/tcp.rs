@@ -64,7 +64,7 @@ mod sock_diag {
     /// Offset of `idiag_wqueue` in the reply.
     const WQUEUE_AT: usize = 16 + 60;
 
-    pub fn send_queue(tcp: &Socket) -> Option<usize> {
+    pub(crate) fn send_queue(tcp: &Socket) -> Option<usize> {
         let (local, peer) = (tcp.local_addr().ok()?.as_socket()?, tcp.peer_addr().ok()?.as_socket()?);
         let interface = if peer.is_ipv4() { tcp.device_index_v4() } else { tcp.device_index_v6() };
         let interface = interface.ok().flatten().map_or(0, u32::from);

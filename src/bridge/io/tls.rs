@@ -46,7 +46,7 @@ pub enum TlsError {
 
 /// Why a server's certificate is not trusted, where an entry in `ca_file` is the remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Distrust {
+pub(crate) enum Distrust {
     /// No trusted CA has signed it.
     UnknownCa,
     /// rustls verifies no chain for such a certificate. It can only be pinned.
@@ -55,7 +55,7 @@ pub enum Distrust {
 
 impl TlsError {
     /// `None`: no entry in `ca_file` would help.
-    pub fn distrust(&self) -> Option<Distrust> {
+    pub(crate) fn distrust(&self) -> Option<Distrust> {
         match self {
             Self::NoSystemRoots => Some(Distrust::UnknownCa),
             Self::Handshake { error, .. } => distrust(cause(error)?),
@@ -87,7 +87,7 @@ struct Cached {
 
 impl TlsClient {
     /// A client that uses `config` for every handshake, and reads no files.
-    pub fn with_config(config: ClientConfig) -> Self {
+    pub(crate) fn with_config(config: ClientConfig) -> Self {
         Self(Mutex::new(State { fixed: Some(Arc::new(config)), ..State::default() }))
     }
 

@@ -127,7 +127,7 @@ impl Link {
 // An answer is missing.
 impl Link {
     /// The central broker has to answer for messages.
-    pub fn has_in_flight(&self) -> bool {
+    pub(crate) fn has_in_flight(&self) -> bool {
         self.window.in_flight() > 0
     }
 
@@ -174,13 +174,13 @@ impl Link {
     }
 
     /// A part of a large packet has come. Answers can only follow its end.
-    pub fn handle_half_packet(&mut self, now: Now) {
+    pub(crate) fn handle_half_packet(&mut self, now: Now) {
         self.outbox.counters.parts += 1;
         self.acks.restart(now.mono);
     }
 
     /// When [`handle_send_queue`](Self::handle_send_queue) is to be called next.
-    pub fn send_queue_due(&self) -> Option<Mono> {
+    pub(crate) fn send_queue_due(&self) -> Option<Mono> {
         self.acks.sample_due()
     }
 

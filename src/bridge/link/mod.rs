@@ -140,7 +140,7 @@ impl Link {
     }
 
     /// The central broker says something.
-    pub fn handle_outcome(&mut self, outcome: Outcome, now: Now) {
+    pub(crate) fn handle_outcome(&mut self, outcome: Outcome, now: Now) {
         if !self.connector.is_active() {
             // Left over from a connection that was closed.
             return;

@@ -103,7 +103,7 @@ impl Link {
 impl Link {
     /// The next order for the central broker. Ask only while the write buffer has room: what is not asked for
     /// stays bounded here.
-    pub fn poll_send(&mut self, now: Now) -> Option<Order> {
+    pub(crate) fn poll_send(&mut self, now: Now) -> Option<Order> {
         self.discount_unread(now.mono);
         if let Some(receipt) = self.inbound.poll_receipt() {
             return Some(Order::Accept(receipt));
@@ -362,7 +362,7 @@ impl Link {
 impl Link {
     /// The order of the last [`poll_send`](Self::poll_send) was encoded.
     #[inline]
-    pub fn handle_sent(&mut self) {
+    pub(crate) fn handle_sent(&mut self) {
         if let Some((message, has_tag)) = self.retained.unstage() {
             self.retained.sent(message, has_tag.then(|| self.window.sequence()), &mut self.outbox);
         } else if let Some(packer) = &mut self.packer {
@@ -374,7 +374,7 @@ impl Link {
 
     /// Its message cannot be encoded: it is larger than the central broker accepts, or a text of it is too
     /// long for the protocol. The rest flows on.
-    pub fn handle_unsendable(&mut self, out: &OutMessage, why: String, now: Now) {
+    pub(crate) fn handle_unsendable(&mut self, out: &OutMessage, why: String, now: Now) {
         if let (Some(packer), Some(tag)) = (&mut self.packer, out.tag.filter(|tag| self.window.is_pack(*tag)))
         {
             if packer.unsendable(tag, &mut self.window, now.mono) {
@@ -396,13 +396,13 @@ impl Link {
     }
 
     /// So many bytes were encoded, of messages and of everything else.
-    pub fn handle_written(&mut self, bytes: usize, now: Now) {
+    pub(crate) fn handle_written(&mut self, bytes: usize, now: Now) {
         self.rate_limit.wrote(bytes, now.mono);
         self.acks.wrote(bytes, &mut self.window);
     }
 
     /// Of the last `pending` bytes that were encoded, so many may go to the socket now.
-    pub fn release_bytes(&mut self, pending: usize, now: Mono) -> usize {
+    pub(crate) fn release_bytes(&mut self, pending: usize, now: Mono) -> usize {
         self.acks.release(pending, now)
     }
 }

@@ -24,7 +24,7 @@ impl Link {
     }
 
     /// The attempt has reached a stage before the login.
-    pub fn handle_stage(&mut self, stage: LinkStage) {
+    pub(crate) fn handle_stage(&mut self, stage: LinkStage) {
         self.connector.advance(stage);
     }
 

@@ -71,17 +71,17 @@ impl Handshake {
 
     /// The central broker speaks first. What has come of that when the tunnel opens is in
     /// [`take_greeting`](Self::take_greeting).
-    pub fn expect_greeting(&mut self) {
+    pub(crate) fn expect_greeting(&mut self) {
         self.server_speaks_first = true;
     }
 
     /// What the central broker has said already. To be asked once the tunnel is open.
-    pub fn take_greeting(&mut self) -> Vec<u8> {
+    pub(crate) fn take_greeting(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.input)
     }
 
     /// Bytes for the proxy.
-    pub fn take_output(&mut self) -> Vec<u8> {
+    pub(crate) fn take_output(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.output)
     }
 

@@ -34,7 +34,7 @@ use crate::orders::{Memory, SessionTerms};
 
 /// Longest time that home must answer before the link goes back, unless `back_after` is longer, in
 /// milliseconds.
-pub const BACK_AFTER_MILLIS_MAX: u64 = 3_600_000;
+pub(crate) const BACK_AFTER_MILLIS_MAX: u64 = 3_600_000;
 /// Stands for an address that is in the list no more.
 pub(crate) const GONE: usize = usize::MAX;
 /// After so many times `back_after` at home, `back_after` is as configured again.
@@ -150,7 +150,7 @@ impl Home {
     }
 
     /// What the next run of the link is to know, if that is news. `Some(None)`: nothing any more.
-    pub fn take_note(&mut self) -> Option<Option<&str>> {
+    pub(crate) fn take_note(&mut self) -> Option<Option<&str>> {
         if self.standbys != Standbys::Unknown || self.is_noted == self.are_apart {
             return None;
         }
@@ -184,7 +184,7 @@ impl Home {
     }
 
     /// An attempt that begins now is aborted then: home has had its time, and a standby may be tried.
-    pub fn failover_at(&self, now: Mono) -> Option<Mono> {
+    pub(crate) fn failover_at(&self, now: Mono) -> Option<Mono> {
         let is_waiting = matches!(self.stage, Stage::Home) && self.addresses > 1;
         self.failover_at.filter(|until| is_waiting && *until > now)
     }
@@ -294,7 +294,7 @@ impl Home {
     }
 
     /// Messages flow. `true`: through another address than before.
-    pub fn begin_use(&mut self, now: Mono) -> bool {
+    pub(crate) fn begin_use(&mut self, now: Mono) -> bool {
         let is_other = self.in_use != self.address;
         if is_other && self.address == 0 {
             self.returned_at = Some(now);
@@ -310,7 +310,7 @@ impl Home {
     }
 
     /// What a probe of home has shown.
-    pub fn probed(&mut self, is_healthy: bool, now: Mono) {
+    pub(crate) fn probed(&mut self, is_healthy: bool, now: Mono) {
         let Stage::Standby(watch) = &mut self.stage else { return };
         if watch.probed(is_healthy, self.back_after_millis, now) {
             self.back_after_millis = (2 * self.back_after_millis).min(BACK_AFTER_MILLIS_MAX);
@@ -318,7 +318,7 @@ impl Home {
     }
 
     /// Home has answered for long enough: nothing new is sent.
-    pub fn is_returning(&self) -> bool {
+    pub(crate) fn is_returning(&self) -> bool {
         matches!(&self.stage, Stage::Standby(watch) if watch.is_returning())
     }
 
@@ -336,7 +336,7 @@ impl Home {
     }
 
     /// The standby has answered a probe. `is_idle`: nothing has come from it meanwhile.
-    pub fn is_alive(&mut self, is_idle: bool) {
+    pub(crate) fn is_alive(&mut self, is_idle: bool) {
         let Stage::Standby(watch) = &mut self.stage else { return };
         // A login at home has not ended this connection.
         self.are_apart |= watch.is_alive(is_idle) && self.standbys == Standbys::Unknown;

@@ -92,16 +92,16 @@ impl Watch {
         }
     }
 
-    pub fn is_home_healthy(&self) -> bool {
+    pub(crate) fn is_home_healthy(&self) -> bool {
         self.healthy_since.is_some()
     }
 
-    pub fn is_returning(&self) -> bool {
+    pub(crate) fn is_returning(&self) -> bool {
         self.phase != Phase::InUse
     }
 
     /// A login at home is in progress, or was a moment ago.
-    pub fn has_just_logged_in(&self, now: Mono) -> bool {
+    pub(crate) fn has_just_logged_in(&self, now: Mono) -> bool {
         let is_recent = self.logged_in_at.is_some_and(|at| now.millis_since(at) < TAKEOVER_MILLIS);
         is_recent || self.running == Some(ProbeDepth::Login)
     }
@@ -125,7 +125,7 @@ impl Watch {
     }
 
     /// `true`: the probe has failed during the return, which is called off.
-    pub fn probed(&mut self, is_healthy: bool, back_after_millis: u64, now: Mono) -> bool {
+    pub(crate) fn probed(&mut self, is_healthy: bool, back_after_millis: u64, now: Mono) -> bool {
         if self.running.take() == Some(ProbeDepth::Login) {
             self.logged_in_at = Some(now);
         }
@@ -169,7 +169,7 @@ impl Watch {
     }
 
     /// The standby has answered. `true`: it has done so after a login at home, so the two are no cluster.
-    pub fn is_alive(&mut self, is_idle: bool) -> bool {
+    pub(crate) fn is_alive(&mut self, is_idle: bool) -> bool {
         let was_asked = self.phase == Phase::Asking;
         if was_asked {
             self.phase = if is_idle { Phase::Drained } else { Phase::Draining };

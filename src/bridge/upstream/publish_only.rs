@@ -29,7 +29,7 @@ pub(crate) const USER_PROPERTY: &str = "user-property-";
 const CHECK_MILLIS: u64 = 1_000;
 
 /// The encoding of one protocol.
-pub trait Dialect: Debug + Send {
+pub(crate) trait Dialect: Debug + Send {
     /// A connection to the address with this index is open. Appends what the protocol sends first.
     ///
     /// # Errors

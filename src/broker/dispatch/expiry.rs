@@ -20,7 +20,7 @@ use crate::queue::Load;
 use crate::queue::expiry::Pass;
 
 /// Least time between two passes over one queue: each reads up to a page for nothing.
-pub const PASS_MILLIS_MIN: u64 = 600_000;
+pub(crate) const PASS_MILLIS_MIN: u64 = 600_000;
 /// The same while the disk fills, and for a bridge, whose first messages are in memory anyway.
 const SHORT_PASS_MILLIS_MIN: u64 = 1_000;
 /// A pass for which there is no room now is tried again.

@@ -15,11 +15,12 @@ use super::{HoldCredit, Journal, Moment, Place};
 
 /// What an answer counts for: a place in its line, and one in each of the two lists of effects that it leaves
 /// through. All three grow by doubling, and keep their size.
-pub const ANSWER_BYTES: u32 = 2 * (size_of::<Waiter>() + 2 * size_of::<(ConnId, ClientEvent)>()) as u32;
+pub(crate) const ANSWER_BYTES: u32 =
+    2 * (size_of::<Waiter>() + 2 * size_of::<(ConnId, ClientEvent)>()) as u32;
 
 /// An event that leaves when something is durable.
 #[derive(Debug)]
-pub struct Waiter {
+pub(crate) struct Waiter {
     /// The session that it belongs to.
     pub session: SessionKey,
     /// The connection that it was meant for.
@@ -44,7 +45,7 @@ pub(super) struct Condition {
 
 /// What the acknowledgement of a message waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AckPolicy {
+pub(crate) enum AckPolicy {
     /// The message is written at once.
     Sync,
     /// [`Journal::policy_for`] decides by the publisher's credit.
@@ -61,7 +62,7 @@ impl Journal {
     /// The policy for a message of `session` that is to be stored and takes `bytes` of memory. Its topic asks
     /// for `of_topic`. `credit` is the session's.
     #[inline]
-    pub fn policy_for(
+    pub(crate) fn policy_for(
         &mut self,
         of_topic: AckPolicy,
         (session, credit): (SessionKey, &mut Option<Box<HoldCredit>>),
@@ -87,7 +88,7 @@ impl Journal {
 
     /// The event leaves at the moment `after`, behind the answers that wait for its connection. That batch is
     /// written at once.
-    pub fn wait(&mut self, session: SessionKey, conn: ConnId, after: Moment, event: ClientEvent) {
+    pub(crate) fn wait(&mut self, session: SessionKey, conn: ConnId, after: Moment, event: ClientEvent) {
         if !self.is_durable(after) {
             self.need(after.0);
         }
@@ -117,25 +118,25 @@ impl Journal {
 
     /// Memory of the answers that wait, in bytes, without the messages of deliveries.
     #[inline]
-    pub fn answers_memory(&self) -> u64 {
+    pub(crate) fn answers_memory(&self) -> u64 {
         self.lines.bytes()
     }
 
     /// That memory is above its high mark.
     #[inline]
-    pub fn has_many_answers(&self) -> bool {
+    pub(crate) fn has_many_answers(&self) -> bool {
         self.lines.bytes() > self.answers_bytes_high
     }
 
     /// The connection that has last added an answer above the high mark. The call clears it.
     #[inline]
-    pub fn take_over_mark(&mut self) -> Option<ConnId> {
+    pub(crate) fn take_over_mark(&mut self) -> Option<ConnId> {
         self.over_mark?;
         self.over_mark.take()
     }
 
     /// The connection's held acknowledgements leave as soon as the disk allows.
-    pub fn end_hold_of(&mut self, conn: ConnId) {
+    pub(crate) fn end_hold_of(&mut self, conn: ConnId) {
         if self.lines.end_probe(conn) {
             self.make_urgent();
         }
@@ -144,7 +145,7 @@ impl Journal {
     /// As [`wait`](Self::wait), for the acknowledgement of a message in the open batch. `place` is given if
     /// the message is the only operation that it waits for. `is_first`: nothing else waits for the session.
     #[inline]
-    pub fn wait_for_message(
+    pub(crate) fn wait_for_message(
         &mut self,
         (session, conn, is_first): (SessionKey, ConnId, bool),
         place: Option<Place>,
@@ -178,7 +179,7 @@ impl Journal {
     }
 
     /// The store has written.
-    pub fn receipt(&mut self, receipt: Committed) {
+    pub(crate) fn receipt(&mut self, receipt: Committed) {
         self.durable = self.durable.max(receipt.through());
         self.spilled.release(self.durable);
         self.relaxed.release(self.durable);
@@ -187,13 +188,13 @@ impl Journal {
 
     /// [`next_answer`](Self::next_answer) may have something, although no receipt has come. Asking clears it.
     #[inline]
-    pub fn take_answers_due(&mut self, now: Mono) -> bool {
+    pub(crate) fn take_answers_due(&mut self, now: Mono) -> bool {
         self.lines.take_changed(now)
     }
 
     /// The next answer that may leave.
     #[inline]
-    pub fn next_answer(&mut self, now: Mono) -> Option<Waiter> {
+    pub(crate) fn next_answer(&mut self, now: Mono) -> Option<Waiter> {
         if self.lines.first_common().is_some_and(|condition| self.is_met(condition, now)) {
             return self.lines.pop_common();
         }
@@ -223,23 +224,23 @@ impl Journal {
     }
 
     /// When everything that waits for the session is durable, on an earlier connection too.
-    pub fn all_of(&self, session: SessionKey) -> Moment {
+    pub(crate) fn all_of(&self, session: SessionKey) -> Moment {
         let of_session = self.lines.iter().filter(|waiter| waiter.session == session);
         Moment(of_session.map(|waiter| waiter.condition.batch).max().unwrap_or_default())
     }
 
     /// Answers that wait.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.lines.len()
     }
 
     /// The store has failed: nothing leaves any more.
-    pub fn forget_waiters(&mut self) {
+    pub(crate) fn forget_waiters(&mut self) {
         self.lines = Lines::default();
     }
 
     /// The open batch is written at once.
-    pub fn make_urgent(&mut self) {
+    pub(crate) fn make_urgent(&mut self) {
         self.urgent = true;
     }
 
@@ -249,7 +250,7 @@ impl Journal {
     }
 
     /// Somebody waits for a batch that the store lets linger. The call clears it.
-    pub fn take_hurry(&mut self) -> bool {
+    pub(crate) fn take_hurry(&mut self) -> bool {
         let hurry = self.needed > self.urgent_through.max(self.durable);
         if hurry {
             self.urgent_through = self.submitted();
@@ -258,14 +259,14 @@ impl Journal {
     }
 
     /// Everything done so far is written at once. Returns when that is durable.
-    pub fn write_at_once(&mut self) -> Moment {
+    pub(crate) fn write_at_once(&mut self) -> Moment {
         let all = self.all();
         self.need(all.0);
         all
     }
 
     /// What [`write_at_once`](Self::write_at_once) was asked for is durable or cancelled.
-    pub fn is_written(&mut self, asked: Moment) -> bool {
+    pub(crate) fn is_written(&mut self, asked: Moment) -> bool {
         if asked.0 == self.open {
             // The batch may have been discarded since, and others may have joined it anew.
             return self.write_at_once().0 < asked.0 && self.submitted() <= self.durable;
@@ -276,12 +277,12 @@ impl Journal {
     /// Nothing is left of the open batch, though it had operations or somebody waits for it. It will not be
     /// submitted, and [`discard_batch`](Self::discard_batch) must be called.
     #[inline]
-    pub fn is_batch_cancelled(&self) -> bool {
+    pub(crate) fn is_batch_cancelled(&self) -> bool {
         !self.batch.has_work() && (self.batch.has_cancelled() || self.urgent)
     }
 
     /// The open batch begins anew. Whoever waited for it waits for the batch before it.
-    pub fn discard_batch(&mut self) {
+    pub(crate) fn discard_batch(&mut self) {
         assert!(!self.batch.has_work(), "I1: what was to be written is written");
         self.free_cancelled_answers();
         let (submitted, mut is_needed) = (self.submitted(), self.urgent);
@@ -297,7 +298,7 @@ impl Journal {
 
     /// To be called before [`discard_batch`](Self::discard_batch) for each moment that is kept elsewhere:
     /// what waits for the open batch waits for the batch before it.
-    pub fn bring_forward(&self, moment: &mut Moment) {
+    pub(crate) fn bring_forward(&self, moment: &mut Moment) {
         moment.0 = moment.0.min(self.submitted());
     }
 }

@@ -115,7 +115,7 @@ impl HoldCredit {
 
     /// An acknowledgement leaves. The publisher pays for the time that it may have waited for it.
     #[inline]
-    pub fn on_ack(&mut self, now: Mono) {
+    pub(crate) fn on_ack(&mut self, now: Mono) {
         let silence = now.min(self.held_until).0.saturating_sub(self.last_event.0);
         let blocked = signed(silence.saturating_sub(self.interval_micros.take().unwrap_or(0)));
         self.micros = (self.micros - blocked).max(-CREDIT_MICROS_MAX);
@@ -176,13 +176,13 @@ impl FreeCommits {
 
 impl super::Journal {
     /// The next message is written at once, whatever its publisher's credit is.
-    pub fn has_free_commit(&self, now: Mono) -> bool {
+    pub(crate) fn has_free_commit(&self, now: Mono) -> bool {
         self.free_commits.has_one(now)
     }
 
     /// For short tests, in which the free commits would leave nothing to hold.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn spend_free_commits(&mut self, now: Mono) {
+    pub(crate) fn spend_free_commits(&mut self, now: Mono) {
         while self.free_commits.take(now) {}
     }
 }

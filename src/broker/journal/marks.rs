@@ -41,12 +41,12 @@ impl Marks {
     }
 
     /// A message has joined the queue in an atomic step, at that moment or later.
-    pub fn has_joined_since(&self, moment: Moment) -> bool {
+    pub(crate) fn has_joined_since(&self, moment: Moment) -> bool {
         self.joined.0 >= moment.0
     }
 
     /// The queue has a new identifier, or none: no operation of the open batch is about it.
-    pub fn forget_batch(&mut self) {
+    pub(crate) fn forget_batch(&mut self) {
         (self.settled, self.enqueued, self.unsettled) = Default::default();
     }
 
@@ -57,18 +57,18 @@ impl Marks {
 
 impl Journal {
     /// The message was enqueued before the open batch.
-    pub fn is_in_an_earlier_batch(&self, marks: &Marks, seq: Seq) -> bool {
+    pub(crate) fn is_in_an_earlier_batch(&self, marks: &Marks, seq: Seq) -> bool {
         marks.is_older(seq, self.open)
     }
 
     /// Unsettled messages of the queue in the open batch.
-    pub fn unsubmitted(&self, marks: &Marks) -> u64 {
+    pub(crate) fn unsubmitted(&self, marks: &Marks) -> u64 {
         if marks.enqueued.0 == self.open { marks.unsettled.into() } else { 0 }
     }
 
     /// Settles a message by taking it out of the open batch for this queue. `false`: that is not possible.
     #[inline]
-    pub fn cancel(&mut self, marks: &mut Marks, queue: QueueId, seq: Seq) -> bool {
+    pub(crate) fn cancel(&mut self, marks: &mut Marks, queue: QueueId, seq: Seq) -> bool {
         if self.cancellable.is_empty() {
             return false;
         }
@@ -81,7 +81,7 @@ impl Journal {
     }
 
     /// Settles a message in the store. The queue's last run grows where it stands, if it can.
-    pub fn settle(&mut self, marks: &mut Marks, queue: QueueId, seq: Seq, size: u32) {
+    pub(crate) fn settle(&mut self, marks: &mut Marks, queue: QueueId, seq: Seq, size: u32) {
         if !marks.is_older(seq, self.open) {
             marks.unsettled = marks.unsettled.saturating_sub(1);
         } else if let Some(place) = marks.settled.filter(|place| self.split_points.is_before(*place))
@@ -97,7 +97,7 @@ impl Journal {
     }
 
     /// Settles `count` messages from `first` on, of together `bytes`.
-    pub fn settle_run(&mut self, queue: QueueId, first: Seq, count: u64, bytes: u64) {
+    pub(crate) fn settle_run(&mut self, queue: QueueId, first: Seq, count: u64, bytes: u64) {
         self.holds.count_settlement();
         self.batch.push(Op::Settle { queue, first, count, bytes }, 0);
     }

@@ -46,21 +46,21 @@ use tidegate_model::memory::further_ids_bytes;
 use tidegate_model::storage::{Batch, BatchId, Op, Space, Target, Targets};
 use tidegate_model::{ConnId, DeliveryOptions, Message, Mono, Now, QueueId, Seq};
 
-pub use answers::{ANSWER_BYTES, AckPolicy, Waiter};
+pub(crate) use answers::{ANSWER_BYTES, AckPolicy, Waiter};
 pub use auto_hold::HoldCredit;
 pub use batch::Place;
 pub use marks::Marks;
 pub use moment::Moment;
 
 /// A batch of this size is not held, and is submitted before the next command. In bytes of memory.
-pub const BATCH_BYTES_MAX: usize = 1 << 20;
+pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Memory of a message for each queue beyond its first, in bytes. It is a target here, and far more once the
 /// store has applied the batch: an entry in its index, and a second one during a checkpoint.
-pub const COPY_BYTES: usize = 160;
+pub(crate) const COPY_BYTES: usize = 160;
 
 /// The journal. See the module's text.
 #[derive(Debug)]
-pub struct Journal {
+pub(crate) struct Journal {
     /// The identifier that the open batch gets if anything is left of it.
     open: BatchId,
     /// Everything up to here is durable.
@@ -100,7 +100,7 @@ pub struct Journal {
 
 impl Journal {
     /// Nothing is written yet. `linger_millis` is `store.linger`.
-    pub fn new(linger_millis: u32, answers_bytes_high: u64) -> Self {
+    pub(crate) fn new(linger_millis: u32, answers_bytes_high: u64) -> Self {
         Self {
             open: BatchId(1),
             durable: BatchId(0),
@@ -129,34 +129,34 @@ impl Journal {
 
     /// When the operations are durable that join the batch now.
     #[inline]
-    pub fn moment(&self) -> Moment {
+    pub(crate) fn moment(&self) -> Moment {
         Moment(self.open)
     }
 
     /// When everything done so far is durable.
-    pub fn all(&self) -> Moment {
+    pub(crate) fn all(&self) -> Moment {
         Moment(if self.batch.memory() > 0 { self.open } else { self.submitted() })
     }
 
     /// That moment has come.
     #[inline]
-    pub fn is_durable(&self, moment: Moment) -> bool {
+    pub(crate) fn is_durable(&self, moment: Moment) -> bool {
         moment.0 <= self.durable
     }
 
     /// An atomic step is in progress, and is durable at this moment. Nothing that it causes leaves earlier.
     #[inline]
-    pub fn atomic_step(&self) -> Option<Moment> {
+    pub(crate) fn atomic_step(&self) -> Option<Moment> {
         self.atomic
     }
 
     /// Begins an atomic step. Returns the one around it, for [`end_atomic`](Self::end_atomic).
-    pub fn begin_atomic(&mut self) -> Option<Moment> {
+    pub(crate) fn begin_atomic(&mut self) -> Option<Moment> {
         self.atomic.replace(Moment(self.open))
     }
 
     /// Ends an atomic step.
-    pub fn end_atomic(&mut self, outer: Option<Moment>) {
+    pub(crate) fn end_atomic(&mut self, outer: Option<Moment>) {
         self.atomic = outer;
     }
 
@@ -167,31 +167,31 @@ impl Journal {
 
     /// Memory that the open batch keeps alive, in bytes. It falls when a message is cancelled.
     #[inline]
-    pub fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.batch.memory()
     }
 
     /// The open batch is to be submitted, or the store has to catch up, before more joins it.
     #[inline]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.batch.memory() >= self.batch_bytes_max
     }
 
     /// Whether the submitted batches take all the memory of the store's queue.
     #[inline]
-    pub fn set_store_queue_full(&mut self, is_full: bool) {
+    pub(crate) fn set_store_queue_full(&mut self, is_full: bool) {
         self.batch_bytes_max = if is_full { 0 } else { BATCH_BYTES_MAX };
     }
 
     /// The place of the next operation. It has changed if anything has joined the batch.
-    pub fn next_place(&self) -> Place {
+    pub(crate) fn next_place(&self) -> Place {
         self.batch.end()
     }
 
     /// A place in a queue, for the next [`enqueue`](Self::enqueue). Its subscription identifiers count from
     /// now on: they may be far larger than the message, and the size of a record is judged by this count.
     #[inline(always)]
-    pub fn target(&mut self, queue: QueueId, seq: Seq, options: &DeliveryOptions) -> Target {
+    pub(crate) fn target(&mut self, queue: QueueId, seq: Seq, options: &DeliveryOptions) -> Target {
         let subscription_ids = options.subscription_ids.as_ref().map(|ids| {
             self.batch.count(further_ids_bytes(ids));
             ids.clone()
@@ -201,35 +201,35 @@ impl Journal {
 
     /// A message joins its queues.
     #[inline]
-    pub fn enqueue(&mut self, message: Message, targets: Targets) -> Place {
+    pub(crate) fn enqueue(&mut self, message: Message, targets: Targets) -> Place {
         let memory = message.memory() + (targets.len() - 1) * COPY_BYTES;
         self.add(Op::Enqueue { message, targets }, memory)
     }
 
     /// The message at this place is cancelled if all its queues settle it before the batch is submitted.
-    pub fn make_cancellable(&mut self, place: Place) {
+    pub(crate) fn make_cancellable(&mut self, place: Place) {
         if let Some(Op::Enqueue { targets, .. }) = self.batch.op(place) {
             self.cancellable.extend(targets.iter().map(|target| ((target.queue, target.seq), place)));
         }
     }
 
     /// A queue begins.
-    pub fn create_queue(&mut self, queue: QueueId) {
+    pub(crate) fn create_queue(&mut self, queue: QueueId) {
         self.add(Op::CreateQueue { queue }, 0);
     }
 
     /// A queue begins that nobody needs after this process.
-    pub fn create_scratch(&mut self, queue: QueueId) {
+    pub(crate) fn create_scratch(&mut self, queue: QueueId) {
         self.add(Op::CreateScratch { queue }, 0);
     }
 
     /// What waits long in a queue goes to the file for backlogs at this place of the configuration.
-    pub fn place(&mut self, queue: QueueId, backlog: u8) {
+    pub(crate) fn place(&mut self, queue: QueueId, backlog: u8) {
         self.add(Op::Place { queue, backlog }, 0);
     }
 
     /// A queue ends, with all that is in it.
-    pub fn delete_queue(&mut self, queue: QueueId) {
+    pub(crate) fn delete_queue(&mut self, queue: QueueId) {
         self.add(Op::DeleteQueue { queue }, 0);
     }
 
@@ -241,24 +241,24 @@ impl Journal {
     }
 
     /// The open batch must go to the store in this turn.
-    pub fn end_hold(&mut self) {
+    pub(crate) fn end_hold(&mut self) {
         self.holds.end();
     }
 
     /// When the open batch must go to the store, if it is held.
     #[inline]
-    pub fn held_until(&self) -> Option<Mono> {
+    pub(crate) fn held_until(&self) -> Option<Mono> {
         if self.urgent { None } else { self.holds.until() }
     }
 
     /// When [`take_batch`](Self::take_batch) or [`next_answer`](Self::next_answer) has work next.
     #[inline]
-    pub fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         Mono::earliest([self.held_until(), self.lines.next_probe_end()])
     }
 
     /// The batch to submit now. `None`: it is empty or held.
-    pub fn take_batch(&mut self, now: Now) -> Option<Batch> {
+    pub(crate) fn take_batch(&mut self, now: Now) -> Option<Batch> {
         if !self.batch.has_work() {
             assert!(!self.urgent, "I1: nobody waits for a batch that will never be submitted");
             self.reset();

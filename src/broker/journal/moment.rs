@@ -8,7 +8,7 @@ pub struct Moment(pub(super) BatchId);
 
 impl Moment {
     /// Before anything was written: there is nothing to wait for.
-    pub const PAST: Self = Self(BatchId(0));
+    pub(crate) const PAST: Self = Self(BatchId(0));
 
     /// Both belong to one batch.
     pub fn is_same(self, other: Self) -> bool {

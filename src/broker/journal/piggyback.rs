@@ -13,7 +13,7 @@ const PIGGYBACK_ROWS_MAX: usize = 64;
 impl Journal {
     /// As [`put`](Self::put), but nothing is written for the sake of this row alone. It is lost if nothing
     /// else is written any more.
-    pub fn put_with_next(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
+    pub(crate) fn put_with_next(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
         let is_same = |op: &Op| matches!(op, Op::Put { space: other, key: known, .. } if *other == space && *known == key);
         self.piggyback_rows.retain(|op| !is_same(op));
         if self.piggyback_rows.len() >= PIGGYBACK_ROWS_MAX {
@@ -23,7 +23,7 @@ impl Journal {
     }
 
     /// Nothing is written for the sake of these operations, and nothing is written without them.
-    pub fn set_preamble(&mut self, ops: Vec<Op>) {
+    pub(crate) fn set_preamble(&mut self, ops: Vec<Op>) {
         self.preamble = ops;
     }
 

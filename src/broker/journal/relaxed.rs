@@ -50,13 +50,13 @@ impl Relaxed {
 impl Journal {
     /// Plants a fault for a test that must notice it: early acknowledgements go on while the disk stalls.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn trust_disk(&mut self) {
+    pub(crate) fn trust_disk(&mut self) {
         self.relaxed.trusts_disk = true;
     }
 
     /// The open batch must be durable within this time, unless the operation at `place` is cancelled. Returns
     /// whether the publisher may be acknowledged now. If not, the batch is written at once.
-    pub fn write_within(&mut self, place: Option<Place>, within_millis: u16, now: Mono) -> bool {
+    pub(crate) fn write_within(&mut self, place: Option<Place>, within_millis: u16, now: Mono) -> bool {
         let millis = u64::from(within_millis);
         let (write_by, durable_by) = (now.plus_millis(millis - millis / 4), Some(now.plus_millis(millis)));
         self.holds.add(Deadline { write_by, place, durable_by });

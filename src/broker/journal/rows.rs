@@ -13,30 +13,30 @@ use super::{Journal, Place};
 
 impl Journal {
     /// A row is written.
-    pub fn put(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
+    pub(crate) fn put(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
         let memory = key.len() + value.len();
         self.add(Op::Put { space, key, value }, memory);
     }
 
     /// A row is deleted.
-    pub fn delete(&mut self, space: Space, key: Box<[u8]>) {
+    pub(crate) fn delete(&mut self, space: Space, key: Box<[u8]>) {
         let memory = key.len();
         self.add(Op::Delete { space, key }, memory);
     }
 
     /// Takes the row at `place` out of the open batch. `false`: it was submitted or stands before a split
     /// point, and has to be deleted.
-    pub fn cancel_row(&mut self, place: Place) -> bool {
+    pub(crate) fn cancel_row(&mut self, place: Place) -> bool {
         self.split_points.is_before(place) && self.batch.cancel_row(place)
     }
 
     /// Rows of [`put_latest`](Self::put_latest) are deferred until the open batch is submitted.
-    pub fn defer_rows(&mut self, now: Mono) {
+    pub(crate) fn defer_rows(&mut self, now: Mono) {
         self.holds.defer(now.plus_millis(RETAINED_DEFER_MILLIS));
     }
 
     /// Writes a row, or deletes it without a `value`. While rows are deferred, so is this one.
-    pub fn put_latest(&mut self, space: Space, key: Box<[u8]>, value: Option<Box<[u8]>>) {
+    pub(crate) fn put_latest(&mut self, space: Space, key: Box<[u8]>, value: Option<Box<[u8]>>) {
         let name = self.holds.is_deferring().then(|| (space, key.clone()));
         let memory = key.len() + value.as_ref().map_or(0, |value| value.len());
         let op = match value {

@@ -50,7 +50,7 @@ impl Spilled {
 impl Journal {
     /// So many `bytes` of the open batch may be acknowledged before it is durable; `false`: there is
     /// no room for them.
-    pub fn admit_spilled(&mut self, bytes: u32) -> bool {
+    pub(crate) fn admit_spilled(&mut self, bytes: u32) -> bool {
         self.spilled.take(self.open, bytes.into())
     }
 }

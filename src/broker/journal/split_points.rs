@@ -45,19 +45,19 @@ impl SplitPoints {
 impl Journal {
     /// For simulations, whose batches are small: there is a split point wherever one may be.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn split_everywhere(&mut self) {
+    pub(crate) fn split_everywhere(&mut self) {
         self.split_points.part_bytes_min = 1;
     }
 
     /// Deletes a row that nothing refers to. A crash may leave it, and the next start deletes it.
-    pub fn delete_leftover(&mut self, space: Space, key: Box<[u8]>) {
+    pub(crate) fn delete_leftover(&mut self, space: Space, key: Box<[u8]>) {
         self.split_point();
         self.delete(space, key);
     }
 
     /// Says that a restart could begin with what the batch holds so far. Work without a small bound calls
     /// this between its steps, because a record of the store has a bound.
-    pub fn split_point(&mut self) {
+    pub(crate) fn split_point(&mut self) {
         let part_bytes = self.batch.added() - self.split_points.added;
         if self.atomic.is_none() && part_bytes >= self.split_points.part_bytes_min {
             self.batch.push_split_point();

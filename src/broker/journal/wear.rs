@@ -99,7 +99,7 @@ fn topic_and_size(op: &Op) -> Option<(&str, u64)> {
 
 impl Journal {
     /// The topic filters that cause most of the writes, each with its share in percent, the largest first.
-    pub fn write_shares(&self) -> Vec<(String, u8)> {
+    pub(crate) fn write_shares(&self) -> Vec<(String, u8)> {
         self.wear.shares()
     }
 }

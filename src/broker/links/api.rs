@@ -58,7 +58,7 @@ impl Broker {
     }
 
     /// The bridges whose topics are shared by several central brokers.
-    pub fn sharings(&self) -> impl Iterator<Item = UpstreamsStatus> {
+    pub(crate) fn sharings(&self) -> impl Iterator<Item = UpstreamsStatus> {
         self.links.sharding.status(self.dispatcher.session_queues(), self.calendar())
     }
 

@@ -39,7 +39,7 @@ pub use search::{Condition, Found, SearchAction, Stretch};
 /// Messages that one call moves or removes.
 pub const OPERATE_MESSAGES_MAX: usize = 1000;
 /// Bytes of messages that one call moves.
-pub const OPERATE_BYTES_MAX: u64 = 256 << 10;
+pub(crate) const OPERATE_BYTES_MAX: u64 = 256 << 10;
 
 /// What the broker keeps for operators.
 #[derive(Debug, Default)]

@@ -26,12 +26,12 @@ pub(super) struct Ahead {
 
 impl Queue {
     /// The first waiting message in memory from `seq` on.
-    pub fn next_waiting(&self, seq: Seq) -> Option<&Entry> {
+    pub(crate) fn next_waiting(&self, seq: Seq) -> Option<&Entry> {
         self.window.from(seq)
     }
 
     /// Hands out the waiting message `seq`, whatever waits before it.
-    pub fn hand_out_of_turn(&mut self, seq: Seq, budget: &mut Budget) -> Option<Entry> {
+    pub(crate) fn hand_out_of_turn(&mut self, seq: Seq, budget: &mut Budget) -> Option<Entry> {
         if self.window.front().is_some_and(|front| front.seq == seq) {
             return self.hand_out(budget);
         }
@@ -43,14 +43,14 @@ impl Queue {
 
     /// The message `seq`, which is in the store alone or was just taken out of the window, is in flight out
     /// of turn.
-    pub fn hold_out_of_turn(&mut self, seq: Seq) {
+    pub(crate) fn hold_out_of_turn(&mut self, seq: Seq) {
         assert!(!self.is_volatile() && seq < self.tail, "only what is in the store");
         assert!(self.ahead.get_or_insert_default().taken.insert(seq), "a message is taken once");
         self.unsettled += 1;
     }
 
     /// A message that is in flight becomes one that was taken out of turn: its holder may outlive the window.
-    pub fn keep_out_of_turn(&mut self, seq: Seq) {
+    pub(crate) fn keep_out_of_turn(&mut self, seq: Seq) {
         self.ahead.get_or_insert_default().taken.insert(seq);
     }
 
@@ -66,7 +66,7 @@ impl Queue {
     }
 
     /// A message that may have been taken out of turn is settled.
-    pub fn settled_out_of_turn(&mut self, seq: Seq) {
+    pub(crate) fn settled_out_of_turn(&mut self, seq: Seq) {
         if let Some(ahead) = &mut self.ahead
             && ahead.taken.remove(&seq)
             && matches!(self.load, Load::Asked { .. })
@@ -89,7 +89,13 @@ impl Queue {
 
     /// The message `seq`, which waits in the store alone, leaves for `cause`; `false`: it does not wait
     /// there.
-    pub fn discard_beyond(&mut self, seq: Seq, size: u32, cause: Discard, budget: &mut Budget) -> bool {
+    pub(crate) fn discard_beyond(
+        &mut self,
+        seq: Seq,
+        size: u32,
+        cause: Discard,
+        budget: &mut Budget,
+    ) -> bool {
         if self.is_volatile() || seq < self.loaded_to || !self.waits(seq) {
             return false;
         }
@@ -102,12 +108,12 @@ impl Queue {
 
     /// From now on what is settled is remembered, until [`end_read`](Self::end_read): a page is read beside
     /// the queue's own.
-    pub fn begin_read(&mut self) {
+    pub(crate) fn begin_read(&mut self) {
         self.looking = Some(BTreeSet::new());
     }
 
     /// What was settled since the peek began; `None`: too much to be remembered.
-    pub fn end_read(&mut self) -> Option<BTreeSet<Seq>> {
+    pub(crate) fn end_read(&mut self) -> Option<BTreeSet<Seq>> {
         self.looking.take()
     }
 
@@ -120,12 +126,12 @@ impl Queue {
     }
 
     /// The page in flight is for looking only.
-    pub fn is_probing(&self) -> bool {
+    pub(crate) fn is_probing(&self) -> bool {
         self.ahead.as_ref().is_some_and(|ahead| ahead.probing)
     }
 
     /// A page from `from` on is requested, to be scanned.
-    pub fn probed_from(&mut self, from: Seq, reserved: usize, filtered: bool) {
+    pub(crate) fn probed_from(&mut self, from: Seq, reserved: usize, filtered: bool) {
         assert!(self.load == Load::Idle && from >= self.loaded_to && from < self.tail, "beyond the window");
         self.load = Load::Asked { from, until: self.tail, reserved, stale: false };
         let ahead = self.ahead.get_or_insert_default();
@@ -134,12 +140,16 @@ impl Queue {
 
     /// The page in flight, which is for looking only, holds what those may want for whom it was asked, and
     /// not everything.
-    pub fn is_filtered(&self) -> bool {
+    pub(crate) fn is_filtered(&self) -> bool {
         self.ahead.as_ref().is_some_and(|ahead| ahead.filtered)
     }
 
     /// The page to scan has arrived; `None`: it was not asked for. What was taken is not in the answer.
-    pub fn end_probe(&mut self, page: tidegate_model::Page, budget: &mut Budget) -> Option<Vec<Entry>> {
+    pub(crate) fn end_probe(
+        &mut self,
+        page: tidegate_model::Page,
+        budget: &mut Budget,
+    ) -> Option<Vec<Entry>> {
         let Load::Asked { from, reserved, .. } = self.load else { return None };
         if page.from != from {
             return None;

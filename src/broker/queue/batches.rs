@@ -19,7 +19,7 @@ impl Queue {
     /// The message has joined the queue together with something else that is durable `at` the same moment: a
     /// transaction, or its end in another queue. That is noted of a queue that is not stored too, since what
     /// is a part of the same may be.
-    pub fn joins(&mut self, seq: Seq, at: Moment) {
+    pub(crate) fn joins(&mut self, seq: Seq, at: Moment) {
         self.marks.join(seq, at);
     }
 
@@ -30,19 +30,19 @@ impl Queue {
     }
 
     /// A message has joined the queue together with something else, at that moment or later.
-    pub fn has_joined_since(&self, moment: Moment) -> bool {
+    pub(crate) fn has_joined_since(&self, moment: Moment) -> bool {
         self.marks.has_joined_since(moment)
     }
 
     /// The message was enqueued before the open batch.
-    pub fn is_in_an_earlier_batch(&self, seq: Seq, journal: &Journal) -> bool {
+    pub(crate) fn is_in_an_earlier_batch(&self, seq: Seq, journal: &Journal) -> bool {
         journal.is_in_an_earlier_batch(&self.marks, seq)
     }
 
     /// The journal hears that the message `seq` is done with; 0: it was handed out before the queue had a
     /// copy in the store. Returns whether the message has left the open batch, so that it is
     /// never written.
-    pub fn settle_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) -> bool {
+    pub(crate) fn settle_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) -> bool {
         let Some(id) = self.id.filter(|_| seq > 0) else { return false };
         self.note_gone(seq);
         let may_leave_out = self.is_lasting() && seq < self.stored_to + LEFT_OUT_MAX;
@@ -68,7 +68,7 @@ impl Queue {
 
     /// As [`settle_in`](Self::settle_in) for a message that does not leave the batch: it goes on somewhere
     /// else.
-    pub fn settle_stored_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) {
+    pub(crate) fn settle_stored_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) {
         let Some(id) = self.id.filter(|_| seq > 0) else { return };
         self.note_gone(seq);
         self.stored_to = self.stored_to.max(seq + 1);

@@ -102,12 +102,12 @@ impl Pace {
     }
 
     /// Publishers may wait for the consumer, as far as the past tells.
-    pub fn is_backoff_over(&self, now: Mono) -> bool {
+    pub(crate) fn is_backoff_over(&self, now: Mono) -> bool {
         self.clocks.as_ref().is_none_or(|clocks| now >= clocks.paused_until)
     }
 
     /// What waits has room in memory again.
-    pub fn caught_up(&mut self) {
+    pub(crate) fn caught_up(&mut self) {
         self.state = ConsumerState::KeepsUp;
         if let Some(clocks) = &mut self.clocks {
             (clocks.waiting, clocks.disk_bound) = (None, None);
@@ -155,7 +155,7 @@ impl Clocks {
 
     /// Bytes that the consumer has settled while it waited for the disk, minus those that it has settled
     /// while it did not; at least 0. It grows if the consumer is faster than the disk. `settled` is a total.
-    pub fn disk_bound_bytes(&mut self, settled: u64, is_waiting_for_disk: bool) -> u64 {
+    pub(crate) fn disk_bound_bytes(&mut self, settled: u64, is_waiting_for_disk: bool) -> u64 {
         let (seen, bytes) = self.disk_bound.unwrap_or((settled, 0));
         let more = settled - seen;
         let bytes = if is_waiting_for_disk { bytes + more } else { bytes.saturating_sub(more) };

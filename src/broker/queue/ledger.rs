@@ -34,7 +34,7 @@ impl From<Discard> for Outflow {
 
 impl Queue {
     /// From now on the queue keeps a ledger. What it holds counts as restored.
-    pub fn open_ledger(&mut self) {
+    pub(crate) fn open_ledger(&mut self) {
         let mut account = Box::<Account>::default();
         account.ledger.enter(Inflow::Restored, self.messages);
         self.counters.account = Some(account);
@@ -46,7 +46,7 @@ impl Queue {
     }
 
     /// The queue is about to be removed: all that it holds leaves as `outflow`. Returns the final ledger.
-    pub fn close_ledger(&mut self, outflow: Outflow) -> Option<Ledger> {
+    pub(crate) fn close_ledger(&mut self, outflow: Outflow) -> Option<Ledger> {
         self.drop_unreported();
         let mut ledger = self.counters.account.take()?.ledger;
         ledger.leave(outflow, self.messages);
@@ -54,7 +54,7 @@ impl Queue {
     }
 
     /// A QoS 0 message goes to the bridge without joining the queue.
-    pub fn unqueued_entered(&mut self, inflow: Inflow) {
+    pub(crate) fn unqueued_entered(&mut self, inflow: Inflow) {
         if let Some(account) = &mut self.counters.account {
             account.ledger.enter(inflow, 1);
             account.unqueued += 1;
@@ -62,7 +62,7 @@ impl Queue {
     }
 
     /// Up to `messages` of those have left the bridge.
-    pub fn unqueued_left(&mut self, outflow: Outflow, messages: u64) {
+    pub(crate) fn unqueued_left(&mut self, outflow: Outflow, messages: u64) {
         if let Some(account) = &mut self.counters.account {
             let messages = messages.min(account.unqueued);
             account.unqueued -= messages;
@@ -71,19 +71,19 @@ impl Queue {
     }
 
     /// As [`unqueued_left`](Self::unqueued_left); `last` is the last of these messages.
-    pub fn unqueued_left_with(&mut self, outflow: Outflow, messages: u64, last: &Message) {
+    pub(crate) fn unqueued_left_with(&mut self, outflow: Outflow, messages: u64, last: &Message) {
         self.unqueued_left(outflow, messages);
         self.note_topic(outflow, last);
     }
 
     /// The bridge's connection has ended: unqueued messages that it has not reported on are lost.
-    pub fn drop_unreported(&mut self) {
+    pub(crate) fn drop_unreported(&mut self) {
         self.unqueued_left(Outflow::Dropped(DropCause::Qos0Offline), u64::MAX);
     }
 
     /// A matched message is dropped before it joins, because the queue or the disk is full.
     #[inline(never)]
-    pub fn drop_new(&mut self, message: &Message) {
+    pub(crate) fn drop_new(&mut self, message: &Message) {
         let cause = match (self.verdict(message.size()), message.qos()) {
             (Verdict::Accept, Qos::AtMostOnce) => DropCause::Qos0DiskFull,
             (Verdict::Accept, _) => DropCause::DiskFull,
@@ -96,7 +96,7 @@ impl Queue {
 
     /// For a test that must notice it: the ledger does not hear of what `work` does.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn past_ledger<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn past_ledger<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let account = self.counters.account.take();
         let done = work(self);
         self.counters.account = account;
@@ -104,7 +104,7 @@ impl Queue {
     }
 
     /// Remembers the topic of a message that has left as `outflow`, if that is a drop.
-    pub fn note_topic(&mut self, outflow: Outflow, message: &Message) {
+    pub(crate) fn note_topic(&mut self, outflow: Outflow, message: &Message) {
         if let (Some(account), Outflow::Dropped(_)) = (&mut self.counters.account, outflow) {
             account.ledger.note_topic(outflow, message.topic());
         }

@@ -29,7 +29,7 @@ impl Queue {
     }
 
     /// The page that was asked for cannot be read until a file is back. `false`: it was not asked for.
-    pub fn wait_for_file(&mut self, from: Seq, budget: &mut Budget) -> bool {
+    pub(crate) fn wait_for_file(&mut self, from: Seq, budget: &mut Budget) -> bool {
         if !matches!(self.load, Load::Asked { from: asked, .. } if asked == from) {
             return false;
         }
@@ -39,12 +39,12 @@ impl Queue {
     }
 
     /// The page was asked for, and takes more memory than was reserved for it.
-    pub fn is_oversize(&self, page: &Page) -> bool {
+    pub(crate) fn is_oversize(&self, page: &Page) -> bool {
         matches!(self.load, Load::Asked { from, reserved, .. } if from == page.from && page.memory() > reserved as u64)
     }
 
     /// The page that was asked for is not used; it may be asked for again.
-    pub fn drop_page(&mut self, budget: &mut Budget) {
+    pub(crate) fn drop_page(&mut self, budget: &mut Budget) {
         if let Load::Asked { reserved, .. } = std::mem::take(&mut self.load) {
             budget.unreserve(reserved);
         }
@@ -52,14 +52,14 @@ impl Queue {
     }
 
     /// A file is back: a page may be asked for again.
-    pub fn try_again(&mut self) {
+    pub(crate) fn try_again(&mut self) {
         if self.load == Load::Unavailable {
             self.load = Load::Idle;
         }
     }
 
     /// A page is to be asked for as soon as there is memory.
-    pub fn set_wanted(&mut self, wanted: bool) {
+    pub(crate) fn set_wanted(&mut self, wanted: bool) {
         if !matches!(self.load, Load::Asked { .. }) {
             self.load = if wanted { Load::Wanted } else { Load::Idle };
         }
@@ -67,7 +67,7 @@ impl Queue {
 
     /// The page that was asked for: its entries join the window, unless the cursor moved meanwhile. `false`:
     /// it was not asked for.
-    pub fn ingest(&mut self, page: Page, budget: &mut Budget) -> bool {
+    pub(crate) fn ingest(&mut self, page: Page, budget: &mut Budget) -> bool {
         let Load::Asked { from, reserved, stale, .. } = self.load else { return false };
         if page.from != from {
             return false;

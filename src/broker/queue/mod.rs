@@ -211,22 +211,22 @@ impl Queue {
     }
 
     /// The store has no copy of its messages.
-    pub fn is_volatile(&self) -> bool {
+    pub(crate) fn is_volatile(&self) -> bool {
         self.id.is_none()
     }
 
     /// It is in the store for lack of memory only.
-    pub fn is_scratch(&self) -> bool {
+    pub(crate) fn is_scratch(&self) -> bool {
         self.scratch
     }
 
     /// It outlives this process.
-    pub fn is_lasting(&self) -> bool {
+    pub(crate) fn is_lasting(&self) -> bool {
         self.id.is_some() && !self.scratch
     }
 
     /// A scratch queue's owner outlives the process from now on, and so does the queue.
-    pub fn make_lasting(&mut self) {
+    pub(crate) fn make_lasting(&mut self) {
         self.scratch = false;
     }
 
@@ -236,7 +236,7 @@ impl Queue {
     }
 
     /// Messages from here on were not handed out, or wait to be handed out again.
-    pub fn handed_to(&self) -> Seq {
+    pub(crate) fn handed_to(&self) -> Seq {
         self.handed_to
     }
 
@@ -256,7 +256,7 @@ impl Queue {
     }
 
     /// Sum of the sizes of all messages that its consumers have settled.
-    pub fn settled_bytes(&self) -> u64 {
+    pub(crate) fn settled_bytes(&self) -> u64 {
         self.settled_bytes
     }
 
@@ -267,29 +267,29 @@ impl Queue {
     }
 
     /// Memory of the window in bytes.
-    pub fn window_memory(&self) -> usize {
+    pub(crate) fn window_memory(&self) -> usize {
         self.window.memory()
     }
 
     /// Messages in the window.
-    pub fn window_len(&self) -> usize {
+    pub(crate) fn window_len(&self) -> usize {
         self.window.len()
     }
 
     /// Some waiting messages are in the store alone.
     #[inline]
-    pub fn is_spilled(&self) -> bool {
+    pub(crate) fn is_spilled(&self) -> bool {
         self.loaded_to < self.tail
     }
 
     /// Messages older than `seq` that are in the store alone; 0 when `seq` is the next one to be loaded.
     #[inline]
-    pub fn spilled_below(&self, seq: Seq) -> u64 {
+    pub(crate) fn spilled_below(&self, seq: Seq) -> u64 {
         seq.saturating_sub(self.loaded_to)
     }
 
     /// From here on messages are in the store alone.
-    pub fn spilled_from(&self) -> Seq {
+    pub(crate) fn spilled_from(&self) -> Seq {
         self.loaded_to
     }
 
@@ -337,14 +337,14 @@ impl Queue {
     }
 
     /// The queue drops its oldest messages and holds more than its bounds allow.
-    pub fn is_over_bound(&self) -> bool {
+    pub(crate) fn is_over_bound(&self) -> bool {
         self.limits.overflow == Overflow::DropHead
             && (self.limits.messages_max.is_some_and(|max| self.messages > max)
                 || self.limits.bytes_max.is_some_and(|max| self.bytes > max))
     }
 
     /// Messages beyond the bound.
-    pub fn overshoot(&self) -> u64 {
+    pub(crate) fn overshoot(&self) -> u64 {
         let by_count = self.limits.messages_max.map_or(0, |max| self.messages.saturating_sub(max));
         let mean = self.bytes.checked_div(self.messages).unwrap_or(0).max(1);
         let by_bytes = self.limits.bytes_max.map_or(0, |max| self.bytes.saturating_sub(max) / mean);
@@ -386,7 +386,7 @@ impl Queue {
     }
 
     /// The newest message of a volatile queue, just appended, finds no room.
-    pub fn drop_appended(&mut self, seq: Seq, message: &Message, budget: &mut Budget) {
+    pub(crate) fn drop_appended(&mut self, seq: Seq, message: &Message, budget: &mut Budget) {
         assert!(self.is_volatile() && self.loaded_to == seq && seq + 1 == self.tail, "nothing else is lost");
         self.loaded_to = self.tail;
         self.remove(message, Outflow::Dropped(DropCause::MemoryFull), budget);
@@ -400,7 +400,7 @@ impl Queue {
     }
 
     /// Hands out the front.
-    pub fn hand_out(&mut self, budget: &mut Budget) -> Option<Entry> {
+    pub(crate) fn hand_out(&mut self, budget: &mut Budget) -> Option<Entry> {
         let volatile = self.is_volatile();
         let entry = self.window.remove(0, budget, volatile)?;
         self.handed_to = self.handed_to.max(entry.seq + 1);
@@ -429,7 +429,7 @@ impl Queue {
     }
 
     /// Takes the newest entry of a volatile queue to make room for others; the entry is dropped.
-    pub fn discard_newest(&mut self, budget: &mut Budget) -> bool {
+    pub(crate) fn discard_newest(&mut self, budget: &mut Budget) -> bool {
         let volatile = self.is_volatile();
         assert!(volatile, "what is in the store is trimmed, not dropped");
         let Some(entry) = self.window.pop_back(budget, volatile) else { return false };
@@ -477,7 +477,7 @@ impl Queue {
 
     /// The consumer is gone: everything unsettled waits again, in the store alone. `first_unsettled` is the
     /// oldest message that had been handed out.
-    pub fn rewind(&mut self, first_unsettled: Option<Seq>, budget: &mut Budget) {
+    pub(crate) fn rewind(&mut self, first_unsettled: Option<Seq>, budget: &mut Budget) {
         assert!(!self.is_volatile(), "a volatile queue could not be loaded again");
         let waiting = self.window.front().map_or(self.loaded_to, |entry| entry.seq);
         let first = first_unsettled.into_iter().chain(std::mem::take(&mut self.aside).first).min();

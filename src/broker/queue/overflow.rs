@@ -7,11 +7,11 @@ use super::Queue;
 
 /// Bytes of unsettled messages that a queue without a copy in the store may hold when no explicit bound is
 /// set.
-pub const VOLATILE_QUEUE_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const VOLATILE_QUEUE_BYTES_MAX: u64 = 16 << 20;
 
 /// Messages by which a queue that drops its oldest ones may exceed its bound while those are read back from
 /// the disk.
-pub const DROP_OVERSHOOT_MESSAGES_MAX: u64 = 1024;
+pub(crate) const DROP_OVERSHOOT_MESSAGES_MAX: u64 = 1024;
 
 /// What a full queue makes of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Verdict {
 
 /// The bounds for the queue called `name` (a client identifier, or `$share/group/filter`): those of the first
 /// rule that matches, otherwise the general ones.
-pub fn limits_for(limits: &Limits, name: &str) -> QueueLimits {
+pub(crate) fn limits_for(limits: &Limits, name: &str) -> QueueLimits {
     let rule = limits.queue_rules.iter().find(|rule| pattern_matches(&rule.client_pattern, name));
     rule.map_or(limits.queue, |rule| rule.limits)
 }
@@ -51,7 +51,7 @@ pub fn verdict(limits: &QueueLimits, messages: u64, bytes: u64, size: u32) -> Ve
 
 impl Queue {
     /// It is empty, or would take a message of `size` bytes even if it held `times` as much.
-    pub fn has_room_to_spare(&self, times: u64, size: u32) -> bool {
+    pub(crate) fn has_room_to_spare(&self, times: u64, size: u32) -> bool {
         self.messages == 0
             || verdict(&self.limits, self.messages * times, self.bytes * times, size) == Verdict::Accept
     }

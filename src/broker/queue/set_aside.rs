@@ -26,7 +26,7 @@ impl Queue {
 
     /// A message that was handed out stays in the queue. It is handed out again after the next
     /// [`rewind`](Self::rewind).
-    pub fn set_aside(&mut self, seq: Seq) {
+    pub(crate) fn set_aside(&mut self, seq: Seq) {
         assert!(self.unsettled > 0 && !self.is_volatile(), "only what was handed out and is stored stays");
         self.unsettled -= 1;
         self.aside.messages += 1;
@@ -34,18 +34,18 @@ impl Queue {
     }
 
     /// As [`set_aside`](Self::set_aside), for a message that no rule of its bridge matches.
-    pub fn set_aside_unmatched(&mut self, seq: Seq) {
+    pub(crate) fn set_aside_unmatched(&mut self, seq: Seq) {
         self.set_aside(seq);
         self.aside.unmatched += 1;
     }
 
     /// Messages that were set aside because their consumer refused them.
-    pub fn messages_aside(&self) -> u64 {
+    pub(crate) fn messages_aside(&self) -> u64 {
         self.aside.messages - self.aside.unmatched
     }
 
     /// Many messages would find room here: as many as `wanted`, or half of what may be in it.
-    pub fn has_much_room(&self, wanted: u64) -> bool {
+    pub(crate) fn has_much_room(&self, wanted: u64) -> bool {
         let fits = |max: Option<u64>, held: u64| {
             max.is_none_or(|max| held.saturating_add(wanted.min(max / 2)) <= max)
         };

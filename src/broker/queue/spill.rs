@@ -12,7 +12,7 @@ impl Queue {
     /// that were handed out and may come back, `unstored` counts those that were handed out permanently.
     /// Returns the entries in order: the caller enqueues them and tells the holders the new numbers (1, 2,
     /// ...; what is not stored has the number 0).
-    pub fn spill_to_disk(
+    pub(crate) fn spill_to_disk(
         &mut self,
         id: QueueId,
         scratch: bool,
@@ -37,7 +37,7 @@ impl Queue {
 
     /// A scratch queue is volatile again when it is empty, or when its consumer has caught up and all that
     /// waits is in memory. Returns the identifier that it no longer has.
-    pub fn demote(&mut self, budget: &mut Budget) -> Option<QueueId> {
+    pub(crate) fn demote(&mut self, budget: &mut Budget) -> Option<QueueId> {
         if !self.scratch || self.load != Load::Idle || (self.messages > 0 && !self.fits_in_memory(budget)) {
             return None;
         }
@@ -60,7 +60,7 @@ impl Queue {
 
     /// After [`spill_to_disk`](Self::spill_to_disk): the message `entry`, under its new number, waits or is
     /// `held` by a consumer.
-    pub fn readmit(&mut self, entry: Entry, held: bool, at: Moment, budget: &mut Budget) {
+    pub(crate) fn readmit(&mut self, entry: Entry, held: bool, at: Moment, budget: &mut Budget) {
         self.marks.enqueue(entry.seq, at);
         if held {
             self.handed_to = self.handed_to.max(entry.seq + 1);

@@ -18,21 +18,21 @@ impl Queue {
 
     /// Empties the window, with the messages that consumers have returned. It does nothing until each message
     /// in flight was [kept out of turn](Self::keep_out_of_turn).
-    pub fn trim_returned(&mut self, budget: &mut Budget) {
+    pub(crate) fn trim_returned(&mut self, budget: &mut Budget) {
         if self.aside.messages == 0 && self.taken_count() >= self.unsettled as usize {
             self.trim_from(0, 0, budget);
         }
     }
 
     /// If the queue is volatile, all its messages count as memory that trimming does not free.
-    pub fn count_as_volatile(&self, budget: &mut Budget) {
+    pub(crate) fn count_as_volatile(&self, budget: &mut Budget) {
         if self.is_volatile() {
             budget.count_as_volatile(&self.window);
         }
     }
 
     /// The number of the last message in the window.
-    pub fn last_in_window(&self) -> Option<Seq> {
+    pub(crate) fn last_in_window(&self) -> Option<Seq> {
         self.window.back().map(|entry| entry.seq)
     }
 

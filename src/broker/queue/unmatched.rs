@@ -15,7 +15,7 @@ use super::Queue;
 use super::window::{Budget, Entry};
 
 /// The local filters of a bridge's `out` rules.
-pub type OutFilters = Arc<[Box<str>]>;
+pub(crate) type OutFilters = Arc<[Box<str>]>;
 
 /// What a queue knows after a rule was removed.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Unmatched {
 impl Queue {
     /// Of the messages that wait now, only those that `filters` match are handed out. `None`: all are.
     /// Nothing may be in flight or set aside.
-    pub fn set_out_filters(&mut self, filters: Option<OutFilters>) {
+    pub(crate) fn set_out_filters(&mut self, filters: Option<OutFilters>) {
         let range = 1..self.tail;
         self.unmatched = filters
             .map(|filters| Box::new(Unmatched { filters, range, counted_to: 1, messages: 0, skipped_to: 0 }));
@@ -50,54 +50,54 @@ impl Queue {
     }
 
     /// As they were [set](Self::set_out_filters).
-    pub fn out_filters(&self) -> Option<&OutFilters> {
+    pub(crate) fn out_filters(&self) -> Option<&OutFilters> {
         self.unmatched.as_ref().map(|unmatched| &unmatched.filters)
     }
 
     /// No rule matches this message of the queue.
     #[inline]
-    pub fn is_unmatched(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_unmatched(&self, entry: &Entry) -> bool {
         self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry))
     }
 
     /// Unmatched messages, as far as they are counted.
-    pub fn messages_unmatched(&self) -> u64 {
+    pub(crate) fn messages_unmatched(&self) -> u64 {
         self.unmatched.as_ref().map_or(0, |unmatched| unmatched.messages)
     }
 
     /// Unsettled messages that are not known to be unmatched.
-    pub fn messages_to_send(&self) -> u64 {
+    pub(crate) fn messages_to_send(&self) -> u64 {
         self.messages.saturating_sub(self.messages_unmatched())
     }
 
     /// The part of the queue in which unmatched messages are still to be counted.
-    pub fn uncounted(&self) -> Option<Range<Seq>> {
+    pub(crate) fn uncounted(&self) -> Option<Range<Seq>> {
         let uncounted = self.unmatched.as_ref().map(|unmatched| unmatched.counted_to..unmatched.range.end);
         uncounted.filter(|range| !range.is_empty() && self.messages > 0)
     }
 
     /// The first [uncounted](Self::uncounted) part, up to `to`, holds so many unmatched messages.
-    pub fn count_unmatched(&mut self, messages: u64, to: Seq) {
+    pub(crate) fn count_unmatched(&mut self, messages: u64, to: Seq) {
         if let Some(unmatched) = &mut self.unmatched {
             (unmatched.messages, unmatched.counted_to) = (unmatched.messages + messages, to);
         }
     }
 
     /// Where unmatched messages may be. `None`: there are none.
-    pub fn unmatched_range(&self) -> Option<Range<Seq>> {
+    pub(crate) fn unmatched_range(&self) -> Option<Range<Seq>> {
         let may_have_some = self.messages_unmatched() > 0 || self.uncounted().is_some();
         self.unmatched.as_ref().filter(|_| may_have_some).map(|unmatched| unmatched.range.clone())
     }
 
     /// No unmatched message lies in `clear`. A later search skips that part if nothing is before it.
-    pub fn narrow_unmatched(&mut self, clear: Range<Seq>) {
+    pub(crate) fn narrow_unmatched(&mut self, clear: Range<Seq>) {
         if let Some(unmatched) = self.unmatched.as_mut().filter(|known| clear.contains(&known.range.start)) {
             unmatched.range.start = clear.end;
         }
     }
 
     /// The message has left the queue without being delivered.
-    pub fn uncount_unmatched(&mut self, entry: &Entry) {
+    pub(crate) fn uncount_unmatched(&mut self, entry: &Entry) {
         if let Some(unmatched) = &mut self.unmatched
             && entry.seq < unmatched.counted_to
             && unmatched.has(entry)
@@ -107,7 +107,7 @@ impl Queue {
     }
 
     /// Of a queue in memory: the first waiting message that is not unmatched.
-    pub fn next_matched(&self) -> Option<&Entry> {
+    pub(crate) fn next_matched(&self) -> Option<&Entry> {
         let Some(unmatched) = &self.unmatched else { return self.front() };
         let next = |entry: &&Entry| self.window.from(entry.seq + 1);
         std::iter::successors(self.window.from(unmatched.skipped_to), next)
@@ -115,7 +115,7 @@ impl Queue {
     }
 
     /// Hands out the [`next_matched`](Self::next_matched) message of a queue in memory.
-    pub fn hand_out_matched(&mut self, budget: &mut Budget) -> Option<Entry> {
+    pub(crate) fn hand_out_matched(&mut self, budget: &mut Budget) -> Option<Entry> {
         let entry = self.window.take(self.next_matched()?.seq, budget, true)?;
         self.handed_to = self.handed_to.max(entry.seq + 1);
         self.unsettled += 1;

@@ -33,12 +33,12 @@ impl Entry {
 /// Memory that an entry for `message` keeps alive, in bytes, without subscription identifiers: those count
 /// once it is in a window.
 #[inline]
-pub fn entry_memory(message: &Message) -> usize {
+pub(crate) fn entry_memory(message: &Message) -> usize {
     message.memory() + size_of::<Entry>()
 }
 
 /// What one more entry for `message` adds to the memory of all windows, in bytes.
-pub fn added_memory(message: &Message) -> usize {
+pub(crate) fn added_memory(message: &Message) -> usize {
     size_of::<Entry>() + if message.is_in_window() { 0 } else { message.memory() }
 }
 
@@ -68,7 +68,7 @@ impl Budget {
     }
 
     /// Deliveries go on, one at a time, until they hold `overshoot_bytes` beyond `bytes_max`.
-    pub fn with_overshoot(bytes_max: u64, overshoot_bytes: u64) -> Self {
+    pub(crate) fn with_overshoot(bytes_max: u64, overshoot_bytes: u64) -> Self {
         Self {
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
             used: 0,
@@ -128,20 +128,20 @@ impl Budget {
 
     /// A member of a group holds a message of so many bytes until it is settled or comes back.
     #[inline]
-    pub fn add_unsettled(&mut self, bytes: usize) {
+    pub(crate) fn add_unsettled(&mut self, bytes: usize) {
         self.add(bytes, false);
         self.unsettled += bytes;
     }
 
     /// It holds the message no more.
     #[inline]
-    pub fn sub_unsettled(&mut self, bytes: usize) {
+    pub(crate) fn sub_unsettled(&mut self, bytes: usize) {
         self.sub(bytes, false);
         self.unsettled -= bytes;
     }
 
     /// A delivery of `message` waits for the store. The message counts once, however many do.
-    pub fn add_pending(&mut self, message: &Message) {
+    pub(crate) fn add_pending(&mut self, message: &Message) {
         let deliveries = self.pending_deliveries.entry(message.address()).or_default();
         *deliveries += 1;
         if *deliveries == 1 {
@@ -151,7 +151,7 @@ impl Budget {
     }
 
     /// It waits no more. `true`: it was the last one, and the memory is free.
-    pub fn sub_pending(&mut self, message: &Message) -> bool {
+    pub(crate) fn sub_pending(&mut self, message: &Message) -> bool {
         let MapEntry::Occupied(mut deliveries) = self.pending_deliveries.entry(message.address()) else {
             return false;
         };
@@ -169,29 +169,29 @@ impl Budget {
     /// holds one gets no second one. Windows that can be loaded again do not count: two queues would evict
     /// each other's pages without end.
     #[inline]
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.unreclaimable() > self.bytes_max
     }
 
     /// It exceeds the overshoot too: no member of a group gets a message to hold.
     #[inline]
-    pub fn is_at_ceiling(&self) -> bool {
+    pub(crate) fn is_at_ceiling(&self) -> bool {
         self.unreclaimable() > self.ceiling
     }
 
     /// Everything together exceeds the overshoot too, with windows that can be loaded again and reservations.
-    pub fn is_overdrawn(&self) -> bool {
+    pub(crate) fn is_overdrawn(&self) -> bool {
         self.used + self.reserved > self.ceiling
     }
 
     /// Some memory counts as that of windows which can be loaded again.
-    pub fn has_stored_windows(&self) -> bool {
+    pub(crate) fn has_stored_windows(&self) -> bool {
         self.used > self.volatile + self.unsettled
     }
 
     /// Not even a single message is loaded until a commit releases deliveries. Without such deliveries one
     /// is, so that consumers of groups never stop the queue of a session.
-    pub fn awaits_commit(&self) -> bool {
+    pub(crate) fn awaits_commit(&self) -> bool {
         self.pending > 0 && self.is_at_ceiling()
     }
 
@@ -207,7 +207,7 @@ impl Budget {
 
     /// `bytes` more fit into the half that queues without a copy in the store may take, so that they cannot
     /// starve the others.
-    pub fn has_volatile_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_volatile_room(&self, bytes: usize) -> bool {
         self.volatile + bytes <= self.bytes_max / 2 && self.has_room(bytes)
     }
 
@@ -235,7 +235,7 @@ impl Budget {
     }
 
     /// The page has arrived.
-    pub fn unreserve(&mut self, bytes: usize) {
+    pub(crate) fn unreserve(&mut self, bytes: usize) {
         assert!(self.reserved >= bytes, "a reservation is released once");
         self.reserved -= bytes;
     }
@@ -251,7 +251,7 @@ impl Budget {
     }
 
     /// Bytes held by queues whose entries the store has too.
-    pub fn reclaimable(&self) -> usize {
+    pub(crate) fn reclaimable(&self) -> usize {
         self.used - self.volatile
     }
 }

@@ -31,9 +31,9 @@ use trie::{Inserted, Trie};
 pub use retained::{Retained, RetainedLimit, RetainedSlice, SetOutcome};
 
 /// Topics whose routes are remembered.
-pub const ROUTE_CACHE_TOPICS_MAX: usize = 16_384;
+pub(crate) const ROUTE_CACHE_TOPICS_MAX: usize = 16_384;
 /// Memory for remembered routes, in bytes.
-pub const ROUTE_CACHE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const ROUTE_CACHE_BYTES_MAX: usize = 4 << 20;
 /// Subscriptions of one route for which working memory is kept between calls.
 const SCRATCH_SUBSCRIPTIONS_MAX: usize = 1024;
 
@@ -141,13 +141,13 @@ impl Router {
     }
 
     /// The trie counts against `pool`. The cache has its own bound.
-    pub fn charge_to(&mut self, pool: &Pool) {
+    pub(crate) fn charge_to(&mut self, pool: &Pool) {
         self.charge = pool.charge();
         self.charge.set(self.trie.memory());
     }
 
     /// The most that a subscription with this filter adds to the trie, in bytes, even for a moment.
-    pub fn growth(&self, filter: &str) -> usize {
+    pub(crate) fn growth(&self, filter: &str) -> usize {
         self.trie.growth(filter)
     }
 

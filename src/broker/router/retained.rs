@@ -24,7 +24,7 @@ use tidegate_model::{Limits, Message, Wall, topic};
 use super::{heap_bytes, reserve_one};
 
 /// Topics that one call of [`Retained::matching_after`] looks at, whether they match or not.
-pub const RETAINED_SCAN_STEPS_MAX: usize = 1024;
+pub(crate) const RETAINED_SCAN_STEPS_MAX: usize = 1024;
 
 /// Memory of one entry beside its message and the text of its topic: the slot, its places in the hash table
 /// and in the ordered index at their lowest fill, and what the allocator adds to its head.
@@ -133,7 +133,7 @@ impl Retained {
     }
 
     /// [`set`](Self::set) would not refuse the message.
-    pub fn has_room_for(&self, message: &Message) -> bool {
+    pub(crate) fn has_room_for(&self, message: &Message) -> bool {
         self.bytes_with(message, self.find(message.topic())).is_ok()
     }
 
@@ -175,7 +175,12 @@ impl Retained {
     /// 1), after the place `after` in the order of topics. What is retained or removed between two slices is
     /// seen or not seen depending on its place; everything else comes exactly once. Expired messages are not
     /// left out.
-    pub fn matching_after(&self, filter: &str, after: Option<&str>, messages_max: usize) -> RetainedSlice {
+    pub(crate) fn matching_after(
+        &self,
+        filter: &str,
+        after: Option<&str>,
+        messages_max: usize,
+    ) -> RetainedSlice {
         let mut slice = RetainedSlice::default();
         if !topic::has_wildcard(filter) {
             if after.is_none() {
@@ -218,7 +223,7 @@ impl Retained {
     }
 
     /// As [`iter`](Self::iter), behind the topic `after`.
-    pub fn iter_after(&self, after: Option<&str>) -> impl Iterator<Item = &Message> + use<'_> {
+    pub(crate) fn iter_after(&self, after: Option<&str>) -> impl Iterator<Item = &Message> + use<'_> {
         let start = after.map_or(Bound::Unbounded, |topic| Bound::Excluded(key_of(topic)));
         self.ordered.range((start, Bound::Unbounded)).map(|(_, slot)| self.message(*slot))
     }
@@ -239,7 +244,7 @@ impl Retained {
     }
 
     /// When the next message expires.
-    pub fn next_expiry(&self) -> Option<Wall> {
+    pub(crate) fn next_expiry(&self) -> Option<Wall> {
         self.expiring.first().map(|(at, _)| *at)
     }
 

@@ -74,14 +74,14 @@ impl SessionAccess {
     }
 
     /// It gets no messages of the group.
-    pub fn is_suspended(&self, group: GroupKey) -> bool {
+    pub(crate) fn is_suspended(&self, group: GroupKey) -> bool {
         self.suspended.contains(&group)
     }
 }
 
 /// Whose a will is, for the check when it is published.
 #[derive(Clone, Debug, Default)]
-pub struct WillOwner {
+pub(crate) struct WillOwner {
     /// `None`: anonymous.
     pub user: Option<Arc<str>>,
     /// What its rights depend on beside the ACL.
@@ -90,7 +90,7 @@ pub struct WillOwner {
 
 /// How the owner of a will had logged in.
 #[derive(Clone, Debug, Default)]
-pub enum Proof {
+pub(crate) enum Proof {
     /// Anonymously, by a certificate, or by a token without rules.
     #[default]
     Other,
@@ -102,7 +102,7 @@ pub enum Proof {
 
 impl WillOwner {
     /// The owner of the will of a client with this identity.
-    pub fn of(identity: &Identity) -> Self {
+    pub(crate) fn of(identity: &Identity) -> Self {
         let proof = match (&identity.rules, identity.method) {
             (Some(rules), _) => Proof::TokenRules(Some(Arc::clone(rules))),
             (None, Method::Password | Method::Scram) => Proof::Password,
@@ -114,7 +114,7 @@ impl WillOwner {
 
 /// Bytes of a session's names and rights that [`SESSION_BYTES`](tidegate_model::limits::SESSION_BYTES) does
 /// not cover.
-pub fn identity_bytes(client_id: &str, identity: Option<&Identity>, rights: Option<&Rights>) -> usize {
+pub(crate) fn identity_bytes(client_id: &str, identity: Option<&Identity>, rights: Option<&Rights>) -> usize {
     const COVERED_BYTES: usize = 256;
     let user = identity.and_then(|identity| identity.user.as_deref()).map_or(0, str::len);
     let token = identity.and_then(|identity| identity.rules.as_ref()).map_or(0, |rules| rules.memory());

@@ -52,7 +52,7 @@ impl Inbound {
     }
 
     /// When the message `tag` is durable, if it was received.
-    pub fn durable_at(&self, tag: ReplyTag) -> Option<Moment> {
+    pub(crate) fn durable_at(&self, tag: ReplyTag) -> Option<Moment> {
         self.tags.as_ref()?.get(&tag).map(|received| received.at)
     }
 
@@ -63,7 +63,7 @@ impl Inbound {
 
     /// The message `tag` was received and is acknowledged at once, though its `row` is not durable. Without
     /// `is_written` it has none.
-    pub fn insert_early(&mut self, tag: ReplyTag, row: Option<Place>, is_written: bool) {
+    pub(crate) fn insert_early(&mut self, tag: ReplyTag, row: Option<Place>, is_written: bool) {
         self.put(tag, Received { at: Moment::PAST, row, is_written });
     }
 
@@ -87,7 +87,7 @@ impl Inbound {
 
     /// The identifiers of messages that are durable, in ascending order: those whose repetition may be
     /// answered at once.
-    pub fn durable_tags(&self, journal: &Journal) -> Vec<ReplyTag> {
+    pub(crate) fn durable_tags(&self, journal: &Journal) -> Vec<ReplyTag> {
         self.sorted(|at| journal.is_durable(at))
     }
 

@@ -97,7 +97,7 @@ const SLOTS_MIN: usize = 4;
 const SLOTS_MAX: usize = 1 << 16;
 /// Deliveries in flight to one client at most, so that identifiers are left for those that are to be
 /// repeated.
-pub const WINDOW_MESSAGES_MAX: u16 = 32_767;
+pub(crate) const WINDOW_MESSAGES_MAX: u16 = 32_767;
 
 /// What a table of so many slots counts for. The smallest one is part of every session.
 fn table_bytes(slots: usize) -> usize {
@@ -115,7 +115,7 @@ impl InFlight {
 
     /// One more delivery has a slot, or the table may grow for it. One message is always allowed.
     #[inline]
-    pub fn has_slot(&self) -> bool {
+    pub(crate) fn has_slot(&self) -> bool {
         usize::from(self.count) * 2 < self.slots.len() || self.may_grow()
     }
 
@@ -150,7 +150,7 @@ impl InFlight {
     /// The identifier of the message at the place `seq` of the session's own queue: always the same one,
     /// unless it is in use. In nobody's use until [`insert`](Self::insert) takes it. `None` when all are in
     /// use.
-    pub fn id_for(&mut self, seq: Seq) -> Option<DeliveryId> {
+    pub(crate) fn id_for(&mut self, seq: Seq) -> Option<DeliveryId> {
         let id =
             u16::try_from(seq.saturating_sub(1) % u64::from(u16::MAX)).expect("a remainder of 65,535 fits");
         let id = NonZeroU16::MIN.saturating_add(id);
@@ -297,7 +297,7 @@ impl InFlight {
     }
 
     /// Moves the delivery under `id` to another stage; its row is `stored_at` that moment.
-    pub fn set_stage(&mut self, id: DeliveryId, stage: Awaits, stored_at: Moment) {
+    pub(crate) fn set_stage(&mut self, id: DeliveryId, stage: Awaits, stored_at: Moment) {
         let Some(at) = self.find(id) else { return };
         let Some(mut slot) = self.slots[at].take() else { return };
         self.count_out(slot.stage, slot.size);
@@ -308,7 +308,7 @@ impl InFlight {
     }
 
     /// The message of the delivery `id` has a new place in its queue.
-    pub fn set_seq(&mut self, id: DeliveryId, seq: Seq) {
+    pub(crate) fn set_seq(&mut self, id: DeliveryId, seq: Seq) {
         if let Some(at) = self.find(id)
             && let Some(slot) = &mut self.slots[at]
         {
@@ -322,7 +322,7 @@ impl InFlight {
     }
 
     /// When a queue's oldest unacknowledged delivery was published.
-    pub fn oldest_of(&self, queue: QueueKey) -> Option<Wall> {
+    pub(crate) fn oldest_of(&self, queue: QueueKey) -> Option<Wall> {
         let waits = |slot: &&Slot| matches!(slot.stage, Awaits::Ack | Awaits::Received);
         let own =
             self.iter().filter(waits).filter(|slot| slot.queue.key == queue && slot.published > Wall(0));

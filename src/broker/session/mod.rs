@@ -248,7 +248,7 @@ impl Session {
 
     /// Its part in the group rests: it may not read all of it.
     #[inline]
-    pub fn is_suspended(&self, group: GroupKey) -> bool {
+    pub(crate) fn is_suspended(&self, group: GroupKey) -> bool {
         self.access.as_ref().is_some_and(|access| access.is_suspended(group))
     }
 
@@ -260,7 +260,7 @@ impl Session {
 
     /// Messages of its queue from here on wait for older ones in other queues.
     #[inline]
-    pub fn held_from(&self) -> Seq {
+    pub(crate) fn held_from(&self) -> Seq {
         self.share.as_ref().map_or(Seq::MAX, |share| share.held_from)
     }
 

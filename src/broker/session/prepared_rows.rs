@@ -24,7 +24,7 @@ const PUBLISHES_QUEUE: u8 = 3;
 
 /// A part as it was stored.
 #[derive(Debug)]
-pub enum StoredPart {
+pub(crate) enum StoredPart {
     /// It publishes this.
     Publish(Message),
     /// It settles a delivery: how, the queue, the place, the message.
@@ -34,7 +34,7 @@ pub enum StoredPart {
 }
 
 /// The key of a part; part 0 is the head.
-pub fn part_key(number: u32, part: u32) -> Box<[u8]> {
+pub(crate) fn part_key(number: u32, part: u32) -> Box<[u8]> {
     let mut key = number.to_be_bytes().to_vec();
     key.extend_from_slice(&part.to_be_bytes());
     key.into()
@@ -44,14 +44,14 @@ pub fn part_key(number: u32, part: u32) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is none.
-pub fn split_part_key(key: &[u8]) -> Result<(u32, u32), BadRow> {
+pub(crate) fn split_part_key(key: &[u8]) -> Result<(u32, u32), BadRow> {
     let bytes = <[u8; 8]>::try_from(key).map_err(|_| BadRow("transaction's key"))?;
     let [a, b, c, d, e, f, g, h] = bytes;
     Ok((u32::from_be_bytes([a, b, c, d]), u32::from_be_bytes([e, f, g, h])))
 }
 
 /// The head of a transaction.
-pub fn head_row(xid: &str, since: Wall) -> Box<[u8]> {
+pub(crate) fn head_row(xid: &str, since: Wall) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_varint(&mut out, since.0);
     out.extend_from_slice(xid.as_bytes());
@@ -62,21 +62,21 @@ pub fn head_row(xid: &str, since: Wall) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is no head.
-pub fn read_head(value: &[u8]) -> Result<(Box<str>, Wall), BadRow> {
+pub(crate) fn read_head(value: &[u8]) -> Result<(Box<str>, Wall), BadRow> {
     let mut input = versioned(value)?;
     let since = Wall(take_varint(&mut input).ok_or(BadRow("transaction's time"))?);
     Ok((name(input)?, since))
 }
 
 /// A message that a transaction publishes.
-pub fn publish_row(message: &Message) -> Box<[u8]> {
+pub(crate) fn publish_row(message: &Message) -> Box<[u8]> {
     let mut out = vec![VERSION, PUBLISHES];
     message.encode(&mut out);
     out.into()
 }
 
 /// A delivery that a transaction settles.
-pub fn dequeue_row(queue: QueueId, seq: Seq, how: u8, held: &Held) -> Box<[u8]> {
+pub(crate) fn dequeue_row(queue: QueueId, seq: Seq, how: u8, held: &Held) -> Box<[u8]> {
     let mut out = vec![VERSION, SETTLES, how];
     put_varint(&mut out, u64::from(queue.0));
     put_varint(&mut out, seq);
@@ -87,7 +87,7 @@ pub fn dequeue_row(queue: QueueId, seq: Seq, how: u8, held: &Held) -> Box<[u8]> 
 }
 
 /// Messages that a transaction publishes from a queue of its own, and `samples` of them.
-pub fn spill_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
+pub(crate) fn spill_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
     let mut out = vec![VERSION, PUBLISHES_QUEUE];
     put_varint(&mut out, u64::from(queue.0));
     for sample in samples {
@@ -103,7 +103,7 @@ pub fn spill_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is none of them.
-pub fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
+pub(crate) fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
     match versioned(value)? {
         [PUBLISHES, record @ ..] => Ok(StoredPart::Publish(message(record)?)),
         [SETTLES, how, input @ ..] => {
@@ -132,7 +132,7 @@ pub fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
 }
 
 /// A decision.
-pub fn decision_row(xid: &str, committed: bool) -> Box<[u8]> {
+pub(crate) fn decision_row(xid: &str, committed: bool) -> Box<[u8]> {
     let mut out = vec![VERSION, u8::from(committed)];
     out.extend_from_slice(xid.as_bytes());
     out.into()
@@ -142,7 +142,7 @@ pub fn decision_row(xid: &str, committed: bool) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is none.
-pub fn read_decision(value: &[u8]) -> Result<(Box<str>, bool), BadRow> {
+pub(crate) fn read_decision(value: &[u8]) -> Result<(Box<str>, bool), BadRow> {
     match versioned(value)? {
         [committed, rest @ ..] => Ok((name(rest)?, *committed != 0)),
         [] => Err(BadRow("decision")),

@@ -42,7 +42,7 @@ const HAS_PLACE: u8 = 4;
 
 /// A durable session as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionRow {
+pub(crate) struct SessionRow {
     /// Its queue, whose number is the session's number too.
     pub queue: QueueId,
     /// Life after the connection.
@@ -68,7 +68,7 @@ pub struct Owner {
 
 impl SessionRow {
     /// The stored form.
-    pub fn encode(&self) -> Box<[u8]> {
+    pub(crate) fn encode(&self) -> Box<[u8]> {
         let mut out = vec![VERSION];
         put_varint(&mut out, u64::from(self.queue.0));
         let expiry = match self.expiry {
@@ -92,7 +92,7 @@ impl SessionRow {
     ///
     /// # Errors
     /// [`BadRow`] when the bytes are no session.
-    pub fn decode(mut input: &[u8]) -> Result<Self, BadRow> {
+    pub(crate) fn decode(mut input: &[u8]) -> Result<Self, BadRow> {
         take_version(&mut input)?;
         let queue = take_u32(&mut input, "session's queue")?;
         let expiry = match take(&mut input, "session's expiry")? {
@@ -122,7 +122,7 @@ fn take_owner(kind: u8, name: &[u8]) -> Result<Option<Owner>, BadRow> {
 }
 
 /// A subscription's terms as they are stored.
-pub fn encode_subscription(options: &SubscribeOptions, subscription_id: Option<u32>) -> Box<[u8]> {
+pub(crate) fn encode_subscription(options: &SubscribeOptions, subscription_id: Option<u32>) -> Box<[u8]> {
     let handling = match options.retain_handling {
         RetainHandling::Send => 0u8,
         RetainHandling::SendIfNew => 1,
@@ -141,7 +141,7 @@ pub fn encode_subscription(options: &SubscribeOptions, subscription_id: Option<u
 ///
 /// # Errors
 /// [`BadRow`] when the bytes are no subscription.
-pub fn decode_subscription(mut input: &[u8]) -> Result<(SubscribeOptions, Option<u32>), BadRow> {
+pub(crate) fn decode_subscription(mut input: &[u8]) -> Result<(SubscribeOptions, Option<u32>), BadRow> {
     let (&flags, rest) = input.split_first().ok_or(BadRow("subscription"))?;
     input = rest;
     let options = SubscribeOptions {
@@ -160,7 +160,7 @@ pub fn decode_subscription(mut input: &[u8]) -> Result<(SubscribeOptions, Option
 }
 
 /// A key that starts with a session's number.
-pub fn numbered_key(number: QueueId, rest: &[u8]) -> Box<[u8]> {
+pub(crate) fn numbered_key(number: QueueId, rest: &[u8]) -> Box<[u8]> {
     let mut key = Vec::with_capacity(4 + rest.len());
     key.extend_from_slice(&number.0.to_be_bytes());
     key.extend_from_slice(rest);
@@ -168,7 +168,7 @@ pub fn numbered_key(number: QueueId, rest: &[u8]) -> Box<[u8]> {
 }
 
 /// The key of a QoS 2 state.
-pub fn qos2_key(number: QueueId, id: u16) -> Box<[u8]> {
+pub(crate) fn qos2_key(number: QueueId, id: u16) -> Box<[u8]> {
     numbered_key(number, &id.to_be_bytes())
 }
 
@@ -176,7 +176,7 @@ pub fn qos2_key(number: QueueId, id: u16) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is too short.
-pub fn split_key(key: &[u8]) -> Result<(QueueId, &[u8]), BadRow> {
+pub(crate) fn split_key(key: &[u8]) -> Result<(QueueId, &[u8]), BadRow> {
     let (number, rest) = key.split_first_chunk::<4>().ok_or(BadRow("key without a session number"))?;
     Ok((QueueId(u32::from_be_bytes(*number)), rest))
 }
@@ -185,18 +185,18 @@ pub fn split_key(key: &[u8]) -> Result<(QueueId, &[u8]), BadRow> {
 ///
 /// # Errors
 /// [`BadRow`] when it is none.
-pub fn tag_of(rest: &[u8]) -> Result<ReplyTag, BadRow> {
+pub(crate) fn tag_of(rest: &[u8]) -> Result<ReplyTag, BadRow> {
     let bytes = <[u8; 2]>::try_from(rest).map_err(|_| BadRow("packet identifier"))?;
     Ok(ReplyTag(u16::from_be_bytes(bytes)))
 }
 
 /// The value of an inbound QoS 2 state.
-pub fn encode_inbound() -> Box<[u8]> {
+pub(crate) fn encode_inbound() -> Box<[u8]> {
     [VERSION].into()
 }
 
 /// The value of an outbound QoS 2 state.
-pub fn encode_outbound(stage: Awaits, seq: Seq) -> Box<[u8]> {
+pub(crate) fn encode_outbound(stage: Awaits, seq: Seq) -> Box<[u8]> {
     let mut out = Vec::with_capacity(1 + varint_len(seq));
     out.push(if stage == Awaits::Completed { 2 } else { 1 });
     put_varint(&mut out, seq);
@@ -208,7 +208,7 @@ pub fn encode_outbound(stage: Awaits, seq: Seq) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is none.
-pub fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Awaits, Seq), BadRow> {
+pub(crate) fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Awaits, Seq), BadRow> {
     let id = DeliveryId::new(tag_of(rest)?.0).ok_or(BadRow("delivery identifier"))?;
     let (&stage, tail) = value.split_first().ok_or(BadRow("delivery's stage"))?;
     value = tail;
@@ -221,7 +221,7 @@ pub fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Awa
 }
 
 /// The value of a group: its queue.
-pub fn encode_group(queue: QueueId) -> Box<[u8]> {
+pub(crate) fn encode_group(queue: QueueId) -> Box<[u8]> {
     let mut out = vec![];
     put_varint(&mut out, u64::from(queue.0));
     out.into()
@@ -231,12 +231,12 @@ pub fn encode_group(queue: QueueId) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is no group.
-pub fn decode_group(mut value: &[u8]) -> Result<QueueId, BadRow> {
+pub(crate) fn decode_group(mut value: &[u8]) -> Result<QueueId, BadRow> {
     take_u32(&mut value, "group's queue").map(QueueId)
 }
 
 /// The value of a named queue: its queue, and its mark.
-pub fn encode_named(queue: QueueId, mark: Seq) -> Box<[u8]> {
+pub(crate) fn encode_named(queue: QueueId, mark: Seq) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_varint(&mut out, u64::from(queue.0));
     put_varint(&mut out, mark);
@@ -247,14 +247,14 @@ pub fn encode_named(queue: QueueId, mark: Seq) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is no named queue.
-pub fn decode_named(mut value: &[u8]) -> Result<(QueueId, Seq), BadRow> {
+pub(crate) fn decode_named(mut value: &[u8]) -> Result<(QueueId, Seq), BadRow> {
     take_version(&mut value)?;
     let queue = take_u32(&mut value, "named queue's number").map(QueueId)?;
     Ok((queue, take(&mut value, "named queue's mark")?))
 }
 
 /// A will as it is stored.
-pub fn encode_will(will: &Will, knows_owner: bool) -> Box<[u8]> {
+pub(crate) fn encode_will(will: &Will, knows_owner: bool) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_varint(&mut out, u64::from(will.delay_secs));
     put_varint(&mut out, will.expiry_secs.map_or(0, |seconds| u64::from(seconds) + 1));
@@ -263,7 +263,7 @@ pub fn encode_will(will: &Will, knows_owner: bool) -> Box<[u8]> {
 }
 
 /// The message that a will becomes when it is published at `wall`.
-pub fn will_message(will: &Will, wall: Wall) -> Message {
+pub(crate) fn will_message(will: &Will, wall: Wall) -> Message {
     let head = MessageHead {
         qos: will.qos,
         retain: will.retain,
@@ -281,7 +281,7 @@ pub fn will_message(will: &Will, wall: Wall) -> Message {
 ///
 /// # Errors
 /// [`BadRow`] when it is no will.
-pub fn decode_will(mut value: &[u8]) -> Result<(Will, bool), BadRow> {
+pub(crate) fn decode_will(mut value: &[u8]) -> Result<(Will, bool), BadRow> {
     take_version(&mut value)?;
     let delay_secs = take_u32(&mut value, "will's delay")?;
     let expiry = take(&mut value, "will's expiry")?;

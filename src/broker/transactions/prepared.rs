@@ -32,9 +32,9 @@ use crate::session::rows::BadRow;
 use crate::session::transaction::{ACTION_OVERHEAD_BYTES, Action, Settlement, Spill};
 
 /// Decisions that are remembered.
-pub const DECISIONS_MAX: usize = 1024;
+pub(crate) const DECISIONS_MAX: usize = 1024;
 /// Length of a transaction's name in bytes.
-pub const XID_BYTES_MAX: usize = 255;
+pub(crate) const XID_BYTES_MAX: usize = 255;
 
 /// What a prepared transaction will do.
 #[derive(Debug)]

@@ -114,7 +114,7 @@ impl Checker {
     }
 
     /// Something arrived that is no message of a device.
-    pub fn arrive_foreign(&mut self) {
+    pub(crate) fn arrive_foreign(&mut self) {
         self.foreign += 1;
     }
 
@@ -139,7 +139,7 @@ impl Checker {
     }
 
     /// Up to `count_max` messages, as device and number, that were acknowledged and have not arrived.
-    pub fn examples_of_missing(&self, count_max: usize) -> Vec<(usize, u32)> {
+    pub(crate) fn examples_of_missing(&self, count_max: usize) -> Vec<(usize, u32)> {
         let marks = self.devices.iter().enumerate().flat_map(|(device, track)| {
             track.marks.iter().zip(1u32..).map(move |(mark, number)| (*mark, device, number))
         });

@@ -16,13 +16,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use super::device::{Client, write_ping};
 
 /// Bytes that wait in one direction.
-pub const BUFFER_BYTES_MAX: usize = 64 << 10;
+pub(crate) const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// Milliseconds for a connection attempt.
-pub const CONNECT_MILLIS_MAX: u64 = 2000;
+pub(crate) const CONNECT_MILLIS_MAX: u64 = 2000;
 
 /// Idle timeout in milliseconds. A ping is sent after half of it.
-pub const SILENCE_MILLIS_MAX: u64 = 10_000;
+pub(crate) const SILENCE_MILLIS_MAX: u64 = 10_000;
 
 /// Shortest and longest pause between two attempts, in milliseconds.
 const PAUSE_MILLIS: std::ops::Range<u64> = 50..500;

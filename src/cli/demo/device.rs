@@ -21,16 +21,16 @@ use tidegate_mqtt::{
 use super::checker::Checker;
 
 /// Messages that a device has sent and that are not acknowledged.
-pub const INFLIGHT_MAX: u16 = 64;
+pub(crate) const INFLIGHT_MAX: u16 = 64;
 
 /// Keep-alive that the clients announce, in seconds.
 pub const KEEP_ALIVE_SECS: u16 = 30;
 
 /// What the devices publish to and the bridge carries, before the device's number.
-pub const TOPIC_PREFIX: &str = "devices/";
+pub(crate) const TOPIC_PREFIX: &str = "devices/";
 
 /// What the consumer subscribes to.
-pub const TOPIC_FILTER: &str = "devices/#";
+pub(crate) const TOPIC_FILTER: &str = "devices/#";
 
 const VERSION: Version = Version::V311;
 
@@ -67,7 +67,7 @@ pub trait Client: Send {
 }
 
 /// Writes a PINGREQ.
-pub fn write_ping(out: &mut Vec<u8>) {
+pub(crate) fn write_ping(out: &mut Vec<u8>) {
     out.extend_from_slice(&[PacketType::Pingreq.first_byte(), 0]);
 }
 

@@ -18,7 +18,7 @@ const BAR_COLUMNS: u64 = 20;
 
 /// Where the demo writes.
 #[derive(Debug)]
-pub struct Screen {
+pub(crate) struct Screen {
     start: Instant,
     picture: Picture,
     /// Messages of all devices and of the whole demo.
@@ -32,7 +32,7 @@ pub struct Screen {
 
 impl Screen {
     /// Standard output.
-    pub fn stdout(args: &DemoArgs) -> Self {
+    pub(crate) fn stdout(args: &DemoArgs) -> Self {
         let picture = Picture::new(args.devices, args.seconds);
         let variable = |name: &str| std::env::var(name).unwrap_or_default();
         let holds_picture =
@@ -45,17 +45,17 @@ impl Screen {
     }
 
     /// Time since the demo began.
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
 
     /// The devices begin: the time of the picture starts.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.start = Instant::now();
     }
 
     /// Shows how far the demo is. `waiting` messages are in the gateway; `None`: it is down.
-    pub fn progress(&mut self, tally: Tally, waiting: Option<u64>) {
+    pub(crate) fn progress(&mut self, tally: Tally, waiting: Option<u64>) {
         self.picture.tally = tally;
         self.picture.waiting = waiting;
         self.picture.sample(self.elapsed());
@@ -68,7 +68,7 @@ impl Screen {
     }
 
     /// Shows what is done.
-    pub fn event(&mut self, event: Event) {
+    pub(crate) fn event(&mut self, event: Event) {
         let elapsed = self.elapsed();
         let sentence = self.picture.event(elapsed, event).to_owned();
         if self.style.is_some() {
@@ -79,13 +79,13 @@ impl Screen {
     }
 
     /// Shows a line above everything that follows.
-    pub fn say(&mut self, text: &str) {
+    pub(crate) fn say(&mut self, text: &str) {
         self.drawn = 0;
         write(&format!("{text}\n"));
     }
 
     /// Shows how it ended: in few words below the picture, else with all figures.
-    pub fn end(&mut self, outcome: &Outcome) {
+    pub(crate) fn end(&mut self, outcome: &Outcome) {
         match self.style {
             Some(style) => write(&format!("\n{}", summary(outcome, style))),
             None => write(&format!("\n{}", table(outcome))),
@@ -160,7 +160,7 @@ pub struct Outcome {
 
 impl Outcome {
     /// Nothing was lost and everything arrived.
-    pub fn is_success(&self) -> bool {
+    pub(crate) fn is_success(&self) -> bool {
         self.tally.missing == 0 && self.tally.is_drained()
     }
 }

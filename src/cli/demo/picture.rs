@@ -18,7 +18,7 @@ const MARGIN: usize = 12;
 /// The picture takes no more than this of a wide terminal.
 const WIDTH_MAX: usize = 118;
 /// The smallest terminal that holds it, in columns and rows.
-pub const SIZE_MIN: (usize, usize) = (76, 23);
+pub(crate) const SIZE_MIN: (usize, usize) = (76, 23);
 /// Columns of the central broker, whose largest number has ten.
 const CENTER_COLUMNS: usize = 19;
 /// How long the devices' messages take to arrive when they have stopped, as a share of the time before.
@@ -41,7 +41,7 @@ pub enum Event {
 
 impl Event {
     /// One sentence; `waiting` messages are in the gateway.
-    pub fn sentence(self, waiting: u64) -> String {
+    pub(crate) fn sentence(self, waiting: u64) -> String {
         let waiting = number(waiting);
         match self {
             Self::Cut => "The uplink is CUT. The gateway keeps what the devices send.".into(),
@@ -281,7 +281,7 @@ const BOLD: &str = "\x1b[1m";
 const PLAIN: &str = "\x1b[0m";
 
 /// `text` in a colour, if there are colours.
-pub fn painted(text: &str, good: bool, style: Style) -> String {
+pub(crate) fn painted(text: &str, good: bool, style: Style) -> String {
     paint(text, if good { GREEN } else { RED }, style)
 }
 

@@ -15,7 +15,7 @@ use tidegate_model::status::Status;
 use tokio::process::{Child, Command};
 
 /// Milliseconds that a broker has to become ready.
-pub const READY_MILLIS_MAX: u64 = 15_000;
+pub(crate) const READY_MILLIS_MAX: u64 = 15_000;
 
 /// The end of a log that an error shows, in bytes.
 const LOG_TAIL_BYTES: u64 = 2000;
@@ -95,7 +95,7 @@ impl Broker {
     ///
     /// # Errors
     /// When it ends, or is not ready within [`READY_MILLIS_MAX`]; the text shows the end of its log.
-    pub async fn wait_until_ready(&mut self) -> anyhow::Result<Duration> {
+    pub(crate) async fn wait_until_ready(&mut self) -> anyhow::Result<Duration> {
         let start = Instant::now();
         loop {
             self.check_alive()?;
@@ -113,7 +113,7 @@ impl Broker {
     ///
     /// # Errors
     /// When it has ended by itself.
-    pub fn check_alive(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn check_alive(&mut self) -> anyhow::Result<()> {
         let Some(child) = &mut self.child else {
             bail!("the {} was not started", self.name);
         };
@@ -134,7 +134,7 @@ impl Broker {
     }
 
     /// Peak resident set over all restarts, in bytes; 0 if unknown.
-    pub fn peak_rss_bytes(&mut self) -> u64 {
+    pub(crate) fn peak_rss_bytes(&mut self) -> u64 {
         self.note_rss();
         self.peak_rss_bytes
     }
@@ -201,7 +201,7 @@ fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// When too few ports are free.
-pub fn free_addresses<const N: usize>() -> anyhow::Result<[SocketAddr; N]> {
+pub(crate) fn free_addresses<const N: usize>() -> anyhow::Result<[SocketAddr; N]> {
     let mut addresses = [SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); N];
     let mut found = 0;
     // Concurrent demos start at different ports.

@@ -15,10 +15,10 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// Connections at a time; more are closed at once.
-pub const CONNECTIONS_MAX: usize = 16;
+pub(crate) const CONNECTIONS_MAX: usize = 16;
 
 /// Milliseconds that a cut connection swallows bytes before it breaks.
-pub const DEAD_MILLIS: u64 = 1500;
+pub(crate) const DEAD_MILLIS: u64 = 1500;
 
 /// A running proxy. It stops on drop.
 #[derive(Debug)]

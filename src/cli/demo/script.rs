@@ -19,7 +19,7 @@ use super::process::{Broker, free_addresses};
 use super::proxy::Proxy;
 
 /// Milliseconds that the backlog gets to drain after the devices stopped.
-pub const DRAIN_MILLIS_MAX: u64 = 30_000;
+pub(crate) const DRAIN_MILLIS_MAX: u64 = 30_000;
 
 /// Milliseconds that the consumer gets to subscribe, and the bridge to connect for the first time.
 const SETUP_MILLIS_MAX: u64 = 10_000;

@@ -81,7 +81,7 @@ impl Policy {
     /// Writes the loopback listener, used when no listener is given or none is left. In the second case
     /// (`is_left_over`) it rejects anonymous clients. Without users it gets an empty password file, so no
     /// client can log in until some are added.
-    pub fn write_for_loopback(
+    pub(crate) fn write_for_loopback(
         &self,
         is_left_over: bool,
         paths: &Paths<'_>,

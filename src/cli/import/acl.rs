@@ -34,7 +34,7 @@ enum Who {
 /// The rules as our file has them. Each line that grants or denies something is one finding, unless it is
 /// carried over as it is; these are counted in one. `open`: anonymous clients come from a listener without
 /// rules alone, and may do everything.
-pub fn convert(file: &str, text: &str, open: bool, report: &mut Report) -> String {
+pub(crate) fn convert(file: &str, text: &str, open: bool, report: &mut Report) -> String {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = Reader { file, user: None, rules: Vec::new(), carried: 0, report };
     for (number, line) in (1..).zip(text.lines()) {
@@ -49,7 +49,7 @@ pub fn convert(file: &str, text: &str, open: bool, report: &mut Report) -> Strin
 }
 
 /// A file that allows nothing.
-pub fn nothing_allowed() -> String {
+pub(crate) fn nothing_allowed() -> String {
     "# The rules of Mosquitto's acl_file could not be read: nothing is allowed.\n".to_owned()
 }
 

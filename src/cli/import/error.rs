@@ -75,7 +75,7 @@ pub enum ValueError {
 
 /// A line of a password file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum PasswordLineError {
+pub(crate) enum PasswordLineError {
     #[error("expected USER:HASH, as mosquitto_passwd writes it")]
     NoColon,
     #[error(transparent)]

@@ -471,12 +471,12 @@ impl<'a> General<'a> {
 }
 
 /// For TOML, whose numbers have a sign.
-pub fn signed(number: u64) -> i64 {
+pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 /// Makes room for the connections that the listeners allow together.
-pub fn connections_of_listeners(sum: u64, limits: &mut Table) {
+pub(crate) fn connections_of_listeners(sum: u64, limits: &mut Table) {
     let default = u64::from(Limits::default().connections_max);
     if sum > default && limits.value("connections_max").is_none() {
         let kept = sum.min(CONNECTIONS_MOST.unsigned_abs());

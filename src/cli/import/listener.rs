@@ -74,7 +74,7 @@ pub fn listeners(
 }
 
 /// Without any listener Mosquitto is there for this machine alone.
-pub fn is_local_only(source: &Source) -> bool {
+pub(crate) fn is_local_only(source: &Source) -> bool {
     source.listeners.iter().all(|section| !section.opens())
 }
 

@@ -45,7 +45,7 @@ use source::Line;
 use toml::{Table, document};
 
 /// The configuration's name in its folder.
-pub const CONFIG_NAME: &str = "tidegate.toml";
+pub(crate) const CONFIG_NAME: &str = "tidegate.toml";
 
 /// Where the files come from.
 pub trait Files {

@@ -52,7 +52,7 @@ const ALIASES: [(&str, &str); 9] = [
 ];
 
 /// The name that an option has here.
-pub fn canonical(name: &str) -> &str {
+pub(crate) fn canonical(name: &str) -> &str {
     ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, known)| known)
 }
 
@@ -93,17 +93,17 @@ const ENGINE: &str = "keys come from PEM files; engines and TPMs are not support
 const LAZY: &str = "bridges always run; the length of their queue does not start or stop them";
 const LOCAL: &str = "a bridge has its own session, which needs no login and is exempt from the ACL";
 /// What becomes of pre-shared keys: rustls has none.
-pub const NO_PSK: &str =
+pub(crate) const NO_PSK: &str =
     "TLS with pre-shared keys is not supported; give the clients certificates, or passwords over TLS";
 /// Options that are about them.
-pub const PSK_OPTIONS: [&str; 4] = ["bridge_identity", "bridge_psk", "psk_file", "psk_hint"];
+pub(crate) const PSK_OPTIONS: [&str; 4] = ["bridge_identity", "bridge_psk", "psk_file", "psk_hint"];
 const PLUGIN: &str = "it belongs to a plugin; see the line of the plugin";
 
 use OptionSupport::{Bool, Decided, Dropped, Same};
 use Verdict::Differs;
 
 /// The table, in the order of the names within each scope.
-pub static OPTIONS: &[MosquittoOption] = &[
+pub(crate) static OPTIONS: &[MosquittoOption] = &[
     general(
         "allow_duplicate_messages",
         Bool(false, Differs, "overlapping subscriptions deliver a message once"),

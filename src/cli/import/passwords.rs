@@ -12,7 +12,7 @@ use super::report::{Report, SourceLine, Verdict};
 
 /// What came of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Passwords {
+pub(crate) struct Passwords {
     /// The file as it is written here.
     pub text: String,
     /// How many users it has.
@@ -24,7 +24,7 @@ pub struct Passwords {
 }
 
 /// Takes the good lines; each other one is a finding.
-pub fn convert(file: &str, text: &str, report: &mut Report) -> Passwords {
+pub(crate) fn convert(file: &str, text: &str, report: &mut Report) -> Passwords {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut users: BTreeMap<String, (u32, String)> = BTreeMap::new();
     let mut is_whole = true;

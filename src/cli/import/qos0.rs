@@ -36,7 +36,7 @@ impl<'a> Qos0<'a> {
     }
 
     /// The `out` rule that keeps through an outage what Mosquitto keeps.
-    pub fn apply(self, rule: Rule) -> Rule {
+    pub(crate) fn apply(self, rule: Rule) -> Rule {
         let keep_qos0 = self.queue.is_some() || (self.upgrade.is_some() && rule.qos != Qos::AtMostOnce);
         let qos = if keep_qos0 { rule.qos.max(Qos::AtLeastOnce) } else { rule.qos };
         Rule { qos, keep_qos0, ..rule }

@@ -128,7 +128,7 @@ impl Report {
     }
 
     /// The line was not imported after all. Replaces its earlier findings, except those that give a reason.
-    pub fn withdrawn(&mut self, line: LineId, text: impl ToString) {
+    pub(crate) fn withdrawn(&mut self, line: LineId, text: impl ToString) {
         let finding = &mut self.findings[line.0];
         if finding.verdict != Some(Verdict::Dropped) {
             finding.text.clear();

@@ -30,7 +30,7 @@ impl Table {
     }
 
     /// `[[name]]`
-    pub fn element(name: &str) -> Self {
+    pub(crate) fn element(name: &str) -> Self {
         Self { header: format!("[[{name}]]"), keys: Vec::new() }
     }
 

@@ -58,17 +58,17 @@ impl Written {
 
 impl Rules {
     /// Something comes down.
-    pub fn has_inbound(&self) -> bool {
+    pub(crate) fn has_inbound(&self) -> bool {
         !self.inbound.is_empty()
     }
 
     /// What goes up could come down again.
-    pub fn come_back(&self) -> bool {
+    pub(crate) fn come_back(&self) -> bool {
         self.out.iter().any(|out| self.inbound.iter().any(|inbound| overlap(out, inbound)))
     }
 
     /// The line has a part in that.
-    pub fn is_both_ways(&self, line: LineId) -> bool {
+    pub(crate) fn is_both_ways(&self, line: LineId) -> bool {
         let pairs = self.out.iter().flat_map(|out| self.inbound.iter().map(move |inbound| (out, inbound)));
         let mut pairs = pairs.filter(|(out, inbound)| out.line == line || inbound.line == line);
         pairs.any(|(out, inbound)| overlap(out, inbound))

@@ -26,7 +26,7 @@ pub fn shown(text: &str) -> String {
 }
 
 /// `true` or `false`, `1` or `0`.
-pub fn boolean(text: &str) -> Result<bool, ValueError> {
+pub(crate) fn boolean(text: &str) -> Result<bool, ValueError> {
     match word(text)? {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
@@ -35,7 +35,7 @@ pub fn boolean(text: &str) -> Result<bool, ValueError> {
 }
 
 /// A whole number; as in C, `0x` begins a hexadecimal and `0` an octal one.
-pub fn integer(text: &str) -> Result<i64, ValueError> {
+pub(crate) fn integer(text: &str) -> Result<i64, ValueError> {
     let word = word(text)?;
     let (negative, digits) = match word.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -55,7 +55,7 @@ pub fn integer(text: &str) -> Result<i64, ValueError> {
 }
 
 /// A whole number in a range.
-pub fn integer_in(text: &str, range: std::ops::RangeInclusive<i64>) -> Result<i64, ValueError> {
+pub(crate) fn integer_in(text: &str, range: std::ops::RangeInclusive<i64>) -> Result<i64, ValueError> {
     let number = integer(text)?;
     if range.contains(&number) {
         return Ok(number);
@@ -70,7 +70,7 @@ pub fn string(text: &str) -> Result<&str, ValueError> {
 }
 
 /// A duration such as `14d`, in seconds.
-pub fn duration_secs(text: &str) -> Result<u64, ValueError> {
+pub(crate) fn duration_secs(text: &str) -> Result<u64, ValueError> {
     const UNITS: [(char, u64); 6] =
         [('s', 1), ('h', 3600), ('d', 86_400), ('w', 7 * 86_400), ('m', 30 * 86_400), ('y', 365 * 86_400)];
     let word = word(text)?;

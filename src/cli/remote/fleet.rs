@@ -137,7 +137,7 @@ impl Login<'_> {
     }
 
     /// The configuration of a connection that leaves no session at the central broker.
-    pub fn config(self) -> anyhow::Result<LinkConfig> {
+    pub(crate) fn config(self) -> anyhow::Result<LinkConfig> {
         let tls = TlsConfig {
             ca_file: self.ca_file.cloned(),
             cert_file: self.certificate.map(|(cert_file, _)| cert_file.clone()),

@@ -13,12 +13,12 @@ use crate::SettingsArgs;
 /// HTTP status of an answer.
 const OK: u16 = 200;
 /// The heading of [`FarArgs`] in the help.
-pub const REMOTE_HEADING: &str = "Remote gateway (read-only, through its central broker)";
+pub(crate) const REMOTE_HEADING: &str = "Remote gateway (read-only, through its central broker)";
 
 /// A gateway that is reached through its central broker.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = REMOTE_HEADING)]
-pub struct FarArgs {
+pub(crate) struct FarArgs {
     /// Gateway name; it needs fleet.remote = "see".
     #[arg(long, value_name = "NAME", requires = "via", global = true)]
     gateway: Option<String>,
@@ -56,7 +56,7 @@ pub enum Reach {
 
 impl FarArgs {
     /// The remote gateway, if one is named, or else the one with these settings.
-    pub fn reach(&self, local: &SettingsArgs) -> anyhow::Result<Reach> {
+    pub(crate) fn reach(&self, local: &SettingsArgs) -> anyhow::Result<Reach> {
         let (Some(name), Some(url)) = (&self.gateway, &self.via) else {
             return Ok(Reach::Here(local.load()?.settings.admin.socket));
         };

@@ -21,17 +21,17 @@ const FOLDERS: [&str; 5] = [
 ];
 const UNIT: &str = "tidegate.service";
 /// Passes the user name to a command that runs again as that user.
-pub const JUDGE: &str = "TIDEGATE_JUDGE";
+pub(crate) const JUDGE: &str = "TIDEGATE_JUDGE";
 /// The user that the package makes.
 const USER: &str = "tidegate";
 
 /// The `[Service]` section: values of one key in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unit(BTreeMap<String, Vec<String>>);
+pub(crate) struct Unit(BTreeMap<String, Vec<String>>);
 
 /// Whom the broker runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Account {
+pub(crate) struct Account {
     pub name: String,
     pub uid: Uid,
     /// Primary group.
@@ -42,7 +42,7 @@ pub struct Account {
 
 impl Unit {
     /// The unit with its drop-ins below `root`; `None`: it is not installed.
-    pub fn installed(root: &Path) -> Option<Self> {
+    pub(crate) fn installed(root: &Path) -> Option<Self> {
         let folders = FOLDERS.map(|folder| root.join(folder));
         let main = folders.iter().find_map(|folder| fs::read_to_string(folder.join(UNIT)).ok())?;
         let mut drop_ins = BTreeMap::new();
@@ -85,17 +85,17 @@ impl Unit {
     }
 
     /// The folder that `$STATE_DIRECTORY` will name.
-    pub fn state_folder(&self) -> Option<String> {
+    pub(crate) fn state_folder(&self) -> Option<String> {
         self.words("StateDirectory").next().map(|name| format!("/var/lib/{name}"))
     }
 
     /// The broker may open ports below 1024.
-    pub fn opens_low_ports(&self) -> bool {
+    pub(crate) fn opens_low_ports(&self) -> bool {
         self.words("AmbientCapabilities").any(|word| word == "CAP_NET_BIND_SERVICE")
     }
 
     /// What the unit leaves of so many bytes of memory.
-    pub fn memory_of(&self, machine: u64) -> u64 {
+    pub(crate) fn memory_of(&self, machine: u64) -> u64 {
         let limit = |text: &str| {
             if let Some(percent) = text.strip_suffix('%') {
                 return Some(machine / 100 * percent.parse::<u64>().ok()?.min(100));
@@ -112,14 +112,14 @@ impl Unit {
     }
 
     /// The folder is one that systemd makes for the broker, or lies in one.
-    pub fn makes(&self, folder: &Path) -> bool {
+    pub(crate) fn makes(&self, folder: &Path) -> bool {
         [("StateDirectory", "/var/lib"), ("CacheDirectory", "/var/cache"), ("RuntimeDirectory", "/run")]
             .iter()
             .any(|(key, root)| self.words(key).any(|name| folder.starts_with(Path::new(root).join(name))))
     }
 
     /// Why the broker cannot write into a folder although its user may, and what to do.
-    pub fn forbids(&self, folder: &Path) -> Option<String> {
+    pub(crate) fn forbids(&self, folder: &Path) -> Option<String> {
         let below = |roots: &[&str]| roots.iter().any(|root| folder.starts_with(root));
         let shown = folder.display();
         let opened = self.words("ReadWritePaths").chain(self.words("BindPaths"));
@@ -161,7 +161,7 @@ impl Unit {
 impl Account {
     /// The user of the service below `root`: the unit's, or the one that the package makes. `None`: there is
     /// no such user.
-    pub fn of_service(unit: Option<&Unit>, root: &Path) -> Option<Self> {
+    pub(crate) fn of_service(unit: Option<&Unit>, root: &Path) -> Option<Self> {
         let name = unit.and_then(|unit| unit.last("User")).unwrap_or(USER);
         let mut account = Self::find(name, root)?;
         let more = unit.into_iter().flat_map(|unit| unit.words("SupplementaryGroups"));
@@ -174,7 +174,7 @@ impl Account {
     }
 
     /// A user by its name.
-    pub fn find(name: &str, root: &Path) -> Option<Self> {
+    pub(crate) fn find(name: &str, root: &Path) -> Option<Self> {
         let users = fs::read_to_string(root.join("etc/passwd")).ok()?;
         let parts: Vec<_> =
             users.lines().find(|line| line.split(':').next() == Some(name))?.split(':').collect();
@@ -203,7 +203,7 @@ impl Account {
     ///
     /// # Errors
     /// When `setpriv` is missing.
-    pub fn run_this(&self) -> io::Result<ExitStatus> {
+    pub(crate) fn run_this(&self) -> io::Result<ExitStatus> {
         let groups: Vec<_> = self.groups.iter().map(|group| group.as_raw().to_string()).collect();
         Command::new("setpriv")
             .arg(format!("--reuid={}", self.uid.as_raw()))
@@ -217,7 +217,7 @@ impl Account {
 }
 
 /// Creates a missing data folder for the service's user. Does nothing without root or without a service.
-pub fn create_data_folder(folder: &Path) -> io::Result<()> {
+pub(crate) fn create_data_folder(folder: &Path) -> io::Result<()> {
     account_for_root().map_or(Ok(()), |account| account.create_folder(folder))
 }
 
@@ -230,7 +230,7 @@ fn account_for_root() -> Option<Account> {
 
 /// Gives the service's group read access to a file or folder that root has just created. Does nothing without
 /// root or without a service.
-pub fn open_to_group(made: &File) -> io::Result<()> {
+pub(crate) fn open_to_group(made: &File) -> io::Result<()> {
     let Some(account) = account_for_root() else { return Ok(()) };
     rustix::fs::fchown(made, None, Some(account.gid))?;
     let mode = if made.metadata()?.is_dir() { 0o750 } else { 0o640 };

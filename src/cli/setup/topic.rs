@@ -13,7 +13,7 @@ use crate::SettingsArgs;
 const TOPIC_BYTES_MAX: usize = 256;
 
 /// Prints the durability of `topic` and the rule that decides it.
-pub fn tell(args: &SettingsArgs, topic: &str) -> anyhow::Result<ExitCode> {
+pub(crate) fn tell(args: &SettingsArgs, topic: &str) -> anyhow::Result<ExitCode> {
     let limits = super::load(args)?.settings.limits;
     let shown = plain(topic, TOPIC_BYTES_MAX);
     if let Err(error) = topic::check_name(topic, &limits) {

@@ -12,7 +12,7 @@ const NAME_BYTES_MAX: usize = 100;
 
 /// An archive that is being written, in memory.
 #[derive(Debug)]
-pub struct Archive {
+pub(crate) struct Archive {
     packed: GzEncoder<Vec<u8>>,
     /// For each file, in seconds since 1970.
     at: u64,
@@ -20,7 +20,7 @@ pub struct Archive {
 
 impl Archive {
     /// An empty one, made at this time.
-    pub fn new(at: u64) -> Self {
+    pub(crate) fn new(at: u64) -> Self {
         Self { packed: GzEncoder::new(Vec::new(), Compression::default()), at }
     }
 
@@ -28,7 +28,7 @@ impl Archive {
     ///
     /// # Errors
     /// When its name is too long.
-    pub fn add(&mut self, name: &str, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn add(&mut self, name: &str, content: &[u8]) -> io::Result<()> {
         self.packed.write_all(&header(name, content.len(), self.at)?)?;
         self.packed.write_all(content)?;
         self.packed.write_all(&vec![0; content.len().next_multiple_of(BLOCK) - content.len()])
@@ -38,7 +38,7 @@ impl Archive {
     ///
     /// # Errors
     /// None: it is written into memory.
-    pub fn finish(mut self) -> io::Result<Vec<u8>> {
+    pub(crate) fn finish(mut self) -> io::Result<Vec<u8>> {
         self.packed.write_all(&[0; 2 * BLOCK])?;
         self.packed.finish()
     }

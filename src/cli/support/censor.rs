@@ -22,14 +22,14 @@ const SECRET_FILES: [&str; 2] = ["password_file", "key_file"];
 
 /// The secrets to remove.
 #[derive(Clone, Debug, Default)]
-pub struct Censor {
+pub(crate) struct Censor {
     /// The longest first, so that no part of one is left.
     secrets: Vec<String>,
 }
 
 impl Censor {
     /// Of these configuration files, the files that they name, and the environment.
-    pub fn new(files: &[impl AsRef<Path>], variables: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn new(files: &[impl AsRef<Path>], variables: &BTreeMap<String, String>) -> Self {
         let mut secrets = BTreeSet::new();
         for file in files.iter().map(AsRef::as_ref) {
             let text = read(file);
@@ -52,7 +52,7 @@ impl Censor {
     }
 
     /// The text without anything that is secret.
-    pub fn clean(&self, text: &str) -> String {
+    pub(crate) fn clean(&self, text: &str) -> String {
         let known = self.secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN));
         without_logins(&known)
     }

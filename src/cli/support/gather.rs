@@ -11,7 +11,7 @@ use crate::SettingsArgs;
 use crate::remote::log::written;
 
 /// The part with the longest log, and how many lines it has.
-pub const JOURNAL: &str = "journal.txt";
+pub(crate) const JOURNAL: &str = "journal.txt";
 const LOG_LINES: &str = "2000";
 
 /// A file of the bundle.

@@ -89,7 +89,7 @@ impl App {
     }
 
     /// No snapshots are fetched.
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.is_paused
     }
 

@@ -82,11 +82,11 @@ struct Sample {
 
 /// The last samples.
 #[derive(Debug, Default)]
-pub struct RateWindow(Deque<Sample, SAMPLES_MAX>);
+pub(crate) struct RateWindow(Deque<Sample, SAMPLES_MAX>);
 
 impl RateWindow {
     /// Adds a sample and returns the rates since the oldest one.
-    pub fn rates(&mut self, overview: &Overview) -> Rates {
+    pub(crate) fn rates(&mut self, overview: &Overview) -> Rates {
         let now = Sample {
             at: overview.now,
             waiting: overview.flow.waiting,
@@ -115,14 +115,14 @@ impl RateWindow {
 
 /// What had joined and left each queue at a moment.
 #[derive(Debug, Default)]
-pub struct QueueCounters {
+pub(crate) struct QueueCounters {
     at: u64,
     queues: HashMap<String, (u64, u64)>,
 }
 
 impl QueueCounters {
     /// The queues with what has joined and left them since the last call.
-    pub fn rates(&mut self, status: &Status) -> Vec<QueueView> {
+    pub(crate) fn rates(&mut self, status: &Status) -> Vec<QueueView> {
         let at = status.started_wall + status.uptime_ms;
         let seconds = at.saturating_sub(self.at) as f64 / 1000.0;
         let mut found = Vec::new();
@@ -225,7 +225,7 @@ impl Source {
     }
 
     /// Executes an action and returns the message to show.
-    pub fn execute(&self, action: &TopAction) -> String {
+    pub(crate) fn execute(&self, action: &TopAction) -> String {
         let Reach::Here(socket) = &self.admin else {
             let command = match action {
                 TopAction::Disconnect(_) => "session disconnect",

@@ -54,12 +54,12 @@ pub struct Line {
 }
 
 /// Standard input and output are both terminals.
-pub fn is_interactive() -> bool {
+pub(crate) fn is_interactive() -> bool {
     stdin().is_terminal() && stdout().is_terminal()
 }
 
 /// The terminal while it shows the screen. Dropping it brings back what was there.
-pub struct Terminal {
+pub(crate) struct Terminal {
     before: Termios,
     is_stopped: Arc<AtomicBool>,
 }
@@ -69,7 +69,7 @@ impl Terminal {
     ///
     /// # Errors
     /// When it does not let keys through one by one.
-    pub fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         let is_stopped = await_signals();
         let before = tcgetattr(stdin())?;
         let mut modes = before.clone();
@@ -84,7 +84,7 @@ impl Terminal {
     }
 
     /// Columns and lines.
-    pub fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         let size = tcgetwinsize(stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
         size.map_or(SIZE, |size| (size.ws_col.into(), size.ws_row.into()))
     }
@@ -93,7 +93,7 @@ impl Terminal {
     ///
     /// # Errors
     /// When the terminal is gone.
-    pub fn draw(&self, lines: &[Line]) -> io::Result<()> {
+    pub(crate) fn draw(&self, lines: &[Line]) -> io::Result<()> {
         write(&screen(lines))
     }
 
@@ -101,7 +101,7 @@ impl Terminal {
     ///
     /// # Errors
     /// When the terminal is gone.
-    pub fn keys(&self, wait: Duration) -> io::Result<Vec<Key>> {
+    pub(crate) fn keys(&self, wait: Duration) -> io::Result<Vec<Key>> {
         let until = Instant::now() + wait;
         let mut bytes = [0; 64];
         while Instant::now() < until && !self.is_stopped() {
@@ -121,7 +121,7 @@ impl Terminal {
     }
 
     /// A signal has asked this process to end.
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed)
     }
 }

@@ -84,7 +84,7 @@ impl View {
         }
     }
 
-    pub fn columns(self) -> &'static [Column] {
+    pub(crate) fn columns(self) -> &'static [Column] {
         match self {
             Self::Devices => &DEVICES,
             Self::Queues => &QUEUES,
@@ -95,7 +95,7 @@ impl View {
     }
 
     /// The columns by which it can be sorted, the first one at the start.
-    pub fn sorts(self) -> &'static [usize] {
+    pub(crate) fn sorts(self) -> &'static [usize] {
         match self {
             Self::Devices => &[2, 5, 6, 0],
             Self::Queues => &[1, 2, 3, 4, 0],

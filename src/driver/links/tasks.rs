@@ -59,7 +59,7 @@ impl Links {
     }
 
     /// What operators are shown of their configurations.
-    pub fn setups(&self) -> MutexGuard<'_, Vec<LinkSetup>> {
+    pub(crate) fn setups(&self) -> MutexGuard<'_, Vec<LinkSetup>> {
         self.setups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -103,13 +103,13 @@ impl Links {
     }
 
     /// The link is up, at its own central broker.
-    pub fn is_at_home(&self, name: &str) -> bool {
+    pub(crate) fn is_at_home(&self, name: &str) -> bool {
         let is_it = |link: LinkSnapshot| link.name == name && link.state == LinkState::Up && link.at_home;
         self.all().iter().map(|status| status.snapshot()).any(is_it)
     }
 
     /// The link is at its own central broker, and has taken in what waited there.
-    pub fn has_taken_all(&self, name: &str, now: Mono) -> bool {
+    pub(crate) fn has_taken_all(&self, name: &str, now: Mono) -> bool {
         let all = self.all();
         let own = all.iter().find(|link| link.snapshot().name == name);
         self.is_at_home(name) && own.is_some_and(|link| link.silence(now) >= SILENCE_MIN)

@@ -7,7 +7,7 @@ const BURST_SECONDS: u64 = 1;
 
 /// At most so many connections a second, with a burst of one second's worth.
 #[derive(Debug)]
-pub struct AcceptRate {
+pub(crate) struct AcceptRate {
     /// Microseconds that one connection takes up; 0: no bound.
     step_micros: u64,
     /// When the next one would be due had they come evenly.
@@ -16,13 +16,13 @@ pub struct AcceptRate {
 
 impl AcceptRate {
     /// `None`: as fast as they come.
-    pub fn new(per_second_max: Option<u32>) -> Self {
+    pub(crate) fn new(per_second_max: Option<u32>) -> Self {
         let step_micros = per_second_max.map_or(0, |rate| 1_000_000 / u64::from(rate.max(1)));
         Self { step_micros, due: Mono(0) }
     }
 
     /// One more connection: when it may be accepted, `None` for at once.
-    pub fn next(&mut self, now: Mono) -> Option<Mono> {
+    pub(crate) fn next(&mut self, now: Mono) -> Option<Mono> {
         if self.step_micros == 0 {
             return None;
         }

@@ -244,7 +244,7 @@ enum ListenSocket {
 
 /// A listening socket of this thread's event loop.
 #[derive(Debug)]
-pub struct Listening {
+pub(crate) struct Listening {
     socket: ListenSocket,
     rate: AcceptRate,
     started: Instant,
@@ -258,7 +258,7 @@ impl Listening {
     ///
     /// # Errors
     /// When the system refuses.
-    pub fn new(bound: Bound, rate_max: Option<u32>, gate: Arc<Gate>) -> io::Result<Self> {
+    pub(crate) fn new(bound: Bound, rate_max: Option<u32>, gate: Arc<Gate>) -> io::Result<Self> {
         let socket = match bound {
             Bound::Tcp(listener) => ListenSocket::Tcp(TcpListener::from_std(listener)?),
             Bound::Pair(first, second) => {
@@ -271,7 +271,7 @@ impl Listening {
     }
 
     /// The next connection, at the listener's pace.
-    pub async fn next(&mut self) -> (Stream, PeerAddress) {
+    pub(crate) async fn next(&mut self) -> (Stream, PeerAddress) {
         if let ListenSocket::Awaited(listener) = &self.socket
             && let Endpoint::Path(path) = &listener.endpoint
         {

@@ -28,7 +28,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 /// Log lines that may wait for the reader of standard error.
-pub const LINES_WAITING_MAX: usize = 4096;
+pub(crate) const LINES_WAITING_MAX: usize = 4096;
 /// Overrides the configured level, with the same syntax.
 pub const LEVEL_VARIABLE: &str = "TIDEGATE_LOG";
 
@@ -105,7 +105,7 @@ impl LogGuard {
     }
 
     /// Lines that were dropped since the start.
-    pub fn lines_dropped(&self) -> usize {
+    pub(crate) fn lines_dropped(&self) -> usize {
         self.dropped.dropped_lines()
     }
 }

@@ -32,7 +32,7 @@ pub struct Refusals {
 
 impl Refusals {
     /// The counts by their names.
-    pub fn by_cause(&self) -> [(&'static str, u64); 7] {
+    pub(crate) fn by_cause(&self) -> [(&'static str, u64); 7] {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
             ("listener_full", get(&self.listener_full)),
@@ -103,7 +103,7 @@ impl Gate {
     ///
     /// # Errors
     /// A bound is reached; counted.
-    pub fn enter(
+    pub(crate) fn enter(
         self: &Arc<Self>,
         listener: u16,
         address: Option<IpAddr>,
@@ -141,7 +141,7 @@ impl Pass {
     ///
     /// # Errors
     /// Its bound is reached; counted.
-    pub fn comes_from(&mut self, address: IpAddr) -> Result<(), Full> {
+    pub(crate) fn comes_from(&mut self, address: IpAddr) -> Result<(), Full> {
         let Some(most) = self.gate.per_address_max else { return Ok(()) };
         let address = address.to_canonical();
         let mut counts = self.gate.counts();

@@ -174,7 +174,7 @@ fn receive_through(
 }
 
 /// Bytes that came with the handshake.
-pub fn receive_early(reactor: &Reactor, id: ConnId, layers: &SharedLayers, mut early: Vec<u8>) {
+pub(crate) fn receive_early(reactor: &Reactor, id: ConnId, layers: &SharedLayers, mut early: Vec<u8>) {
     let mut hub = reactor.hub.borrow_mut();
     let mut layers = layers.borrow_mut();
     receive_decoded(reactor, &mut hub, id, &layers.unframe(&mut early));

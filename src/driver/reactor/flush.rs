@@ -41,7 +41,7 @@ pub async fn run(reactor: Rc<Reactor>) {
 }
 
 /// One round, without waiting for the other sockets that are ready.
-pub fn flush_now(reactor: &Rc<Reactor>) {
+pub(crate) fn flush_now(reactor: &Rc<Reactor>) {
     let mut hub = reactor.hub.borrow_mut();
     let now = reactor.now();
     reactor.submit(&mut hub, now);
@@ -194,7 +194,7 @@ async fn wait_writable(reactor: Rc<Reactor>, id: ConnId, peer: Rc<PeerIo>) {
 }
 
 /// Calls the hub when its next deadline has come.
-pub async fn timers(reactor: Rc<Reactor>) {
+pub(crate) async fn timers(reactor: Rc<Reactor>) {
     loop {
         let latest = reactor.now().mono.plus_millis(TICK_MILLIS_MAX);
         let until = reactor.hub.borrow().next_deadline().map_or(latest, |at| at.min(latest));
@@ -234,7 +234,7 @@ fn close_hard(reactor: &Reactor, id: ConnId) {
 }
 
 /// Carries the store's answers to the broker.
-pub async fn store_events(reactor: Rc<Reactor>, wake: Arc<Notify>) {
+pub(crate) async fn store_events(reactor: Rc<Reactor>, wake: Arc<Notify>) {
     loop {
         wake.notified().await;
         receive_from_store(&reactor);

@@ -68,7 +68,7 @@ pub async fn serve(reactor: Rc<Reactor>) {
 }
 
 /// Checks the password of a web UI user, as long as the caller waits.
-pub async fn check_operator(reactor: Rc<Reactor>, login: Login, mut reply: oneshot::Sender<Verdict>) {
+pub(crate) async fn check_operator(reactor: Rc<Reactor>, login: Login, mut reply: oneshot::Sender<Verdict>) {
     let now = reactor.now();
     let number = reactor.hub.borrow_mut().logins_mut().check_operator(login, now.mono);
     reactor.flush.wake();

@@ -45,7 +45,7 @@ impl Clock {
     }
 
     /// The same clock for the thread of the bridges.
-    pub fn for_links(&self) -> LinkClock {
+    pub(crate) fn for_links(&self) -> LinkClock {
         LinkClock { started: self.started, timeline: self.timeline, system: Some(self.system) }
     }
 
@@ -183,7 +183,7 @@ impl Reactor {
 
     /// Wakes the timers if they would sleep beyond the next deadline. To be called wherever the hub may have
     /// set one.
-    pub fn watch_deadlines(&self, hub: &Hub) {
+    pub(crate) fn watch_deadlines(&self, hub: &Hub) {
         if hub.next_deadline().is_some_and(|at| at < self.asleep_until.get()) {
             self.tick.notify_one();
         }
@@ -220,7 +220,7 @@ impl Reactor {
     }
 
     /// Those who feed the store wait. The hub sees to that for sockets, and a bridge's task for itself.
-    pub fn store_is_behind(&self) -> bool {
+    pub(crate) fn store_is_behind(&self) -> bool {
         self.with_store(|store| self.hub.borrow().is_store_behind_at(store.pending_memory())) == Some(true)
     }
 
@@ -252,7 +252,7 @@ impl Reactor {
     }
 
     /// Remembers how to write to a connection.
-    pub fn add_peer(&self, id: ConnId, io: PeerIo) {
+    pub(crate) fn add_peer(&self, id: ConnId, io: PeerIo) {
         let key = index(id);
         let mut peers = self.peers.borrow_mut();
         if peers.len() <= key {
@@ -270,7 +270,7 @@ impl Reactor {
     }
 
     /// Nothing waits between the connection's outbox and its socket.
-    pub fn layers_are_empty(&self, id: ConnId) -> bool {
+    pub(crate) fn layers_are_empty(&self, id: ConnId) -> bool {
         self.peer(id).is_none_or(|peer| match &*peer {
             PeerIo::Socket { layers: Some(layers), .. } => !layers.borrow().has_output(),
             PeerIo::Socket { layers: None, .. } | PeerIo::Port(_) => true,
@@ -278,7 +278,7 @@ impl Reactor {
     }
 
     /// Nothing more is written to a connection.
-    pub fn forget_peer(&self, id: ConnId) {
+    pub(crate) fn forget_peer(&self, id: ConnId) {
         let mut peers = self.peers.borrow_mut();
         if let Some(place) = peers.get_mut(index(id))
             && place.as_ref().is_some_and(|(owner, _)| *owner == id)
@@ -335,7 +335,7 @@ impl Reactor {
     ///
     /// # Errors
     /// When its last commit fails.
-    pub fn close_store(&self) -> Result<(), StoreError> {
+    pub(crate) fn close_store(&self) -> Result<(), StoreError> {
         let Some(store) = self.store.borrow_mut().take() else { return Ok(()) };
         self.follow_date(self.clock.now());
         if let Some(batch) = self.hub.borrow_mut().take_batch(self.clock.now()) {

@@ -14,7 +14,7 @@ pub struct TaskWaker {
 
 impl TaskWaker {
     /// Wakes the task that waits, or ends its next wait.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.is_woken.set(true);
         if let Some(sleeper) = self.sleeper.take() {
             sleeper.wake();

@@ -25,19 +25,19 @@ impl LinkFiles {
 
 /// Everything that ends.
 #[derive(Debug)]
-pub struct CertificateExpiries {
+pub(crate) struct CertificateExpiries {
     listeners: Certificates,
     files: LinkFiles,
 }
 
 impl CertificateExpiries {
     /// Of these listeners and links.
-    pub fn new(listeners: Certificates, files: LinkFiles) -> Self {
+    pub(crate) fn new(listeners: Certificates, files: LinkFiles) -> Self {
         Self { listeners, files }
     }
 
     /// Takes up renewed files, and returns all ends, each file once. To be called once a minute.
-    pub async fn look(&self) -> Vec<CertificateEnd> {
+    pub(crate) async fn look(&self) -> Vec<CertificateEnd> {
         let (listeners, files) = (self.listeners.clone(), self.files.0.borrow().clone());
         // A slow disk must not hold up clients.
         let read = tokio::task::spawn_blocking(move || {

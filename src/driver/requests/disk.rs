@@ -26,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How full the disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub(crate) enum Level {
     #[default]
     Well,
     /// Above [`FILLING_PERCENT`].
@@ -39,7 +39,7 @@ pub enum Level {
 
 impl Level {
     /// The level that follows this one when the disk is so full.
-    pub fn next(self, percent: u8) -> Self {
+    pub(crate) fn next(self, percent: u8) -> Self {
         let is_above =
             |mark: u8, level: Self| percent >= if self >= level { mark - SLACK_PERCENT } else { mark };
         match () {
@@ -72,7 +72,7 @@ pub async fn watch(reactor: Rc<Reactor>) {
 }
 
 /// The sessions that fill a disk, the largest first.
-pub fn stalled_sessions(broker: &Broker) -> Vec<StalledSession> {
+pub(crate) fn stalled_sessions(broker: &Broker) -> Vec<StalledSession> {
     let gives_way = broker.limits().stalled_sessions_give_way;
     let of_one = |queue: QueueSummary<'_>| StalledSession {
         name: owner(queue.name, NAME_BYTES_MAX),

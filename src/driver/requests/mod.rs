@@ -61,7 +61,7 @@ pub async fn serve(
 }
 
 /// Attaches every bridge that asks for a port.
-pub async fn serve_ports(reactor: Rc<Reactor>, mut peers: mpsc::Receiver<PortPeer>) {
+pub(crate) async fn serve_ports(reactor: Rc<Reactor>, mut peers: mpsc::Receiver<PortPeer>) {
     while let Some(peer) = peers.recv().await {
         attach(&reactor, peer);
     }

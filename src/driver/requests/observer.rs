@@ -23,7 +23,7 @@ use tidegate_settings::Settings;
 use super::{clients, disk};
 
 #[derive(Debug)]
-pub struct Observer {
+pub(crate) struct Observer {
     watch: RefCell<Watch>,
     silence: RefCell<Silence>,
     /// How long a regular device may be silent, in seconds; `None`: for ever.
@@ -36,7 +36,7 @@ pub struct Observer {
 
 impl Observer {
     /// For a process that has just started.
-    pub fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         let of_links = settings.bridges.first().map(|link| link.via_id().to_owned());
         let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         let defined = settings.limits.queue_defs.iter().filter_map(|queue| queue.dead_letter.clone());
@@ -55,7 +55,7 @@ impl Observer {
     }
 
     /// The result of `/health`.
-    pub fn health(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Health {
+    pub(crate) fn health(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Health {
         let facts = self.facts(status, hub, links);
         let mut watch = self.watch.borrow_mut();
         watch.look(status);
@@ -63,7 +63,7 @@ impl Observer {
     }
 
     /// The overview of a status.
-    pub fn overview(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Overview {
+    pub(crate) fn overview(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Overview {
         let facts = self.facts(status, hub, links);
         let mut watch = self.watch.borrow_mut();
         watch.look(status);
@@ -71,26 +71,26 @@ impl Observer {
     }
 
     /// The details of one bridge. The status needs only its times, its traffic, its bridges and its links.
-    pub fn bridge(&self, name: &str, status: &Status, setups: &[LinkSetup]) -> Option<BridgeEnvelope> {
+    pub(crate) fn bridge(&self, name: &str, status: &Status, setups: &[LinkSetup]) -> Option<BridgeEnvelope> {
         let mut watch = self.watch.borrow_mut();
         watch.sample(status);
         BridgeEnvelope::new(name, status, setups, &watch)
     }
 
     /// What earlier processes have stored belongs to the history. `now` is in milliseconds since 1970.
-    pub fn remember(&self, stored: &[Row], now: u64) {
+    pub(crate) fn remember(&self, stored: &[Row], now: u64) {
         self.watch.replace(Watch::new(stored, now));
     }
 
     /// Adds a sample to the history; gives the rows that are due.
-    pub fn note_minute(&self, status: &Status) -> Vec<Row> {
+    pub(crate) fn note_minute(&self, status: &Status) -> Vec<Row> {
         let mut watch = self.watch.borrow_mut();
         watch.note_minute(status);
         watch.take_rows(status)
     }
 
     /// Takes notice of the bridges between two minutes; gives the rows that are due.
-    pub fn sample(&self, status: &Status) -> Vec<Row> {
+    pub(crate) fn sample(&self, status: &Status) -> Vec<Row> {
         let mut watch = self.watch.borrow_mut();
         watch.sample(status);
         watch.take_rows(status)
@@ -136,14 +136,14 @@ impl Observer {
     }
 
     /// Notes the clients that have sent something since the last call.
-    pub fn note_last_seen(&self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
+    pub(crate) fn note_last_seen(&self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
         if self.silent_after_s.is_some() {
             self.silence.borrow_mut().heard(clients, now_s);
         }
     }
 
     /// When certificates end.
-    pub fn note_certificates(&self, ends: Vec<CertificateEnd>) {
+    pub(crate) fn note_certificates(&self, ends: Vec<CertificateEnd>) {
         self.certificates.replace(ends);
     }
 

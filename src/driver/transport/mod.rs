@@ -19,7 +19,7 @@ use stream::WriteHalf;
 use tls_machine::{TlsEvent, TlsMachine};
 
 /// Bytes of the protocol that are encoded at a time.
-pub const ENCODE_BYTES_MAX: usize = 16 << 10;
+pub(crate) const ENCODE_BYTES_MAX: usize = 16 << 10;
 /// Answers to pings that may wait beside other output; further pings of a peer that does not read go
 /// unanswered.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
@@ -89,7 +89,7 @@ impl Layers {
     }
 
     /// Takes what is inside of TLS already.
-    pub fn unframe<'a>(&mut self, bytes: &'a mut [u8]) -> Decoded<'a> {
+    pub(crate) fn unframe<'a>(&mut self, bytes: &'a mut [u8]) -> Decoded<'a> {
         let Some(websocket) = &mut self.websocket else { return Decoded { bytes, over: false } };
         let mut answers = Vec::new();
         let taken = websocket.framing.take(bytes, &mut answers);

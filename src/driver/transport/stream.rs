@@ -111,7 +111,7 @@ impl AsyncWrite for Stream {
 impl ReadHalf {
     /// Reads what is there.
     #[inline]
-    pub fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(half) => Pin::new(half).poll_read(cx, buf),
             Self::Unix(half) => Pin::new(half).poll_read(cx, buf),
@@ -119,7 +119,7 @@ impl ReadHalf {
     }
 
     /// Appends at most `bytes_max` to `buffer` and returns the count.
-    pub fn poll_read_behind(
+    pub(crate) fn poll_read_behind(
         &mut self,
         cx: &mut Context<'_>,
         buffer: &mut Vec<u8>,
@@ -161,7 +161,7 @@ impl WriteHalf {
     /// # Errors
     /// `WouldBlock` when it takes nothing now.
     #[inline]
-    pub fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(crate) fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self {
             Self::Tcp(half) => half.try_write_vectored(slices),
             Self::Unix(half) => half.try_write_vectored(slices),
@@ -172,7 +172,7 @@ impl WriteHalf {
     ///
     /// # Errors
     /// When the socket is broken.
-    pub async fn writable(&self) -> io::Result<()> {
+    pub(crate) async fn writable(&self) -> io::Result<()> {
         match self {
             Self::Tcp(half) => half.writable().await,
             Self::Unix(half) => half.writable().await,

@@ -203,7 +203,7 @@ impl Certificates {
     }
 
     /// Takes up the files that have changed. Blocks on the disk.
-    pub fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         self.0.iter().for_each(|listener| listener.refresh());
     }
 
@@ -236,7 +236,7 @@ pub struct Renewal(Vec<(Arc<ListenerCertificates>, Current)>);
 
 impl Renewal {
     /// New connections get these from now on.
-    pub fn put_into_force(self) {
+    pub(crate) fn put_into_force(self) {
         for (listener, current) in self.0 {
             listener.put(current);
             info!(listener = listener.url, "certificates reloaded");

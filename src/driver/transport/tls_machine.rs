@@ -48,7 +48,7 @@ impl TlsMachine {
     }
 
     /// The keys are not agreed on yet.
-    pub fn is_handshaking(&self) -> bool {
+    pub(crate) fn is_handshaking(&self) -> bool {
         self.connection.is_handshaking()
     }
 

@@ -194,7 +194,7 @@ impl Ledger {
     }
 
     /// The topic of the last message that was dropped for this cause, if it is known.
-    pub fn last_dropped(&self, cause: DropCause) -> Option<&str> {
+    pub(crate) fn last_dropped(&self, cause: DropCause) -> Option<&str> {
         Some(self.last_dropped[cause as usize].as_str()).filter(|topic| !topic.is_empty())
     }
 

@@ -28,7 +28,7 @@ use text::plain;
 /// Entries that are kept.
 pub const ENTRIES_MAX: usize = 128;
 /// Lines of the log in a minute.
-pub const LINES_PER_MINUTE_MAX: u32 = 30;
+pub(crate) const LINES_PER_MINUTE_MAX: u32 = 30;
 /// Bytes that are kept of a client identifier.
 const CLIENT_BYTES_MAX: usize = 64;
 /// Bytes that are kept of a user name.

@@ -44,10 +44,10 @@ pub use crate::message::fields::{Field, Fields};
 use like::Pattern;
 
 /// Longest selector in bytes.
-pub const SELECTOR_BYTES_MAX: usize = 4096;
+pub(crate) const SELECTOR_BYTES_MAX: usize = 4096;
 /// Longest pattern of a LIKE in characters: matching takes at most this many steps for each character of a
 /// header.
-pub const PATTERN_CHARS_MAX: usize = 256;
+pub(crate) const PATTERN_CHARS_MAX: usize = 256;
 
 /// A parsed selector.
 #[derive(Clone, PartialEq)]

@@ -10,7 +10,7 @@ use tungstenite::http::HeaderValue;
 use crate::detect::DetectedProtocol;
 
 /// Longest request, in bytes.
-pub const HEAD_BYTES_MAX: usize = 8 << 10;
+pub(crate) const HEAD_BYTES_MAX: usize = 8 << 10;
 
 /// The sub-protocols, by the names that are registered for them, and what MQTT 3.1 clients of old call it.
 const SUB_PROTOCOLS: [(&str, Protocol); 5] = [

@@ -5,4 +5,4 @@ mod handshake;
 #[cfg(test)]
 mod tests;
 
-pub use handshake::{HEAD_BYTES_MAX, Refused, Upgrade, protocol_inside, upgrade};
+pub use handshake::{Refused, Upgrade, protocol_inside, upgrade};

@@ -3,6 +3,7 @@
 use tidegate_model::Protocol;
 use tidegate_model::refusals::Cause;
 
+use super::handshake::HEAD_BYTES_MAX;
 use super::*;
 use tidegate_model::websocket::Framing;
 

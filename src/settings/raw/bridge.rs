@@ -12,9 +12,9 @@ use super::declare::{CENTURY_SECS, DAY_MILLIS, GIB, HOUR_MILLIS, KIB, MIB, Secon
 use super::key_levels::RawKey;
 
 /// Fewest and most bytes a second that a bridge can be held to.
-pub const BYTES_PER_SECOND: RangeInclusive<u64> = 50..=GIB;
+pub(crate) const BYTES_PER_SECOND: RangeInclusive<u64> = 50..=GIB;
 /// Central brokers of one bridge.
-pub const UPSTREAMS_MAX: usize = 16;
+pub(crate) const UPSTREAMS_MAX: usize = 16;
 
 keys! {
     /// `[[bridge]]`

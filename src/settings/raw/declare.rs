@@ -156,13 +156,13 @@ fn within<V: TryFrom<u64>, U: Display>(
     })
 }
 
-pub const KIB: u64 = 1 << 10;
+pub(crate) const KIB: u64 = 1 << 10;
 pub const MIB: u64 = 1 << 20;
-pub const GIB: u64 = 1 << 30;
-pub const TIB: u64 = 1 << 40;
+pub(crate) const GIB: u64 = 1 << 30;
+pub(crate) const TIB: u64 = 1 << 40;
 /// The largest bound of what lies on disk.
-pub const DISK_BYTES_MAX: u64 = 1 << 50;
-pub const HOUR_MILLIS: u64 = 3_600_000;
-pub const DAY_MILLIS: u64 = 24 * HOUR_MILLIS;
+pub(crate) const DISK_BYTES_MAX: u64 = 1 << 50;
+pub(crate) const HOUR_MILLIS: u64 = 3_600_000;
+pub(crate) const DAY_MILLIS: u64 = 24 * HOUR_MILLIS;
 pub const DAY_SECS: u64 = 86_400;
-pub const CENTURY_SECS: u64 = 36_500 * DAY_SECS;
+pub(crate) const CENTURY_SECS: u64 = 36_500 * DAY_SECS;

@@ -18,8 +18,10 @@ use serde::{Deserialize, Serialize};
 
 pub use access::{RawAccess, RawAlgorithm, RawDefault, RawJwt, RawSessions};
 pub use admin::{RawAdmin, RawFleet, RawLog};
-pub use bridge::{BYTES_PER_SECOND, RawBridge, RawIn, RawOut, RawPack, RawUpstream, UPSTREAMS_MAX};
-pub use declare::{DISK_BYTES_MAX, MIB, Number, Seconds, Section};
+pub(crate) use bridge::{BYTES_PER_SECOND, UPSTREAMS_MAX};
+pub use bridge::{RawBridge, RawIn, RawOut, RawPack, RawUpstream};
+pub(crate) use declare::DISK_BYTES_MAX;
+pub use declare::{MIB, Number, Seconds, Section};
 pub use key_levels::RawKey;
 pub use limits::{RawDurability, RawLimits, RawStore};
 pub use listener::RawListener;

@@ -74,7 +74,11 @@ pub fn named(
 }
 
 /// Notes which files the rules for clients' queues name.
-pub fn of_rules(raw: &[RawQueueRule], limits: &mut Limits, check: &Check<'_>) -> Result<(), SettingsError> {
+pub(crate) fn of_rules(
+    raw: &[RawQueueRule],
+    limits: &mut Limits,
+    check: &Check<'_>,
+) -> Result<(), SettingsError> {
     for (index, (raw, rule)) in raw.iter().zip(&mut limits.queue_rules).enumerate() {
         let key = format!("queue_rule[{index}].backlog");
         rule.limits.backlog = named(&key, raw.backlog.as_deref(), &limits.backlogs, check)?;

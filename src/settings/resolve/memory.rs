@@ -33,7 +33,7 @@ const SESSION_STATE_BYTES_MIN: u64 = 4 << 20;
 
 /// If `limits.session_state_max` was not set, it has room for a will of each connection, and for windows of
 /// the size that was set.
-pub fn size_session_state(limits: &mut RawLimits, check: &Check<'_>) {
+pub(crate) fn size_session_state(limits: &mut RawLimits, check: &Check<'_>) {
     if check.origins.is_set("limits.session_state_max") {
         return;
     }
@@ -46,7 +46,7 @@ pub fn size_session_state(limits: &mut RawLimits, check: &Check<'_>) {
 }
 
 /// Halves the defaults that were not set until everything together takes half of `memory` bytes.
-pub fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[Listener], check: &Check<'_>) {
+pub(crate) fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[Listener], check: &Check<'_>) {
     let Some(memory) = memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX) else { return };
     let links: u64 = raw.bridge.iter().map(|bridge| link_memory(bridge, &raw.limits)).sum();
     let fits = |limits: &RawLimits| {
@@ -148,7 +148,7 @@ fn beyond_windows(limits: &Limits) -> u64 {
 }
 
 /// Refuses limits that exceed the budget, if there is one. See also [`doubt`].
-pub fn within_budget(
+pub(crate) fn within_budget(
     limits: &Limits,
     bridges: &[LinkConfig],
     listeners: &[Listener],

@@ -78,7 +78,7 @@ impl BacklogFile {
     }
 
     /// Whether orphaned segments are removed before new ones are added. Always true outside of tests.
-    pub fn removes_orphans(&self) -> bool {
+    pub(crate) fn removes_orphans(&self) -> bool {
         #[cfg(test)]
         if self.keeps_orphans.load(std::sync::atomic::Ordering::Relaxed) {
             return false;
@@ -92,7 +92,7 @@ impl BacklogFile {
     }
 
     /// Reopens the database after an error. The failed checkpoint may be durable all the same.
-    pub fn reopen(&self) -> Result<(), StoreError> {
+    pub(crate) fn reopen(&self) -> Result<(), StoreError> {
         self.cold.reopen(|| false)?;
         *self.meta() = self.cold.meta()?;
         Ok(())
@@ -114,13 +114,13 @@ impl Drop for BacklogFile {
 
 /// Runs `work` on a backlog file. A panic of redb over a damaged page becomes an error, so that it takes only
 /// this file out of use.
-pub fn catch_damage<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(crate) fn catch_damage<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     guarded(work).unwrap_or_else(|| Err(damaged("a page")))
 }
 
 /// Identifies a backlog file and its state.
 #[derive(Clone, Copy, Debug)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// Random; identifies the file.
     pub salt: u64,
     /// Its newest checkpoint.
@@ -132,7 +132,7 @@ pub struct Identity {
 impl Identity {
     /// Whether the file is at checkpoint `serial`, or is ahead of it only by checkpoints that the main file
     /// never recorded.
-    pub fn continues(&self, serial: u64) -> bool {
+    pub(crate) fn continues(&self, serial: u64) -> bool {
         match self.owner.and_then(|owner| owner.referred) {
             Some(referred) => self.serial == serial || referred == serial,
             None => self.serial >= serial,
@@ -140,7 +140,7 @@ impl Identity {
     }
 
     /// Reads the identity without writing to the file. Damage is an error, never a panic.
-    pub fn of(media: &Arc<dyn Media>) -> Result<Self, StoreError> {
+    pub(crate) fn of(media: &Arc<dyn Media>) -> Result<Self, StoreError> {
         let superblock = crate::cold::create::read_afresh(&Lenient(media.clone()))?;
         let (rows, _) = read_rows(&Pages::open(media, superblock.cold_at())?, META.name())?;
         let meta = rows.get(META_KEY.as_bytes()).and_then(|row| Meta::decode(row));
@@ -152,7 +152,7 @@ impl Identity {
 }
 
 /// Creates an empty backlog file on an empty medium. `store` is the salt of the main file.
-pub fn fill_empty(media: &Arc<dyn Media>, settings: &Settings, store: u64) -> Result<(), StoreError> {
+pub(crate) fn fill_empty(media: &Arc<dyn Media>, settings: &Settings, store: u64) -> Result<(), StoreError> {
     // The ballast covers what one checkpoint adds between two checks of the size.
     let ballast = settings.ring_bytes.min(BALLAST_BYTES_MAX).next_multiple_of(BLOCK_BYTES);
     let superblock = Superblock {

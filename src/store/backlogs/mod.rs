@@ -39,17 +39,19 @@ use crate::state::Shared;
 use salvage::note_damage;
 use write::{FilePlan, write_file_plan};
 
-pub use file::{BacklogFile, catch_damage, fill_empty};
-pub use place::{BacklogLocation, FileLocation, Fill};
+pub use file::BacklogFile;
+pub(crate) use file::{catch_damage, fill_empty};
+pub(crate) use place::FileLocation;
+pub use place::{BacklogLocation, Fill};
 pub use read::{ColdReader, QueryResult};
 #[cfg(test)]
-pub use timed::TimedDisk;
+pub(crate) use timed::TimedDisk;
 #[cfg(test)]
-pub use timed_file::TimedFile;
+pub(crate) use timed_file::TimedFile;
 pub use unavailable::Unavailable;
 
 /// redb's page cache for each backlog file, in bytes.
-pub const CACHE_BYTES: u64 = 1 << 20;
+pub(crate) const CACHE_BYTES: u64 = 1 << 20;
 
 /// The configuration of a backlog file.
 #[derive(Clone, Debug)]
@@ -191,7 +193,7 @@ impl Backlogs {
     }
 
     /// Ends the checkpoint. `is_durable`: the main file has committed its references.
-    pub fn end_checkpoint(&self, is_durable: bool) {
+    pub(crate) fn end_checkpoint(&self, is_durable: bool) {
         for backlog in self.all() {
             let mut state = backlog.state();
             if let Some(written) = state.written.take().filter(|_| is_durable) {
@@ -201,7 +203,7 @@ impl Backlogs {
     }
 
     /// Notes that the main file has not committed references to what the last checkpoint wrote.
-    pub fn mark_orphans(&self, shared: &Shared) {
+    pub(crate) fn mark_orphans(&self, shared: &Shared) {
         self.has_new_records.store(true, Ordering::Release);
         for file in self.files() {
             file.has_orphans.store(true, Ordering::Release);
@@ -211,7 +213,7 @@ impl Backlogs {
 
     /// Raises the main file's format, so that older releases refuse it instead of missing messages. Must
     /// precede the first reference to a backlog file.
-    pub fn mark_format(&self, media: &dyn Media) -> Result<(), StoreError> {
+    pub(crate) fn mark_format(&self, media: &dyn Media) -> Result<(), StoreError> {
         if self.is_marked.load(Ordering::Acquire) {
             return Ok(());
         }

@@ -27,7 +27,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(5);
 
 impl BacklogOptions {
     /// The warning for a backlog file on the main file's file system.
-    pub fn same_disk_warning(&self) -> String {
+    pub(crate) fn same_disk_warning(&self) -> String {
         same_disk_warning(&self.name, &self.place.path())
     }
 }
@@ -112,7 +112,7 @@ impl Backlogs {
 
     /// Ends the backoff of all files: a simulation has its own clock.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn reset_backoff(&self) {
+    pub(crate) fn reset_backoff(&self) {
         self.all().iter().for_each(|backlog| backlog.state().next_poll = Instant::now());
     }
 
@@ -323,6 +323,6 @@ impl Backlog {
 }
 
 /// The queue has a part in the file, settled or not.
-pub fn has_any(queue: &HotQueue, number: u8) -> bool {
+pub(crate) fn has_any(queue: &HotQueue, number: u8) -> bool {
     queue.parts.iter().any(|part| part.file == number)
 }

@@ -47,7 +47,7 @@ pub trait BacklogLocation: std::fmt::Debug + Send + Sync {
 
 /// A backlog file in the file system.
 #[derive(Clone, Debug)]
-pub struct FileLocation {
+pub(crate) struct FileLocation {
     path: PathBuf,
     /// The main file.
     store: PathBuf,
@@ -89,7 +89,7 @@ impl BacklogLocation for FileLocation {
 
 impl FileLocation {
     /// The file `path` of the store whose own file is `store`.
-    pub fn new(path: &Path, store: &Path) -> Self {
+    pub(crate) fn new(path: &Path, store: &Path) -> Self {
         let disk = TimedDisk::new(Duration::from_secs(BACKLOG_WAIT_SECONDS_MAX));
         Self { path: path.to_owned(), store: store.to_owned(), disk }
     }

@@ -12,27 +12,27 @@ use crate::state::{Rooms, Shared};
 
 impl Backlogs {
     /// Checks the main file's disk and reports a change to the driver.
-    pub fn check_capacity(&self, shared: &Shared) -> Capacity {
+    pub(crate) fn check_capacity(&self, shared: &Shared) -> Capacity {
         shared.poll_space();
         self.report_room(shared);
         shared.capacity()
     }
 
     /// Reports the store as full until the next check, because a write has found no space.
-    pub fn note_no_space(&self, shared: &Shared) {
+    pub(crate) fn note_no_space(&self, shared: &Shared) {
         shared.gauge.note_refused();
         self.report_room(shared);
     }
 
     /// For a write that found no space: reports it, then releases the ballast or waits a moment. Returns
     /// whether to retry.
-    pub fn wait_for_space(&self, shared: &Shared) -> bool {
+    pub(crate) fn wait_for_space(&self, shared: &Shared) -> bool {
         self.note_no_space(shared);
         shared.release_or_wait()
     }
 
     /// Reports changes to the driver, without touching a disk.
-    pub fn report_room(&self, shared: &Shared) {
+    pub(crate) fn report_room(&self, shared: &Shared) {
         shared.report_rooms(|| self.rooms(shared));
     }
 

@@ -18,7 +18,7 @@ use tidegate_model::limits::BACKLOG_BYTES_PER_SECOND_MIN;
 
 /// A disk that may hang.
 #[derive(Debug)]
-pub struct TimedDisk {
+pub(crate) struct TimedDisk {
     /// The timeout while nothing is unsynced.
     wait_max: Duration,
     /// Written since the last sync. Any call may have to wait for these.
@@ -30,7 +30,7 @@ pub struct TimedDisk {
 
 /// A series of calls to a disk. It ends when any call to that disk times out.
 #[derive(Clone, Debug)]
-pub struct Calls {
+pub(crate) struct Calls {
     disk: Arc<TimedDisk>,
     hangs_before: u64,
 }
@@ -50,13 +50,13 @@ struct Helper {
 
 impl TimedDisk {
     /// A call may take `wait_max`, and longer while much waits for a sync.
-    pub fn new(wait_max: Duration) -> Arc<Self> {
+    pub(crate) fn new(wait_max: Duration) -> Arc<Self> {
         let (unsynced_bytes, hangs, helpers) = Default::default();
         Arc::new(Self { wait_max, unsynced_bytes, hangs, helpers })
     }
 
     /// Whether a call has timed out and not returned yet.
-    pub fn hangs(&self) -> bool {
+    pub(crate) fn hangs(&self) -> bool {
         self.helpers().hangs()
     }
 
@@ -64,7 +64,7 @@ impl TimedDisk {
     ///
     /// # Errors
     /// While the disk [hangs](Self::hangs).
-    pub fn calls(self: &Arc<Self>) -> io::Result<Calls> {
+    pub(crate) fn calls(self: &Arc<Self>) -> io::Result<Calls> {
         let mut helpers = self.helpers();
         if helpers.hangs() {
             return Err(no_answer());
@@ -105,7 +105,7 @@ impl TimedDisk {
 
 impl Calls {
     /// Whether a call to the disk has timed out since the series began.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.disk.hangs.load(Ordering::Acquire) != self.hangs_before
     }
 
@@ -114,7 +114,7 @@ impl Calls {
     /// # Errors
     /// [`io::ErrorKind::TimedOut`] if the series has ended, or the work takes too long. It may still take
     /// effect then.
-    pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    pub(crate) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         if self.has_ended() {
             return Err(no_answer());
         }
@@ -122,18 +122,18 @@ impl Calls {
     }
 
     /// Drops a file on a helper thread, because closing may hang too. Does not wait while the disk hangs.
-    pub fn close(&self, file: impl Send + 'static) {
+    pub(crate) fn close(&self, file: impl Send + 'static) {
         let wait = if self.disk.hangs() { Duration::ZERO } else { self.disk.wait_now() };
         let _ = self.disk.run(wait, move || drop(file));
     }
 
     /// Adds unsynced bytes, which extend the timeout.
-    pub fn note_write(&self, bytes: u64) {
+    pub(crate) fn note_write(&self, bytes: u64) {
         self.disk.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Nothing waits for a sync any more.
-    pub fn note_sync(&self) {
+    pub(crate) fn note_sync(&self) {
         self.disk.unsynced_bytes.store(0, Ordering::Relaxed);
     }
 }

@@ -12,7 +12,7 @@ use crate::media::Media;
 
 /// Another medium, behind a series of calls.
 #[derive(Debug)]
-pub struct TimedFile {
+pub(crate) struct TimedFile {
     /// `None` only while this is dropped.
     file: Option<Arc<dyn Media>>,
     calls: Calls,
@@ -20,7 +20,7 @@ pub struct TimedFile {
 
 impl TimedFile {
     /// The file works as long as the series lasts.
-    pub fn around(file: Arc<dyn Media>, calls: &Calls) -> Arc<dyn Media> {
+    pub(crate) fn around(file: Arc<dyn Media>, calls: &Calls) -> Arc<dyn Media> {
         Arc::new(Self { file: Some(file), calls: calls.clone() })
     }
 

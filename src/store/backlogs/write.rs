@@ -22,7 +22,7 @@ use crate::hot::{Packing, QueuePlan, Snapshot};
 
 impl QueuePlan {
     /// Another file may still have messages of this settled run.
-    pub fn is_needed_elsewhere(&self, run: &(Seq, Seq)) -> bool {
+    pub(crate) fn is_needed_elsewhere(&self, run: &(Seq, Seq)) -> bool {
         let packed = |part: &Part| self.packed.iter().find(|packed| packed.file == part.file);
         self.parts.iter().any(|part| match packed(part) {
             Some(packed) => packed.runs.binary_search(run).is_ok(),
@@ -31,7 +31,7 @@ impl QueuePlan {
     }
 
     /// The floor that the backlog files allow. `floor` applies to files that were not repacked.
-    pub fn floor_elsewhere(&self, floor: Seq) -> Seq {
+    pub(crate) fn floor_elsewhere(&self, floor: Seq) -> Seq {
         let packed = |part: &Part| self.packed.iter().find(|packed| packed.file == part.file);
         let floors = self.parts.iter().map(|part| packed(part).map_or(floor, |packed| packed.floor));
         floors.min().unwrap_or(Seq::MAX)
@@ -43,7 +43,7 @@ type QueueExtents = HashMap<QueueId, Vec<Part>>;
 
 /// One checkpoint's work in one backlog file.
 #[derive(Debug, Default)]
-pub struct FilePlan {
+pub(crate) struct FilePlan {
     /// Queues with messages or settled segments for this file.
     queues: Vec<QueuePlan>,
     /// For each queue: its index in the snapshot, and its recorded end in this file.
@@ -64,7 +64,7 @@ fn end_in(parts: &[Part], file: u8) -> Seq {
 impl FilePlan {
     /// Takes this file's work out of the snapshot. New messages are taken only for queues assigned to the
     /// configuration index `place`.
-    pub fn take(snapshot: &mut Snapshot, file: u8, place: Option<u8>) -> Self {
+    pub(crate) fn take(snapshot: &mut Snapshot, file: u8, place: Option<u8>) -> Self {
         let mut file_plan = Self { packing: snapshot.packing, is_last: snapshot.is_last, ..Self::default() };
         for (at, plan) in snapshot.queues.iter_mut().enumerate() {
             let end = end_in(&plan.parts, file);
@@ -96,16 +96,16 @@ impl FilePlan {
         file_plan
     }
 
-    pub fn queues(&self) -> &[QueuePlan] {
+    pub(crate) fn queues(&self) -> &[QueuePlan] {
         &self.queues
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty() && self.deleted.is_empty()
     }
 
     /// Returns the messages to the snapshot after a failure, for the main file.
-    pub fn give_back(self, snapshot: &mut Snapshot) {
+    pub(crate) fn give_back(self, snapshot: &mut Snapshot) {
         for (plan, (at, _)) in self.queues.into_iter().zip(self.whose) {
             if !plan.entries.is_empty() {
                 snapshot.queues[at].entries = plan.entries;
@@ -114,7 +114,13 @@ impl FilePlan {
     }
 
     /// Records in the snapshot what the queues durably have in this file now.
-    pub fn note(self, snapshot: &mut Snapshot, file: u8, written: &Written, packed: Vec<Option<Packed>>) {
+    pub(crate) fn note(
+        self,
+        snapshot: &mut Snapshot,
+        file: u8,
+        written: &Written,
+        packed: Vec<Option<Packed>>,
+    ) {
         let whose = self.queues.iter().zip(&self.whose).zip(written.queues.iter().zip(packed));
         for ((plan, (at, _)), (done, packed)) in whose {
             let whole = &mut snapshot.queues[*at];
@@ -140,7 +146,7 @@ fn next_serial(serial: u64) -> u64 {
 ///
 /// # Errors
 /// If redb fails. It is then unknown what is durable, and the main file must not refer to it.
-pub fn write_file_plan(
+pub(crate) fn write_file_plan(
     file: &BacklogFile,
     file_plan: &FilePlan,
     all_parts: Option<&QueueExtents>,

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 
 /// Key in the main file's meta table: the list of [`BacklogRecord`]s.
-pub const KNOWN_KEY: &str = "backlogs";
+pub(crate) const KNOWN_KEY: &str = "backlogs";
 
 /// Key in a backlog file's meta table: its [`Owner`].
-pub const OWNER_KEY: &str = "owner";
+pub(crate) const OWNER_KEY: &str = "owner";
 
 /// The first byte of both rows.
 const VERSION: u8 = 1;

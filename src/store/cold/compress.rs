@@ -34,7 +34,7 @@ const ATTEMPTS_MAX: usize = 3;
 const MARGIN_PART: usize = 64;
 
 /// Working memory, kept between segments.
-pub struct Compressor {
+pub(crate) struct Compressor {
     table: CompressTable,
     value: Vec<u8>,
     /// Bytes of the last segment before and after compressing. The next one is likely to shrink as much.
@@ -59,7 +59,7 @@ impl Default for Compressor {
 impl Compressor {
     /// Compresses as many entries of `plain` as fill a page well; `ends` are their end offsets. Returns their
     /// number and the value, or `None` if too little is saved.
-    pub fn fill(&mut self, plain: &[u8], ends: &[usize]) -> Option<(usize, &[u8])> {
+    pub(crate) fn fill(&mut self, plain: &[u8], ends: &[usize]) -> Option<(usize, &[u8])> {
         if !(PLAIN_BYTES_MIN..=VALUE_BYTES_MAX).contains(&plain.len()) {
             return None;
         }

@@ -40,7 +40,7 @@ macro_rules! copy_table {
 
 /// Copies all tables, the checkpoint's row last. With `epoch` the copy is an independent store with an empty
 /// ring and without references to backlog files.
-pub fn copy_tables(
+pub(crate) fn copy_tables(
     source: &ReadTransaction,
     target: &Database,
     epoch: Option<u64>,
@@ -86,7 +86,7 @@ pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), St
 }
 
 /// Removes the queues' references to backlog files, after these were merged.
-pub fn forget_others(target: &Database) -> Result<(), StoreError> {
+pub(crate) fn forget_others(target: &Database) -> Result<(), StoreError> {
     let tx = begin_write(target)?;
     {
         let index = tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
@@ -112,7 +112,7 @@ pub fn forget_others(target: &Database) -> Result<(), StoreError> {
 
 /// Copies a store and its backlog files, `others`, to two new files: all messages to `second`, which is the
 /// backlog file `known`, and everything else to `own`.
-pub fn copy_apart(
+pub(crate) fn copy_apart(
     source: &ReadTransaction,
     others: &[ReadTransaction],
     (own, second): (&Database, &Database),
@@ -147,7 +147,7 @@ pub fn copy_apart(
 }
 
 /// Tells the broker that opens this copy that the original may have gone on.
-pub fn mark_as_backup(target: &Database) -> Result<(), StoreError> {
+pub(crate) fn mark_as_backup(target: &Database) -> Result<(), StoreError> {
     let name = [&[Space::Broker as u8], FROM_BACKUP_KEY].concat();
     let tx = begin_write(target)?;
     let is_new = {

@@ -43,7 +43,7 @@ impl Settings {
     ///
     /// # Errors
     /// [`StoreError::Options`].
-    pub fn checked_ring_bytes(&self) -> Result<u64, StoreError> {
+    pub(crate) fn checked_ring_bytes(&self) -> Result<u64, StoreError> {
         if (RING_BYTES_MIN..=RING_BYTES_MAX).contains(&self.ring_bytes) {
             return Ok(self.ring_bytes.next_multiple_of(BLOCK_BYTES));
         }
@@ -58,13 +58,13 @@ impl Settings {
 const COLD_BYTES_MIN: u64 = 2 << 20;
 
 /// Opens the cold tier of a store that was just made, to be filled.
-pub fn open_for_copy(media: &Arc<dyn Media>, settings: &Settings) -> Result<Cold, StoreError> {
+pub(crate) fn open_for_copy(media: &Arc<dyn Media>, settings: &Settings) -> Result<Cold, StoreError> {
     let superblock = Superblock::read(&**media)?;
     open_cold(media, &superblock, settings, &Arc::new(Counters::default()))
 }
 
 /// Opens a backlog file, which has no ring to replay.
-pub fn open_beside(
+pub(crate) fn open_beside(
     media: &Arc<dyn Media>,
     settings: &Settings,
     counters: &Arc<Counters>,
@@ -75,7 +75,7 @@ pub fn open_beside(
 }
 
 /// The seeds of the standard library's hash maps come from the system's random numbers.
-pub fn random_salt() -> u64 {
+pub(crate) fn random_salt() -> u64 {
     std::hash::RandomState::new().build_hasher().finish()
 }
 
@@ -95,7 +95,7 @@ pub fn create(media: &Arc<dyn Media>, settings: &Settings) -> Result<(), StoreEr
 }
 
 /// As [`create`], with the parts, the salt and the epoch of another store.
-pub fn create_as(
+pub(crate) fn create_as(
     media: &Arc<dyn Media>,
     superblock: Superblock,
     settings: &Settings,
@@ -155,7 +155,7 @@ pub(crate) fn open_cold(
 /// Reads the superblock, and evicts both tiers' headers and the ring from the page cache, so that recovery
 /// sees what is on the disk. Cached pages behind redb's first one belong to no durable commit and can stay,
 /// so the cost does not grow with the backlog.
-pub fn read_afresh(media: &dyn Media) -> Result<Superblock, StoreError> {
+pub(crate) fn read_afresh(media: &dyn Media) -> Result<Superblock, StoreError> {
     media.forget_cached(RING_AT);
     let superblock = Superblock::read(media)?;
     media.forget_cached(superblock.cold_at() + BLOCK_BYTES);

@@ -38,32 +38,32 @@ use database::{OffsetBackend, Region};
 use segment::SegmentKey;
 
 /// Packed messages, see [`self::segment`].
-pub const SEGMENT: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment");
+pub(crate) const SEGMENT: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment");
 /// The [`segment::Index`] of each segment.
-pub const SEGMENT_INDEX: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_index");
+pub(crate) const SEGMENT_INDEX: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_index");
 /// The filter of each segment, see [`self::filter`].
-pub const FILTER: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_filter");
+pub(crate) const FILTER: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_filter");
 /// Chunks of large messages.
 pub const BODY: TableDefinition<&[u8; 16], &[u8]> = TableDefinition::new("body");
 /// How many segments refer to a pack, and its stored size.
-pub const SHARE: TableDefinition<u64, &[u8]> = TableDefinition::new("share");
+pub(crate) const SHARE: TableDefinition<u64, &[u8]> = TableDefinition::new("share");
 /// Settled state and counters of each queue.
 pub const QUEUE: TableDefinition<u32, &[u8]> = TableDefinition::new("queue");
 /// Deleted queues that still have segments.
-pub const DELETED: TableDefinition<u32, ()> = TableDefinition::new("doomed");
+pub(crate) const DELETED: TableDefinition<u32, ()> = TableDefinition::new("doomed");
 /// Rows, by their space byte and key.
-pub const ROW: TableDefinition<&[u8], &[u8]> = TableDefinition::new("row");
+pub(crate) const ROW: TableDefinition<&[u8], &[u8]> = TableDefinition::new("row");
 /// The checkpoint and other rows about the file.
-pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
+pub(crate) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 
 /// Only in a backup: files of the data folder, by name.
 pub const FILES: TableDefinition<&str, &[u8]> = TableDefinition::new("backup_files");
 /// The key of the checkpoint in [`META`].
-pub const META_KEY: &str = "checkpoint";
+pub(crate) const META_KEY: &str = "checkpoint";
 
 /// Key in [`META`]: the last checkpoint of a release that knows filters. Older releases remove segments and
 /// leave their filters.
-pub const FILTERS_KEY: &str = "filters";
+pub(crate) const FILTERS_KEY: &str = "filters";
 
 /// Passes of one compaction: where large pages lie in the way, one is not enough.
 const COMPACT_PASSES_MAX: u32 = 4;
@@ -121,7 +121,7 @@ impl Meta {
 
 /// A queue's stored row: varints, the number of runs, then each run's start and length. If it has messages in
 /// other files, their number follows, and each file's number and the queue's end there.
-pub fn encode_queue(stamp: &Stamp, segments: u64, runs: &[(Seq, Seq)], parts: &[Part]) -> Vec<u8> {
+pub(crate) fn encode_queue(stamp: &Stamp, segments: u64, runs: &[(Seq, Seq)], parts: &[Part]) -> Vec<u8> {
     let mut out = Vec::new();
     let numbers = [stamp.floor, stamp.tail, stamp.messages, stamp.bytes, segments, runs.len() as u64];
     numbers.into_iter().for_each(|n| put_varint(&mut out, n));
@@ -221,18 +221,18 @@ impl Cold {
     }
 
     /// Changes whenever cached segments may be out of date.
-    pub fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
     /// The key from which filters are still to be checked for a missing segment.
-    pub fn stale_filters(&self) -> MutexGuard<'_, Option<SegmentKey>> {
+    pub(crate) fn stale_filters(&self) -> MutexGuard<'_, Option<SegmentKey>> {
         self.stale_filters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Invalidates cached segments after a checkpoint that changed some. Must be called before the index
     /// forgets their settled runs.
-    pub fn next_generation(&self) {
+    pub(crate) fn next_generation(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -250,7 +250,7 @@ impl Cold {
     }
 
     /// Creates all tables.
-    pub fn create_tables(&self) -> Result<(), StoreError> {
+    pub(crate) fn create_tables(&self) -> Result<(), StoreError> {
         let database = self.access()?;
         let tx = begin_write(&database)?;
         {
@@ -313,7 +313,7 @@ impl Cold {
     ///
     /// # Errors
     /// As [`load`](Self::load).
-    pub fn for_each_row(&self, mut visit: impl FnMut(Space, &[u8], &[u8])) -> Result<(), StoreError> {
+    pub(crate) fn for_each_row(&self, mut visit: impl FnMut(Space, &[u8], &[u8])) -> Result<(), StoreError> {
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(ROW).map_err(redb_error("open a table"))?;
         for item in table.iter().map_err(redb_error("read"))? {
@@ -330,7 +330,7 @@ impl Cold {
     ///
     /// # Errors
     /// If redb fails; the cold tier is then closed.
-    pub fn reopen(&self, mut try_again: impl FnMut() -> bool) -> Result<(), StoreError> {
+    pub(crate) fn reopen(&self, mut try_again: impl FnMut() -> bool) -> Result<(), StoreError> {
         let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
         let _ = self.shut(guard.take());
         loop {
@@ -377,7 +377,7 @@ impl Cold {
     }
 
     /// As [`compact`](Self::compact), unless the database is in use; returns whether it was done.
-    pub fn compact_if_idle(&self) -> Result<bool, StoreError> {
+    pub(crate) fn compact_if_idle(&self) -> Result<bool, StoreError> {
         match self.database.try_write() {
             Ok(guard) => self.compact_held(guard).map(|()| true),
             Err(TryLockError::Poisoned(poisoned)) => self.compact_held(poisoned.into_inner()).map(|()| true),
@@ -441,7 +441,10 @@ impl Drop for Cold {
 ///
 /// # Errors
 /// If redb fails; a panic inside redb, which a damaged file may cause, counts as damage.
-pub fn open_database(backend: impl StorageBackend, cache_bytes: usize) -> Result<Database, StoreError> {
+pub(crate) fn open_database(
+    backend: impl StorageBackend,
+    cache_bytes: usize,
+) -> Result<Database, StoreError> {
     match guarded(|| Builder::new().set_cache_size(cache_bytes).create_with_backend(backend)) {
         Some(result) => result.map_err(redb_error("open")),
         None => Err(damaged("redb's pages")),

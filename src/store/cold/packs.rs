@@ -29,7 +29,7 @@ pub struct PackLocation {
 
 /// Messages that are stored together, once.
 #[derive(Debug)]
-pub struct Pack {
+pub(crate) struct Pack {
     /// Never reused.
     pub id: u64,
     /// In order. A large message has a pack of its own.
@@ -38,14 +38,14 @@ pub struct Pack {
 
 impl Pack {
     /// Its stored size.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.messages.iter().map(|message| u64::from(message.size())).sum()
     }
 }
 
 /// What one checkpoint stores once.
 #[derive(Debug, Default)]
-pub struct Shares {
+pub(crate) struct Shares {
     places: HashMap<usize, PackLocation>,
     packs: Vec<Pack>,
 }
@@ -55,7 +55,7 @@ type QueueSet = SmallVec<[u32; 8]>;
 
 impl Shares {
     /// Finds the messages that several of the queues want. Packs are numbered from `next` on.
-    pub fn plan(queues: &[QueuePlan], next: u64) -> Self {
+    pub(crate) fn plan(queues: &[QueuePlan], next: u64) -> Self {
         let mut shares = Self::default();
         if queues.iter().filter(|plan| !plan.entries.is_empty()).nth(1).is_none() {
             return shares;
@@ -71,11 +71,11 @@ impl Shares {
     }
 
     /// Where the message lies, if it is stored once.
-    pub fn place(&self, message: &Message) -> Option<PackLocation> {
+    pub(crate) fn place(&self, message: &Message) -> Option<PackLocation> {
         if self.places.is_empty() { None } else { self.places.get(&message.address()).copied() }
     }
 
-    pub fn packs(&self) -> &[Pack] {
+    pub(crate) fn packs(&self) -> &[Pack] {
         &self.packs
     }
 

@@ -121,7 +121,7 @@ pub struct Source<'a> {
 
 /// The loader's cache for one file.
 #[derive(Debug, Default)]
-pub struct FileReader {
+pub(crate) struct FileReader {
     kept: Vec<CachedSegment>,
     packs: Vec<(u64, Bytes)>,
     /// By pack, the latest last, so that consumers of a large message share one copy.
@@ -162,7 +162,7 @@ pub(crate) struct Tables {
 
 impl FileReader {
     /// Where the queue's segment begins that holds `next` or, if none does, the first one behind it.
-    pub fn first_from(
+    pub(crate) fn first_from(
         &self,
         source: &Source<'_>,
         queue: QueueId,
@@ -179,7 +179,7 @@ impl FileReader {
     ///
     /// # Errors
     /// If redb fails. A damaged segment is counted and skipped.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         source: &Source<'_>,
         query: &ColdQuery,

@@ -32,7 +32,7 @@ use crate::hot::{PackedQueue, Packing, QueuePlan};
 const SEGMENTS_MAX: u64 = 512;
 
 /// The result of repacking a queue.
-pub struct Packed {
+pub(crate) struct Packed {
     /// Everything below is settled.
     pub floor: Seq,
     /// Runs that are still to be remembered.
@@ -72,7 +72,7 @@ struct Repack {
 
 impl Tables<'_> {
     /// Repacks segments of the queue, if the checkpoint is to. Its new segments are written already.
-    pub fn pack_queue(
+    pub(crate) fn pack_queue(
         &mut self,
         plan: &QueuePlan,
         written: &mut Written,

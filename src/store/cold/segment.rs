@@ -28,37 +28,37 @@ use crate::hot::CheckpointEntry;
 use crate::media::layout::{le32, le64};
 
 /// Largest value: just under a 64 KiB page.
-pub const VALUE_BYTES_MAX: usize = 65_000;
+pub(crate) const VALUE_BYTES_MAX: usize = 65_000;
 
 /// Messages longer than this are stored in chunks of their own.
-pub const INLINE_BYTES_MAX: usize = 60_000;
+pub(crate) const INLINE_BYTES_MAX: usize = 60_000;
 
 /// Messages of one segment: what a reader holds of a segment of tiny or shared messages is bounded too.
-pub const SEGMENT_MESSAGES_MAX: usize = 2048;
+pub(crate) const SEGMENT_MESSAGES_MAX: usize = 2048;
 
 /// The queue under whose number packs are stored.
-pub const PACKS: QueueId = QueueId(0);
+pub(crate) const PACKS: QueueId = QueueId(0);
 
 /// Sizes just under redb's page sizes, largest first.
-pub const FILL_BYTES: [usize; 5] = [VALUE_BYTES_MAX, 32_600, 16_300, 8_100, 4_050];
+pub(crate) const FILL_BYTES: [usize; 5] = [VALUE_BYTES_MAX, 32_600, 16_300, 8_100, 4_050];
 
 pub type SegmentKey = [u8; 12];
 
 /// The key of the segment of `queue` that begins with `first`.
-pub fn segment_key(queue: QueueId, first: Seq) -> SegmentKey {
+pub(crate) fn segment_key(queue: QueueId, first: Seq) -> SegmentKey {
     let mut key = [0; 12];
     key[..4].copy_from_slice(&queue.0.to_be_bytes());
     key[4..].copy_from_slice(&first.to_be_bytes());
     key
 }
 
-pub fn split_key(key: &SegmentKey) -> (QueueId, Seq) {
+pub(crate) fn split_key(key: &SegmentKey) -> (QueueId, Seq) {
     let queue = u32::from_be_bytes(key[..4].try_into().expect("four bytes"));
     (QueueId(queue), u64::from_be_bytes(key[4..].try_into().expect("eight bytes")))
 }
 
 /// The key of a chunk of a large message.
-pub fn chunk_key(queue: QueueId, seq: Seq, chunk: u32) -> [u8; 16] {
+pub(crate) fn chunk_key(queue: QueueId, seq: Seq, chunk: u32) -> [u8; 16] {
     let mut key = [0; 16];
     key[..12].copy_from_slice(&segment_key(queue, seq));
     key[12..].copy_from_slice(&chunk.to_be_bytes());
@@ -85,7 +85,7 @@ pub struct Index {
 const INDEX_BYTES: usize = 32;
 
 /// A message on its way into a segment.
-pub trait Packable {
+pub(crate) trait Packable {
     fn seq(&self) -> Seq;
     fn options(&self) -> &DeliveryOptions;
     /// How the segment stores it.
@@ -196,7 +196,7 @@ impl Index {
 
 /// Makes segments; keeps its working memory between them.
 #[derive(Default)]
-pub struct Packer {
+pub(crate) struct Packer {
     plain: Vec<u8>,
     /// Where each entry of `plain` ends.
     ends: Vec<usize>,
@@ -206,7 +206,7 @@ pub struct Packer {
 impl Packer {
     /// Builds a segment from the front of `entries`, which is not empty. Returns the number of entries taken,
     /// the index and the value.
-    pub fn pack(&mut self, entries: &[impl Packable], shares: &Shares) -> (usize, Index, &[u8]) {
+    pub(crate) fn pack(&mut self, entries: &[impl Packable], shares: &Shares) -> (usize, Index, &[u8]) {
         self.put_entries(entries, shares);
         let Self { plain, ends, compressor } = self;
         let (count, value) = match compressor.fill(plain, ends) {
@@ -282,7 +282,7 @@ fn put_body(body: &Body<'_>, out: &mut Vec<u8>) {
 const SHARED_WORD: u8 = 1;
 
 /// The largest page size that values of these sizes fill.
-pub fn fill_target(sizes: impl Iterator<Item = usize>) -> usize {
+pub(crate) fn fill_target(sizes: impl Iterator<Item = usize>) -> usize {
     let mut total = 0;
     for size in sizes {
         total += size;
@@ -324,7 +324,11 @@ pub fn unpack(first: Seq, value: &[u8]) -> Result<Vec<StoredEntry>, BadRecord> {
 ///
 /// # Errors
 /// As [`unpack`].
-pub fn unpack_buckets(first: Seq, value: &[u8], buckets: Buckets) -> Result<Vec<StoredEntry>, BadRecord> {
+pub(crate) fn unpack_buckets(
+    first: Seq,
+    value: &[u8],
+    buckets: Buckets,
+) -> Result<Vec<StoredEntry>, BadRecord> {
     let value = plain(value)?;
     let (mut entries, mut place) = (Vec::new(), 0);
     let mut input = &*value;

@@ -21,7 +21,7 @@ use crate::hot::queue::Stamp;
 use crate::hot::{CheckpointEntry, PackedQueue, Packing, QueuePlan, Snapshot, WrittenQueue};
 
 /// Segments that one checkpoint removes at most; the rest is left for the next one.
-pub const SWEEP_SEGMENTS_MAX: usize = 2048;
+pub(crate) const SWEEP_SEGMENTS_MAX: usize = 2048;
 
 /// The result of a checkpoint.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ pub struct Written {
 ///
 /// # Errors
 /// If redb fails. It is then unknown whether the checkpoint is durable.
-pub fn write_checkpoint(
+pub(crate) fn write_checkpoint(
     cold: &Cold,
     before: &Meta,
     snapshot: &Snapshot,

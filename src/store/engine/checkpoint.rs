@@ -134,7 +134,7 @@ fn no_space(
 ///
 /// # Errors
 /// Any failure but a full disk.
-pub fn give_space_back(shared: &Shared, backlogs: &Backlogs) -> Result<bool, StoreError> {
+pub(crate) fn give_space_back(shared: &Shared, backlogs: &Backlogs) -> Result<bool, StoreError> {
     for file in backlogs.files() {
         if is_mostly_free(&*file.media, &file.cold, file.meta().stored_bytes).unwrap_or(false)
             && let Err(error) = catch_damage(|| file.cold.compact_if_idle())

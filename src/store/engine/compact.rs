@@ -25,7 +25,7 @@ const COPY_BYTES: u64 = 256 << 10;
 ///
 /// # Errors
 /// If the medium or redb fails. The store goes on with the old file, unless it reports that it has failed.
-pub fn rewrite(
+pub(crate) fn rewrite(
     shared: &Shared,
     backlogs: &Backlogs,
     worker: &Mutex<Option<Worker>>,
@@ -53,7 +53,11 @@ pub fn rewrite(
 ///
 /// # Errors
 /// Of the medium or of redb. The file is as it was.
-pub fn rewrite_backlog(shared: &Shared, file: &BacklogFile, settings: &Settings) -> Result<bool, StoreError> {
+pub(crate) fn rewrite_backlog(
+    shared: &Shared,
+    file: &BacklogFile,
+    settings: &Settings,
+) -> Result<bool, StoreError> {
     let _no_checkpoint = shared.checkpoint_lock();
     let superblock = Superblock::read(&*file.media)?;
     if !has_room(&*file.media, file.meta().stored_bytes, settings, &superblock) {

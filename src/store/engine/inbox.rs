@@ -10,7 +10,7 @@ use tidegate_model::storage::Batch;
 use super::checkpoint::Outcome;
 
 /// Batches that nobody waits for are written once they have this many bytes.
-pub const LINGER_BYTES_MAX: u64 = 256 << 10;
+pub(crate) const LINGER_BYTES_MAX: u64 = 256 << 10;
 
 /// What the driver hands over, in order.
 pub enum Item {
@@ -121,13 +121,13 @@ impl Gate {
     }
 
     /// Asks for a checkpoint of everything; to be repeated until it is there.
-    pub fn want_checkpoint(&self) {
+    pub(crate) fn want_checkpoint(&self) {
         self.inbox().wanted = true;
         self.wakeup.notify_all();
     }
 
     /// A checkpoint has ended.
-    pub fn put_outcome(&self, outcome: Outcome) {
+    pub(crate) fn put_outcome(&self, outcome: Outcome) {
         self.inbox().outcome = Some(outcome);
         self.wakeup.notify_all();
     }

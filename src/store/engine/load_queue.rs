@@ -32,10 +32,10 @@ pub struct LoadSender(Arc<Inner>);
 
 /// The loader's end.
 #[derive(Debug)]
-pub struct LoadReceiver(Arc<Inner>);
+pub(crate) struct LoadReceiver(Arc<Inner>);
 
 /// Makes both ends.
-pub fn load_queue() -> (LoadSender, LoadReceiver) {
+pub(crate) fn load_queue() -> (LoadSender, LoadReceiver) {
     let inner = Arc::new(Inner::default());
     (LoadSender(inner.clone()), LoadReceiver(inner))
 }
@@ -57,7 +57,7 @@ impl Drop for LoadSender {
 
 impl LoadReceiver {
     /// Waits for the next request; `None`: there will be no more.
-    pub fn recv(&self) -> Option<PageRequest> {
+    pub(crate) fn recv(&self) -> Option<PageRequest> {
         let mut state = self.0.lock();
         loop {
             if let Some(request) = state.waiting.pop_front() {

@@ -17,7 +17,7 @@ const HEAD_BYTES: u64 = 16;
 
 /// Takes out of `batch` what may be durable before it, in batches of about `bytes_max`, in order. Their
 /// receipts say nothing of `batch`.
-pub fn take_ahead(batch: &mut Batch, bytes_max: u64) -> Vec<Batch> {
+pub(crate) fn take_ahead(batch: &mut Batch, bytes_max: u64) -> Vec<Batch> {
     let (mut parts, mut bytes, mut new) = (vec![Vec::new()], 0, HashSet::new());
     for op in std::mem::take(&mut batch.ops) {
         if matches!(op, Op::SplitPoint) {

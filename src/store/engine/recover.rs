@@ -47,7 +47,11 @@ impl Opened {
     ///
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
-    pub fn open_backlogs(&mut self, files: &[BacklogOptions], settings: &Settings) -> Result<(), StoreError> {
+    pub(crate) fn open_backlogs(
+        &mut self,
+        files: &[BacklogOptions],
+        settings: &Settings,
+    ) -> Result<(), StoreError> {
         self.backlogs.set_up(&self.shared, files, settings);
         let loss = self.backlogs.begin(&self.shared, &mut self.recovered);
         loss.map_or(Ok(()), |loss| self.note_loss(loss))
@@ -57,7 +61,7 @@ impl Opened {
     ///
     /// # Errors
     /// Any failure but a full disk.
-    pub fn checkpoint(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn checkpoint(&mut self) -> Result<(), StoreError> {
         let Some(snapshot) = self.writer.start_checkpoint(Cause::Close) else { return Ok(()) };
         let outcome = guard_pages(|| checkpoint::run(&self.shared, &self.backlogs, snapshot))
             .inspect_err(|_| self.shared.cold.region().stop())?;
@@ -92,7 +96,7 @@ pub fn open(media: Arc<dyn Media>, settings: &Settings, notify: Notify) -> Resul
 ///
 /// # Errors
 /// As [`open`].
-pub fn open_salvaged(
+pub(crate) fn open_salvaged(
     media: Arc<dyn Media>,
     settings: &Settings,
     notify: Notify,

@@ -36,7 +36,7 @@ const REOPEN_RETRY_EVERY: Duration = Duration::from_millis(5);
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The writer's thread.
-pub struct WriterThread {
+pub(crate) struct WriterThread {
     /// What it works with. A compaction locks it for a moment. `None` once the thread has ended.
     pub worker: Arc<Mutex<Option<Worker>>>,
     pub shared: Arc<Shared>,
@@ -46,7 +46,7 @@ pub struct WriterThread {
 
 impl WriterThread {
     /// Runs until the store is closed, abandoned or has failed.
-    pub fn run(&self) {
+    pub(crate) fn run(&self) {
         if let Err(error) = self.serve() {
             self.shared.fail(&error.to_string());
         }
@@ -122,7 +122,7 @@ impl WriterThread {
 }
 
 /// The checkpoint's thread: ends when the writer's is gone.
-pub fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, gate: &Gate, jobs: &Receiver<Job>) {
+pub(crate) fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, gate: &Gate, jobs: &Receiver<Job>) {
     let (mut space_checked_at, mut files_checked_at) = (Instant::now(), Instant::now());
     let region = shared.cold.region();
     loop {
@@ -169,7 +169,7 @@ pub fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, gate: &Gate, jobs: 
 ///
 /// # Errors
 /// When the database cannot be read.
-pub fn read_page(
+pub(crate) fn read_page(
     shared: &Shared,
     backlogs: &Backlogs,
     reader: &mut ColdReader,
@@ -198,7 +198,7 @@ pub fn hand_over(shared: &Shared, backlogs: &Backlogs, request: &PageRequest, pa
 }
 
 /// The loader's thread: ends when the writer's is gone.
-pub fn run_loader(shared: &Shared, backlogs: &Backlogs, loads: &LoadReceiver) {
+pub(crate) fn run_loader(shared: &Shared, backlogs: &Backlogs, loads: &LoadReceiver) {
     let mut reader = ColdReader::default();
     while let Some(request) = loads.recv()
         && shared.outbox.wait_for_room()

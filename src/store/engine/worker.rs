@@ -19,7 +19,7 @@ use crate::hot::Snapshot;
 use crate::state::Shared;
 
 /// How often a full disk is tried again.
-pub const DISK_CHECK_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const DISK_CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// How often the scratch file is tried on a full disk.
 const SCRATCH_RETRY_EVERY: Duration = Duration::from_millis(500);
@@ -79,7 +79,7 @@ impl Worker {
     }
 
     /// What the writer thread waits for.
-    pub fn sleep_policy(&self) -> SleepPolicy {
+    pub(crate) fn sleep_policy(&self) -> SleepPolicy {
         let now = Instant::now();
         match self.flush_by {
             _ if self.blocked => {
@@ -190,7 +190,7 @@ impl Worker {
     }
 
     /// Starts a checkpoint, if `cause` calls for one.
-    pub fn checkpoint(&mut self, cause: Cause) {
+    pub(crate) fn checkpoint(&mut self, cause: Cause) {
         if let Some(snapshot) = self.writer.start_checkpoint(cause) {
             let hurry = matches!(cause, Cause::Close | Cause::Room(_));
             // The thread is gone only after a failure that it has reported.

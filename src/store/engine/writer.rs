@@ -156,17 +156,17 @@ impl Writer {
     }
 
     /// Some batch waits for [`flush`](Self::flush).
-    pub fn has_staged(&self) -> bool {
+    pub(crate) fn has_staged(&self) -> bool {
         self.staged.is_some()
     }
 
     /// Bytes that the staged batches will take in the ring.
-    pub fn staged_bytes(&self) -> u64 {
+    pub(crate) fn staged_bytes(&self) -> u64 {
         if self.encoder.is_empty() { 0 } else { self.encoder.frame_bytes() }
     }
 
     /// Bytes that are worth a commit of their own.
-    pub fn gathered_bytes(&self) -> u64 {
+    pub(crate) fn gathered_bytes(&self) -> u64 {
         self.staged_bytes() + self.scratch_bytes
     }
 
@@ -181,7 +181,7 @@ impl Writer {
     }
 
     /// A record that has so many bytes takes in no further batch.
-    pub fn group_bytes_max(&self) -> u64 {
+    pub(crate) fn group_bytes_max(&self) -> u64 {
         GROUP_BYTES_MAX.min(self.ring.size() / 4)
     }
 
@@ -191,7 +191,7 @@ impl Writer {
     }
 
     /// A checkpoint has been started and not ended.
-    pub fn checkpoint_running(&self) -> bool {
+    pub(crate) fn checkpoint_running(&self) -> bool {
         self.is_checkpointing
     }
 
@@ -278,7 +278,7 @@ impl Writer {
     }
 
     /// The next checkpoint tries again to move messages, though the disk was full.
-    pub fn retry_after_full(&mut self) {
+    pub(crate) fn retry_after_full(&mut self) {
         (self.cold_full, self.sweep_failed) = (false, false);
     }
 
@@ -347,7 +347,7 @@ impl Writer {
     ///
     /// # Errors
     /// Any failure but a full disk.
-    pub fn write_scratch(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn write_scratch(&mut self) -> Result<(), StoreError> {
         (self.scratch_bytes, self.scratch_changed) = (0, true);
         let written = write_scratch(&self.shared, &mut self.scratch_frame)?;
         let was_stuck = self.shared.scratch.set_stuck(!written);
@@ -366,7 +366,7 @@ impl Writer {
     }
 
     /// Takes a snapshot if `cause` calls for one, nothing is staged and no checkpoint is in progress.
-    pub fn start_checkpoint(&mut self, cause: Cause) -> Option<Snapshot> {
+    pub(crate) fn start_checkpoint(&mut self, cause: Cause) -> Option<Snapshot> {
         let shared = self.shared.clone();
         let mut hot = shared.hot();
         let (point, packing) = self.checkpoint_point(&hot, cause)?;
@@ -495,7 +495,7 @@ impl Writer {
     }
 
     /// Takes the outcome of the running checkpoint.
-    pub fn end_checkpoint(&mut self, outcome: Outcome) {
+    pub(crate) fn end_checkpoint(&mut self, outcome: Outcome) {
         self.is_checkpointing = false;
         match outcome {
             Outcome::Done { point, again } => {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use tidegate_model::Seq;
 
 /// The allocation unit of the scratch file.
-pub const EXTENT_BYTES: u64 = 256 << 10;
+pub(crate) const EXTENT_BYTES: u64 = 256 << 10;
 
 /// No message begins in the extent: it lies within a large one.
 const NONE: u32 = u32::MAX;
@@ -63,7 +63,7 @@ impl Extents {
 
     /// An empty list that continues this one in the same extent. Appends to it take effect with
     /// [`join`](Self::join).
-    pub fn continued(&self) -> Self {
+    pub(crate) fn continued(&self) -> Self {
         let last = self.extents.back().filter(|_| self.end < self.extents_end());
         let start = self.extents_end() - if last.is_some() { EXTENT_BYTES } else { 0 };
         Self { extents: last.copied().into_iter().collect(), start, end: self.end, cursor: (0, 0) }
@@ -119,7 +119,7 @@ impl Extents {
     }
 
     /// Frees the extents that hold only messages below `floor`, or all extents if `all` are settled.
-    pub fn forget_below(&mut self, floor: Seq, all: bool, freed: &mut Vec<u32>) {
+    pub(crate) fn forget_below(&mut self, floor: Seq, all: bool, freed: &mut Vec<u32>) {
         while self.extents.get(1).is_some_and(|next| next.first <= floor) || (all && !self.extents.is_empty())
         {
             freed.extend(self.extents.pop_front().map(|extent| extent.place));

@@ -28,7 +28,7 @@ use sums::Sums;
 
 /// Approximate bound on the settled runs of all queues; each takes some 40 bytes. Above it, checkpoints
 /// repack segments and forget their runs. At twice as many, batches wait for such a checkpoint.
-pub const SETTLED_RUNS_MAX: usize = 16_384;
+pub(crate) const SETTLED_RUNS_MAX: usize = 16_384;
 
 /// Queues with fewer runs than this fraction of the bound are not repacked.
 const RUNS_WORTH_PART: usize = 1024;
@@ -37,7 +37,7 @@ const RUNS_WORTH_PART: usize = 1024;
 pub type RowKey = (Space, Box<[u8]>);
 
 /// A row's new value; `None`: it is deleted.
-pub type RowChange = (RowKey, Option<Box<[u8]>>);
+pub(crate) type RowChange = (RowKey, Option<Box<[u8]>>);
 
 /// The hot tier.
 #[derive(Debug, Default)]
@@ -96,12 +96,12 @@ pub struct PackedQueue {
 
 impl Hot {
     /// An empty tier with this bound on settled runs.
-    pub fn with_runs_max(runs_max: usize) -> Self {
+    pub(crate) fn with_runs_max(runs_max: usize) -> Self {
         Self { runs_max, ..Self::default() }
     }
 
     /// Adds a queue that was loaded from the cold tier.
-    pub fn insert_queue(&mut self, id: QueueId, queue: HotQueue) {
+    pub(crate) fn insert_queue(&mut self, id: QueueId, queue: HotQueue) {
         let has_segments = queue.segments > 0 || !queue.parts.is_empty();
         self.queues.insert(id, queue);
         if has_segments {
@@ -116,12 +116,12 @@ impl Hot {
     }
 
     /// Whether the settled runs exceed their bound.
-    pub fn needs_repack(&self) -> bool {
+    pub(crate) fn needs_repack(&self) -> bool {
         self.sums.runs > self.runs_max.max(self.runs_futile)
     }
 
     /// Whether there are so many runs that batches must wait for repacking.
-    pub fn needs_repack_first(&self) -> bool {
+    pub(crate) fn needs_repack_first(&self) -> bool {
         self.sums.runs > 2 * self.runs_max
     }
 
@@ -169,7 +169,7 @@ impl Hot {
     }
 
     /// Notes a queue's indexed headers, if the row holds them.
-    pub fn note_indexed_headers(&mut self, space: Space, key: &[u8], value: &[u8]) {
+    pub(crate) fn note_indexed_headers(&mut self, space: Space, key: &[u8], value: &[u8]) {
         if let Some(queue) = IndexedHeaders::queue_of(space, key) {
             self.indexed.insert(queue, Arc::new(IndexedHeaders::decode(value)));
         }
@@ -241,7 +241,7 @@ impl Hot {
     }
 
     /// Drops the indexed headers of queues that an older release has deleted.
-    pub fn drop_stale_indexed_headers(&mut self) {
+    pub(crate) fn drop_stale_indexed_headers(&mut self) {
         let gone: Vec<QueueId> =
             self.indexed.keys().filter(|id| !self.queues.contains_key(*id)).copied().collect();
         for id in gone {
@@ -261,7 +261,7 @@ impl Hot {
     }
 
     /// A scratch queue with messages that are in memory alone.
-    pub fn next_spilling(&self) -> Option<QueueId> {
+    pub(crate) fn next_spilling(&self) -> Option<QueueId> {
         self.spilling.last().copied()
     }
 
@@ -277,7 +277,7 @@ impl Hot {
     }
 
     /// Where in the scratch file up to `len` bytes of the queue are, from `at` on; `None`: the queue is gone.
-    pub fn scratch_parts(&self, id: QueueId, at: u64, len: u64) -> Option<Vec<(u64, u64)>> {
+    pub(crate) fn scratch_parts(&self, id: QueueId, at: u64, len: u64) -> Option<Vec<(u64, u64)>> {
         self.queues.get(&id)?.extents.as_ref().map(|extents| extents.parts(at, len))
     }
 
@@ -289,13 +289,13 @@ impl Hot {
     }
 
     /// Some change is not in the cold tier yet.
-    pub fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         let is_clean = self.dirty.is_empty() && self.deleted.is_empty() && self.rows.is_empty();
         !is_clean || self.wants_all_parts
     }
 
     /// The record of the oldest unsettled hot message.
-    pub fn oldest_live(&self) -> Option<Lsn> {
+    pub(crate) fn oldest_live(&self) -> Option<Lsn> {
         let first = |queue: &HotQueue| queue.entries.iter().find(|e| e.message.is_some()).map(|e| e.lsn);
         self.queues
             .values()
@@ -356,7 +356,7 @@ impl Hot {
     }
 
     /// Forgets the runs that a durable checkpoint has repacked.
-    pub fn forget_packed(&mut self, packing: Packing, packed: &[PackedQueue]) {
+    pub(crate) fn forget_packed(&mut self, packing: Packing, packed: &[PackedQueue]) {
         let runs = self.sums.runs;
         for done in packed {
             let Some(queue) = self.queues.get_mut(&done.queue) else { continue };
@@ -392,7 +392,7 @@ impl Hot {
     }
 
     /// Restores the state after a failed checkpoint, so that the next one writes it.
-    pub fn put_back(&mut self, snapshot: Snapshot) {
+    pub(crate) fn put_back(&mut self, snapshot: Snapshot) {
         for plan in &snapshot.queues {
             if let Some(queue) = self.queues.get_mut(&plan.queue) {
                 queue.written = None;
@@ -413,7 +413,7 @@ impl Hot {
     }
 
     /// All queues as [`tidegate_model::Recovered`] lists them.
-    pub fn recovered_queues(&self) -> Vec<RecoveredQueue> {
+    pub(crate) fn recovered_queues(&self) -> Vec<RecoveredQueue> {
         let mut all: Vec<_> = self
             .queues
             .iter()
@@ -427,14 +427,14 @@ impl Hot {
     }
 
     /// What the ring has changed of the rows in the wanted spaces.
-    pub fn row_changes(&self, is_wanted: impl Fn(Space) -> bool) -> Vec<RowChange> {
+    pub(crate) fn row_changes(&self, is_wanted: impl Fn(Space) -> bool) -> Vec<RowChange> {
         let wanted = self.rows.iter().filter(|(key, _)| is_wanted(key.0));
         wanted.map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 }
 
 /// Applies `changes` to `rows` and orders them by space and key, without a second copy of them.
-pub fn merge_rows(rows: &mut Vec<Row>, mut changes: Vec<RowChange>) {
+pub(crate) fn merge_rows(rows: &mut Vec<Row>, mut changes: Vec<RowChange>) {
     changes.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     rows.retain(|row| {
         changes.binary_search_by(|((space, key), _)| (space, key).cmp(&(&row.0, &row.1))).is_err()

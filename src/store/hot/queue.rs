@@ -19,7 +19,7 @@ use crate::ring::record::Lsn;
 const TOUCHED_RUNS_MAX: usize = 256;
 
 /// Sequence numbers that may be skipped at once behind unsettled messages. The broker skips far fewer.
-pub const SKIPPED_MAX: u64 = 1 << 20;
+pub(crate) const SKIPPED_MAX: u64 = 1 << 20;
 
 /// This much capacity for entries may stay allocated while unused.
 const SPARE_PLACES_MAX: usize = 1024;
@@ -164,7 +164,7 @@ impl HotQueue {
 
     /// Skips the numbers up to `seq`, which were settled before they reached the store. Behind unsettled
     /// messages they take empty entries.
-    pub fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Inconsistency> {
+    pub(crate) fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Inconsistency> {
         let first = self.tail;
         if self.floor >= first {
             (self.tail, self.hot_first) = (seq, seq);
@@ -215,12 +215,12 @@ impl HotQueue {
     }
 
     /// All of `first..end` is settled, by one run.
-    pub fn is_settled_whole(&self, first: Seq, end: Seq) -> bool {
+    pub(crate) fn is_settled_whole(&self, first: Seq, end: Seq) -> bool {
         end <= self.floor || self.runs.range(..=first).next_back().is_some_and(|(_, e)| end <= *e)
     }
 
     /// Some of `first..end` is settled.
-    pub fn is_settled_partly(&self, first: Seq, end: Seq) -> bool {
+    pub(crate) fn is_settled_partly(&self, first: Seq, end: Seq) -> bool {
         first < self.floor || self.runs.range(..end).next_back().is_some_and(|(_, e)| first < *e)
     }
 
@@ -255,14 +255,14 @@ impl HotQueue {
 
     /// Raises the floor past the cold tier if that has no unsettled message, because some runs may be
     /// forgotten.
-    pub fn pass_empty_segments(&mut self) {
+    pub(crate) fn pass_empty_segments(&mut self) {
         if self.cold_messages == 0 && self.floor < self.hot_first {
             self.raise_floor(self.hot_first);
         }
     }
 
     /// Everything below `to` is settled.
-    pub fn raise_floor(&mut self, to: Seq) {
+    pub(crate) fn raise_floor(&mut self, to: Seq) {
         if to <= self.floor {
             return;
         }
@@ -275,7 +275,7 @@ impl HotQueue {
     }
 
     /// Forgets runs whose messages are in no segment any more. A run that has grown meanwhile stays.
-    pub fn forget_runs(&mut self, runs: &[(Seq, Seq)]) {
+    pub(crate) fn forget_runs(&mut self, runs: &[(Seq, Seq)]) {
         for (start, end) in runs {
             if self.runs.get(start) == Some(end) {
                 self.runs.remove(start);
@@ -334,12 +334,12 @@ impl HotQueue {
     }
 
     /// How many entries have records before `lsn`.
-    pub fn entries_before(&self, lsn: Lsn) -> usize {
+    pub(crate) fn entries_before(&self, lsn: Lsn) -> usize {
         self.entries.partition_point(|entry| entry.lsn < lsn)
     }
 
     /// A checkpoint at `lsn` is durable: the entries before it are in the cold tier now.
-    pub fn forget_before(&mut self, lsn: Lsn) {
+    pub(crate) fn forget_before(&mut self, lsn: Lsn) {
         for _ in 0..self.entries_before(lsn) {
             let Some(entry) = self.entries.pop_front() else { break };
             self.hot_first += 1;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Operations until the power fails, on all media that share it.
 #[derive(Clone)]
-pub struct Power(Arc<AtomicU64>);
+pub(crate) struct Power(Arc<AtomicU64>);
 
 /// The power will not fail.
 const FOR_EVER: u64 = u64::MAX;
@@ -19,18 +19,18 @@ impl Default for Power {
 
 impl Power {
     /// It fails after so many operations.
-    pub fn set(&self, operations: u64) {
+    pub(crate) fn set(&self, operations: u64) {
         self.0.store(operations, Ordering::Release);
     }
 
     /// It has failed.
-    pub fn is_off(&self) -> bool {
+    pub(crate) fn is_off(&self) -> bool {
         self.0.load(Ordering::Acquire) == 0
     }
 
     /// It will not fail.
     #[cfg(feature = "simulation")]
-    pub fn keep(&self) {
+    pub(crate) fn keep(&self) {
         self.set(FOR_EVER);
     }
 
@@ -38,7 +38,7 @@ impl Power {
     ///
     /// # Errors
     /// When it is off.
-    pub fn burn(&self) -> io::Result<()> {
+    pub(crate) fn burn(&self) -> io::Result<()> {
         let less = |left: u64| Some(if left == FOR_EVER { left } else { left.saturating_sub(1) });
         let before = self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
         if before.is_ok_and(|before| before > 1) { Ok(()) } else { Err(power_is_off()) }
@@ -47,7 +47,7 @@ impl Power {
 
 /// Errors that the system has met while it wrote back.
 #[derive(Clone, Copy, Default)]
-pub struct Errors {
+pub(crate) struct Errors {
     pub count: u64,
     /// The last one was a full disk.
     pub is_full: bool,
@@ -59,7 +59,7 @@ pub struct Errors {
 
 impl Errors {
     /// Reports an error that this handle has not seen yet.
-    pub fn tell(&mut self, handle: usize) -> io::Result<()> {
+    pub(crate) fn tell(&mut self, handle: usize) -> io::Result<()> {
         let handle = if self.is_one_handle { 0 } else { handle };
         if std::mem::replace(&mut self.told[handle], self.count) == self.count {
             return Ok(());
@@ -73,12 +73,12 @@ impl Errors {
 }
 
 /// Without power nothing works.
-pub fn power_is_off() -> io::Error {
+pub(crate) fn power_is_off() -> io::Error {
     io::Error::other("the power is off")
 }
 
 /// Counts down to an error; `true`: now.
-pub fn comes_due(count: &mut Option<u64>) -> bool {
+pub(crate) fn comes_due(count: &mut Option<u64>) -> bool {
     let Some(left) = count else { return false };
     *left = left.saturating_sub(1);
     let due = *left == 0;

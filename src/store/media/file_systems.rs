@@ -18,7 +18,7 @@ const OVERLAY: u64 = 0x794c_7630;
 const OVERLAY_WORDS: [&str; 2] = ["boot=overlay", "overlayroot=tmpfs"];
 
 /// The largest length that the file may have: `ulimit -f`, and 4 GiB less one byte on FAT.
-pub fn file_bytes_max(file: &File) -> Option<u64> {
+pub(crate) fn file_bytes_max(file: &File) -> Option<u64> {
     let fat = fstatfs(file).is_ok_and(|found| kind(&found) == MSDOS).then_some(u64::from(u32::MAX));
     [getrlimit(Resource::Fsize).current, fat].into_iter().flatten().min()
 }
@@ -26,7 +26,7 @@ pub fn file_bytes_max(file: &File) -> Option<u64> {
 /// Disables copy-on-write on btrfs. The ring relies on overwrites needing no new space, and far less is
 /// written. This also disables btrfs's checksums; records and pages have their own. It works only on an empty
 /// file.
-pub fn write_in_place(file: &File) {
+pub(crate) fn write_in_place(file: &File) {
     if fstatfs(file).is_ok_and(|found| kind(&found) == BTRFS) {
         // If this is refused, the file stays copy-on-write.
         let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));

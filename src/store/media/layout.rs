@@ -22,28 +22,28 @@ pub const BLOCK_BYTES: u64 = 4096;
 /// The format that this program writes; it brings older ones up to this one, see [`crate::cold::upgrade`].
 ///
 /// 1: the first. 2: packs of messages that several queues want. 3: compressed segments.
-pub const FORMAT_VERSION: u32 = 3;
+pub(crate) const FORMAT_VERSION: u32 = 3;
 
 /// The format of backlog files, and of a main file that has messages in them. Older releases would take these
 /// messages for lost, so they must refuse it.
-pub const FORMAT_WITH_BACKLOGS: u32 = 4;
+pub(crate) const FORMAT_WITH_BACKLOGS: u32 = 4;
 
 /// Where the two copies of redb's first page are.
-pub const HEADER_COPY_AT: [u64; 2] = [8192, 16384];
+pub(crate) const HEADER_COPY_AT: [u64; 2] = [8192, 16384];
 
 /// The epoch of a new file.
-pub const FIRST_EPOCH: u64 = 1;
+pub(crate) const FIRST_EPOCH: u64 = 1;
 /// Where the ring begins.
 pub const RING_AT: u64 = 32768;
 
 /// Smallest ring: a record, its reserve and a checkpoint must fit beside each other.
-pub const RING_BYTES_MIN: u64 = 64 << 10;
+pub(crate) const RING_BYTES_MIN: u64 = 64 << 10;
 
 /// Largest ring.
-pub const RING_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const RING_BYTES_MAX: u64 = 1 << 30;
 
 /// Largest ballast.
-pub const BALLAST_BYTES_MAX: u64 = 2 << 30;
+pub(crate) const BALLAST_BYTES_MAX: u64 = 2 << 30;
 
 /// This part of the ballast is not reserved but holds spare pages.
 const SPARE_PART: u64 = 16;
@@ -76,19 +76,19 @@ pub struct Superblock {
 
 impl Superblock {
     /// Where the ballast begins.
-    pub fn ballast_at(&self) -> u64 {
+    pub(crate) fn ballast_at(&self) -> u64 {
         RING_AT + self.ring_bytes
     }
 
     /// Where spare pages are: at the beginning of the ballast.
-    pub fn spare_pages(&self) -> Range<u64> {
+    pub(crate) fn spare_pages(&self) -> Range<u64> {
         let bytes = (self.ballast_bytes / SPARE_PART / BLOCK_BYTES * BLOCK_BYTES).min(SPARE_BYTES_MAX);
         let at = self.ballast_at();
         at..at + if bytes < SPARE_BYTES_MIN { 0 } else { bytes }
     }
 
     /// Where redb begins.
-    pub fn cold_at(&self) -> u64 {
+    pub(crate) fn cold_at(&self) -> u64 {
         self.ballast_at() + self.ballast_bytes
     }
 

@@ -10,7 +10,7 @@ use crate::error::is_unreadable;
 
 /// Reads what can be read of another medium.
 #[derive(Debug)]
-pub struct Lenient(pub Arc<dyn Media>);
+pub(crate) struct Lenient(pub Arc<dyn Media>);
 
 impl Media for Lenient {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {

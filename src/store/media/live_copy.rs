@@ -24,11 +24,11 @@ const REDB_FLAGS_AT: u64 = 9;
 const REDB_IS_OPEN: u8 = 2;
 
 /// The diagnosis for the operator.
-pub const COPIED_IN_USE: &str = "the file is a copy (cp, rsync) of a store that was in use or was not stopped \
+pub(crate) const COPIED_IN_USE: &str = "the file is a copy (cp, rsync) of a store that was in use or was not stopped \
     cleanly. Only `tidegate store backup` makes a consistent copy of a running gateway";
 
 /// The medium holds a copy of a store that was open. To be asked before it is opened.
-pub fn is_copy_of_open_store(media: &dyn Media) -> bool {
+pub(crate) fn is_copy_of_open_store(media: &dyn Media) -> bool {
     let Ok(superblock) = Superblock::read(media) else { return false };
     let Some(birth) = stamped_birth(media, &superblock) else { return false };
     let is_other = media.birth().is_some_and(|own| own != birth)
@@ -37,7 +37,7 @@ pub fn is_copy_of_open_store(media: &dyn Media) -> bool {
 }
 
 /// Notes that the store on the medium is closed, if its content says so too.
-pub fn note_closed(media: &dyn Media) {
+pub(crate) fn note_closed(media: &dyn Media) {
     let superblock = Superblock::read(media).ok().filter(|found| !is_open(media, found));
     media.note_closed(superblock.map(|found| found.epoch));
 }
@@ -62,21 +62,21 @@ fn is_open(media: &dyn Media, superblock: &Superblock) -> bool {
 }
 
 /// See [`Media::birth`].
-pub fn birth_of(file: &File) -> Option<u64> {
+pub(crate) fn birth_of(file: &File) -> Option<u64> {
     let found = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
     let time = (found.stx_mask & StatxFlags::BTIME.bits() != 0).then_some(found.stx_btime)?;
     u64::try_from(time.tv_sec).ok()?.checked_mul(1_000_000_000)?.checked_add(time.tv_nsec.into())
 }
 
 /// See [`Media::closed_in`].
-pub fn closed_in(file: &File) -> Option<u64> {
+pub(crate) fn closed_in(file: &File) -> Option<u64> {
     let mut raw = [0; 8];
     let len = fgetxattr(file, CLOSED_ATTRIBUTE, &mut raw[..]).ok()?;
     (len == raw.len()).then(|| u64::from_le_bytes(raw))
 }
 
 /// See [`Media::note_closed`].
-pub fn set_closed_in(file: &File, epoch: Option<u64>) {
+pub(crate) fn set_closed_in(file: &File, epoch: Option<u64>) {
     let _only_a_hint = match epoch {
         Some(epoch) => fsetxattr(file, CLOSED_ATTRIBUTE, &epoch.to_le_bytes(), XattrFlags::empty()),
         None => fremovexattr(file, CLOSED_ATTRIBUTE),

@@ -173,7 +173,7 @@ pub trait Media: Debug + Send + Sync + 'static {
 
 /// A file of the operating system, locked for this process as long as it is open.
 #[derive(Debug)]
-pub struct RealFile {
+pub(crate) struct RealFile {
     open: RwLock<OpenFile>,
     path: Mutex<PathBuf>,
     successor: Mutex<Option<Arc<Self>>>,
@@ -252,7 +252,7 @@ impl RealFile {
     ///
     /// # Errors
     /// [`StoreError::InUse`] when another process, or another store in this one, has it.
-    pub fn open(path: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
         let until = Instant::now() + LOCK_WAIT_MAX;
         loop {
             let file = OpenOptions::new().read(true).write(true).open(path);
@@ -275,7 +275,7 @@ impl RealFile {
     ///
     /// # Errors
     /// As [`open`](Self::open).
-    pub fn open_to_read(path: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn open_to_read(path: &Path) -> Result<Self, StoreError> {
         let file = File::open(path).map_err(StoreError::io("open its file"))?;
         let until = Instant::now() + LOCK_WAIT_MAX;
         while matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
@@ -306,7 +306,7 @@ impl RealFile {
     ///
     /// # Errors
     /// As [`open`](Self::open).
-    pub fn create(path: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn create(path: &Path) -> Result<Self, StoreError> {
         let file = creating().truncate(false).open(path);
         let file = Self::lock(file.map_err(StoreError::io("create its file"))?, path)?;
         file.set_len(0).map_err(StoreError::io("create its file"))?;
@@ -319,7 +319,7 @@ impl RealFile {
     ///
     /// # Errors
     /// If `to` exists and `replace` is false, or the system call fails.
-    pub fn rename(&self, to: &Path, replace: bool) -> io::Result<()> {
+    pub(crate) fn rename(&self, to: &Path, replace: bool) -> io::Result<()> {
         let mut path = self.path();
         let renamed = match renameat_with(CWD, &*path, CWD, to, RenameFlags::NOREPLACE) {
             Err(Errno::EXIST | Errno::INVAL | Errno::NOSYS) if replace => std::fs::rename(&*path, to),
@@ -540,7 +540,7 @@ impl Media for RealFile {
 }
 
 /// The path with something added to its name.
-pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)
@@ -555,7 +555,7 @@ fn fallocate(file: &File, flags: FallocateFlags, offset: u64, len: u64) -> io::R
 }
 
 /// Makes a name change in `path`'s folder durable.
-pub fn sync_folder_of(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_folder_of(path: &Path) -> io::Result<()> {
     let folder = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),

@@ -19,7 +19,7 @@ use super::faults::{Errors, Power, comes_due, power_is_off};
 const PAGE: u64 = 4096;
 
 /// Called between two writes to the cold region, to let something else happen there.
-pub type Interlude = Arc<dyn Fn() + Send + Sync>;
+pub(crate) type Interlude = Arc<dyn Fn() + Send + Sync>;
 
 /// How a power cut treats what was not synced.
 #[derive(Clone, Copy, Debug)]
@@ -202,7 +202,7 @@ impl SimMedia {
     /// # Errors
     /// When the power is off.
     #[cfg(test)]
-    pub fn become_like(&self, other: &Self) -> io::Result<()> {
+    pub(crate) fn become_like(&self, other: &Self) -> io::Result<()> {
         let image = other.image();
         let mut state = self.state();
         state.power.burn()?;
@@ -234,7 +234,7 @@ impl SimMedia {
     /// The page that begins at `offset` cannot be read until it is written again: then the disk puts another
     /// one in its place.
     #[cfg(test)]
-    pub fn make_unreadable(&self, offset: u64) {
+    pub(crate) fn make_unreadable(&self, offset: u64) {
         self.state().unreadable.insert(offset);
     }
 
@@ -251,19 +251,19 @@ impl SimMedia {
     /// The system writes back everything that is not durable now, and drops what is at or behind `from`.
     /// `is_full`: there was no space.
     #[cfg(test)]
-    pub fn drop_unsynced(&self, from: u64, is_full: bool) {
+    pub(crate) fn drop_unsynced(&self, from: u64, is_full: bool) {
         self.state().drop_pages(is_full, |page| page < from / PAGE);
     }
 
     /// The system writes back after the `n`th write from now on, and drops every other page.
     #[cfg(test)]
-    pub fn drop_pages_after(&self, n: u64, is_full: bool) {
+    pub(crate) fn drop_pages_after(&self, n: u64, is_full: bool) {
         self.state().drops_in = (Some(n), is_full);
     }
 
     /// Makes the ring and the database share one handle, so that only one of them sees an error.
     #[cfg(test)]
-    pub fn use_one_handle(&self) {
+    pub(crate) fn use_one_handle(&self) {
         self.state().errors.is_one_handle = true;
     }
 
@@ -300,7 +300,7 @@ impl SimMedia {
     }
 
     /// Calls `interlude` after each write at or behind `from`, but not from inside itself.
-    pub fn set_interlude(&self, from: u64, interlude: Option<Interlude>) {
+    pub(crate) fn set_interlude(&self, from: u64, interlude: Option<Interlude>) {
         self.state().interlude = interlude.map(|call| (from, call));
     }
 

@@ -32,7 +32,7 @@ const HOLES_MAX: u64 = 4096;
 
 /// redb's pages in use after a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PageCount {
+pub(crate) struct PageCount {
     /// Bytes of all pages that the next commit cannot write to.
     pub used_bytes: u64,
     /// Some of them are in use only because somebody was reading an older commit.
@@ -107,7 +107,7 @@ impl Space {
     }
 
     /// Where the file has room for second copies of pages.
-    pub fn spare_pages(&self) -> Range<u64> {
+    pub(crate) fn spare_pages(&self) -> Range<u64> {
         self.spare_pages.clone()
     }
 
@@ -128,13 +128,13 @@ impl Space {
     }
 
     /// More pages may be free than were counted.
-    pub fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.is_stale.load(Ordering::Relaxed)
     }
 
     /// redb has committed. `None`: its pages cannot be counted, so all that were ever written count as in
     /// use.
-    pub fn note_pages(&self, count: Option<PageCount>) {
+    pub(crate) fn note_pages(&self, count: Option<PageCount>) {
         let mut state = self.state();
         state.is_drained = false;
         let written =
@@ -207,7 +207,7 @@ impl Space {
     }
 
     /// Gives a piece of the ballast back, for a write of `bytes`. `false`: nothing is left of it.
-    pub fn release_for(&self, bytes: u64) -> bool {
+    pub(crate) fn release_for(&self, bytes: u64) -> bool {
         let mut state = self.state();
         let (held, piece) = (state.held, bytes.max(PIECE_BYTES_MIN).next_multiple_of(BLOCK_BYTES));
         self.shrink_ballast(&mut state, held.saturating_sub(piece));

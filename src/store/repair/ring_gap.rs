@@ -44,7 +44,7 @@ const VERSION: u8 = 1;
 
 /// The result of salvaging a ring.
 #[derive(Debug)]
-pub struct Salvaged {
+pub(crate) struct Salvaged {
     /// A lower bound on the messages that are lost.
     pub messages: u64,
     /// Where the last gap ends.
@@ -66,7 +66,7 @@ struct Record {
 ///
 /// # Errors
 /// Of the medium, or when a sound record contradicts the state in a way that no gap explains.
-pub fn salvage(
+pub(crate) fn salvage(
     ring: &mut Ring,
     hot: &mut Hot,
     (cold, stored): (&Cold, &[Row]),

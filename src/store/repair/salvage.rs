@@ -45,7 +45,7 @@ const RING_STEP: usize = 256 << 10;
 ///
 /// # Errors
 /// When there is nothing to save, or `target` fails.
-pub fn copy_readable(
+pub(crate) fn copy_readable(
     source: &Arc<dyn Media>,
     target: &Arc<dyn Media>,
     settings: &Settings,
@@ -101,10 +101,10 @@ struct SmallTables {
 }
 
 /// Rows by their keys.
-pub type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(crate) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The rows of a table that can be read; `false`: some cannot.
-pub fn read_rows(source: &Pages, table: &str) -> Result<(Rows, bool), StoreError> {
+pub(crate) fn read_rows(source: &Pages, table: &str) -> Result<(Rows, bool), StoreError> {
     let mut rows = Rows::new();
     source.each(table, &mut |key, row| {
         rows.insert(key.to_vec(), row.to_vec());
@@ -305,7 +305,7 @@ fn kinds() -> [PagesOf; 6] {
 
 /// Compares what queues count with the messages that are there; those that are not count as settled. Returns
 /// how many. Queues that have messages in other files too are left as they are.
-pub fn settle_missing(cold: &Cold, hot: &mut Hot) -> Result<u64, StoreError> {
+pub(crate) fn settle_missing(cold: &Cold, hot: &mut Hot) -> Result<u64, StoreError> {
     let access = cold.access()?;
     let parts = [Part { tx: access.begin_read().map_err(redb_error("begin"))?, end: Seq::MAX }];
     let mut lost = 0;

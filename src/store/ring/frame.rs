@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::media::layout::BLOCK_BYTES;
 
 /// Bodies from this size on are not copied.
-pub const BODY_BYTES_MIN: usize = 16 << 10;
+pub(crate) const BODY_BYTES_MIN: usize = 16 << 10;
 
 /// Bytes that are collected for one write where a record lies in pieces; a whole number of blocks.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -40,7 +40,7 @@ pub struct FrameMark {
 
 impl Frame {
     /// A frame that holds these bytes.
-    pub fn starting_with(buffer: Vec<u8>) -> Self {
+    pub(crate) fn starting_with(buffer: Vec<u8>) -> Self {
         Self { buffer, ..Self::default() }
     }
 
@@ -49,7 +49,7 @@ impl Frame {
     }
 
     /// Appends a body without a copy.
-    pub fn push_body(&mut self, bytes: Bytes) {
+    pub(crate) fn push_body(&mut self, bytes: Bytes) {
         self.body_bytes += bytes.len();
         self.bodies.push(Body { at: self.buffer.len(), bytes });
     }
@@ -60,7 +60,7 @@ impl Frame {
     }
 
     /// Takes back what was appended since `mark`.
-    pub fn rewind(&mut self, mark: FrameMark) {
+    pub(crate) fn rewind(&mut self, mark: FrameMark) {
         self.buffer.truncate(mark.buffer);
         self.body_bytes -= self.bodies.drain(mark.bodies..).map(|body| body.bytes.len()).sum::<usize>();
     }
@@ -84,7 +84,7 @@ impl Frame {
     ///
     /// # Errors
     /// The first of `write`.
-    pub fn write_out<E>(&self, mut write: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    pub(crate) fn write_out<E>(&self, mut write: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         if self.bodies.is_empty() {
             return write(&self.buffer);
         }

@@ -102,7 +102,7 @@ impl Ring {
     }
 
     /// Records of this and later runs carry `epoch`.
-    pub fn set_epoch(&mut self, epoch: u64) {
+    pub(crate) fn set_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
     }
 
@@ -133,12 +133,12 @@ impl Ring {
     }
 
     /// The point at the head: everything is before it.
-    pub fn head_point(&self) -> Point {
+    pub(crate) fn head_point(&self) -> Point {
         Point { lsn: self.head, epoch: self.epoch }
     }
 
     /// The last boundary at or before `limit`; `None` when that is before the tail.
-    pub fn point_at_or_before(&self, limit: Lsn) -> Option<Point> {
+    pub(crate) fn point_at_or_before(&self, limit: Lsn) -> Option<Point> {
         if limit >= self.head {
             return Some(self.head_point());
         }
@@ -147,7 +147,7 @@ impl Ring {
     }
 
     /// The first boundary at or after `limit`.
-    pub fn point_at_or_after(&self, limit: Lsn) -> Point {
+    pub(crate) fn point_at_or_after(&self, limit: Lsn) -> Point {
         let before = self.marks.partition_point(|mark| mark.lsn < limit);
         self.marks.get(before).copied().unwrap_or_else(|| self.head_point())
     }
@@ -165,7 +165,7 @@ impl Ring {
     ///
     /// # Errors
     /// Of the medium or of `each`.
-    pub fn replay(
+    pub(crate) fn replay(
         &mut self,
         mut each: impl FnMut(Lsn, Bytes) -> Result<(), StoreError>,
     ) -> Result<u64, StoreError> {
@@ -183,7 +183,7 @@ impl Ring {
 
     /// Moves the head to the next sound record behind a damaged one, if there is any. Returns the bytes
     /// skipped.
-    pub fn skip_gap(&mut self) -> Option<u64> {
+    pub(crate) fn skip_gap(&mut self) -> Option<u64> {
         // The first opening begins the next epoch before it writes a record.
         if self.epoch == FIRST_EPOCH {
             return None;

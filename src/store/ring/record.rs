@@ -42,7 +42,7 @@ const WALL: u8 = 7;
 const SKIP: u8 = 8;
 
 /// Bytes that a frame with this body takes in the ring.
-pub fn frame_bytes(body: usize) -> u64 {
+pub(crate) fn frame_bytes(body: usize) -> u64 {
     ((HEADER_BYTES + body) as u64).next_multiple_of(BLOCK_BYTES)
 }
 
@@ -84,12 +84,12 @@ impl Encoder {
     }
 
     /// Some operation is an enqueue.
-    pub fn has_enqueues(&self) -> bool {
+    pub(crate) fn has_enqueues(&self) -> bool {
         self.enqueues
     }
 
     /// Bytes that the record takes in the ring.
-    pub fn frame_bytes(&self) -> u64 {
+    pub(crate) fn frame_bytes(&self) -> u64 {
         frame_bytes(self.frame.len() - HEADER_BYTES)
     }
 
@@ -100,7 +100,7 @@ impl Encoder {
 
     /// Takes back what was added since `mark`. Nothing may be added before the next [`clear`](Self::clear):
     /// what the record knows of its queues is not taken back.
-    pub fn rewind(&mut self, mark: Mark) {
+    pub(crate) fn rewind(&mut self, mark: Mark) {
         self.frame.rewind(mark.frame);
         self.enqueues = mark.enqueues;
     }
@@ -272,7 +272,7 @@ impl Header {
     }
 
     /// The checksum of `frame` (header and body) is right.
-    pub fn is_sound(frame: &mut [u8], salt: u64) -> bool {
+    pub(crate) fn is_sound(frame: &mut [u8], salt: u64) -> bool {
         let stored = le32(&frame[4..]);
         frame[4..8].fill(0);
         frame_crc(salt, std::iter::once(&*frame)) == stored
@@ -293,7 +293,7 @@ pub enum Item {
 ///
 /// # Errors
 /// The first item that does not decode, or the first error of `each`.
-pub fn decode_body<E: From<BadRecord>>(
+pub(crate) fn decode_body<E: From<BadRecord>>(
     body: &Bytes,
     mut each: impl FnMut(Item) -> Result<(), E>,
 ) -> Result<(), E> {

@@ -22,7 +22,7 @@ const SWEEP_ROOM_PART: u64 = 64;
 const SWEEP_BYTES_MIN: u64 = 32 << 10;
 
 /// The room of the main file, then of each backlog file.
-pub type Rooms = [Option<Room>; BACKLOGS_MAX + 1];
+pub(crate) type Rooms = [Option<Room>; BACKLOGS_MAX + 1];
 
 /// The last report of room.
 #[derive(Debug)]
@@ -48,17 +48,17 @@ impl Default for RoomReport {
 
 impl RoomReport {
     /// Some file is three quarters full.
-    pub fn is_tight(&self) -> bool {
+    pub(crate) fn is_tight(&self) -> bool {
         self.is_tight.load(Ordering::Relaxed)
     }
 
     /// This many settled bytes are worth a checkpoint to free their room.
-    pub fn sweep_bytes(&self) -> u64 {
+    pub(crate) fn sweep_bytes(&self) -> u64 {
         self.sweep_bytes.load(Ordering::Relaxed)
     }
 
     /// The store counts as full until its disk is checked again.
-    pub fn note_refused(&self) {
+    pub(crate) fn note_refused(&self) {
         self.is_refused.store(true, Ordering::Relaxed);
     }
 
@@ -76,7 +76,7 @@ impl RoomReport {
 
 impl Shared {
     /// Checks the disk of the main file.
-    pub fn poll_space(&self) {
+    pub(crate) fn poll_space(&self) {
         self.cold.region().space().poll(self.scratch.bytes(), 0);
         self.gauge.is_refused.store(false, Ordering::Relaxed);
         set(&self.counters.file_bytes, self.media.size().unwrap_or(0));
@@ -84,7 +84,7 @@ impl Shared {
     }
 
     /// Reports changes to the driver. `measure` runs under the report's lock, so reports keep their order.
-    pub fn report_rooms(&self, measure: impl FnOnce() -> Rooms) {
+    pub(crate) fn report_rooms(&self, measure: impl FnOnce() -> Rooms) {
         let mut told = self.gauge.told.lock().unwrap_or_else(PoisonError::into_inner);
         let rooms = measure();
         for (at, (before, now)) in (0u8..).zip(told.iter_mut().zip(rooms)) {
@@ -99,7 +99,7 @@ impl Shared {
     }
 
     /// The main file has room for the messages in the ring.
-    pub fn ring_fits(&self) -> bool {
+    pub(crate) fn ring_fits(&self) -> bool {
         let coming = self.capped(self.hot().sums.disk_bytes());
         self.cold.region().space().fits(coming + self.scratch.bytes_in_use())
     }
@@ -115,7 +115,7 @@ impl Shared {
     }
 
     /// The most that a checkpoint of these queues adds to a file.
-    pub fn need_of(&self, queues: &[QueuePlan]) -> u64 {
+    pub(crate) fn need_of(&self, queues: &[QueuePlan]) -> u64 {
         let entries = queues.iter().flat_map(|fold| &fold.entries);
         self.capped(entries.map(|entry| disk_bytes(entry.message.size())).sum())
     }

@@ -180,7 +180,7 @@ impl LossRecord {
 }
 
 /// The last checkpoint has the row.
-pub fn is_stored(shared: &Shared) -> Result<bool, StoreError> {
+pub(crate) fn is_stored(shared: &Shared) -> Result<bool, StoreError> {
     let access = shared.cold.access()?;
     let tx = access.begin_read().map_err(redb_error("begin"))?;
     let rows = tx.open_table(ROW).map_err(redb_error("open a table"))?;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tidegate_model::{Capacity, StoreEvent};
 
 use self::free_space::RoomReport;
-pub use self::free_space::Rooms;
+pub(crate) use self::free_space::Rooms;
 use self::outbox::Outbox;
 use crate::cold::filter::pending::PendingFilters;
 use crate::cold::{Cold, Meta};
@@ -93,7 +93,7 @@ impl Shared {
     }
 
     /// The index. A thread that panicked while it held the lock has poisoned the store, not the lock.
-    pub fn hot(&self) -> MutexGuard<'_, Hot> {
+    pub(crate) fn hot(&self) -> MutexGuard<'_, Hot> {
         self.hot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -103,12 +103,12 @@ impl Shared {
     }
 
     /// Locks out other checkpoints and compactions.
-    pub fn checkpoint_lock(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn checkpoint_lock(&self) -> MutexGuard<'_, ()> {
         self.checkpoint_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// As [`checkpoint_lock`](Self::checkpoint_lock), without waiting.
-    pub fn try_checkpoint_lock(&self) -> Option<MutexGuard<'_, ()>> {
+    pub(crate) fn try_checkpoint_lock(&self) -> Option<MutexGuard<'_, ()>> {
         match self.checkpoint_lock.try_lock() {
             Ok(alone) => Some(alone),
             Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
@@ -123,7 +123,7 @@ impl Shared {
     }
 
     /// Releases the ballast, or waits a moment. Returns whether a write that found no space is to be retried.
-    pub fn release_or_wait(&self) -> bool {
+    pub(crate) fn release_or_wait(&self) -> bool {
         if self.cold.region().space().release() {
             return true;
         }
@@ -150,7 +150,7 @@ impl Shared {
 
     /// As [`fail`](Self::fail), for a read from the cold tier. Damage is marked, so that the next start
     /// salvages the file instead of failing again.
-    pub fn fail_reading(&self, error: &StoreError) {
+    pub(crate) fn fail_reading(&self, error: &StoreError) {
         if !error.is_damage() {
             return self.fail(&error.to_string());
         }

@@ -53,7 +53,7 @@ impl Outbox {
     }
 
     /// As [`push`](Self::push), for the answer to `request`.
-    pub fn push_page(&self, request: &PageRequest, page: Page) {
+    pub(crate) fn push_page(&self, request: &PageRequest, page: Page) {
         let excess_bytes = page.memory().saturating_sub(request.memory());
         let mut waiting = self.lock();
         waiting.excess_bytes += excess_bytes;
@@ -80,7 +80,7 @@ impl Outbox {
     }
 
     /// Waits until another page may be read. `false`: the store is closed, and there is no room.
-    pub fn wait_for_room(&self) -> bool {
+    pub(crate) fn wait_for_room(&self) -> bool {
         let waiting = self.room.wait_while(self.lock(), |waiting| !waiting.has_room() && !waiting.is_closed);
         waiting.unwrap_or_else(PoisonError::into_inner).has_room()
     }

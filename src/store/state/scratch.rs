@@ -12,7 +12,7 @@ use crate::hot::extents::EXTENT_BYTES;
 use crate::media::Media;
 
 /// No extent: the file has its largest size.
-pub const NOWHERE: u32 = u32::MAX;
+pub(crate) const NOWHERE: u32 = u32::MAX;
 
 /// The allocator of extents.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl Scratch {
     }
 
     /// Makes the file beside `media`, unless it is there.
-    pub fn open_beside(&self, media: &dyn Media) -> io::Result<()> {
+    pub(crate) fn open_beside(&self, media: &dyn Media) -> io::Result<()> {
         if self.file.get().is_none() {
             let file = media.unlinked()?;
             let most = file
@@ -105,7 +105,7 @@ impl Scratch {
     }
 
     /// Bytes of it that queues have.
-    pub fn bytes_in_use(&self) -> u64 {
+    pub(crate) fn bytes_in_use(&self) -> u64 {
         let Extents { count, free, empty, resting, .. } = &*self.extents();
         u64::from(*count).saturating_sub((free.len() + empty.len() + resting.len()) as u64) * EXTENT_BYTES
     }
@@ -118,7 +118,7 @@ impl Scratch {
     }
 
     /// Punches out all free extents.
-    pub fn release_unused(&self) {
+    pub(crate) fn release_unused(&self) {
         self.release_all_but(0);
     }
 
@@ -161,7 +161,7 @@ impl Scratch {
     }
 
     /// Whether something waits for space now; returns whether something did before.
-    pub fn set_stuck(&self, stuck: bool) -> bool {
+    pub(crate) fn set_stuck(&self, stuck: bool) -> bool {
         self.stuck.swap(stuck, Ordering::Relaxed)
     }
 }

@@ -24,7 +24,7 @@ const AT_ONCE_BYTES_MAX: u64 = 128 << 10;
 ///
 /// # Errors
 /// Of the medium, or when what it gives back is not what was written.
-pub fn read_scratch(
+pub(crate) fn read_scratch(
     shared: &Shared,
     query: &ColdQuery,
     written: Range<u64>,

@@ -35,7 +35,7 @@ struct Draft {
 ///
 /// # Errors
 /// Any other failure: the store must stop.
-pub fn write_scratch(shared: &Shared, frame: &mut Frame) -> Result<bool, StoreError> {
+pub(crate) fn write_scratch(shared: &Shared, frame: &mut Frame) -> Result<bool, StoreError> {
     loop {
         let next = shared.hot().next_spilling();
         let Some(queue) = next else { return Ok(true) };

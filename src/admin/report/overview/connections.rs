@@ -74,14 +74,14 @@ enum Position {
 
 impl Connections {
     /// Restores a row of the store, if it is that of the outages.
-    pub fn restore(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         if key == KEY {
             self.stored = serde_json::from_slice(value).unwrap_or_default();
         }
     }
 
     /// Samples a status. Returns how long a connection was offline since the last sample.
-    pub fn look(&mut self, status: &Status) -> u64 {
+    pub(crate) fn look(&mut self, status: &Status) -> u64 {
         let millis = status.uptime_ms.saturating_sub(self.looked.unwrap_or(0));
         self.known.retain(|name, _| status.links.iter().any(|link| link.name == *name));
         let mut offline = 0;
@@ -119,7 +119,7 @@ impl Connections {
     }
 
     /// What is known of a connection.
-    pub fn of(&self, link: &LinkSnapshot) -> Connection {
+    pub(crate) fn of(&self, link: &LinkSnapshot) -> Connection {
         self.known.get(&link.name).copied().unwrap_or_default()
     }
 

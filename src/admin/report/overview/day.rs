@@ -83,7 +83,7 @@ impl Sample {
 
 impl Day {
     /// Restores a row of the store, if it is one of the day's.
-    pub fn restore(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         let Some((&VERSION, mut rest)) = value.split_first().filter(|_| key.starts_with(KEY)) else { return };
         let Some(first) = take_varint(&mut rest).and_then(|hour| hour.checked_mul(60)) else { return };
         let mut next = || take_varint(&mut rest).and_then(|part| u32::try_from(part).ok());
@@ -99,7 +99,7 @@ impl Day {
     }
 
     /// Adds the stretch of time that ends `now`.
-    pub fn note(&mut self, now: u64, mut sample: Sample) {
+    pub(crate) fn note(&mut self, now: u64, mut sample: Sample) {
         let last = minute_of(now);
         let kept = last.saturating_sub(MINUTES_MAX - 1)..=last;
         let mut end = now;
@@ -130,7 +130,7 @@ impl Day {
     }
 
     /// The rows that have changed since the last call.
-    pub fn take_rows(&mut self) -> Vec<super::Row> {
+    pub(crate) fn take_rows(&mut self) -> Vec<super::Row> {
         let row = |hour: u64| {
             let mut value = vec![VERSION];
             put_varint(&mut value, hour);
@@ -145,7 +145,7 @@ impl Day {
     }
 
     /// The minutes up to `now` in at most [`POINTS_MAX`] steps. The last step goes on.
-    pub fn history(&self, now: u64) -> History {
+    pub(crate) fn history(&self, now: u64) -> History {
         let end = minute_of(now) + 1;
         let first = self.minutes.keys().next().map_or(end, |first| *first.min(&end));
         let minutes = (end - first).min(MINUTES_MAX);

@@ -47,7 +47,7 @@ impl Finding {
 
 impl Evidence<'_> {
     /// The headline and its text.
-    pub fn headline(&self) -> (String, String) {
+    pub(crate) fn headline(&self) -> (String, String) {
         let mut found = self.findings().into_iter().map(|(_, finding)| finding);
         let first = found.next().unwrap_or_else(|| self.without_fault());
         let others: Vec<String> = found.take(OTHERS_MAX).map(|other| format!("{}.", other.head)).collect();

@@ -11,7 +11,7 @@ use tidegate_model::varint::{put_varint, take_varint};
 use super::History;
 
 /// Thirty days.
-pub const HOURS_MAX: u32 = 720;
+pub(crate) const HOURS_MAX: u32 = 720;
 /// Begins the keys of the rows.
 const KEY: &[u8] = b"history/";
 /// The version of a row's value.
@@ -22,7 +22,7 @@ const ROW_MINUTES: u32 = 10;
 
 /// The sums of one hour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Hour {
+pub(crate) struct Hour {
     /// Hours since 1970.
     pub number: u32,
     /// Minutes that were sampled.
@@ -43,7 +43,7 @@ pub struct Hour {
 
 impl Hour {
     /// The row that holds it.
-    pub fn row(self) -> (Box<[u8]>, Box<[u8]>) {
+    pub(crate) fn row(self) -> (Box<[u8]>, Box<[u8]>) {
         let place = (self.number % HOURS_MAX) as u16;
         let mut value = vec![VERSION];
         let links = u32::from(self.has_links);
@@ -100,7 +100,7 @@ pub(crate) struct Hours {
 
 impl Hours {
     /// What earlier processes have stored, in any order.
-    pub fn new(mut stored: Vec<Hour>, now: u64) -> Self {
+    pub(crate) fn new(mut stored: Vec<Hour>, now: u64) -> Self {
         let this = number(now);
         stored.retain(|hour| hour.number <= this && this - hour.number < HOURS_MAX);
         stored.shared_sort_by_key(|hour| hour.number);
@@ -125,7 +125,7 @@ impl Hours {
     }
 
     /// Adds one or more minutes; `sample` has the sums of all of them.
-    pub fn note(&mut self, now: u64, sample: Hour) {
+    pub(crate) fn note(&mut self, now: u64, sample: Hour) {
         let number = number(now);
         if self.known.back().is_none_or(|last| last.number < number) {
             self.due = self.known.back().copied().filter(|last| last.minutes % ROW_MINUTES > 0).or(self.due);
@@ -151,7 +151,7 @@ impl Hours {
     }
 
     /// All hours.
-    pub fn history(&self) -> History {
+    pub(crate) fn history(&self) -> History {
         let known = || self.known.iter();
         History {
             from: known().next().map_or(0, |hour| (u64::from(hour.number) + 1) * HOUR_MILLIS),

@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use tidegate_model::SharedSort;
 
 /// Devices that are watched.
-pub const KNOWN_MAX: usize = 1000;
+pub(crate) const KNOWN_MAX: usize = 1000;
 /// A device counts as regular after this many similar intervals.
 const REGULAR: u8 = 20;
 /// Messages closer together than this count as one.

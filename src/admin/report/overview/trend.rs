@@ -68,7 +68,7 @@ pub(crate) struct Change {
 }
 
 impl Published {
-    pub fn of(status: &Status) -> Self {
+    pub(crate) fn of(status: &Status) -> Self {
         let traffic = &status.traffic;
         Self {
             at: status.uptime_ms,
@@ -80,7 +80,7 @@ impl Published {
 
 impl Change {
     /// Messages a second; negative if the backlog shrinks.
-    pub fn per_s(self) -> f64 {
+    pub(crate) fn per_s(self) -> f64 {
         (self.now as f64 - self.before as f64) * 1000.0 / self.millis as f64
     }
 
@@ -92,7 +92,7 @@ impl Change {
 
 impl Trends {
     /// Samples a status.
-    pub fn look(&mut self, status: &Status) {
+    pub(crate) fn look(&mut self, status: &Status) {
         self.0.retain(|name, _| status.bridges.iter().any(|bridge| bridge.name == *name));
         for bridge in &status.bridges {
             let new = || Trend { filters: bridge.filters.clone(), ..Trend::default() };
@@ -104,7 +104,7 @@ impl Trends {
     }
 
     /// `None`: the bridge has no samples.
-    pub fn of(&self, bridge: &BridgeStatus) -> Option<&Trend> {
+    pub(crate) fn of(&self, bridge: &BridgeStatus) -> Option<&Trend> {
         self.0.get(&bridge.name)
     }
 }
@@ -148,13 +148,13 @@ impl Trend {
     }
 
     /// When messages were dropped for this cause.
-    pub fn drops(&self, cause: &str) -> Option<Drops> {
+    pub(crate) fn drops(&self, cause: &str) -> Option<Drops> {
         self.drops.get(cause).copied()
     }
 
     /// The change since the backlog last turned. One that turns often, as under periodic bursts, is judged by
     /// all samples. `None`: too few samples.
-    pub fn change(&self) -> Option<Change> {
+    pub(crate) fn change(&self) -> Option<Change> {
         let (mut turns, mut direction, mut turned_at, mut steady_from) = (0, Ordering::Equal, 0, 0);
         for (at, (before, after)) in self.samples.iter().zip(self.samples.iter().skip(1)).enumerate() {
             let step = after.1.cmp(&before.1);

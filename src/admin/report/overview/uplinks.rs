@@ -57,7 +57,7 @@ struct Volume {
 
 impl Uplinks {
     /// Samples a status that `connections` has sampled.
-    pub fn look(&mut self, status: &Status, connections: &Connections) {
+    pub(crate) fn look(&mut self, status: &Status, connections: &Connections) {
         self.0.retain(|name, _| status.links.iter().any(|link| link.name == *name));
         for link in &status.links {
             let uplink = self.0.entry(link.name.clone()).or_default();
@@ -67,7 +67,7 @@ impl Uplinks {
     }
 
     /// What is remembered of a connection.
-    pub fn history(&self, link: &LinkSnapshot, status: &Status) -> LinkHistory {
+    pub(crate) fn history(&self, link: &LinkSnapshot, status: &Status) -> LinkHistory {
         let Some(uplink) = self.0.get(&link.name) else { return LinkHistory::default() };
         let outage = |gap: &Gap| Outage {
             since: (status.started_wall + gap.end).saturating_sub(gap.millis),

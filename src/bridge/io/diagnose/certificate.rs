@@ -57,11 +57,11 @@ impl Certificate {
 
 /// A verifier that keeps the chain of one handshake, and rejects every certificate.
 #[derive(Debug, Default)]
-pub struct Recorder(OnceLock<Vec<CertificateDer<'static>>>);
+pub(crate) struct Recorder(OnceLock<Vec<CertificateDer<'static>>>);
 
 impl Recorder {
     /// For a handshake that asks for the same protocol as the bridge.
-    pub fn client_config(self: &Arc<Self>, tls: Option<&TlsConfig>) -> Result<ClientConfig, Error> {
+    pub(crate) fn client_config(self: &Arc<Self>, tls: Option<&TlsConfig>) -> Result<ClientConfig, Error> {
         let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()?
             .dangerous()
@@ -72,12 +72,12 @@ impl Recorder {
     }
 
     /// The central broker's own certificate.
-    pub fn leaf(&self) -> Option<Certificate> {
+    pub(crate) fn leaf(&self) -> Option<Certificate> {
         Some(Certificate { is_leaf: true, ..Certificate::parse(self.0.get()?.first()?)? })
     }
 
     /// The last certificate of the chain: a CA's, if the central broker sends one.
-    pub fn top(&self) -> Option<Certificate> {
+    pub(crate) fn top(&self) -> Option<Certificate> {
         match &self.0.get()?[..] {
             [_, .., top] => Certificate::parse(top),
             _ => self.leaf(),

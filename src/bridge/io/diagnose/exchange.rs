@@ -15,7 +15,7 @@ use crate::upstream::{self, Conversation};
 const PAYLOAD: &[u8] = br#"{"test":"tidegate bridge test"}"#;
 
 /// Call [`log_in`](Self::log_in) with new connections until it returns one, then [`finish`](Self::finish).
-pub struct Exchange<'a> {
+pub(crate) struct Exchange<'a> {
     config: &'a LinkConfig,
     client_id: ClientId,
     session: Box<dyn Conversation>,
@@ -32,12 +32,12 @@ pub struct Connection {
 }
 
 impl<'a> Exchange<'a> {
-    pub fn new(config: &'a LinkConfig, client_id: ClientId) -> Self {
+    pub(crate) fn new(config: &'a LinkConfig, client_id: ClientId) -> Self {
         Self { config, client_id, session: upstream::begin(config), started: Instant::now() }
     }
 
     /// `None`: another login mode is worth a try, on a new connection.
-    pub async fn log_in(
+    pub(crate) async fn log_in(
         &mut self,
         stream: Box<dyn Wire>,
         index: usize,
@@ -73,7 +73,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// Sends the message if there is a topic, and disconnects.
-    pub async fn finish(
+    pub(crate) async fn finish(
         &mut self,
         mut connection: Connection,
         topic: Option<&str>,

@@ -30,7 +30,7 @@ use certificate::Recorder;
 use exchange::Exchange;
 
 /// Takes the place of a wildcard in the topic of the test message.
-pub const TEST_LEVEL: &str = "tidegate-test";
+pub(crate) const TEST_LEVEL: &str = "tidegate-test";
 
 /// A step of a test, in the order in which they run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,7 +8,7 @@
 
 /// Accepted connections that the central broker closed early, while they were idle, before the alarm is
 /// raised.
-pub const SHORT_LIVES_MAX: u32 = 5;
+pub(crate) const SHORT_LIVES_MAX: u32 = 5;
 /// The shortest lifetime of a token, and by how much it may vary beside an eighth, in milliseconds.
 const TOKEN_MILLIS_MIN: u64 = 2_000;
 const TOKEN_JITTER_MILLIS: u64 = 1_000;
@@ -104,7 +104,7 @@ impl Backoff {
 
     /// The central broker has closed a working connection after `millis`. `true`: as it did the last time.
     /// Tokens expire like that, while a second client with backoff comes at varying times.
-    pub fn is_token_lifetime(&mut self, millis: u64) -> bool {
+    pub(crate) fn is_token_lifetime(&mut self, millis: u64) -> bool {
         let last = std::mem::replace(&mut self.last_life_millis, millis);
         millis.min(last) >= TOKEN_MILLIS_MIN && millis.abs_diff(last) <= last / 8 + TOKEN_JITTER_MILLIS
     }
@@ -122,12 +122,12 @@ impl Backoff {
     }
 
     /// Something is to be reset once a connection has lasted.
-    pub fn is_grown(&self) -> bool {
+    pub(crate) fn is_grown(&self) -> bool {
         self.alarm || self.short_lives > 0 || self.last_millis > 0
     }
 
     /// The life after which a connection counts as lasting, in milliseconds.
-    pub fn stable_millis(&self) -> u64 {
+    pub(crate) fn stable_millis(&self) -> u64 {
         self.stable_millis
     }
 }

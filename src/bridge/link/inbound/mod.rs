@@ -43,7 +43,7 @@ struct Open {
 
 /// The messages of one link.
 #[derive(Debug)]
-pub struct Inbound {
+pub(crate) struct Inbound {
     rules: RuleSet,
     /// Messages that are stored or dropped, and not yet acknowledged.
     receipts: VecDeque<Receipt>,
@@ -66,7 +66,7 @@ pub struct Inbound {
 
 impl Inbound {
     /// Nothing waits.
-    pub fn new(rules: &[Rule], messages_max: u16, bytes_max: u32) -> Self {
+    pub(crate) fn new(rules: &[Rule], messages_max: u16, bytes_max: u32) -> Self {
         Self {
             rules: RuleSet::new(Direction::In, rules),
             receipts: VecDeque::new(),
@@ -86,12 +86,12 @@ impl Inbound {
     }
 
     /// So many messages may wait from now on.
-    pub fn change(&mut self, messages_max: u16) {
+    pub(crate) fn change(&mut self, messages_max: u16) {
         self.messages_max = usize::from(messages_max.max(1));
     }
 
     /// A connection begins. `has_session`: the central broker keeps what is not acknowledged when it ends.
-    pub fn connection_began(&mut self, has_session: bool) {
+    pub(crate) fn connection_began(&mut self, has_session: bool) {
         self.is_resent = has_session;
     }
 
@@ -153,13 +153,13 @@ impl Inbound {
     }
 
     /// When held messages are offered again. Not while an answer is missing: it may be a refusal.
-    pub fn retry_at(&self) -> Option<Mono> {
+    pub(crate) fn retry_at(&self) -> Option<Mono> {
         self.retry_at.filter(|_| self.offered == 0)
     }
 
     /// The connection is over: what the local broker was not offered yet comes again on the next one. `true`:
     /// there was some.
-    pub fn connection_ended(&mut self) -> bool {
+    pub(crate) fn connection_ended(&mut self) -> bool {
         self.connection += 1;
         self.receipts.clear();
         self.retry_at = None;
@@ -171,20 +171,20 @@ impl Inbound {
     }
 
     /// The local attachment is over: no answers come any more.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.open.clear();
         self.by_tag.clear();
         (self.offered, self.bytes) = (0, 0);
     }
 
     /// Read no more from the central broker for now.
-    pub fn pauses_reading(&self) -> bool {
+    pub(crate) fn pauses_reading(&self) -> bool {
         self.is_full() && self.retry_at.is_none()
     }
 
     /// Messages were forgotten, and there is room again: a new connection makes the central broker repeat
     /// them. A few that find no room for long come again with them, so that they do not block other topics.
-    pub fn wants_repetition(&self) -> bool {
+    pub(crate) fn wants_repetition(&self) -> bool {
         let are_few_stuck = || {
             self.retry_at().is_some()
                 && self.pause_millis == RETRY_MILLIS_MAX
@@ -200,12 +200,12 @@ impl Inbound {
     }
 
     /// All that came on this connection is stored here.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.open.is_empty() && !self.forgotten
     }
 
     /// Messages that the local broker has not answered yet.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.open.len()
     }
 

@@ -60,14 +60,14 @@ impl TokenBucket {
 
 /// What one link may send.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RateLimit {
+pub(crate) struct RateLimit {
     messages: TokenBucket,
     bytes: TokenBucket,
 }
 
 impl RateLimit {
     /// So many messages and bytes a second; `None`: any number.
-    pub fn new(messages: Option<u32>, bytes: Option<u32>) -> Self {
+    pub(crate) fn new(messages: Option<u32>, bytes: Option<u32>) -> Self {
         Self {
             messages: TokenBucket::new(messages, SAVED_FOR_MESSAGES_NANOS),
             bytes: TokenBucket::new(bytes, SAVED_FOR_BYTES_NANOS),
@@ -75,27 +75,27 @@ impl RateLimit {
     }
 
     /// From now on so many. What has left is still paid for.
-    pub fn change(&mut self, messages: Option<u32>, bytes: Option<u32>) {
+    pub(crate) fn change(&mut self, messages: Option<u32>, bytes: Option<u32>) {
         (self.messages.per_second, self.bytes.per_second) = (messages, bytes);
     }
 
     /// There is a bound.
-    pub fn is_bounded(&self) -> bool {
+    pub(crate) fn is_bounded(&self) -> bool {
         self.messages.per_second.is_some() || self.bytes.per_second.is_some()
     }
 
     /// When the next message may leave; `None`: now.
-    pub fn wait(&self, now: Mono) -> Option<Mono> {
+    pub(crate) fn wait(&self, now: Mono) -> Option<Mono> {
         Some(self.messages.opens_at().max(self.bytes.opens_at())).filter(|at| *at > now)
     }
 
     /// A message leaves. Its bytes are told to [`wrote`](Self::wrote).
-    pub fn sent(&mut self, now: Mono) {
+    pub(crate) fn sent(&mut self, now: Mono) {
         self.messages.spend(1, 0, now);
     }
 
     /// Bytes leave, of messages and of everything else.
-    pub fn wrote(&mut self, bytes: usize, now: Mono) {
+    pub(crate) fn wrote(&mut self, bytes: usize, now: Mono) {
         self.bytes.spend(bytes as u64, SEGMENT_BYTES, now);
     }
 }

@@ -96,7 +96,7 @@ enum Phase {
 
 /// The rate of one link.
 #[derive(Clone, Debug, Default)]
-pub struct RateProbe {
+pub(crate) struct RateProbe {
     /// Messages a second; `None`: as fast as the window allows.
     rate: Option<f64>,
     phase: Phase,
@@ -128,7 +128,7 @@ pub struct RateProbe {
 
 impl RateProbe {
     /// When the next message may be sent; `None`: now.
-    pub fn wait(&mut self, now: Mono) -> Option<Mono> {
+    pub(crate) fn wait(&mut self, now: Mono) -> Option<Mono> {
         if self.next_at <= now {
             return None;
         }
@@ -139,12 +139,12 @@ impl RateProbe {
 
     /// Messages that may be in flight when an answer takes `answer_micros`; `None`: as many as the window
     /// allows. Few, so that not many are lost or change places when the rate is too high after all.
-    pub fn window(&self, answer_micros: u64) -> Option<usize> {
+    pub(crate) fn window(&self, answer_micros: u64) -> Option<usize> {
         self.rate.map(|rate| ((1.5 * rate * answer_micros as f64 / 1e6) as usize).max(1))
     }
 
     /// A message is sent.
-    pub fn sent(&mut self, now: Mono) {
+    pub(crate) fn sent(&mut self, now: Mono) {
         self.sent_at = now;
         let Some(rate) = self.rate else { return };
         self.next_at = Mono(self.next_at.0.max(now.0.saturating_sub(SLIP_MICROS)) + (1e6 / rate) as u64);
@@ -171,7 +171,7 @@ impl RateProbe {
     }
 
     /// The broker has acknowledged a message.
-    pub fn acknowledged(&mut self, now: Mono) {
+    pub(crate) fn acknowledged(&mut self, now: Mono) {
         self.recent.add(now);
         self.acknowledged_at = Some(now);
         if self.phase != Phase::Steady {
@@ -190,13 +190,13 @@ impl RateProbe {
     }
 
     /// Nothing is held back until the broker gets too much again.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         let (recent, acknowledged_at) = (std::mem::take(&mut self.recent), self.acknowledged_at);
         *self = Self { recent, acknowledged_at, sent_at: self.sent_at, ..Self::default() };
     }
 
     /// The broker's rate limit is exceeded.
-    pub fn too_much(&mut self, now: Mono) {
+    pub(crate) fn too_much(&mut self, now: Mono) {
         // What was sent before the rate was lowered says nothing about the new rate.
         let is_raised = matches!(self.phase, Phase::SlowStart(_));
         if !is_raised && self.lowered_at.is_some_and(|at| now.millis_since(at) < REST_MILLIS) {
@@ -244,7 +244,7 @@ impl RateProbe {
 
     /// The broker has closed a connection that lived for `millis`, after it had accepted `count` messages.
     /// Some brokers do so at their rate limit.
-    pub fn closed(&mut self, count: u64, millis: u64, now: Mono) {
+    pub(crate) fn closed(&mut self, count: u64, millis: u64, now: Mono) {
         if self.rate.is_some() {
             return self.too_much(now);
         }
@@ -264,12 +264,12 @@ impl RateProbe {
     }
 
     /// The rate was lowered for good reason: [`take_back`](Self::take_back) goes back no further than this.
-    pub fn keep(&mut self) {
+    pub(crate) fn keep(&mut self) {
         self.before = None;
     }
 
     /// Restores the rate: the failures that lowered it had another cause.
-    pub fn take_back(&mut self) {
+    pub(crate) fn take_back(&mut self) {
         self.alike = None;
         if let Some(rate) = self.before.take() {
             self.rate = (rate < RATE_MAX).then_some(rate);
@@ -279,12 +279,12 @@ impl RateProbe {
     }
 
     /// Messages a second; `None`: nothing is held back.
-    pub fn rate(&self) -> Option<f64> {
+    pub(crate) fn rate(&self) -> Option<f64> {
         self.rate
     }
 
     /// The same, if the broker has shown that it takes no more.
-    pub fn limit(&self) -> Option<f64> {
+    pub(crate) fn limit(&self) -> Option<f64> {
         self.rate.filter(|_| self.phase == Phase::Steady)
     }
 }

@@ -51,7 +51,8 @@ use crate::orders::{Cause, Refused, Tag};
 use look_ahead::LookAhead;
 pub use state::State;
 use state::{Event, Failure};
-pub use topics::{BlockedTopics, Kind};
+pub(crate) use topics::BlockedTopics;
+pub use topics::Kind;
 
 /// Failures that end the isolation of a message. They double if answers are slow, and if a failed message was
 /// accepted within [`MEMORY_MILLIS`]: then cuts of the uplink hit the same message more easily.
@@ -59,7 +60,7 @@ const FAILURES_MAX: u8 = 3;
 /// Answers that take so long are slow.
 const SLOW_MICROS: u64 = 600_000;
 /// A central broker that disconnects because of a message does so within this time.
-pub const SOON_MILLIS: u64 = 10_000;
+pub(crate) const SOON_MILLIS: u64 = 10_000;
 /// The smallest group of `Grouped` messages.
 const GROUP_MIN: usize = 8;
 /// The pause after a vague rejection.
@@ -128,7 +129,7 @@ pub enum Idle {
 }
 
 #[derive(Debug, Default)]
-pub struct Rejections {
+pub(crate) struct Rejections {
     connection: Connection,
     topics: BlockedTopics,
     look_ahead: LookAhead,
@@ -171,7 +172,7 @@ struct Connection {
 impl Rejections {
     /// A delivery joins the window.
     #[inline]
-    pub fn admit(&mut self, entry: Entry, window: &mut Window) {
+    pub(crate) fn admit(&mut self, entry: Entry, window: &mut Window) {
         // New messages could take each place that a full queue gets, and make every timed retry fail.
         if std::mem::take(&mut self.retries_ahead) && window.quarantined() > 0 {
             self.retry_one(window);
@@ -184,7 +185,7 @@ impl Rejections {
 
     /// Whether a message in this state may join those in flight.
     #[inline]
-    pub fn allows(&self, state: &State, window: &Window) -> bool {
+    pub(crate) fn allows(&self, state: &State, window: &Window) -> bool {
         let Connection { newest_answered, is_alone, is_relaxed, .. } = self.connection;
         let is_careful = (window.isolating() > 0 || self.has_deferred(window)) && !is_relaxed;
         if !is_careful || window.in_flight() == 0 {
@@ -198,16 +199,16 @@ impl Rejections {
 
     /// Nothing is sent before this time.
     #[inline]
-    pub fn paused_until(&self) -> Mono {
+    pub(crate) fn paused_until(&self) -> Mono {
         self.paused_until
     }
 
     #[inline]
-    pub fn sent(&mut self, state: &State) {
+    pub(crate) fn sent(&mut self, state: &State) {
         self.connection.is_alone = state.goes_alone();
     }
 
-    pub fn sent_qos0(&mut self, message: &Message, now: Mono) {
+    pub(crate) fn sent_qos0(&mut self, message: &Message, now: Mono) {
         let recent = &mut self.connection.qos0;
         recent.retain(|(other, _)| other.topic_bytes() != message.topic_bytes());
         if recent.is_full() {
@@ -218,34 +219,34 @@ impl Rejections {
 
     /// Messages are sent alone or in small groups.
     #[inline]
-    pub fn is_isolating(&self, window: &Window) -> bool {
+    pub(crate) fn is_isolating(&self, window: &Window) -> bool {
         window.isolating() > 0 && !self.connection.is_relaxed
     }
 
     #[inline]
-    pub fn has_deferred(&self, window: &Window) -> bool {
+    pub(crate) fn has_deferred(&self, window: &Window) -> bool {
         window.deferred() > 0 || self.look_ahead.is_active()
     }
 
     /// A message has had no answer for [`SOON_MILLIS`]: on this connection the others do not wait for it.
-    pub fn relax(&mut self) {
+    pub(crate) fn relax(&mut self) {
         self.connection.is_relaxed = true;
     }
 
     /// Nothing may be sent: [`Action::Reattach`] is under way.
     #[inline]
-    pub fn is_reattaching(&self) -> bool {
+    pub(crate) fn is_reattaching(&self) -> bool {
         self.look_ahead.is_returning()
     }
 
     #[inline]
-    pub fn topics(&mut self) -> &mut BlockedTopics {
+    pub(crate) fn topics(&mut self) -> &mut BlockedTopics {
         &mut self.topics
     }
 
     /// Nothing is in flight, and the window has nothing to send.
     #[inline]
-    pub fn idle(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Idle {
+    pub(crate) fn idle(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Idle {
         let streak = std::mem::take(&mut self.streak);
         if window.quarantined() == 0 && !self.has_deferred(window) {
             return Idle::Wait(None);
@@ -306,7 +307,7 @@ impl Rejections {
 impl Rejections {
     /// It has answered for a message, in whichever way.
     #[inline]
-    pub fn answered(&mut self, entry: &Entry, window: &Window, now: Mono) {
+    pub(crate) fn answered(&mut self, entry: &Entry, window: &Window, now: Mono) {
         if entry.sequence() > self.connection.newest_answered + 1 {
             self.watch_passed_over(entry.sequence(), window, now);
         }
@@ -331,7 +332,7 @@ impl Rejections {
 
     /// It has accepted `entry`, which has left the window.
     #[inline]
-    pub fn accepted(&mut self, entry: &Entry, window: &mut Window, now: Mono) {
+    pub(crate) fn accepted(&mut self, entry: &Entry, window: &mut Window, now: Mono) {
         self.newest_accepted = self.newest_accepted.max(entry.first_sequence());
         (self.streak, self.deferrals) = (self.streak + 1, 0);
         (self.has_accepted, self.has_moved_in_vain) = (true, false);
@@ -368,7 +369,7 @@ impl Rejections {
     }
 
     /// It has rejected a message that is in flight.
-    pub fn rejected(&mut self, tag: Tag, (how, why): (Refused, &str), window: &mut Window, now: Mono) {
+    pub(crate) fn rejected(&mut self, tag: Tag, (how, why): (Refused, &str), window: &mut Window, now: Mono) {
         let Some(entry) = window.sent(tag) else { return };
         if how == Refused::ForGood {
             self.connection.rejected = Some((entry.message().clone(), entry.kind(), now));
@@ -391,7 +392,7 @@ impl Rejections {
     }
 
     /// Some brokers disconnect after a final rejection. `true`: this one has, and no other message is the cause.
-    pub fn closed_after_rejection(&mut self, now: Mono) -> bool {
+    pub(crate) fn closed_after_rejection(&mut self, now: Mono) -> bool {
         let rejected =
             self.connection.rejected.take().filter(|(.., at)| now.millis_since(*at) <= SOON_MILLIS);
         if let Some((message, kind, _)) = rejected.as_ref().filter(|_| self.has_accepted) {
@@ -401,7 +402,7 @@ impl Rejections {
     }
 
     /// The connection has ended. `true`: a message was found to be the cause, and the bridge goes on without it.
-    pub fn disconnected(&mut self, end: Disconnect, window: &mut Window, now: Mono) -> bool {
+    pub(crate) fn disconnected(&mut self, end: Disconnect, window: &mut Window, now: Mono) -> bool {
         let (is_closed, is_single) = (end.cause.is_close(), window.in_flight() == 1);
         let is_ignored = end.cause == Cause::Silent && end.is_alive;
         let tags = window.tags(|entry| entry.is_in_flight() && !entry.is_pack());
@@ -502,40 +503,40 @@ impl Rejections {
 /// The link and its connections.
 impl Rejections {
     #[inline]
-    pub fn poll_action(&mut self) -> Option<Action> {
+    pub(crate) fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }
 
-    pub fn connected(&mut self) {
+    pub(crate) fn connected(&mut self) {
         self.connection = Connection::default();
     }
 
     /// A message that is not in flight could explain a disconnect now.
-    pub fn expects_disconnect(&self, now: Mono) -> bool {
+    pub(crate) fn expects_disconnect(&self, now: Mono) -> bool {
         let is_recent = |(.., at): &(Message, Kind, Mono)| now.millis_since(*at) <= SOON_MILLIS;
         !self.connection.qos0.is_empty() || self.connection.rejected.as_ref().is_some_and(is_recent)
     }
 
     /// Then the link reconnects with backoff, and may fail over.
-    pub fn accepts_nothing(&self) -> bool {
+    pub(crate) fn accepts_nothing(&self) -> bool {
         self.deferrals >= DEFERRALS_MAX
     }
 
     /// A pack has failed repeatedly. Packs never become dead letters.
-    pub fn pack_deferred(&mut self) {
+    pub(crate) fn pack_deferred(&mut self) {
         self.deferrals += 1;
     }
 
     /// The link has gone to another central broker. The held messages go first there, unless the one before has
     /// accepted nothing: a message that both reject would be the only one ever tried.
-    pub fn moved(&mut self, window: &mut Window) {
+    pub(crate) fn moved(&mut self, window: &mut Window) {
         if !std::mem::replace(&mut self.has_moved_in_vain, true) {
             self.recover(window);
         }
     }
 
     /// The attachment to the local broker has ended. `true`: for [`Action::Reattach`], and nothing is forgotten.
-    pub fn detached(&mut self) -> bool {
+    pub(crate) fn detached(&mut self) -> bool {
         let is_own = self.look_ahead.detached();
         if !is_own {
             *self = Self::default();

@@ -103,16 +103,16 @@ impl State {
     }
 
     /// It has been held, and is being tried again.
-    pub fn is_retry(&self) -> bool {
+    pub(crate) fn is_retry(&self) -> bool {
         matches!(self, Self::Resumed | Self::Retried(_))
     }
 
-    pub fn is_in_quarantine(&self) -> bool {
+    pub(crate) fn is_in_quarantine(&self) -> bool {
         matches!(self, Self::Quarantined(_) | Self::Retried(_))
     }
 
     /// It is sent alone or in a small group.
-    pub fn is_isolating(&self) -> bool {
+    pub(crate) fn is_isolating(&self) -> bool {
         *self == Self::Grouped || self.goes_alone()
     }
 

@@ -18,7 +18,7 @@ pub enum Kind {
 }
 
 #[derive(Debug, Default)]
-pub struct BlockedTopics {
+pub(crate) struct BlockedTopics {
     /// The one with the oldest last strike comes first.
     rows: Vec<Row>,
 }
@@ -37,13 +37,13 @@ struct Row {
 
 impl BlockedTopics {
     #[inline]
-    pub fn blocks(&self, message: &Message, kind: Kind, now: Mono) -> bool {
+    pub(crate) fn blocks(&self, message: &Message, kind: Kind, now: Mono) -> bool {
         let covers = |row: &Row| row.is_of(message, kind) && message.payload().len() >= row.bytes_min;
         self.rows.iter().any(|row| row.blocks(now) && covers(row))
     }
 
     /// A sentence for operators about each blocked topic.
-    pub fn remarks(&self, now: Mono) -> Vec<String> {
+    pub(crate) fn remarks(&self, now: Mono) -> Vec<String> {
         let remark = |row: &Row| match row.kind {
             Kind::Qos0 => format!(
                 "the central broker closes the connection at QoS 0 messages on this topic, so they are dropped: {}",
@@ -57,13 +57,13 @@ impl BlockedTopics {
         self.rows.iter().filter(|row| row.blocks(now)).map(remark).collect()
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.rows.clear();
     }
 
     /// `needs_others`: the topic is blocked only if as many messages on other topics were accepted meanwhile.
     /// Otherwise a central broker that accepts next to nothing would get every topic blocked.
-    pub fn strike(&mut self, message: &Message, kind: Kind, needs_others: bool, now: Mono) {
+    pub(crate) fn strike(&mut self, message: &Message, kind: Kind, needs_others: bool, now: Mono) {
         self.rows.retain(|row| now.millis_since(row.struck_at) < 2 * MEMORY_MILLIS);
         let known = self.rows.extract_if(.., |row| row.is_of(message, kind)).next();
         let mut row = known.unwrap_or_else(|| Row::new(message, kind, now));

@@ -12,7 +12,7 @@
 use tidegate_model::Mono;
 
 /// Unacknowledged bytes that are always allowed. Smaller messages are never split.
-pub const AHEAD_BYTES_MIN: usize = 32 << 10;
+pub(crate) const AHEAD_BYTES_MIN: usize = 32 << 10;
 /// Added to two round trips, for delayed acknowledgements and late timers, in microseconds.
 const SLACK_MICROS: u64 = 100_000;
 /// The shortest time between two samples, in microseconds.
@@ -20,7 +20,7 @@ const SAMPLE_MICROS_MIN: u64 = 1_000;
 
 /// The bytes of one connection. Offsets count from its first byte.
 #[derive(Clone, Debug, Default)]
-pub struct SendQueue {
+pub(crate) struct SendQueue {
     /// `None`: the driver gives no samples.
     sampled_at: Option<Mono>,
     written: u64,
@@ -36,33 +36,33 @@ pub struct SendQueue {
 
 impl SendQueue {
     /// So many more bytes were encoded. Returns the offset of their end.
-    pub fn wrote(&mut self, bytes: usize) -> u64 {
+    pub(crate) fn wrote(&mut self, bytes: usize) -> u64 {
         self.written += bytes as u64;
         self.written
     }
 
     /// The peer has answered something that ends at `offset`.
-    pub fn confirm(&mut self, offset: u64) {
+    pub(crate) fn confirm(&mut self, offset: u64) {
         self.acked = self.acked.max(offset);
     }
 
     /// The offset up to which the peer is known to have everything.
-    pub fn acked(&self) -> u64 {
+    pub(crate) fn acked(&self) -> u64 {
         self.acked
     }
 
     /// The round-trip time of the login.
-    pub fn rtt_micros(&self) -> u64 {
+    pub(crate) fn rtt_micros(&self) -> u64 {
         self.rtt_micros
     }
 
     /// See [`rtt_micros`](Self::rtt_micros).
-    pub fn set_rtt(&mut self, micros: u64) {
+    pub(crate) fn set_rtt(&mut self, micros: u64) {
         self.rtt_micros = micros;
     }
 
     /// So many of the encoded bytes are not acknowledged. `None`: the driver cannot tell.
-    pub fn sample(&mut self, unacked: Option<usize>, now: Mono) {
+    pub(crate) fn sample(&mut self, unacked: Option<usize>, now: Mono) {
         self.sampled_at = unacked.map(|_| now);
         let Some(unacked) = unacked else { return };
         self.confirm(self.written.saturating_sub(unacked as u64));
@@ -80,7 +80,7 @@ impl SendQueue {
     }
 
     /// Of the last `pending` encoded bytes so many may go to the socket now. The rest is held back.
-    pub fn release(&mut self, pending: usize, now: Mono) -> usize {
+    pub(crate) fn release(&mut self, pending: usize, now: Mono) -> usize {
         let unacked = (self.written - pending as u64).saturating_sub(self.acked);
         let room = (AHEAD_BYTES_MIN as u64 + self.ahead).saturating_sub(unacked);
         if self.sampled_at.is_none() || room >= pending as u64 {
@@ -93,7 +93,7 @@ impl SendQueue {
 
     /// When the next sample is wanted: `every_micros` after the last sign of progress, and sooner while bytes
     /// are held back.
-    pub fn sample_due(&self, progress_at: Mono, every_micros: u64) -> Option<Mono> {
+    pub(crate) fn sample_due(&self, progress_at: Mono, every_micros: u64) -> Option<Mono> {
         let sampled_at = self.sampled_at.filter(|_| self.written > self.acked)?;
         Some(match self.held_since {
             None => Mono(sampled_at.max(progress_at).0 + every_micros),

@@ -65,7 +65,7 @@ impl BaseRtt {
 /// The window of one bridge. Call [`allows`](Self::allows) before each message and
 /// [`acknowledged`](Self::acknowledged) for each acknowledgement.
 #[derive(Clone, Debug)]
-pub struct AdaptiveWindow {
+pub(crate) struct AdaptiveWindow {
     floor: Flight,
     limit: Flight,
     /// The largest estimate since `round_began`.
@@ -81,7 +81,7 @@ pub struct AdaptiveWindow {
 
 impl AdaptiveWindow {
     /// At least `messages_min` may be in flight, if their bytes fit.
-    pub fn new(messages_min: u16) -> Self {
+    pub(crate) fn new(messages_min: u16) -> Self {
         let floor = Flight { messages: messages_min.into(), bytes: BYTES_MIN };
         Self {
             floor,
@@ -96,7 +96,7 @@ impl AdaptiveWindow {
 
     /// Whether a message of `bytes` may join those in flight. An urgent one may exceed the window by a
     /// quarter, so that it need not wait for an acknowledgement.
-    pub fn allows(&mut self, in_flight: Flight, bytes: u32, is_urgent: bool, now: Mono) -> bool {
+    pub(crate) fn allows(&mut self, in_flight: Flight, bytes: u32, is_urgent: bool, now: Mono) -> bool {
         let is_stale = !self.is_measuring && self.base.is_some_and(|base| base.is_stale(bytes, now));
         if in_flight.messages == 0 {
             self.is_measuring |= is_stale;
@@ -112,13 +112,13 @@ impl AdaptiveWindow {
     }
 
     /// The window is larger than `in_flight`.
-    pub fn has_room(&self, in_flight: Flight) -> bool {
+    pub(crate) fn has_room(&self, in_flight: Flight) -> bool {
         in_flight.messages < self.limit.messages && in_flight.bytes < self.limit.bytes
     }
 
     /// A message of `bytes` was acknowledged after `rtt_micros`. `flight`: what was in flight when it was
     /// sent, itself included.
-    pub fn acknowledged(&mut self, flight: Flight, bytes: u32, rtt_micros: u64, now: Mono) {
+    pub(crate) fn acknowledged(&mut self, flight: Flight, bytes: u32, rtt_micros: u64, now: Mono) {
         let rtt = rtt_micros.max(1);
         let base = self.update_base(rtt, bytes, now);
         let target = 2 * base + SLACK_MICROS;
@@ -151,18 +151,18 @@ impl AdaptiveWindow {
     }
 
     /// The connection has ended. The next one may take another route, so it starts no larger than the first.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.limit = Flight { bytes: self.limit.bytes.min(BYTES_INITIAL), ..self.floor };
         (self.best, self.base, self.is_limiting, self.is_measuring) = (self.floor, None, false, false);
     }
 
     /// Bytes that may be in flight now.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.limit.bytes
     }
 
     /// Messages that may be in flight now.
-    pub fn messages(&self) -> u64 {
+    pub(crate) fn messages(&self) -> u64 {
         self.limit.messages
     }
 }

@@ -73,7 +73,7 @@ impl Window {
     }
 
     /// The same for a pack of about `bytes`. Packs are large, so from the third one on they must fit whole.
-    pub fn allows_pack(&mut self, bytes: usize, priority: Priority, now: Mono) -> bool {
+    pub(crate) fn allows_pack(&mut self, bytes: usize, priority: Priority, now: Mono) -> bool {
         let (mut flight, is_urgent) = (self.flight(), priority == Priority::High);
         flight.bytes += if flight.messages < 2 || is_urgent { 0 } else { bytes as u64 };
         self.control
@@ -83,13 +83,13 @@ impl Window {
     }
 
     /// Bytes that the adaptive window, if there is one, allows in flight.
-    pub fn adaptive_bytes(&self) -> Option<u64> {
+    pub(crate) fn adaptive_bytes(&self) -> Option<u64> {
         self.control.adaptive.as_ref().map(AdaptiveWindow::bytes)
     }
 
     /// `entry` was acknowledged.
     #[inline]
-    pub fn adapt(&mut self, entry: &Entry, now: Mono) {
+    pub(crate) fn adapt(&mut self, entry: &Entry, now: Mono) {
         if let Some(window) = &mut self.control.adaptive {
             window.acknowledged(
                 entry.flight,
@@ -103,7 +103,7 @@ impl Window {
     /// How many messages of each priority the local broker is to hand out, if that has changed: the window or
     /// `prefetch` for packs, and those that are quarantined.
     #[inline]
-    pub fn poll_resize(&mut self, prefetch: u16) -> Option<u16> {
+    pub(crate) fn poll_resize(&mut self, prefetch: u16) -> Option<u16> {
         let Control { adaptive, configured, most, handed_out, .. } = &mut self.control;
         let needed = adaptive.as_ref().map_or(*most, |window| window.messages().min((*most).into()) as u16);
         // Powers of two keep the commands few.
@@ -117,7 +117,7 @@ impl Window {
 
     /// The window has nothing that may be sent now. Returns a remark for operators, once on a connection, if the
     /// Receive Maximum has been the cause for long.
-    pub fn watch_receive_maximum(&mut self, now: Mono) -> Option<String> {
+    pub(crate) fn watch_receive_maximum(&mut self, now: Mono) -> Option<String> {
         let most = self.control.receive_max.filter(|_| !self.control.is_held_back)?;
         let (flight, is_all_sent) = (self.flight(), self.unsettled() == self.in_flight);
         let control = &mut self.control;
@@ -138,7 +138,7 @@ impl Window {
     }
 
     /// The Receive Maximum, if it has held a backlog up on this connection.
-    pub fn limiting_receive_maximum(&self) -> Option<u16> {
+    pub(crate) fn limiting_receive_maximum(&self) -> Option<u16> {
         self.control.receive_max.filter(|_| self.control.is_held_back)
     }
 }

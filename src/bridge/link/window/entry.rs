@@ -79,12 +79,12 @@ impl Entry {
     }
 
     /// It is a pack, or the placeholder of one.
-    pub fn is_pack(&self) -> bool {
+    pub(crate) fn is_pack(&self) -> bool {
         self.is_pack
     }
 
     /// It was sent on this connection and is not answered.
-    pub fn is_in_flight(&self) -> bool {
+    pub(crate) fn is_in_flight(&self) -> bool {
         self.is_in_flight
     }
 
@@ -99,12 +99,12 @@ impl Entry {
     }
 
     /// The same, when it was sent first.
-    pub fn first_sequence(&self) -> u64 {
+    pub(crate) fn first_sequence(&self) -> u64 {
         self.first_sequence
     }
 
     /// Offset of its end among the bytes of the connection.
-    pub fn stream_end(&self) -> u64 {
+    pub(crate) fn stream_end(&self) -> u64 {
         self.stream_end
     }
 

@@ -41,7 +41,7 @@ use priority_queue::PriorityQueue;
 /// Most tags between the oldest delivery and the newest one in flight: central brokers name them with 16 bits.
 const SPREAD_MAX: u64 = 60_000;
 /// By so many messages the window may grow while some are quarantined.
-pub const QUARANTINED_MAX: u16 = 1_024;
+pub(crate) const QUARANTINED_MAX: u16 = 1_024;
 
 /// The deliveries of one link.
 #[derive(Debug)]
@@ -276,7 +276,7 @@ impl Window {
     }
 
     /// The oldest delivery that was sent and is not settled, whether or not it is in flight now.
-    pub fn first_sent(&self) -> Option<(Tag, &Entry)> {
+    pub(crate) fn first_sent(&self) -> Option<(Tag, &Entry)> {
         let first = self.slots.front()?.as_ref().filter(|entry| entry.sequence > 0)?;
         Some((Tag(self.base), first))
     }
@@ -329,7 +329,7 @@ impl Window {
     }
 
     /// The central broker has answered that it did not take a delivery: it is the next one to be sent again.
-    pub fn put_back(&mut self, tag: Tag) {
+    pub(crate) fn put_back(&mut self, tag: Tag) {
         let Some(entry) = self.sent_mut(tag) else { return };
         entry.is_in_flight = false;
         let (priority, bytes) = (entry.priority, u64::from(entry.message.size()));
@@ -356,13 +356,13 @@ impl Window {
     }
 
     /// All unsettled deliveries of a priority.
-    pub fn of_priority(&self, priority: Priority) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn of_priority(&self, priority: Priority) -> impl Iterator<Item = &Entry> {
         self.slots.iter().flatten().chain(self.fresh.iter()).filter(move |entry| entry.priority == priority)
     }
 
     /// Deliveries that `newer` may overtake on its topic lose their RETAIN flag. `queue`: its priority if it is
     /// queued, since it overtakes none there.
-    pub fn outdate(&mut self, newer: &Message, queue: Option<Priority>) {
+    pub(crate) fn outdate(&mut self, newer: &Message, queue: Option<Priority>) {
         if queue.is_some_and(|priority| self.unsettled() == self.unsettled[priority as usize]) {
             return;
         }

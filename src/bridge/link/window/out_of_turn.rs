@@ -9,7 +9,7 @@ impl Window {
     /// The oldest delivery of this priority on this topic, if it may be sent now. It gets its tag, and so do
     /// those of its priority before it. Rejected deliveries are passed as [`peek`](Self::peek) passes them:
     /// they wait for another one to be acknowledged.
-    pub fn oldest_on(&mut self, priority: Priority, topic: &str) -> Option<Tag> {
+    pub(crate) fn oldest_on(&mut self, priority: Priority, topic: &str) -> Option<Tag> {
         let is_on = |entry: &Entry| {
             entry.priority == priority && !entry.state.is_held() && entry.message.topic() == topic
         };
@@ -29,7 +29,7 @@ impl Window {
     }
 
     /// As [`peek`](Self::peek), for the delivery that [`oldest_on`](Self::oldest_on) has found.
-    pub fn peek_at(&mut self, tag: Tag) -> Option<&Entry> {
+    pub(crate) fn peek_at(&mut self, tag: Tag) -> Option<&Entry> {
         self.overtaker = Some(Overtaker::Chosen(tag.0));
         self.slot(tag.0).filter(|entry| self.has_room_for(entry))
     }

@@ -7,7 +7,7 @@ use crate::orders::Tag;
 
 impl Window {
     /// The placeholder that was just sent with this tag stands for `pack`.
-    pub fn fill_placeholder(&mut self, tag: Tag, pack: Message) {
+    pub(crate) fn fill_placeholder(&mut self, tag: Tag, pack: Message) {
         let Some(entry) = self.sent_mut(tag) else { return };
         let added = u64::from(pack.size() - entry.message.size());
         entry.flight.bytes += added;
@@ -16,17 +16,17 @@ impl Window {
     }
 
     /// The message in flight with this tag is a pack.
-    pub fn is_pack(&self, tag: Tag) -> bool {
+    pub(crate) fn is_pack(&self, tag: Tag) -> bool {
         self.sent(tag).is_some_and(|entry| entry.is_pack)
     }
 
     /// Packs that wait for an answer.
-    pub fn packs_in_flight(&self) -> usize {
+    pub(crate) fn packs_in_flight(&self) -> usize {
         self.slots.iter().flatten().filter(|entry| entry.is_pack && entry.is_in_flight).count()
     }
 
     /// The connection has ended, and packs are not resent.
-    pub fn remove_packs_in_flight(&mut self) {
+    pub(crate) fn remove_packs_in_flight(&mut self) {
         for tag in self.tags(|entry| entry.is_pack && entry.is_in_flight) {
             self.remove(tag);
         }

@@ -15,7 +15,7 @@ const PRIORITIES: usize = Priority::ALL.len();
 
 /// Things that wait.
 #[derive(Debug)]
-pub struct PriorityQueue<T> {
+pub(crate) struct PriorityQueue<T> {
     priorities: [VecDeque<T>; PRIORITIES],
     /// How often each was passed over since its last turn.
     passed: [u8; PRIORITIES],
@@ -29,7 +29,7 @@ impl<T> Default for PriorityQueue<T> {
 
 impl<T> PriorityQueue<T> {
     /// Joins the end of its priority.
-    pub fn push(&mut self, priority: Priority, item: T) {
+    pub(crate) fn push(&mut self, priority: Priority, item: T) {
         self.priorities[priority as usize].push_back(item);
     }
 
@@ -40,12 +40,12 @@ impl<T> PriorityQueue<T> {
     }
 
     /// What goes next.
-    pub fn next(&self) -> Option<&T> {
+    pub(crate) fn next(&self) -> Option<&T> {
         self.priorities[self.priority()?].front()
     }
 
     /// Takes what [`next`](Self::next) shows.
-    pub fn take(&mut self) -> Option<T> {
+    pub(crate) fn take(&mut self) -> Option<T> {
         let priority = self.priority()?;
         self.passed[priority] = 0;
         for lower in priority + 1..PRIORITIES {
@@ -55,39 +55,39 @@ impl<T> PriorityQueue<T> {
     }
 
     /// The first of this priority.
-    pub fn first_of(&self, priority: Priority) -> Option<&T> {
+    pub(crate) fn first_of(&self, priority: Priority) -> Option<&T> {
         self.priorities[priority as usize].front()
     }
 
     /// Takes it, out of turn.
-    pub fn take_of(&mut self, priority: Priority) -> Option<T> {
+    pub(crate) fn take_of(&mut self, priority: Priority) -> Option<T> {
         self.priorities[priority as usize].pop_front()
     }
 
     /// Takes the newest of the lowest priority, if that is lower than `priority`, to make room.
-    pub fn displace(&mut self, priority: Priority) -> Option<T> {
+    pub(crate) fn displace(&mut self, priority: Priority) -> Option<T> {
         let lowest =
             (priority as usize + 1..PRIORITIES).rev().find(|lower| !self.priorities[*lower].is_empty());
         self.priorities[lowest?].pop_back()
     }
 
     /// Everything, without an order among priorities.
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.priorities.iter().flatten()
     }
 
     /// The same, to be changed.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.priorities.iter_mut().flatten()
     }
 
     /// How many wait.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.priorities.iter().map(VecDeque::len).sum()
     }
 
     /// Forgets everything.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.priorities.iter_mut().for_each(VecDeque::clear);
     }
 }

@@ -11,15 +11,15 @@ const FULL_BYTES_DIVISOR: u64 = 16;
 
 impl Window {
     /// Entries that are sent alone or in small groups.
-    pub fn isolating(&self) -> usize {
+    pub(crate) fn isolating(&self) -> usize {
         self.isolating
     }
 
-    pub fn deferred(&self) -> usize {
+    pub(crate) fn deferred(&self) -> usize {
         self.deferred.len()
     }
 
-    pub fn quarantined(&self) -> usize {
+    pub(crate) fn quarantined(&self) -> usize {
         self.quarantined
     }
 
@@ -31,7 +31,7 @@ impl Window {
     }
 
     /// Returns the new state.
-    pub fn change_state(&mut self, tag: Tag, change: impl FnOnce(State) -> State) -> Option<&State> {
+    pub(crate) fn change_state(&mut self, tag: Tag, change: impl FnOnce(State) -> State) -> Option<&State> {
         let index = self.index_of(tag)?;
         let before = std::mem::take(&mut self.slots.get_mut(index)?.as_mut()?.state);
         self.uncount(tag, &before);
@@ -44,7 +44,7 @@ impl Window {
     }
 
     /// A delivery that was set aside comes back, and goes on where it was.
-    pub fn push_returned(&mut self, entry: Entry, state: State, first_sequence: u64) {
+    pub(crate) fn push_returned(&mut self, entry: Entry, state: State, first_sequence: u64) {
         self.unsettled[entry.priority as usize] += 1;
         self.waiting[entry.priority as usize] += 1;
         self.count(Tag(self.end()), &state);
@@ -53,7 +53,7 @@ impl Window {
 
     /// Later messages may overtake the deferred ones on their topics, until another one is deferred. `false`:
     /// they could already.
-    pub fn open_topics(&mut self) -> bool {
+    pub(crate) fn open_topics(&mut self) -> bool {
         self.next = self.base;
         std::mem::take(&mut self.holds_topics)
     }

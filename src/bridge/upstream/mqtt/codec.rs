@@ -44,7 +44,7 @@ const WRONG_VERSION: u8 = 0x84;
 
 /// The codec of one connection.
 #[derive(Clone, Debug)]
-pub struct Codec {
+pub(crate) struct Codec {
     protocol: Protocol,
     packet_bytes_max: u32,
     via: Option<String>,
@@ -56,7 +56,7 @@ pub struct Codec {
 
 impl Codec {
     /// For a bridge with this configuration that speaks `protocol`.
-    pub fn new(config: &LinkConfig, protocol: Protocol) -> Self {
+    pub(crate) fn new(config: &LinkConfig, protocol: Protocol) -> Self {
         Self {
             protocol,
             packet_bytes_max: config.packet_bytes_max,
@@ -69,7 +69,7 @@ impl Codec {
     /// The central broker has said how it is called in the path of messages. `false`: this gateway has the
     /// same name. Then both use another one between them, or each would take what the other one sends for its
     /// own.
-    pub fn set_peer_gateway(&mut self, name: &str) -> bool {
+    pub(crate) fn set_peer_gateway(&mut self, name: &str) -> bool {
         let Some(own) = &mut self.via else { return true };
         let is_other = own.as_str() != name;
         if !is_other {
@@ -80,30 +80,30 @@ impl Codec {
     }
 
     /// Appends PINGREQ.
-    pub fn ping(&self, out: &mut BytesMut) {
+    pub(crate) fn ping(&self, out: &mut BytesMut) {
         out.put_slice(&[0xc0, 0]);
     }
 
     /// Appends DISCONNECT.
-    pub fn disconnect(&self, out: &mut BytesMut) {
+    pub(crate) fn disconnect(&self, out: &mut BytesMut) {
         out.put_slice(&[0xe0, 0]);
     }
 
     /// Appends PUBACK, or PUBREC for a message of QoS 2. There is no other answer than success: an error does
     /// not make the central broker send anything better, and some central brokers end the connection at it.
-    pub fn accept(&self, receipt: Receipt, out: &mut BytesMut) {
+    pub(crate) fn accept(&self, receipt: Receipt, out: &mut BytesMut) {
         out.put_slice(&[if receipt.0 >= RECEIPT_QOS2 { 0x50 } else { 0x40 }, 2]);
         out.put_u16((receipt.0 & 0xffff) as u16);
     }
 
     /// Appends PUBCOMP.
-    pub fn complete(&self, id: u16, out: &mut BytesMut) {
+    pub(crate) fn complete(&self, id: u16, out: &mut BytesMut) {
         out.put_slice(&[0x70, 2]);
         out.put_u16(id);
     }
 
     /// Appends PUBLISH; appends nothing on an error. `bytes_max` is the central broker's bound on the packet.
-    pub fn publish(
+    pub(crate) fn publish(
         &self,
         publish: &OutMessage,
         id: Option<NonZeroU16>,
@@ -147,7 +147,7 @@ impl Codec {
     }
 
     /// Takes the next whole packet off the front of `input`; `None`: more bytes are needed.
-    pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Incoming>, DecodeError> {
+    pub(crate) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Incoming>, DecodeError> {
         self.skip(input);
         let Some((body_at, length)) = header(input)? else { return Ok(None) };
         if length > self.packet_bytes_max as usize {
@@ -203,7 +203,7 @@ impl Codec {
     }
 
     /// The rest of a message that is too large has to come.
-    pub fn is_skipping(&self) -> bool {
+    pub(crate) fn is_skipping(&self) -> bool {
         self.skipped > 0
     }
 
@@ -278,7 +278,7 @@ impl Codec {
     }
 
     /// Appends CONNECT. Without a session that is kept, that of an earlier connection ends.
-    pub fn connect(
+    pub(crate) fn connect(
         &self,
         config: &LinkConfig,
         login_mode: LoginMode,
@@ -322,7 +322,7 @@ impl Codec {
     }
 
     /// Appends SUBSCRIBE for these filters, each with the highest quality of service that is wanted.
-    pub fn subscribe(
+    pub(crate) fn subscribe(
         &self,
         pkid: u16,
         filters: &[(String, Qos)],
@@ -353,7 +353,12 @@ impl Codec {
     }
 
     /// Appends UNSUBSCRIBE.
-    pub fn unsubscribe(&self, pkid: u16, filters: &[String], out: &mut BytesMut) -> Result<(), EncodeError> {
+    pub(crate) fn unsubscribe(
+        &self,
+        pkid: u16,
+        filters: &[String],
+        out: &mut BytesMut,
+    ) -> Result<(), EncodeError> {
         let filters = filters.to_vec();
         match self.protocol {
             Protocol::V4 => {

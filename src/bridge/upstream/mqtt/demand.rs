@@ -17,7 +17,7 @@ use tidegate_model::{Mono, Qos, SharedSort, topic};
 use crate::config::Rule;
 
 /// Subscriptions of one connection. The strictest central broker that we know (AWS IoT Core) allows so many.
-pub const SUBSCRIPTIONS_MAX: usize = 50;
+pub(crate) const SUBSCRIPTIONS_MAX: usize = 50;
 /// Places that are left for new filters while those that they replace are still there.
 const SPARE: usize = 10;
 /// How long a filter stays that nobody wants any more.
@@ -33,7 +33,7 @@ const FILTER_BYTES_MAX: usize = 65_535;
 
 /// The filters of one link.
 #[derive(Clone, Debug)]
-pub struct Demand {
+pub(crate) struct Demand {
     /// Those of rules without `on_demand`.
     fixed: Vec<(String, Qos)>,
     rules: Vec<OnDemand>,
@@ -67,7 +67,7 @@ struct OnDemand {
 
 impl Demand {
     /// For a bridge with these `inbound` rules. `before` is what an earlier run of it asked for on demand.
-    pub fn new(inbound: &[Rule], before: &[String]) -> Self {
+    pub(crate) fn new(inbound: &[Rule], before: &[String]) -> Self {
         let (on_demand, fixed): (Vec<&Rule>, Vec<&Rule>) = inbound.iter().partition(|rule| rule.on_demand);
         let fixed: Vec<_> = fixed.into_iter().map(|rule| (whole(rule), rule.qos)).collect();
         let room = (SUBSCRIPTIONS_MAX - SPARE).saturating_sub(fixed.len()) / on_demand.len().max(1);
@@ -76,18 +76,18 @@ impl Demand {
     }
 
     /// The filters of rules that do not depend on anybody.
-    pub fn fixed(&self) -> &[(String, Qos)] {
+    pub(crate) fn fixed(&self) -> &[(String, Qos)] {
         &self.fixed
     }
 
     /// The rules' own filters that are asked for only in need. Before a rule said `on_demand`, the central
     /// broker had them.
-    pub fn wholes(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn wholes(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().map(|rule| &*rule.whole)
     }
 
     /// The local broker says what is wanted, rule by rule.
-    pub fn receive(&mut self, wanted: &[DemandFilters], now: Mono) {
+    pub(crate) fn receive(&mut self, wanted: &[DemandFilters], now: Mono) {
         let before = std::mem::take(&mut self.before);
         for (rule, wanted) in self.rules.iter_mut().zip(wanted) {
             let known = before.iter().filter(|name| **name != rule.whole && topic::covers(&rule.whole, name));
@@ -97,13 +97,13 @@ impl Demand {
     }
 
     /// The central broker refuses this filter. `true`: there are others in its place.
-    pub fn refuse(&mut self, filter: &str, now: Mono) -> bool {
+    pub(crate) fn refuse(&mut self, filter: &str, now: Mono) -> bool {
         let changes = self.rules.iter_mut().map(|rule| rule.refuse(filter, now));
         changes.fold(false, |any, one| any | one)
     }
 
     /// The filters to have at the central broker now, each once.
-    pub fn filters(&mut self, now: Mono) -> Vec<(String, Qos)> {
+    pub(crate) fn filters(&mut self, now: Mono) -> Vec<(String, Qos)> {
         let mut all = self.fixed.clone();
         for rule in &mut self.rules {
             rule.expire(now);
@@ -119,7 +119,7 @@ impl Demand {
     }
 
     /// When [`filters`](Self::filters) changes by the passing of time alone.
-    pub fn next_deadline(&self) -> Option<Mono> {
+    pub(crate) fn next_deadline(&self) -> Option<Mono> {
         self.due
     }
 }

@@ -18,7 +18,7 @@ use super::login_fallback::RETRY_MILLIS;
 use super::packets::{FAILURE, reason_text};
 
 /// Filters of one SUBSCRIBE. The strictest central broker that we know takes so many.
-pub const FILTERS_PER_SUBSCRIBE_MAX: usize = 8;
+pub(crate) const FILTERS_PER_SUBSCRIBE_MAX: usize = 8;
 /// Connections that may end at one filter.
 const CLOSES_MAX: u8 = 2;
 
@@ -59,7 +59,7 @@ impl Filter {
 
 /// The filters of one link.
 #[derive(Clone, Debug)]
-pub struct Filters {
+pub(crate) struct Filters {
     all: Vec<Filter>,
     /// Asked for and not answered.
     asked: Vec<String>,
@@ -71,7 +71,7 @@ pub struct Filters {
 
 impl Filters {
     /// Nothing is known about them. The central broker may have those of `before`.
-    pub fn new(filters: &[(String, Qos)], before: &[String]) -> Self {
+    pub(crate) fn new(filters: &[(String, Qos)], before: &[String]) -> Self {
         let all = filters.iter().map(|(name, qos)| Filter::new(name, *qos)).collect();
         let mut new = Self { all, asked: Vec::new(), unwanted: BTreeSet::new(), unsubscribing: Vec::new() };
         new.may_have(before.iter().map(String::as_str));
@@ -79,18 +79,18 @@ impl Filters {
     }
 
     /// The central broker may have these from another time.
-    pub fn may_have<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+    pub(crate) fn may_have<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
         let others = names.filter(|name| !self.all.iter().any(|filter| filter.name == **name));
         self.unwanted.extend(others.map(str::to_owned));
     }
 
     /// All that the central broker has, may have or is to have.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.all.iter().map(|filter| &*filter.name).chain(self.unwanted.iter().map(String::as_str))
     }
 
     /// From now on these are wanted and no others. [`next`](Self::next) says what follows from that.
-    pub fn want(&mut self, filters: &[(String, Qos)]) {
+    pub(crate) fn want(&mut self, filters: &[(String, Qos)]) {
         for filter in std::mem::take(&mut self.all) {
             if filters.iter().any(|(name, _)| *name == filter.name) {
                 self.all.push(filter);
@@ -113,7 +113,7 @@ impl Filters {
 
     /// A new connection: all are asked for again. Returns those that are left out. `is_resumed`: the central
     /// broker has what it had.
-    pub fn begin(&mut self, is_resumed: bool, now: Mono) -> Vec<String> {
+    pub(crate) fn begin(&mut self, is_resumed: bool, now: Mono) -> Vec<String> {
         self.asked.clear();
         self.unsubscribing.clear();
         if !is_resumed {
@@ -132,13 +132,13 @@ impl Filters {
     }
 
     /// Some filters have to be asked for.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.all.iter().any(Filter::is_due)
     }
 
     /// What to tell the central broker next; `None`: it knows everything. What it did not answer in time
     /// counts as done.
-    pub fn next(&mut self) -> Option<Request> {
+    pub(crate) fn next(&mut self) -> Option<Request> {
         for name in std::mem::take(&mut self.asked) {
             self.all.iter_mut().filter(|filter| filter.name == name).for_each(|filter| filter.is_held = true);
         }
@@ -187,7 +187,7 @@ impl Filters {
 
     /// The central broker has answered for the filters that were asked for last. Returns those that it
     /// refuses, and why.
-    pub fn answered(&mut self, codes: &[u8]) -> Vec<(String, String)> {
+    pub(crate) fn answered(&mut self, codes: &[u8]) -> Vec<(String, String)> {
         let mut refused = Vec::new();
         for (name, code) in std::mem::take(&mut self.asked).into_iter().zip(codes) {
             if let Some(filter) = self.all.iter_mut().find(|filter| filter.name == name) {
@@ -202,7 +202,7 @@ impl Filters {
 
     /// The central broker has ended the connection instead of answering. Returns the filter that is left out
     /// from now on.
-    pub fn closed(&mut self, now: Mono) -> Option<String> {
+    pub(crate) fn closed(&mut self, now: Mono) -> Option<String> {
         let asked = std::mem::take(&mut self.asked);
         let mut asked: Vec<&mut Filter> = self.all.iter_mut().filter(|f| asked.contains(&f.name)).collect();
         asked.iter_mut().for_each(|filter| filter.goes_alone = true);

@@ -17,7 +17,7 @@ use crate::config::Protocol;
 use crate::targets::AddressMap;
 
 /// The configured login mode is tried again after so many milliseconds.
-pub const RETRY_MILLIS: u64 = 3_600_000;
+pub(crate) const RETRY_MILLIS: u64 = 3_600_000;
 /// For so long a central broker must end each login silently before one is tried that deletes the session
 /// there.
 const SILENCE_MILLIS: u64 = 60_000;
@@ -28,7 +28,7 @@ const CLOSES_MAX: u8 = 2;
 
 /// One login mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LoginMode {
+pub(crate) struct LoginMode {
     /// MQTT version.
     pub protocol: Protocol,
     /// The central broker keeps a session while the bridge is offline.
@@ -130,7 +130,7 @@ impl AddressState {
 
 /// The login modes for all addresses of a bridge.
 #[derive(Clone, Debug)]
-pub struct LoginFallback {
+pub(crate) struct LoginFallback {
     wanted: LoginMode,
     /// MQTT 3.1.1 is no choice: messages would loop.
     needs_v5: bool,
@@ -143,18 +143,18 @@ pub struct LoginFallback {
 
 impl LoginFallback {
     /// Everything is tried as `wanted` first.
-    pub fn new(wanted: LoginMode, needs_v5: bool, addresses: usize) -> Self {
+    pub(crate) fn new(wanted: LoginMode, needs_v5: bool, addresses: usize) -> Self {
         let known = vec![AddressState::new(wanted); addresses.max(1)];
         Self { wanted, needs_v5, needs_session: false, has_presence_at_standbys: true, known }
     }
 
     /// The bridge is there only for what waits at the central broker: no login may delete that.
-    pub fn keep_session(&mut self) {
+    pub(crate) fn keep_session(&mut self) {
         self.needs_session = true;
     }
 
     /// The standbys hear of the gateway from links of their own, and nothing from this one.
-    pub fn skip_presence_at_standbys(&mut self) {
+    pub(crate) fn skip_presence_at_standbys(&mut self) {
         self.has_presence_at_standbys = false;
         self.known
             .iter_mut()
@@ -163,7 +163,7 @@ impl LoginFallback {
     }
 
     /// How to log in at this address if the central broker takes it.
-    pub fn wanted(&self, address: usize) -> LoginMode {
+    pub(crate) fn wanted(&self, address: usize) -> LoginMode {
         if address == 0 || self.has_presence_at_standbys {
             self.wanted
         } else {
@@ -172,7 +172,7 @@ impl LoginFallback {
     }
 
     /// There are so many addresses now, and those that were there before have these places.
-    pub fn relist(&mut self, addresses: usize, places: &AddressMap) {
+    pub(crate) fn relist(&mut self, addresses: usize, places: &AddressMap) {
         let known = (0..addresses.max(1)).map(|address| AddressState::new(self.wanted(address))).collect();
         for (before, known) in std::mem::replace(&mut self.known, known).into_iter().enumerate() {
             if let Some(now) = places.now(before) {
@@ -182,7 +182,7 @@ impl LoginFallback {
     }
 
     /// How to log in at this address now.
-    pub fn choose(&mut self, address: usize, now: Mono) -> LoginMode {
+    pub(crate) fn choose(&mut self, address: usize, now: Mono) -> LoginMode {
         let wanted = self.wanted(address);
         let known = &mut self.known[address];
         if known.is_proven && known.login_mode != wanted && now.millis_since(known.since) >= RETRY_MILLIS {
@@ -194,7 +194,7 @@ impl LoginFallback {
 
     /// The central broker has accepted the login. `false`: the wanted login mode must be tried once more
     /// before this one is believed.
-    pub fn accepted(&mut self, address: usize, now: Mono) -> bool {
+    pub(crate) fn accepted(&mut self, address: usize, now: Mono) -> bool {
         let wanted = self.wanted(address);
         let known = &mut self.known[address];
         let stored = if known.login_mode.keeps_session { Stored::Surely } else { Stored::Nothing };
@@ -215,7 +215,7 @@ impl LoginFallback {
 
     /// The central broker has refused the login. `true`: another login mode is worth a try at the same
     /// address.
-    pub fn refused(&mut self, address: usize, how: Refusal, now: Mono) -> bool {
+    pub(crate) fn refused(&mut self, address: usize, how: Refusal, now: Mono) -> bool {
         let (wanted, needs_v5) = (self.wanted(address), self.needs_v5);
         let known = &mut self.known[address];
         if known.login_mode.keeps_session {
@@ -261,7 +261,7 @@ impl LoginFallback {
     }
 
     /// The connection ended before the central broker had answered for what it was told about the gateway.
-    pub fn closed_at_presence(&mut self, address: usize, now: Mono) {
+    pub(crate) fn closed_at_presence(&mut self, address: usize, now: Mono) {
         let known = &mut self.known[address];
         known.closes += 1;
         if known.closes >= CLOSES_MAX {
@@ -276,7 +276,7 @@ impl LoginFallback {
     }
 
     /// The central broker has answered the presence message, even if with an error.
-    pub fn presence_acknowledged(&mut self, address: usize) {
+    pub(crate) fn presence_acknowledged(&mut self, address: usize) {
         self.known[address].closes = 0;
     }
 }

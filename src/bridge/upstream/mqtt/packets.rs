@@ -5,7 +5,7 @@ use crate::orders::{Cause, InMessage, Receipt, Refused};
 /// Reason code: success.
 pub const SUCCESS: u8 = 0x00;
 /// PUBACK reason code: the message is accepted, and nobody subscribes to it.
-pub const NO_MATCHING_SUBSCRIBERS: u8 = 0x10;
+pub(crate) const NO_MATCHING_SUBSCRIBERS: u8 = 0x10;
 /// SUBACK code of MQTT 3.1.1, and the first code that is an error in MQTT 5.0.
 pub const FAILURE: u8 = 0x80;
 
@@ -124,7 +124,7 @@ pub fn refusal(reason: u8) -> Refused {
 }
 
 /// How a DISCONNECT is meant.
-pub fn disconnection(reason: u8) -> Cause {
+pub(crate) fn disconnection(reason: u8) -> Cause {
     match reason {
         0x8e => Cause::TakenOver,
         // Malformed packet, protocol error, not authorized, topic, packet size, payload format, RETAIN,
@@ -139,7 +139,7 @@ pub fn disconnection(reason: u8) -> Cause {
 }
 
 /// A reason code with its meaning.
-pub fn reason_text(reason: u8) -> String {
+pub(crate) fn reason_text(reason: u8) -> String {
     let meaning = match reason {
         0x81 => "a packet is malformed",
         0x82 => "protocol error",

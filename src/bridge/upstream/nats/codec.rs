@@ -16,7 +16,7 @@ use crate::upstream::DecodeError;
 /// Longest line of a server, in bytes.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 /// Largest message of a server, headers included, in bytes.
-pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// What headers begin with. A status may follow in the same line.
 const HEADER_LINE: &str = "NATS/1.0";
 const END: &[u8] = b"\r\n";
@@ -178,7 +178,7 @@ pub fn ping(out: &mut BytesMut) {
 }
 
 /// Appends PONG.
-pub fn pong(out: &mut BytesMut) {
+pub(crate) fn pong(out: &mut BytesMut) {
     out.put_slice(b"PONG\r\n");
 }
 

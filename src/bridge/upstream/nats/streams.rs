@@ -12,15 +12,15 @@ use super::codec;
 use crate::orders::Tag;
 
 /// The JetStream API that lists stream names.
-pub const NAMES_SUBJECT: &str = "$JS.API.STREAM.NAMES";
+pub(crate) const NAMES_SUBJECT: &str = "$JS.API.STREAM.NAMES";
 /// The last token of the inbox subject for its reply.
-pub const NAMES_REPLY: &str = "streams";
+pub(crate) const NAMES_REPLY: &str = "streams";
 /// Checks without another request after one was sent.
 const CHECKS_SKIPPED: u8 = 15;
 
 /// Decides when to ask for the streams of a subject, on one connection.
 #[derive(Debug, Default)]
-pub struct StreamLookup {
+pub(crate) struct StreamLookup {
     /// The oldest unacknowledged message at the previous check.
     oldest: Option<Tag>,
     /// The message that the open request is about.
@@ -32,7 +32,7 @@ pub struct StreamLookup {
 
 impl StreamLookup {
     /// Appends a request if `tag` was the oldest unacknowledged message at the previous check too.
-    pub fn check(&mut self, tag: Tag, subject: &str, inbox: &str, out: &mut BytesMut) {
+    pub(crate) fn check(&mut self, tag: Tag, subject: &str, inbox: &str, out: &mut BytesMut) {
         self.skipped = self.skipped.saturating_sub(1);
         if self.oldest.replace(tag) != Some(tag) || self.skipped > 0 || self.requested.is_some() {
             return;
@@ -43,13 +43,13 @@ impl StreamLookup {
     }
 
     /// The request is answered or refused. Returns the message that it was about.
-    pub fn finish(&mut self) -> Option<Tag> {
+    pub(crate) fn finish(&mut self) -> Option<Tag> {
         self.requested.take()
     }
 }
 
 /// The reply says that no stream takes the subject.
-pub fn lists_no_stream(reply: &[u8]) -> bool {
+pub(crate) fn lists_no_stream(reply: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Names {
         total: u64,
@@ -62,14 +62,14 @@ pub fn lists_no_stream(reply: &[u8]) -> bool {
 /// Notices that a stream has stored messages in another order than they were sent in. That happens when it
 /// refuses one message and stores those behind it.
 #[derive(Debug, Default)]
-pub struct OrderCheck {
+pub(crate) struct OrderCheck {
     /// The previous acknowledgement: message, stream and sequence number.
     previous: Option<(Tag, String, u64)>,
 }
 
 impl OrderCheck {
     /// A stream has acknowledged a message. Returns a remark if an earlier message is stored behind it.
-    pub fn acknowledged(&mut self, tag: Tag, stream: String, sequence: u64) -> Option<String> {
+    pub(crate) fn acknowledged(&mut self, tag: Tag, stream: String, sequence: u64) -> Option<String> {
         let is_reordered = self.previous.as_ref().is_some_and(|(previous_tag, previous_stream, previous)| {
             *previous_tag < tag && *previous > sequence && *previous_stream == stream
         });

@@ -12,7 +12,7 @@ pub type Header<'a> = (Cow<'a, str>, Cow<'a, str>);
 
 /// The product at the other end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Server {
+pub(crate) enum Server {
     /// RabbitMQ, or a server without a name, which may be RabbitMQ.
     #[default]
     RabbitMq,
@@ -23,7 +23,7 @@ pub enum Server {
 }
 
 impl Server {
-    pub fn named(header: Option<&str>) -> Self {
+    pub(crate) fn named(header: Option<&str>) -> Self {
         match header.unwrap_or_default().to_ascii_lowercase() {
             name if name.is_empty() || name.contains("rabbitmq") => Self::RabbitMq,
             name if name.contains("artemis") => Self::Artemis,
@@ -32,17 +32,17 @@ impl Server {
     }
 
     /// Artemis ignores `/queue/`. Without `destination-type:ANYCAST` it sends a receipt and stores nothing.
-    pub fn needs_anycast(self, destination: &str) -> bool {
+    pub(crate) fn needs_anycast(self, destination: &str) -> bool {
         self == Self::Artemis && destination.starts_with("/queue/")
     }
 
     /// RabbitMQ reads the relative `expiration`. The others read the date in `expires`.
-    pub fn reads_expires(self) -> bool {
+    pub(crate) fn reads_expires(self) -> bool {
         self != Self::RabbitMq
     }
 
     /// A receipt for this destination does not prove that a queue has the message.
-    pub fn may_discard(self, destination: &str) -> bool {
+    pub(crate) fn may_discard(self, destination: &str) -> bool {
         match self {
             Self::Artemis => !self.needs_anycast(destination),
             _ => ["/topic/", "/exchange/", "/amq/queue/"].iter().any(|start| destination.starts_with(start)),
@@ -52,7 +52,7 @@ impl Server {
     /// Makes headers safe for RabbitMQ: 3.10 stores an overlong short string and then disconnects every AMQP
     /// consumer that reaches it. A long value moves to the header `long-NAME`, where it may have any length.
     /// A header with a long name is dropped. Returns a remark if anything was changed.
-    pub fn fit(self, headers: &mut Vec<Header<'_>>) -> Option<&'static str> {
+    pub(crate) fn fit(self, headers: &mut Vec<Header<'_>>) -> Option<&'static str> {
         if self != Self::RabbitMq {
             return None;
         }

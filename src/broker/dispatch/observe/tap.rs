@@ -14,9 +14,9 @@ use tidegate_model::{Limits, Message, Mono, Now, Qos, SharedSort, Wall};
 use super::Observer;
 
 /// Watchers at a time.
-pub const WATCHERS_MAX: usize = 8;
+pub(crate) const WATCHERS_MAX: usize = 8;
 /// Messages that a watcher sees in a second. The others are counted.
-pub const SEEN_PER_S_MAX: u32 = 20;
+pub(crate) const SEEN_PER_S_MAX: u32 = 20;
 /// Bytes of a payload that are shown.
 pub const SEEN_BYTES_MAX: usize = 1024;
 /// Bytes that wait for a watcher who does not take them. What comes beyond them is counted.

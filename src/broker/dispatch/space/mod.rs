@@ -139,7 +139,7 @@ impl Disk {
     }
 
     /// The same for the file of the backlog of this name.
-    pub fn backlog_is_full(&self, name: &str) -> bool {
+    pub(crate) fn backlog_is_full(&self, name: &str) -> bool {
         let mut places = (0u8..).zip(&self.backlog_names);
         places.any(|(at, other)| **other == *name && self.files[FileId::of(Some(at))].is_full())
     }

@@ -20,7 +20,7 @@ const EXPORT_COUNT: usize = 256;
 
 /// Which messages are meant.
 #[derive(Clone, Debug, Default, Args)]
-pub struct FilterArgs {
+pub(crate) struct FilterArgs {
     /// Only messages that match a STOMP selector, such as "machine = 'press-7' AND size > 10".
     #[arg(long = "where", value_name = "SELECTOR")]
     selector: Option<String>,

@@ -107,7 +107,7 @@ pub fn run(
 }
 
 /// What to do about a failure, in a configuration that is written.
-pub fn remedy(failure: &Failure, link: &LinkConfig, client_id: ClientId) -> String {
+pub(crate) fn remedy(failure: &Failure, link: &LinkConfig, client_id: ClientId) -> String {
     let own = match client_id {
         ClientId::Test => format!(
             " If the central broker allows only the client ID {}, stop the gateway and test with --own-client-id.",

@@ -87,7 +87,7 @@ impl Drop for Draft<'_> {
 }
 
 /// Without `force`, fails on an existing file that has settings. The package's own file does not count.
-pub fn refuse_existing<'a>(
+pub(crate) fn refuse_existing<'a>(
     folder: &Path,
     names: impl Iterator<Item = &'a str>,
     force: bool,

@@ -72,7 +72,7 @@ impl Files {
     }
 
     /// The names of those that `folder` does not have with the same content.
-    pub fn changed_in<'a>(&'a self, folder: &'a Path) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn changed_in<'a>(&'a self, folder: &'a Path) -> impl Iterator<Item = &'a str> {
         let is_same =
             |it: &OutFile| fs::read_to_string(folder.join(&it.name)).is_ok_and(|old| old == it.content);
         self.fixed.iter().filter(move |it| !is_same(it)).map(|it| &*it.name)

@@ -23,11 +23,11 @@ use tidegate_settings::Environment;
 use crate::import::OutFile;
 
 /// What devices trust.
-pub const CA: &str = "devices-ca.pem";
+pub(crate) const CA: &str = "devices-ca.pem";
 /// Only `init` needs it.
-pub const CA_KEY: &str = "devices-ca.key";
-pub const SERVER: &str = "server.pem";
-pub const SERVER_KEY: &str = "server.key";
+pub(crate) const CA_KEY: &str = "devices-ca.key";
+pub(crate) const SERVER: &str = "server.pem";
+pub(crate) const SERVER_KEY: &str = "server.key";
 /// 20 years: nobody renews the certificate of a gateway in the field.
 const LIFETIME: Duration = Duration::from_secs(7305 * 86_400);
 /// In every server certificate, for clients on the gateway.
@@ -54,7 +54,7 @@ pub fn files(names: &[String], folder: &Path) -> anyhow::Result<[OutFile; 4]> {
 }
 
 /// The host name, its mDNS name, and the IPv4 addresses that this machine has now. Never empty.
-pub fn own_names() -> Vec<String> {
+pub(crate) fn own_names() -> Vec<String> {
     let host = Environment::of_this_process().host_name.filter(|host| check_name(host).is_ok());
     let host = host.unwrap_or_else(|| LOCAL_NAMES[0].to_owned());
     let mdns = (!host.contains('.') && host != LOCAL_NAMES[0]).then(|| format!("{host}.local"));
@@ -64,7 +64,7 @@ pub fn own_names() -> Vec<String> {
 }
 
 /// A certificate can be for this name.
-pub fn check_name(name: &str) -> anyhow::Result<()> {
+pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     let is_label = |label: &str| {
         !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
     };

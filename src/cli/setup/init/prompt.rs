@@ -23,12 +23,12 @@ pub struct Prompt {
 
 impl Prompt {
     /// A person answers, so questions may depend on what happens.
-    pub fn is_interactive(&self) -> bool {
+    pub(crate) fn is_interactive(&self) -> bool {
         !self.yes && io::stdin().is_terminal()
     }
 
     /// A question for yes or no. Only for a person.
-    pub fn confirm(&self, question: &str, default: bool) -> anyhow::Result<bool> {
+    pub(crate) fn confirm(&self, question: &str, default: bool) -> anyhow::Result<bool> {
         let check = |answer: &str| yes_or_no(answer).map(drop).context("answer yes or no");
         let answer = self.text(question, "a flag", None, if default { "yes" } else { "no" }, &check)?;
         Ok(yes_or_no(&answer) == Some(true))
@@ -100,7 +100,7 @@ impl Prompt {
 }
 
 /// `None`: the answer is neither.
-pub fn yes_or_no(answer: &str) -> Option<bool> {
+pub(crate) fn yes_or_no(answer: &str) -> Option<bool> {
     match answer.to_ascii_lowercase().as_str() {
         "y" | "yes" => Some(true),
         "n" | "no" => Some(false),

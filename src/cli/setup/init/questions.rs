@@ -84,7 +84,7 @@ pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Res
 }
 
 /// The URL of the central broker, or "none".
-pub fn central_broker(prompt: &Prompt, given: Option<&str>, default: &str) -> anyhow::Result<String> {
+pub(crate) fn central_broker(prompt: &Prompt, given: Option<&str>, default: &str) -> anyhow::Result<String> {
     let check = |text: &str| if is_none(text) { Ok(()) } else { Ok(Address::parse(text).map(drop)?) };
     prompt.text("4. Central broker, as mqtts://HOST", "--upstream", given, default, &check)
 }
@@ -103,7 +103,7 @@ pub fn login(
 }
 
 /// The certificates of a file, and nothing else that it holds, in PEM form.
-pub fn read_ca(file: &Path) -> anyhow::Result<String> {
+pub(crate) fn read_ca(file: &Path) -> anyhow::Result<String> {
     let pem = |der: &[u8]| match Certificate::parse(der) {
         Some(certificate) => Ok(certificate.pem),
         None => Err(anyhow!("CA file {}: a certificate in it is damaged", file.display())),
@@ -111,7 +111,7 @@ pub fn read_ca(file: &Path) -> anyhow::Result<String> {
     certificates("CA file", file)?.iter().map(|der| pem(der)).collect()
 }
 
-pub fn has_tls(url: &str) -> bool {
+pub(crate) fn has_tls(url: &str) -> bool {
     Address::parse(url).is_ok_and(|address| address.tls)
 }
 

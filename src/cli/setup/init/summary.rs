@@ -28,7 +28,7 @@ pub enum Start {
     ByHand,
 }
 
-pub struct Summary<'a> {
+pub(crate) struct Summary<'a> {
     pub folder: &'a Path,
     pub files: &'a [OutFile],
     pub answers: &'a Answers,
@@ -37,7 +37,7 @@ pub struct Summary<'a> {
 }
 
 impl Summary<'_> {
-    pub fn text(&self, verdict: &Verdict) -> String {
+    pub(crate) fn text(&self, verdict: &Verdict) -> String {
         let names: Vec<&str> = self.files.iter().map(|file| &*file.name).collect();
         let mut text = format!("\nWritten to {}:\n{}", self.folder.display(), wrapped(&names.join(", "), 2));
         if let Some(devices) = &self.answers.devices {

@@ -17,7 +17,7 @@ const READ_BYTES: usize = 2 << 10;
 const FIRST_BYTES: usize = 16;
 
 /// A connection before its protocol begins.
-pub struct Carrier {
+pub(crate) struct Carrier {
     stream: Stream,
     tls: Option<Box<TlsMachine>>,
     /// What has arrived, inside of TLS, and was not taken.
@@ -27,7 +27,7 @@ pub struct Carrier {
 }
 
 impl Carrier {
-    pub const fn plain(stream: Stream) -> Self {
+    pub(crate) const fn plain(stream: Stream) -> Self {
         Self { stream, tls: None, received: Vec::new(), first: Vec::new() }
     }
 
@@ -35,7 +35,7 @@ impl Carrier {
     ///
     /// # Errors
     /// Why the connection is closed.
-    pub async fn secure(stream: Stream, config: Arc<ServerConfig>) -> Result<Self, Fault> {
+    pub(crate) async fn secure(stream: Stream, config: Arc<ServerConfig>) -> Result<Self, Fault> {
         let mut carrier = Self::plain(stream);
         match carrier.shake_hands(config).await {
             Ok(()) => Ok(carrier),
@@ -65,22 +65,22 @@ impl Carrier {
     }
 
     /// What the peer has shown.
-    pub fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
+    pub(crate) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
         self.tls.as_ref()?.peer_certificates()
     }
 
     /// The stream is encrypted.
-    pub const fn is_secure(&self) -> bool {
+    pub(crate) const fn is_secure(&self) -> bool {
         self.tls.is_some()
     }
 
     /// What has arrived.
-    pub fn received(&self) -> &[u8] {
+    pub(crate) fn received(&self) -> &[u8] {
         &self.received
     }
 
     /// Consumes the first `n` received bytes.
-    pub fn take(&mut self, n: usize) {
+    pub(crate) fn take(&mut self, n: usize) {
         self.received.drain(..n);
         self.received.shrink_to_fit();
     }
@@ -89,7 +89,7 @@ impl Carrier {
     ///
     /// # Errors
     /// When the peer has left or broke the rules.
-    pub async fn listen(&mut self) -> Result<(), Fault> {
+    pub(crate) async fn listen(&mut self) -> Result<(), Fault> {
         let mut wire = [0; READ_BYTES];
         let read = self.stream.read(&mut wire).await?;
         let wire = &mut wire[..read];
@@ -121,7 +121,7 @@ impl Carrier {
     ///
     /// # Errors
     /// When the socket is broken.
-    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let Some(tls) = &mut self.tls else { return Ok(self.stream.write_all(bytes).await?) };
         let mut out = Vec::new();
         tls.send(bytes, &mut out);
@@ -133,7 +133,7 @@ impl Carrier {
     ///
     /// # Errors
     /// When the socket is broken.
-    pub async fn refuse(&mut self, answer: &[u8]) -> Result<(), Fault> {
+    pub(crate) async fn refuse(&mut self, answer: &[u8]) -> Result<(), Fault> {
         self.write(answer).await?;
         let mut out = Vec::new();
         if let Some(tls) = &mut self.tls {
@@ -147,7 +147,7 @@ impl Carrier {
     }
 
     /// The socket, what is between it and the protocol, and what has arrived for the protocol.
-    pub fn into_parts(self) -> (Stream, Option<Box<TlsMachine>>, Vec<u8>) {
+    pub(crate) fn into_parts(self) -> (Stream, Option<Box<TlsMachine>>, Vec<u8>) {
         (self.stream, self.tls, self.received)
     }
 }

@@ -45,7 +45,7 @@ impl Fault {
 
     /// What is known of a refused hello with these cipher suites. rustls reports no suite in common also when
     /// there is one, and it needs another kind of key than the listener's.
-    pub fn of_offer(self, suites: &[u16]) -> Self {
+    pub(crate) fn of_offer(self, suites: &[u16]) -> Self {
         let is_offered = |ours: &SupportedCipherSuite| suites.contains(&ours.suite().into());
         // A client of old ciphers names no curves, and rustls looks at those first.
         if matches!(self, Self::Tls(Error::PeerIncompatible(PeerIncompatible::NoKxGroupsInCommon)))
@@ -70,7 +70,7 @@ impl Fault {
     }
 
     /// What is known of a failure in the handshake of TLS, when the peer began with these bytes.
-    pub fn of_tls(self, first: &[u8]) -> Self {
+    pub(crate) fn of_tls(self, first: &[u8]) -> Self {
         match (&self, DetectedProtocol::of(first)) {
             (Self::Known(..), _) => self,
             (_, Some(spoken)) if spoken != DetectedProtocol::Tls => {

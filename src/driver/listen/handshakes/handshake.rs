@@ -28,12 +28,12 @@ const REFUSAL_MAX: Duration = Duration::from_secs(2);
 const FRAME_PACKETS_MAX: u64 = 4;
 
 /// Longest WebSocket frame.
-pub fn frame_bytes_max(limits: &Limits) -> u64 {
+pub(crate) fn frame_bytes_max(limits: &Limits) -> u64 {
     u64::from(limits.packet_bytes_max) * FRAME_PACKETS_MAX
 }
 
 /// A listener and its certificates.
-pub struct Parts {
+pub(crate) struct Parts {
     /// Index in the configuration.
     pub index: u16,
     pub listener: Listener,
@@ -46,7 +46,7 @@ impl Parts {
     ///
     /// # Errors
     /// Why the connection is closed.
-    pub async fn admit(
+    pub(crate) async fn admit(
         &self,
         mut stream: Stream,
         mut from: PeerAddress,

@@ -15,7 +15,7 @@ const RECORD_SIZE_LIMIT: u16 = 28;
 
 /// A client's offer.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Hello {
+pub(crate) struct Hello {
     /// Its cipher suites.
     pub suites: Vec<u16>,
     /// The longest content of a record that it takes, in bytes, if it has named one.
@@ -25,7 +25,7 @@ pub struct Hello {
 impl Hello {
     /// Reads the first bytes of a connection. `None`: the first record is incomplete. Anything that is no
     /// ClientHello offers nothing.
-    pub fn read(wire: &[u8]) -> Option<Self> {
+    pub(crate) fn read(wire: &[u8]) -> Option<Self> {
         let mut hello = Self::default();
         if *wire.first()? == HANDSHAKE {
             let mut rest = wire.get(3..)?;
@@ -39,7 +39,7 @@ impl Hello {
     }
 
     /// For [`rustls::ServerConfig::max_fragment_size`], which counts the header too.
-    pub fn max_fragment_size(&self) -> Option<usize> {
+    pub(crate) fn max_fragment_size(&self) -> Option<usize> {
         self.record_bytes_max.map(|bytes| bytes + RECORD_HEADER_BYTES)
     }
 

@@ -38,7 +38,7 @@ use crate::transport::tls::ListenerCertificates;
 use fault::Fault;
 
 /// Connections that wait for the broker's thread; more wait in their handshakes.
-pub const ADMITTED_MAX: usize = 64;
+pub(crate) const ADMITTED_MAX: usize = 64;
 
 /// One listener whose connections need a handshake.
 #[derive(Debug)]

@@ -87,7 +87,7 @@ impl Reporter {
     }
 
     /// The history goes on where an earlier process has left it.
-    pub fn remember(&self, stored: Vec<Row>, date: Wall) {
+    pub(crate) fn remember(&self, stored: Vec<Row>, date: Wall) {
         self.observer.remember(&stored, date.0);
     }
 
@@ -237,7 +237,7 @@ fn rss_bytes() -> u64 {
 }
 
 /// The rows of a store that the history is among.
-pub fn stored_history(recovered: &Recovered) -> Vec<Row> {
+pub(crate) fn stored_history(recovered: &Recovered) -> Vec<Row> {
     let rows = recovered.rows.iter().filter(|(space, ..)| *space == Space::Broker);
     rows.map(|(_, key, value)| (key.clone(), value.clone())).collect()
 }
@@ -281,7 +281,7 @@ pub async fn serve(
 }
 
 /// Notes once a minute how things stand, for ever.
-pub async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, ends: CertificateExpiries) {
+pub(crate) async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, ends: CertificateExpiries) {
     tokio::task::spawn_local(sample(Rc::clone(&reactor), Rc::clone(&reporter)));
     let mut minutes = tokio::time::interval(MINUTE);
     minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);

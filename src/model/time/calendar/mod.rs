@@ -28,7 +28,7 @@ pub const JUMP_MILLIS_MIN: u64 = 200;
 /// A smaller jump does not show that the clock was set.
 const CONFIRMING_JUMP_MILLIS_MIN: u64 = 1_000;
 /// Boots whose dates are kept. What is older has no known date.
-pub const BOOTS_MAX: usize = 1024;
+pub(crate) const BOOTS_MAX: usize = 1024;
 /// After the gateway has run for so long behind a date that it once saw, that date was wrong.
 const BEHIND_MILLIS_MAX: u64 = 7 * 24 * 3_600_000;
 /// A store without entries does not tell whether its dates were right. A longer pause than this may be an

@@ -24,7 +24,7 @@ pub fn of(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Kind, Settings
 }
 
 /// The virtual host of a STOMP broker.
-pub fn virtual_host(
+pub(crate) fn virtual_host(
     raw: &RawBridge,
     kind: Kind,
     at: &str,

@@ -48,7 +48,11 @@ pub fn proxy(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<Prox
 }
 
 /// The address of this machine that connections come from.
-pub fn local_address(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<IpAddr>, SettingsError> {
+pub(crate) fn local_address(
+    raw: &RawBridge,
+    at: &str,
+    check: &Check<'_>,
+) -> Result<Option<IpAddr>, SettingsError> {
     let Some(text) = &raw.local_address else { return Ok(None) };
     let key = format!("{at}.local_address");
     match text.parse::<IpAddr>() {
@@ -62,7 +66,11 @@ pub fn local_address(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Opt
 }
 
 /// The network interface that connections leave through.
-pub fn interface(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<String>, SettingsError> {
+pub(crate) fn interface(
+    raw: &RawBridge,
+    at: &str,
+    check: &Check<'_>,
+) -> Result<Option<String>, SettingsError> {
     let Some(name) = &raw.interface else { return Ok(None) };
     let is_name = |c: char| c.is_ascii_graphic() && c != '/';
     if name.is_empty() || name.len() > INTERFACE_BYTES_MAX || !name.chars().all(is_name) {
@@ -74,7 +82,7 @@ pub fn interface(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<
 }
 
 /// The ALPN protocols to offer.
-pub fn alpn(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), SettingsError> {
+pub(crate) fn alpn(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), SettingsError> {
     let key = format!("{at}.alpn");
     let urls = raw.url.iter().chain(&raw.urls);
     match &raw.alpn {
@@ -89,6 +97,6 @@ pub fn alpn(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), Settings
 }
 
 /// The paths of WebSockets, if there are any.
-pub fn websockets(paths: Vec<Option<String>>) -> Vec<Option<String>> {
+pub(crate) fn websockets(paths: Vec<Option<String>>) -> Vec<Option<String>> {
     if paths.iter().any(Option::is_some) { paths } else { Vec::new() }
 }

@@ -142,7 +142,7 @@ fn only_for_several(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), 
 }
 
 /// The levels of a rule's topics that decide about their central broker.
-pub fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<KeyLevels, SettingsError> {
+pub(crate) fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<KeyLevels, SettingsError> {
     let (key, range) = (format!("{at}.key"), 1..=u64::from(KEY_LEVELS_MAX));
     let level = |level: &u64| check.within(&key, Count(*level), range.clone());
     Ok(match &raw.key {
@@ -158,7 +158,7 @@ pub fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<KeyLevels,
 }
 
 /// The bridge as one link with all addresses, so that each warning appears once.
-pub fn as_one(links: &[LinkConfig]) -> LinkConfig {
+pub(crate) fn as_one(links: &[LinkConfig]) -> LinkConfig {
     let mut addresses: Vec<Address> = Vec::new();
     for address in links.iter().flat_map(|link| &link.addresses) {
         if !addresses.contains(address) {

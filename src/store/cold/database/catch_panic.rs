@@ -41,7 +41,7 @@ pub fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
 
 /// Runs `work` on an open database. A panic inside redb becomes [`StoreError::Damaged`]; any other panic
 /// aborts the process.
-pub fn guard_pages<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(crate) fn guard_pages<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     guarded_by(Guard::Redb, work).unwrap_or_else(|| Err(damaged("a page of the database")))
 }
 

@@ -170,7 +170,7 @@ impl Region {
 
     /// Discards the page cache and rereads the header, before the database is reopened after an error. The
     /// cache may show writes that were lost.
-    pub fn read_from_disk(&self) -> Result<(), StoreError> {
+    pub(crate) fn read_from_disk(&self) -> Result<(), StoreError> {
         let failed = "sync its database";
         match self.media.sync_database() {
             // The error may be about the writes that are known to be lost.
@@ -194,12 +194,12 @@ impl Region {
     }
 
     /// Counts the pages that are in use. To be called after a commit, while nobody writes.
-    pub fn count_pages(&self) {
+    pub(crate) fn count_pages(&self) {
         self.space.note_pages(self.page_count());
     }
 
     /// The same, for a caller that tells [`Space::note_pages`] itself.
-    pub fn page_count(&self) -> Option<PageCount> {
+    pub(crate) fn page_count(&self) -> Option<PageCount> {
         self.allocation().and_then(|allocation| allocation.count())
     }
 
@@ -212,7 +212,7 @@ impl Region {
 
     /// Punches holes for all free pages, those of older commits too. Only for a database that was just
     /// reopened and so has no readers.
-    pub fn give_all_back(&self) {
+    pub(crate) fn give_all_back(&self) {
         self.give_back(u64::MAX / 2, true);
     }
 
@@ -240,7 +240,7 @@ impl Region {
     }
 
     /// Must be called before redb writes, with no write in progress. See [`Pages::has_wrong_system_tables`].
-    pub fn check_system_tables(&self) -> Result<(), StoreError> {
+    pub(crate) fn check_system_tables(&self) -> Result<(), StoreError> {
         let header = self.header.lock().unwrap_or_else(PoisonError::into_inner);
         if Pages::has_wrong_system_tables(&self.media, self.base, &header.page[..]) {
             return Err(damaged("the database's list of tables or of free pages"));
@@ -249,7 +249,7 @@ impl Region {
     }
 
     /// Forgets the pages of earlier commits, which are not worth comparing.
-    pub fn begin_commit(&self) {
+    pub(crate) fn begin_commit(&self) {
         self.written.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
@@ -390,7 +390,7 @@ fn poisoned() -> io::Error {
 
 /// A copy of redb's page 0.
 #[derive(Debug)]
-pub struct HeaderCopy {
+pub(crate) struct HeaderCopy {
     /// Larger is newer.
     pub sequence: u64,
     pub page: Box<[u8; PAGE]>,
@@ -399,7 +399,7 @@ pub struct HeaderCopy {
 }
 
 /// The valid copies, newest first.
-pub fn read_copies(media: &dyn Media) -> io::Result<Vec<HeaderCopy>> {
+pub(crate) fn read_copies(media: &dyn Media) -> io::Result<Vec<HeaderCopy>> {
     let mut copies = Vec::new();
     for at in HEADER_COPY_AT {
         let mut raw = vec![0; 2 * PAGE];
@@ -432,7 +432,7 @@ fn copy_crc(page: &[u8], sequence: u64) -> u32 {
 
 /// The [`StorageBackend`] of one opening of the database.
 #[derive(Clone, Debug)]
-pub struct OffsetBackend(pub Arc<Region>);
+pub(crate) struct OffsetBackend(pub Arc<Region>);
 
 impl StorageBackend for OffsetBackend {
     fn len(&self) -> io::Result<u64> {

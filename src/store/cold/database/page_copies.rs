@@ -48,7 +48,7 @@ type CopyLocations = HashMap<u128, Range<u64>>;
 
 /// The copies of one open database.
 #[derive(Debug, Default)]
-pub struct PageCopies {
+pub(crate) struct PageCopies {
     /// The parts for the trailers. The original pages may have become unreadable.
     parts: Vec<u8>,
     /// Where the spare pages are.
@@ -61,7 +61,7 @@ pub struct PageCopies {
 
 impl PageCopies {
     /// Starts from the file's trailers; `room` is the range of its spare pages.
-    pub fn new(room: Range<u64>, trailers: &[HeaderCopy]) -> Self {
+    pub(crate) fn new(room: Range<u64>, trailers: &[HeaderCopy]) -> Self {
         let parts = trailers.iter().flat_map(|copy| whole_parts(&copy.parts)).copied().collect();
         Self { parts, room, ..Self::default() }
     }
@@ -69,7 +69,7 @@ impl PageCopies {
     /// Copies the vital pages of the commit whose page 0 is `first`. Up to `bytes_max` go to
     /// [`parts`](Self::parts) for the trailer; the rest is written to spare pages and is durable with the
     /// next sync. Returns the bytes written.
-    pub fn renew(&mut self, media: &Arc<dyn Media>, base: u64, first: &[u8], bytes_max: usize) -> u64 {
+    pub(crate) fn renew(&mut self, media: &Arc<dyn Media>, base: u64, first: &[u8], bytes_max: usize) -> u64 {
         let mut known = Copies::new();
         read_parts(&self.parts, &mut known);
         let Some(pages) = Pages::at_commit(media, base, first, known) else { return 0 };
@@ -101,7 +101,7 @@ impl PageCopies {
     }
 
     /// For the next trailer.
-    pub fn parts(&self) -> &[u8] {
+    pub(crate) fn parts(&self) -> &[u8] {
         &self.parts
     }
 
@@ -159,7 +159,7 @@ fn vital_rows() -> [VitalRows; 3] {
 }
 
 /// All readable copies of a file.
-pub fn read_all(media: &Arc<dyn Media>, trailers: &[HeaderCopy]) -> Copies {
+pub(crate) fn read_all(media: &Arc<dyn Media>, trailers: &[HeaderCopy]) -> Copies {
     let mut copies = Copies::new();
     trailers.iter().for_each(|copy| read_parts(&copy.parts, &mut copies));
     let media = Lenient(media.clone());

@@ -25,7 +25,7 @@ const CACHE_BYTES: usize = 1 << 20;
 ///
 /// # Errors
 /// When none opens, or of the medium.
-pub fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreError> {
+pub(crate) fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreError> {
     debug_assert!(base > RING_AT);
     let failed = "read its database";
     if opens_at_once(Overlay::new(media.clone(), base, None).map_err(StoreError::io(failed))?) {
@@ -60,7 +60,7 @@ fn probe(media: &Arc<dyn Media>, base: u64, page: Option<&[u8; BLOCK]>) -> Resul
 
 /// The region of a file, with changes that stay in memory.
 #[derive(Debug)]
-pub struct Overlay {
+pub(crate) struct Overlay {
     media: Arc<dyn Media>,
     base: u64,
     changes: Mutex<Changes>,
@@ -76,7 +76,7 @@ struct Changes {
 
 impl Overlay {
     /// The region from `base` on; `page` stands in for its first page.
-    pub fn new(media: Arc<dyn Media>, base: u64, page: Option<&[u8; BLOCK]>) -> io::Result<Self> {
+    pub(crate) fn new(media: Arc<dyn Media>, base: u64, page: Option<&[u8; BLOCK]>) -> io::Result<Self> {
         let len = media.size()?.saturating_sub(base);
         let blocks = page.map(|page| (0, Box::new(*page))).into_iter().collect();
         Ok(Self { media, base, changes: Mutex::new(Changes { len, backed: len, blocks }) })

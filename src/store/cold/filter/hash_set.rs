@@ -11,13 +11,13 @@
 use tidegate_model::varint::{put_varint, take_varint};
 
 /// The most bits of a mark.
-pub const MARK_BITS_MAX: u32 = 8;
+pub(crate) const MARK_BITS_MAX: u32 = 8;
 
 /// Bits that a hash takes beside its mark: its 1, and a 0.
 const GROUP_BITS: usize = 2;
 
 /// Bytes for so many hashes, without their number.
-pub fn bytes_for(hashes: usize, mark_bits: u32) -> usize {
+pub(crate) fn bytes_for(hashes: usize, mark_bits: u32) -> usize {
     (hashes * (GROUP_BITS + mark_bits as usize)).div_ceil(8)
 }
 
@@ -28,7 +28,7 @@ fn place(hash: u64, groups: usize, mark_bits: u32) -> (usize, u8) {
 }
 
 /// Appends the set of these hashes, which come in any order.
-pub fn put_marks(out: &mut Vec<u8>, hashes: &[u64], mark_bits: u32) {
+pub(crate) fn put_marks(out: &mut Vec<u8>, hashes: &[u64], mark_bits: u32) {
     put_varint(out, hashes.len() as u64);
     let start = out.len();
     out.resize(start + bytes_for(hashes.len(), mark_bits), 0);
@@ -59,7 +59,7 @@ fn put_bits(bits: &mut [u8], at: usize, value: u8) {
 
 /// A parsed set.
 #[derive(Clone, Copy, Debug)]
-pub struct Marks<'a> {
+pub(crate) struct Marks<'a> {
     hashes: usize,
     mark_bits: u32,
     bits: &'a [u8],
@@ -67,7 +67,7 @@ pub struct Marks<'a> {
 
 impl<'a> Marks<'a> {
     /// Takes a set off the front; `None`: there is none.
-    pub fn take(input: &mut &'a [u8], mark_bits: u32) -> Option<Self> {
+    pub(crate) fn take(input: &mut &'a [u8], mark_bits: u32) -> Option<Self> {
         let hashes = usize::try_from(take_varint(input)?).ok()?;
         // Each takes more than a bit.
         let fits = (1..=MARK_BITS_MAX).contains(&mark_bits) && hashes / 8 <= input.len();
@@ -80,7 +80,7 @@ impl<'a> Marks<'a> {
     }
 
     /// Whether the hash may be in the set.
-    pub fn may_have(&self, hash: u64) -> bool {
+    pub(crate) fn may_have(&self, hash: u64) -> bool {
         let (group, mark) = place(hash, self.hashes, self.mark_bits);
         // The group begins behind as many zeros as there are groups before it.
         let (mut at, mut zeros) = (0, group);

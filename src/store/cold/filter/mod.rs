@@ -37,7 +37,7 @@ use hash_set::{MARK_BITS_MAX, Marks, bytes_for, put_marks};
 const VERSION: u16 = 2;
 
 /// Messages of each bucket but the last.
-pub const BUCKET_MESSAGES: usize = 256;
+pub(crate) const BUCKET_MESSAGES: usize = 256;
 
 /// Buckets of a segment, one bit for each.
 pub type Buckets = u8;
@@ -252,7 +252,7 @@ impl<'a> Filter<'a> {
     }
 
     /// Whether a rebuilt filter would be no more selective for this probe.
-    pub fn knows(&self, probe: &Probe) -> bool {
+    pub(crate) fn knows(&self, probe: &Probe) -> bool {
         self.messages < MESSAGES_FOR_NAMES || probe.names().all(|name| self.name(name_hash(name)).is_some())
     }
 

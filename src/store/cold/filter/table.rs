@@ -53,7 +53,7 @@ pub fn wanted(
 
 impl Tables<'_> {
     /// Makes the filter of a new segment, if it is worth one.
-    pub fn make_filter(
+    pub(crate) fn make_filter(
         &mut self,
         indexed: &IndexedHeaders,
         key: &SegmentKey,
@@ -65,7 +65,7 @@ impl Tables<'_> {
 
     /// Writes the filters that are due, including this checkpoint's. After the commit the caller removes them
     /// from `found`.
-    pub fn write_filters(
+    pub(crate) fn write_filters(
         &mut self,
         found: &Taken<'_>,
         is_last: bool,
@@ -112,7 +112,7 @@ impl Tables<'_> {
     }
 
     /// Removes some of the filters from `from` on whose segments are gone; returns where to go on.
-    pub fn remove_stale_filters(
+    pub(crate) fn remove_stale_filters(
         &mut self,
         from: Option<SegmentKey>,
     ) -> Result<Option<SegmentKey>, StoreError> {

@@ -113,7 +113,7 @@ fn nothing_matches<'a>(
 }
 
 impl BridgeFault<'_> {
-    pub fn describe(&self, bridge: &BridgeStatus) -> Diagnosis {
+    pub(crate) fn describe(&self, bridge: &BridgeStatus) -> Diagnosis {
         let shown = name(&bridge.name);
         let queue = |suffix: &str| argument(&format!("{LINK_PREFIX}{}{suffix}", bridge.name), "QUEUE");
         match *self {

@@ -97,7 +97,7 @@ impl<'a> Rejection<'a> {
 }
 
 impl ClientFault<'_> {
-    pub fn describe(&self, now: u64) -> Diagnosis {
+    pub(crate) fn describe(&self, now: u64) -> Diagnosis {
         let silent_since = |device: &Silent| now.saturating_sub(u64::from(device.for_s) * 1000);
         match *self {
             // The headline is that of all rejections together: `rejections_headline`.

@@ -60,7 +60,7 @@ pub(super) fn find<'a>(status: &'a Status, facts: &'a Facts) -> Vec<ClockFault<'
 }
 
 impl ClockFault<'_> {
-    pub fn describe(&self, status: &Status) -> Diagnosis {
+    pub(crate) fn describe(&self, status: &Status) -> Diagnosis {
         match *self {
             Self::SentWithoutTime { link, count } => {
                 let (shown, sent) = (name(link), messages(count));

@@ -154,7 +154,7 @@ fn no_subscribers(link: &LinkSnapshot, bridge: &BridgeStatus) -> Option<LinkFaul
 }
 
 impl LinkFault<'_> {
-    pub fn describe(&self, link: &LinkSnapshot, status: &Status) -> Diagnosis {
+    pub(crate) fn describe(&self, link: &LinkSnapshot, status: &Status) -> Diagnosis {
         let (shown, now) = (name(&link.name), status.now());
         let why = |error: &Option<String>| {
             error.as_ref().map_or_else(String::new, |error| format!(": {}", cause(error)))

@@ -155,23 +155,23 @@ impl Fault<'_> {
 }
 
 impl Found<'_> {
-    pub fn is_stuck(&self) -> bool {
+    pub(crate) fn is_stuck(&self) -> bool {
         matches!(
             self.fault,
             Fault::Link(_, LinkFault::Stuck { .. }) | Fault::Bridge(_, BridgeFault::DeadLettersFull(_))
         )
     }
 
-    pub fn awaits_subscriber(&self) -> bool {
+    pub(crate) fn awaits_subscriber(&self) -> bool {
         matches!(self.fault, Fault::Link(_, LinkFault::AwaitsSubscriber { .. }))
     }
 
-    pub fn drops_qos0(&self) -> bool {
+    pub(crate) fn drops_qos0(&self) -> bool {
         matches!(self.fault, Fault::Bridge(_, BridgeFault::Dropped { cause, .. }) if bridges::is_qos0(cause))
     }
 
     /// It reports a loss that no ledger counts.
-    pub fn is_uncounted_loss(&self) -> bool {
+    pub(crate) fn is_uncounted_loss(&self) -> bool {
         matches!(
             self.fault,
             Fault::Store(StoreFault::Damaged(_) | StoreFault::Stalled(_))

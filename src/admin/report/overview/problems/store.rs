@@ -108,7 +108,7 @@ fn queue_drops<'a>(status: &'a Status, facts: &Facts, watch: &Watch) -> Option<S
 }
 
 impl StoreFault<'_> {
-    pub fn describe(&self) -> Diagnosis {
+    pub(crate) fn describe(&self) -> Diagnosis {
         let owners = |usage: &DiskUsage| format!("The largest backlogs belong to {}.", usage.owners);
         let show_queues = |diagnosis: Diagnosis| diagnosis.button("Show queues", "queues", "");
         match *self {

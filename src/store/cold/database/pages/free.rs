@@ -16,14 +16,14 @@ use crate::media::space::PageCount;
 
 /// redb's allocator state at its newest commit.
 #[derive(Debug)]
-pub struct Allocation {
+pub(crate) struct Allocation {
     pages: Pages,
     notes: BTreeMap<String, Table>,
 }
 
 impl Allocation {
     /// Of the database at `base` whose first page is `first`. `None`: they cannot be read.
-    pub fn read(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> Option<Self> {
+    pub(crate) fn read(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> Option<Self> {
         let header = Header::parse(first, media.size().ok()?.saturating_sub(base), false)?;
         let pages =
             Pages { media: media.clone(), base, header, tables: BTreeMap::new(), copies: Copies::new() };
@@ -32,7 +32,7 @@ impl Allocation {
     }
 
     /// `None` if the newest commit has saved no allocator state.
-    pub fn count(&self) -> Option<PageCount> {
+    pub(crate) fn count(&self) -> Option<PageCount> {
         let (mut used, mut is_pinned) = (1u64, false);
         self.each_region(&mut |_, maps| used += maps.used())?;
         self.each_older(&mut |commit, pages| {
@@ -47,7 +47,7 @@ impl Allocation {
 
     /// Calls `visit` with the byte ranges of free pages until it returns `false`, first those that redb would
     /// reuse last. `with_older` adds pages that only older commits need.
-    pub fn each_free(&self, with_older: bool, visit: &mut dyn FnMut(Range<u64>) -> bool) {
+    pub(crate) fn each_free(&self, with_older: bool, visit: &mut dyn FnMut(Range<u64>) -> bool) {
         if self.each_region(&mut |_, _| {}).is_none() {
             return;
         }

@@ -24,7 +24,7 @@ const COMMITS_AT: [usize; 2] = [64, 192];
 const COMMIT_BYTES: usize = 128;
 const VERSION: u8 = 3;
 /// The largest order of a page.
-pub const ORDER_MAX: u32 = 20;
+pub(crate) const ORDER_MAX: u32 = 20;
 const REGION_PAGES_MAX: u64 = 1 << ORDER_MAX;
 
 /// The geometry of redb's regions. Pages of 4 KiB are numbered across all regions.
@@ -47,7 +47,7 @@ impl Regions {
     }
 
     /// The first page of a region, counted over all.
-    pub fn first_of(&self, region: u64) -> u64 {
+    pub(crate) fn first_of(&self, region: u64) -> u64 {
         region.saturating_mul(self.pages)
     }
 
@@ -60,7 +60,7 @@ impl Regions {
     }
 
     /// The page that begins here and has so many bytes; `None`: none of that size begins here.
-    pub fn page_at(&self, number: u64, len: usize) -> Option<PageId> {
+    pub(crate) fn page_at(&self, number: u64, len: usize) -> Option<PageId> {
         let pages = (len as u64).div_ceil(BLOCK_BYTES).next_power_of_two();
         let (region, index) = (number / self.pages, number % self.pages);
         let page = PageId { region, index: index / pages, order: pages.trailing_zeros() };

@@ -26,12 +26,12 @@ pub(super) const COMMIT: u8 = 5;
 const PAGE_SPAN: u64 = 16;
 
 /// A table's name, and a test whether a leaf may belong to it.
-pub type PagesOf = (&'static str, fn(&Leaf<'_>) -> bool);
+pub(crate) type PagesOf = (&'static str, fn(&Leaf<'_>) -> bool);
 
 impl Pages {
     /// Finds orphaned subtrees, and attaches each to the first of these tables that lacks pages and that it
     /// fits.
-    pub fn find_lost(&mut self, kinds: &[PagesOf]) {
+    pub(crate) fn find_lost(&mut self, kinds: &[PagesOf]) {
         let mut reached = PageSet::new(self.header.regions.count);
         let mut torn = Vec::new();
         for (name, table) in &self.tables {

@@ -21,14 +21,14 @@ pub(crate) mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use free::Allocation;
+pub(crate) use free::Allocation;
 use hashbrown::HashMap;
 
 use header::Header;
-pub use lost::PagesOf;
+pub(crate) use lost::PagesOf;
 pub use node::Leaf;
 use node::{ANY, Link, Node, Widths, u32_at, u64_at};
-pub use vital::VitalRows;
+pub(crate) use vital::VitalRows;
 
 use super::{page_copies, read_copies};
 use crate::cold::damaged;
@@ -38,7 +38,7 @@ use crate::media::layout::BLOCK_BYTES;
 use crate::media::lenient::Lenient;
 
 /// The used part of pages, by checksum.
-pub type Copies = HashMap<u128, Vec<u8>>;
+pub(crate) type Copies = HashMap<u128, Vec<u8>>;
 
 /// Entries of a table: key and value.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StoreError>;
@@ -55,7 +55,7 @@ struct Table {
 
 /// The database.
 #[derive(Debug)]
-pub struct Pages {
+pub(crate) struct Pages {
     media: Arc<dyn Media>,
     base: u64,
     header: Header,
@@ -68,7 +68,7 @@ impl Pages {
     ///
     /// # Errors
     /// When the list of tables is lost.
-    pub fn open(media: &Arc<dyn Media>, base: u64) -> Result<Self, StoreError> {
+    pub(crate) fn open(media: &Arc<dyn Media>, base: u64) -> Result<Self, StoreError> {
         let failed = "read its database";
         let len = media.size().map_err(StoreError::io(failed))?.saturating_sub(base);
         let copies = read_copies(&Lenient(media.clone())).map_err(StoreError::io(failed))?;
@@ -95,7 +95,7 @@ impl Pages {
     ///
     /// # Errors
     /// Those of `visit`.
-    pub fn each(&self, table: &str, visit: Visit<'_>) -> Result<(), StoreError> {
+    pub(crate) fn each(&self, table: &str, visit: Visit<'_>) -> Result<(), StoreError> {
         match self.tables.get(table) {
             Some(table) => table.roots.iter().try_for_each(|root| self.entries(*root, table.widths, visit)),
             None => Ok(()),
@@ -103,7 +103,7 @@ impl Pages {
     }
 
     /// The number of entries that the table should have.
-    pub fn count(&self, table: &str) -> u64 {
+    pub(crate) fn count(&self, table: &str) -> u64 {
         self.tables.get(table).map_or(0, |table| table.count)
     }
 

@@ -65,7 +65,7 @@ pub struct Widths {
 }
 
 /// Keys and values of any length.
-pub const ANY: Widths = Widths { key: None, value: None };
+pub(crate) const ANY: Widths = Widths { key: None, value: None };
 
 /// A parsed page.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl<'a> Node<'a> {
     }
 
     /// The same, and how many bytes of the page are in use.
-    pub fn parse_used(page: &'a [u8], widths: Widths, sum: Option<u128>) -> Option<(Self, usize)> {
+    pub(crate) fn parse_used(page: &'a [u8], widths: Widths, sum: Option<u128>) -> Option<(Self, usize)> {
         let (node, end) = if page.first() == Some(&LEAF) {
             let leaf = Leaf::parse(page, widths)?;
             let end = leaf.end()?;
@@ -118,7 +118,7 @@ pub fn links(page: &[u8]) -> Option<Vec<Link>> {
 
 /// The first bytes of the keys between the children of a branch. A child holds no key behind the one that
 /// follows it.
-pub fn first_bytes(page: &[u8], width: Option<usize>) -> Option<Vec<u8>> {
+pub(crate) fn first_bytes(page: &[u8], width: Option<usize>) -> Option<Vec<u8>> {
     let keys = usize::from(u16_at(page, 2)?);
     let at = BRANCH_HEAD + LINK_BYTES * (keys + 1);
     let begin = |n: usize| match (width, n.checked_sub(1)) {
@@ -216,18 +216,18 @@ fn array_at<const N: usize>(raw: &[u8], at: usize) -> Option<[u8; N]> {
     raw.get(at..at.checked_add(N)?)?.try_into().ok()
 }
 
-pub fn u16_at(raw: &[u8], at: usize) -> Option<u16> {
+pub(crate) fn u16_at(raw: &[u8], at: usize) -> Option<u16> {
     array_at(raw, at).map(u16::from_le_bytes)
 }
 
-pub fn u32_at(raw: &[u8], at: usize) -> Option<usize> {
+pub(crate) fn u32_at(raw: &[u8], at: usize) -> Option<usize> {
     array_at(raw, at).map(|raw| u32::from_le_bytes(raw) as usize)
 }
 
-pub fn u64_at(raw: &[u8], at: usize) -> Option<u64> {
+pub(crate) fn u64_at(raw: &[u8], at: usize) -> Option<u64> {
     array_at(raw, at).map(u64::from_le_bytes)
 }
 
-pub fn u128_at(raw: &[u8], at: usize) -> Option<u128> {
+pub(crate) fn u128_at(raw: &[u8], at: usize) -> Option<u128> {
     array_at(raw, at).map(u128::from_le_bytes)
 }

@@ -7,11 +7,11 @@ use super::node::u32_at;
 
 /// Pages of 4 KiB, a bit for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PageSet(Vec<u64>);
+pub(crate) struct PageSet(Vec<u64>);
 
 impl PageSet {
     /// The empty set, with room for `count` pages.
-    pub fn new(count: u64) -> Self {
+    pub(crate) fn new(count: u64) -> Self {
         Self(vec![0; usize::try_from(count.div_ceil(64)).unwrap_or(0)])
     }
 
@@ -19,7 +19,7 @@ impl PageSet {
         self.0.get_mut(usize::try_from(page / 64).ok()?)
     }
 
-    pub fn insert(&mut self, pages: Range<u64>) {
+    pub(crate) fn insert(&mut self, pages: Range<u64>) {
         for page in pages {
             if let Some(word) = self.word(page) {
                 *word |= 1 << (page % 64);
@@ -27,7 +27,7 @@ impl PageSet {
         }
     }
 
-    pub fn remove(&mut self, pages: Range<u64>) {
+    pub(crate) fn remove(&mut self, pages: Range<u64>) {
         for page in pages {
             if let Some(word) = self.word(page) {
                 *word &= !(1 << (page % 64));
@@ -36,17 +36,17 @@ impl PageSet {
     }
 
     /// Takes out all that are in the other set.
-    pub fn remove_all(&mut self, other: &Self) {
+    pub(crate) fn remove_all(&mut self, other: &Self) {
         self.0.iter_mut().zip(&other.0).for_each(|(word, other)| *word &= !other);
     }
 
     /// All of these pages are in it.
-    pub fn has_all(&self, mut pages: Range<u64>) -> bool {
+    pub(crate) fn has_all(&self, mut pages: Range<u64>) -> bool {
         pages.all(|page| self.0.get((page / 64) as usize).is_some_and(|word| word >> (page % 64) & 1 == 1))
     }
 
     /// The first one from `page` on.
-    pub fn next(&self, page: u64) -> Option<u64> {
+    pub(crate) fn next(&self, page: u64) -> Option<u64> {
         let mut at = (page / 64) as usize;
         let mut word = self.0.get(at)? & u64::MAX << (page % 64);
         while word == 0 {
@@ -58,7 +58,7 @@ impl PageSet {
 }
 
 /// Adds the used pages of the region that begins at page `first`. `raw` is its allocator state.
-pub fn add_used(raw: &[u8], first: u64, used: &mut PageSet) -> Option<()> {
+pub(crate) fn add_used(raw: &[u8], first: u64, used: &mut PageSet) -> Option<()> {
     let maps = FreeMaps::parse(raw)?;
     used.insert(first..first + maps.pages);
     maps.free().for_each(|pages| used.remove(first + pages.start..first + pages.end));
@@ -72,14 +72,14 @@ pub fn add_used(raw: &[u8], first: u64, used: &mut PageSet) -> Option<()> {
 /// map: levels u32 | end of each level u32 | levels; the last one is: pages u32 | a bit for each, 0: free
 /// ```
 #[derive(Debug)]
-pub struct FreeMaps<'a> {
+pub(crate) struct FreeMaps<'a> {
     pages: u64,
     /// For each order: how many pages of that size there are, and their bits.
     maps: Vec<(usize, &'a [u8])>,
 }
 
 impl<'a> FreeMaps<'a> {
-    pub fn parse(raw: &'a [u8]) -> Option<Self> {
+    pub(crate) fn parse(raw: &'a [u8]) -> Option<Self> {
         const HEAD: usize = 8;
         let (largest, pages) = (usize::from(*raw.first()?), u32_at(raw, 4)? as u64);
         if largest > ORDER_MAX as usize || pages > 1 << ORDER_MAX {
@@ -100,12 +100,12 @@ impl<'a> FreeMaps<'a> {
     }
 
     /// Pages of 4 KiB that are in use.
-    pub fn used(&self) -> u64 {
+    pub(crate) fn used(&self) -> u64 {
         self.pages.saturating_sub(self.free().map(|pages| pages.end - pages.start).sum())
     }
 
     /// Free ranges, relative to the region: the largest first, and among equals the last first.
-    pub fn free(&self) -> impl Iterator<Item = Range<u64>> {
+    pub(crate) fn free(&self) -> impl Iterator<Item = Range<u64>> {
         self.maps.iter().enumerate().rev().flat_map(|(order, &(count, bits))| {
             let some = bits.iter().enumerate().rev().filter(|(_, byte)| **byte != u8::MAX);
             let free = some.flat_map(|(at, &byte)| {

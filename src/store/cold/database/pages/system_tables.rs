@@ -17,7 +17,7 @@ use crate::media::Media;
 impl Pages {
     /// Whether a system page has a wrong checksum, in the database whose page 0 is `first`. An unreadable
     /// page does not count: redb has it cached, or gets an error.
-    pub fn has_wrong_system_tables(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> bool {
+    pub(crate) fn has_wrong_system_tables(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> bool {
         let header = media.size().ok().and_then(|len| Header::parse(first, len.saturating_sub(base), false));
         let Some(header) = header else { return false };
         let pages =

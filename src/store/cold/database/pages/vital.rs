@@ -9,14 +9,14 @@ use super::{Copies, Pages};
 use crate::media::Media;
 
 /// A table, and a test whether rows are vital whose keys begin with a byte in this range.
-pub type VitalRows = (&'static str, fn(RangeInclusive<u8>) -> bool);
+pub(crate) type VitalRows = (&'static str, fn(RangeInclusive<u8>) -> bool);
 
 /// Pages of a larger order hold one large value and little else.
 const ORDER_MAX: u32 = 4;
 
 /// One of these pages.
 #[derive(Clone, Copy, Debug)]
-pub struct VitalPage {
+pub(crate) struct VitalPage {
     pub sum: u128,
     link: Link,
     widths: Widths,
@@ -25,14 +25,14 @@ pub struct VitalPage {
 
 impl Pages {
     /// The database as it is once `first` is its first page. `copies` stand in for pages that cannot be read.
-    pub fn at_commit(media: &Arc<dyn Media>, base: u64, first: &[u8], copies: Copies) -> Option<Self> {
+    pub(crate) fn at_commit(media: &Arc<dyn Media>, base: u64, first: &[u8], copies: Copies) -> Option<Self> {
         let len = media.size().ok()?.saturating_sub(base);
         Self::with(media, base, Header::parse(first, len, false)?, copies)
     }
 
     /// All vital pages, in the order of the tables. They are found through their parents and need not be
     /// readable.
-    pub fn vital(&self, rows: &[VitalRows]) -> Vec<VitalPage> {
+    pub(crate) fn vital(&self, rows: &[VitalRows]) -> Vec<VitalPage> {
         let mut found = Vec::new();
         let mut lists: Vec<Link> = self.header.commit.data.into_iter().collect();
         while let Some(link) = lists.pop() {
@@ -80,7 +80,7 @@ impl Pages {
     }
 
     /// The used part of the page; `None` if it is unreadable or holds no vital row.
-    pub fn content(&self, vital: &VitalPage) -> Option<Vec<u8>> {
+    pub(crate) fn content(&self, vital: &VitalPage) -> Option<Vec<u8>> {
         let mut page = self.read(&vital.link)?;
         let (node, end) = Node::parse_used(&page, vital.widths, vital.link.sum)?;
         let first_counts = |key: &[u8]| key.first().is_some_and(|first| (vital.counts)(*first..=*first));
