@@ -1,8 +1,8 @@
 //! Reaches the messages behind a window that is full of deferred ones.
 //!
 //! The local broker *sets aside* all that the window holds, and hands out what follows. When one of these is
-//! accepted, or none is left to try, the bridge attaches to the local broker anew. Then all come back in their
-//! order, and those that had failed are recognized by topic and time.
+//! accepted, or none is left to try, the bridge attaches to the local broker anew. Then all come back in
+//! their order, and those that had failed are recognized by topic and time.
 
 use std::collections::VecDeque;
 
@@ -64,7 +64,8 @@ impl LookAhead {
         self.phase = Phase::Looking { until: now.plus_millis(SOON_MILLIS), skips_topics };
     }
 
-    /// A delivery joins the window, or is set aside too. `newest_accepted`: see [`Rejections`](super::Rejections).
+    /// A delivery joins the window, or is set aside too. `newest_accepted`: see
+    /// [`Rejections`](super::Rejections).
     #[inline(never)]
     pub(super) fn admit(
         &mut self,

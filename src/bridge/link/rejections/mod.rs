@@ -1,8 +1,8 @@
 //! Decides which messages that the central broker does not accept become dead letters. Pure.
 //!
 //! A final rejection (not authorized, invalid topic, too large) makes a dead letter at once. But many brokers
-//! just disconnect, give a vague error, or never answer, and a bad uplink or a full queue looks the same. So a
-//! message is first isolated, and becomes a dead letter only if it fails while later ones are accepted.
+//! just disconnect, give a vague error, or never answer, and a bad uplink or a full queue looks the same. So
+//! a message is first isolated, and becomes a dead letter only if it fails while later ones are accepted.
 //!
 //! A message *fails* if it is rejected, is left unanswered by a broker that responds, or is the only one in
 //! flight at a disconnect. With others in flight, a disconnect only *interrupts* it, and so does a rate limit
@@ -24,15 +24,17 @@
 //! | any that has failed before | | fails with a DISCONNECT that names a message as the reason | dead letter |
 //!
 //! So a message at which the central broker always disconnects is sent up to six times: with the window, in a
-//! group, three times alone, and once more after the next message was accepted. Then the others flow, in their
-//! order, and it becomes a dead letter. With no message behind it, or if the central broker accepts nothing, it
-//! stays deferred and is retried with backoff.
+//! group, three times alone, and once more after the next message was accepted. Then the others flow, in
+//! their order, and it becomes a dead letter. With no message behind it, or if the central broker accepts
+//! nothing, it stays deferred and is retried with backoff.
 //!
-//! A central broker that accepts a message from `Resumed` or `Retried` is *congested* for [`MEMORY_MILLIS`], and
-//! no quarantine ends in a dead letter meanwhile. Nothing here is stored: after a restart all are `Normal`.
+//! A central broker that accepts a message from `Resumed` or `Retried` is *congested* for [`MEMORY_MILLIS`],
+//! and no quarantine ends in a dead letter meanwhile. Nothing here is stored: after a restart all are
+//! `Normal`.
 //!
 //! The link reports what it sends and what the central broker does, and then takes the [`Action`]s.
-//! Bounds: [`QUARANTINED_MAX`](super::window::QUARANTINED_MAX) messages beyond the window, [`TOPICS_MAX`] topics.
+//! Bounds: [`QUARANTINED_MAX`](super::window::QUARANTINED_MAX) messages beyond the window, [`TOPICS_MAX`]
+//! topics.
 
 mod look_ahead;
 mod state;
@@ -258,8 +260,9 @@ impl Rejections {
         self.next_try(window, config, now)
     }
 
-    /// Other topics have had their turn. Then come later messages on the topics of the deferred ones, and then
-    /// timed retries. Of each [`DEFERRALS_MAX`] retries, one looks ahead and one goes to a later message.
+    /// Other topics have had their turn. Then come later messages on the topics of the deferred ones, and
+    /// then timed retries. Of each [`DEFERRALS_MAX`] retries, one looks ahead and one goes to a later
+    /// message.
     #[inline(never)]
     fn next_try(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Idle {
         // A congested broker would accept a later message by chance, out of order.
@@ -391,7 +394,8 @@ impl Rejections {
         }
     }
 
-    /// Some brokers disconnect after a final rejection. `true`: this one has, and no other message is the cause.
+    /// Some brokers disconnect after a final rejection. `true`: this one has, and no other message is the
+    /// cause.
     pub(crate) fn closed_after_rejection(&mut self, now: Mono) -> bool {
         let rejected =
             self.connection.rejected.take().filter(|(.., at)| now.millis_since(*at) <= SOON_MILLIS);
@@ -401,7 +405,8 @@ impl Rejections {
         rejected.is_some()
     }
 
-    /// The connection has ended. `true`: a message was found to be the cause, and the bridge goes on without it.
+    /// The connection has ended. `true`: a message was found to be the cause, and the bridge goes on without
+    /// it.
     pub(crate) fn disconnected(&mut self, end: Disconnect, window: &mut Window, now: Mono) -> bool {
         let (is_closed, is_single) = (end.cause.is_close(), window.in_flight() == 1);
         let is_ignored = end.cause == Cause::Silent && end.is_alive;
@@ -527,15 +532,16 @@ impl Rejections {
         self.deferrals += 1;
     }
 
-    /// The link has gone to another central broker. The held messages go first there, unless the one before has
-    /// accepted nothing: a message that both reject would be the only one ever tried.
+    /// The link has gone to another central broker. The held messages go first there, unless the one before
+    /// has accepted nothing: a message that both reject would be the only one ever tried.
     pub(crate) fn moved(&mut self, window: &mut Window) {
         if !std::mem::replace(&mut self.has_moved_in_vain, true) {
             self.recover(window);
         }
     }
 
-    /// The attachment to the local broker has ended. `true`: for [`Action::Reattach`], and nothing is forgotten.
+    /// The attachment to the local broker has ended. `true`: for [`Action::Reattach`], and nothing is
+    /// forgotten.
     pub(crate) fn detached(&mut self) -> bool {
         let is_own = self.look_ahead.detached();
         if !is_own {

@@ -1,5 +1,5 @@
-//! The size of the window: what the [adaptive window](super::adaptive) allows, what the local broker is to hand
-//! out, and whether the central broker's Receive Maximum is the narrower bound.
+//! The size of the window: what the [adaptive window](super::adaptive) allows, what the local broker is to
+//! hand out, and whether the central broker's Receive Maximum is the narrower bound.
 //!
 //! The local broker hands out only about as many messages as the window needs. What the bridge holds is out
 //! of reach of the queue's bounds and expiry, so it holds no more than `window` on an uplink that needs no
@@ -115,8 +115,8 @@ impl Window {
         (std::mem::replace(handed_out, messages) != messages).then_some(messages)
     }
 
-    /// The window has nothing that may be sent now. Returns a remark for operators, once on a connection, if the
-    /// Receive Maximum has been the cause for long.
+    /// The window has nothing that may be sent now. Returns a remark for operators, once on a connection, if
+    /// the Receive Maximum has been the cause for long.
     pub(crate) fn watch_receive_maximum(&mut self, now: Mono) -> Option<String> {
         let most = self.control.receive_max.filter(|_| !self.control.is_held_back)?;
         let (flight, is_all_sent) = (self.flight(), self.unsettled() == self.in_flight);

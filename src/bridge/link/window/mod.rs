@@ -38,7 +38,8 @@ use control::Control;
 pub use entry::Entry;
 use priority_queue::PriorityQueue;
 
-/// Most tags between the oldest delivery and the newest one in flight: central brokers name them with 16 bits.
+/// Most tags between the oldest delivery and the newest one in flight: central brokers name them with 16
+/// bits.
 const SPREAD_MAX: u64 = 60_000;
 /// By so many messages the window may grow while some are quarantined.
 pub(crate) const QUARANTINED_MAX: u16 = 1_024;
@@ -360,8 +361,8 @@ impl Window {
         self.slots.iter().flatten().chain(self.fresh.iter()).filter(move |entry| entry.priority == priority)
     }
 
-    /// Deliveries that `newer` may overtake on its topic lose their RETAIN flag. `queue`: its priority if it is
-    /// queued, since it overtakes none there.
+    /// Deliveries that `newer` may overtake on its topic lose their RETAIN flag. `queue`: its priority if it
+    /// is queued, since it overtakes none there.
     pub(crate) fn outdate(&mut self, newer: &Message, queue: Option<Priority>) {
         if queue.is_some_and(|priority| self.unsettled() == self.unsettled[priority as usize]) {
             return;
