@@ -6,7 +6,7 @@ use crate::kit::gateway::Clock;
 use crate::kit::net::{Host, LTE, SAT, Shape, THIN};
 use crate::kit::scripted::{Behaviour, Protocol, Rejection};
 
-/// The recipes of `docs/packs.md`.
+/// The recipes of `docs/unpacker.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unpacker {
     /// Gateways connect to it, and it forwards to the central broker.

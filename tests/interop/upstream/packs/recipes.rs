@@ -15,14 +15,15 @@ const CENTRAL: &str = include_str!("../../../../config/examples/packs/central.to
 const BESIDE: &str = include_str!("../../../../config/examples/packs/beside.toml");
 const VECTOR: &[u8] = include_bytes!("../../../data/packs/messages.jsonl.gz");
 
-fn manual() -> Page {
-    pages().into_iter().find(|page| page.name == "docs/packs.md").unwrap()
+fn manual(name: &str) -> Page {
+    pages().into_iter().find(|page| page.name == name).unwrap()
 }
 
 /// Runs an example, with the test's broker and less waiting.
 fn start(example: &str, broker: SocketAddr) -> Gateway {
     let (_comment, body) = example.split_once("\n\n").unwrap();
-    assert!(manual().text.contains(body), "the manual lacks\n{body}");
+    let page = if body.contains("[[unpack]]") { "docs/unpacker.md" } else { "docs/packs.md" };
+    assert!(manual(page).text.contains(body), "the manual lacks\n{body}");
     assert_eq!(body.matches("mqtts://broker.example.com").count(), 1);
     let config = body.replace("mqtts://broker.example.com", &format!("mqtt://{broker}"));
     let gateway = GatewayOptions::new().config(&config.replace("\"10s\"", "\"200ms\"")).start();
@@ -88,7 +89,7 @@ fn gzip(text: &[u8]) -> Vec<u8> {
 fn read_with_python(tools: &Tools, pack: &[u8]) -> Vec<Value> {
     const PRINT: &str = "import sys\nprint(json.dumps([[m['topic'], list(m['payload']), m['id'], m['time']] \
         for m in messages(open(sys.argv[1], 'rb').read())]))";
-    let (manual, file) = (manual(), tempfile::NamedTempFile::new().unwrap());
+    let (manual, file) = (manual("docs/packs.md"), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, pack).unwrap();
     let script = manual.blocks().find(|block| block.language == "python").unwrap().text;
     let output = Command::new(&tools.python)
@@ -108,7 +109,7 @@ fn the_reader_of_the_manual_reads_what_the_unpacker_reads() {
     let (mut reader, gateway) = (reader(mosquitto.address()), start(GATEWAY, mosquitto.address()));
     let sent = (0..100).map(|n| publication(n, &mut random)).filter(|m| m.topic.starts_with("sensors"));
     publish(&gateway, sent);
-    let manual = manual();
+    let manual = manual("docs/packs.md");
     let example = manual.blocks().find(|block| block.language == "json").unwrap().text;
     for bytes in [reader.message().unwrap().payload, VECTOR.to_vec(), gzip(example.as_bytes())] {
         let row = |entry: pack::Entry| {
