@@ -25,7 +25,7 @@ fn unpacker_after(parent: &str, sites: usize, mut pack: impl FnMut(&str) -> Vec<
 #[test]
 fn notes_of_what_was_seen_stay_within_their_part() {
     let mut random = Random::for_test("notes of packs");
-    let head = Head { queue: "q".repeat(pack::NAME_BYTES_MAX), via: None };
+    let head = Head { queue: "q".repeat(pack::NAME_BYTES_MAX), via: None, ..Head::default() };
     let rig = unpacker_after("sites", 1_500, |topic| {
         let mut writer = Writer::new(&head);
         for _ in 0..32 {

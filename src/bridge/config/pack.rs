@@ -27,11 +27,13 @@ pub struct PackConfig {
     pub within_millis: u64,
     /// Largest payload of a pack, in bytes.
     pub bytes_max: u32,
+    /// A message stays in its queue until the unpacker's receipt for its pack arrives.
+    pub receipts: bool,
 }
 
 impl Default for PackConfig {
     fn default() -> Self {
-        Self { topic: String::new(), within_millis: 0, bytes_max: 32 << 10 }
+        Self { topic: String::new(), within_millis: 0, bytes_max: 32 << 10, receipts: false }
     }
 }
 

@@ -32,7 +32,7 @@ fn with_small_queue(overflow: Overflow, client: &str) -> Limits {
 }
 
 fn head(queue: &str) -> Head {
-    Head { queue: queue.into(), via: None }
+    Head { queue: queue.into(), via: None, ..Head::default() }
 }
 
 /// The number 0 stands for no id.

@@ -1,14 +1,18 @@
 //! The entry point of the fuzz target `pack`. A property test calls it too.
 
 use super::reader::read_text;
-use super::{PACK_BYTES_MAX, Pack, WriteError, Writer, read};
+use super::{PACK_BYTES_MAX, Pack, Receipt, WriteError, Writer, read};
 use crate::time::Wall;
 
-/// Reads `bytes` as a pack, and as the text of one, since random bytes rarely pass gzip's checksum.
+/// Reads `bytes` as a receipt, as a pack, and as the text of one: random bytes rarely pass gzip's checksum.
 ///
 /// # Panics
 /// If a pack that was accepted is not the same after it was written and read again.
 pub fn read_anything(bytes: &[u8]) {
+    if let Some(receipt) = Receipt::decode(bytes) {
+        let again = Receipt::decode(&receipt.encode());
+        assert!(again.is_none_or(|again| again == receipt), "{receipt:?}");
+    }
     for pack in [read(bytes), read_text(bytes)].into_iter().flatten() {
         write_again(&pack);
         for entry in pack.entries {

@@ -19,6 +19,14 @@ pub(super) struct HeadLine {
     pub(super) queue: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) via: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) stream: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) number: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) first: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) time: Option<u64>,
 }
 
 /// What a line may leave out because the lines before it have said it.

@@ -4,12 +4,14 @@
 //! large for a pack goes in pieces, one to a pack. Version 1 is frozen; `tests/data/packs` holds its vectors.
 //!
 //! [`read`] accepts every pack that [`Writer`] and [`write_piece`] make. It takes a pack whole or not at all,
-//! and inflates at most [`TEXT_BYTES_MAX`]. [`Seen`] remembers the ids that were unpacked.
+//! and inflates at most [`TEXT_BYTES_MAX`]. [`Seen`] remembers the ids that were unpacked. A
+//! [`Receipt`] answers a pack that has a [`Sequence`].
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
 mod line;
 mod reader;
+mod receipt;
 mod seen;
 #[cfg(test)]
 mod tests;
@@ -18,6 +20,9 @@ mod writer;
 use crate::message::{Message, MessageHead, MessageId, Properties, Qos};
 use crate::time::Wall;
 pub use reader::{ReadError, read};
+pub use receipt::{
+    Outcome, RECEIPT_BYTES_MAX, Receipt, Rejected, Sequence, pack_topic_of_receipt, receipt_topic,
+};
 pub use seen::Seen;
 pub use writer::{Packed, PackedPiece, WriteError, Writer, write_piece};
 
@@ -43,6 +48,10 @@ pub struct Head {
     pub queue: String,
     /// The gateway's name, as the path mark of all messages.
     pub via: Option<String>,
+    /// Set if the gateway waits for a [`Receipt`].
+    pub sequence: Option<Sequence>,
+    /// When the pack was made, if the gateway's clock is set and a message in it expires.
+    pub time: Option<Wall>,
 }
 
 /// The place of a piece in the payload of its message.

@@ -10,9 +10,10 @@ use serde::Deserialize;
 
 use super::line::{HeadLine, Line, Previous, is_string};
 use super::{
-    Head, MESSAGES_MAX, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, Pack, Piece, TEXT_BYTES_MAX,
-    VERSION, checksum,
+    Head, MESSAGES_MAX, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, Pack, Piece, Sequence,
+    TEXT_BYTES_MAX, VERSION, checksum,
 };
+use crate::time::Wall;
 
 /// Most deflate blocks of a pack. An empty block has ten bits, and its tables take microseconds to build.
 /// Compressors make a few dozen for [`TEXT_BYTES_MAX`].
@@ -135,11 +136,13 @@ fn read_head(line: &str) -> Result<Head, ReadError> {
     if pack != VERSION {
         return Err(ReadError::UnknownVersion(pack));
     }
-    let HeadLine { queue, via, .. } = parse(1, line)?;
+    let HeadLine { queue, via, stream, number, first, time, .. } = parse(1, line)?;
     if via.iter().chain([&queue]).any(|name| name.len() > NAME_BYTES_MAX || !is_string(name)) {
         return Err(malformed(1, "a name is longer than 255 bytes or contains U+0000"));
     }
-    Ok(Head { queue, via })
+    let first = first.unwrap_or(false);
+    let sequence = stream.zip(number).map(|(stream, number)| Sequence { stream, number, first });
+    Ok(Head { queue, via, sequence, time: time.map(Wall) })
 }
 
 fn check_piece(piece: Piece, line: usize, len: usize) -> Result<(), ReadError> {

@@ -61,7 +61,15 @@ impl Writer {
         let (queue, via) = (short_name(&head.queue), head.via.as_deref().map(short_name));
         let mut writer =
             Self { text: Vec::new(), ends: Vec::new(), previous: Previous::default(), user_properties: 0 };
-        writer.append(&HeadLine { pack: VERSION, queue, via });
+        writer.append(&HeadLine {
+            pack: VERSION,
+            queue,
+            via,
+            stream: head.sequence.map(|sequence| sequence.stream),
+            number: head.sequence.map(|sequence| sequence.number),
+            first: head.sequence.and_then(|sequence| sequence.first.then_some(true)),
+            time: head.time.map(|time| time.0),
+        });
         writer
     }
 

@@ -81,6 +81,7 @@ keys! {
         pub topic: String => topic,
         pub within: Span => within_millis in 0..=HOUR_MILLIS,
         pub bytes_max: Size => bytes_max in KIB..=PACK_BYTES_MAX as u64,
+        pub receipts: bool => receipts,
     }
 }
 

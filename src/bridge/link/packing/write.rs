@@ -54,7 +54,7 @@ impl Packer {
         if queue.sent().len() == 0 && now.mono.millis_since(queue.acknowledged_at) > PIECES_KEPT_MILLIS {
             queue.restart();
         }
-        let head = Head { queue: priority.queue_of(&self.name), via: self.via.clone() };
+        let head = Head { queue: priority.queue_of(&self.name), via: self.via.clone(), ..Head::default() };
         let mut unsent = Unsent { queue, priority, hold: limits.hold, mapper, outbox, now: now.wall };
         let pack = unsent.pack(&head, &mut self.size, target);
         pack.map(Made::Pack).or_else(|| unsent.piece(&head, target, self.size.bytes_max()))

@@ -16,7 +16,7 @@ use crate::time::Wall;
 const HEAD: &str = "{\"pack\":1,\"queue\":\"dc\"}\n";
 
 fn head() -> Head {
-    Head { queue: "dc".into(), via: Some("gateway-17".into()) }
+    Head { queue: "dc".into(), via: Some("gateway-17".into()), ..Head::default() }
 }
 
 fn gzip(text: impl AsRef<[u8]>) -> Vec<u8> {
@@ -145,7 +145,8 @@ fn pieces_of_random_bytes_cost_less_than_a_tenth_more() {
 #[test]
 fn the_writer_stops_at_the_limits_of_the_reader() {
     let small = Item { topic: "a/b", ..Item::default() };
-    let mut writer = Writer::new(&Head { queue: "ü".repeat(200), via: Some("a\0b".into()) });
+    let mut writer =
+        Writer::new(&Head { queue: "ü".repeat(200), via: Some("a\0b".into()), ..Head::default() });
     for payload in [vec![b'a'; TEXT_BYTES_MAX], vec![0; TEXT_BYTES_MAX / 5]] {
         assert_eq!(writer.push(&Item { payload: &payload, ..small }), Err(WriteError::Full));
     }

@@ -1,3 +1,4 @@
 mod format;
+mod receipt;
 mod seen;
 mod vectors;

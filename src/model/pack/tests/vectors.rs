@@ -53,7 +53,7 @@ fn the_vector_of_messages_is_read_and_written_as_ever() {
         Item { time: at(102), qos: Qos::ExactlyOnce, properties: Some(&text), ..plain },
         Item { id: id("0000000000001-1"), ..plain },
     ];
-    let head = Head { queue: "datacenter:high".into(), via: Some("gateway-17".into()) };
+    let head = Head { queue: "datacenter:high".into(), via: Some("gateway-17".into()), ..Head::default() };
     let pack = read(MESSAGES_PACK).unwrap();
     assert_eq!(pack.head, head);
     assert_eq!(pack.entries.iter().map(Entry::as_item).collect::<Vec<_>>(), expected);

@@ -21,7 +21,11 @@ const PACKING_BYTES_MAX: u64 = 4 * MIB;
 
 /// The readings with these numbers, as the gateway of `site` would pack them.
 fn pack_of(site: u64, numbers: std::ops::Range<u64>, random: &mut Random) -> Message {
-    let mut writer = Writer::new(&Head { queue: "datacenter".into(), via: Some(format!("gateway-{site}")) });
+    let mut writer = Writer::new(&Head {
+        queue: "datacenter".into(),
+        via: Some(format!("gateway-{site}")),
+        ..Head::default()
+    });
     for number in numbers {
         let Message { topic, payload, .. } = reading(number, random);
         let topic = format!("sites/{site}/{topic}");

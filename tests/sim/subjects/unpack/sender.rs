@@ -128,7 +128,7 @@ impl Sender {
     }
 
     fn next_pack(&mut self, random: &mut Random, now: Now) -> ClientCommand {
-        let head = Head { queue: "dc".into(), via: Some(format!("site-{}", self.site)) };
+        let head = Head { queue: "dc".into(), via: Some(format!("site-{}", self.site)), ..Head::default() };
         let (at, offset) = self.sent;
         let first = &self.queue[at];
         let bytes = if first.payload.len() > WHOLE_BYTES_MAX {

@@ -1,0 +1,157 @@
+//! The unpacker's answer to one pack: one JSON object, published with QoS 0 on the [`receipt_topic`].
+
+use serde::{Deserialize, Serialize};
+
+use super::MESSAGES_MAX;
+
+/// Longest receipt. It has room for every message of a pack, and for [`REASONS_MAX`] reasons.
+pub const RECEIPT_BYTES_MAX: usize = 32 << 10;
+/// Most reasons in a receipt.
+const REASONS_MAX: usize = 16;
+/// A reason is cut to this length.
+const REASON_CHARS_MAX: usize = 200;
+const TOPIC_SUFFIX: &str = "/receipt";
+
+/// The place of a pack in its stream. A pack that has one asks for a [`Receipt`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sequence {
+    /// The random name of the stream, below 2^53.
+    pub stream: u64,
+    /// Packs are numbered from 0.
+    pub number: u64,
+    /// No earlier pack was unconfirmed when this one left, so it need not follow another.
+    pub first: bool,
+}
+
+/// What the unpacker says about one pack. It says nothing about the packs before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// See [`Sequence::stream`].
+    pub stream: u64,
+    /// See [`Sequence::number`].
+    pub number: u64,
+    /// What became of the pack.
+    pub outcome: Outcome,
+}
+
+/// What became of a pack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Its messages are committed, but for those that are rejected.
+    Taken(Vec<Rejected>),
+    /// It cannot be taken now, for this reason. Nothing of it is kept.
+    NotNow(String),
+    /// It is not first, and does not follow the pack that was taken last. Nothing of it is kept.
+    OutOfSequence,
+    /// It is a piece, and the unpacker lacks what comes before it.
+    StartAgain,
+}
+
+/// Messages of a pack that are rejected for good, for one reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rejected {
+    /// Their places in the pack; the first message is 0. For a piece, 0 rejects its whole message.
+    pub messages: Vec<u16>,
+    /// For the operator.
+    pub reason: String,
+}
+
+impl Rejected {
+    /// Adds the message at `index` to `list`. Once the list is full, new reasons share its last entry.
+    pub fn add(list: &mut Vec<Self>, index: usize, reason: &str) {
+        let reason = if list.len() + 1 < REASONS_MAX || list.iter().any(|known| known.reason == reason) {
+            reason
+        } else {
+            "rejected by the unpacker"
+        };
+        let index = u16::try_from(index).expect("a pack has at most 4,096 messages");
+        match list.iter_mut().find(|known| known.reason == reason) {
+            Some(known) => known.messages.push(index),
+            None => list.push(Self { messages: vec![index], reason: reason.to_owned() }),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Json {
+    stream: u64,
+    number: u64,
+    result: Kind,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    reason: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    rejected: Vec<Rejected>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Taken,
+    Later,
+    Gap,
+    Restart,
+}
+
+impl Receipt {
+    /// The receipt for the pack at `sequence`.
+    pub fn new(sequence: Sequence, outcome: Outcome) -> Self {
+        Self { stream: sequence.stream, number: sequence.number, outcome }
+    }
+
+    /// The payload to publish. It is within [`RECEIPT_BYTES_MAX`] if [`Rejected::add`] made the list.
+    pub fn encode(&self) -> Vec<u8> {
+        let (result, reason, rejected) = match &self.outcome {
+            Outcome::Taken(rejected) => (Kind::Taken, "", rejected.clone()),
+            Outcome::NotNow(reason) => (Kind::Later, reason.as_str(), Vec::new()),
+            Outcome::OutOfSequence => (Kind::Gap, "", Vec::new()),
+            Outcome::StartAgain => (Kind::Restart, "", Vec::new()),
+        };
+        let (reason, rejected) = (plain(reason), with_plain_reasons(rejected));
+        let json = Json { stream: self.stream, number: self.number, result, reason, rejected };
+        serde_json::to_vec(&json).expect("a receipt has only strings, numbers and lists")
+    }
+
+    /// Reads a peer's receipt. Its reasons come out short and without control characters. `None`: it is
+    /// malformed or exceeds a limit.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        // serde would take a list for a struct too.
+        if bytes.len() > RECEIPT_BYTES_MAX || !bytes.trim_ascii_start().starts_with(b"{") {
+            return None;
+        }
+        let Json { stream, number, result, reason, rejected } = serde_json::from_slice(bytes).ok()?;
+        let mut places = rejected.iter().flat_map(|rejected| &rejected.messages);
+        if places.any(|index| usize::from(*index) >= MESSAGES_MAX) {
+            return None;
+        }
+        let outcome = match result {
+            Kind::Taken => Outcome::Taken(with_plain_reasons(rejected)),
+            Kind::Later => Outcome::NotNow(plain(&reason)),
+            Kind::Gap => Outcome::OutOfSequence,
+            Kind::Restart => Outcome::StartAgain,
+        };
+        Some(Self { stream, number, outcome })
+    }
+}
+
+/// Where the receipts for the packs on `pack_topic` are published.
+pub fn receipt_topic(pack_topic: &str) -> String {
+    format!("{pack_topic}{TOPIC_SUFFIX}")
+}
+
+/// The pack topic whose [`receipt_topic`] `topic` would be.
+pub fn pack_topic_of_receipt(topic: &str) -> Option<&str> {
+    topic.strip_suffix(TOPIC_SUFFIX)
+}
+
+fn with_plain_reasons(mut list: Vec<Rejected>) -> Vec<Rejected> {
+    for rejected in &mut list {
+        rejected.reason = plain(&rejected.reason);
+    }
+    list
+}
+
+/// A reason reaches a terminal, and becomes a user property of a dead letter.
+fn plain(reason: &str) -> String {
+    let plain = reason.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
+    plain.take(REASON_CHARS_MAX).collect()
+}
