@@ -58,7 +58,10 @@ impl Links {
         tables: SessionQueues<'_>,
     ) -> Vec<String> {
         let session = tables.session(key);
-        let mut removed: BTreeSet<String> = session.subscriptions.keys().map(ToString::to_string).collect();
+        // A rule whose priority has changed has left messages in one queue, and subscribes for another.
+        let of_link = tables.sessions.all_of_link(link_of(&session.client_id));
+        let subscribed = of_link.flat_map(|other| tables.session(other).subscriptions.keys());
+        let mut removed: BTreeSet<String> = subscribed.map(ToString::to_string).collect();
         let is_known_clear = tables.own(key).out_filters().is_some() && !has_unmatched(tables, key);
         if !is_known_clear {
             removed.extend(self.notes.of(Note::Removed, &session.client_id));

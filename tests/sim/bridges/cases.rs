@@ -343,10 +343,8 @@ fn a_deletion_that_waits_when_its_rule_is_removed_is_sent_when_the_rule_is_back(
     assert_eq!(world.arrivals("a"), ["s/1=!"]);
 }
 
-/// The broker holds back what waits for a removed rule, so the case above makes no dead letter. A message in
-/// the queue of a former priority does reach the link without a rule.
 #[test]
-fn a_deletion_that_becomes_a_dead_letter_for_lack_of_a_rule_is_sent_when_the_rule_is_back() {
+fn a_message_in_the_queue_of_a_former_priority_stays_there_when_its_rule_is_removed() {
     let urgent = LinkConfig { out: vec![Rule { priority: Priority::High, ..rule("s/#") }], ..bridge() };
     let mut world = site("a", &urgent);
     world.retain("s/1", "x", QOS1);
@@ -358,7 +356,7 @@ fn a_deletion_that_becomes_a_dead_letter_for_lack_of_a_rule_is_sent_when_the_rul
     world.reload(links("a", &bridge()));
     world.reload(links("a", &LinkConfig { out: vec![rule("t/#")], ..bridge() }));
     assert_eq!(world.arrivals("a"), [""; 0]);
-    assert_eq!(world.sum(|link| link.counters.unmatched), 1, "the deletion is a dead letter");
+    assert_eq!(world.sum(|link| link.counters.unmatched), 0, "it is no dead letter");
     world.reload(links("a", &bridge()));
     assert_eq!(world.arrivals("a"), ["s/1=!"]);
 }

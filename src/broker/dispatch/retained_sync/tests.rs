@@ -36,9 +36,15 @@ impl Rig {
         let (values, journal) = (Retained::new(&limits), Journal::new(0, u64::MAX));
         let mut rig =
             Self { sync: RetainedSync::default(), values, tables, journal, link, now: Now::default() };
+        rig.configure("t/#");
+        assert_eq!(rig.first_resent(), None);
+        rig
+    }
+
+    fn configure(&mut self, filter: &str) {
         let bridge = RetainedBridge {
             name: "dc".into(),
-            rules: vec![RetainedRule { filter: "t/#".into(), prefix: "".into(), target: Some(1) }],
+            rules: vec![RetainedRule { filter: filter.into(), prefix: "".into(), target: Some(1) }],
             links: vec![RetainedLink {
                 client_id: LINK.into(),
                 home: 1,
@@ -46,10 +52,8 @@ impl Rig {
                 pack_within_millis: None,
             }],
         };
-        rig.call(|sync, cx| sync.configure(vec![bridge], cx));
-        rig.report(RetainedReport::Up { standby: None, retains: true });
-        assert_eq!(rig.first_resent(), None);
-        rig
+        self.call(|sync, cx| sync.configure(vec![bridge], cx));
+        self.report(RetainedReport::Up { standby: None, retains: true });
     }
 
     fn call<T>(&mut self, call: impl FnOnce(&mut RetainedSync, &mut Context<'_>) -> T) -> T {
@@ -128,6 +132,18 @@ fn a_deletion_that_was_in_flight_at_a_disconnect_is_resent() {
     rig.report(RetainedReport::Down);
     rig.report(RetainedReport::Up { standby: None, retains: true });
     assert_eq!(rig.first_resent(), Some(Vec::new()));
+}
+
+#[test]
+fn a_deletion_that_became_a_dead_letter_is_resent_only_if_it_lacked_a_rule() {
+    for (filter_meanwhile, resent) in [("t/#", None), ("other/#", Some(Vec::new()))] {
+        let mut rig = Rig::new();
+        let (deletion, link) = (rig.publish("t/a", b""), rig.link);
+        rig.configure(filter_meanwhile);
+        rig.call(|sync, cx| sync.note_rejection(link, &deletion, cx));
+        rig.configure("t/#");
+        assert_eq!(rig.first_resent(), resent, "{filter_meanwhile}");
+    }
 }
 
 #[test]
