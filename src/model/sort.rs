@@ -60,6 +60,8 @@ mod tests {
     use super::*;
 
     proptest::proptest! {
+        #![proptest_config(crate::testing::proptest_config())]
+
         #[test]
         fn it_sorts_as_the_standard_stable_sort_does(mut pairs: Vec<(u8, u8)>) {
             let mut expected = pairs.clone();
