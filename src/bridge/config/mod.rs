@@ -230,7 +230,7 @@ impl LinkConfig {
             *priority == Priority::Normal
                 || self.leftover.contains(priority)
                 || (*priority == Priority::Live && self.live_first)
-                || self.out.iter().any(|rule| rule.priority == *priority)
+                || self.out.iter().any(|rule| rule.may_have(*priority))
         };
         Priority::ALL.into_iter().filter(is_used).collect()
     }
@@ -318,6 +318,8 @@ pub struct Rule {
     pub retain: bool,
     /// The queue that its messages wait in, if they are forwarded.
     pub priority: Priority,
+    /// It sets no priority and forwards messages from packs: those with high priority keep it.
+    pub keeps_high: bool,
     /// Of a rule for topics that are forwarded: makes the whole topic at the central broker, in place of
     /// `remote_prefix`.
     pub remote_topic: Option<Template>,
@@ -334,6 +336,13 @@ pub struct Rule {
     pub masters: u8,
 }
 
+impl Rule {
+    /// Some of its messages may wait in the queue of this priority.
+    fn may_have(&self, priority: Priority) -> bool {
+        self.priority == priority || (self.keeps_high && priority == Priority::High)
+    }
+}
+
 impl Default for Rule {
     fn default() -> Self {
         Self {
@@ -345,6 +354,7 @@ impl Default for Rule {
             on_demand: false,
             retain: true,
             priority: Priority::Normal,
+            keeps_high: false,
             remote_topic: None,
             is_dotted: false,
             topic_property: None,

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use tidegate_model::api::{RetainHandling, SubscribeFilter};
 use tidegate_model::link::is_looping;
 use tidegate_model::link::keep_qos0::KeepQos0;
+use tidegate_model::link::priority::KeepHigh;
 use tidegate_model::{Priority, Properties, Qos, SubscribeOptions, topic};
 
 use super::error::{FilterError, RuleError};
@@ -76,7 +77,7 @@ impl RuleSet {
         let mut levels: BTreeMap<&str, Qos> = BTreeMap::new();
         // What is live comes from the rules of what is normal.
         let priority = if priority == Priority::Live { Priority::Normal } else { priority };
-        let of_priority = self.subscriptions().filter(|(_, rule)| rule.priority == priority);
+        let of_priority = self.subscriptions().filter(|(_, rule)| rule.may_have(priority));
         levels.extend(of_priority.map(|(filter, _)| (filter, Qos::AtMostOnce)));
         for (filter, level) in &mut levels {
             let counts = |(other, rule): &(&str, &Rule)| {
@@ -105,6 +106,13 @@ impl RuleSet {
     /// The topics on which QoS 0 messages join the bridge's queues. `None`: no rule says `keep_qos0`.
     pub fn keep_qos0(&self) -> Option<KeepQos0> {
         KeepQos0::new(self.subscriptions().map(|(filter, rule)| (filter, rule.keep_qos0)))
+    }
+
+    /// Which messages from packs join the queue of this priority. `None`: no rule keeps a high priority.
+    pub fn keep_high(&self, own: Priority) -> Option<KeepHigh> {
+        let fixed = self.subscriptions().filter(|(_, rule)| !rule.keeps_high);
+        let fixed: Vec<_> = fixed.map(|(filter, rule)| (filter.into(), rule.priority)).collect();
+        (fixed.len() < self.rules.len()).then_some(KeepHigh { fixed, own })
     }
 
     /// The filters of the priorities that leave before this one: what they match does not join its queue.

@@ -2,7 +2,7 @@
 //!
 //! Nothing of it is stored: the time is the best one known at each sending, and a changed rule applies to the
 //! backlog too. The id is a part of the stored message ([`Message::id`]), so it survives restarts and
-//! retries.
+//! retries. A message from a pack leaves with the time and the id that its gateway gave it.
 
 use std::fmt;
 
@@ -108,8 +108,8 @@ impl LinkConfig {
     /// earlier releases gave to NATS, `gateway-17/$bridge/dc/41-1797844500000-9a8b7c6d`: its place in the
     /// queue, its time and a checksum.
     fn id_of(&self, message: &Message, place: Option<QueuePosition>) -> String {
-        if let Some(id) = message.id() {
-            return id.to_string();
+        if let Some(id) = message.source_id().or_else(|| Some(message.id()?.to_string())) {
+            return id;
         }
         let sum = crc32c::crc32c(message.payload());
         let (priority, number, sum) = match place {

@@ -52,9 +52,12 @@ impl Mapper {
         self.retains && self.rules.map(message.topic()).is_some_and(|(_, rule)| rule.keeps_retain())
     }
 
-    /// The date at which the gateway received the message, if it is known.
+    /// The date at which the gateway received the message, if it is known. For a message from a pack that is
+    /// the gateway which packed it.
     pub(super) fn received(&self, message: &Message, now: Wall) -> Option<Wall> {
-        self.calendar.true_date(message.published(), now)
+        message
+            .source()
+            .map_or_else(|| self.calendar.true_date(message.published(), now), |source| source.time)
     }
 
     /// The message as the central broker gets it, without a tag, and the rule's QoS.

@@ -5,7 +5,8 @@
 //! overtake what has waited. No name of a link holds a colon, so none of these names can be that of another
 //! link.
 //!
-//! A message joins one of them, whichever rules match it: the one that leaves first.
+//! A message joins one of them, whichever rules match it: the one that leaves first. Where no rule sets a
+//! priority, a message from a pack keeps a high one.
 //!
 //! The queue of normal priority keeps the bridge's name, so what an older release has stored leaves from
 //! there.
@@ -91,9 +92,9 @@ impl Placements {
     /// A message on this topic joins the queue of the session with this share, and no other one of its
     /// bridge.
     #[inline(never)]
-    pub(super) fn may_join(&self, share: &Share, topic: &str, sessions: &Sessions) -> bool {
+    pub(super) fn may_join(&self, share: &Share, topic: &str, was_high: bool, sessions: &Sessions) -> bool {
         let main = sessions.get(share.main_session).and_then(|session| session.share.as_ref());
-        share.has(topic, main.is_some_and(|share| share.leads))
+        share.has(topic, main.is_some_and(|share| share.leads), was_high)
             && share.upstreams.is_none_or(|at| self.0[at].owner(topic) == Some(share.main_session))
     }
 
@@ -215,7 +216,7 @@ mod tests {
         for topic in (0..100).map(|number| number.to_string()) {
             let link = placements.link_for("dc", &topic, &sessions).unwrap();
             for ((name, share), count) in shares.iter().zip(&mut counts) {
-                assert_eq!(placements.may_join(share, &topic, &sessions), *name == link, "{topic}");
+                assert_eq!(placements.may_join(share, &topic, false, &sessions), *name == link, "{topic}");
                 *count += usize::from(*name == link);
             }
         }

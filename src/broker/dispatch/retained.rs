@@ -100,7 +100,8 @@ impl Dispatcher {
 
     /// `false`: the client's queue is half full. The other half is kept for new messages.
     fn send_retained(&mut self, key: SessionKey, message: &Message, job: &RetainedJob, now: Now) -> bool {
-        if !self.may_deliver(key, message) {
+        // Of a bridge's queues with the same new filter only one gets the values: that of normal priority.
+        if !self.may_deliver_as(key, message, || false) {
             return true;
         }
         let sys = is_sys(message.topic());

@@ -63,12 +63,22 @@ impl Dispatcher {
     /// instead.
     #[inline(always)]
     pub(crate) fn may_deliver(&self, key: SessionKey, message: &Message) -> bool {
+        self.may_deliver_as(key, message, || message.source().is_some_and(|source| source.is_high))
+    }
+
+    /// The same. `was_high` says whether the message had high priority in a pack.
+    #[inline(always)]
+    pub(super) fn may_deliver_as(
+        &self,
+        key: SessionKey,
+        message: &Message,
+        was_high: impl Fn() -> bool,
+    ) -> bool {
         let session = &self.sessions[key];
         (!session.filtered || session.may_read(message.topic()))
-            && session
-                .share
-                .as_ref()
-                .is_none_or(|share| self.placements.may_join(share, message.topic(), &self.sessions))
+            && session.share.as_ref().is_none_or(|share| {
+                self.placements.may_join(share, message.topic(), was_high(), &self.sessions)
+            })
     }
 
     /// The message in front of the session's queue may no longer go to its client: it leaves the queue.

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tidegate_model::api::SubscribeFilter;
 use tidegate_model::link::keep_qos0::KeepQos0;
+use tidegate_model::link::priority::KeepHigh;
 use tidegate_model::link::{ASK, LINK_PREFIX, is_looping, is_own_state};
 use tidegate_model::{Message, Mono, SessionKey};
 
@@ -68,6 +69,8 @@ pub struct LinkSession {
     pub filters: Vec<SubscribeFilter>,
     /// What these filters match joins the queue of another session of the bridge.
     pub others: Vec<Box<str>>,
+    /// Set if the bridge forwards messages from packs.
+    pub keep_high: Option<KeepHigh>,
     /// It gets new messages only while the bridge's last [`Lead`](tidegate_model::LinkCommand::Lead) has
     /// this value. `None`: always.
     pub live: Option<bool>,

@@ -146,7 +146,8 @@ fn set_share(sessions: &mut Sessions, key: SessionKey, link: &LinkSession) {
     let main = Priority::split(&link.client_id).and_then(|(link, _)| sessions.of_client(link)).unwrap_or(key);
     // After a reload the same queue gets the new messages.
     let leads = sessions[key].share.as_ref().is_some_and(|share| share.leads);
-    let is_shared = main != key || !link.others.is_empty() || link.live.is_some();
-    sessions[key].share = is_shared
-        .then(|| Box::new(Share { others: link.others.clone(), live: link.live, leads, ..Share::of(main) }));
+    let (others, keep_high, live) = (link.others.clone(), link.keep_high.clone(), link.live);
+    let is_shared = main != key || !others.is_empty() || keep_high.is_some() || live.is_some();
+    sessions[key].share =
+        is_shared.then(|| Box::new(Share { others, keep_high, live, leads, ..Share::of(main) }));
 }

@@ -1,6 +1,7 @@
 //! What the queue of a link leaves to other queues: those of the same link, and those for other central
 //! brokers of the same bridge.
 
+use tidegate_model::link::priority::KeepHigh;
 use tidegate_model::{Seq, SessionKey, topic};
 
 /// One session of a link that has several, or whose bridge has several links.
@@ -10,6 +11,8 @@ pub struct Share {
     pub main_session: SessionKey,
     /// Messages on topics that one of these filters matches join another queue of the link.
     pub others: Vec<Box<str>>,
+    /// Set if the link forwards messages from packs.
+    pub keep_high: Option<KeepHigh>,
     /// It gets messages only while this is equal to [`leads`](Self::leads) of the main session.
     /// `None`: always.
     pub live: Option<bool>,
@@ -29,6 +32,7 @@ impl Share {
         Self {
             main_session,
             others: Vec::new(),
+            keep_high: None,
             live: None,
             leads: false,
             upstreams: None,
@@ -37,9 +41,11 @@ impl Share {
         }
     }
 
-    /// A message on this topic may join the session's queue. `leads`: that of the main session.
-    pub fn has(&self, topic: &str, leads: bool) -> bool {
+    /// A message on this topic may join the session's queue. `leads`: that of the main session. `was_high`:
+    /// it had high priority in its pack.
+    pub fn has(&self, topic: &str, leads: bool, was_high: bool) -> bool {
         self.live.is_none_or(|live| live == leads)
             && !self.others.iter().any(|filter| topic::matches(filter, topic))
+            && self.keep_high.as_ref().is_none_or(|keep| keep.admits(topic, was_high))
     }
 }

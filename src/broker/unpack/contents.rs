@@ -12,6 +12,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::{Limits, Message, Properties, Wall, topic};
 
 use super::pieces::{Added, Key};
+use super::source::{Sender, instead_of_expired};
 use super::{Arrival, SEEN_ROW, Setback, Unpack};
 use crate::dispatch::Dispatcher;
 use crate::journal::Journal;
@@ -138,9 +139,9 @@ impl Unpack {
         // With its own name in the path, no bridge of this gateway would forward the message.
         let via = head.via.as_deref().filter(|via| Some(*via) != arrival.own_name.as_deref());
         let topic = arrival.message.topic();
+        let sender = Sender::new(topic, head, &dispatcher.calendar, arrival.now.wall);
         for (at, mut entry) in entries.into_iter().enumerate() {
-            // Ids in messages are the broker's own: another site could name those of this one.
-            let id = entry.id.take();
+            let id = entry.id;
             if id.is_some_and(|id| self.seen.contains(topic, &head.queue, id)) {
                 sorted.duplicates += u64::from(at >= done);
                 continue;
@@ -148,7 +149,7 @@ impl Unpack {
             if let Some(via) = via {
                 entry.properties.get_or_insert_default().user.push((VIA_PROPERTY.into(), via.into()));
             }
-            let message = entry.into_message(arrival.now.wall);
+            let message = sender.message(entry);
             let bytes = u64::from(message.size()).saturating_sub(HEAD_BYTES_MAX);
             match check(dispatcher, arrival, message.topic(), bytes.max(message.payload().len() as u64)) {
                 Ok(()) if at < done => {}
@@ -213,6 +214,10 @@ impl Unpack {
                 self.stats.duplicates += 1;
                 continue;
             }
+            let is_expired = head.time.is_some() && message.expires() == Some(message.published());
+            dispatcher.stats.dropped_expired += u64::from(is_expired);
+            let deletion = is_expired.then(|| instead_of_expired(dispatcher, message)).flatten();
+            let Some(message) = deletion.as_ref().or((!is_expired).then_some(message)) else { continue };
             let refused = dispatcher.distribute(message, message.topic(), publisher, arrival.now).err();
             dispatcher.count_published(message, refused);
             self.stats.messages += 1;
@@ -247,7 +252,7 @@ impl Meter {
 fn is_retained_already(dispatcher: &Dispatcher, message: &Message, now: Wall) -> bool {
     let value = dispatcher.retained_values().get(message.topic()).filter(|_| message.retain());
     let Some(value) = value else { return message.retain() && message.payload().is_empty() };
-    let properties = |of: &Message| Properties { id: None, ..of.properties().cloned().unwrap_or_default() };
+    let properties = |of: &Message| of.properties().map(Properties::of_publisher).unwrap_or_default();
     let lasts_as_long = match (value.due(&dispatcher.calendar), message.expires()) {
         (Some(own), Some(resent)) => own > now && resent.millis_since(own) <= EXPIRY_SLACK_MILLIS,
         (own, resent) => own == resent,

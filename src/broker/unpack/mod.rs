@@ -10,13 +10,14 @@
 //!   what is new comes out.
 //! - A pack that is not acknowledged waits or is refused as a whole. No decompressed pack is kept.
 //! - A message of an acknowledged pack is left out only if it was seen before, if it is a resent value that
-//!   is retained here already, or if the pack is a dead letter.
+//!   is retained here already, if it has expired, or if the pack is a dead letter.
 //!
 //! | module | job |
 //! |---|---|
 //! | `contents` | which messages may come out, and their commit |
 //! | `pieces` | large messages that are incomplete |
 //! | `order` | no pack overtakes one that was refused |
+//! | `source` | the time, ID, priority and expiry of what comes out |
 //! | `unsynced` | bounds what was unpacked and is not durable |
 //!
 //! The rows are in [`Space::Broker`], where earlier releases leave them alone. The bounds are in
@@ -25,6 +26,7 @@
 mod contents;
 mod order;
 mod pieces;
+mod source;
 mod unsynced;
 
 use std::sync::Arc;

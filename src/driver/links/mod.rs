@@ -142,6 +142,7 @@ fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
             false => link.local_subscriptions(priority),
         },
         others: rules.earlier_filters(priority).into_iter().chain(rules.uncovered_topics()).collect(),
+        keep_high: rules.keep_high(priority),
         live: match priority {
             Priority::Live => Some(true),
             Priority::Normal if link.live_first => Some(false),

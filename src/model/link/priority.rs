@@ -1,6 +1,7 @@
 //! The priorities of a bridge, and the names of their queues.
 
 use super::LINK_PREFIX;
+use crate::topic;
 
 /// The priority queues of a link, in the order in which they are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,5 +46,25 @@ impl Priority {
             .find(|priority| *priority != Self::Normal && name.ends_with(priority.suffix()));
         let priority = priority.unwrap_or_default();
         Some((name.strip_suffix(priority.suffix())?, priority))
+    }
+}
+
+/// Lets a message that came in a pack with high priority keep it, where no rule sets a priority. Each queue
+/// of a bridge that forwards such messages has one.
+#[derive(Clone, Debug)]
+pub struct KeepHigh {
+    /// The filters of the rules that set a priority, each with that.
+    pub fixed: Vec<(Box<str>, Priority)>,
+    /// The priority of this queue.
+    pub own: Priority,
+}
+
+impl KeepHigh {
+    /// A message may join this queue. `was_high`: it had high priority in its pack.
+    pub fn admits(&self, topic: &str, was_high: bool) -> bool {
+        let matching = self.fixed.iter().filter(|(filter, _)| topic::matches(filter, topic));
+        let is_high =
+            matching.map(|(_, priority)| *priority).min().map_or(was_high, |of| of == Priority::High);
+        is_high == (self.own == Priority::High)
     }
 }

@@ -11,7 +11,8 @@
 //! flags: bits 0-1 QoS, bit 2 retain, bit 3 expires present, bit 4 properties present, bits 5-7 zero
 //! properties: (tag u8 | value)*  tag 1 payload is UTF-8 text (no value), 2 content type, 3 response topic,
 //!             4 correlation data (each: length varint, bytes), 5 user property (two of them)
-//!             the id is stored as the first user property, so that older releases can read the record
+//!             the id is stored as the first user property, so that older releases can read the record;
+//!             so is the source, as a user property whose name has a padded length
 //! ```
 
 pub mod dead_letter;
@@ -19,6 +20,7 @@ pub mod fields;
 mod id;
 pub mod probe;
 mod properties;
+mod source;
 pub mod values;
 
 use std::sync::Arc;
@@ -31,6 +33,7 @@ use crate::varint::{put_varint, take_varint, varint_len};
 pub use id::MessageId;
 pub use properties::Properties;
 use properties::take_text;
+pub use source::Source;
 
 /// Quality of service: how often a message may arrive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -468,6 +471,7 @@ mod tests {
             payload_is_text: true,
             payload_is_bytes: false,
             id: Some(MessageId { run: 7, number: 1_000 }),
+            source: Some(Box::default()),
             content_type: Some("text/plain".into()),
             response_topic: Some("answers/here".into()),
             correlation_data: Some(vec![0, 255].into()),

@@ -1,13 +1,16 @@
 //! What publishers say about a message beside topic and payload, and how it is stored; the encoding stands in
 //! [`message`](super).
 
-use super::{BadRecord, MessageId};
+use super::{BadRecord, MessageId, Source};
 use crate::memory::USER_PROPERTY_BYTES;
 use crate::varint::{put_bytes, put_varint, take_bytes, take_varint, varint_len};
 
 /// The name of the user property as which an id is stored. Without a value it says that there is no id, and
 /// stands before a publisher's property that would pass for one.
 pub(super) const STORED_ID: &str = "$tg";
+/// Begins the value of the user property as which a source is stored: the name `$pack`. Its length is padded,
+/// as that of no publisher's property is.
+const STORED_SOURCE: &[u8] = b"\x85\x00$pack";
 
 /// Application properties that travel with a message unchanged (MQTT 5.0, 3.3.2.3; STOMP headers map onto
 /// them).
@@ -28,6 +31,8 @@ pub struct Properties {
     pub user: Vec<(Box<str>, Box<str>)>,
     /// Given by the broker, never by a publisher. Only a bridge sends it.
     pub id: Option<MessageId>,
+    /// Set by an unpacker, never by a publisher. Only bridges use it.
+    pub source: Option<Box<Source>>,
 }
 
 impl Properties {
@@ -41,6 +46,12 @@ impl Properties {
             && self.correlation_data.is_none()
             && self.user.is_empty()
             && self.id.is_none()
+            && self.source.is_none()
+    }
+
+    /// Only what a publisher has set.
+    pub fn of_publisher(&self) -> Self {
+        Self { id: None, source: None, ..self.clone() }
     }
 
     /// Bytes that they take in a box of their own.
@@ -71,6 +82,11 @@ impl Properties {
             put_field(out, 5, STORED_ID.as_bytes());
             put_bytes(out, self.id.map(|id| id.to_string()).unwrap_or_default().as_bytes());
         }
+        if let Some(source) = &self.source {
+            out.push(5);
+            out.extend_from_slice(STORED_SOURCE);
+            put_bytes(out, source.text().as_bytes());
+        }
         for (name, value) in &self.user {
             put_field(out, 5, name.as_bytes());
             put_bytes(out, value.as_bytes());
@@ -92,6 +108,7 @@ impl Properties {
         let id = || 1 + field(STORED_ID.len()) + field(self.id.map_or(0, MessageId::text_len));
         usize::from(self.payload_is_text)
             + if self.has_stored_id() { id() } else { 0 }
+            + self.source.as_ref().map_or(0, |source| 1 + STORED_SOURCE.len() + field(source.text_len()))
             + one(self.content_type.as_ref().map(|v| v.len()))
             + one(self.response_topic.as_ref().map(|v| v.len()))
             + one(self.correlation_data.as_ref().map(|v| v.len()))
@@ -127,6 +144,11 @@ impl Properties {
                 4 => {
                     p.correlation_data =
                         Some(take_bytes(&mut input).ok_or(BadRecord("correlation data"))?.into())
+                }
+                5 if input.starts_with(STORED_SOURCE) => {
+                    input = &input[STORED_SOURCE.len()..];
+                    p.source =
+                        Some(Box::new(Source::parse(take_text(&mut input)?).ok_or(BadRecord("source"))?));
                 }
                 5 => {
                     let name = take_text(&mut input)?.into();

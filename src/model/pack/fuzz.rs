@@ -16,7 +16,7 @@ pub fn read_anything(bytes: &[u8]) {
     for pack in [read(bytes), read_text(bytes)].into_iter().flatten() {
         write_again(&pack);
         for entry in pack.entries {
-            assert_eq!(entry.clone().into_message(Wall(1)).payload(), entry.payload);
+            assert_eq!(entry.clone().into_message(Wall(1), 0).payload(), entry.payload);
         }
     }
 }

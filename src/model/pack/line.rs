@@ -180,6 +180,7 @@ impl<'a> Line<'a> {
             correlation_data: correlation.map_err(|_| "`correlation` is not Base64")?.map(Into::into),
             user: self.user.take().map(Cow::into_owned).unwrap_or_default(),
             id: None,
+            source: None,
         })
     }
 }

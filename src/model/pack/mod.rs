@@ -17,6 +17,7 @@ mod seen;
 mod tests;
 mod writer;
 
+use crate::Priority;
 use crate::message::{Message, MessageHead, MessageId, Properties, Qos};
 use crate::time::Wall;
 pub use reader::{ReadError, read};
@@ -52,6 +53,13 @@ pub struct Head {
     pub sequence: Option<Sequence>,
     /// When the pack was made, if the gateway's clock is set and a message in it expires.
     pub time: Option<Wall>,
+}
+
+impl Head {
+    /// Its queue is that of the gateway's high priority.
+    pub fn is_high_priority(&self) -> bool {
+        self.queue.ends_with(Priority::High.suffix())
+    }
 }
 
 /// The place of a piece in the payload of its message.
@@ -127,9 +135,11 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The message as if it was published at `published`. It has no id.
-    pub fn into_message(self, published: Wall) -> Message {
-        let expires = self.expiry_secs.map(|seconds| published.plus_secs(seconds.into()));
+    /// The message as if it was published at `published`, `age_millis` after it was packed. It has no id.
+    pub fn into_message(self, published: Wall, age_millis: u64) -> Message {
+        let left_millis =
+            self.expiry_secs.map(|seconds| (u64::from(seconds) * 1000).saturating_sub(age_millis));
+        let expires = left_millis.map(|millis| Wall(published.0.saturating_add(millis)));
         let Self { qos, retain, properties, .. } = self;
         Message::new(&self.topic, &self.payload, MessageHead { qos, retain, published, expires, properties })
     }

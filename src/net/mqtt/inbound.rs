@@ -159,6 +159,7 @@ fn copy_properties(wire: &Wire<'_>) -> Option<Box<Properties>> {
         payload_is_text: wire.payload_format_indicator() == Some(true),
         payload_is_bytes: wire.payload_format_indicator() == Some(false),
         id: None,
+        source: None,
         content_type: wire.content_type().map(Box::from),
         response_topic: wire.response_topic().map(Box::from),
         correlation_data: wire.correlation_data().map(Box::from),

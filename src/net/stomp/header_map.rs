@@ -157,6 +157,7 @@ fn properties(headers: &Headers<'_>, client: &str) -> Result<Properties, HeaderE
         payload_is_text,
         payload_is_bytes: false,
         id: None,
+        source: None,
         content_type: text("content-type"),
         response_topic,
         correlation_data: correlation(headers)?,

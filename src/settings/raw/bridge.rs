@@ -110,7 +110,7 @@ keys! {
         pub qos: Count = Count(1),
         pub keep_qos0: bool => keep_qos0,
         pub retain: bool => retain,
-        pub priority: String = "normal".into(),
+        pub priority: Option<String>,
         pub key: Option<RawKey>,
         pub masters: Count => masters in 1..=UPSTREAMS_MAX as u64,
     }

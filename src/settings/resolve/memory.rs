@@ -108,7 +108,8 @@ fn link_memory(bridge: &RawBridge, limits: &RawLimits) -> u64 {
     let links = bridge.upstream.len().max(1) as u64;
     let inbound = if bridge.r#in.is_empty() { 0 } else { bridge.inbound_window.0 / links };
     let packets = packet.saturating_mul(inbound.saturating_add(2));
-    let is_used = |priority: &str| bridge.out.iter().any(|rule| rule.priority.eq_ignore_ascii_case(priority));
+    let priorities = || bridge.out.iter().filter_map(|rule| rule.priority.as_deref());
+    let is_used = |priority: &str| priorities().any(|word| word.eq_ignore_ascii_case(priority));
     let queues = 1 + u64::from(is_used("high")) + u64::from(is_used("low")) + u64::from(bridge.live_first);
     packets
         .saturating_add(bridge.inflight_bytes_max.0.saturating_mul(queues))

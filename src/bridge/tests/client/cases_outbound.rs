@@ -299,6 +299,7 @@ async fn properties_retain_and_what_is_left_of_the_life_cross_the_link() {
         payload_is_text: true,
         payload_is_bytes: false,
         id: None,
+        source: None,
     };
     let head = MessageHead {
         qos: Qos::ExactlyOnce,

@@ -498,6 +498,7 @@ fn translate_in(publish: v5::v5::Publish) -> Result<InMessage, DecodeError> {
             payload_is_text: theirs.payload_format_indicator == Some(1),
             payload_is_bytes: theirs.payload_format_indicator == Some(0),
             id: None,
+            source: None,
             content_type: theirs.content_type.map(Into::into),
             response_topic: theirs.response_topic.map(Into::into),
             correlation_data: theirs.correlation_data.map(|data| data.chunk().into()),

@@ -254,7 +254,7 @@ impl Context<'_> {
 /// A broker that takes `message` retains on its topic what this one does.
 fn is_present_value(values: &Retained, message: &Message) -> bool {
     let Some(value) = values.get(message.topic()) else { return message.payload().is_empty() };
-    let without_id = |of: &Message| Properties { id: None, ..of.properties().cloned().unwrap_or_default() };
+    let without_id = |of: &Message| of.properties().map(Properties::of_publisher).unwrap_or_default();
     let has_same_properties = || {
         value.properties() == message.properties()
             || message.id().is_some_and(MessageId::is_resent) && without_id(value) == without_id(message)

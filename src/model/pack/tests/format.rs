@@ -42,6 +42,7 @@ fn properties() -> impl Strategy<Value = Option<Box<Properties>>> {
             correlation_data: correlation.map(Into::into),
             user,
             id: None,
+            source: None,
         };
         (!properties.is_empty()).then(|| Box::new(properties))
     })

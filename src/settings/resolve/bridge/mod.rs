@@ -15,7 +15,7 @@ use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::template::Template;
 use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig};
 use tidegate_model::text::units::{Count, Size};
-use tidegate_model::{Limits, Priority, Qos, topic};
+use tidegate_model::{Limits, Priority, Qos, pack, topic};
 
 use super::{Check, fleet};
 use crate::Listener;
@@ -50,7 +50,10 @@ pub fn bridges(
         bridge.gateway_id = bridge.gateway_id.take().or_else(|| gateway.clone());
         bridge.packet_max = bridge.packet_max.or(Some(Size(around.limits.packet_bytes_max.into())));
         absolute_paths(bridge, &at, around.check);
-        let own = upstreams::links(bridge, &at, around.check)?;
+        let mut own = upstreams::links(bridge, &at, around.check)?;
+        for rule in own.iter_mut().flat_map(|link| &mut link.out) {
+            rule.keeps_high &= forwards_unpacked(rule, around.limits);
+        }
         for (place, link) in own.iter().enumerate() {
             let of_bridge = LinkConfig { name: link.bridge().to_owned(), ..link.clone() };
             config::rules::check(&of_bridge).or_else(|Mistake { key, what }| match key {
@@ -69,6 +72,13 @@ pub fn bridges(
         links.extend(own);
     }
     Ok(links)
+}
+
+/// Messages that come out of packs may match the rule.
+fn forwards_unpacked(rule: &Rule, limits: &Limits) -> bool {
+    let mut parents = limits.unpack.iter().filter_map(|filter| pack::parent(filter));
+    parents
+        .any(|parent| topic::overlap(&format!("{parent}#"), &format!("{}{}", rule.local_prefix, rule.filter)))
 }
 
 fn absolute_paths(raw: &mut RawBridge, at: &str, check: &Check<'_>) {
@@ -219,7 +229,8 @@ fn out_rule(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<Rule, SettingsE
     let remote_topic = raw.remote_topic.as_deref().map(Template::parse).transpose();
     Ok(Rule {
         key: upstreams::placed_by(raw, at, check)?,
-        priority: priority(&raw.priority, &format!("{at}.priority"), check)?,
+        priority: priority(raw.priority.as_deref().unwrap_or("normal"), &format!("{at}.priority"), check)?,
+        keeps_high: raw.priority.is_none(),
         remote_topic: remote_topic.or_else(|what| check.fail(&format!("{at}.remote_topic"), what))?,
         ..rule
     })

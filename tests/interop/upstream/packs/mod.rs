@@ -2,6 +2,7 @@
 
 mod bounds;
 mod faults;
+mod onward;
 mod recipes;
 
 use std::collections::HashMap;
@@ -58,6 +59,12 @@ fn await_drained(gateway: &Gateway) {
 
 fn unpacked(unpacker: &Gateway, counter: &str) -> u64 {
     unpacker.status()["unpack"][counter].as_u64().expect("a counter of `unpack`")
+}
+
+fn gzip(text: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, text).unwrap();
+    encoder.finish().unwrap()
 }
 
 /// About 95 bytes of JSON from one of 50 devices.

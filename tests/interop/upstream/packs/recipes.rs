@@ -79,12 +79,6 @@ fn await_subscription(unpacker: &Gateway, mosquitto: &Upstream) {
     });
 }
 
-fn gzip(text: &[u8]) -> Vec<u8> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    std::io::Write::write_all(&mut encoder, text).unwrap();
-    encoder.finish().unwrap()
-}
-
 /// Topic, payload, id and time of each message, as the manual's reader has them.
 fn read_with_python(tools: &Tools, pack: &[u8]) -> Vec<Value> {
     const PRINT: &str = "import sys\nprint(json.dumps([[m['topic'], list(m['payload']), m['id'], m['time']] \

@@ -30,6 +30,7 @@ fn properties_come_back_as_they_went() {
         payload_is_text: true,
         payload_is_bytes: false,
         id: None,
+        source: None,
         content_type: Some("text/plain".into()),
         response_topic: Some("answers".into()),
         correlation_data: Some(b"\x00\xff"[..].into()),
