@@ -433,6 +433,7 @@ impl Dispatcher {
     }
 
     /// Carries out a verdict; `false` when the message is dropped for this queue.
+    #[inline(always)]
     pub(super) fn admit(&mut self, queue: QueueKey, verdict: Verdict, message: &Message) -> bool {
         match verdict {
             Verdict::DropNew | Verdict::Refuse => {
@@ -447,6 +448,7 @@ impl Dispatcher {
     }
 
     /// Drops the oldest waiting messages of a queue until one of `size` bytes fits.
+    #[inline(never)]
     fn make_room(&mut self, queue: QueueKey, size: u32) {
         while self.queues[queue].verdict(size) == Verdict::DropOldest {
             if !self.drop_oldest(queue, DropCause::QueueFull) {

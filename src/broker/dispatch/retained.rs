@@ -41,11 +41,16 @@ impl Dispatcher {
     }
 
     /// The session may have retained messages to send, and may be able to take them.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn wake_retained(&mut self, key: SessionKey) {
-        let session = &self.sessions[key];
-        if !session.retained_jobs.is_empty()
-            && !session.retained_queued
+        if !self.sessions[key].retained_jobs.is_empty() {
+            self.queue_retained_slice(key);
+        }
+    }
+
+    #[inline(never)]
+    fn queue_retained_slice(&mut self, key: SessionKey) {
+        if !self.sessions[key].retained_queued
             && takes_slice(self.session_queues(), key, self.disk.store_is_full())
         {
             self.sessions[key].retained_queued = true;

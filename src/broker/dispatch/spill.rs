@@ -59,6 +59,7 @@ impl Dispatcher {
     }
 
     /// A scratch queue that has become empty, or fits into memory again, needs the store no longer.
+    #[inline(always)]
     pub(super) fn demote_queue(&mut self, key: QueueKey) {
         if let Some(id) = self.queues[key].demote(&mut self.budget) {
             self.queues.forget_id(id);
