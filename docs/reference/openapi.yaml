@@ -729,6 +729,16 @@ paths:
                   notes: { type: array, items: { type: string } }
                   has_rules: { type: boolean }
         default: { $ref: "#/components/responses/Error" }
+  /arguments:
+    get:
+      summary: "The flags that select the gateway's configuration: `--config`, `--data-dir`, `--listen`, `--set`"
+      x-access: socket
+      security: []
+      responses:
+        "200":
+          description: OK
+          content: { application/json: { schema: { type: array, items: { type: string } } } }
+        default: { $ref: "#/components/responses/Error" }
   /reload:
     post:
       summary: "The same as `/api/v1/reload`"

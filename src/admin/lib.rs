@@ -66,8 +66,8 @@ pub struct AdminOptions {
     pub plain_remote: bool,
     /// Further names that are accepted in `Host`.
     pub names: Arc<[Box<str>]>,
-    /// With these arguments this program writes a support bundle to its standard output; empty: it cannot.
-    pub support: Arc<[OsString]>,
+    /// The flags that have selected the gateway's settings, such as `--config FILE`.
+    pub arguments: Arc<[OsString]>,
 }
 
 /// What the routes beyond health, metrics and status need.
@@ -110,7 +110,7 @@ pub async fn serve(
     tracing::info!(socket = %options.socket.display(), http = url, "the admin interface is up");
     let authorizer =
         Authorizer::new(url.filter(|_| remote.is_some()), owner.as_ref().map(|_| broker.clone()));
-    let bundles = routes::support::Source::new(options.support.clone(), options.socket.clone());
+    let bundles = routes::support::Source::new(options.arguments.clone(), options.socket.clone());
     let (socket_routes, router) = routers(broker, owner, bundles, &authorizer);
     // Imports on the socket may be larger than other requests.
     let local = http::guard::Capped::new(local).for_requests_of(routes::transfer::IMPORT_BYTES_MAX);
@@ -147,12 +147,13 @@ fn routers(
     let mut tcp_routes = figures.merge(routes::page::router()).merge(http::login::router(authorizer.clone()));
     let viewer_routes = routes::live::router(broker.clone());
     if let Some(owner) = owner {
-        let operator_routes = operator_routes(&broker, &owner, bundles);
+        let operator_routes = operator_routes(&broker, &owner, bundles.clone());
         let viewer_routes = viewer_routes.merge(self::viewer_routes(&broker, &owner));
         socket_routes = socket_routes
             .merge(routes::store::router(owner.tools, owner.page_file.clone()))
             .merge(routes::queues::router(broker.clone()))
             .merge(routes::reload::router(broker))
+            .merge(routes::support::socket_routes(bundles))
             .merge(http::login::socket_routes(authorizer.clone()))
             .merge(viewer_routes.clone().merge(operator_routes.clone()));
         let admit = from_fn_with_state(authorizer.clone(), http::authorize::operators);

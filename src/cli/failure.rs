@@ -7,8 +7,8 @@ use rustix::process::geteuid;
 use tidegate_admin::client::ClientError;
 
 use crate::SettingsArgs;
+use crate::lookup::CONFIGURATION;
 use crate::setup::service;
-use crate::support::CONFIGURATION;
 
 /// All causes in one line.
 pub fn message(error: &anyhow::Error) -> String {

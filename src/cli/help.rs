@@ -12,7 +12,7 @@ A durable MQTT and STOMP broker for edge gateways
 Usage: tidegate <COMMAND> [OPTIONS]
 
 Commands:
-  Set up    init, check, passwd, acl, bridge, import-mosquitto
+  Set up    init, check, passwd, cert, acl, bridge, import-mosquitto
   Run       run, reload, demo
   Monitor   status, top, why, log, watch, open, fleet, support
   Manage    queue, session, retained, publish, txn, store

@@ -5,6 +5,7 @@
 //! | `run` | starts the gateway |
 //! | `setup` | commands that write or check a configuration |
 //! | `remote`, `top`, `support` | commands that query a running gateway through its admin interface |
+//! | `lookup` | which configuration a command uses without `--config` |
 //! | `import` | the conversion of a Mosquitto configuration |
 //! | `demo` | the demo, with child processes of this program |
 //! | `help`, `manual` | the short help of a terminal; manual pages and completions for packages |
@@ -20,6 +21,7 @@ mod demo;
 mod failure;
 mod help;
 mod import;
+mod lookup;
 mod manual;
 mod output;
 mod remote;
@@ -92,6 +94,8 @@ enum Command {
     Reload(SettingsArgs),
     /// Sets or deletes a password in a password file.
     Passwd(setup::passwd::PasswdArgs),
+    /// Makes a certificate for a new address, or for a device.
+    Cert(setup::cert::CertArgs),
     /// Explains what the ACL allows a client to do.
     Acl(setup::acl::AclArgs),
     /// Shows the health, problems and figures of the gateway.
@@ -150,7 +154,7 @@ impl SettingsArgs {
         let overrides =
             Overrides { data_dir: self.data_dir.clone(), listen: self.listen.clone(), set: self.set.clone() };
         let mut loaded = load(self.config.as_deref(), environment, &overrides)?;
-        loaded.settings.admin.support = self.for_support();
+        loaded.settings.admin.arguments = self.arguments();
         let folder = &loaded.settings.data_dir;
         if let Some(place) = tidegate_store::volatile(folder) {
             let folder = folder.display();
@@ -189,6 +193,7 @@ pub fn main() -> ExitCode {
         Command::Bridge(args) => setup::bridge::bridge(&args),
         Command::Reload(args) => remote::reload::reload(&args),
         Command::Passwd(args) => setup::passwd::passwd(&args),
+        Command::Cert(args) => setup::cert::cert(&args),
         Command::Acl(args) => setup::acl::acl(&args),
         Command::Status(args) => remote::status::status(&args),
         Command::Top(args) => top::top(&args),

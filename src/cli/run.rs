@@ -9,7 +9,7 @@ use tidegate_files::rights;
 use tidegate_settings::certificates::{link_findings, server_config};
 use tidegate_settings::{Loaded, Settings, SettingsError, memory_parts, memory_sum};
 
-use crate::{EXIT_FAILURE, SettingsArgs, setup};
+use crate::{EXIT_FAILURE, SettingsArgs, lookup};
 
 /// Invalid lines of the password file that are logged one by one.
 const WRONG_LINES_SHOWN: usize = 5;
@@ -45,8 +45,8 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     loaded.settings.access.empty_files(&access).iter().for_each(|warning| tracing::warn!("{warning}"));
     loaded.settings.access.exposed_files().iter().for_each(|warning| tracing::warn!("{warning}"));
     loaded.settings.acl_slips(&access).iter().for_each(|warning| tracing::warn!("{warning}"));
-    if args.config.is_none() && setup::is_installed() {
-        tracing::warn!("{}", setup::no_config());
+    if args.config.is_none() && lookup::is_installed() {
+        tracing::warn!("{}", lookup::no_config());
     }
     let again = args.clone();
     let reload = Reload { load: Arc::new(move || again.load()), log: log.level_switch() };

@@ -64,7 +64,7 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
         certificate: parts.certificate.clone(),
         plain_remote: settings.admin.plain_remote,
         names: settings.admin.names.clone().into(),
-        support: settings.admin.support.clone().into(),
+        arguments: settings.admin.arguments.clone().into(),
     };
 
     let (done_tx, done) = oneshot::channel();

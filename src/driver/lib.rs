@@ -242,9 +242,10 @@ fn new_broker(
     let number = |at: usize| u64::from_le_bytes(random.as_chunks().0[at]);
     let mut broker = Broker::new(settings.limits.clone(), number(0));
     broker.set_id_run(number(1));
-    let start = SystemClock::read_start(started);
+    let start = SystemClock::read_start(started, settings.trusts_clock);
     let timeline = broker.resume_time(recovered, start);
-    let system = SystemClock::new(started, start, timeline, Arc::clone(broker.calendar()));
+    let calendar = Arc::clone(broker.calendar());
+    let system = SystemClock::new(started, start, timeline, calendar, settings.trusts_clock);
     // All threads read it until the process ends.
     Ok((broker, Clock::new(started, timeline, Box::leak(Box::new(system)))))
 }

@@ -29,6 +29,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub struct SystemClock {
     started: Instant,
     timeline: Timeline,
+    is_trusted: bool,
     state: Mutex<State>,
 }
 
@@ -40,27 +41,36 @@ struct State {
 }
 
 impl SystemClock {
-    /// Reads what the calendar needs at a start. Monotonic time counts from `started`.
-    pub fn read_start(started: Instant) -> Start {
+    /// Reads what the calendar needs at a start. Monotonic time counts from `started`. `is_trusted`: the
+    /// operator vouches for the date.
+    pub fn read_start(started: Instant, is_trusted: bool) -> Start {
         // Only at the start: the real-time clock may be behind a slow bus.
         let rtc = std::fs::read_to_string(RTC).unwrap_or_default();
-        let state = if rtc_confirms(&rtc, date()) { ClockState::Confirmed } else { timesyncd_state() };
+        let is_confirmed = is_trusted || rtc_confirms(&rtc, date());
+        let state = if is_confirmed { ClockState::Confirmed } else { timesyncd_state() };
         let boot_id = boot_id();
         let (mono, (date, uptime_millis)) = timed(started, || (date(), millis(ClockId::Monotonic)));
         Start { mono, system: SystemDate { date, state }, boot_id, uptime_millis }
     }
 
     /// Goes on from the `timeline` and the `calendar` that were resumed at `start`.
-    pub fn new(started: Instant, start: Start, timeline: Timeline, calendar: Arc<Calendar>) -> Self {
+    pub fn new(
+        started: Instant,
+        start: Start,
+        timeline: Timeline,
+        calendar: Arc<Calendar>,
+        is_trusted: bool,
+    ) -> Self {
         let state = State { calendar, last: (start.mono, start.system.date) };
-        Self { started, timeline, state: Mutex::new(state) }
+        Self { started, timeline, is_trusted, state: Mutex::new(state) }
     }
 
     /// Reads the date, and returns the calendar. It is the same allocation as long as nothing changes.
     pub fn calendar(&self) -> Arc<Calendar> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         // Before the date: the system sets the clock first, and says so afterwards.
-        let clock = if state.calendar.is_confirmed() { ClockState::Confirmed } else { timesyncd_state() };
+        let is_confirmed = self.is_trusted || state.calendar.is_confirmed();
+        let clock = if is_confirmed { ClockState::Confirmed } else { timesyncd_state() };
         let (mono, date) = timed(self.started, date);
         let expected = Wall(state.last.1.0.saturating_add(mono.millis_since(state.last.0)));
         if expected.0.abs_diff(date.0) >= JUMP_MILLIS_MIN {

@@ -77,9 +77,8 @@ pub struct AdminSettings {
     pub sys_interval: Option<Duration>,
     /// Silence after which a regular device is reported; `None`: never.
     pub silent_after: Option<Duration>,
-    /// The arguments with which this program writes a support bundle to standard output. Set by the command
-    /// line; empty: unknown.
-    pub support: Vec<OsString>,
+    /// The flags that have selected these settings, such as `--config FILE`. Set by the command line.
+    pub arguments: Vec<OsString>,
 }
 
 impl AdminSettings {
@@ -108,6 +107,8 @@ pub struct Settings {
     pub admin: AdminSettings,
     /// Level and format of the log.
     pub log: LogSettings,
+    /// The system's date counts as right, although nothing confirms it.
+    pub trusts_clock: bool,
 }
 
 impl Default for Settings {

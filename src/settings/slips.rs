@@ -3,6 +3,7 @@
 use tidegate_access::policy::Access;
 use tidegate_access::{RuleSet, Users};
 use tidegate_bridge::config::kind::Kind;
+use tidegate_model::Protocol;
 use tidegate_model::text::{name, topic};
 
 use crate::place::Origins;
@@ -29,6 +30,9 @@ impl Settings {
         let Some(rules) = &access.rules.rules else { return Vec::new() };
         let stars = rules.topics().filter_map(|(line, topic)| Some((line, star(topic)?)));
         let mut warnings = listed(rules, stars.collect::<Vec<_>>(), Clone::clone);
+        let has_stomp = self.listeners.iter().any(|it| it.protocol != Some(Protocol::Mqtt));
+        let destinations = rules.topics().filter_map(|(line, it)| Some((line, destination(it, has_stomp)?)));
+        warnings.extend(listed(rules, destinations.collect::<Vec<_>>(), Clone::clone));
         // Tokens and certificates bring user names of their own.
         let by_certificate =
             self.listeners.iter().any(|it| it.tls.as_ref().is_some_and(|t| t.user.is_some()));
@@ -99,6 +103,17 @@ fn star(filter: &str) -> Option<String> {
             topic(filter)
         )
     })
+}
+
+/// A rule that names a STOMP destination. Some MQTT firmware has topics below `/topic/`, so that prefix
+/// counts only beside a STOMP listener.
+fn destination(rule: &str, has_stomp: bool) -> Option<String> {
+    let meant = match rule.strip_prefix("/queue/") {
+        Some(queue) => format!("$queue/{queue}"),
+        None => rule.strip_prefix("/topic/").filter(|_| has_stomp)?.to_owned(),
+    };
+    let (rule, meant) = (topic(rule), topic(&meant));
+    Some(format!("rules name topics, so \"{rule}\" does not match that STOMP destination; write {meant}"))
 }
 
 /// A prefix that ends in punctuation, such as `site-`, is meant to join the first level.

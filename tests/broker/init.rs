@@ -1,6 +1,10 @@
 //! `tidegate init`: from its answers to a gateway that serves. Central brokers are on 127.0.0.1.
 
+mod advice;
 mod bridge_test;
+mod certificates;
+mod clock;
+mod recipes;
 mod slips;
 mod tutorial;
 
@@ -207,6 +211,25 @@ fn what_is_there_is_replaced_only_when_that_is_said_and_kept_even_then() {
         let made = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
         assert!(made.contains("\n[admin]\nhttp = \"127.0.0.1:9883\"\n"), "{made}");
     }
+}
+
+#[test]
+fn force_says_first_which_users_it_replaces_and_asks_a_person() {
+    let folder = tempfile::tempdir().unwrap();
+    assert!(init(folder.path(), &["--yes", "--name", "a", "--devices", "a,b,c"], "").status.success());
+    let before = files(folder.path());
+    let flags = "--force --name a --listen mqtt://127.0.0.1:1 --devices d --upstream none";
+    let mut desk =
+        Desk::run(&format!("{} init --output {} {flags}", program().display(), folder.path().display()));
+    let loss = "passwords: 3 users can no longer log in; the new file has 1 user";
+    let screen = desk.shows(&[loss, "tidegate cert server", "Replace them? [no]: "]);
+    assert!(!screen.contains("  acl"), "it stays the same: {screen}");
+    desk.press("\n");
+    assert!(desk.end().contains("nothing was written"));
+    assert_eq!(files(folder.path()), before);
+    let done = init(folder.path(), &flags.split(' ').collect::<Vec<_>>(), "");
+    let told = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success() && told.find(loss).unwrap() < told.find("is kept as").unwrap(), "{told}");
 }
 
 #[test]

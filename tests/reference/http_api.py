@@ -44,7 +44,7 @@ CALLS = [
         /api/v1/queues/dead-letters/groups /api/v1/queues/orders/messages?from=0&limit=1 /api/v1/bridges/up /api/v1/bridges/down
         /api/v1/clients?sort=messages&reverse=true&connected=true&link=false&user=pump&qos=1&offset=0
         /api/v1/queues?sort=oldest&reverse=true&find=r&empty=false&offset=1
-        /queues /queues/peek?queue=orders /queues/search?queue=orders&whole=true /transactions /store/stats /store/job
+        /queues /queues/peek?queue=orders /queues/search?queue=orders&whole=true /transactions /store/stats /store/job /arguments
     """),
     ("GET /api/v1/queues/nobodys", None, 404),
     ("GET /api/v1/acl/explain", None, 400),

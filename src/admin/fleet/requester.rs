@@ -37,7 +37,7 @@ pub enum NoAnswer {
     Broker(String),
     /// The gateway does not respond.
     #[error(
-        "{0} does not respond. Check that it is online (tidegate fleet) and has fleet.remote = \"see\", and that the central broker's ACL lets this user write its ask topic and read its answers topics"
+        "{0} does not respond. Check that it is online (tidegate fleet --url URL) and has fleet.remote = \"see\", and that the central broker's ACL lets this user write its ask topic and read its answers topics"
     )]
     Gateway(String),
 }

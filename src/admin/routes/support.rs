@@ -3,6 +3,8 @@
 //! Both run `tidegate support` as a child process, so the gateway does none of the reading and packing. One
 //! runs at a time, and must produce its first byte within
 //! [`EXCHANGE_MILLIS_MAX`](crate::http::guard::EXCHANGE_MILLIS_MAX).
+//!
+//! `GET /arguments` gives other commands the flags that this child gets.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -14,7 +16,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Result};
 use axum::routing::get;
-use axum::{Extension, Router};
+use axum::{Extension, Json, Router};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -39,8 +41,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// With `arguments` this program writes a bundle about the gateway behind `socket` to its standard
-    /// output.
+    /// `arguments` select the settings of the gateway behind `socket`.
     pub(crate) fn new(arguments: Arc<[OsString]>, socket: PathBuf) -> Self {
         Self { arguments, socket, permit: Arc::new(Semaphore::new(1)) }
     }
@@ -52,6 +53,15 @@ pub(crate) fn router(source: Source) -> Router {
         .route("/api/v1/support", get(support))
         .route("/api/v1/config", get(configuration))
         .with_state(source)
+}
+
+/// For the socket alone: a `--set` may hold a password.
+pub(crate) fn socket_routes(source: Source) -> Router {
+    Router::new().route("/arguments", get(arguments)).with_state(source)
+}
+
+async fn arguments(State(source): State<Source>) -> Json<Vec<String>> {
+    Json(source.arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect())
 }
 
 async fn support(State(source): State<Source>, by: Option<Extension<By>>) -> Result<impl IntoResponse> {
@@ -75,6 +85,7 @@ async fn run(source: &Source, more: Option<&str>) -> Result<Body> {
         return Err(refuse(StatusCode::TOO_MANY_REQUESTS, "busy", error).into());
     };
     let child = Command::new(PROGRAM)
+        .args(["support", "-"])
         .args(&*source.arguments)
         .args(more)
         .env(SOCKET_VARIABLE, &source.socket)

@@ -32,6 +32,6 @@ impl Here {
     /// # Errors
     /// When its configuration cannot be read.
     pub fn socket(&self) -> anyhow::Result<PathBuf> {
-        Ok(self.settings().load()?.settings.admin.socket)
+        Ok(self.settings().socket()?)
     }
 }

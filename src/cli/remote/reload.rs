@@ -17,7 +17,7 @@ const UNPROCESSABLE: u16 = 422;
 /// Makes the running gateway reload its configuration, passwords, ACL and certificates.
 pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
     // What the gateway would refuse is seen here already.
-    let socket = args.load().map_err(unchanged)?.settings.admin.socket;
+    let socket = args.socket().map_err(unchanged)?;
     match client::post(&socket, "/reload") {
         Ok(body) => {
             let report: ReloadReport = serde_json::from_str(&body)?;

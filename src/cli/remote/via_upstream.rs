@@ -58,7 +58,7 @@ impl FarArgs {
     /// The remote gateway, if one is named, or else the one with these settings.
     pub(crate) fn reach(&self, local: &SettingsArgs) -> anyhow::Result<Reach> {
         let (Some(name), Some(url)) = (&self.gateway, &self.via) else {
-            return Ok(Reach::Here(local.load()?.settings.admin.socket));
+            return Ok(Reach::Here(local.socket()?));
         };
         check_topic(&self.topic)?;
         if name.is_empty() || name.contains(['/', '+', '#']) {

@@ -81,7 +81,9 @@ pub fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
         }
         None => None,
     };
-    let mut found = look(&args.settings, &environment(account.as_ref().and(unit.as_ref())), unit.as_ref());
+    let environment = environment(account.as_ref().and(unit.as_ref()));
+    let args = &CheckArgs { settings: args.settings.found(&environment), ..args.clone() };
+    let mut found = look(&args.settings, &environment, unit.as_ref());
     if let Ok(found) = &mut found {
         found.warnings.extend(doubt);
     }
@@ -121,7 +123,6 @@ fn tell(args: &CheckArgs, found: Result<Findings, SettingsError>, judge: &str) -
     } else {
         output::show(&found.summary)?;
     }
-    super::note_defaults(&args.settings);
     found.warnings.iter().for_each(|warning| super::warn(warning));
     found.faults.iter().for_each(|fault| super::complain(fault));
     let count = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });

@@ -62,13 +62,7 @@ pub fn check(settings: &SettingsArgs) -> String {
         return "# the path of this program is unknown\n".to_owned();
     };
     let mut command = Command::new(program);
-    command.arg("check");
-    for (flag, path) in [("--config", &settings.config), ("--data-dir", &settings.data_dir)] {
-        if let Some(path) = path {
-            command.arg(flag).arg(path);
-        }
-    }
-    command.args(settings.typed());
+    command.arg("check").args(settings.arguments());
     match command.stdin(Stdio::null()).output() {
         Ok(output) => {
             let told = String::from_utf8_lossy(&output.stderr);

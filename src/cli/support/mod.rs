@@ -32,8 +32,6 @@ use gather::Part;
 /// Bytes of one part, and of the longest one. All of them together stay below 2 MB, packed or not.
 const PART_BYTES_MAX: usize = 150 << 10;
 const JOURNAL_BYTES_MAX: usize = 600 << 10;
-/// Where the package has its configuration.
-pub const CONFIGURATION: &str = "/etc/tidegate/tidegate.toml";
 
 /// About which broker, and where to.
 #[derive(Clone, Debug, Args)]
@@ -43,7 +41,7 @@ pub struct SupportArgs {
     /// Output file, or - for standard output; default: tidegate-support-HOST-TIME.tar.gz.
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Configuration file; default: the installed one.
+    /// Configuration file; default: that of the gateway.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data folder of the gateway.
@@ -63,32 +61,10 @@ pub struct SupportArgs {
 /// The file that stands for the standard output.
 const OUTPUT: &str = "-";
 
-impl SettingsArgs {
-    /// With these arguments this program writes a bundle about the gateway that has these settings to its
-    /// standard output.
-    pub(crate) fn for_support(&self) -> Vec<OsString> {
-        let paths = [("--config", &self.config), ("--data-dir", &self.data_dir)];
-        let named = paths.into_iter().filter_map(|(flag, path)| Some([flag.into(), path.clone()?.into()]));
-        let first = [OsString::from("support"), OUTPUT.into()];
-        first.into_iter().chain(named.flatten()).chain(self.typed().map(OsString::from)).collect()
-    }
-
-    /// What was typed beside files and folders, each as one argument.
-    fn typed(&self) -> impl Iterator<Item = String> {
-        let listeners = self.listen.iter().map(|url| format!("--listen={url}"));
-        listeners.chain(self.set.iter().map(|flag| format!("--set={flag}")))
-    }
-}
-
 impl SupportArgs {
     fn settings(&self) -> SettingsArgs {
-        let packaged = Path::new(CONFIGURATION);
-        SettingsArgs {
-            config: self.config.clone().or_else(|| packaged.exists().then(|| packaged.to_owned())),
-            data_dir: self.data_dir.clone(),
-            listen: self.listen.clone(),
-            set: self.set.clone(),
-        }
+        let Self { config, data_dir, listen, set, .. } = self.clone();
+        SettingsArgs { config, data_dir, listen, set }.found_or_installed()
     }
 }
 

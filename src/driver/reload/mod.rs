@@ -189,6 +189,7 @@ impl Reloader {
             ("queue_def", before.queue_defs != now.queue_defs),
             ("limits", without_sections(before) != without_sections(now)),
             ("admin", old.admin != new.admin),
+            ("clock", old.trusts_clock != new.trusts_clock),
             ("log.format", old.log.format != new.log.format),
         ];
         sections.into_iter().filter(|(_, changed)| *changed).map(|(name, _)| name.to_owned()).collect()

@@ -1,4 +1,6 @@
 //! Line wrapping for terminals. Widths are terminal columns.
+//!
+//! A command behind a colon can be pasted: it stays on one line, or else continues with a backslash.
 
 use super::table::width;
 
@@ -6,6 +8,9 @@ use super::table::width;
 pub const COLUMNS: usize = 80;
 /// The widest label, with the spaces after it, below which a line continues.
 const LABEL_COLUMNS_MAX: usize = 16;
+
+/// Ends a line of a command that goes on.
+const CONTINUED: &str = " \\";
 
 /// What becomes of a word that is wider than a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,13 +44,23 @@ fn continuation(line: &str) -> usize {
 }
 
 fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords) -> String {
-    let (mut out, mut column, mut gap) = (String::new(), 0, 0);
-    for (at, word) in line.split(' ').enumerate() {
+    let words: Vec<&str> = line.split(' ').collect();
+    let (mut out, mut column, mut gap, mut command_end) = (String::new(), 0, 0, 0);
+    for (at, word) in words.iter().enumerate() {
         gap += usize::from(at > 0);
+        let is_in_command = at < command_end;
+        // Columns that this word needs behind it.
+        let mut behind = 0;
+        if !is_in_command && let Some(command) = command_at(&words, at) {
+            command_end = at + command.len();
+            behind = command[1..].iter().map(|word| 1 + width(word)).sum();
+        } else if at + 1 < command_end {
+            behind = CONTINUED.len();
+        }
         let is_split = long_words == LongWords::Split && width(prefix) + width(word) > columns;
         for piece in word.split_inclusive(|_: char| is_split) {
-            if column > 0 && column + gap + width(piece) > columns {
-                out.extend(["\n", prefix]);
+            if column > 0 && column + gap + width(piece) + behind > columns {
+                out.extend([if is_in_command && gap > 0 { CONTINUED } else { "" }, "\n", prefix]);
                 (column, gap) = (width(prefix), 0);
             }
             out.extend(std::iter::repeat_n(" ", gap).chain([piece]));
@@ -53,6 +68,13 @@ fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords) -> Stri
         }
     }
     out + "\n"
+}
+
+/// The command that begins with the word `at`. It ends with its clause.
+fn command_at<'a>(words: &'a [&'a str], at: usize) -> Option<&'a [&'a str]> {
+    let (before, rest) = words.split_at(at);
+    let is_command = matches!(rest[0], "tidegate" | "sudo") && before.last()?.ends_with(':');
+    is_command.then(|| rest.split_inclusive(|word| word.ends_with(['.', ',', ';'])).next())?
 }
 
 #[cfg(test)]
@@ -72,6 +94,21 @@ mod tests {
     fn a_line_continues_behind_its_label_or_below_its_indent() {
         assert_eq!(fitted("store   one two three\nshort\n", 16), "store   one two\n        three\nshort\n");
         assert_eq!(fitted("  one two three four", 16), "  one two three\n    four\n");
+    }
+
+    #[test]
+    fn a_command_stays_on_one_line_or_continues_as_in_a_shell() {
+        let text = "To end it: tidegate session end pump-3. Or wait for it.";
+        assert_eq!(hanging(text, "", 32), "To end it:\ntidegate session end pump-3. Or\nwait for it.\n");
+        assert_eq!(
+            hanging(text, " ", 22),
+            "To end it:\n tidegate session \\\n end pump-3. Or wait\n for it.\n"
+        );
+        for columns in 14..60 {
+            let lines = hanging(text, "  ", columns);
+            assert!(lines.lines().all(|line| width(line) <= columns), "{lines}");
+            assert!(lines.replace("\\\n  ", "").contains("tidegate session end pump-3"), "{lines}");
+        }
     }
 
     #[test]

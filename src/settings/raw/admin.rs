@@ -1,4 +1,4 @@
-//! `[admin]`, `[fleet]` and `[log]`
+//! `[admin]`, `[fleet]`, `[clock]` and `[log]`
 
 use std::path::PathBuf;
 
@@ -32,6 +32,13 @@ keys! {
         pub topic: String = "tidegate".into(),
         pub every: Span = Span(900_000),
         pub remote: String = "off".into(),
+    }
+}
+
+keys! {
+    /// `[clock]`
+    pub struct RawClock {
+        pub trusted: bool,
     }
 }
 

@@ -17,7 +17,7 @@ mod queue;
 use serde::{Deserialize, Serialize};
 
 pub use access::{RawAccess, RawAlgorithm, RawDefault, RawJwt, RawSessions};
-pub use admin::{RawAdmin, RawFleet, RawLog};
+pub use admin::{RawAdmin, RawClock, RawFleet, RawLog};
 pub(crate) use bridge::{BYTES_PER_SECOND, UPSTREAMS_MAX};
 pub use bridge::{RawBridge, RawIn, RawOut, RawPack, RawUpstream};
 pub(crate) use declare::DISK_BYTES_MAX;
@@ -52,5 +52,6 @@ pub struct Raw {
     pub access: RawAccess,
     pub jwt: RawJwt,
     pub admin: RawAdmin,
+    pub clock: RawClock,
     pub log: RawLog,
 }

@@ -55,7 +55,7 @@ pub fn admin(
         name: raw.name.clone().unwrap_or_default(),
         sys_interval: (interval > 0).then(|| Duration::from_millis(interval)),
         silent_after: silent_after(raw, check)?,
-        support: Vec::new(),
+        arguments: Vec::new(),
     })
 }
 

@@ -61,7 +61,9 @@ pub fn resolve(
     let around = admin::AdminContext { check: &check, data_dir: &data_dir, listeners: &listeners };
     let admin = admin::admin(&mut raw.admin, &mut access, &around)?;
     let log = log(&raw.log, &check)?;
-    let settings = Settings { listeners, data_dir, store_path, limits, bridges, access, admin, log };
+    let trusts_clock = raw.clock.trusted;
+    let settings =
+        Settings { listeners, data_dir, store_path, limits, bridges, access, admin, log, trusts_clock };
     Ok(Resolved { settings, warnings, effective: raw })
 }
 

@@ -130,7 +130,7 @@ fn a_broker_that_sends_no_ca_is_pinned_or_verified_by_a_file() {
 }
 
 #[test]
-fn an_acl_by_client_id_is_tested_with_the_own_one_but_never_beside_a_running_bridge() {
+fn an_acl_by_client_id_is_tested_with_the_own_one_but_never_beside_a_connected_bridge() {
     let Some(central) = Central::start("pattern write %c/#\n") else { return };
     let (code, said) = tested(&central.bridge("right"), &["dc"]);
     assert!(
@@ -141,7 +141,12 @@ fn an_acl_by_client_id_is_tested_with_the_own_one_but_never_beside_a_running_bri
     assert!(code == Some(0) && said.contains("site/a/b acknowledged"), "{said}");
     let folder = tempfile::tempdir().unwrap();
     trusted_after(&central, &[("Trust it?", "yes"), ("own client ID?", "yes")], folder.path());
-    let gateway = GatewayOptions::new().config(&central.bridge("right")).start();
+    let offline = central.bridge("wrong").replace("'dc'", "'offline'").replace("'site'", "'other'");
+    let gateway = GatewayOptions::new().config(&(central.bridge("right") + &offline)).start();
+    let is_up = |link: &serde_json::Value| link["name"] == "dc" && link["state"] == "up";
+    gateway.await_status("the bridge", |status| status["links"].as_array()?.iter().any(is_up).then_some(()));
+    let done = gateway.run(&["bridge", "test", "offline", "--own-client-id"]);
+    assert!(done.status.code() == Some(1) && done.output.contains("  FAILED  login "), "{}", done.output);
     let done = gateway.run(&["bridge", "test", "dc", "--own-client-id"]);
     assert!(
         done.status.code() == Some(2) && done.output.contains("stop the gateway first"),

@@ -65,6 +65,12 @@ fn an_acl_is_checked_against_the_password_file_and_for_mosquittos_format() {
         ),
         ("group g pump-1 zoe\nallow all a group g\n", 0, "acl:2: the rule is for user \"zoe\""),
         ("deny write a/*\n", 0, "acl:1: * is not a wildcard"),
+        (
+            "allow all /queue/orders\n",
+            0,
+            "acl:1: rules name topics, so \"/queue/orders\" does not match that STOMP destination; write $queue/orders",
+        ),
+        ("allow all /topic/a/#\n", 0, "STOMP destination; write a/#"),
         (&many, 0, "acl:6: 3 more of the same"),
         (
             "# old\nuser pump-1\ntopic readwrite a/#\n",
@@ -77,6 +83,9 @@ fn an_acl_is_checked_against_the_password_file_and_for_mosquittos_format() {
     }
     let (_, said) = checked(config, "allow all a user pump-*\nallow all b user pump-1\n");
     assert!(!said.contains("the rule is for user"), "{said}");
+    let only_mqtt = format!("{config}[[listener]]\nurl = 'mqtt://127.0.0.1:1'\n");
+    let (_, said) = checked(&only_mqtt, "allow all /topic/qos0\nallow all $queue/orders\n");
+    assert!(!said.contains("STOMP destination"), "{said}");
     let (code, said) = checked("# old\nlistener 1883\nallow_anonymous true\n", "");
     assert!(code == Some(2) && said.contains("t.toml:2: this is a Mosquitto configuration"), "{said}");
 }
@@ -100,7 +109,18 @@ fn check_and_the_help_of_the_setup_commands_fit_80_by_24() {
     let file = folder.path().join("t.toml");
     fs::write(&file, bridge("mqtt", "filter = 'a/*'\nremote_prefix = 'site'")).unwrap();
     let check = format!("check --config {} --data-dir {}", file.display(), folder.path().display());
-    let helps = ["init", "check", "passwd", "bridge", "bridge test", "bridge where", "acl", "acl explain"];
+    let helps = [
+        "init",
+        "check",
+        "passwd",
+        "bridge",
+        "bridge test",
+        "bridge where",
+        "acl",
+        "acl explain",
+        "cert server",
+        "cert device",
+    ];
     for command in helps.map(|command| format!("{command} --help")).into_iter().chain([check]) {
         let line = format!("stty cols 80 rows 24; {} {command}", program().display());
         let done = Command::new("script").args(["-q", "-e", "-c", &line, "/dev/null"]).output().unwrap();

@@ -8,12 +8,11 @@ use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::diagnose::{
     Certificate, ClientId, Diagnosis, Failure, Fault, Progress, Step, remote_topic, test_topic,
 };
+use tidegate_model::status::{LinkState, Status};
 use tidegate_model::text::{cause, name};
 use tidegate_model::topic;
 use tidegate_settings::{Settings, SettingsError};
 
-use crate::setup;
-use crate::support::CONFIGURATION;
 use crate::text::wrapped;
 use crate::{EXIT_FAILURE, SettingsArgs, say};
 
@@ -25,8 +24,7 @@ const FINGERPRINT_LINE_CHARS: usize = 48;
 /// Which bridge to test, and how.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Without --config it reads /etc/tidegate/tidegate.toml. It logs in as
-CLIENT_ID-test, so a running bridge stays connected.
+It logs in as CLIENT_ID-test, so a running bridge stays connected.
 Exit codes: 0 passed, 1 failed, 2 wrong configuration.")]
 pub struct TestArgs {
     /// The bridge; default: all.
@@ -34,7 +32,7 @@ pub struct TestArgs {
     /// Local topic of the test message.
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Uses the bridge's client ID; stop the gateway first.
+    /// Uses the bridge's client ID, unless it is connected.
     #[arg(long)]
     own_client_id: bool,
     #[command(flatten)]
@@ -43,15 +41,12 @@ pub struct TestArgs {
 
 /// Tests every address of the chosen bridges.
 pub fn test(args: &TestArgs) -> anyhow::Result<ExitCode> {
-    let settings = settings(&args.settings)?;
+    let settings = args.settings.found_or_installed().load()?.settings;
     let client_id = if args.own_client_id { ClientId::Own } else { ClientId::Test };
-    if args.own_client_id
-        && !matches!(client::get(&settings.admin.socket, "/health"), Err(ClientError::NotRunning(_)))
-    {
-        let what = "--own-client-id would disconnect the running bridge; stop the gateway first";
-        return Err(SettingsError::whole(what).into());
-    }
     let links = chosen(&settings, args.name.as_deref())?;
+    if args.own_client_id {
+        refuse_connected(&links, &settings)?;
+    }
     let topics = links.iter().map(|link| topic_of(link, args.topic.as_deref(), &settings));
     let topics: Vec<_> = topics.collect::<Result<_, _>>()?;
     let (mut tested, mut failed) = (0, 0);
@@ -110,7 +105,7 @@ pub fn run(
 pub(crate) fn remedy(failure: &Failure, link: &LinkConfig, client_id: ClientId) -> String {
     let own = match client_id {
         ClientId::Test => format!(
-            " If the central broker allows only the client ID {}, stop the gateway and test with --own-client-id.",
+            " If the central broker allows only the client ID {}, test with --own-client-id.",
             name(&link.client_id)
         ),
         ClientId::Own => String::new(),
@@ -128,13 +123,20 @@ pub(crate) fn remedy(failure: &Failure, link: &LinkConfig, client_id: ClientId) 
     }
 }
 
-/// Without `--config` there is no bridge, so the installed configuration is read.
-fn settings(args: &SettingsArgs) -> Result<Settings, SettingsError> {
-    if args.config.is_some() || !setup::is_installed() {
-        return Ok(setup::load(args)?.settings);
-    }
-    setup::complain(&format!("no --config was given; reading {CONFIGURATION}"));
-    Ok(SettingsArgs { config: Some(CONFIGURATION.into()), ..args.clone() }.load()?.settings)
+/// A login with the client ID of a connected bridge would disconnect it.
+fn refuse_connected(links: &[&LinkConfig], settings: &Settings) -> anyhow::Result<()> {
+    let status: Status = match client::get(&settings.admin.socket, "/status") {
+        Err(ClientError::NotRunning(_)) => return Ok(()),
+        answer => serde_json::from_str(&answer?)?,
+    };
+    let mut connected =
+        status.links.iter().filter(|it| matches!(it.state, LinkState::Subscribing | LinkState::Up));
+    let Some(link) = connected.find(|it| links.iter().any(|link| *link.name == *it.name)) else {
+        return Ok(());
+    };
+    let what =
+        format!("--own-client-id would disconnect bridge {}; stop the gateway first", name(&link.name));
+    Err(SettingsError::whole(what).into())
 }
 
 fn chosen<'a>(settings: &'a Settings, wanted: Option<&str>) -> Result<Vec<&'a LinkConfig>, SettingsError> {

@@ -8,14 +8,20 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use tidegate_settings::Loaded;
 
+use super::files::PASSWORDS;
 use super::pki;
+use super::prompt::Prompt;
 use crate::SettingsArgs;
 use crate::import::command::{set_aside, write_one};
 use crate::import::{CONFIG_NAME, OutFile};
+use crate::output::note;
 use crate::setup::service;
+use crate::text::counted;
 
 /// What the package installs.
 const OF_PACKAGE: &str = include_str!("../../../../cross/debian/tidegate.toml");
+/// For those who run `init` again for a routine job.
+const INSTEAD: &str = "For a new address: tidegate cert server\nFor a new user: tidegate passwd FILE USER";
 /// Followed by the process ID.
 const DRAFT_PREFIX: &str = ".init-";
 /// Files whose mode is not the usual one: anybody may read the CA, and the service does not need its key.
@@ -86,22 +92,60 @@ impl Drop for Draft<'_> {
     }
 }
 
-/// Without `force`, fails on an existing file that has settings. The package's own file does not count.
+/// Without `force`, fails on an existing file that has settings.
 pub(crate) fn refuse_existing<'a>(
     folder: &Path,
     names: impl Iterator<Item = &'a str>,
     force: bool,
 ) -> anyhow::Result<()> {
-    let matters = |path: &Path| match fs::read_to_string(path) {
-        Ok(text) => settings(&text).next().is_some() && settings(&text).ne(settings(OF_PACKAGE)),
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    };
     match names.map(|name| folder.join(name)).find(|path| matters(path)) {
         Some(path) if !force => bail!(
-            "{} is there already; choose another folder with --output, or replace it with --force (it is kept)",
+            "{} is there already; choose another folder with --output, or start over with --force (it is kept)\n\
+             {INSTEAD}",
             path.display()
         ),
         _ => Ok(()),
+    }
+}
+
+/// Lists the files with settings that `files` would change. A person is asked whether to go on.
+pub(crate) fn confirm_replacing(folder: &Path, files: &[OutFile], prompt: &Prompt) -> anyhow::Result<()> {
+    let line = |file: &OutFile| {
+        let path = folder.join(&file.name);
+        let old = fs::read_to_string(&path).unwrap_or_default();
+        (matters(&path) && old != file.content).then(|| format!("  {}{}\n", file.name, loss(file, &old)))
+    };
+    let list: String = files.iter().filter_map(line).collect();
+    if list.is_empty() {
+        return Ok(());
+    }
+    note(&format!("--force replaces these files in {}, and keeps the old ones:\n{list}", folder.display()));
+    if prompt.is_interactive() {
+        note(&format!("{INSTEAD}\n"));
+        if !prompt.confirm("Replace them?", false)? {
+            bail!("nothing was written");
+        }
+    }
+    Ok(())
+}
+
+/// What devices lose when `new` takes the place of the text `old`.
+fn loss(new: &OutFile, old: &str) -> String {
+    let users = |text: &str| counted(settings(text).count() as u64, "user", "users");
+    match &*new.name {
+        PASSWORDS => {
+            format!(": {} can no longer log in; the new file has {}", users(old), users(&new.content))
+        }
+        pki::CA => ": every device needs the new CA file".to_owned(),
+        _ => String::new(),
+    }
+}
+
+/// The file has settings. The package's own file does not count.
+fn matters(path: &Path) -> bool {
+    match fs::read_to_string(path) {
+        Ok(text) => settings(&text).next().is_some() && settings(&text).ne(settings(OF_PACKAGE)),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }
 

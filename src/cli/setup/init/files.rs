@@ -21,7 +21,7 @@ const WEB_UI: &str = "http = \"127.0.0.1:9883\"\n";
 
 const HEAD: &str = "\
 # The configuration of this gateway. docs/configuration.md explains all of it.
-# After a change: tidegate check --config FILE, then systemctl restart tidegate.
+# After a change: tidegate check, then systemctl restart tidegate.
 
 [store]
 # Sessions that are offline or acknowledge nothing get half of the disk together.
@@ -115,8 +115,8 @@ fn devices(devices: &Devices) -> String {
     let mut text =
         "\n# Where devices connect. 0.0.0.0 stands for all addresses of this machine.\n".to_owned();
     text += &format!("[[listener]]\nurl = {}\n", quoted(&devices.url));
-    if let Some(names) = &devices.tls_names {
-        text += &format!("# For {}; signed by {}.\n", names.join(", "), pki::CA);
+    if devices.tls_names.is_some() {
+        text += &format!("# Signed by {}. For a new address: tidegate cert server\n", pki::CA);
         text += &format!("cert_file = \"{SERVER}\"\nkey_file = \"{SERVER_KEY}\"\n");
     }
     text += "\n# Who may connect. To add a user: tidegate passwd FILE NAME, then tidegate reload.\n";

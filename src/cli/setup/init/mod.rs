@@ -7,7 +7,6 @@
 //! |---|---|
 //! | `prompt` | one question, on a terminal or from a script |
 //! | `questions` | which ones are asked, and the checks of their answers |
-//! | `pki` | the CA and the server certificate for devices |
 //! | `files` | the content of the files |
 //! | `draft` | writing all files or none |
 //! | `trial` | the test of the bridge, and the questions after a failure |
@@ -15,7 +14,6 @@
 
 mod draft;
 mod files;
-mod pki;
 mod prompt;
 mod questions;
 mod summary;
@@ -28,11 +26,12 @@ use anyhow::Context;
 use clap::Args;
 use toml_edit::DocumentMut;
 
+use super::cert::pki;
 use super::service;
 use crate::import::command::Disk;
 use crate::import::{self, CONFIG_NAME, Target};
 use crate::{EXIT_INCOMPLETE, say};
-use draft::{Draft, refuse_existing};
+use draft::{Draft, confirm_replacing, refuse_existing};
 use files::{Files, PASSWORDS, SECRET};
 use prompt::Prompt;
 use summary::{Start, Summary};
@@ -86,7 +85,7 @@ pub struct InitArgs {
     /// Imports this mosquitto.conf, asks for the rest.
     #[arg(long, value_name = "FILE")]
     from_mosquitto: Option<PathBuf>,
-    /// Replaces files, and keeps them as NAME.old1.
+    /// Replaces files, users too; keeps NAME.old1.
     #[arg(long)]
     force: bool,
 }
@@ -107,6 +106,7 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     let mut answers = questions::ask(args, &prompt, &known)?;
     let files = Files::new(import.as_ref(), &answers, &folder)?;
     refuse_existing(&folder, files.changed_in(&folder), args.force)?;
+    confirm_replacing(&folder, &files.with(&answers), &prompt)?;
     let verdict = match args.no_test {
         true => Verdict::Skipped,
         false => trial::run(&folder, &files, &mut answers, &prompt)?,

@@ -9,8 +9,8 @@ use super::Rank::{self, Harmless, Listed};
 use crate::report::overview::Facts;
 use crate::report::overview::Severity::{Info, Warn};
 
-const SET_THE_CLOCK: &str =
-    "Configure a reachable NTP server, or add a real-time clock. To check: timedatectl";
+const SET_THE_CLOCK: &str = "Configure a reachable NTP server, or add a real-time clock. If the date is right without them, set \
+     clock.trusted = true and restart the gateway. To check: timedatectl";
 
 /// A certificate that this gateway presents to others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,0 +1,132 @@
+//! The configuration of a command that was given no `--config`.
+//!
+//! 1. That of the gateway that runs on the data folder, with the flags that it was started with.
+//! 2. Without `--data-dir`, the installed one, if this user can read it.
+//! 3. The built-in defaults.
+//!
+//! `run` and `store` do not look: they write the store, so they use only what they are told.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use tidegate_admin::client;
+use tidegate_settings::{Environment, SettingsError};
+
+use crate::SettingsArgs;
+use crate::output::complain;
+
+/// Where the package has its configuration.
+pub const CONFIGURATION: &str = "/etc/tidegate/tidegate.toml";
+
+/// What a running gateway answers to `GET /arguments`.
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+struct Started {
+    #[command(flatten)]
+    settings: SettingsArgs,
+}
+
+/// This machine has the configuration of a package, or hides it from this user.
+pub(crate) fn is_installed() -> bool {
+    Path::new(CONFIGURATION).try_exists().unwrap_or(true)
+}
+
+/// For a command that uses no configuration file.
+pub(crate) fn no_config() -> String {
+    let remedy = match is_installed() {
+        true if File::open(CONFIGURATION).is_err() => format!("to read {CONFIGURATION}, use sudo"),
+        true => format!("for the installed configuration add --config {CONFIGURATION}"),
+        false => format!("after `sudo tidegate init` add --config {CONFIGURATION}"),
+    };
+    format!("no configuration file was given, so the built-in defaults apply; {remedy}")
+}
+
+impl SettingsArgs {
+    /// These flags with the configuration that is meant. Says which, unless `--config` names it.
+    pub(crate) fn found(&self, environment: &Environment) -> Self {
+        self.look_up(environment, self.means_installed())
+    }
+
+    /// As [`found`](Self::found), for commands that have no use for the defaults: the installed configuration
+    /// counts with `--data-dir` too, and if it cannot be read, loading says so.
+    pub(crate) fn found_or_installed(&self) -> Self {
+        self.look_up(&Environment::of_this_process(), is_installed())
+    }
+
+    /// The admin socket of the gateway that is meant. The installed file may name another data folder.
+    pub(crate) fn socket(&self) -> Result<PathBuf, SettingsError> {
+        let own = self.load()?.settings.admin.socket;
+        if !self.means_installed() || UnixStream::connect(&own).is_ok() {
+            return Ok(own);
+        }
+        match self.installed().load() {
+            Ok(installed) if installed.settings.admin.socket != own => {
+                complain(&format!("reading the installed configuration, {CONFIGURATION}"));
+                return Ok(installed.settings.admin.socket);
+            }
+            Ok(_) => {}
+            Err(error) => complain(&error.to_string()),
+        }
+        Ok(own)
+    }
+
+    /// The flags that select the same settings from any working directory.
+    pub(crate) fn arguments(&self) -> Vec<OsString> {
+        let whole = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        let paths = [("--config", &self.config), ("--data-dir", &self.data_dir)];
+        let paths =
+            paths.into_iter().filter_map(|(flag, path)| Some([flag.into(), whole(path.as_ref()?).into()]));
+        let listeners = self.listen.iter().map(|url| format!("--listen={url}").into());
+        let keys = self.set.iter().map(|key| format!("--set={key}").into());
+        paths.flatten().chain(listeners).chain(keys).collect()
+    }
+
+    fn look_up(&self, environment: &Environment, or_installed: bool) -> Self {
+        if self.config.is_some() {
+            return self.clone();
+        }
+        let (found, note) = match self.of_running_gateway(environment) {
+            Some(found) => {
+                let note = match &found.config {
+                    Some(file) => format!("reading the running gateway's configuration, {}", file.display()),
+                    None => {
+                        "the running gateway has no configuration file, so the built-in defaults apply".into()
+                    }
+                };
+                (found, note)
+            }
+            None if or_installed => {
+                (self.installed(), format!("reading the installed configuration, {CONFIGURATION}"))
+            }
+            None => (self.clone(), no_config()),
+        };
+        complain(&note);
+        found
+    }
+
+    /// The flags of the gateway that runs on the data folder, overridden by these.
+    fn of_running_gateway(&self, environment: &Environment) -> Option<Self> {
+        // The other flags may be valid only together with the file.
+        let folder = Self { data_dir: self.data_dir.clone(), ..Self::default() };
+        let socket = folder.load_in(environment).ok()?.settings.admin.socket;
+        let arguments: Vec<String> = serde_json::from_str(&client::get(&socket, "/arguments").ok()?).ok()?;
+        let started = Started::try_parse_from(arguments).ok()?.settings;
+        Some(Self {
+            config: started.config,
+            data_dir: folder.data_dir.or(started.data_dir),
+            listen: if self.listen.is_empty() { started.listen } else { self.listen.clone() },
+            set: [started.set, self.set.clone()].concat(),
+        })
+    }
+
+    fn means_installed(&self) -> bool {
+        self.config.is_none() && self.data_dir.is_none() && File::open(CONFIGURATION).is_ok()
+    }
+
+    fn installed(&self) -> Self {
+        Self { config: Some(CONFIGURATION.into()), ..self.clone() }
+    }
+}

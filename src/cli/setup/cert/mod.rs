@@ -1,0 +1,177 @@
+//! `tidegate cert`: further certificates from the CA of `tidegate init`.
+//!
+//! No key is ever replaced: one that exists is signed again. So a new server certificate changes a single
+//! file, and a running listener never sees a certificate beside the wrong key.
+
+pub(super) mod pki;
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use clap::{Args, Subcommand};
+use rcgen::KeyPair;
+use tidegate_access::users::check_name;
+
+use super::service;
+use crate::import::command::write_one;
+use crate::output::show;
+use crate::remote::local::Here;
+use pki::{CA, CA_KEY, Ca, SERVER, SERVER_KEY};
+
+const PUBLIC: u32 = 0o644;
+const PRIVATE: u32 = 0o600;
+/// X.509's bound on a common name.
+const DEVICE_NAME_CHARS_MAX: usize = 64;
+
+/// Which certificate, from which CA.
+#[derive(Clone, Debug, Args)]
+pub struct CertArgs {
+    #[command(subcommand)]
+    what: CertCommand,
+    /// Folder of the CA; default: that of the configuration.
+    #[arg(long, value_name = "DIR", global = true)]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    local: Here,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum CertCommand {
+    /// Adds host names or addresses to the gateway's certificate.
+    Server(ServerArgs),
+    /// Writes a client certificate and its key for one device.
+    Device(DeviceArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+struct ServerArgs {
+    /// Default: the name and addresses that this machine has now.
+    #[arg(value_name = "NAME", value_delimiter = ',')]
+    names: Vec<String>,
+    /// Drops the names that the certificate had before.
+    #[arg(long)]
+    only: bool,
+    /// Makes a CA, in a folder that has none.
+    #[arg(long)]
+    new_ca: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+struct DeviceArgs {
+    /// Its user name, which becomes the common name.
+    user: String,
+    /// Folder for USER.pem and USER.key.
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    output: PathBuf,
+}
+
+/// Signs a certificate, and says what to do with it.
+pub fn cert(args: &CertArgs) -> anyhow::Result<ExitCode> {
+    let beside_config = || Some(args.local.settings().found_or_installed().config?.parent()?.to_owned());
+    let folder = args.dir.clone().or_else(beside_config).unwrap_or_default();
+    // The empty path is the working directory.
+    let folder = std::path::absolute(folder.join("."))?.components().collect::<PathBuf>();
+    let is_new = matches!(args.what, CertCommand::Server(ServerArgs { new_ca: true, .. }));
+    match (is_new, is_missing(&folder.join(CA))) {
+        (false, true) => bail!(
+            "{} has no {CA}: name the CA's folder with --dir, or make a CA: tidegate cert server --new-ca",
+            folder.display()
+        ),
+        (true, false) => bail!("{} has a CA already; leave out --new-ca", folder.display()),
+        _ => {}
+    }
+    show(&match &args.what {
+        CertCommand::Server(args) => server(args, &folder)?,
+        CertCommand::Device(args) => device(args, &folder)?,
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn server(args: &ServerArgs, folder: &Path) -> anyhow::Result<String> {
+    args.names.iter().try_for_each(|name| pki::check_name(name))?;
+    let [path, key_path, ca_path, ca_key_path] =
+        [SERVER, SERVER_KEY, CA, CA_KEY].map(|name| folder.join(name));
+    let ca = if args.new_ca { Ca::new(key_at(&ca_key_path)?)? } else { Ca::read(folder)? };
+    let is_first = is_missing(&path);
+    let before = if is_first { Vec::new() } else { ca.names_in(&path)? };
+    let mut names = if args.names.is_empty() { pki::own_names() } else { args.names.clone() };
+    names.extend(before.into_iter().filter(|_| !args.only));
+    let key = key_at(&key_path)?;
+    let pem = ca.sign_server(&names, &key)?;
+    if args.new_ca {
+        keep_key(&ca_key_path, &ca.key)?;
+        replace(&ca_path, &ca.pem, PUBLIC)?;
+    }
+    if keep_key(&key_path, &key)? || is_first {
+        File::open(&key_path).and_then(|key| service::open_to_group(&key))?;
+    }
+    replace(&path, &pem, PUBLIC)?;
+    let (path, key_path, ca_path) = (path.display(), key_path.display(), ca_path.display());
+    let next = match is_first {
+        true => format!(
+            "Give a listener these keys, and restart the gateway:\n  cert_file = \"{path}\"\n  \
+             key_file = \"{key_path}\"\nDevices need the CA file {ca_path}"
+        ),
+        false => "A running gateway presents it within 5 seconds. Devices keep their CA file.".to_owned(),
+    };
+    Ok(format!("{path} is now for: {}\n{next}\n", pki::with_local_names(&names).join(", ")))
+}
+
+fn device(DeviceArgs { user, output }: &DeviceArgs, folder: &Path) -> anyhow::Result<String> {
+    check_name(user)?;
+    if user.contains('/') || user.chars().count() > DEVICE_NAME_CHARS_MAX {
+        bail!("write the name without /, and with at most {DEVICE_NAME_CHARS_MAX} characters");
+    }
+    let ca = Ca::read(folder)?;
+    let [path, key_path] = ["pem", "key"].map(|end| output.join(format!("{user}.{end}")));
+    if !is_missing(&path) {
+        bail!("{} is there already; delete it, or choose another folder with --output", path.display());
+    }
+    let key = key_at(&key_path)?;
+    let pem = ca.sign_device(user, &key)?;
+    let is_new = keep_key(&key_path, &key)?;
+    replace(&path, &pem, PUBLIC)?;
+    let (path, key_path, ca_path) = (path.display(), key_path.display(), folder.join(CA));
+    Ok(format!(
+        "{path} is for user {user}, with the {} key {key_path}\n\
+         Copy both to the device, with the CA file {ca}\n\
+         Its listener needs these keys:\n  client_ca_file = \"{ca}\"\n  user_from_cert = \"cn\"\n",
+        if is_new { "new" } else { "existing" },
+        ca = ca_path.display()
+    ))
+}
+
+/// A file that this user may not see is not missing: reading it gives the error.
+fn is_missing(path: &Path) -> bool {
+    matches!(path.try_exists(), Ok(false))
+}
+
+/// The key in this file; a new one if there is no file.
+fn key_at(path: &Path) -> anyhow::Result<KeyPair> {
+    if is_missing(path) { Ok(KeyPair::generate()?) } else { pki::read_key(path) }
+}
+
+/// Writes a key of [`key_at`] if it is new, and returns whether it was.
+fn keep_key(path: &Path, key: &KeyPair) -> anyhow::Result<bool> {
+    let is_new = is_missing(path);
+    if is_new {
+        replace(path, &key.serialize_pem(), PRIVATE)?;
+    }
+    Ok(is_new)
+}
+
+/// Writes a file atomically and durably. Its folder is created if necessary.
+fn replace(path: &Path, content: &str, mode: u32) -> anyhow::Result<()> {
+    let fresh = path.with_file_name(format!(".cert-{}", std::process::id()));
+    let folder = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let written = fs::create_dir_all(folder)
+        .and_then(|()| write_one(&fresh, content))
+        .and_then(|()| fs::set_permissions(&fresh, Permissions::from_mode(mode)))
+        .and_then(|()| fs::rename(&fresh, path))
+        .and_then(|()| File::open(folder)?.sync_all());
+    let _gone_unless_it_failed = fs::remove_file(&fresh);
+    written.with_context(|| format!("{} cannot be written", path.display()))
+}

@@ -1,0 +1,205 @@
+//! A CA for the devices of one gateway, and the certificates that it signs. New keys are ECDSA P-256. RSA
+//! keys that another program has made are used as they are.
+//!
+//! All certificates are valid from 1970, because a device may start without a clock.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType, date_time_ymd,
+};
+use tidegate_bridge::io::diagnose::Certificate;
+use tidegate_files::certificates::certificates;
+use tidegate_files::rights::cannot_read;
+use tidegate_files::system_clock::date;
+use tidegate_model::SharedSort;
+use tidegate_model::time::DATE_MIN;
+use tidegate_settings::Environment;
+use x509_parser::extensions::GeneralName;
+
+use crate::import::OutFile;
+use crate::setup::passwd::random;
+
+/// What devices trust.
+pub(crate) const CA: &str = "devices-ca.pem";
+/// The service does not need it.
+pub(crate) const CA_KEY: &str = "devices-ca.key";
+pub(crate) const SERVER: &str = "server.pem";
+pub(crate) const SERVER_KEY: &str = "server.key";
+/// 20 years: nobody renews the certificate of a gateway in the field.
+const LIFETIME: Duration = Duration::from_secs(7305 * 86_400);
+/// In every server certificate, for clients on the gateway.
+const LOCAL_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
+const SERIAL_BYTES: usize = 16;
+
+/// A CA that can sign.
+pub(super) struct Ca {
+    /// Its certificate.
+    pub pem: String,
+    pub key: KeyPair,
+}
+
+impl Ca {
+    pub(super) fn new(key: KeyPair) -> anyhow::Result<Self> {
+        Ok(Self { pem: ca_params(&key).self_signed(&key)?.pem(), key })
+    }
+
+    /// The CA that this program has made in `folder`.
+    pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
+        let path = folder.join(CA);
+        let found = Certificate::parse(&certificates("the CA", &path)?[0]);
+        let key = read_key(&folder.join(CA_KEY))?;
+        match found.filter(|found| *found.subject == subject(&key)) {
+            Some(found) => Ok(Self { pem: found.pem, key }),
+            None => bail!(
+                "{} is not a CA that tidegate has made from {CA_KEY}; sign with openssl",
+                path.display()
+            ),
+        }
+    }
+
+    /// A server certificate in PEM form for `names` and [`LOCAL_NAMES`].
+    pub(super) fn sign_server(&self, names: &[String], key: &KeyPair) -> anyhow::Result<String> {
+        let all = with_local_names(names);
+        let mut params = CertificateParams::new(all.clone())?;
+        // mbedTLS before 3.5 and BearSSL compare an address with the DNS names only.
+        for address in all.iter().filter(|name| name.parse::<IpAddr>().is_ok()) {
+            params.subject_alt_names.push(SanType::DnsName(address.clone().try_into()?));
+        }
+        self.sign(dated(params, &all[0]), ExtendedKeyUsagePurpose::ServerAuth, key)
+    }
+
+    /// A client certificate in PEM form whose common name is `user`.
+    pub(super) fn sign_device(&self, user: &str, key: &KeyPair) -> anyhow::Result<String> {
+        let params =
+            CertificateParams::new(Vec::from_iter(check_name(user).is_ok().then(|| user.to_owned())))?;
+        self.sign(dated(params, user), ExtendedKeyUsagePurpose::ClientAuth, key)
+    }
+
+    /// The host names and addresses in a server certificate of this CA.
+    pub(super) fn names_in(&self, path: &Path) -> anyhow::Result<Vec<String>> {
+        let chain = certificates("the certificate", path)?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(&chain[0])
+            .map_err(|error| anyhow!("{}: is damaged: {error}", path.display()))?;
+        if certificate.issuer().to_string() != subject(&self.key) {
+            bail!("{} is from another CA than {CA}; to replace it, move it away first", path.display());
+        }
+        let text = |name: &GeneralName<'_>| match *name {
+            GeneralName::DNSName(name) => Some(name.to_owned()),
+            GeneralName::IPAddress(&[a, b, c, d]) => Some(Ipv4Addr::new(a, b, c, d).to_string()),
+            GeneralName::IPAddress(bytes) => {
+                Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string())
+            }
+            _ => None,
+        };
+        let names = certificate.subject_alternative_name().ok().flatten();
+        Ok(names.iter().flat_map(|names| &names.value.general_names).filter_map(text).collect())
+    }
+
+    fn sign(
+        &self,
+        mut params: CertificateParams,
+        purpose: ExtendedKeyUsagePurpose,
+        key: &KeyPair,
+    ) -> anyhow::Result<String> {
+        // The default follows from the key, and a key may be signed twice.
+        params.serial_number = Some(random::<SERIAL_BYTES>()?.to_vec().into());
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![purpose];
+        // Python's strict verification demands it.
+        params.use_authority_key_identifier_extension = true;
+        Ok(params.signed_by(key, &Issuer::from_params(&ca_params(&self.key), &self.key))?.pem())
+    }
+}
+
+/// The files of `init`: a new server certificate for `names`, and the CA. One that is in `folder` is kept, so
+/// that devices go on trusting the gateway.
+pub fn files(names: &[String], folder: &Path) -> anyhow::Result<[OutFile; 4]> {
+    let ca = Ca::read(folder).or_else(|_| Ca::new(KeyPair::generate()?))?;
+    let key = KeyPair::generate()?;
+    let server = ca.sign_server(names, &key)?;
+    let contents =
+        [(CA, ca.pem), (CA_KEY, ca.key.serialize_pem()), (SERVER, server), (SERVER_KEY, key.serialize_pem())];
+    Ok(contents.map(|(name, content)| OutFile { name: name.into(), content }))
+}
+
+pub(super) fn read_key(path: &Path) -> anyhow::Result<KeyPair> {
+    let shown = path.display();
+    let text = fs::read_to_string(path).map_err(|error| anyhow!("{shown}: {}", cannot_read(path, &error)))?;
+    KeyPair::from_pem(&text).ok().with_context(|| {
+        format!("{shown}: expected an ECDSA or RSA key without a passphrase, as `openssl genpkey` writes it")
+    })
+}
+
+/// `names` and [`LOCAL_NAMES`], each once.
+pub(super) fn with_local_names(names: &[String]) -> Vec<String> {
+    let mut all: Vec<String> = Vec::new();
+    for name in names.iter().map(String::as_str).chain(LOCAL_NAMES) {
+        if !all.iter().any(|known| known == name) {
+            all.push(name.to_owned());
+        }
+    }
+    all
+}
+
+/// The host name, its mDNS name, and the IPv4 addresses that this machine has now. Never empty.
+pub(crate) fn own_names() -> Vec<String> {
+    let host = Environment::of_this_process().host_name.filter(|host| check_name(host).is_ok());
+    let host = host.unwrap_or_else(|| LOCAL_NAMES[0].to_owned());
+    let mdns = (!host.contains('.') && host != LOCAL_NAMES[0]).then(|| format!("{host}.local"));
+    let routes = fs::read_to_string("/proc/net/fib_trie").unwrap_or_default();
+    let addresses = local_addresses(&routes).into_iter().map(|address| address.to_string());
+    std::iter::once(host).chain(mdns).chain(addresses).collect()
+}
+
+/// A certificate can be for this name.
+pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+    };
+    match name.parse::<IpAddr>() {
+        Ok(address) if address.is_unspecified() => bail!("{name} is no address that a device can connect to"),
+        Err(_) if !name.split('.').all(is_label) => bail!("\"{name}\" is no host name and no IP address"),
+        _ => Ok(()),
+    }
+}
+
+fn subject(ca_key: &KeyPair) -> String {
+    format!("CN={}", ca_name(ca_key))
+}
+
+/// It follows from the key: no two CAs share a name, and the key is all that signing needs.
+fn ca_name(key: &KeyPair) -> String {
+    let id = CertificateParams::default().key_identifier(key);
+    format!("tidegate CA {}", id.iter().take(6).map(|byte| format!("{byte:02x}")).collect::<String>())
+}
+
+fn ca_params(key: &KeyPair) -> CertificateParams {
+    let mut params = dated(CertificateParams::default(), &ca_name(key));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn dated(mut params: CertificateParams, common_name: &str) -> CertificateParams {
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.not_before = date_time_ymd(1970, 1, 1);
+    params.not_after = params.not_before + Duration::from_secs(date().max(DATE_MIN).0 / 1000) + LIFETIME;
+    params
+}
+
+/// In the kernel's routing trie an address of this machine is followed by the line `/32 host LOCAL`.
+fn local_addresses(trie: &str) -> Vec<Ipv4Addr> {
+    let pairs = trie.lines().zip(trie.lines().skip(1)).filter(|(_, next)| next.trim() == "/32 host LOCAL");
+    let addresses = pairs.filter_map(|(line, _)| line.split_whitespace().last()?.parse::<Ipv4Addr>().ok());
+    let mut addresses: Vec<_> = addresses.filter(|address| !address.is_loopback()).collect();
+    addresses.shared_sort();
+    addresses.dedup();
+    addresses
+}
