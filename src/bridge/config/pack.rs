@@ -47,6 +47,11 @@ impl PackConfig {
 }
 
 impl LinkConfig {
+    /// Where the unpacker answers, if the link waits for receipts.
+    pub fn receipt_topic(&self) -> Option<String> {
+        self.pack.as_ref().filter(|pack| pack.receipts).map(|config| pack::receipt_topic(&config.topic))
+    }
+
     /// The parent of the pack topic, if no `out` rule forwards anything below it.
     pub fn unused_pack_parent(&self) -> Option<&str> {
         let parent = pack::parent(&self.pack.as_ref()?.topic)?;
@@ -64,7 +69,9 @@ pub(super) fn check(config: &LinkConfig) -> Result<(), Mistake> {
     let comes_back = || config.inbound.iter().position(|rule| topic::matches(&remote_filter(rule), topic));
     let what = if topic.is_empty() {
         "is missing; write the topic of the packs at the central broker, such as \"sites/17/pack\"".to_owned()
-    } else if topic.contains(['+', '#', '\0']) || topic.len() > TOPIC_BYTES_MAX {
+    } else if topic.contains(['+', '#', '\0'])
+        || config.receipt_topic().map_or(topic.len(), |it| it.len()) > TOPIC_BYTES_MAX
+    {
         format!("must be a topic of at most {TOPIC_BYTES_MAX} bytes without +, # or a NUL character")
     } else if pack::parent(topic).is_none() {
         format!(

@@ -1,6 +1,7 @@
 //! The way back: the central broker's answer settles a delivery, and a missing one ends the connection.
 
-use tidegate_model::{ClientCommand, LinkCommand, Mono, Now, Priority};
+use tidegate_model::api::RetainedReport;
+use tidegate_model::{ClientCommand, DropCause, LinkCommand, Mono, Now, Priority};
 
 use super::rejections::{Action, SOON_MILLIS};
 use super::subscribers::Unrouted;
@@ -12,6 +13,8 @@ const WAITS_FOR_SUBSCRIBER: &str = "the central broker has lost its sessions and
                                     messages stay queued until there is one, or until subscriber_wait has passed";
 const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it \
                               discards all but retained ones. Give their consumer a persistent session or a queue";
+const NO_UNPACKER: &str = "no unpacker subscribes to the pack topic (PUBACK 0x10): messages stay queued until there \
+                           is one, or until subscriber_wait has passed";
 const OVER_RATE_LIMIT: &str =
     "the central broker does not acknowledge the newest messages: they exceed its rate limit";
 
@@ -29,9 +32,7 @@ impl Link {
         self.rate_probe.acknowledged(now.mono);
         self.window.adapt(&entry, now.mono);
         match self.packer.as_mut().filter(|_| entry.is_pack()) {
-            Some(packer) => {
-                packer.acknowledged(tag, entry.priority(), is_unrouted, &mut self.outbox, now.mono)
-            }
+            Some(packer) => packer.acknowledged((tag, &entry), is_unrouted, &mut self.outbox, now.mono),
             None => self.outbox.settle(entry.priority(), entry.delivery(), entry.message(), is_unrouted),
         }
         self.rejections.accepted(&entry, &mut self.window, now.mono);
@@ -46,17 +47,53 @@ impl Link {
             self.outbox.counters.stray_acks += 1;
             return;
         };
+        if is_pack {
+            return self.on_unrouted_pack(tag, now);
+        }
         let Unrouted::Held { is_first } = self.subscribers.unrouted(now.mono) else {
             self.outbox.remark(NO_SUBSCRIBERS);
             return self.on_acknowledged(tag, true, now);
         };
         self.answered(tag, now);
-        match self.packer.as_mut().filter(|_| is_pack) {
-            Some(packer) => _ = packer.recall(tag, &mut self.window),
-            None => self.window.put_back(tag),
-        }
+        self.window.put_back(tag);
         if is_first {
             self.outbox.notice(Notice::Remark(WAITS_FOR_SUBSCRIBER.to_owned()));
+        }
+    }
+
+    /// With receipts its messages stay queued in any case. Without them they do for `subscriber_wait`.
+    fn on_unrouted_pack(&mut self, tag: Tag, now: Now) {
+        let Some(packer) = self.packer.as_mut().filter(|packer| !packer.has_receipts()) else {
+            return self.on_acknowledged(tag, true, now);
+        };
+        let link_until = match self.subscribers.unrouted(now.mono) {
+            Unrouted::Held { .. } => self.subscribers.holds_until(),
+            Unrouted::Acknowledged => None,
+        };
+        if link_until.is_none() && !packer.holds_unrouted(now.mono) {
+            self.outbox.remark(NO_SUBSCRIBERS);
+            return self.on_acknowledged(tag, true, now);
+        }
+        self.answered(tag, now);
+        if self.packer.as_mut().is_some_and(|packer| packer.hold(tag, link_until, &mut self.window, now.mono))
+        {
+            self.outbox.notice(Notice::Remark(NO_UNPACKER.to_owned()));
+        }
+    }
+
+    /// An unpacker has answered a pack.
+    #[inline(never)]
+    pub(super) fn on_receipt(&mut self, payload: &[u8], now: Now) {
+        let Some(packer) = &mut self.packer else { return };
+        let confirmed = packer.receipt(payload, &mut self.outbox, now.mono);
+        for message in confirmed.retained.into_iter().filter(|message| self.mapper.keeps_retain(message)) {
+            self.retained.report(RetainedReport::Unpacked(message), &mut self.outbox);
+        }
+        for (priority, delivery, message, why) in confirmed.rejected {
+            match delivery {
+                Some(id) => self.dead_letter_sent(&Entry::new(priority, id, message, false, false), &why),
+                None => self.outbox.drop_qos0(priority, DropCause::Qos0Refused, &message),
+            }
         }
     }
 
@@ -170,6 +207,7 @@ impl Link {
     pub(super) fn discount_unread(&mut self, now: Mono) {
         if !self.wants_read() {
             self.acks.restart(now);
+            self.packer.iter_mut().for_each(|packer| packer.discount_unread(now));
         }
     }
 

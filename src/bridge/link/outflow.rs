@@ -10,6 +10,7 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use tidegate_model::api::RetainedReport;
 use tidegate_model::{Delivery, DropCause, Message, Mono, Now, Outflow, Priority, Qos};
 
 use super::packing::{Limits, Made, Route};
@@ -65,13 +66,14 @@ impl Link {
                 self.outbox.drop_qos0(priority, DropCause::Qos0Offline, message);
             }
             (Route::Packed(qos), _) if is_queued || packer.has_room_for_qos0(priority) => {
-                packer.push(priority, delivery, qos, now);
+                packer.push(priority, delivery, qos, &self.mapper, now);
                 self.subscribers.delivered(priority, || packer.topic().into());
             }
             (Route::Packed(_), _) => self.outbox.drop_qos0(priority, DropCause::Qos0Congested, message),
             (Route::Forbidden, None) => self.outbox.drop_qos0(priority, DropCause::Qos0Refused, message),
             (Route::Forbidden, Some(id)) => {
-                let why = "its topic at the central broker is the bridge's pack topic";
+                let why =
+                    "its topic at the central broker is the bridge's pack topic, or that of its receipts";
                 self.outbox.notice(Notice::dead_letter(message, why));
                 self.dead_letter(&Entry::new(priority, id, delivery.message, false, false), why);
             }
@@ -301,7 +303,7 @@ impl Link {
         let limits = self.pack_limits();
         let Some(packer) = &self.packer else { return Break(None) };
         if packer.is_due(priority, limits, now.mono)
-            && !(self.window.allows_pack(packer.target(limits), priority, now.mono)
+            && !(self.window.allows_pack(packer.target(priority, limits), priority, now.mono)
                 && self.may_send(&State::Normal, now.mono))
         {
             return Break(None);
@@ -367,7 +369,10 @@ impl Link {
             self.retained.sent(message, has_tag.then(|| self.window.sequence()), &mut self.outbox);
         } else if let Some(packer) = &mut self.packer {
             for message in packer.written(&self.mapper, &mut self.outbox) {
-                self.retained.sent(message, Some(self.window.sequence()), &mut self.outbox);
+                match packer.has_receipts() {
+                    true => self.retained.report(RetainedReport::Packed(message), &mut self.outbox),
+                    false => self.retained.sent(message, Some(self.window.sequence()), &mut self.outbox),
+                }
             }
         }
     }

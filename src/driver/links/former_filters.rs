@@ -17,7 +17,7 @@ pub(super) fn at_main_address(broker: &mut Broker, link: &LinkConfig) -> Vec<Str
     let mut asked = broker.links().notes().of(Note::Asked, &id);
     // The main address, then one text for each filter elsewhere: address, NUL, filter.
     let mut former = broker.links().notes().of(Note::Former, &id);
-    if former.is_empty() && asked.is_empty() && link.inbound.is_empty() {
+    if former.is_empty() && asked.is_empty() && link.inbound.is_empty() && link.receipt_topic().is_none() {
         return asked;
     }
     if let Some(before) = (!former.is_empty()).then(|| former.remove(0)).filter(|before| *before != main) {

@@ -36,6 +36,10 @@ pub enum RetainedReport {
         /// The number of messages.
         messages: u64,
     },
+    /// This message was written with RETAIN, in a pack that waits for its receipt. It is not counted as sent.
+    Packed(Message),
+    /// An unpacker has taken such a message.
+    Unpacked(Message),
     /// The connection has ended.
     Down,
 }

@@ -113,6 +113,11 @@ impl Writer {
         None
     }
 
+    /// A pack of all messages, whatever its size. Without any it only asks for a receipt.
+    pub fn finish_whole(&self) -> Vec<u8> {
+        compress(&self.text)
+    }
+
     fn push_line(&mut self, item: &Item<'_>, piece: Option<Piece>) -> Result<(), WriteError> {
         check(item).map_err(|_| WriteError::Unfit)?;
         let before = self.text.len();

@@ -118,6 +118,10 @@ impl LinkSnapshot {
             routed.flatten(),
         ];
         ages.into_iter().flatten().for_each(|age| *age += millis);
+        if let Some(PackStatus { no_subscriber_ms, receipts, .. }) = &mut progress.pack {
+            let of_receipts = receipts.iter_mut().flat_map(|it| [&mut it.heard_ms, &mut it.waiting_ms]);
+            of_receipts.chain([no_subscriber_ms]).flatten().for_each(|age| *age += millis);
+        }
         progress.subscriber_wait_ms = progress.subscriber_wait_ms.map(|left| left.saturating_sub(millis));
     }
 
@@ -316,6 +320,22 @@ pub struct PackStatus {
     pub bytes_before: u64,
     /// Bytes of their own topics and payloads.
     pub bytes_after: u64,
+    /// Time since the last answer to a pack, if that was PUBACK 0x10: no unpacker subscribes.
+    pub no_subscriber_ms: Option<u64>,
+    /// `None`: the bridge has no `receipts`.
+    pub receipts: Option<ReceiptStatus>,
+}
+
+/// What the unpacker has said.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReceiptStatus {
+    /// Time since the last receipt. `None`: none has come since the bridge started.
+    pub heard_ms: Option<u64>,
+    /// For so long the packs of a queue have reached the central broker, and none was taken.
+    pub waiting_ms: Option<u64>,
+    /// Why the unpacker has not taken the last of them. `None`: it has not answered.
+    pub reason: Option<String>,
 }
 
 /// See [`LinkProgress::unacknowledged`].

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub use bridge::{BridgeStatus, BrokerShare, NoRule, Terms, UpstreamsStatus};
 pub use link::{
     LastRefusal, LinkCounters, LinkProgress, LinkSnapshot, LinkStage, LinkState, NoSubscribers, PackStatus,
-    Unacknowledged,
+    ReceiptStatus, Unacknowledged,
 };
 pub use queue::{QueueStatus, QueueTotals, dropped_when_full};
 pub use store::{BacklogSnapshot, LossStatus, StoreCapacity, StoreStatus};

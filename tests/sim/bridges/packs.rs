@@ -132,3 +132,33 @@ fn with_live_first_what_is_new_overtakes_a_backlog_of_packs() {
     assert!(arrivals.iter().position(|line| line == "s/new=").is_some_and(|at| at <= 1_300));
     assert_eq!(arrivals.len(), 3_001);
 }
+
+#[test]
+fn a_message_does_not_expire_while_it_waits_for_its_pack() {
+    let mut world = site("a", &packing());
+    world.send("s/1", "patient", QOS1);
+    world.send_expiring("s/2", "brief", MessageHead { qos: QOS1, ..MessageHead::default() }, 5);
+    assert_eq!(world.arrivals("a"), ["s/1=patient", "s/2=brief"]);
+    assert_eq!(world.central("a").packs, [2]);
+}
+
+#[test]
+fn a_devices_message_is_never_forwarded_to_the_receipt_topic() {
+    let pack = Some(PackConfig { receipts: true, ..within(0) });
+    let mut world = site("a", &LinkConfig { pack, ..packing() });
+    world.send(&format!("{PACK_TOPIC}/receipt"), "forged", QOS1);
+    assert_eq!(world.arrivals("a"), [""; 0]);
+    assert_eq!(status(&world).ledger.dead_letters, 1);
+}
+
+#[test]
+fn retained_values_are_sent_again_an_hour_after_packing_is_turned_off() {
+    let mut world = site("a", &packing());
+    world.retain("s/1", "one", QOS1);
+    assert_eq!(world.arrivals("a"), ["s/1=one!"]);
+    world.reload(links("a", &LinkConfig { pack: None, ..packing() }));
+    for (minutes, resent) in [(55, 0), (10, 1), (130, 1)] {
+        world.run(minutes * MINUTE);
+        assert_eq!(status(&world).ledger.retained_resent, resent);
+    }
+}

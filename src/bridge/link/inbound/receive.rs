@@ -47,6 +47,11 @@ impl Inbound {
         }
     }
 
+    /// Acknowledges a message that is for the link itself.
+    pub(in crate::link) fn consume(&mut self, receipt: Option<Receipt>) {
+        self.receipts.extend(receipt);
+    }
+
     /// Acknowledges and drops a message that is too large or malformed. Otherwise it would come again on each
     /// connection.
     pub(in crate::link) fn discard(

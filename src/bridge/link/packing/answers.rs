@@ -3,39 +3,97 @@
 //! A pack that fails is halved if its size may be the cause. Otherwise its priority pauses, with exponential
 //! backoff, and the other priorities and plain messages go on.
 
+use tidegate_model::pack::Receipt;
 use tidegate_model::{DropCause, Mono, Outflow, Priority};
 
-use super::Packer;
+use super::{Confirmed, Packer};
 use crate::link::outbox::Outbox;
-use crate::link::window::Window;
+use crate::link::window::{Entry, Window};
 use crate::orders::{Cause, Memory, Refused, Tag};
 
 /// After so many failures in a row, a cut of the uplink is not assumed to be the cause.
 const FAILURES_MANY: u32 = 2;
 /// A message in pieces starts again so often for a central broker that has never resumed a session.
 const RESTARTS_MAX: u8 = 2;
+/// The least and the most time between two packs that nobody subscribes to, in milliseconds.
+const UNROUTED_PAUSE_MILLIS: (u64, u64) = (5_000, 30_000);
+
+/// Packs get PUBACK 0x10, and no other answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unrouted {
+    pub last: Mono,
+    /// The end of `subscriber_wait`.
+    pub until: Mono,
+}
 
 impl Packer {
-    /// Settles the messages of an acknowledged pack, once all packs before it are acknowledged.
+    /// The PUBACK of a pack. Without receipts it settles its messages, once all packs before it have theirs.
     #[inline(never)]
     pub(in crate::link) fn acknowledged(
         &mut self,
-        tag: Tag,
-        priority: Priority,
+        (tag, pack): (Tag, &Entry),
         is_unrouted: bool,
         outbox: &mut Outbox,
         now: Mono,
     ) {
+        let priority = pack.priority();
+        self.unrouted = is_unrouted.then(|| self.unrouted_at(now));
+        if let Some(receipts) = &mut self.receipts {
+            self.size.acknowledged(pack.message().payload().len());
+            return receipts.accepted((priority, tag), is_unrouted, &mut self.queues, now);
+        }
         let queue = &mut self.queues[priority as usize];
         if let Some(bytes) = queue.acknowledge(tag, is_unrouted) {
             self.size.acknowledged(bytes);
         }
         while let Some((member, is_unrouted)) = queue.take_settled(now) {
-            match member.delivery.filter(|_| !member.is_qos0) {
-                Some(delivery) => outbox.settle(priority, delivery, &member.message, is_unrouted),
-                None => outbox.account(priority, member.delivery, Outflow::SentQos0, &member.message),
-            }
+            member.settle(priority, is_unrouted, outbox);
         }
+    }
+
+    /// Whether PUBACK 0x10 for a pack without receipts leaves its messages queued now.
+    pub(in crate::link) fn holds_unrouted(&self, now: Mono) -> bool {
+        self.unrouted_at(now).until > now
+    }
+
+    /// It does. If the whole link waits for subscribers, packs wait until the same time, `link_until`, and the
+    /// link chooses when they are tried. `true`: no pack was held before this one.
+    pub(in crate::link) fn hold(
+        &mut self,
+        tag: Tag,
+        link_until: Option<Mono>,
+        window: &mut Window,
+        now: Mono,
+    ) -> bool {
+        let until = link_until.unwrap_or(self.unrouted_at(now).until);
+        if let Some((priority, _)) = self.recall(tag, window).filter(|_| link_until.is_none()) {
+            let waited = self.subscriber_wait_millis.saturating_sub(until.millis_since(now));
+            let (queue, (least, most)) = (&mut self.queues[priority as usize], UNROUTED_PAUSE_MILLIS);
+            queue.failures = queue.failures.max(1);
+            queue.rest_until = now.plus_millis((waited / 12).clamp(least, most));
+        }
+        self.unrouted.replace(Unrouted { last: now, until }).is_none()
+    }
+
+    fn unrouted_at(&self, now: Mono) -> Unrouted {
+        let until = self.unrouted.map_or(now.plus_millis(self.subscriber_wait_millis), |known| known.until);
+        Unrouted { last: now, until }
+    }
+
+    /// A message on the receipt topic. One that is no receipt is counted, and changes nothing.
+    pub(in crate::link) fn receipt(&mut self, payload: &[u8], outbox: &mut Outbox, now: Mono) -> Confirmed {
+        let (Some(receipts), Some(receipt)) = (&mut self.receipts, Receipt::decode(payload)) else {
+            outbox.counters.stray_acks += 1;
+            return Confirmed::default();
+        };
+        self.unrouted = None;
+        receipts.receive(receipt, &mut self.queues, outbox, now)
+    }
+
+    /// An operator wants the next tries now.
+    pub(in crate::link) fn retry(&mut self, now: Mono) {
+        self.queues.iter_mut().for_each(|queue| queue.rest_until = queue.rest_until.min(now));
+        self.receipts.iter_mut().for_each(|receipts| receipts.retry(now));
     }
 
     /// The central broker has rejected a pack. `true`: its priority pauses.
@@ -118,6 +176,7 @@ impl Packer {
     /// The connection has ended: all messages wait for new packs.
     pub(in crate::link) fn recall_all(&mut self, window: &mut Window) {
         self.queues.iter_mut().for_each(|queue| queue.recall_from(0));
+        self.receipts.iter_mut().for_each(|receipts| receipts.connection_ended());
         (self.wake_at, self.prefetch) = (None, 0);
         window.remove_packs_in_flight();
     }
@@ -139,7 +198,9 @@ impl Packer {
     pub(in crate::link) fn login_accepted(&mut self, memory: Memory, has_session: bool, is_elsewhere: bool) {
         self.size.connected(is_elsewhere);
         self.keeps_sessions = (self.keeps_sessions && !is_elsewhere) || memory == Memory::Kept;
-        let is_lost = memory == Memory::New && has_session;
+        self.unrouted.take_if(|_| is_elsewhere);
+        // With receipts the unpacker says what it lacks.
+        let is_lost = memory == Memory::New && has_session && self.receipts.is_none();
         for queue in &mut self.queues {
             if is_elsewhere {
                 queue.restart();

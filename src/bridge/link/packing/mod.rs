@@ -7,14 +7,17 @@
 //!
 //! A pack is never resent as it was: when it is refused or its connection ends, its messages are packed anew
 //! (`answers`), and the unpacker drops repeats by their ids. The central broker does not see these messages,
-//! so nothing that it does to a pack makes them dead letters.
+//! so nothing that it does to a pack makes them dead letters. With `receipts` the unpacker answers each
+//! pack, and may reject messages; each priority then sends a `stream`.
 //!
 //! Bounds: for each priority [`HELD_MESSAGES_MAX`] deliveries, and the QoS 0 messages that
 //! [`QOS0_MESSAGES_MAX`](crate::config::pack::QOS0_MESSAGES_MAX) allows.
 
 mod answers;
 mod queue;
+mod receipts;
 mod size;
+mod stream;
 mod write;
 
 use tidegate_model::link::is_answer;
@@ -29,7 +32,10 @@ use super::window::{Entry, Window};
 use crate::config::LinkConfig;
 use crate::config::pack::{HELD_MESSAGES_MAX, PackConfig};
 use crate::status::LinkSnapshot;
+use answers::Unrouted;
 use queue::{Member, PackQueue};
+pub(super) use receipts::Confirmed;
+use receipts::Receipts;
 use size::PackSize;
 pub(super) use write::Made;
 
@@ -41,6 +47,8 @@ const WINDOW_PART: u64 = 4;
 const TARGET_BYTES_MIN: usize = 6 << 10;
 /// The same for `bytes_per_second_max`, which allows a second's worth.
 const RATE_BYTES_MIN: usize = 1 << 10;
+/// A pack that only tries whether an unpacker answers, in bytes.
+const TRY_BYTES: usize = 512;
 /// The local broker hands a backlog out in bursts. Its messages wait so long for the rest of a burst, in
 /// milliseconds.
 const BURST_MILLIS: u64 = 50;
@@ -62,7 +70,7 @@ pub(super) enum Route {
     /// In a pack, by a rule with this QoS.
     Packed(Qos),
     Plain,
-    /// Not at all: it has the pack topic, so the unpacker would take it for a pack of this gateway.
+    /// Not at all: it would be taken for a pack of this gateway, or for a receipt.
     Forbidden,
 }
 
@@ -89,6 +97,10 @@ pub(super) struct Packer {
     unwritten: Option<(Priority, usize)>,
     /// The address in use has resumed a session before.
     keeps_sessions: bool,
+    /// `None`: the PUBACK settles a pack.
+    receipts: Option<Box<Receipts>>,
+    unrouted: Option<Unrouted>,
+    subscriber_wait_millis: u64,
 }
 
 impl Packer {
@@ -99,6 +111,7 @@ impl Packer {
         let bytes_max =
             (link.packet_bytes_max as usize).saturating_sub(header).min(config.bytes_max as usize);
         Some(Box::new(Self {
+            receipts: config.receipts.then(|| Box::new(Receipts::new(&config.topic, seed))),
             config,
             name: link.name.clone(),
             via: link.mark_path.then(|| link.via_id().to_owned()),
@@ -110,6 +123,8 @@ impl Packer {
             wake_at: None,
             unwritten: None,
             keeps_sessions: false,
+            unrouted: None,
+            subscriber_wait_millis: link.subscriber_wait_millis,
         }))
     }
 
@@ -117,9 +132,24 @@ impl Packer {
         &self.config.topic
     }
 
+    pub(super) fn has_receipts(&self) -> bool {
+        self.receipts.is_some()
+    }
+
+    pub(super) fn is_receipt_topic(&self, topic: &str) -> bool {
+        self.receipts.as_ref().is_some_and(|receipts| receipts.topic() == topic)
+    }
+
+    /// Stopping now would repeat packs that an unpacker is about to confirm.
+    pub(super) fn expects_receipts(&self) -> bool {
+        self.receipts.as_ref().is_some_and(|receipts| receipts.are_expected(&self.queues))
+    }
+
     pub(super) fn route(&self, message: &Message, mapper: &Mapper) -> Route {
         match mapper.route(message) {
-            Some((topic, _)) if topic == self.config.topic => Route::Forbidden,
+            Some((topic, _)) if topic == self.config.topic || self.is_receipt_topic(&topic) => {
+                Route::Forbidden
+            }
             Some((topic, qos)) if pack::may_hold(&self.config.topic, &topic) && !is_answer(message) => {
                 Route::Packed(qos)
             }
@@ -133,7 +163,14 @@ impl Packer {
     }
 
     /// A delivery waits for a pack. `qos` is that of its rule.
-    pub(super) fn push(&mut self, priority: Priority, delivery: Delivery, qos: Qos, now: Now) {
+    pub(super) fn push(
+        &mut self,
+        priority: Priority,
+        delivery: Delivery,
+        qos: Qos,
+        mapper: &Mapper,
+        now: Now,
+    ) {
         let Delivery { id: delivery, message, retain, .. } = delivery;
         if retain {
             // It may overtake older values of its topic in the other priorities.
@@ -150,7 +187,16 @@ impl Packer {
         let age = now.wall.millis_since(message.published());
         let least = if age > BURST_MILLIS { BURST_MILLIS } else { 0 };
         let millis = self.config.within_millis.saturating_sub(age).max(least);
-        let due = now.mono.plus_millis(if priority == Priority::High { 0 } else { millis });
+        let mut due = now.mono.plus_millis(if priority == Priority::High { 0 } else { millis });
+        let expiring = message.expires().and_then(|_| mapper.map(&message, false, None, now.wall).ok());
+        if let Some(secs) = expiring.and_then(|(out, _)| out.expiry_secs) {
+            // Half of its life is left for the way. The seconds are rounded up.
+            due = due.min(now.mono.plus_millis((u64::from(secs.saturating_sub(1)) * 500).max(least)));
+            self.queues[priority as usize].hasten(due);
+        }
+        if let Some(receipts) = self.receipts.as_mut().filter(|_| priority == Priority::High) {
+            receipts.stream_mut(priority).alarm(now.mono);
+        }
         let is_qos0 = delivery.is_none() || qos == Qos::AtMostOnce;
         let member = Member { delivery, id, message, retain, is_qos0, was_sent: false, due, whole: None };
         self.queues[priority as usize].push(member);
@@ -178,11 +224,14 @@ impl Packer {
         let queue = &self.queues[priority as usize];
         let next = queue.unsent(0).filter(|next| !limits.hold.covers(&next.message))?;
         let (messages, bytes) = queue.unsent_amount();
-        let is_full = messages >= PACK_MESSAGES_MAX || bytes >= self.size.budget(self.target(limits));
+        let is_full =
+            messages >= PACK_MESSAGES_MAX || bytes >= self.size.budget(self.target(priority, limits));
         // A smaller pack that follows one which is refused for its size would overtake it.
         let may_overtake =
             (!is_full || self.size.is_limited()) && queue.sent().any(|pack| !self.size.is_proven(pack.bytes));
-        if may_overtake || (queue.failures > 0 && queue.sent().len() > 0) {
+        let in_flight = queue.sent().len();
+        let has_room = self.receipts.as_ref().is_none_or(|all| all.stream(priority).allows(in_flight));
+        if may_overtake || !has_room || (queue.failures > 0 && in_flight > 0) {
             return None;
         }
         let is_due = is_full || queue.offset() > 0 || !queue.is_unqueued_below(4);
@@ -190,7 +239,10 @@ impl Packer {
     }
 
     /// The size of a pack that suits the uplink, in bytes.
-    pub(super) fn target(&self, limits: Limits) -> usize {
+    pub(super) fn target(&self, priority: Priority, limits: Limits) -> usize {
+        if self.receipts.as_ref().is_some_and(|receipts| receipts.stream(priority).is_stalled()) {
+            return TRY_BYTES;
+        }
         let window = limits.window_bytes.map(|bytes| ((bytes / WINDOW_PART) as usize).max(TARGET_BYTES_MIN));
         let rate = limits.bytes_per_second.map(|bytes| (bytes as usize).max(RATE_BYTES_MIN));
         window.into_iter().chain(rate).fold(self.size.bytes_max(), usize::min)
@@ -207,12 +259,21 @@ impl Packer {
         self.prefetch = self.prefetch.max(needed as u16);
     }
 
+    /// Receipts may lie unread, so the waits for them begin anew.
+    pub(super) fn discount_unread(&mut self, now: Mono) {
+        self.receipts.iter_mut().for_each(|receipts| receipts.restart_waits(now));
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        self.wake_at
+        let receipt = self.receipts.as_ref().and_then(|receipts| receipts.next_deadline(&self.queues));
+        Mono::earliest([self.wake_at, receipt])
     }
 
     pub(super) fn handle_timeout(&mut self, now: Mono) {
         self.wake_at.take_if(|at| *at <= now);
+        if let Some(receipts) = &mut self.receipts {
+            receipts.handle_timeout(&mut self.queues, now);
+        }
     }
 
     /// The deliveries belong to an attachment that is over.
@@ -233,6 +294,7 @@ impl Packer {
     /// Counts the messages of packs, where the window counts a pack or a placeholder as one.
     #[inline(never)]
     pub(super) fn report(&self, window: &Window, snapshot: &mut LinkSnapshot) {
+        let now = snapshot.at;
         let sent: usize = self.queues.iter().map(PackQueue::sent_members).sum();
         let placeholders = self.queues.iter().filter(|queue| queue.is_offered).count();
         let packs = window.packs_in_flight();
@@ -243,6 +305,12 @@ impl Packer {
             within_ms: self.config.within_millis,
             ..PackStatus::default()
         });
+        pack.receipts = self.receipts.as_ref().map(|receipts| receipts.status(&self.queues, now));
+        pack.no_subscriber_ms = self.unrouted.map(|unrouted| now.millis_since(unrouted.last));
+        let held = self.unrouted.filter(|_| self.receipts.is_none());
+        let left = held.map(|unrouted| unrouted.until.millis_since(now));
+        let wait = &mut snapshot.progress.subscriber_wait_ms;
+        *wait = left.filter(|left| *left > 0).max(*wait);
         pack.packs = snapshot.counters.packs;
         pack.bytes_before = snapshot.counters.pack_bytes_before;
         pack.bytes_after = snapshot.counters.pack_bytes_after;

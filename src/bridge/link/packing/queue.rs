@@ -9,9 +9,10 @@
 use std::collections::VecDeque;
 
 use tidegate_model::message::MessageId;
-use tidegate_model::{DeliveryId, Message, Mono};
+use tidegate_model::{DeliveryId, Message, Mono, Outflow, Priority};
 
 use crate::config::pack::{QOS0_BYTES_MAX, QOS0_MESSAGES_MAX};
+use crate::link::outbox::Outbox;
 use crate::orders::Tag;
 
 /// A message that leaves in a pack.
@@ -33,6 +34,16 @@ pub(super) struct Member {
     pub whole: Option<Box<(Message, u32)>>,
 }
 
+impl Member {
+    /// Its pack was delivered. `is_unrouted`: to no subscriber.
+    pub(super) fn settle(&self, priority: Priority, is_unrouted: bool, outbox: &mut Outbox) {
+        match self.delivery.filter(|_| !self.is_qos0) {
+            Some(delivery) => outbox.settle(priority, delivery, &self.message, is_unrouted),
+            None => outbox.account(priority, self.delivery, Outflow::SentQos0, &self.message),
+        }
+    }
+}
+
 /// A pack in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SentPack {
@@ -43,6 +54,9 @@ pub(super) struct SentPack {
     pub messages: usize,
     /// Bytes of the following message that are sent with it.
     pub offset: usize,
+    /// With receipts: when its PUBACK came.
+    pub accepted_at: Option<Mono>,
+    /// By its PUBACK, or with receipts by the unpacker.
     pub is_acknowledged: bool,
     /// Its acknowledgement said that nobody subscribes.
     pub is_unrouted: bool,
@@ -71,6 +85,8 @@ pub(super) struct PackQueue {
     pub rest_until: Mono,
     /// How often the first member has started again because the central broker had no session.
     pub restarts: u8,
+    /// An unpacker lacks the first pieces of the first member, and no other one has taken the next piece.
+    pub must_restart: bool,
     /// The window has a placeholder for the next pack.
     pub is_offered: bool,
 }
@@ -153,6 +169,24 @@ impl PackQueue {
         self.members.range_mut(self.sent_members - messages..self.sent_members)
     }
 
+    /// The unsent messages leave no later than `due`.
+    pub(super) fn hasten(&mut self, due: Mono) {
+        let later = self.members.range_mut(self.sent_members..).rev().take_while(|member| member.due > due);
+        later.for_each(|member| member.due = due);
+    }
+
+    /// A pack waits for its receipt from now on. Returns its place; `None`: it was recalled or taken.
+    pub(super) fn accept(&mut self, tag: Tag, now: Mono) -> Option<usize> {
+        let place = self.sent.iter().position(|pack| pack.tag == tag)?;
+        self.sent[place].accepted_at = Some(now);
+        Some(place)
+    }
+
+    /// Since when the oldest pack waits for its receipt.
+    pub(super) fn accepted_at(&self) -> Option<Mono> {
+        self.sent.front()?.accepted_at
+    }
+
     /// Returns the size of the pack; `None`: it was recalled.
     pub(super) fn acknowledge(&mut self, tag: Tag, is_unrouted: bool) -> Option<usize> {
         let pack = self.sent.iter_mut().find(|pack| pack.tag == tag)?;
@@ -175,7 +209,7 @@ impl PackQueue {
                 return Some((member, is_unrouted));
             }
             (self.settled_offset, self.acknowledged_at, self.failures) = (first.offset, now, 0);
-            self.lacks_piece = is_unrouted;
+            (self.lacks_piece, self.must_restart) = (is_unrouted, false);
             self.sent.pop_front();
         }
     }
@@ -199,6 +233,7 @@ impl PackQueue {
     /// A message in pieces starts again. Returns whether one had begun.
     pub(super) fn restart(&mut self) -> bool {
         self.recall_from(0);
+        self.must_restart = false;
         std::mem::take(&mut self.settled_offset) > 0
     }
 

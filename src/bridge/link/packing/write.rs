@@ -5,6 +5,7 @@ use tidegate_model::{Delivery, Message, MessageHead, Now, Priority, Qos, Wall};
 
 use super::queue::{Member, PackQueue, SentPack};
 use super::size::PackSize;
+use super::stream::TIMEOUT_MILLIS_MAX;
 use super::{Limits, PACK_MESSAGES_MAX, Packer};
 use crate::link::mapper::Mapper;
 use crate::link::outbox::Outbox;
@@ -14,6 +15,8 @@ use crate::orders::{OutMessage, Stamps, Tag};
 /// An unpacker that is short of room forgets pieces after an hour. A message starts again when its last piece
 /// was acknowledged so long ago, in milliseconds.
 const PIECES_KEPT_MILLIS: u64 = 45 * 60_000;
+/// The central broker may discard a pack with receipts after so many seconds: it was sent again long before.
+const PACK_EXPIRY_SECS: u32 = (2 * TIMEOUT_MILLIS_MAX / 1000) as u32;
 /// A message of so many times the size of a pack goes in pieces without a try to compress it into one.
 const PIECES_FACTOR: usize = 8;
 
@@ -50,12 +53,16 @@ impl Packer {
         if !self.is_due(priority, limits, now.mono) {
             return None;
         }
-        let (target, queue) = (self.target(limits), &mut self.queues[priority as usize]);
-        if queue.sent().len() == 0 && now.mono.millis_since(queue.acknowledged_at) > PIECES_KEPT_MILLIS {
+        let (target, queue) = (self.target(priority, limits), &mut self.queues[priority as usize]);
+        let in_flight = queue.sent().len();
+        let sequence = self.receipts.as_mut().map(|receipts| receipts.stream_mut(priority).next(in_flight));
+        let is_old = in_flight == 0 && now.mono.millis_since(queue.acknowledged_at) > PIECES_KEPT_MILLIS;
+        if is_old && sequence.is_none() {
             queue.restart();
         }
-        let head = Head { queue: priority.queue_of(&self.name), via: self.via.clone(), ..Head::default() };
         let mut unsent = Unsent { queue, priority, hold: limits.hold, mapper, outbox, now: now.wall };
+        let (via, time) = (self.via.clone(), unsent.date_for_expiry());
+        let head = Head { queue: priority.queue_of(&self.name), via, sequence, time };
         let pack = unsent.pack(&head, &mut self.size, target);
         pack.map(Made::Pack).or_else(|| unsent.piece(&head, target, self.size.bytes_max()))
     }
@@ -70,15 +77,24 @@ impl Packer {
             retain: false,
             topic: self.config.topic.clone(),
             message: Message::new(&self.config.topic, &pack.bytes, head),
-            expiry_secs: None,
+            expiry_secs: self.has_receipts().then_some(PACK_EXPIRY_SECS),
         }
     }
 
     /// `pack` is in flight with this tag.
     pub(in crate::link) fn sent(&mut self, priority: Priority, tag: Tag, pack: &Pack) {
         let (bytes, messages, offset) = (pack.bytes.len(), pack.messages, pack.offset);
-        let sent = SentPack { tag, bytes, messages, offset, is_acknowledged: false, is_unrouted: false };
+        let sent = SentPack {
+            tag,
+            bytes,
+            messages,
+            offset,
+            accepted_at: None,
+            is_acknowledged: false,
+            is_unrouted: false,
+        };
         self.queues[priority as usize].send(sent);
+        self.receipts.iter_mut().for_each(|receipts| receipts.stream_mut(priority).send());
         self.unwritten = Some((priority, pack.plain_bytes));
         self.grow_prefetch();
     }
@@ -117,6 +133,14 @@ struct Unsent<'a> {
 }
 
 impl Unsent<'_> {
+    /// The date from which the expiry intervals of the next pack count, if it has any and the clock is set.
+    fn date_for_expiry(&self) -> Option<Wall> {
+        let next = (0..PACK_MESSAGES_MAX).map_while(|index| self.queue.unsent(index));
+        let mut expiring = next.filter(|member| member.message.expires().is_some());
+        let (out, _) = expiring.find_map(|it| self.mapper.map(&it.message, false, None, self.now).ok())?;
+        Some(Wall(out.stamps.expires? - u64::from(out.expiry_secs?) * 1000))
+    }
+
     /// A pack of whole messages, of about `target` bytes. `None`: the first one does not fit.
     fn pack(&mut self, head: &Head, size: &mut PackSize, target: usize) -> Option<Pack> {
         let (bytes_max, budget) = (size.bytes_max().min(2 * target), size.budget(target));

@@ -144,6 +144,8 @@ pub struct Cloud {
     pub packs: Vec<usize>,
     /// What it has of a message in pieces, for each queue.
     pub pieces: BTreeMap<String, Vec<u8>>,
+    /// Packs that ask for receipts, until an unpacker behind it takes them.
+    pub forwarded: Vec<pack::Pack>,
     second: u64,
     in_second: u32,
 }
@@ -166,6 +168,7 @@ impl Cloud {
             has_restarted: false,
             packs: Vec::new(),
             pieces: BTreeMap::new(),
+            forwarded: Vec::new(),
             second: 0,
             in_second: 0,
         }
@@ -332,11 +335,22 @@ impl Cloud {
             return self.refuse_excess(id, replies);
         }
         let pack = pack::read(payload).unwrap();
+        if pack.head.sequence.is_some() {
+            self.forwarded.push(pack);
+        } else if !self.take_pack(pack, now) {
+            return replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], 0x90]));
+        }
+        self.packs.push(payload.len());
+        self.acknowledge(id, replies);
+    }
+
+    /// `false`: it is a piece, and the earlier ones are missing.
+    pub fn take_pack(&mut self, pack: pack::Pack, now: u64) -> bool {
         let mut payloads: Vec<Vec<u8>> = pack.entries.into_iter().map(|entry| entry.payload).collect();
         if let Some(piece) = pack.piece {
             let whole = self.pieces.entry(pack.head.queue).or_default();
             if piece.offset as usize > whole.len() {
-                return replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], 0x90]));
+                return false;
             }
             whole.truncate(piece.offset as usize);
             whole.extend(payloads.remove(0));
@@ -348,8 +362,7 @@ impl Cloud {
             self.arrivals.entry(number).or_insert((now, 0)).1 += 1;
             self.take(number, now);
         }
-        self.packs.push(payload.len());
-        self.acknowledge(id, replies);
+        true
     }
 
     fn refuse_excess(&mut self, id: &[u8], replies: &mut Vec<Reply>) {

@@ -10,6 +10,7 @@ mod live;
 mod mixed;
 mod packs;
 mod priorities;
+mod receipts;
 mod recovery;
 mod refusals;
 mod services;

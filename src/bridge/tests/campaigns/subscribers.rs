@@ -116,7 +116,8 @@ fn a_new_alarm_is_tried_at_once_and_only_once() {
 
 #[test]
 fn the_wait_runs_on_through_cuts_and_kills_costs_three_writes_and_is_not_repeated() {
-    for config in [config(100, 0), packing()] {
+    // Packs wait also at a central broker that never had subscribers.
+    for (config, unrouted) in [(config(100, 0), 310), (packing(), 300)] {
         let mut world = restarted(config, 300);
         for minute in 0..9 {
             run_for(&mut world, MINUTE);
@@ -130,7 +131,7 @@ fn the_wait_runs_on_through_cuts_and_kills_costs_three_writes_and_is_not_repeate
         world.kill();
         abandon(&mut world, 10, true);
         run_for(&mut world, 5 * SECOND);
-        assert_eq!(world.unrouted, 310, "it has forgotten that there were subscribers");
+        assert_eq!(world.unrouted, unrouted, "it has forgotten that there were subscribers");
     }
 }
 
@@ -165,4 +166,19 @@ fn a_standby_that_never_had_subscribers_is_not_waited_for() {
     world.is_home_down = true;
     run_for(&mut world, MINUTE);
     assert_eq!(world.unrouted, 10);
+}
+
+#[test]
+fn packs_wait_for_an_unpacker_though_the_central_broker_never_had_subscribers() {
+    for (minutes, lost) in [(9, 0), (11, 300)] {
+        let mut world = World::new(packing(), Habits::default(), 300, &[]);
+        world.cloud.subscribed = None;
+        run_for(&mut world, minutes * MINUTE);
+        let progress = world.status().progress;
+        assert!(progress.pack.unwrap().no_subscriber_ms.is_some() && world.cloud.unrouted_at.len() < 60);
+        assert_eq!((world.unrouted, progress.subscriber_wait_ms.is_some()), (lost, lost == 0));
+        world.cloud.subscribed = Some("");
+        run_for(&mut world, MINUTE);
+        assert!(world.cloud.order.iter().copied().eq(lost..300));
+    }
 }

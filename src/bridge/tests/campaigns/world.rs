@@ -441,6 +441,16 @@ impl World {
         }
     }
 
+    /// The upstream sends a message with QoS 0 and MQTT 5.0.
+    pub fn send(&mut self, topic: &str, payload: &[u8]) {
+        let body = [&(topic.len() as u16).to_be_bytes(), topic.as_bytes(), &[0], payload].concat();
+        let length = u8::try_from(body.len()).ok().filter(|length| *length < 0x80).map(|length| vec![length]);
+        let length = length.unwrap_or_else(|| vec![body.len() as u8 | 0x80, (body.len() >> 7) as u8]);
+        if self.is_open && !self.cloud.filters.is_empty() {
+            self.reply(Reply::Bytes(0, [&[0x30][..], &length, &body].concat()));
+        }
+    }
+
     /// The connection becomes a black hole.
     pub fn swallow(&mut self) {
         self.wire.swallow(self.now);

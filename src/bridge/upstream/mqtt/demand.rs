@@ -75,6 +75,13 @@ impl Demand {
         Self { fixed, rules: rules.collect(), before: before.to_vec(), due: None }
     }
 
+    /// Adds the topic of receipts. With QoS 0 a central broker stores none for an offline bridge.
+    pub(crate) fn with_receipts(mut self, topic: Option<String>) -> Self {
+        let topic = topic.filter(|topic| self.fixed.iter().all(|(known, _)| known != topic));
+        self.fixed.extend(topic.map(|topic| (topic, Qos::AtMostOnce)));
+        self
+    }
+
     /// The filters of rules that do not depend on anybody.
     pub(crate) fn fixed(&self) -> &[(String, Qos)] {
         &self.fixed

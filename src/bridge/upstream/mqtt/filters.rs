@@ -154,6 +154,13 @@ impl Filters {
         (!self.unsubscribing.is_empty()).then(|| Request::Unsubscribe(self.unsubscribing.clone()))
     }
 
+    /// As [`next`](Self::next), for a session in which only this filter is to be asked for.
+    pub(crate) fn next_only(&mut self, name: &str) -> Option<Request> {
+        let filter = self.all.iter_mut().find(|filter| filter.name == name && filter.is_due())?;
+        (filter.is_asked, self.asked) = (true, vec![name.to_owned()]);
+        Some(Request::Subscribe(vec![(name.to_owned(), filter.qos)]))
+    }
+
     fn ask(&mut self) -> Vec<(String, Qos)> {
         let held = self.unwanted.len() + self.all.iter().filter(|filter| filter.is_held).count();
         // A configuration may have more rules than that. Then the central broker decides.

@@ -143,7 +143,7 @@ impl Session {
         }
         // A link whose broker is no longer configured wants no filters, and unsubscribes once it is quiet.
         let wanted_rules = if config.is_over() { &[][..] } else { &config.inbound };
-        let demand = Demand::new(wanted_rules, &config.asked_before);
+        let demand = Demand::new(wanted_rules, &config.asked_before).with_receipts(config.receipt_topic());
         let mut filters = Filters::new(demand.fixed(), &config.asked_before);
         if config.is_over() {
             filters.may_have(rules.subscriptions().map(|(filter, _)| filter));

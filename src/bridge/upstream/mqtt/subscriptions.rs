@@ -87,7 +87,7 @@ impl Session {
     pub(super) fn next_request(&mut self) -> Option<Request> {
         let is_left_as_it_is = self.config.drains_old_session() && !self.config.is_quiet();
         if self.session_terms == SessionTerms::Silent || is_left_as_it_is {
-            None
+            self.filters.next_only(&self.config.receipt_topic()?)
         } else {
             self.filters.next()
         }

@@ -120,7 +120,7 @@ impl Bridge {
         for new in wanted {
             self.gaps.add_central(new.home, false);
             let before = old.iter().position(|old| old.client_id == new.client_id).map(|at| old.remove(at));
-            let link = match before {
+            let mut link = match before {
                 Some(before) if is_same(&before, &new) => before,
                 before => {
                     if let Some(before) = before.filter(|_| !new.is_over) {
@@ -130,11 +130,8 @@ impl Bridge {
                     Link::new(new.client_id, Target::new(new.home))
                 }
             };
-            self.links.push(Link {
-                is_over: new.is_over,
-                pack_within_millis: new.pack_within_millis,
-                ..link
-            });
+            link.set_packs(new.pack_within_millis, cx.now.wall);
+            self.links.push(Link { is_over: new.is_over, ..link });
         }
         self.forget_unused_centrals(cx.journal);
     }

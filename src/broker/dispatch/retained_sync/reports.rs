@@ -69,6 +69,18 @@ impl RetainedSync {
             }
             RetainedReport::Sent(message) => bridge.on_sent(link, &message, cx),
             RetainedReport::Confirmed { messages } => bridge.on_confirmed(link, messages, cx),
+            // Packs of several queues are taken in any order, or never, so none is remembered.
+            RetainedReport::Packed(message) => {
+                let sent = bridge.note_sent(link, &message, cx);
+                bridge.count_as_lost(link, sent, cx);
+            }
+            RetainedReport::Unpacked(message) => {
+                if is_present_value(cx.values, &message)
+                    && let Some(sent) = bridge.note_sent(link, &message, cx)
+                {
+                    bridge.confirm(link, &sent, cx);
+                }
+            }
             RetainedReport::Down => bridge.on_down(link, cx),
         }
     }

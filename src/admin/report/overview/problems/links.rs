@@ -1,6 +1,6 @@
 //! Problems of one connection to a central broker.
 
-use tidegate_model::status::{BridgeStatus, LastRefusal, LinkSnapshot, LinkStage, Status};
+use tidegate_model::status::{BridgeStatus, LastRefusal, LinkSnapshot, LinkStage, PackStatus, Status};
 use tidegate_model::text::{cause, messages, name, span, topic};
 
 use super::Rank::{Blocked, Harmless, Listed, NoSubscribers, Offline, SomeRejected, Throttled, Unreliable};
@@ -30,6 +30,13 @@ pub(super) enum LinkFault<'a> {
     /// The bridge keeps its messages, because the central broker has lost its subscribers.
     AwaitsSubscriber {
         left_ms: u64,
+    },
+    /// Nobody subscribes to the packs of a bridge without receipts.
+    NoUnpacker(&'a PackStatus),
+    /// No pack of a queue was taken for so long.
+    NoReceipt {
+        pack: &'a PackStatus,
+        millis: u64,
     },
     /// `blocks`: the central broker has acknowledged nothing since, or rejects the first message in flight.
     Rejects {
@@ -86,7 +93,8 @@ pub(super) fn find_blocked<'a>(
 ) -> Vec<Fault<'a>> {
     let blocked = |link: &'a LinkSnapshot| {
         let wait = link.progress.subscriber_wait_ms.filter(|_| link.queue_messages > 0);
-        wait.map(|left_ms| LinkFault::AwaitsSubscriber { left_ms })
+        not_unpacked(link)
+            .or(wait.map(|left_ms| LinkFault::AwaitsSubscriber { left_ms }))
             .or_else(|| rejects(link, bridge, facts))
             .or_else(|| stuck(link, status, watch))
     };
@@ -109,6 +117,14 @@ fn check_each<'a>(
 ) -> Vec<Fault<'a>> {
     let pairs = checks.iter().flat_map(|check| links.clone().map(move |link| (link, check)));
     pairs.filter_map(|(link, check)| Some(Fault::Link(link, check(link)?))).collect()
+}
+
+fn not_unpacked(link: &LinkSnapshot) -> Option<LinkFault<'_>> {
+    let pack = link.progress.pack.as_ref()?;
+    let is_unrouted = pack.no_subscriber_ms.is_some_and(|millis| millis < NO_SUBSCRIBERS_MILLIS);
+    let Some(receipts) = &pack.receipts else { return is_unrouted.then_some(LinkFault::NoUnpacker(pack)) };
+    let millis = receipts.waiting_ms.filter(|_| link.connected_since.is_some())?;
+    (is_unrouted || millis >= LATE_MILLIS).then_some(LinkFault::NoReceipt { pack, millis })
 }
 
 fn rejects<'a>(link: &'a LinkSnapshot, bridge: &BridgeStatus, facts: &Facts) -> Option<LinkFault<'a>> {
@@ -195,6 +211,22 @@ impl LinkFault<'_> {
                     .remedy("Start the consumer. To wait longer, raise subscriber_wait of the bridge and reload.")
                     .count(link.queue_messages)
             }
+            Self::NoUnpacker(pack) => {
+                let fate = match link.progress.subscriber_wait_ms {
+                    Some(left) => format!(
+                        "stay queued for up to {} more, and are lost after that",
+                        span(left.div_ceil(1000))
+                    ),
+                    None => "are lost".to_owned(),
+                };
+                Diagnosis::new("link_no_unpacker", Warn, Blocked, format!("No unpacker at {shown}"))
+                    .cause(format!("Nobody subscribes to {} at the central broker. The messages {fate}.", topic(&pack.topic)))
+                    .remedy("Start the unpacker. With receipts = true in pack, messages wait for it as long as it takes.")
+                    .count(link.queue_messages)
+            }
+            Self::NoReceipt { pack, millis } => {
+                no_receipt(pack, &shown, millis).count(link.queue_messages).since(now.saturating_sub(millis))
+            }
             Self::Rejects { last, blocks } => {
                 let (severity, rank) = if blocks { (Warn, Blocked) } else { (Info, SomeRejected) };
                 Diagnosis::new("link_refused", severity, rank, format!("{shown} rejects messages"))
@@ -241,6 +273,20 @@ impl LinkFault<'_> {
             }
         }
     }
+}
+
+fn no_receipt(pack: &PackStatus, shown: &str, millis: u64) -> Diagnosis {
+    let (time, on) = (span(millis / 1000), topic(&pack.topic));
+    if let Some(reason) = pack.receipts.as_ref().and_then(|receipts| receipts.reason.as_ref()) {
+        let headline = format!("The unpacker at {shown} has taken no pack for {time}");
+        return Diagnosis::new("link_unpacker_refuses", Warn, Blocked, headline)
+            .cause(format!("It says: {}. The messages stay queued.", cause(reason)))
+            .remedy("Run tidegate status at the unpacker. The bridge retries by itself.");
+    }
+    let what = if pack.no_subscriber_ms.is_some() { "Nobody subscribes to" } else { "Nobody answers" };
+    Diagnosis::new("link_no_receipt", Warn, Blocked, format!("No receipt from the unpacker at {shown} for {time}"))
+        .cause(format!("{what} the packs on {on}. The messages stay queued."))
+        .remedy(format!("The unpacker is not running, or an ACL forbids {on} or {on}/receipt, or the unpacker's release sends no receipts. Test with: tidegate bridge test"))
 }
 
 impl StuckBy<'_> {

@@ -1,0 +1,221 @@
+//! With receipts a pack is settled when an unpacker has taken it, and not at its PUBACK. Pure.
+//!
+//! The window, the timeouts of the connection and the rate limits are done with a pack at its PUBACK. So a
+//! missing receipt ends no connection, and is no sign of a bad message or of a rate limit.
+
+use tidegate_model::link::placement::fnv;
+use tidegate_model::pack::{self, Outcome, Receipt, Rejected};
+use tidegate_model::status::ReceiptStatus;
+use tidegate_model::{DeliveryId, Message, Mono, Priority};
+
+use super::queue::{Member, PackQueue};
+use super::stream::Stream;
+use crate::link::outbox::Outbox;
+use crate::orders::Tag;
+
+const OUT_OF_SEQUENCE: &str = "a pack before this one is missing";
+const START_AGAIN: &str = "it lacks the first pieces of a message";
+
+type Queues = [PackQueue; Priority::ALL.len()];
+
+/// What a receipt leaves for the link to do.
+#[derive(Debug, Default)]
+pub(in crate::link) struct Confirmed {
+    /// Messages with RETAIN that the unpacker has taken.
+    pub retained: Vec<Message>,
+    /// Messages that it rejects for good, each with the reason.
+    pub rejected: Vec<(Priority, Option<DeliveryId>, Message, String)>,
+}
+
+/// The streams of one link, and what its unpackers have said.
+#[derive(Debug)]
+pub(super) struct Receipts {
+    topic: String,
+    /// By priority.
+    streams: [Stream; Priority::ALL.len()],
+    /// By priority. Set from a PUBACK until a pack is taken.
+    waits: [Option<Wait>; Priority::ALL.len()],
+    /// When the last receipt came.
+    heard_at: Option<Mono>,
+}
+
+#[derive(Debug)]
+struct Wait {
+    since: Mono,
+    /// Why an unpacker has not taken the last pack.
+    reason: Option<String>,
+}
+
+impl Receipts {
+    pub(super) fn new(pack_topic: &str, seed: u64) -> Self {
+        let stream = |priority| Stream::new(fnv(format!("{priority:?} {seed}").as_bytes()));
+        let (topic, streams) = (pack::receipt_topic(pack_topic), Priority::ALL.map(stream));
+        Self { topic, streams, waits: Default::default(), heard_at: None }
+    }
+
+    pub(super) fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    pub(super) fn stream(&self, priority: Priority) -> &Stream {
+        &self.streams[priority as usize]
+    }
+
+    pub(super) fn stream_mut(&mut self, priority: Priority) -> &mut Stream {
+        &mut self.streams[priority as usize]
+    }
+
+    /// The central broker has acknowledged a pack. `is_unrouted`: nobody subscribes to it there.
+    pub(super) fn accepted(
+        &mut self,
+        (priority, tag): (Priority, Tag),
+        is_unrouted: bool,
+        queues: &mut Queues,
+        now: Mono,
+    ) {
+        let Some(place) = queues[priority as usize].accept(tag, now) else { return };
+        self.waits[priority as usize].get_or_insert(Wait { since: now, reason: None });
+        if is_unrouted {
+            self.streams[priority as usize].doubt(place, now);
+        }
+    }
+
+    /// A receipt has come. One for a pack that is not in flight only shows that an unpacker runs.
+    pub(super) fn receive(
+        &mut self,
+        receipt: Receipt,
+        queues: &mut Queues,
+        outbox: &mut Outbox,
+        now: Mono,
+    ) -> Confirmed {
+        self.heard_at = Some(now);
+        let mut confirmed = Confirmed::default();
+        for priority in Priority::ALL {
+            let at = priority as usize;
+            let (stream, queue, wait) = (&mut self.streams[at], &mut queues[at], &mut self.waits[at]);
+            if !stream.has_name(receipt.stream) {
+                if wait.as_ref().is_none_or(|wait| wait.reason.is_none()) {
+                    stream.hear_of_unpacker(now);
+                }
+                continue;
+            }
+            let Some(place) = stream.place_of(receipt.number, queue.sent().len()) else { continue };
+            let reason = match &receipt.outcome {
+                Outcome::Taken(rejected) if place == 0 => {
+                    let lag = queue.accepted_at().map_or(0, |at| now.millis_since(at));
+                    stream.take(lag, queue.sent().len(), now);
+                    confirmed = settle_oldest(priority, queue, rejected, outbox, now);
+                    *wait = queue.accepted_at().map(|_| Wait { since: now, reason: None });
+                    continue;
+                }
+                // The receipt before it is lost, and may have rejected messages.
+                Outcome::Taken(_) => {
+                    queue.recall_from(0);
+                    continue;
+                }
+                Outcome::NotNow(reason) => reason.as_str(),
+                Outcome::OutOfSequence => OUT_OF_SEQUENCE,
+                Outcome::StartAgain => START_AGAIN,
+            };
+            stream.doubt(place, now);
+            queue.must_restart |= place == 0 && receipt.outcome == Outcome::StartAgain;
+            let wait = wait.get_or_insert(Wait { since: now, reason: None });
+            if place == 0 || wait.reason.is_none() {
+                wait.reason = Some(reason.to_owned());
+            }
+        }
+        confirmed
+    }
+
+    pub(super) fn next_deadline(&self, queues: &Queues) -> Option<Mono> {
+        let pairs = self.streams.iter().zip(queues);
+        pairs.filter_map(|(stream, queue)| Some(stream.deadline(queue.accepted_at()?))).min()
+    }
+
+    /// Recalls the packs whose receipts are overdue.
+    pub(super) fn handle_timeout(&mut self, queues: &mut Queues, now: Mono) {
+        for ((stream, queue), wait) in self.streams.iter_mut().zip(queues).zip(&mut self.waits) {
+            let Some(accepted_at) = queue.accepted_at().filter(|at| stream.deadline(*at) <= now) else {
+                continue;
+            };
+            stream.expire(accepted_at, now);
+            if let Some(wait) = wait.as_mut().filter(|_| self.heard_at < Some(accepted_at)) {
+                wait.reason = None;
+            }
+            queue.recall_from(0);
+            if queue.must_restart {
+                queue.restart();
+            }
+        }
+    }
+
+    /// Receipts are on their way from an unpacker that works.
+    pub(super) fn are_expected(&self, queues: &Queues) -> bool {
+        self.streams.iter().zip(queues).any(|(stream, queue)| queue.sent().len() > 0 && !stream.is_stalled())
+    }
+
+    pub(super) fn connection_ended(&mut self) {
+        for (stream, wait) in self.streams.iter_mut().zip(&mut self.waits) {
+            stream.connection_ended();
+            wait.take_if(|_| !stream.is_stalled());
+        }
+    }
+
+    pub(super) fn restart_waits(&mut self, now: Mono) {
+        self.streams.iter_mut().for_each(|stream| stream.restart_wait(now));
+    }
+
+    pub(super) fn retry(&mut self, now: Mono) {
+        self.streams.iter_mut().for_each(|stream| stream.retry(now));
+    }
+
+    pub(super) fn status(&self, queues: &Queues, now: Mono) -> ReceiptStatus {
+        let waits = self.waits.iter().zip(queues).filter(|(_, queue)| queue.len() > 0);
+        let longest = waits.filter_map(|(wait, _)| wait.as_ref()).min_by_key(|wait| wait.since);
+        ReceiptStatus {
+            heard_ms: self.heard_at.map(|at| now.millis_since(at)),
+            waiting_ms: longest.map(|wait| now.millis_since(wait.since)),
+            reason: longest.and_then(|wait| wait.reason.clone()),
+        }
+    }
+}
+
+/// The oldest pack of `queue` was taken, but for the `rejected` messages.
+fn settle_oldest(
+    priority: Priority,
+    queue: &mut PackQueue,
+    rejected: &[Rejected],
+    outbox: &mut Outbox,
+    now: Mono,
+) -> Confirmed {
+    let mut confirmed = Confirmed::default();
+    let Some(&oldest) = queue.sent().next() else { return confirmed };
+    let mut reasons = vec![None; oldest.messages.max(1)];
+    for Rejected { messages, reason } in rejected {
+        for index in messages {
+            reasons.get_mut(usize::from(*index)).into_iter().for_each(|slot| *slot = Some(reason));
+        }
+    }
+    let mut reject = |member: Member, reason: &String| {
+        let why = format!("the unpacker rejected it: {reason}");
+        confirmed.rejected.push((priority, member.delivery, member.message, why));
+    };
+    queue.acknowledge(oldest.tag, false);
+    let mut index = 0;
+    while let Some((member, _)) = queue.take_settled(now) {
+        match reasons[index] {
+            Some(reason) => reject(member, reason),
+            None => {
+                confirmed.retained.extend(member.retain.then(|| member.message.clone()));
+                member.settle(priority, false, outbox);
+            }
+        }
+        index += 1;
+    }
+    // A piece is rejected for its whole message. The pieces of one that has expired have no offset.
+    if let Some(reason) = reasons[0].filter(|_| oldest.offset > 0) {
+        queue.recall_from(0);
+        queue.remove_unsent(0).into_iter().for_each(|member| reject(member, reason));
+    }
+    confirmed
+}
