@@ -208,6 +208,7 @@ paths:
         - { name: link, in: query, schema: { type: boolean }, description: "Only the sessions of bridges, or only the others." }
         - { name: user, in: query, schema: { type: string }, description: "Only those of this user." }
         - { name: qos, in: query, schema: { enum: [0, 1, 2] }, description: "Only those that have published with this QoS." }
+        - { name: recent, in: query, schema: { type: boolean }, description: "Also recent clients whose session has ended." }
         - { $ref: "#/components/parameters/limit" }
         - { $ref: "#/components/parameters/offset" }
         - { $ref: "#/components/parameters/after" }
@@ -228,7 +229,7 @@ paths:
         default: { $ref: "#/components/responses/Error" }
   /api/v1/clients/{name}:
     get:
-      summary: "Session, subscriptions, topics, ACL rules and rejections of a client"
+      summary: "Session, last connections, subscriptions, topics, ACL rules and rejections of a client"
       x-access: viewer
       parameters:
         - { $ref: "#/components/parameters/name" }
@@ -522,6 +523,7 @@ paths:
       x-access: operator
       parameters:
         - { name: filter, in: query, required: true, schema: { type: string }, description: "A topic filter." }
+        - { name: client, in: query, schema: { type: string }, description: "Only messages from this client ID or user name." }
       responses:
         "200":
           description: OK
@@ -553,6 +555,29 @@ paths:
         "200":
           description: OK
           content: { application/json: { schema: { $ref: "#/components/schemas/Done" } } }
+        default: { $ref: "#/components/responses/Error" }
+  /api/v1/retained/matching:
+    get:
+      summary: "Counts the retained messages that a filter matches"
+      x-access: operator
+      parameters:
+        - { name: filter, in: query, required: true, schema: { type: string }, description: "A topic filter." }
+      responses:
+        "200":
+          description: OK
+          content: { application/json: { schema: { $ref: "#/components/schemas/RetainedCount" } } }
+        default: { $ref: "#/components/responses/Error" }
+    delete:
+      summary: "Deletes up to 200 retained messages that a filter matches; repeat it while there is a `next`"
+      x-access: operator
+      parameters:
+        - { name: filter, in: query, required: true, schema: { type: string }, description: "A topic filter." }
+        - { $ref: "#/components/parameters/after" }
+        - { $ref: "#/components/parameters/guard" }
+      responses:
+        "200":
+          description: OK
+          content: { application/json: { schema: { $ref: "#/components/schemas/RetainedDeleted" } } }
         default: { $ref: "#/components/responses/Error" }
   /api/v1/retained/resend:
     post:

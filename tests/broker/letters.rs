@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::access::Place;
 use super::page::{OURS, Site};
-use crate::harness::{GatewayOptions, Login, Message, Version};
+use crate::harness::{Filter, GatewayOptions, Login, Message, Version};
 
 #[test]
 fn an_operator_publishes_with_the_rights_of_its_user_and_deletes_what_is_retained() {
@@ -56,11 +56,20 @@ fn an_operator_publishes_with_the_rights_of_its_user_and_deletes_what_is_retaine
     assert_eq!(ask(&ann, "DELETE /api/v1/retained?topic=hall/lamp", json!({})).0, 404);
     assert_eq!(ask(&ann, "DELETE /api/v1/retained?topic=%23", json!({})).0, 404);
     site.gateway.await_line(&[" INFO ", "ann has deleted the retained message of hall/lamp"]);
+
+    lamp.publish(&Message::retained("secret/code", "1", 1)).unwrap();
+    let all = "/api/v1/retained/matching?filter=%23";
+    let count = || ask(&ann, &format!("GET {all}"), json!({})).1["count"].clone();
+    let before = count();
+    for user in [&ann, &bob] {
+        assert_eq!(ask(user, &format!("DELETE {all}"), json!({})).0, 403);
+    }
+    assert_eq!((before, count()), (json!(2), json!(2)), "a denied topic keeps its whole page");
 }
 
 #[test]
 fn a_terminal_publishes_lists_all_that_is_retained_and_deletes_it() {
-    let gateway = GatewayOptions::new().config("# defaults\n").start();
+    let mut gateway = GatewayOptions::new().config("# defaults\n").start();
     let mut plant = Login::fresh(Version::V5, "plant").open(gateway.address()).unwrap();
     let all = (0..1200).map(|number| Message {
         retain: true,
@@ -89,4 +98,18 @@ fn a_terminal_publishes_lists_all_that_is_retained_and_deletes_it() {
     assert_eq!(gateway.run(&["retained", "list", "plant/0007"]).output, "");
     let wrong = gateway.run(&["retained", "list", "a/#/b"]);
     assert!(!wrong.status.success() && wrong.output.contains("wildcard"), "{}", wrong.output);
+
+    let asked = gateway.run(&["retained", "delete", "plant/+"]);
+    let question = "plant/+ matches 1,199 retained messages; add --yes";
+    assert!(!asked.status.success() && asked.output.contains(question), "{}", asked.output);
+    plant.subscribe_all(None, &[Filter::new("plant/1199", 1).retain_handling(2)]).unwrap();
+    let deleted = gateway.run(&["retained", "delete", "plant/+", "--yes"]).output;
+    assert_eq!(deleted, "Deleted 1,199 retained messages.\n");
+    assert_eq!(plant.message().unwrap().text(), "");
+    gateway.kill();
+    gateway.restart();
+    let left = gateway.run(&["retained", "list"]).output;
+    assert!(left.lines().count() == 1 && left.contains("  plant  "), "{left}");
+    let none = gateway.run(&["retained", "delete", "plant/+", "--yes"]);
+    assert!(!none.status.success() && none.output.contains("no retained message matches"), "{}", none.output);
 }

@@ -3,6 +3,7 @@
 mod central;
 mod details;
 mod headline;
+mod history;
 mod ledger;
 mod site;
 
@@ -46,7 +47,11 @@ fn an_outage_is_one_sentence_for_people_and_a_condition_for_scripts() {
     assert_eq!((&problem["code"], &problem["subject"]), (&"link_away".into(), &"central".into()));
 
     let shown = gateway.run(&["status"]).output;
-    assert!(shown.contains("No connection to central") && shown.contains("\nPROBLEMS\n"), "{shown}");
+    let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["No connection to central", "Connection refused", "Check that the central broker is running"]
+    {
+        assert_eq!(words.matches(part).count(), 1, "{part} in\n{shown}");
+    }
     let (_, health) = gateway.get("/health");
     assert!(health.contains("degraded") && health.contains("No connection to central"), "{health}");
 

@@ -2,10 +2,11 @@
 
 use serde_json::json;
 
-use crate::harness::{GatewayOptions, Login, Message, Version, Will, free_port};
+use crate::broker::access::Place;
+use crate::harness::{GatewayOptions, Login, Message, PATIENCE, Version, Will, eventually, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
-use crate::page::{click, open_with_key, shows};
+use crate::page::{click, open_with_key, show, shows};
 
 /// Waits until the first row of the list has this name.
 fn starts_with(browser: &mut Browser, name: &str) {
@@ -62,5 +63,44 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
     for text in ["1 message is queued", "site/plant/#", "ongoing", "Sent per day"] {
         shows(&mut browser, text);
     }
+    assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
+}
+
+#[test]
+fn a_device_stays_in_the_list_with_its_history_and_its_messages_can_be_watched() {
+    let Some(program) = chromium() else { return };
+    let place = Place::new().users_stored_with(&["pump-3"], &[]).rules("allow all plant/# user pump-3\n");
+    let (options, folder) = place.options();
+    let gateway = options.set(&format!("admin.http=127.0.0.1:{}", free_port())).start_in(folder);
+    let login = |id: &str, password: &str| Login::fresh(Version::V311, id).user("pump-3", password);
+    let open = |id: &str| login(id, "pump-3").open(gateway.address()).unwrap();
+    assert!(login("DVES_3A7F10", "wrong").open(gateway.address()).is_err());
+    open("DVES_3A7F10").disconnect().unwrap();
+    let (_taken_over, mut pump, mut other) = (open("DVES_3A7F10"), open("DVES_3A7F10"), open("other"));
+    let mut browser = Browser::start(program);
+    browser.look(1180, 844, "light");
+    open_with_key(&mut browser, &gateway);
+
+    browser.value("location.hash = '#device/DVES_3A7F10'");
+    shows(&mut browser, "Still connected");
+    show(&mut browser, "device-connected");
+    browser.value("document.querySelector('.head a.button').click()");
+    eventually("a watched message", PATIENCE, || {
+        other.publish(&Message::new("plant/other", "1", 1)).unwrap();
+        pump.publish(&Message::new("plant/pump/3/level", "21.5", 1)).unwrap();
+        (browser.value("live.messages.length > 1") == true).then_some(()).ok_or_else(String::new)
+    });
+    assert_eq!(browser.value("[...new Set(live.messages.map((one) => one.client))]"), json!(["DVES_3A7F10"]));
+
+    drop(pump);
+    browser.value("location.hash = '#devices?connected=false'");
+    starts_with(&mut browser, "DVES_3A7F10");
+    browser.value("location.hash = '#device/pump-3'");
+    shows(&mut browser, "This is a user with 2 devices.");
+    browser.value("location.hash = '#device/DVES_3A7F10'");
+    for text in ["Check its power and network", "took over its client ID", "It logged in", "plant/#"] {
+        shows(&mut browser, text);
+    }
+    show(&mut browser, "device-history");
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
 }

@@ -81,6 +81,19 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
     click(&mut browser, "Delete");
     shows(&mut browser, "There are no retained messages.");
     assert_eq!(gateway.run(&["retained", "list"]).output, "");
+
+    let mut old = Login::fresh(Version::V5, "zigbee2mqtt").open(gateway.address()).unwrap();
+    old.publish_all((0..300).map(|n| Message::retained(&format!("zigbee2mqtt/{n}"), "{}", 1)), 50).unwrap();
+    old.publish(&Message::retained("hall/lamp", "on", 1)).unwrap();
+    browser.value("location.hash = '#retained?filter=zigbee2mqtt/%23'");
+    click(&mut browser, "Delete all matching…");
+    shows(&mut browser, "Delete 300 retained messages?");
+    show(&mut browser, "retained-delete");
+    browser.value("document.getElementById('name').focus()");
+    browser.call("Input.insertText", serde_json::json!({ "text": "zigbee2mqtt/#" }));
+    click(&mut browser, "Delete 300 retained messages");
+    shows(&mut browser, "No retained message matches.");
+    assert_eq!(gateway.run(&["retained", "list"]).output.lines().count(), 1);
     assert_eq!(browser.value("document.images.length"), 0, "a name became markup");
     let others: Vec<&String> =
         browser.complaints.iter().filter(|text| !text.contains("status of 403")).collect();

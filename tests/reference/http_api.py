@@ -55,6 +55,8 @@ CALLS = [
     ("POST /api/v1/logout", None, 200),
     ("POST /api/v1/publish", {"topic": "a", "text": "x", "retain": True}, 200),
     ("DELETE /api/v1/retained?topic=a", None, 200),
+    ("GET /api/v1/retained/matching?filter=a/%23", None, 200),
+    ("DELETE /api/v1/retained/matching?filter=a/%23", None, 200),
     ("POST /api/v1/retained/resend", None, 200),
     ("POST /api/v1/retained/resend?bridge=nobodys", None, 404),
     ("POST /api/v1/queues/new/import", '{"topic":"a","payload":"x"}\n', 200),

@@ -20,6 +20,8 @@ pub struct Refused {
     pub first: u64,
     /// When it last happened, in milliseconds since 1970.
     pub last: u64,
+    /// When a later login of the client was accepted, which ended this; `None`: none was.
+    pub ended: Option<u64>,
     /// How many times it happened.
     pub count: u64,
     /// What happened: a sentence.

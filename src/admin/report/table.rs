@@ -21,10 +21,11 @@ const NAME_CHARS_MAX: usize = 32;
 pub fn render(status: &Status) -> String {
     let mut out = String::new();
     head(&mut out, status);
+    faults(&mut out, status);
     out + &figures(status)
 }
 
-/// The same without version and health.
+/// The same without what the overview reports: version, health and faults.
 pub fn figures(status: &Status) -> String {
     let mut out = String::new();
     memory(&mut out, status);
@@ -74,6 +75,26 @@ fn head(out: &mut String, status: &Status) {
     line(out, "health", state);
     for reason in &status.health.reasons {
         line(out, "", &format!("- {}", printable(reason, CAUSE_BYTES_MAX)));
+    }
+}
+
+fn faults(out: &mut String, status: &Status) {
+    let store = &status.store;
+    if let Some(loss) = &store.loss {
+        line(out, "ALARM", &format!("{} To clear this: tidegate store acknowledge", loss.text));
+    }
+    if let Some(path) = &store.set_aside {
+        line(out, "ALARM", &format!("a damaged store was renamed to {path}"));
+    }
+    for link in &status.links {
+        let error = link.last_error.as_deref().filter(|_| link.connected_since.is_none()).map(reason);
+        let failover = link.connected_since.and(link.home_away_since).map(|since| {
+            let why = link.home_error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
+            format!("the primary has been offline for {}{why}", duration(status.now().saturating_sub(since)))
+        });
+        for fault in error.into_iter().chain(failover.as_deref()) {
+            line(out, "", &printable(&format!("- {}: {fault}", link.name), CAUSE_BYTES_MAX));
+        }
     }
 }
 
@@ -157,12 +178,6 @@ fn store(out: &mut String, status: &Status) {
         };
         line(out, &format!("  {}", backlog.name), &text);
     }
-    if let Some(loss) = &store.loss {
-        line(out, "ALARM", &format!("{} To clear this: tidegate store acknowledge", loss.text));
-    }
-    if let Some(path) = &store.set_aside {
-        line(out, "ALARM", &format!("a damaged store was renamed to {path}"));
-    }
 }
 
 /// Who shares the topics of a bridge, and what a changed list waits for.
@@ -232,9 +247,6 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
             let (before, after) = (bytes(pack.bytes_before), bytes(pack.bytes_after));
             line(out, "", &format!("packs {}: {before} before packing, {after} after", pack.packs));
         }
-        if let Some(error) = link.last_error.as_ref().filter(|_| link.connected_since.is_none()) {
-            line(out, "", &format!("- {}", printable(reason(error), CAUSE_BYTES_MAX)));
-        }
         let refused = link
             .refused_filters
             .iter()
@@ -243,13 +255,6 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
             line(out, "", &format!("- {}", printable(&remark, CAUSE_BYTES_MAX)));
         }
     }
-}
-
-/// Why a standby is used.
-fn failover(link: &LinkSnapshot, now: u64) -> String {
-    let Some(since) = link.home_away_since else { return String::new() };
-    let why = link.home_error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
-    format!("; the primary has been offline for {}{why}", duration(now.saturating_sub(since)))
 }
 
 /// A stage of a connection attempt, in words.
@@ -269,15 +274,13 @@ pub fn step(stage: &str) -> &str {
 fn connection(link: &LinkSnapshot, now: u64) -> String {
     let address = if link.address.is_empty() { "no address yet" } else { link.address.as_str() };
     if let Some(since) = link.connected_since {
-        return format!(
-            "connected to {address} for {}{}",
-            duration(now.saturating_sub(since)),
-            failover(link, now)
-        );
+        return format!("connected to {address} for {}", duration(now.saturating_sub(since)));
     }
     let mut text = format!("not connected to {address}");
-    if let Some(since) = link.address_since {
-        text.push_str(&format!(", tried for {}", duration(now.saturating_sub(since))));
+    // The address may have been in use long before the connection was lost.
+    let since_first_attempt = link.address_since.map(|since| now.saturating_sub(since));
+    if let Some(millis) = link.progress.offline_ms.or(since_first_attempt) {
+        text.push_str(&format!(", tried for {}", duration(millis)));
     }
     let stage = link.stage.map(LinkStage::name);
     let stage = stage.as_deref().map(step);
@@ -391,7 +394,8 @@ mod tests {
             "bridge dc",
             "connection refused",
             "not connected to mqtt://dc.example, tried for 1 min, fails at the connection, next attempt in 10 s",
-            "connected to mqtt://spare.example for 30 s; the primary has been offline for 1 min: no route",
+            "connected to mqtt://spare.example for 30 s",
+            "the primary has been offline for 1 min: no route",
             "rejects the subscription locked/#",
             "device-19",
             "and 20 smaller ones",
@@ -399,6 +403,13 @@ mod tests {
             assert!(text.contains(part), "{part} is missing in:\n{text}");
         }
         assert!(!text.contains("device-20"));
+        status.links[0].progress.offline_ms = Some(12_000);
+        let text = figures(&status);
+        assert!(text.contains("tried for 12 s"), "{text}");
+        assert!(
+            ["ALARM", "connection refused", "no route"].iter().all(|fault| !text.contains(fault)),
+            "{text}"
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::report::refused::Refused;
 /// Clients that are listed: those for whom the most bytes wait.
 pub const CLIENTS_LISTED_MAX: usize = 1000;
 
-/// A client that has a session.
+/// A client that has a session, or had one lately.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Client {
@@ -15,7 +15,7 @@ pub struct Client {
     pub client: String,
     /// It has a connection.
     pub connected: bool,
-    /// Where that comes from; `None`: this machine.
+    /// Where that comes from, or came from last; `None`: this machine, or not known.
     pub address: Option<String>,
     /// `MQTT` or `STOMP`; `None`: not connected, or a bridge of this gateway.
     pub protocol: Option<String>,
@@ -25,6 +25,10 @@ pub struct Client {
     pub link: bool,
     /// When its connection ended, in milliseconds since 1970.
     pub away_since: Option<u64>,
+    /// Why it ended, as in [`Connection`]; `None`: it is connected, or that is not known.
+    pub disconnect_reason: Option<String>,
+    /// It has no session any more, and is only remembered.
+    pub session_ended: bool,
     /// The session is stored and outlives its connection.
     pub kept: bool,
     /// Its expiry interval in seconds; `None`: it never expires.
@@ -61,6 +65,30 @@ pub struct Client {
     /// The QoS levels that its session has published with since the start, from the same sample as
     /// [`SentTo`].
     pub publish_qos: Vec<u8>,
+}
+
+/// One connection of a client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Connection {
+    /// When its login was accepted, in milliseconds since 1970.
+    pub connected: u64,
+    /// Where it came from; `None`: this machine.
+    pub address: Option<String>,
+    /// When it ended. This and the next two are `None` while it is open.
+    pub disconnected: Option<u64>,
+    /// `disconnect`, `connection_lost`, `keep_alive`, `taken_over`, `operator`, `login_ended`, `protocol`,
+    /// `limit` or `closed`.
+    pub reason: Option<String>,
+    /// The reason in words.
+    pub text: Option<String>,
+}
+
+impl Connection {
+    /// Neither side ended it on purpose.
+    pub fn is_lost(&self) -> bool {
+        matches!(self.reason.as_deref(), Some("connection_lost" | "keep_alive"))
+    }
 }
 
 /// The will of a client, without its payload.
@@ -109,6 +137,14 @@ pub struct SentTo {
 pub struct ClientDetails {
     /// Its session, if it has one.
     pub client: Option<Client>,
+    /// Its user name, also after its session has ended; `None`: anonymous, or not known.
+    pub user: Option<String>,
+    /// Its last connections since the gateway started, the latest first.
+    pub connections: Vec<Connection>,
+    /// The other clients whose user has this name, the most recently active first; at most 20.
+    pub user_clients: Vec<Client>,
+    /// How many those are in all.
+    pub user_clients_total: u64,
     /// What it subscribes to.
     pub subscriptions: Vec<Subscription>,
     /// What it has published to lately, the latest first.
@@ -164,6 +200,8 @@ pub struct ClientListQuery {
     pub user: Option<String>,
     /// Only those that have published with this QoS.
     pub qos: Option<u8>,
+    /// Also the recent clients whose session has ended.
+    pub recent: bool,
 }
 
 impl ClientListQuery {

@@ -10,15 +10,47 @@ use super::Reply;
 #[derive(Debug)]
 pub enum MessageRequest {
     /// Streams the messages that match a filter, until the receiver is dropped.
-    Watch(String, Reply<mpsc::Receiver<WatchUpdate>>),
+    Watch(WatchQuery, Reply<mpsc::Receiver<WatchUpdate>>),
     /// Lists the busiest topics; `None` while counting has only just begun.
     Topics(oneshot::Sender<Option<Vec<Topic>>>),
     /// Lists a page of retained messages.
     Retained(RetainedQuery, Reply<RetainedPage>),
     /// Has one bridge, or each, send its retained messages again. Returns the names of those that do.
     ResendRetained(Option<String>, oneshot::Sender<Vec<String>>),
-    /// Publishes a message. The caller has checked the ACL. `None`: the outcome is unknown.
-    Publish(PublishBody, oneshot::Sender<Option<PublishOutcome>>),
+    /// Publishes messages. The caller has checked the ACL. Returns the outcome of the first one that is
+    /// rejected, or else of the last one; `None`: it is unknown.
+    Publish(Vec<PublishBody>, oneshot::Sender<Option<PublishOutcome>>),
+}
+
+/// Which messages are to be watched.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct WatchQuery {
+    /// Those of these topics.
+    pub filter: String,
+    /// Only those from this client identifier or user name.
+    pub client: Option<String>,
+}
+
+/// How many retained messages a filter matches.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetainedCount {
+    /// Version of the interface.
+    pub api: u32,
+    /// The number of messages.
+    pub count: u64,
+}
+
+/// The response to a request to delete the retained messages of a filter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetainedDeleted {
+    /// Version of the interface.
+    pub api: u32,
+    /// Messages that this request has deleted.
+    pub deleted: u64,
+    /// The `?after=` of the request that deletes the next ones; `None`: there are no more.
+    pub next: Option<String>,
 }
 
 /// A retained message.

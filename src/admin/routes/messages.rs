@@ -1,8 +1,9 @@
 //! Single messages, below `/api/v1/`: `POST publish`, `GET retained?filter=&after=&limit=`,
-//! `DELETE retained?topic=` and `POST retained/resend?bridge=`.
+//! `DELETE retained?topic=`, `GET` and `DELETE retained/matching?filter=`, and `POST retained/resend?bridge=`.
 //!
 //! A user who has logged in with a password publishes under its ACL. A retained message is deleted by
-//! publishing an empty one, which subscribers receive. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `PAGES_MAX`.
+//! publishing an empty one, which subscribers receive. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `PAGES_MAX`,
+//! `DELETE_MAX`.
 
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_model::link::{FLEET_PREFIX, state_of, state_topic};
 use tidegate_model::refusals::text::plain;
+use tidegate_model::text::counted;
 use tidegate_model::topic::{check_name, has_wildcard};
 use tidegate_model::{Limits, PublishOutcome};
 use tracing::info;
@@ -22,7 +24,9 @@ use tracing::info;
 use super::{acl, no_answer};
 use crate::Status;
 use crate::http::authorize::{By, User, name, refuse};
-use crate::request::messages::{MessageRequest, PublishBody, RetainedPage, RetainedQuery, RetainedResend};
+use crate::request::messages::{
+    MessageRequest, PublishBody, RetainedCount, RetainedDeleted, RetainedPage, RetainedQuery, RetainedResend,
+};
 use crate::request::{NoReply, Request, Requester};
 
 /// The default of `limit`.
@@ -31,6 +35,8 @@ const LIST_DEFAULT: usize = 100;
 const LIST_MAX: usize = 1000;
 /// Requests to the broker for one response. Each scans a bounded number of topics, matching or not.
 const PAGES_MAX: usize = 100;
+/// Retained messages that one request deletes.
+const DELETE_MAX: usize = 200;
 /// Topics that the broker keeps for itself.
 const OWN_TOPICS: [&str; 2] = ["$SYS/", FLEET_PREFIX];
 /// Bytes of a topic in the log.
@@ -48,6 +54,7 @@ pub(crate) fn router(routes: MessageRoutes) -> Router {
     Router::new()
         .route("/api/v1/publish", post(publish))
         .route("/api/v1/retained", get(retained).delete(delete_retained))
+        .route("/api/v1/retained/matching", get(count_matching).delete(delete_matching))
         .route("/api/v1/retained/resend", post(resend_retained))
         .with_state(routes)
 }
@@ -75,7 +82,7 @@ async fn publish(
     Json(body): Json<PublishBody>,
 ) -> Result<Json<Value>> {
     let (topic, bytes) = (plain(&body.topic, NAME_BYTES_MAX), body.text.len());
-    let outcome = routes.publish(body, user).await?;
+    let outcome = routes.publish(vec![body], user).await?;
     info!("{} has published a message of {bytes} bytes to {topic}", name(by));
     Ok(Json(json!({ "api": 1, "subscribed": outcome == PublishOutcome::Accepted })))
 }
@@ -97,9 +104,58 @@ async fn delete_retained(
         let error = format!("there is no retained message on the topic \"{shown}\"");
         return Err(refuse(StatusCode::NOT_FOUND, "not_retained", error).into());
     }
-    routes.publish(PublishBody { topic, retain: true, ..PublishBody::default() }, user).await?;
+    routes.publish(vec![deletion(topic)], user).await?;
     info!("{} has deleted the retained message of {shown}", name(by));
     Ok(Json(json!({ "api": 1 })))
+}
+
+#[derive(Deserialize)]
+struct MatchingQuery {
+    filter: String,
+    after: Option<String>,
+}
+
+async fn count_matching(
+    State(routes): State<MessageRoutes>,
+    Query(MatchingQuery { filter, mut after }): Query<MatchingQuery>,
+) -> Result<Json<RetainedCount>> {
+    let mut count = 0;
+    loop {
+        let page =
+            routes.list_retained(RetainedQuery { filter: filter.clone(), after, count: LIST_MAX }).await?;
+        count += page.retained.len() as u64;
+        after = page.next;
+        if after.is_none() {
+            return Ok(Json(RetainedCount { api: 1, count }));
+        }
+    }
+}
+
+async fn delete_matching(
+    State(routes): State<MessageRoutes>,
+    Query(MatchingQuery { filter, after }): Query<MatchingQuery>,
+    by: Option<Extension<By>>,
+    user: Option<Extension<User>>,
+) -> Result<Json<RetainedDeleted>> {
+    let shown = plain(&filter, NAME_BYTES_MAX);
+    let page = routes.list_retained(RetainedQuery { filter, after, count: DELETE_MAX }).await?;
+    let deleted = page.retained.len() as u64;
+    if deleted > 0 {
+        routes
+            .publish(page.retained.into_iter().map(|message| deletion(message.topic)).collect(), user)
+            .await?;
+        info!(
+            "{} has deleted {} of {shown}",
+            name(by),
+            counted(deleted, "retained message", "retained messages")
+        );
+    }
+    Ok(Json(RetainedDeleted { api: 1, deleted, next: page.next }))
+}
+
+/// The message that deletes the retained message of a topic.
+fn deletion(topic: String) -> PublishBody {
+    PublishBody { topic, retain: true, ..PublishBody::default() }
 }
 
 #[derive(Deserialize)]
@@ -147,8 +203,43 @@ impl MessageRoutes {
         Ok(all)
     }
 
-    /// Publishes, if the user may.
-    async fn publish(&self, body: PublishBody, user: Option<Extension<User>>) -> Result<PublishOutcome> {
+    /// Publishes all messages, or none if the user may not publish one of them.
+    async fn publish(
+        &self,
+        bodies: Vec<PublishBody>,
+        user: Option<Extension<User>>,
+    ) -> Result<PublishOutcome> {
+        let mut topics = Vec::new();
+        for body in &bodies {
+            if self.check(body).await? {
+                topics.push(body.topic.as_str());
+            }
+        }
+        if let Some(Extension(user)) = user {
+            acl::check_topics(&self.broker, &user, &topics).await?;
+        }
+        let topic = match &bodies[..] {
+            [body] => plain(&body.topic, NAME_BYTES_MAX),
+            _ => "one of these topics".into(),
+        };
+        let outcome =
+            self.broker.call(|reply| Request::Message(MessageRequest::Publish(bodies, reply))).await;
+        match outcome.ok().flatten() {
+            Some(outcome @ (PublishOutcome::Accepted | PublishOutcome::NoSubscribers)) => Ok(outcome),
+            Some(PublishOutcome::QuotaExceeded) => {
+                let error = "a subscriber's queue or the disk is full: check the queues";
+                Err(refuse(StatusCode::CONFLICT, "full", error).into())
+            }
+            Some(PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized) => {
+                let error = format!("publishing to {topic} is not allowed");
+                Err(refuse(StatusCode::FORBIDDEN, "not_allowed", error).into())
+            }
+            None => Err(no_answer(NoReply::Timeout).into()),
+        }
+    }
+
+    /// Checks a message, and returns whether the ACL applies to it.
+    async fn check(&self, body: &PublishBody) -> Result<bool> {
         let topic = plain(&body.topic, NAME_BYTES_MAX);
         if let Err(error) = check_name(&body.topic, &self.limits) {
             return Err(
@@ -165,22 +256,7 @@ impl MessageRoutes {
             let error = "the message is larger than limits.packet_max allows";
             return Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error).into());
         }
-        if let Some(Extension(user)) = user.filter(|_| !deletes_state) {
-            acl::check_topics(&self.broker, &user, &[body.topic.as_str()]).await?;
-        }
-        let outcome = self.broker.call(|reply| Request::Message(MessageRequest::Publish(body, reply))).await;
-        match outcome.ok().flatten() {
-            Some(outcome @ (PublishOutcome::Accepted | PublishOutcome::NoSubscribers)) => Ok(outcome),
-            Some(PublishOutcome::QuotaExceeded) => {
-                let error = "a subscriber's queue or the disk is full: check the queues";
-                Err(refuse(StatusCode::CONFLICT, "full", error).into())
-            }
-            Some(PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized) => {
-                let error = format!("publishing to {topic} is not allowed");
-                Err(refuse(StatusCode::FORBIDDEN, "not_allowed", error).into())
-            }
-            None => Err(no_answer(NoReply::Timeout).into()),
-        }
+        Ok(!deletes_state)
     }
 
     /// The topic holds the state of a client's connection, not that of a bridge of this gateway.

@@ -1,8 +1,8 @@
 //! Live messages and topic rates.
 //!
-//! `GET /api/v1/watch?filter=` streams the events `message`, `skipped` (a count) and, after [`WATCH_MAX`],
-//! `end`. `GET /api/v1/topics` returns rates by the first topic levels; they are counted only while
-//! requested. Publishers never wait for either: the broker bounds what it samples.
+//! `GET /api/v1/watch?filter=&client=` streams the events `message`, `skipped` (a count) and, after
+//! [`WATCH_MAX`], `end`. `GET /api/v1/topics` returns rates by the first topic levels; they are counted only
+//! while requested. Publishers never wait for either: the broker bounds what it samples.
 
 use std::time::Duration;
 
@@ -12,7 +12,6 @@ use axum::http::StatusCode;
 use axum::response::{Response, Result};
 use axum::routing::get;
 use axum::{Json, Router};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 use super::no_answer;
 use crate::http::authorize::refuse;
 use crate::http::chunks;
-use crate::request::messages::{MessageRequest, Topics, WatchUpdate};
+use crate::request::messages::{MessageRequest, Topics, WatchQuery, WatchUpdate};
 use crate::request::{Request, Requester};
 
 /// Longest watch.
@@ -43,13 +42,8 @@ async fn topics(State(broker): State<Requester>) -> Result<Json<Topics>> {
     Ok(Json(Topics { api: 1, topics: topics.map_err(no_answer)? }))
 }
 
-#[derive(Deserialize)]
-struct WatchQuery {
-    filter: String,
-}
-
 async fn watch(State(broker): State<Requester>, Query(query): Query<WatchQuery>) -> Result<Response> {
-    let answer = broker.call(|reply| Request::Message(MessageRequest::Watch(query.filter, reply))).await;
+    let answer = broker.call(|reply| Request::Message(MessageRequest::Watch(query, reply))).await;
     let updates =
         answer.map_err(no_answer)?.map_err(|error| refuse(StatusCode::CONFLICT, "not_watched", error))?;
     let (sender, events) = mpsc::channel(1);

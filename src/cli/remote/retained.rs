@@ -1,20 +1,25 @@
 //! `tidegate retained`: lists, deletes and resends retained messages.
 
 use std::fmt::Write as _;
+use std::io::{IsTerminal, stdin};
+use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
-use tidegate_admin::request::messages::{RetainedMessage, RetainedPage, RetainedResend};
+use tidegate_admin::request::messages::{
+    RetainedCount, RetainedDeleted, RetainedMessage, RetainedPage, RetainedResend,
+};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::instant;
 use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{counted, instant};
+use tidegate_model::topic::has_wildcard;
 
 use super::decode;
 use super::local::Here;
 use super::watch::{payload, safe};
-use crate::output::{Screen, show, time_column};
+use crate::output::{Screen, confirm, show, time_column};
 use crate::say;
 
 /// Messages per request.
@@ -42,10 +47,13 @@ enum RetainedJob {
         #[arg(long)]
         json: bool,
     },
-    /// Deletes a retained message; subscribers get an empty message.
+    /// Deletes retained messages; subscribers get an empty message for each.
     Delete {
-        /// The topic.
+        /// A topic, or a topic filter, quoted for the shell.
         topic: String,
+        /// Deletes all that the filter matches without confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Sends all retained messages to the central brokers again, after the backlog.
     Resend {
@@ -58,7 +66,10 @@ enum RetainedJob {
 pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
     let socket = args.local.socket()?;
     match &args.what {
-        RetainedJob::Delete { topic } => {
+        RetainedJob::Delete { topic, yes } if has_wildcard(topic) => {
+            return delete_matching(&socket, topic, *yes);
+        }
+        RetainedJob::Delete { topic, .. } => {
             let path = format!("/api/v1/retained?topic={}", encode_segment(topic));
             client::delete(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
             say("The retained message is deleted.\n")?;
@@ -87,6 +98,38 @@ pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
             }
         }
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Counts, asks, and deletes page by page.
+fn delete_matching(socket: &Path, filter: &str, yes: bool) -> anyhow::Result<ExitCode> {
+    let path = format!("/api/v1/retained/matching?filter={}", encode_segment(filter));
+    let body = client::get(socket, &path).map_err(|error| anyhow!(error.sentence()))?;
+    let (count, filter) = (decode::<RetainedCount>(&body)?.count, plain(filter, TEXT_BYTES_MAX));
+    if count == 0 {
+        bail!("no retained message matches {filter}; `tidegate retained list` lists them");
+    }
+    let retained = |count| counted(count, "retained message", "retained messages");
+    let found = format!("{filter} matches {}", retained(count));
+    if !yes && !stdin().is_terminal() {
+        bail!("{found}; add --yes to delete them");
+    }
+    if !yes
+        && !confirm(&format!("{found}. Subscribers and bridges get an empty message for each. Delete them?"))?
+    {
+        say("Nothing was changed.\n")?;
+        return Ok(ExitCode::FAILURE);
+    }
+    let (mut deleted, mut after) = (0, String::new());
+    loop {
+        let body = client::delete(socket, &format!("{path}{after}"))
+            .map_err(|error| anyhow!("stopped after {}: {}", retained(deleted), error.sentence()))?;
+        let page: RetainedDeleted = decode(&body)?;
+        deleted += page.deleted;
+        let Some(next) = page.next else { break };
+        after = format!("&after={}", encode_segment(&next));
+    }
+    say(&format!("Deleted {}.\n", retained(deleted)))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,13 +1,14 @@
 //! `tidegate status`: whether the data is safe and what needs attention, then the figures.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
 use tidegate_admin::client::ClientError;
-use tidegate_admin::report::overview::LinkView;
 use tidegate_admin::report::overview::alert::Alert;
+use tidegate_admin::report::overview::{HealthView, LinkView, Problem};
 use tidegate_admin::report::table;
 use tidegate_admin::{Overview, Status};
 use tidegate_model::SharedSort;
@@ -107,18 +108,18 @@ fn alert(alerts: &[Alert], overview: &Overview) -> anyhow::Result<ExitCode> {
 /// The verdict, as many problems as fit, and the main figures, on one screen.
 fn summary(overview: &Overview, Screen { columns, lines }: Screen) -> String {
     let health = &overview.health;
-    let verdict = [title(overview), String::new(), format!("{}.", health.headline), health.text.clone()];
-    let verdict: String = verdict.iter().map(|line| hanging(line, "", columns)).collect();
+    let verdict: String = verdict(overview).iter().map(|line| hanging(line, "", columns)).collect();
     let figures = fitted(&main_figures(overview), columns);
     // Without the last line, and the empty one above the figures.
     let room = lines.saturating_sub(figures.lines().count() + 2);
     let mut out = first_lines(&verdict, room, columns);
-    let mut hidden = health.problems.len() as u64;
-    for (at, problem) in health.problems.iter().enumerate() {
+    let others = other_problems(health);
+    let mut hidden = others.len() as u64;
+    for (at, (problem, hint)) in others.into_iter().enumerate() {
         let heading = if at == 0 { "\nPROBLEMS\n" } else { "" };
         let text = hanging(&format!("  {}", problem.text), "  ", columns);
-        let longer =
-            format!("{out}{heading}{text}{}", hanging(&format!("    {}", problem.hint), "    ", columns));
+        let hint = hint.map(|hint| hanging(&format!("    {hint}"), "    ", columns));
+        let longer = format!("{out}{heading}{text}{}", hint.unwrap_or_default());
         if longer.lines().count() > room {
             break;
         }
@@ -129,6 +130,21 @@ fn summary(overview: &Overview, Screen { columns, lines }: Screen) -> String {
         _ => format!("{} and all figures", counted(hidden, "more problem", "more problems")),
     };
     format!("{out}\n{figures}{more}: tidegate status --all\n")
+}
+
+/// The title, the headline, its text and its remedy.
+fn verdict(overview: &Overview) -> Vec<String> {
+    let health = &overview.health;
+    let remedy = health.problems.iter().find(|problem| problem.in_headline).map(|problem| &problem.hint);
+    let explanation = [&health.text].into_iter().chain(remedy).filter(|text| !text.is_empty()).cloned();
+    [title(overview), String::new(), format!("{}.", health.headline)].into_iter().chain(explanation).collect()
+}
+
+/// The problems that the headline does not report, each with its remedy unless that stands above.
+fn other_problems(health: &HealthView) -> Vec<(&Problem, Option<&str>)> {
+    let (reported, others): (Vec<_>, Vec<_>) = health.problems.iter().partition(|one| one.in_headline);
+    let mut told: BTreeSet<&str> = reported.iter().map(|problem| problem.hint.as_str()).chain([""]).collect();
+    others.into_iter().map(|one| (one, told.insert(&one.hint).then_some(one.hint.as_str()))).collect()
 }
 
 /// At most `lines` of `text`, with `…` if there are more.
@@ -150,14 +166,17 @@ fn main_figures(overview: &Overview) -> String {
     for bridge in bridges.iter().take(BRIDGES_MAX) {
         let (name, state) = (cut_middle(&plain(&bridge.name, 200), 24), state_of(bridge));
         let since = span(overview.now.saturating_sub(bridge.since) / 1000);
-        out += &format!("bridge    {name}: {state} for {since}, {} waiting\n", grouped(bridge.waiting));
+        let share =
+            if bridges.len() > 1 { format!(", {} waiting", grouped(bridge.waiting)) } else { String::new() };
+        out += &format!("bridge    {name}: {state} for {since}{share}\n");
     }
     if bridges.len() > BRIDGES_MAX {
         out += &format!("          and {} more\n", bridges.len() - BRIDGES_MAX);
     }
     let room = disk.room_bytes.map(|bytes| format!("room for {}", table::bytes(bytes)));
     let written = disk.written_per_day_bytes.map(|bytes| format!("{} written a day", table::bytes(bytes)));
-    let disk: Vec<String> = room.into_iter().chain(written).collect();
+    let full = disk.full_in_s.map(|seconds| format!("full in {}", span(seconds)));
+    let disk: Vec<String> = room.into_iter().chain(full).chain(written).collect();
     if !disk.is_empty() {
         out += &format!("disk      {}\n", disk.join(", "));
     }
@@ -186,16 +205,15 @@ fn title(overview: &Overview) -> String {
 
 /// The verdict and all problems.
 fn tell(overview: &Overview) -> String {
-    let health = &overview.health;
-    let mut out = text::wrapped(&title(overview), 0) + "\n";
-    out += &text::wrapped(&format!("{}.", health.headline), 0);
-    out += &text::wrapped(&health.text, 0);
-    if !health.problems.is_empty() {
+    let line = |line: &String| if line.is_empty() { "\n".to_owned() } else { text::wrapped(line, 0) };
+    let mut out: String = verdict(overview).iter().map(line).collect();
+    let others = other_problems(&overview.health);
+    if !others.is_empty() {
         out += "\nPROBLEMS\n";
     }
-    for problem in &health.problems {
+    for (problem, hint) in others {
         out += &text::wrapped(&problem.text, 2);
-        out += &text::wrapped(&problem.hint, 4);
+        out.extend(hint.map(|hint| text::wrapped(hint, 4)));
     }
     if let Some(bytes) = overview.disk.written_per_day_bytes {
         out += &format!("\nDISK  {} written a day\n", table::bytes(bytes));
@@ -214,7 +232,7 @@ fn outages(overview: &Overview) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_admin::report::overview::{Disk, GatewayView, HealthView, History, Problem};
+    use tidegate_admin::report::overview::{Disk, GatewayView, History};
 
     use super::*;
 
@@ -250,13 +268,36 @@ mod tests {
     }
 
     #[test]
+    fn neither_the_problem_of_the_headline_nor_a_remedy_stands_twice() {
+        let problem = |text: &str, in_headline| Problem {
+            text: text.into(),
+            hint: "Check the uplink.".into(),
+            in_headline,
+            ..Problem::default()
+        };
+        let problems = vec![problem("dc is offline.", true), problem("cloud is offline.", false)];
+        let health = HealthView { headline: "dc is offline".into(), problems, ..HealthView::default() };
+        let overview = Overview { health, ..Overview::default() };
+        for text in [tell(&overview), summary(&overview, Screen { columns: 80, lines: 23 })] {
+            for part in ["dc is offline", "cloud is offline", "Check the uplink"] {
+                assert_eq!(text.matches(part).count(), 1, "{part} in\n{text}");
+            }
+        }
+    }
+
+    #[test]
     fn the_summary_fits_one_screen_however_much_is_wrong() {
         let bridge = LinkView { name: "b".repeat(60), state: "away".into(), ..LinkView::default() };
-        let problem = Problem { text: "t/".repeat(45), hint: "Correct it.".into(), ..Problem::default() };
+        let problem =
+            |n| Problem { text: "t/".repeat(45), hint: format!("Correct {n}."), ..Problem::default() };
         for (sentences, last) in [(1, "17 more problems and"), (400, "20 more problems and")] {
             let (headline, text) = ("The disk is full".into(), "A cause. ".repeat(sentences));
-            let health =
-                HealthView { headline, text, problems: vec![problem.clone(); 20], ..HealthView::default() };
+            let health = HealthView {
+                headline,
+                text,
+                problems: (0..20).map(problem).collect(),
+                ..HealthView::default()
+            };
             let overview = Overview { health, links: vec![bridge.clone(); 9], ..Overview::default() };
             let shown = summary(&overview, Screen { columns: 80, lines: 23 });
             let lines: Vec<&str> = shown.lines().collect();

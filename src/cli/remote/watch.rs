@@ -25,11 +25,15 @@ It prints up to 20 messages per second, 1,024 bytes of each, and counts those th
 
 Examples:
   tidegate watch 'sensors/#'
+  tidegate watch --client pump-3
   tidegate watch --json 'sensors/+/temperature'")]
 pub struct WatchArgs {
     /// Topic filter, quoted for the shell.
     #[arg(default_value = "#")]
     filter: String,
+    /// Shows only what this client ID or user name publishes.
+    #[arg(long, value_name = "NAME")]
+    client: Option<String>,
     /// Prints JSON lines.
     #[arg(long)]
     json: bool,
@@ -40,9 +44,12 @@ pub struct WatchArgs {
 /// Prints what the running broker sees.
 pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
     let socket = args.local.socket()?;
-    let path = format!("/api/v1/watch?filter={}", encode_segment(&args.filter));
+    let client = args.client.as_deref().unwrap_or_default();
+    let (filter, name) = (encode_segment(&args.filter), encode_segment(client));
+    let path = format!("/api/v1/watch?filter={filter}&client={name}");
     let mut answer = follow(&socket, &path).map_err(|error| anyhow::anyhow!(error.sentence()))?;
-    complain(&format!("watching {}", plain(&args.filter, 200)));
+    let from = if client.is_empty() { String::new() } else { format!(" from {}", plain(client, 200)) };
+    complain(&format!("watching {}{from}", plain(&args.filter, 200)));
     let mut event = String::new();
     while let Some(line) = answer.line()? {
         if let Some(name) = line.strip_prefix("event: ") {

@@ -6,10 +6,10 @@ use anyhow::bail;
 use clap::Args;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::report::table::bytes;
-use tidegate_admin::request::clients::{Client, ClientDetails, ClientEnvelope, ClientResponse};
+use tidegate_admin::request::clients::{Client, ClientDetails, ClientEnvelope, ClientResponse, Connection};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::duration;
 use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{duration, instant};
 
 use super::decode;
 use super::local::Here;
@@ -39,11 +39,12 @@ pub struct WhyArgs {
 
 /// Queries the gateway and prints the explanation.
 pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
-    let path = match &args.name {
-        Some(name) => format!("/api/v1/clients/{}", encode_segment(name)),
-        None => "/api/v1/refused".to_owned(),
+    let reach = args.remote.reach(&args.local.settings())?;
+    let ask = |name: &str| reach.get(&format!("/api/v1/clients/{}", encode_segment(name)));
+    let body = match &args.name {
+        Some(name) => ask(name)?,
+        None => reach.get("/api/v1/refused")?,
     };
-    let body = args.remote.reach(&args.local.settings())?.get(&path)?;
     if args.json {
         say(&format!("{body}\n"))?;
         return Ok(ExitCode::SUCCESS);
@@ -62,8 +63,19 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
                 format!("{count}, the most recent last. For one client: tidegate why NAME\n"),
             )
         }
-        (ClientResponse::Client(known), Some(name)) => {
-            (about(name, &known, now), verdict(&plain(name, TEXT_BYTES_MAX), &known, now))
+        (ClientResponse::Client(mut known), Some(name)) => {
+            let mut name = name.clone();
+            // A user with one client stands for that client.
+            if let (false, [only]) = (is_client(&known), &known.user_clients[..]) {
+                name.clone_from(&only.client);
+                let ClientResponse::Client(own) = decode::<ClientEnvelope>(&ask(&name)?)?.answer else {
+                    bail!("unexpected response from the gateway")
+                };
+                let mut refused = std::mem::replace(&mut known, own).refused;
+                refused.retain(|refused| refused.client != name);
+                known.refused.extend(refused);
+            }
+            (about(&name, &known, now), verdict(&plain(&name, TEXT_BYTES_MAX), &known, now))
         }
         _ => bail!("unexpected response from the gateway"),
     };
@@ -81,27 +93,89 @@ fn lately(refused: &[Refused], now: u64) -> String {
 
 pub(crate) fn entry(refused: &Refused, now: u64) -> String {
     let times = times(refused.count, refused.first, refused.last, now);
-    [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&refused.hint, 2)].concat()
+    let hint = match refused.ended {
+        Some(at) => format!("Resolved: it logged in {} ago.", duration(now.saturating_sub(at))),
+        None => refused.hint.clone(),
+    };
+    [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&hint, 2)].concat()
 }
 
-/// Whether the client is connected, and what waits for it.
+/// The name is a client identifier that has logged in.
+fn is_client(known: &ClientDetails) -> bool {
+    known.client.is_some() || !known.connections.is_empty()
+}
+
+/// Whether the client is connected, or else why not, and what waits for it.
 fn verdict(name: &str, known: &ClientDetails, now: u64) -> String {
-    match &known.client {
-        Some(client) => wrapped(&presence(name, client, now), 0) + &wrapped(&queue(client), 0),
-        None => wrapped(&format!("{name} has no session."), 0),
-    }
+    let last = known.connections.first();
+    let state = match (&known.client, last.and_then(|last| last.disconnected)) {
+        (Some(client), _) => presence(name, client, now),
+        (None, Some(at)) => format!("{name} has been offline for {}.", duration(now.saturating_sub(at))),
+        (None, None) if known.user_clients.is_empty() => format!("{name} has no session."),
+        (None, None) => {
+            format!("{name} is a user with {}.", counted(known.user_clients_total, "client", "clients"))
+        }
+    };
+    let ending = last.and_then(|last| ending(last, known.user.as_deref()));
+    let lines = [Some(state), ending, known.client.as_ref().map(queue)];
+    lines.iter().flatten().map(|line| wrapped(line, 0)).collect()
+}
+
+/// How the last connection ended; `None`: it is open.
+fn ending(last: &Connection, user: Option<&str>) -> Option<String> {
+    let (why, from) = (last.text.as_ref()?, last.address.as_deref().unwrap_or("this machine"));
+    let advice = if last.is_lost() { " Check its power and network." } else { "" };
+    Some(format!("It was last connected from {from}{}: {why}.{advice}", as_user(user)))
+}
+
+fn as_user(user: Option<&str>) -> String {
+    user.map_or_else(String::new, |user| format!(" as user {}", plain(user, TEXT_BYTES_MAX)))
+}
+
+fn connection(one: &Connection, now: u64) -> String {
+    let (since, from) = (instant(one.connected), one.address.as_deref().unwrap_or("this machine"));
+    let length = duration(one.disconnected.unwrap_or(now).saturating_sub(one.connected));
+    format!("{since} from {from}, for {length}: {}", one.text.as_deref().unwrap_or("still connected"))
+}
+
+/// The other clients of the user `name`.
+fn user_clients(name: &str, known: &ClientDetails, now: u64) -> String {
+    let line = |client: &Client| {
+        let state = match (client.connected, client.away_since) {
+            (true, _) => "connected".to_owned(),
+            (false, Some(at)) => format!("offline for {}", duration(now.saturating_sub(at))),
+            (false, None) => "offline".to_owned(),
+        };
+        let from = client.address.as_ref().map_or_else(String::new, |address| format!(" at {address}"));
+        format!("  {}{from}: {state}\n", plain(&client.client, TEXT_BYTES_MAX))
+    };
+    let lines: String = known.user_clients.iter().map(line).collect();
+    let more = match known.user_clients_total.saturating_sub(known.user_clients.len() as u64) {
+        0 => String::new(),
+        more => format!("  and {more} more\n"),
+    };
+    format!("\nThese clients log in as {name}. For one of them: tidegate why CLIENT\n{lines}{more}")
 }
 
 pub(crate) fn about(name: &str, known: &ClientDetails, now: u64) -> String {
     let name = plain(name, TEXT_BYTES_MAX);
-    if known.client.is_none() && known.refused.is_empty() && known.topics.is_empty() {
+    let is_user = !known.user_clients.is_empty();
+    if !is_client(known) && !is_user && known.refused.is_empty() && known.topics.is_empty() {
         let text = format!(
-            "{name} is unknown: it has no session and has not been rejected since the gateway started. \
-             Check the address and port in the device, and any firewall in between."
+            "{name} is unknown: no recent client has this client ID or user name, and none was rejected. \
+             The record begins when the gateway starts. Check the address and port in the device, and any \
+             firewall in between."
         );
         return wrapped(&text, 0);
     }
     let mut out = verdict(&name, known, now);
+    if is_user {
+        out += &user_clients(&name, known, now);
+    }
+    if !known.connections.is_empty() {
+        out += "\nIts last connections:\n";
+        out += &list(known.connections.iter().map(|one| connection(one, now)));
+    }
     if !known.topics.is_empty() {
         out += "\nIt has published to (sampled above 4 messages per second):\n";
         out += &list(known.topics.iter().map(|sent| {
@@ -113,7 +187,10 @@ pub(crate) fn about(name: &str, known: &ClientDetails, now: u64) -> String {
         out += "\nIt subscribes to:\n";
         out += &list(known.subscriptions.iter().map(|one| format!("{} (QoS {})", one.filter, one.qos)));
     }
-    out += &rules(known);
+    // Without a login it is not known which rules apply.
+    if is_client(known) || (known.user.is_some() && !is_user) {
+        out += &rules(known);
+    }
     for refused in &known.refused {
         out += "\n";
         out += &entry(refused, now);
@@ -122,17 +199,18 @@ pub(crate) fn about(name: &str, known: &ClientDetails, now: u64) -> String {
 }
 
 fn presence(name: &str, client: &Client, now: u64) -> String {
-    let user = client
-        .user
-        .as_ref()
-        .map_or_else(String::new, |user| format!(" as user {}", plain(user, TEXT_BYTES_MAX)));
+    let user = as_user(client.user.as_deref());
     if client.link {
         return format!("{name} is a bridge of this gateway.");
     }
     if client.connected {
         let from = client.address.as_deref().unwrap_or("this machine");
         let protocol = client.protocol.as_deref().unwrap_or("an unknown protocol");
-        return format!("{name} is connected from {from}{user}, over {protocol}.");
+        let heard = client.last_ms.map(|millis| format!(" Its last packet came {} ago.", duration(millis)));
+        return format!(
+            "{name} is connected from {from}{user}, over {protocol}.{}",
+            heard.unwrap_or_default()
+        );
     }
     let since = client
         .away_since

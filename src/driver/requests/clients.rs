@@ -6,7 +6,7 @@ use std::rc::Rc;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{
     CLIENTS_LISTED_MAX, Client, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
-    ClientResponse, SentTo, Sort, Subscription, WillView,
+    ClientResponse, Connection, SentTo, Sort, Subscription, WillView,
 };
 use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
@@ -14,12 +14,73 @@ use tidegate_broker::{Broker, SessionStatus};
 use tidegate_model::api::Will;
 use tidegate_model::refusals::{Cause, Entry};
 use tidegate_model::text::counted;
-use tidegate_model::{Now, SessionExpiry, Wall};
-use tidegate_net::hub::Hub;
+use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
+use tidegate_net::hub::{ClientRecord, Hub, PastConnection};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Listener;
 
 use crate::reactor::Reactor;
+
+/// Clients of a user that its details list.
+const USER_CLIENTS_MAX: usize = 20;
+/// Stands for the ACL rules that a token brought.
+const TOKEN_RULES: &str = "the rules in its token, which are not kept after its session";
+
+/// A client with a session, a record in the history, or both.
+struct Known<'a> {
+    name: &'a str,
+    session: Option<SessionStatus<'a>>,
+    record: Option<&'a ClientRecord>,
+}
+
+impl<'a> Known<'a> {
+    fn find(hub: &'a Hub, name: &'a str) -> Option<Self> {
+        let (session, record) = (hub.broker().session(name), hub.history().of(name));
+        (session.is_some() || record.is_some()).then_some(Self { name, session, record })
+    }
+
+    /// With `recent` also those whose session has ended, unless their identifier was assigned.
+    fn all(hub: &'a Hub, recent: bool) -> impl Iterator<Item = Self> {
+        let sessions = hub.broker().sessions().map(|session| {
+            let name = session.client_id;
+            Self { name, session: Some(session), record: hub.history().of(name) }
+        });
+        let ended = hub.history().all().filter(move |(name, _)| {
+            recent && !Broker::is_assigned(name) && hub.broker().session(name).is_none()
+        });
+        sessions.chain(ended.map(|(name, record)| Self { name, session: None, record: Some(record) }))
+    }
+
+    fn conn(&self) -> Option<ConnId> {
+        self.session.as_ref()?.conn
+    }
+
+    fn user(&self) -> Option<&'a str> {
+        self.session.as_ref().map_or_else(|| self.record?.user(), |session| session.user)
+    }
+
+    fn address(&self, hub: &Hub) -> Option<String> {
+        match self.conn() {
+            Some(conn) => address(hub.slots().origin(conn)?),
+            None => Some(self.record?.address()?.to_string()),
+        }
+    }
+
+    /// When its last connection ended; `None`: it is open, or that is not known.
+    fn disconnected(&self) -> Option<Wall> {
+        match &self.session {
+            Some(session) => {
+                (session.conn.is_none() && session.disconnected > Wall(0)).then_some(session.disconnected)
+            }
+            None => Some(self.record?.end()?.0),
+        }
+    }
+
+    fn published_qos(&self) -> impl Iterator<Item = u8> + use<> {
+        let bits = self.session.as_ref().map_or(0, |session| session.published_qos);
+        (0..3u8).filter(move |qos| bits & (1 << qos) != 0)
+    }
+}
 
 /// Handles one request. The end of a session is confirmed only when it is durable.
 pub fn handle(
@@ -38,10 +99,7 @@ pub fn handle(
             clients(&hub, &query, now).map(|page| {
                 next = page.names.last().filter(|_| page.has_more).map(|last| (*last).to_owned());
                 total = Some(page.total);
-                let sessions = page.names.iter().filter_map(|name| hub.broker().session(name));
-                ClientResponse::Clients(
-                    sessions.map(|session| client(&hub, listeners, &session, now)).collect(),
-                )
+                ClientResponse::Clients(listed(&hub, listeners, &page, now))
             })
         }
         ClientRequest::Client(name) => {
@@ -75,6 +133,7 @@ pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
             detail: entry.detail(),
             first: hub.broker().calendar().date(entry.first).0,
             last: hub.broker().calendar().date(entry.last).0,
+            ended: entry.ended.map(|at| hub.broker().calendar().date(at).0),
             count: entry.count,
             text: entry.text(),
             hint: hint(entry, &connected),
@@ -109,61 +168,72 @@ fn hint(entry: &Entry, connected: &BTreeMap<&str, u64>) -> String {
 
 /// A page of clients, and their total.
 fn clients<'a>(hub: &'a Hub, query: &ClientListQuery, now: Now) -> Result<Page<'a>, RequestError> {
-    let rank = |session: &SessionStatus<'_>| {
-        let sent = session.conn.and_then(|conn| hub.slots().sent_by(conn));
+    let rank = |known: &Known<'_>| {
+        let sent = known.conn().and_then(|conn| hub.slots().sent_by(conn));
+        let offline_millis = || now.wall.millis_since(known.disconnected().unwrap_or(Wall(0)));
         match query.sort {
-            Sort::Waiting => u64::MAX - session.queued_bytes,
-            Sort::Messages => u64::MAX - session.queued,
+            Sort::Waiting => u64::MAX - known.session.as_ref().map_or(0, |session| session.queued_bytes),
+            Sort::Messages => u64::MAX - known.session.as_ref().map_or(0, |session| session.queued),
             // A thousandth of a message is enough to tell two apart.
             Sort::PerS => u64::MAX - (sent.unwrap_or_default().per_s * 1000.0) as u64,
-            Sort::Last => sent
-                .map_or_else(|| now.wall.millis_since(session.disconnected), |sent| sent.silent_millis(now)),
+            Sort::Last => sent.map_or_else(offline_millis, |sent| sent.silent_millis(now)),
             Sort::Name => 0,
         }
     };
     let cursor = match query.after.as_deref() {
         Some(after) if query.sort != Sort::Name => {
-            Some((rank(&hub.broker().session(after).ok_or(RequestError::CursorGone)?), after))
+            let last = Known::find(hub, after).filter(|known| query.recent || known.session.is_some());
+            Some((rank(&last.ok_or(RequestError::CursorGone)?), after))
         }
         after => after.map(|after| (0, after)),
     };
     let limit = query.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
-    let matching = hub.broker().sessions().filter(|session| matches(hub, query, session));
-    let keys = matching.map(|session| (rank(&session), session.client_id));
+    let matching = Known::all(hub, query.recent).filter(|known| matches(hub, query, known));
+    let keys = matching.map(|known| (rank(&known), known.name));
     Ok(page(keys, cursor, Window { offset: query.offset, limit, reverse: query.reverse }))
 }
 
-fn matches(hub: &Hub, query: &ClientListQuery, session: &SessionStatus<'_>) -> bool {
-    let from = || address(hub.slots().origin(session.conn?)?);
-    query.connected.is_none_or(|connected| connected == session.conn.is_some())
-        && query.link.is_none_or(|link| link == session.internal)
-        && query.user.as_deref().is_none_or(|user| session.user == Some(user))
-        && query.qos.is_none_or(|wanted| published_qos(session).any(|qos| qos == wanted))
-        && (query.find.is_empty() || query.means(&[Some(session.client_id), session.user, from().as_deref()]))
+fn matches(hub: &Hub, query: &ClientListQuery, known: &Known<'_>) -> bool {
+    let is_bridge = known.session.as_ref().is_some_and(|session| session.internal);
+    query.connected.is_none_or(|connected| connected == known.conn().is_some())
+        && query.link.is_none_or(|link| link == is_bridge)
+        && query.user.as_deref().is_none_or(|user| known.user() == Some(user))
+        && query.qos.is_none_or(|wanted| known.published_qos().any(|qos| qos == wanted))
+        && (query.find.is_empty()
+            || query.means(&[Some(known.name), known.user(), known.address(hub).as_deref()]))
 }
 
-fn published_qos(session: &SessionStatus<'_>) -> impl Iterator<Item = u8> + use<> {
-    let bits = session.published_qos;
-    (0..3u8).filter(move |qos| bits & (1 << qos) != 0)
+fn listed(hub: &Hub, listeners: &[Listener], page: &Page<'_>, now: Now) -> Vec<Client> {
+    let known = page.names.iter().filter_map(|name| Known::find(hub, name));
+    known.map(|known| client(hub, listeners, &known, now)).collect()
 }
 
-fn client(hub: &Hub, listeners: &[Listener], session: &SessionStatus<'_>, now: Now) -> Client {
+fn client(hub: &Hub, listeners: &[Listener], known: &Known<'_>, now: Now) -> Client {
+    let remembered = Client {
+        client: known.name.to_owned(),
+        address: known.address(hub),
+        user: known.user().map(str::to_owned),
+        away_since: known.disconnected().map(|at| hub.broker().calendar().date(at).0),
+        disconnect_reason: known
+            .record
+            .and_then(ClientRecord::end)
+            .map(|(_, why)| why.describe().0.to_owned()),
+        session_ended: known.session.is_none(),
+        kept_s: Some(0),
+        publish_qos: known.published_qos().collect(),
+        ..Client::default()
+    };
+    let Some(session) = &known.session else { return remembered };
     let connection = session.conn.and_then(|conn| hub.slots().details(conn));
     let listener = connection.as_ref().and_then(|connection| listeners.get(usize::from(connection.listener)));
-    let origin = session.conn.and_then(|conn| hub.slots().origin(conn));
     let sent = session.conn.and_then(|conn| hub.slots().sent_by(conn)).unwrap_or_default();
     Client {
-        client: session.client_id.to_owned(),
         connected: session.conn.is_some(),
-        address: origin.and_then(address),
         protocol: session
             .conn
             .and_then(|conn| hub.slots().protocol(conn))
             .map(|protocol| protocol.to_string()),
-        user: session.user.map(str::to_owned),
         link: session.internal,
-        away_since: (session.conn.is_none() && session.disconnected > Wall(0))
-            .then_some(hub.broker().calendar().date(session.disconnected).0),
         kept: session.durable,
         kept_s: match session.expiry {
             SessionExpiry::Never => None,
@@ -186,7 +256,7 @@ fn client(hub: &Hub, listeners: &[Listener], session: &SessionStatus<'_>, now: N
             .as_ref()
             .map(|connection| hub.broker().calendar().date(connection.since).0),
         protocol_version: connection.map(|connection| connection.version),
-        publish_qos: published_qos(session).collect(),
+        ..remembered
     }
 }
 
@@ -200,12 +270,18 @@ pub fn address(origin: &Origin) -> Option<String> {
 
 fn details(hub: &Hub, listeners: &[Listener], name: &str, now: Now) -> ClientDetails {
     let broker = hub.broker();
-    let session = broker.session(name);
+    let known = Known::find(hub, name);
+    let record = known.as_ref().and_then(|known| known.record);
+    let has_session = known.as_ref().is_some_and(|known| known.session.is_some());
     let shown = Entry::shown_client(name);
     let refused = refused(hub, |entry| entry.client == shown || (*entry.user == *name && !name.is_empty()));
-    let user = session.as_ref().and_then(|session| session.user);
-    let user = user.or_else(|| refused.iter().map(|refused| &*refused.user).find(|user| !user.is_empty()));
-    let rules = broker.rules_about(name, user);
+    let tried = || refused.iter().map(|refused| &*refused.user).find(|user| !user.is_empty());
+    let user = known.as_ref().map_or_else(tried, Known::user);
+    let mut rules = broker.rules_about(name, user);
+    if !has_session && record.is_some_and(ClientRecord::has_token_rules) {
+        rules.get_or_insert_default().0.insert(0, TOKEN_RULES.to_owned());
+    }
+    let others = other_clients_of(hub, name, now);
     let subscriptions = broker
         .subscriptions_of(name)
         .map(|(filter, qos)| Subscription { filter: filter.to_owned(), qos: qos as u8 });
@@ -218,12 +294,47 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, now: Now) -> ClientDet
     });
     ClientDetails {
         topics: topics.collect(),
-        client: session.map(|session| client(hub, listeners, &session, now)),
+        client: known.as_ref().filter(|_| has_session).map(|known| client(hub, listeners, known, now)),
+        user: user.map(str::to_owned),
+        connections: record
+            .into_iter()
+            .flat_map(ClientRecord::connections)
+            .map(|one| past(one, broker))
+            .collect(),
+        user_clients: listed(hub, listeners, &others, now),
+        user_clients_total: others.total,
         subscriptions: subscriptions.collect(),
         allowed_by_default: rules.as_ref().is_none_or(|(_, default)| *default),
         rules: rules.map(|(rules, _)| rules),
         refused,
         will: broker.will_of(name).map(will),
+    }
+}
+
+/// The clients of `user` that have another name, the most recently active first. If there is none, the
+/// latest one whose identifier was assigned.
+fn other_clients_of<'a>(hub: &'a Hub, user: &str, now: Now) -> Page<'a> {
+    let offline_millis = |at: Option<Wall>| at.map_or(0, |at| now.wall.millis_since(at));
+    let named = Known::all(hub, true).filter(|known| known.user() == Some(user) && known.name != user);
+    let mut named = named.map(|known| (offline_millis(known.disconnected()), known.name)).peekable();
+    let is_wanted = named.peek().is_none();
+    let assigned = hub
+        .history()
+        .all()
+        .filter(|(name, record)| is_wanted && Broker::is_assigned(name) && record.user() == Some(user));
+    let latest = assigned.map(|(name, record)| (offline_millis(record.end().map(|(at, _)| at)), name)).min();
+    page(named.chain(latest), None, Window { offset: 0, limit: USER_CLIENTS_MAX, reverse: false })
+}
+
+fn past(connection: &PastConnection, broker: &Broker) -> Connection {
+    let date = |at: Wall| broker.calendar().date(at).0;
+    let (reason, text) = connection.end.map(|(_, ending)| ending.describe()).unzip();
+    Connection {
+        connected: date(connection.since),
+        address: connection.address.map(|address| address.to_string()),
+        disconnected: connection.end.map(|(at, _)| date(at)),
+        reason: reason.map(str::to_owned),
+        text: text.map(str::to_owned),
     }
 }
 

@@ -1,13 +1,14 @@
 //! Collects what the overview needs beside the status, and keeps its history.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tidegate_admin::report::bridge::{BridgeEnvelope, LinkSetup};
 use tidegate_admin::report::overview::{
     self, CertificateEnd, DiskUsage, Facts, Overview, RECENT_MILLIS, RejectedClient, Row, SENDERS_SHOWN_MAX,
-    Sender, Silence, Silent, Watch,
+    Sender, Silent, Watch,
 };
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
@@ -16,7 +17,7 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::ENTRIES_MAX;
 use tidegate_model::status::{Health, Status};
 use tidegate_model::topic::QUEUE_PREFIX;
-use tidegate_model::{Hold, Mono, SharedSort};
+use tidegate_model::{Hold, Mono, Now, SharedSort};
 use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
 
@@ -25,7 +26,6 @@ use super::{clients, disk};
 #[derive(Debug)]
 pub(crate) struct Observer {
     watch: RefCell<Watch>,
-    silence: RefCell<Silence>,
     /// How long a regular device may be silent, in seconds; `None`: for ever.
     silent_after_s: Option<u32>,
     certificates: RefCell<Vec<CertificateEnd>>,
@@ -45,7 +45,6 @@ impl Observer {
         dead_letters.dedup();
         Self {
             watch: RefCell::default(),
-            silence: RefCell::default(),
             silent_after_s: settings.admin.silent_after.map(|after| after.as_secs() as u32),
             certificates: RefCell::default(),
             title: settings.admin.name.clone(),
@@ -55,16 +54,22 @@ impl Observer {
     }
 
     /// The result of `/health`.
-    pub(crate) fn health(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Health {
-        let facts = self.facts(status, hub, links);
+    pub(crate) fn health(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>], now: Now) -> Health {
+        let facts = self.facts(status, hub, links, now);
         let mut watch = self.watch.borrow_mut();
         watch.look(status);
         overview::health(&overview::problems(status, &facts, &mut watch))
     }
 
     /// The overview of a status.
-    pub(crate) fn overview(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Overview {
-        let facts = self.facts(status, hub, links);
+    pub(crate) fn overview(
+        &self,
+        status: &Status,
+        hub: &Hub,
+        links: &[Arc<LinkStatus>],
+        now: Now,
+    ) -> Overview {
+        let facts = self.facts(status, hub, links, now);
         let mut watch = self.watch.borrow_mut();
         watch.look(status);
         Overview::new(status, &facts, &mut watch)
@@ -96,8 +101,8 @@ impl Observer {
         watch.take_rows(status)
     }
 
-    fn facts(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Facts {
-        hub.slots().sample_rates(Mono(status.uptime_ms * 1000));
+    fn facts(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>], now: Now) -> Facts {
+        hub.slots().sample_rates(now.mono);
         let broker = hub.broker();
         let own = links.iter().map(|link| format!("{LINK_PREFIX}{}", link.snapshot().name));
         let sessions = own.flat_map(|link| broker.queues_of_link(&link));
@@ -106,6 +111,9 @@ impl Observer {
         let filters: Vec<&str> =
             status.bridges.iter().flat_map(|bridge| &bridge.filters).map(String::as_str).collect();
         let refused = refused(hub, status.started_wall + status.uptime_ms);
+        let vanished = hub.history().vanished(now.wall).into_iter();
+        let vanished: Vec<_> =
+            vanished.map(|(client, at)| (client.to_owned(), broker.calendar().date(at).0)).collect();
         Facts {
             refused_more: refused.len() >= ENTRIES_MAX,
             refused,
@@ -126,20 +134,20 @@ impl Observer {
             short_lived: short_lived.map(|link| link.name).collect(),
             senders: senders(hub),
             cpu_ms: cpu_millis(),
-            silent: self.silent((status.uptime_ms / 1000) as u32),
+            silent: self.silent(hub, &vanished, now.mono),
+            vanished,
             certificates: self.certificates.borrow().clone(),
         }
     }
 
-    fn silent(&self, now_s: u32) -> Vec<Silent> {
-        self.silent_after_s.map_or_else(Vec::new, |after| self.silence.borrow().silent(after, now_s))
-    }
-
-    /// Notes the clients that have sent something since the last call.
-    pub(crate) fn note_last_seen(&self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
-        if self.silent_after_s.is_some() {
-            self.silence.borrow_mut().heard(clients, now_s);
-        }
+    /// Without those that are reported as `vanished`.
+    fn silent(&self, hub: &Hub, vanished: &[(String, u64)], now: Mono) -> Vec<Silent> {
+        let vanished: BTreeSet<&str> = vanished.iter().map(|(client, _)| client.as_str()).collect();
+        let silent = self.silent_after_s.into_iter().flat_map(|after_s| hub.history().silent(after_s, now));
+        silent
+            .filter(|(client, ..)| !vanished.contains(client))
+            .map(|(client, for_s, every_s)| Silent { client: client.to_owned(), for_s, every_s })
+            .collect()
     }
 
     /// When certificates end.
@@ -176,8 +184,9 @@ fn hundredth(rate: f32) -> f64 {
 
 fn refused(hub: &Hub, now: u64) -> Vec<RejectedClient> {
     let calendar = hub.broker().calendar();
-    let recent =
-        clients::refused(hub, |entry| now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS);
+    let recent = clients::refused(hub, |entry| {
+        entry.ended.is_none() && now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS
+    });
     let is_here = |client: &str| !client.is_empty() && hub.broker().connection_of(client).is_some();
     recent.into_iter().map(|refused| RejectedClient { is_here: is_here(&refused.client), refused }).collect()
 }

@@ -1,4 +1,4 @@
-//! Publishes an operator's message through a temporary session, so that it takes the ordinary path.
+//! Publishes an operator's messages through a temporary session, so that they take the ordinary path.
 
 use std::rc::Rc;
 
@@ -14,20 +14,20 @@ use tokio::sync::oneshot;
 
 use crate::reactor::Reactor;
 
-/// Publishes and replies with the outcome once it is acknowledged. Ends early if the caller has timed out.
+/// Publishes and replies with the outcome once all are answered. Ends early if the caller has timed out.
 pub(super) async fn publish(
     reactor: Rc<Reactor>,
-    body: PublishBody,
+    bodies: Vec<PublishBody>,
     mut reply: oneshot::Sender<Option<PublishOutcome>>,
 ) {
     let outcome = tokio::select! {
-        outcome = published(&reactor, &body) => outcome,
+        outcome = published(&reactor, &bodies) => outcome,
         () = reply.closed() => return,
     };
     let _ = reply.send(outcome);
 }
 
-async fn published(reactor: &Rc<Reactor>, body: &PublishBody) -> Option<PublishOutcome> {
+async fn published(reactor: &Rc<Reactor>, bodies: &[PublishBody]) -> Option<PublishOutcome> {
     let (mut port, peer) = port(1);
     super::attach(reactor, peer);
     let connect = ConnectRequest {
@@ -41,18 +41,28 @@ async fn published(reactor: &Rc<Reactor>, body: &PublishBody) -> Option<PublishO
     };
     port.commands.send(ClientCommand::Connect(Box::new(connect))).await.ok()?;
     let ClientEvent::Connected(_) = port.events.recv().await? else { return None };
-    let head = MessageHead {
-        qos: Qos::AtLeastOnce,
-        retain: body.retain,
-        published: reactor.now().wall,
-        ..MessageHead::default()
-    };
-    let message = Message::new(&body.topic, body.text.as_bytes(), head);
-    port.commands.send(ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message })).await.ok()?;
-    match port.events.recv().await? {
-        ClientEvent::Published { outcome, .. } => Some(outcome),
-        _ => None,
+    for (body, tag) in bodies.iter().zip(1..=u16::MAX) {
+        let head = MessageHead {
+            qos: Qos::AtLeastOnce,
+            retain: body.retain,
+            published: reactor.now().wall,
+            ..MessageHead::default()
+        };
+        let message = Message::new(&body.topic, body.text.as_bytes(), head);
+        port.commands
+            .send(ClientCommand::Publish(PublishRequest { tag: ReplyTag(tag), message }))
+            .await
+            .ok()?;
     }
+    let mut last = None;
+    for _ in bodies {
+        let ClientEvent::Published { outcome, .. } = port.events.recv().await? else { return None };
+        last = Some(outcome);
+        if !matches!(outcome, PublishOutcome::Accepted | PublishOutcome::NoSubscribers) {
+            break;
+        }
+    }
+    last
 }
 
 /// A name that no client has.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tidegate_admin::request::RequestError;
 use tidegate_admin::request::messages::{
-    MessageRequest, RetainedMessage, RetainedPage, RetainedQuery, Topic, WatchUpdate, WatchedMessage,
+    MessageRequest, RetainedMessage, RetainedPage, RetainedQuery, Topic, WatchQuery, WatchUpdate,
+    WatchedMessage,
 };
 use tidegate_broker::Broker;
 use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, TappedMessage, TopicRate, WatchError, message_filter};
@@ -32,7 +33,7 @@ pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
                 broker.observer_mut().top_topics(now).map(|topics| topics.iter().map(topic).collect());
             let _ = reply.send(topics);
         }
-        MessageRequest::Watch(filter, reply) => match watch(broker, &filter) {
+        MessageRequest::Watch(query, reply) => match watch(broker, query) {
             Ok(watcher) => {
                 let (updates, receiver) = mpsc::channel(1);
                 // If the caller has timed out, the receiver is dropped and the task ends.
@@ -47,15 +48,15 @@ pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
             hub.finish_turn(now);
             reactor.flush.wake();
         }
-        MessageRequest::Publish(body, reply) => {
-            drop(tokio::task::spawn_local(publish(Rc::clone(reactor), body, reply)));
+        MessageRequest::Publish(bodies, reply) => {
+            drop(tokio::task::spawn_local(publish(Rc::clone(reactor), bodies, reply)));
         }
     }
 }
 
-fn watch(broker: &mut Broker, filter: &str) -> Result<u64, WatchError> {
-    let filter = message_filter(filter, broker.limits())?;
-    broker.observer_mut().watch(filter)
+fn watch(broker: &mut Broker, query: WatchQuery) -> Result<u64, WatchError> {
+    let filter = message_filter(&query.filter, broker.limits())?;
+    broker.observer_mut().watch(filter, query.client.filter(|name| !name.is_empty()).map(Into::into))
 }
 
 fn retained(broker: &Broker, query: &RetainedQuery, now: Now) -> Result<RetainedPage, RequestError> {

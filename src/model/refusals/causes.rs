@@ -29,6 +29,16 @@ macro_rules! causes {
 }
 
 impl Cause {
+    /// It keeps a client out, so an accepted login shows that it is over.
+    pub(super) fn ends_with_login(self) -> bool {
+        use Cause::*;
+        matches!(self, WrongPassword | UnknownUser | Nobody | Token | Scram | Method | TooManyTries | Busy)
+            || matches!(self, LoginEnded | OtherUser | ClientId | WillDenied | WillRefused | Full | Silent)
+            || matches!(self, PlainOnTls | TlsOnPlain | OtherProtocol | ProxyHeader | NoLogin | Tls | TlsLeft)
+            || matches!(self, TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate)
+            || matches!(self, WebSocketPath | WebSocketProtocol | WebSocketRequest)
+    }
+
     /// Its detail is a name, such as a topic.
     pub(super) fn lists_names(self) -> bool {
         use Cause::{DiskFull, FilterRefused, ForeignWildcard, PublishDenied, QueueFull, RetainedFull};

@@ -68,6 +68,8 @@ pub struct Entry {
     pub first: Wall,
     /// The last time.
     pub last: Wall,
+    /// When a login of the client was accepted after the last time.
+    pub ended: Option<Wall>,
     /// How often.
     pub count: u64,
     seen: Mono,
@@ -126,6 +128,7 @@ impl Refusals {
                 details: Vec::new(),
                 first: now.wall,
                 last: now.wall,
+                ended: None,
                 count: 0,
                 seen: now.mono,
                 logged: None,
@@ -135,7 +138,7 @@ impl Refusals {
         };
         let entry = &mut self.entries[at];
         entry.count = entry.count.saturating_add(count);
-        (entry.last, entry.seen) = (now.wall, now.mono);
+        (entry.last, entry.seen, entry.ended) = (now.wall, now.mono, None);
         entry.user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
         entry.passwords.clone_from(&self.passwords);
         let is_new = entry.add_detail(plain(detail, DETAIL_BYTES_MAX));
@@ -145,6 +148,26 @@ impl Refusals {
             return None;
         }
         self.log_line(at, now.mono)
+    }
+
+    /// A login was accepted: that ends the rejections that kept this client out. One without a client
+    /// identifier is recognized by its address and its user name.
+    pub fn note_accepted(&mut self, who: Who<'_>, now: Now) {
+        let is_open = |entry: &&mut Entry| entry.ended.is_none() && entry.cause.ends_with_login();
+        let mut open = self.entries.iter_mut().filter(is_open).peekable();
+        if open.peek().is_none() {
+            return;
+        }
+        let client = plain(who.client.unwrap_or_default(), CLIENT_BYTES_MAX);
+        let user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
+        let address = who.address.map(|address| address.to_canonical());
+        for entry in open {
+            let is_same = match entry.client.is_empty() {
+                true => entry.address == address && (entry.user.is_empty() || entry.user == user),
+                false => entry.client == client,
+            };
+            entry.ended = is_same.then_some(now.wall);
+        }
     }
 
     /// Records a session takeover. Returns whether the client is taken over repeatedly.

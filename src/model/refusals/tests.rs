@@ -111,3 +111,25 @@ fn an_address_of_version_4_is_the_same_in_the_clothes_of_version_6() {
     refusals.note(Cause::Nobody, mapped, "", 1, at(0));
     assert_eq!(refusals.entries()[0].count, 2);
 }
+
+#[test]
+fn a_login_ends_the_rejections_that_kept_that_client_out_until_it_is_rejected_again() {
+    let mut refusals = Refusals::default();
+    let nameless = Who { address: pump().address, ..Who::default() };
+    let rejected = [
+        (Cause::WrongPassword, pump(), true),
+        (Cause::TlsUntrusted, nameless, true),
+        (Cause::PublishDenied, pump(), false),
+        (Cause::WrongPassword, Who { client: Some("pump-4"), ..pump() }, false),
+        (Cause::TlsUntrusted, Who { address: Some([192, 168, 1, 64].into()), ..nameless }, false),
+        (Cause::WrongPassword, Who { user: Some("bob"), ..nameless }, false),
+    ];
+    for (cause, who, _) in rejected {
+        refusals.note(cause, who, "", 1, at(0));
+    }
+    refusals.note_accepted(pump(), at(5));
+    let ended: Vec<_> = refusals.entries.iter().map(|entry| entry.ended).collect();
+    assert_eq!(ended, rejected.map(|(.., ends)| ends.then_some(at(5).wall)));
+    refusals.note(Cause::WrongPassword, pump(), "", 1, at(9));
+    assert_eq!(refusals.entries[0].ended, None);
+}

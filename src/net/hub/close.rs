@@ -4,7 +4,7 @@
 use tidegate_model::refusals::Cause;
 use tidegate_model::{ClientCommand, ClientEvent, CloseReason, ConnId, Now};
 
-use super::Hub;
+use super::{Ending, Hub};
 use crate::origin::PeerAddress;
 
 /// How long the last bytes to a connection that ends may take, in milliseconds.
@@ -14,6 +14,7 @@ impl Hub {
     /// The peer closed its side, or the socket failed.
     pub fn lost(&mut self, id: ConnId, now: Now) {
         let Some(key) = self.slots.key(id) else { return };
+        self.note_end(key, Ending::Lost, now);
         let slot = &mut self.slots[key];
         let is_between_packets = !slot.ending && slot.input.bytes().is_empty();
         let awaits_receipts = is_between_packets && slot.peer.stomp().is_some_and(|it| it.half_close(now));
@@ -40,6 +41,7 @@ impl Hub {
     /// Its socket is gone in both directions.
     pub fn abandon(&mut self, id: ConnId, now: Now) {
         if let Some(key) = self.slots.key(id).filter(|key| !self.slots[*key].ending) {
+            self.note_end(key, Ending::Lost, now);
             self.end_as_lost(key, now);
         }
         self.write_failed(id, now);
@@ -49,6 +51,7 @@ impl Hub {
     pub fn disconnect(&mut self, id: ConnId, now: Now) -> bool {
         let is_client = |key: &usize| !self.slots[*key].ending && self.slots[*key].origin.is_some();
         let Some(key) = self.slots.key(id).filter(is_client) else { return false };
+        self.note_end(key, Ending::Operator, now);
         self.end_as_lost(key, now);
         self.finish_turn(now);
         true
@@ -85,6 +88,7 @@ impl Hub {
     /// Stops reading the connection, and tells the broker that it is lost.
     pub(super) fn end_as_lost(&mut self, key: usize, now: Now) {
         let id = self.slots[key].id;
+        self.note_end(key, Ending::Closed, now);
         self.discard_input(key, now);
         self.end_branches(key, now);
         self.logins.forget(id);
@@ -92,6 +96,16 @@ impl Hub {
         if std::mem::take(&mut self.slots[key].attached) {
             self.broker.handle(id, ClientCommand::Lost, now);
         }
+    }
+
+    /// Records why the connection ends, unless a reason is known already.
+    #[cold]
+    pub(super) fn note_end(&mut self, key: usize, ending: Ending, now: Now) {
+        let slot = &mut self.slots[key];
+        // A STOMP DISCONNECT is no command: the connection stays until its receipt is sent.
+        let is_clean = slot.peer.stomp().is_some_and(|adapter| adapter.has_disconnected());
+        let ending = if is_clean { Ending::Clean } else { ending };
+        self.history.note_end(slot.id, ending, slot.sent.get().published_s(), now);
     }
 
     /// Discards the connection's buffered packets and its held command.
@@ -126,6 +140,7 @@ impl Hub {
     /// The socket is closed: the connection is forgotten.
     pub fn closed(&mut self, id: ConnId, now: Now) {
         let Some(key) = self.slots.key(id) else { return };
+        self.note_end(key, Ending::Lost, now);
         self.end_branches(key, now);
         self.discard_input(key, now);
         self.logins.forget(id);

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tidegate_broker::{Handled, NotNow};
 use tidegate_model::{ClientCommand, ClientEvent, ConnId, Now, PublishOutcome};
 
-use super::Hub;
 use super::read_order::Sender;
+use super::{Ending, Hub};
 use crate::adapter::{Credentials, Step};
 
 /// Packets from this size on are handed on as they lie in the buffer that they were received into.
@@ -312,6 +312,7 @@ impl Hub {
         slot.ending = last;
         match self.carry_out(key, command, true, now) {
             Ok(_) if last => {
+                self.note_end(key, Ending::Clean, now);
                 self.await_last_bytes(key, now);
                 Executed::Ended
             }
@@ -345,6 +346,7 @@ impl Hub {
             Handled::Refused(refusal) if always_waits => self.refuse(key, &refusal, now),
             Handled::Refused(refusal) if closes && is_quota_refusal(&refusal) => {
                 // Later messages must not overtake the one that the client will resend.
+                self.note_end(key, Ending::Limit, now);
                 self.end_as_lost(key, now);
                 return Ok(Executed::Ended);
             }
@@ -359,6 +361,9 @@ impl Hub {
         let slot = &mut self.slots[key];
         if let Some(mistake) = slot.peer.take_misbehavior() {
             self.rejections.note_peer(slot, &self.broker, mistake.cause, &mistake.detail, now);
+            if let Some(ending) = Ending::of_mistake(mistake.cause) {
+                self.note_end(key, ending, now);
+            }
         }
     }
 }

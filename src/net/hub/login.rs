@@ -99,10 +99,10 @@ impl Hub {
                 if let Some(old) = self.broker.connection_of(client).and_then(|old| self.slots.get(old)) {
                     self.rejections.note_takeover(client, [old.address(), self.slots[key].address()], now);
                 }
-                self.last_seen.note_login(client, now.mono);
                 self.slots[key].attached = true;
                 self.slots[key].logged_in = now.wall;
                 self.broker.connect_as(id, *request, identity, now);
+                self.note_login(key, now);
                 self.bound_effects(now);
             }
             Err(denied) => {
@@ -110,6 +110,16 @@ impl Hub {
                 self.deliver(id, ClientEvent::Refused(refusal(denied)), now);
             }
         }
+    }
+
+    /// Records the login, unless the broker has refused it.
+    fn note_login(&mut self, key: usize, now: Now) {
+        let (id, address) = (self.slots[key].id, self.slots[key].address());
+        let Some(client) = self.broker.client_id(id) else { return };
+        let identity = self.broker.identity(id);
+        let who = Who { client: Some(&client), user: identity.user.as_deref(), address };
+        self.rejections.note_accepted(who, now);
+        self.history.note_login(id, client, &identity, address, now);
     }
 
     fn note_denied(&mut self, key: usize, client: &str, user: Option<&str>, denied: Denied, now: Now) {

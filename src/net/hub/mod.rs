@@ -17,8 +17,8 @@ mod close;
 mod connections;
 mod deadlines;
 mod held;
+mod history;
 mod input;
-mod last_seen;
 mod login;
 mod logins;
 mod outboxes;
@@ -37,6 +37,7 @@ mod tick;
 mod waits;
 
 pub use connections::{ConnectionDetails, Connections};
+pub use history::{ClientRecord, Ending, History, PastConnection};
 pub use input::Turn;
 pub use logins::Logins;
 pub use output::Output;
@@ -56,7 +57,6 @@ use crate::traffic::Traffic;
 use busy::BusyPublishers;
 use deadlines::Deadlines;
 use held::HeldCommands;
-use last_seen::LastSeen;
 use outboxes::Outboxes;
 use paused::Paused;
 use peer::Peer;
@@ -84,7 +84,7 @@ pub struct Hub {
     outboxes: Outboxes,
     deadlines: Deadlines,
     rejections: Rejections,
-    last_seen: LastSeen,
+    history: History,
     traffic: Traffic,
     /// Empty between calls, and kept for its allocation.
     effects: Vec<Effect>,
@@ -115,7 +115,7 @@ impl Hub {
             outboxes: Outboxes::new(&limits),
             deadlines: Deadlines::default(),
             rejections: Rejections::default(),
-            last_seen: LastSeen::default(),
+            history: History::default(),
             traffic: Traffic::default(),
             effects: Vec::new(),
             followups: Vec::new(),
@@ -179,12 +179,14 @@ impl Hub {
         self.rejections.note(cause, who, detail, 1, now);
     }
 
-    /// Clients that connected or published since the last call, and when, in seconds since the start. One may
-    /// be named twice.
-    pub fn take_last_seen(&mut self, now: Now) -> Vec<(Box<str>, u32)> {
-        let clients = self.slots.iter().filter(|(_, slot)| slot.origin.is_some());
-        let published = clients.map(|(_, slot)| (slot.id, slot.sent.get().published_s()));
-        self.last_seen.take(published, |id| self.broker.client_id(id), now.mono)
+    /// The record of recent clients.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Notes which clients have published. To be called once a minute.
+    pub fn sample_history(&mut self) {
+        self.history.sample(|id| Some(self.slots.sent_by(id)?.published_s()));
     }
 
     /// A client's socket was accepted, and what comes before the protocol (TLS, say) is done. `None`: the

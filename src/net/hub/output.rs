@@ -131,6 +131,9 @@ impl Hub {
         if let ClientEvent::Connected(connected) = &mut event {
             connected.authentication_data = self.logins.take_last_message(id);
         }
+        if let (ClientEvent::Close(reason), 0) = (&event, branch) {
+            self.note_end(key, (*reason).into(), now);
+        }
         self.note_answered(key);
         if !self.write_event(key, branch, event, now) {
             if opens {

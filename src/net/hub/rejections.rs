@@ -41,6 +41,11 @@ impl Rejections {
         self.note(cause, who, detail, 1, now);
     }
 
+    /// An accepted login ends the rejections that kept the client out.
+    pub(super) fn note_accepted(&mut self, who: Who<'_>, now: Now) {
+        self.0.note_accepted(who, now);
+    }
+
     /// A denied login. Only the operator learns whether the user exists.
     pub(super) fn note_denied(&mut self, who: Who<'_>, denied: Denied, user_exists: bool, now: Now) {
         let (cause, detail) = match denied {

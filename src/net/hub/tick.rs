@@ -2,7 +2,7 @@
 
 use tidegate_model::{CloseReason, Mono, Now};
 
-use super::Hub;
+use super::{Ending, Hub};
 
 /// How often a connection that waits for us is looked at again, in milliseconds.
 const RECHECK_MILLIS: u64 = 1_000;
@@ -84,6 +84,7 @@ impl Hub {
             self.rejections.note_silence(slot, &self.broker, self.limits.login_millis_max, now);
             slot.peer.expire(self.outboxes.answers());
             self.outboxes.send_answers(slot);
+            self.note_end(key, Ending::KeepAlive, now);
         }
         self.end_as_lost(key, now);
         None

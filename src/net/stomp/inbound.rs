@@ -94,6 +94,7 @@ impl Adapter {
             | Event::End { ref receipt, .. }
             | Event::Decide { ref receipt, .. } => (*receipt, self.transaction_event(&event)),
             Event::Disconnect { receipt } => {
+                self.has_disconnected = true;
                 self.sync(receipt);
                 (receipt, Ok(()))
             }

@@ -85,6 +85,7 @@ pub(crate) struct Adapter {
     login: Option<Box<(Credentials, Box<ConnectRequest>)>>,
     /// The deadline is another one than before.
     deadline_moved: bool,
+    has_disconnected: bool,
     /// The client's mistake that is not recorded yet.
     misbehavior: Option<Box<Misbehavior>>,
 }
@@ -170,6 +171,7 @@ impl Adapter {
             last_tag: 0,
             login: None,
             deadline_moved: false,
+            has_disconnected: false,
             misbehavior: None,
         }
     }
@@ -306,6 +308,11 @@ impl Adapter {
     /// Bytes have arrived, perhaps in the middle of a frame: the client is alive.
     pub(crate) fn heard(&mut self, now: Now) {
         self.connection.resume(now.mono.as_millis());
+    }
+
+    /// The client has sent a DISCONNECT.
+    pub(crate) fn has_disconnected(&self) -> bool {
+        self.has_disconnected
     }
 
     /// Treats the client's half-close as a DISCONNECT, so that it still gets its receipts. `false` if none is

@@ -1,5 +1,5 @@
-//! Situations, each with what the headline and its text must say in the end and must never say on the way
-//! there.
+//! Situations, each with what the headline, its text and the problems must say in the end, and what the
+//! headline and its text must never say on the way there.
 
 use std::time::Duration;
 
@@ -189,11 +189,22 @@ fn check(situation: &Situation) {
         for wrong in situation.never {
             assert!(!said.contains(wrong), "{}: \"{wrong}\" in: {said}", situation.name);
         }
-        if said.starts_with(situation.says[0]) && situation.says.iter().all(|part| said.contains(part)) {
+        let mut all = said.clone();
+        for problem in health["problems"].as_array().unwrap() {
+            let [text, hint] = ["text", "hint"].map(|field| problem[field].as_str().unwrap());
+            let is_reported = problem["in_headline"] == true;
+            assert!(
+                !said.contains(hint) && (is_reported || !said.contains(text)),
+                "{}: {said}",
+                situation.name
+            );
+            all += &format!(" {} {hint}", if is_reported { "" } else { text });
+        }
+        if said.starts_with(situation.says[0]) && situation.says.iter().all(|part| all.contains(part)) {
             return Ok(said);
         }
         std::thread::sleep(PAUSE);
-        Err(said)
+        Err(all)
     });
     println!("{}: {said}", situation.name);
 }

@@ -1,9 +1,9 @@
 //! The headline: the most urgent thing that is true of the messages, and the sentences that explain it.
 //!
-//! Problems make it in the order of their [`Rank`], and the next ones are named behind the explanation of the
-//! first. "All messages get through" is left only if there is none and no counter says otherwise.
+//! Problems make it in the order of their [`Rank`]. Its text is the cause of that one problem, and the
+//! consequence for the data: what waits, and whether anything is lost. Remedies and other problems are in the
+//! list of problems. "All messages get through" is left only if there is none and no counter says otherwise.
 
-use tidegate_model::SharedSort;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::owner;
 use tidegate_model::status::Status;
@@ -11,21 +11,20 @@ use tidegate_model::text::{cause, counted, messages, name, span, topic, waiting}
 
 use super::problems::{Diagnosis, Found, LATE_MILLIS, Rank, join, rejections_headline};
 use super::{BridgeView, Facts, LinkView, Overview, Severity, losses};
-use crate::report::table::bytes;
 
 /// Messages that have waited for so long are a backlog, not just in flight.
 const BACKLOG_MILLIS: u64 = 2000;
 /// So many waiting messages are a backlog, however young they are.
 const BACKLOG_MESSAGES: u64 = 100;
-/// Findings that are named behind the first one.
-const OTHERS_MAX: usize = 3;
 
 /// A candidate for the headline.
-struct Finding {
+struct Finding<'a> {
     /// A sentence without its full stop.
     head: String,
-    /// Whole sentences.
+    /// The cause, in whole sentences.
     text: String,
+    /// The problem that it reports.
+    source: Option<&'a Diagnosis>,
 }
 
 /// All that the headline is made from.
@@ -36,37 +35,42 @@ pub(super) struct Evidence<'a> {
     pub problems: &'a [Found<'a>],
 }
 
-impl Finding {
-    fn of(diagnosis: &Diagnosis) -> Self {
-        // A remedy that ends with a command has no full stop, and other sentences follow here.
-        let remedy = &diagnosis.problem.hint;
-        let stop = if remedy.is_empty() || remedy.ends_with(['.', '?']) { "" } else { "." };
-        Self { head: diagnosis.headline.clone(), text: join([&diagnosis.cause, &format!("{remedy}{stop}")]) }
+impl<'a> Finding<'a> {
+    fn of(diagnosis: &'a Diagnosis) -> Self {
+        Self { head: diagnosis.headline.clone(), text: diagnosis.cause.clone(), source: Some(diagnosis) }
     }
 }
 
 impl Evidence<'_> {
-    /// The headline and its text.
-    pub(crate) fn headline(&self) -> (String, String) {
-        let mut found = self.findings().into_iter().map(|(_, finding)| finding);
-        let first = found.next().unwrap_or_else(|| self.without_fault());
-        let others: Vec<String> = found.take(OTHERS_MAX).map(|other| format!("{}.", other.head)).collect();
+    /// The headline, its text, and the position of the problem that they report.
+    pub(crate) fn headline(&self) -> (String, String, Option<usize>) {
+        let (rank, first) = self.most_urgent().unwrap_or_else(|| (Rank::Listed, self.without_fault()));
         let is_unused = self.overview.flow.waiting == 0 && self.status.traffic.messages_in == [0; 3];
         let lost = losses::sentence(self.status, self.problems);
         let is_needless = is_unused && losses::is_flawless(self.status, self.problems);
-        let parts = [&*first.text, &self.waits(), &others.join(" "), if is_needless { "" } else { &lost }];
-        (first.head, join(parts))
+        let waits = match rank {
+            Rank::DevicesLost | Rank::ClientsRejected | Rank::NothingMatches => String::new(),
+            // The headline or the remark has the count.
+            Rank::NoRule => String::new(),
+            Rank::Listed if self.status.bridges.is_empty() && !self.remarks().is_empty() => String::new(),
+            _ => self.waits(),
+        };
+        let reported = first.source.and_then(|own| self.diagnoses().position(|one| std::ptr::eq(one, own)));
+        (first.head, join([&first.text, &waits, if is_needless { "" } else { &lost }]), reported)
     }
 
-    /// The most urgent first. Some ranks have one finding for all their problems.
-    fn findings(&self) -> Vec<(Rank, Finding)> {
+    /// Some ranks have one finding for all their problems.
+    fn most_urgent(&self) -> Option<(Rank, Finding<'_>)> {
         let backlog = self.backlog();
         let has_backlog = backlog.is_some();
-        let rejections = rejections_headline(self.facts, self.overview.now);
+        let rejections = rejections_headline(self.facts, self.overview.now).map(|(head, text)| {
+            let source = self.diagnoses().find(|one| one.problem.text == text);
+            Finding { head, text, source }
+        });
         let summaries = [
             (Rank::Offline, self.offline()),
             (Rank::Backlog, backlog),
-            (Rank::ClientsRejected, rejections.map(|(head, text)| Finding { head, text })),
+            (Rank::ClientsRejected, rejections),
             (Rank::NothingMatches, self.nothing_matches()),
         ];
         let stands_alone = |one: &&Diagnosis| match one.rank {
@@ -76,8 +80,7 @@ impl Evidence<'_> {
         let mut found: Vec<_> =
             self.diagnoses().filter(stands_alone).map(|one| (one.rank, Finding::of(one))).collect();
         found.extend(summaries.into_iter().filter_map(|(rank, finding)| Some((rank, finding?))));
-        found.shared_sort_by_key(|(rank, _)| *rank);
-        found
+        found.into_iter().min_by_key(|(rank, _)| *rank)
     }
 
     fn diagnoses(&self) -> impl Iterator<Item = &Diagnosis> {
@@ -92,36 +95,24 @@ impl Evidence<'_> {
 
     /// The connection that has been offline longest. One that is stuck is reported as stuck, also between
     /// attempts.
-    fn offline(&self) -> Option<Finding> {
-        let links = self.overview.links.iter().zip(&self.status.links);
+    fn offline(&self) -> Option<Finding<'_>> {
         let is_offline = |link: &LinkView| {
             let is_stuck = self.problem(&link.name, |found| found.is_stuck()).is_some();
             link.is_offline() && (!is_stuck || self.overview.now.saturating_sub(link.since) >= LATE_MILLIS)
         };
-        let (link, seen) = links.filter(|(link, _)| is_offline(link)).min_by_key(|(link, _)| link.since)?;
-        let head = match self.problem(&link.name, |found| found.diagnosis.rank == Rank::Offline) {
+        let link =
+            self.overview.links.iter().filter(|link| is_offline(link)).min_by_key(|link| link.since)?;
+        let source = self.problem(&link.name, |found| found.diagnosis.rank == Rank::Offline);
+        let head = match source {
             Some(outage) => outage.headline.clone(),
             None => format!("Connecting to {}", name(&link.name)),
         };
-        let why = link.error.as_ref().map_or_else(String::new, |error| format!("Cause: {}.", cause(error)));
-        let drops = self.problem(seen.bridge(), |found| found.drops_qos0()).map(Finding::of);
-        let drops = drops.map_or_else(String::new, |drops| format!("Messages are dropped. {}", drops.text));
-        let drain = link.drain_s.map_or_else(String::new, |seconds| {
-            format!("At the best rate so far, sending the backlog takes about {}.", span(seconds.max(1)))
-        });
-        Some(Finding { head, text: join([&why, &drops, &self.room(), &drain]) })
-    }
-
-    fn room(&self) -> String {
-        match (self.overview.disk.full_in_s, self.overview.disk.room_bytes) {
-            (Some(seconds), _) => format!("The disk has room for another {}.", span(seconds)),
-            (None, Some(room)) if room > 0 => format!("The disk has room for another {}.", bytes(room)),
-            (None, _) => String::new(),
-        }
+        let text = link.error.as_ref().map_or_else(String::new, |error| format!("Cause: {}.", cause(error)));
+        Some(Finding { head, text, source })
     }
 
     /// The connected bridge whose oldest message has waited for longest.
-    fn backlog(&self) -> Option<Finding> {
+    fn backlog(&self) -> Option<Finding<'_>> {
         let is_sending = |bridge: &&BridgeView| {
             let links = || self.status.links_of(&bridge.name);
             let holds = |found: &Found<'_>| found.is_stuck() || found.awaits_subscriber();
@@ -147,11 +138,11 @@ impl Evidence<'_> {
             }
             (None, _) => (format!("Messages wait for {shown}"), String::new()),
         };
-        Some(Finding { head, text })
+        Some(Finding { head, text, source: None })
     }
 
     /// It makes a headline if the messages go nowhere, or if no other bridge forwards any either.
-    fn nothing_matches(&self) -> Option<Finding> {
+    fn nothing_matches(&self) -> Option<Finding<'_>> {
         let found: Vec<_> = self.diagnoses().filter(|one| one.rank == Rank::NothingMatches).collect();
         let with_rules = self.status.bridges.iter().filter(|bridge| !bridge.filters.is_empty()).count();
         let first = found
@@ -177,7 +168,7 @@ impl Evidence<'_> {
         format!("{}{place}{oldest}.", waiting(flow.waiting))
     }
 
-    fn without_fault(&self) -> Finding {
+    fn without_fault(&self) -> Finding<'_> {
         let (overview, status) = (self.overview, self.status);
         let forwarded = status.sum_of(|ledger| ledger.forwarded());
         let published: u64 = status.traffic.messages_in.iter().sum();
@@ -206,7 +197,8 @@ impl Evidence<'_> {
         };
         let sent =
             (forwarded > 0).then(|| format!("{} forwarded to {to} since the start.", messages(forwarded)));
-        Finding { head, text: join([&devices, &sent.unwrap_or_default(), &remarks.join(" ")]) }
+        let text = remarks.into_iter().next().unwrap_or_else(|| join([&devices, &sent.unwrap_or_default()]));
+        Finding { head, text, source: None }
     }
 
     /// What does not get through though nothing is at fault.

@@ -15,7 +15,6 @@ mod headline;
 mod hours;
 mod losses;
 pub mod problems;
-mod silence;
 #[cfg(test)]
 mod tests;
 mod trend;
@@ -28,7 +27,6 @@ use tidegate_model::status::{
 };
 
 pub use problems::{CertificateEnd, StalledSession, health, problems};
-pub use silence::{Silence, Silent};
 pub use watch::Watch;
 
 use tidegate_model::link::LINK_PREFIX;
@@ -61,7 +59,7 @@ pub struct Facts {
     pub crowding: Option<DiskUsage>,
     /// Sessions that fill it and take nothing.
     pub stalled: Vec<StalledSession>,
-    /// Who was rejected lately, the latest first.
+    /// Who was rejected lately and has not logged in since, the latest first.
     pub refused: Vec<RejectedClient>,
     /// More were rejected than are remembered.
     pub refused_more: bool,
@@ -83,6 +81,9 @@ pub struct Facts {
     pub cpu_ms: u64,
     /// Devices that were regular and have fallen silent, the latest first.
     pub silent: Vec<Silent>,
+    /// Devices that were lost together and are still offline, each with the time of its loss, the first one
+    /// first.
+    pub vanished: Vec<(String, u64)>,
     /// Certificates that this gateway shows.
     pub certificates: Vec<CertificateEnd>,
 }
@@ -94,6 +95,17 @@ pub struct RejectedClient {
     pub refused: Refused,
     /// The client is connected now.
     pub is_here: bool,
+}
+
+/// A device that used to send regularly and is silent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Silent {
+    /// Client identifier.
+    pub client: String,
+    /// Seconds of silence.
+    pub for_s: u32,
+    /// Its usual interval in seconds.
+    pub every_s: u32,
 }
 
 /// How full the disk is, once it is filling.
@@ -184,7 +196,7 @@ pub struct HealthView {
     pub state: HealthState,
     /// In one sentence, without its full stop.
     pub headline: String,
-    /// What that means for the data.
+    /// Its cause, and what that means for the data.
     pub text: String,
     /// What needs attention, the worst first.
     pub problems: Vec<Problem>,
@@ -223,6 +235,8 @@ pub struct Problem {
     pub hint: String,
     /// Where the web UI helps.
     pub action: Option<Action>,
+    /// The headline and its text report this problem, so a reader needs only its hint.
+    pub in_headline: bool,
 }
 
 /// A button of the web UI.
@@ -438,7 +452,11 @@ impl Overview {
             health: HealthView { state: health(&problems).state, problems, ..HealthView::default() },
         };
         let evidence = headline::Evidence { overview: &overview, status, facts, problems: &found };
-        (overview.health.headline, overview.health.text) = evidence.headline();
+        let (headline, text, reported) = evidence.headline();
+        (overview.health.headline, overview.health.text) = (headline, text);
+        if let Some(at) = reported {
+            overview.health.problems[at].in_headline = true;
+        }
         overview
     }
 }

@@ -89,11 +89,13 @@ fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
     let overview = Overview::new(&status, &facts(), &mut watch);
     assert_eq!(overview.health.headline, "No connection to dc for 16 min");
     // A gibibyte of room at a mebibyte a minute.
-    let text = "Cause: no route to host. The disk has room for another 17 h 4 min. 960 messages wait on disk, the oldest for 16 min. Nothing is lost.";
+    assert_eq!(overview.disk.full_in_s, Some(1024 * 60));
+    let text = "Cause: no route to host. 960 messages wait on disk, the oldest for 16 min. Nothing is lost.";
     assert_eq!(overview.health.text, text);
     let [disk, problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
     assert_eq!((disk.short().as_str(), problem.short().as_str()), ("disk_soon", "link_away:dc"));
     assert_eq!(problem.text, "No connection to dc for 16 min: no route to host.");
+    assert_eq!((disk.in_headline, problem.in_headline), (false, true));
     assert_eq!((overview.flow.in_per_s, overview.health.state), (Some(1.0), HealthState::Degraded));
     let history = overview.history.unwrap();
     assert_eq!((history.step_s, history.waiting.len(), history.waiting[19]), (60, 20, 960));
@@ -132,7 +134,8 @@ fn a_rate_that_the_bridge_has_chosen_is_named_and_explains_a_backlog() {
     wait(&mut status, 500, 5000);
     let health = told(&status, &mut Watch::default());
     assert_eq!(health.headline, "dc sends at most 12 messages a minute");
-    assert!(health.text.contains("tidegate queue retry dc"), "{}", health.text);
+    let problem = &health.problems[0];
+    assert!(problem.in_headline && problem.hint.contains("tidegate queue retry dc"), "{problem:?}");
 }
 
 #[test]
@@ -351,9 +354,9 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
         text.starts_with("New messages for long queues are rejected") && !text.contains("has room for"),
         "{text}"
     );
-    let end =
-        "960 messages wait on disk, the oldest for 16 min. No connection to dc for 16 min. Nothing is lost.";
-    assert!(text.ends_with(end), "{text}");
+    let end = "960 messages wait on disk, the oldest for 16 min. Nothing is lost.";
+    assert!(text.ends_with(end) && !text.contains("No connection") && !text.contains("tidegate"), "{text}");
+    assert_eq!(overview.health.problems[1].code, "link_away");
     assert_eq!(overview.disk.full_in_s, None);
     let hint = &overview.health.problems[0].hint;
     assert!(hint.contains("a larger disk") && hint.ends_with("tidegate session list"), "{hint}");
@@ -401,6 +404,19 @@ fn who_is_rejected_is_a_problem_until_it_is_here() {
     assert_eq!(health(&found).reasons, ["It is rejected."]);
     facts.refused[0].is_here = true;
     assert!(problems(&at(15), &facts, &mut Watch::default()).is_empty());
+}
+
+#[test]
+fn devices_that_were_lost_together_make_the_headline_for_an_hour_and_are_a_notice_afterwards() {
+    let facts = Facts { vanished: (0..12).map(|n| (format!("d{n}"), START + n)).collect(), ..facts() };
+    let [soon, later] =
+        [4, 60].map(|minutes| Overview::new(&at(minutes), &facts, &mut Watch::default()).health);
+    assert_eq!(
+        (&*soon.headline, soon.state),
+        ("12 devices went offline together 4 min ago", HealthState::Degraded)
+    );
+    assert_eq!(soon.text, "d0, d1, d2 and 9 more were lost without a DISCONNECT.");
+    assert_eq!((later.state, &*later.problems[0].code), (HealthState::Ready, "devices_lost"));
 }
 
 #[test]

@@ -28,6 +28,7 @@
  * @property {string} text
  * @property {string} hint
  * @property {{ label: string, href: string } | null} action
+ * @property {boolean} in_headline
  */
 
 /**
@@ -184,6 +185,7 @@
  * @property {number | null} keep_alive_ms
  * @property {number | null} connected_since
  * @property {number | null} away_since
+ * @property {string | null} disconnect_reason
  * @property {boolean} kept
  * @property {number | null} kept_s
  * @property {number} waiting
@@ -201,6 +203,10 @@
 /**
  * @typedef {object} ClientDetails
  * @property {Client | null} client
+ * @property {string | null} user
+ * @property {Connection[]} connections
+ * @property {number} user_clients_total
+ * @property {Client[]} user_clients
  * @property {{ filter: string, qos: number }[]} subscriptions
  * @property {{ topic: string, count: number, last: number, qos: number }[]} topics
  * @property {string[] | null} rules
@@ -210,7 +216,17 @@
  */
 
 /**
+ * @typedef {object} Connection
+ * @property {number} connected
+ * @property {string | null} address
+ * @property {number | null} disconnected
+ * @property {string | null} reason
+ * @property {string | null} text
+ */
+
+/**
  * @typedef {object} Refused
+ * @property {number | null} ended
  * @property {string} cause
  * @property {string} client
  * @property {string} user

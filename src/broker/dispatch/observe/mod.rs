@@ -40,7 +40,7 @@ impl Observer {
             self.topics.count(session, topic, message.qos(), now.wall);
         }
         if self.tap.is_open {
-            self.tap.see(message, publisher.map(|session| &session.client_id), now);
+            self.tap.see(message, publisher.as_deref(), now);
         }
     }
 }

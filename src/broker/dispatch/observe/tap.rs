@@ -12,6 +12,7 @@ use tidegate_model::topic::{Filter, TopicError, matches};
 use tidegate_model::{Limits, Message, Mono, Now, Qos, SharedSort, Wall};
 
 use super::Observer;
+use crate::session::Session;
 
 /// Watchers at a time.
 pub(crate) const WATCHERS_MAX: usize = 8;
@@ -78,6 +79,8 @@ pub enum WatchError {
 struct Watcher {
     id: u64,
     filter: Box<str>,
+    /// Only messages of this client identifier or user name.
+    client: Option<Box<str>>,
     /// The second that `shown` counts.
     second: u64,
     shown: u32,
@@ -87,6 +90,14 @@ struct Watcher {
 }
 
 impl Watcher {
+    fn wants(&self, message: &Message, publisher: Option<&Session>) -> bool {
+        let is_from = |name: &str| {
+            publisher
+                .is_some_and(|it| *it.client_id == *name || it.user().is_some_and(|user| **user == *name))
+        };
+        self.client.as_deref().is_none_or(is_from) && matches(&self.filter, message.topic())
+    }
+
     fn see(&mut self, message: &Message, client: Option<&Arc<str>>, now: Now) {
         let second = now.mono.as_millis() / 1000;
         if self.second != second {
@@ -184,11 +195,11 @@ pub(super) struct Tap {
 }
 
 impl Tap {
-    /// A message passes. `client`: who has sent it.
+    /// A message passes. A will has no `publisher`.
     #[cold]
-    pub(super) fn see(&mut self, message: &Message, client: Option<&Arc<str>>, now: Now) {
-        let watching = self.watchers.iter_mut().filter(|watcher| matches(&watcher.filter, message.topic()));
-        watching.for_each(|watcher| watcher.see(message, client, now));
+    pub(super) fn see(&mut self, message: &Message, publisher: Option<&Session>, now: Now) {
+        let watching = self.watchers.iter_mut().filter(|watcher| watcher.wants(message, publisher));
+        watching.for_each(|watcher| watcher.see(message, publisher.map(|session| &session.client_id), now));
         self.drop_unread_counts(now.mono);
         self.counts.iter_mut().for_each(|counts| counts.add(message));
         self.update();
@@ -204,17 +215,18 @@ impl Tap {
 }
 
 impl Observer {
-    /// Adds a watcher for a filter from [`message_filter`], and returns its number.
+    /// Adds a watcher for a filter from [`message_filter`], and returns its number. With `client` it sees
+    /// only the messages of that client identifier or user name.
     ///
     /// # Errors
     /// [`WatchError::Full`].
-    pub fn watch(&mut self, filter: Box<str>) -> Result<u64, WatchError> {
+    pub fn watch(&mut self, filter: Box<str>, client: Option<Box<str>>) -> Result<u64, WatchError> {
         let tap = &mut self.tap;
         if tap.watchers.len() >= WATCHERS_MAX {
             return Err(WatchError::Full);
         }
         tap.last_id += 1;
-        tap.watchers.push(Watcher { id: tap.last_id, filter, ..Watcher::default() });
+        tap.watchers.push(Watcher { id: tap.last_id, filter, client, ..Watcher::default() });
         tap.update();
         Ok(tap.last_id)
     }
@@ -269,7 +281,7 @@ mod tests {
     }
 
     fn watch(observer: &mut Observer, filter: &str) -> Result<u64, WatchError> {
-        observer.watch(message_filter(filter, &Limits::default())?)
+        observer.watch(message_filter(filter, &Limits::default())?, None)
     }
 
     #[test]

@@ -94,14 +94,14 @@ impl Reporter {
     /// The full status.
     pub(crate) fn status(&self, hub: &Hub, counters: Option<&Counters>, now: Now) -> Status {
         let mut status = self.figures(hub, counters, QUEUES_LISTED_MAX, now);
-        status.health = self.observer.health(&status, hub, &self.links.all());
+        status.health = self.observer.health(&status, hub, &self.links.all(), now);
         status
     }
 
     /// What matters, in sentences.
     pub fn overview(&self, hub: &Hub, counters: Option<&Counters>, now: Now) -> Overview {
         let status = self.figures(hub, counters, QUEUES_SHOWN_MAX, now);
-        self.observer.overview(&status, hub, &self.links.all())
+        self.observer.overview(&status, hub, &self.links.all(), now)
     }
 
     /// A status without a judgement, with the largest queues alone.
@@ -287,10 +287,8 @@ pub(crate) async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, ends:
     minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         minutes.tick().await;
-        let now = reactor.now();
-        let heard = reactor.hub.borrow_mut().take_last_seen(now);
+        reactor.hub.borrow_mut().sample_history();
         reporter.observer.note_certificates(ends.look().await);
-        reporter.observer.note_last_seen(heard, (now.mono.as_millis() / 1000) as u32);
         let rows = snapshot(&reactor, &reporter, |reporter, hub, counters, now| {
             reporter.observer.note_minute(&reporter.figures(hub, counters, QUEUES_SHOWN_MAX, now))
         });

@@ -1,4 +1,4 @@
-//! Problems of local clients: rejections, dead letters, undecided transactions and silent devices.
+//! Problems of local clients: rejections, dead letters, undecided transactions, silent and lost devices.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use tidegate_model::refusals::Cause;
 use tidegate_model::status::Status;
 use tidegate_model::text::{counted, name, span};
 
-use super::Rank::{ClientsRejected, Listed};
+use super::Rank::{ClientsRejected, DevicesLost, Listed};
 use super::{Diagnosis, argument};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::overview::{Facts, RejectedClient, Silent};
@@ -20,6 +20,10 @@ const HEADLINE_MILLIS: u64 = 600_000;
 const DECISION_MILLIS: u64 = 600_000;
 /// More silent devices than this have a common cause, and are one problem.
 const SILENT_MAX: usize = 3;
+/// The loss of many devices is a warning for this long, and then a notice.
+const VANISHED_MILLIS: u64 = 3_600_000;
+/// The remedy when many devices fail together.
+const COMMON_CAUSE: &str = "Check what they share, such as a switch, a power supply or an access point.";
 
 #[derive(Debug)]
 pub(super) enum ClientFault<'a> {
@@ -36,6 +40,8 @@ pub(super) enum ClientFault<'a> {
     },
     Silent(&'a Silent),
     ManySilent(&'a [Silent]),
+    /// See [`Facts::vanished`]; never empty.
+    Vanished(&'a [(String, u64)]),
 }
 
 #[derive(Debug)]
@@ -66,6 +72,7 @@ pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item 
             by_bridge,
         }))
         .chain(undecided.map(|since| ClientFault::Undecided { count, since }))
+        .chain((!facts.vanished.is_empty()).then_some(ClientFault::Vanished(&facts.vanished)))
         .chain(silent)
 }
 
@@ -149,24 +156,46 @@ impl ClientFault<'_> {
                     format!("{} has been silent for {}", name(&device.client), span(device.for_s.into()));
                 Diagnosis::new("silent", Info, Listed, headline)
                     .cause(format!("It sent every {} before.", interval(device.every_s)))
-                    .remedy("Check the device's power and network. This notice expires after a week.")
+                    .remedy(format!(
+                        "Check the device's power and network. This notice expires after a week. For its last \
+                         connections: tidegate why {}",
+                        argument(&device.client, "CLIENT")
+                    ))
                     .subject(&device.client)
                     .since(silent_since(device))
                     .button("Details", "device", &device.client)
             }
             Self::ManySilent(devices) => {
-                let names: Vec<_> = devices.iter().take(SILENT_MAX).map(|one| name(&one.client)).collect();
-                let (names, more) = (names.join(", "), devices.len() - SILENT_MAX);
+                let names = some_names(devices.iter().map(|one| &one.client));
                 let all = counted(devices.len() as u64, "device", "devices");
                 Diagnosis::new(
                     "silent",
                     Info,
                     Listed,
-                    format!("{all} that send regularly are silent: {names} and {more} more"),
+                    format!("{all} that send regularly are silent: {names}"),
                 )
-                .remedy("Check what they share, such as a switch, a power supply or an access point.")
+                .remedy(COMMON_CAUSE)
                 .count(devices.len() as u64)
                 .since(silent_since(&devices[0]))
+            }
+            Self::Vanished(devices) => {
+                let (since, count) = (devices[0].1, devices.len() as u64);
+                let millis = now.saturating_sub(since);
+                let (severity, rank) =
+                    if millis < VANISHED_MILLIS { (Warn, DevicesLost) } else { (Info, Listed) };
+                let (all, ago) = (counted(count, "device", "devices"), span(millis / 1000));
+                let names = some_names(devices.iter().map(|(client, _)| client));
+                Diagnosis::new(
+                    "devices_lost",
+                    severity,
+                    rank,
+                    format!("{all} went offline together {ago} ago"),
+                )
+                .cause(format!("{names} were lost without a DISCONNECT."))
+                .remedy(COMMON_CAUSE)
+                .count(count)
+                .since(since)
+                .button("Show devices", "devices?connected=false&sort=last", "")
             }
         }
     }
@@ -192,6 +221,13 @@ pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, St
         _ => "This gateway rejects requests of several clients".to_owned(),
     };
     Some((headline, latest.refused.text.clone()))
+}
+
+/// `a, b, c and 9 more`.
+fn some_names<'a>(clients: impl ExactSizeIterator<Item = &'a String>) -> String {
+    let more = clients.len().saturating_sub(SILENT_MAX);
+    let names: Vec<_> = clients.take(SILENT_MAX).map(|client| name(client)).collect();
+    format!("{} and {more} more", names.join(", "))
 }
 
 /// Rounded for display.

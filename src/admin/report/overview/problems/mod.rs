@@ -64,6 +64,8 @@ pub(super) enum Rank {
     Backlog,
     /// Messages may be lost that nobody has acknowledged.
     Unreliable,
+    /// Many devices were lost at once.
+    DevicesLost,
     ClientsRejected,
     NothingMatches,
     /// Never makes the headline. A warning still rules out "All messages get through".
@@ -164,10 +166,6 @@ impl Found<'_> {
 
     pub(crate) fn awaits_subscriber(&self) -> bool {
         matches!(self.fault, Fault::Link(_, LinkFault::AwaitsSubscriber { .. }))
-    }
-
-    pub(crate) fn drops_qos0(&self) -> bool {
-        matches!(self.fault, Fault::Bridge(_, BridgeFault::Dropped { cause, .. }) if bridges::is_qos0(cause))
     }
 
     /// It reports a loss that no ledger counts.

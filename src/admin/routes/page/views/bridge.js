@@ -66,9 +66,10 @@ export function linkRow(one, { now, health }, isLinked) {
   const isUp = one.state === 'connected';
   const problem = health.problems.find(({ code, subject }) => LINK_PROBLEMS.includes(code) && subject === one.name);
   const retry = one.next_try_ms == null ? '' : ` Next attempt in ${duration(one.next_try_ms)}.`;
-  const state = isUp
-    ? `Connected for ${duration(now - one.since)}.`
-    : `Offline for ${duration(now - one.since)}: ${one.error ?? 'no response yet'}.${retry}`;
+  // In the overview, the headline may have said it.
+  const outage = isLinked && problem?.in_headline
+    ? '' : `Offline for ${duration(now - one.since)}: ${one.error ?? 'no response yet'}.`;
+  const state = isUp ? `Connected for ${duration(now - one.since)}.` : outage + retry;
   return h('li', {},
     h('div', {},
       isLinked ? h('a', { href: link('bridge', one.name.split('/')[0]) }, one.name) : h('b', {}, one.url || one.name),

@@ -1,16 +1,17 @@
-// One device: connection, session, will, subscriptions, topics and ACL.
+// One device: connection, history, session, will, subscriptions, topics and ACL.
 
 import { get, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { h } from '../dom.js';
-import { ago, counted, duration, number, rate, size, timestamp } from '../format.js';
+import { ago, capitalized, counted, duration, number, rate, size, timestamp } from '../format.js';
 import { table } from '../list.js';
+import { link } from '../route.js';
 import { isOperator } from '../state.js';
 import { actions, button, columns, foldedList, note, pill, properties, section, topicText } from '../widgets.js';
 import { aclCheck } from './acl.js';
-import { protocolOf, rejections } from './devices.js';
+import { isLoss, offlinePill, protocolOf, rejections } from './devices.js';
 
-/** @import { Client, ClientDetails } from '../types.js' */
+/** @import { Client, ClientDetails, Connection } from '../types.js' */
 
 /** @param {string} name */
 const pathOf = (name) => `clients/${encodeURIComponent(name)}`;
@@ -20,22 +21,70 @@ export async function loadDevice({ name }) {
   /** @type {{ now: number, client: ClientDetails }} */
   const { now, client: details } = await get(pathOf(name));
   const { client } = details;
+  const last = details.connections.at(0);
+  const isKnown = Boolean(client || last);
   return () => [
     section('head', '',
-      h('h1', {}, name, ' ', client && (client.connected ? pill('connected', 'good') : pill('offline', 'off'))),
-      !client && note(details.refused.length + details.topics.length > 0
-        ? 'It has no session.'
-        : 'It has no session and was not rejected. Check the address and the port that it connects to.'),
-      client && !client.link && isOperator() && actions(client.connected
-        ? button('Disconnect…', () => disconnect(client, details))
-        : button('Delete session…', () => deleteSession(client, details)))),
-    rejections(details.refused, now, false),
+      h('h1', {}, name, ' ', client?.connected ? pill('connected', 'good') : isKnown && offlinePill(last?.reason)),
+      last?.disconnected != null
+        ? note(`Offline for ${duration(now - last.disconnected)}: ${last.text}.`,
+          isLoss(last.reason) && ' Check its power and network.')
+        : !client && note(withoutSession(details)),
+      client && !client.link && isOperator() && actions(
+        client.connected && h('a', { class: 'button', href: `#messages?${new URLSearchParams({ client: name })}` }, 'Watch'),
+        client.connected
+          ? button('Disconnect…', () => disconnect(client, details))
+          : button('Delete session…', () => deleteSession(client, details)))),
+    rejections(details.refused.filter((one) => one.ended == null), now, false),
+    userClients(name, details),
     client
       ? columns(
-        [connection(client, now), session(client, details, now), subscriptions(details)],
+        [connection(client, now), connections(details, now), session(client, details, now), subscriptions(details)],
         [traffic(client), topics(details, now), acl(details), !client.link && details.rules && aclCheck(client)])
-      : topics(details, now),
+      : last
+        ? columns([connections(details, now)], [lastLogin(details, last), topics(details, now), acl(details)])
+        : topics(details, now),
+    rejections(details.refused.filter((one) => one.ended != null), now, false, 'Resolved'),
   ];
+}
+
+/** @param {ClientDetails} details */
+function withoutSession({ user_clients_total: total, refused, topics: sent }) {
+  if (total > 0) return `This is a user with ${counted(total, 'device')}.`;
+  return refused.length + sent.length > 0
+    ? 'It has no session.'
+    : 'It has not connected lately and was not rejected. Check the address and the port that it connects to.';
+}
+
+/** @param {string} user */
+const devicesOf = (user) => `#devices?${new URLSearchParams({ user })}`;
+
+/** @param {string | null} user */
+const userLink = (user) => (user ? h('a', { href: devicesOf(user), title: 'All devices with this user' }, user) : 'Anonymous');
+
+/** @param {string} name @param {ClientDetails} details */
+const userClients = (name, { user_clients: some, user_clients_total: total }) => total > 0
+  && section('user', 'Devices with this user',
+    h('ul', {}, some.map((one) => h('li', {},
+      h('div', {}, h('a', { href: link('device', one.client) }, one.client)),
+      one.connected ? pill('connected', 'good') : offlinePill(one.disconnect_reason)))),
+    total > some.length && actions(h('a', { class: 'button', href: devicesOf(name) }, `All ${number(total)}`)));
+
+/** @param {ClientDetails} details @param {Connection} last */
+const lastLogin = ({ user }, { address }) => section('connection', 'Last login', properties([
+  ['User', userLink(user)],
+  ['Address', address ?? 'This machine'],
+  ['Session', 'Ended'],
+]));
+
+/** @param {ClientDetails} details @param {number} now */
+function connections({ connections: all }, now) {
+  const row = (/** @type {Connection} */ { connected, disconnected, address, reason, text }) => h('li', {},
+    h('span', { class: `dot ${disconnected == null ? 'good' : isLoss(reason) ? 'warn' : 'off'}` }),
+    h('div', {},
+      `${timestamp(connected)}, for ${duration((disconnected ?? now) - connected)}`,
+      h('small', {}, `From ${address ?? 'this machine'}. ${capitalized(text ?? 'still connected')}.`)));
+  return all.length > 0 && section('connections', 'Last connections', h('ul', {}, all.map(row)));
 }
 
 /** @param {Client} client @param {ClientDetails} details */
@@ -62,11 +111,10 @@ const since = (at, now) => `${timestamp(at)} (${duration(now - at)})`;
 /** @param {Client} client @param {number} now */
 function connection(client, now) {
   const { user, keep_alive_ms: keepAlive, connected_since: connected, away_since: offline } = client;
-  const sameUser = `#devices?${new URLSearchParams({ user: user ?? '' })}`;
   return section('connection', 'Connection', properties([
     connected != null && ['Connected since', since(connected, now)],
     offline != null && ['Offline since', since(offline, now)],
-    ['User', user ? h('a', { href: sameUser, title: 'All devices with this user' }, user) : 'Anonymous'],
+    ['User', userLink(user)],
     client.connected && ['Address', client.address ?? 'This machine'],
     connected != null && ['Protocol', protocolOf(client)],
     connected != null && ['Listener', client.listener],

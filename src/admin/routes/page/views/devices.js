@@ -20,13 +20,13 @@ export async function loadDevices({ params }) {
   const isFiltered = Object.values(filters).some(Boolean);
   /** @type {[ClientList, { refused: Refused[] }]} */
   const [{ now, clients, total }, { refused }] = await Promise.all([
-    get('clients', { ...filters, ...paging, link: false }),
+    get('clients', { ...filters, ...paging, link: false, recent: true }),
     get('refused'),
   ]);
   const title = (/** @type {number} */ connected) =>
     (isFiltered ? `${number(total)} found` : `${counted(total, 'device')}, ${number(Math.min(total, connected))} connected`);
   return ({ flow }) => [
-    rejections(refused.filter((one) => now - one.last < DAY_MS), now, true),
+    rejections(refused.filter((one) => one.ended == null && now - one.last < DAY_MS), now, true),
     section('list', title(flow.devices),
       toolbar(
         search('find-devices', 'Client ID, user or address', params),
@@ -43,10 +43,16 @@ export async function loadDevices({ params }) {
 /** @param {Client} client */
 export const protocolOf = ({ protocol, protocol_version: version }) => [protocol, version].filter(Boolean).join(' ');
 
+/** Neither side ended the connection on purpose. @param {string | null | undefined} reason */
+export const isLoss = (reason) => reason === 'connection_lost' || reason === 'keep_alive';
+
+/** @param {string | null | undefined} reason Why the last connection ended. */
+export const offlinePill = (reason) => (isLoss(reason) ? pill('lost', 'warn') : pill('offline', 'off'));
+
 /** @param {number} now @returns {import('../list.js').Column<Client>[]} */
 const deviceColumns = (now) => [
   { title: 'Client ID', sort: 'name', ascending: true, cell: (one) => [
-    h('a', { href: link('device', one.client) }, one.client), ' ', !one.connected && pill('offline', 'off')] },
+    h('a', { href: link('device', one.client) }, one.client), ' ', !one.connected && offlinePill(one.disconnect_reason)] },
   { title: 'User', style: 'text wrap extra', cell: (one) => one.user ?? '–' },
   { title: 'Address', style: 'text extra', cell: (one) => one.address ?? '–' },
   { title: 'Protocol', style: 'text extra', cell: (one) => `${protocolOf(one) || '–'}${one.tls ? ', TLS' : ''}` },
@@ -61,11 +67,17 @@ const deviceColumns = (now) => [
  * @param {Refused[]} all
  * @param {number} now
  * @param {boolean} isLinked Each entry leads to its device.
+ * @param {string} [title]
  */
-export function rejections(all, now, isLinked) {
+export function rejections(all, now, isLinked, title = 'Rejected') {
   const row = (/** @type {Refused} */ one) => {
     const name = one.client || one.user;
     const times = one.count > 1 ? `${number(one.count)} times in ${duration(one.last - one.first)}, last ` : 'Once, ';
+    if (one.ended != null) {
+      return h('li', {},
+        h('span', { class: 'dot off' }),
+        h('div', {}, one.text, h('small', {}, `${times}${ago(now - one.last)}. It logged in ${ago(now - one.ended)}.`)));
+    }
     return h('li', {},
       h('span', { class: 'dot warn' }),
       h('div', {}, one.text, h('small', {}, `${times}${ago(now - one.last)}. `, hint(one.hint))),
@@ -73,5 +85,5 @@ export function rejections(all, now, isLinked) {
         ? h('a', { class: 'button', href: link('access', one.user) }, 'Set password')
         : isLinked && name && h('a', { class: 'button', href: link('device', name) }, 'Details'));
   };
-  return all.length > 0 && section('problems', 'Rejected', foldedList(all.map(row), 3));
+  return all.length > 0 && section('problems', title, foldedList(all.map(row), 3));
 }

@@ -4,7 +4,7 @@ import { send, url } from '../api.js';
 import { h } from '../dom.js';
 import { capitalized, counted, payload, shortened, size, timestamp } from '../format.js';
 import { toolbar } from '../list.js';
-import { currentRoute } from '../route.js';
+import { currentRoute, setParams } from '../route.js';
 import { isOperator, redraw } from '../state.js';
 import { NO_AUTOCORRECT, actions, field, forOperators, form, messageTabs, note, section, toggle } from '../widgets.js';
 
@@ -14,6 +14,8 @@ const MESSAGES_MAX = 100;
 
 export const live = {
   filter: '',
+  /** The client ID or user name of `messages`; empty: all. */
+  client: '',
   /** The newest first. @type {WatchedMessage[]} */
   messages: [],
   skipped: 0,
@@ -28,8 +30,17 @@ const publisher = { isOpen: false, result: '' };
 
 /** Opens or closes the stream, as the view, the tab and the role require. */
 export function updateStream() {
-  if (document.hidden || currentRoute().view !== 'messages' || !isOperator() || live.paused) closeStream();
+  const { view, params } = currentRoute();
+  const client = params.get('client') ?? '';
+  if (view === 'messages' && client !== live.client) restart({ client });
+  if (document.hidden || view !== 'messages' || !isOperator() || live.paused) closeStream();
   else if (!live.stream) openStream();
+}
+
+/** Forgets what was shown. @param {{ filter?: string, client?: string }} changes */
+function restart(changes) {
+  closeStream();
+  Object.assign(live, { ...changes, messages: [], skipped: 0, paused: false, warning: '' });
 }
 
 function closeStream() {
@@ -40,7 +51,8 @@ function closeStream() {
 async function openStream() {
   const stream = live.stream = new AbortController();
   try {
-    const response = await fetch(url('watch', { filter: live.filter || '#' }), { signal: stream.signal });
+    const query = { filter: live.filter || '#', client: live.client };
+    const response = await fetch(url('watch', query), { signal: stream.signal });
     if (response.ok && response.body) await readEvents(response.body.getReader());
     else Object.assign(live, { paused: true, warning: (await response.json()).error });
   } catch {
@@ -80,14 +92,18 @@ export const topicFilter = (value) => h('input', {
 });
 
 function messages() {
-  const watch = (/** @type {Record<string, string>} */ { filter }) => {
-    closeStream();
-    Object.assign(live, { filter: filter.trim(), messages: [], skipped: 0, paused: false, warning: '' });
+  const watch = (/** @type {Record<string, string>} */ { filter, client }) => {
+    setParams({ client: client.trim() });
+    restart({ filter: filter.trim() });
   };
   const empty = live.paused ? 'Paused.' : 'No messages yet. They appear here as they are published.';
   return section('log', '',
     form(watch, toolbar(
       topicFilter(live.filter),
+      h('input', {
+        name: 'client', type: 'search', value: live.client, placeholder: 'Client ID or user',
+        'aria-label': 'Client ID or user', ...NO_AUTOCORRECT,
+      }),
       h('button', {}, 'Watch'),
       toggle('Pause', live.paused, () => Object.assign(live, { paused: !live.paused, warning: '' })),
       toggle('Publish…', publisher.isOpen, () => Object.assign(publisher, { isOpen: !publisher.isOpen, result: '' })))),

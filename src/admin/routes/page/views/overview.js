@@ -60,7 +60,7 @@ function summary({ health, flow, disk, bridges, links }) {
   const lost = bridges.reduce((sum, bridge) => sum + bridge.ledger.expired, flow.dropped + (flow.lost ?? 0));
   const { full_in_s: full, room_bytes: room } = disk;
   return section('summary', '',
-    h('div', { class: 'headline' }, h('h1', {}, health.headline), h('p', {}, emphasized(health.text))),
+    h('div', { class: 'headline' }, h('h1', {}, health.headline), h('p', {}, emphasized(health.text)), remedy(health.problems)),
     h('dl', { class: 'figures' },
       figure(rate(flow.in_per_s), `messages from ${counted(flow.devices, 'device')}`),
       figure(rate(flow.out_per_s), `messages to ${target}`),
@@ -72,22 +72,39 @@ function summary({ health, flow, disk, bridges, links }) {
         : figure(duration(full * 1000), 'until the disk is full', full < 86_400 ? 'bad' : full < 604_800 && 'warn')));
 }
 
+/** Problems of a connection are shown with their bridge. @param {Problem} problem */
+const standsAlone = (problem) => !LINK_PROBLEMS.includes(problem.code);
+
+/** What to do about the problem that the headline reports. @param {Problem[]} all */
+function remedy(all) {
+  const problem = all.filter(standsAlone).find((one) => one.in_headline);
+  if (!problem) return false;
+  const { text, offer } = advice(problem);
+  return [text && h('p', { class: 'remedy' }, hint(text)), offer && actions(offer)];
+}
+
 /** @param {Problem[]} all */
 function problems(all) {
-  const others = all.filter((problem) => !LINK_PROBLEMS.includes(problem.code));
+  const others = all.filter(standsAlone).filter((one) => !one.in_headline);
   return others.length > 0 && section('problems', 'Problems', h('ul', {}, others.map(problemRow)));
 }
 
-/** @param {Problem} problem */
-function problemRow({ severity, text, hint: advice, action }) {
+/** The remedy and the button of a problem. @param {Problem} problem */
+function advice({ hint: whole, action }) {
   const setsPassword = action?.href.startsWith('#access');
   const offered = !(setsPassword && state.login.rights === 'viewer') && action;
   // A button replaces the commands of the hint. A new password is only the last resort, so that hint stays whole.
-  const shown = offered && !setsPassword ? advice.replace(/[A-Z][^.]*: tidegate [a-z].*?(\. (?=[A-Z])|$)/g, '').trim() : advice;
+  const text = offered && !setsPassword ? whole.replace(/[A-Z][^.]*: tidegate [a-z].*?(\. (?=[A-Z])|$)/g, '').trim() : whole;
+  return { text, offer: offered && h('a', { class: 'button', href: offered.href }, offered.label) };
+}
+
+/** @param {Problem} problem */
+function problemRow(problem) {
+  const { text, offer } = advice(problem);
   return h('li', {},
-    h('span', { class: `dot ${severity}`, role: 'img', 'aria-label': SEVERITIES[severity] }),
-    h('div', {}, text, h('small', {}, hint(shown))),
-    offered && h('a', { class: 'button', href: offered.href }, offered.label));
+    h('span', { class: `dot ${problem.severity}`, role: 'img', 'aria-label': SEVERITIES[problem.severity] }),
+    h('div', {}, problem.text, h('small', {}, hint(text))),
+    offer);
 }
 
 /** @param {Overview} overview @param {History | undefined} history @param {boolean} isMonth */

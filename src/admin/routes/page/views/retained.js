@@ -3,7 +3,7 @@
 import { get, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { h } from '../dom.js';
-import { payload, timestamp } from '../format.js';
+import { counted, payload, timestamp } from '../format.js';
 import { PAGE_SIZE, cursorOf, cursorPager, refilter, toolbar } from '../list.js';
 import { isOperator } from '../state.js';
 import { button, forOperators, form, messageTabs, note, section } from '../widgets.js';
@@ -20,7 +20,10 @@ export async function loadRetained({ params }) {
   return () => [
     messageTabs('retained'),
     section('retained', '',
-      form((values) => refilter({ filter: values.filter.trim() }), toolbar(topicFilter(filter), h('button', {}, 'Find'))),
+      form((values) => refilter({ filter: values.filter.trim() }), toolbar(
+        topicFilter(filter),
+        h('button', {}, 'Find'),
+        /[#+]/.test(filter) && retained.length > 0 && button('Delete all matching…', () => removeMatching(filter)))),
       retained.length
         ? h('ul', {}, retained.map(row))
         : note(filter ? 'No retained message matches.' : 'There are no retained messages.'),
@@ -41,5 +44,20 @@ async function remove(topic) {
   const text = `Current subscribers of ${topic} receive an empty message.`;
   if (await confirm({ title: 'Delete the retained message?', text, action: 'Delete' })) {
     await send('DELETE', `retained?topic=${encodeURIComponent(topic)}`);
+  }
+}
+
+/** Counts, asks, and deletes page by page. @param {string} filter */
+async function removeMatching(filter) {
+  /** @type {{ count: number }} */
+  const { count } = await get('retained/matching', { filter });
+  const all = counted(count, 'retained message');
+  const text = `This permanently deletes all that ${filter} matches. Subscribers and bridges get an empty message for each.`;
+  if (!await confirm({ title: `Delete ${all}?`, text, action: `Delete ${all}`, name: filter })) return;
+  for (const query = new URLSearchParams({ filter }); ;) {
+    /** @type {{ next: string | null }} */
+    const { next } = await send('DELETE', `retained/matching?${query}`);
+    if (next == null) return refilter({});
+    query.set('after', next);
   }
 }

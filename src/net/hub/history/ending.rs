@@ -1,0 +1,72 @@
+//! Why a client's connection ended.
+
+use tidegate_model::CloseReason;
+use tidegate_model::refusals::Cause;
+
+/// Why a client's connection ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It sent a DISCONNECT.
+    Clean,
+    /// Its socket closed or failed.
+    Lost,
+    /// Its keep-alive or its heart-beat expired.
+    KeepAlive,
+    /// The same client identifier connected again.
+    TakenOver,
+    /// An operator ended it.
+    Operator,
+    /// Its token expired, or its user was changed or removed.
+    LoginEnded,
+    /// It broke the rules of its protocol.
+    Protocol,
+    /// A limit was reached.
+    Limit,
+    /// The gateway ended it for another reason, mostly to reject a request.
+    Closed,
+}
+
+impl Ending {
+    /// Its name in JSON, which never changes, and the reason in words.
+    pub fn describe(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Clean => ("disconnect", "it disconnected normally"),
+            Self::Lost => ("connection_lost", "the connection was lost without a DISCONNECT"),
+            Self::KeepAlive => ("keep_alive", "its keep-alive timed out"),
+            Self::TakenOver => ("taken_over", "a new connection took over its client ID"),
+            Self::Operator => ("operator", "an operator disconnected it"),
+            Self::LoginEnded => ("login_ended", "its login was no longer valid"),
+            Self::Protocol => ("protocol", "it violated the protocol"),
+            Self::Limit => ("limit", "it exceeded a limit"),
+            Self::Closed => ("closed", "the gateway closed the connection"),
+        }
+    }
+
+    /// Neither side ended it on purpose.
+    pub fn is_loss(self) -> bool {
+        matches!(self, Self::Lost | Self::KeepAlive)
+    }
+
+    /// For a mistake that an adapter has found; `None`: the connection goes on.
+    pub(crate) fn of_mistake(cause: Cause) -> Option<Self> {
+        match cause {
+            Cause::ForeignWildcard => None,
+            Cause::Silent => Some(Self::KeepAlive),
+            Cause::TooLarge => Some(Self::Limit),
+            Cause::Protocol => Some(Self::Protocol),
+            _ => Some(Self::Closed),
+        }
+    }
+}
+
+impl From<CloseReason> for Ending {
+    fn from(reason: CloseReason) -> Self {
+        match reason {
+            CloseReason::TakenOver => Self::TakenOver,
+            CloseReason::ShuttingDown | CloseReason::Administrative => Self::Closed,
+            CloseReason::ProtocolViolation => Self::Protocol,
+            CloseReason::QuotaExceeded => Self::Limit,
+            CloseReason::NotAuthorized => Self::LoginEnded,
+        }
+    }
+}

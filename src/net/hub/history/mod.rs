@@ -1,0 +1,248 @@
+//! The record of recent clients, for operators: both names, the last connections with the reasons for their
+//! ends, and how regularly each sends. It outlives sessions, but not the process. No decision depends on it.
+//!
+//! The hub reports each accepted login and each end. The first reason that it gives for an end counts.
+//!
+//! Bounds: [`CLIENTS_KEPT`] and [`CLIENTS_SPARE`] records, each with [`CONNECTIONS_MAX`] connections and
+//! [`NAMES_BYTES_MAX`].
+
+mod ending;
+mod pattern;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use tidegate_access::Identity;
+use tidegate_broker::Broker;
+use tidegate_model::{ConnId, Mono, Now, SharedSort, Wall};
+
+pub use ending::Ending;
+use pattern::SendPattern;
+
+/// Records that an eviction leaves.
+const CLIENTS_KEPT: usize = 1000;
+/// Records that are evicted together, so that few logins pay for the search.
+const CLIENTS_SPARE: usize = 200;
+/// Connections that a record keeps.
+const CONNECTIONS_MAX: usize = 8;
+/// A client whose identifier and user name are longer together is not recorded.
+const NAMES_BYTES_MAX: usize = 256;
+/// So many lost devices have a common cause,
+const VANISHED_MIN: usize = 5;
+/// if they are lost within this time. Their keep-alives differ.
+const TOGETHER_MILLIS: u64 = 180_000;
+/// A lost device counts from the time that it needs to reconnect, and for a day.
+const VANISHED_MILLIS: std::ops::Range<u64> = 10_000..86_400_000;
+/// A device that is lost again after a shorter connection sleeps without a DISCONNECT.
+const AWAKE_MILLIS_MAX: u64 = 600_000;
+
+/// One connection of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PastConnection {
+    /// When its login was accepted.
+    pub since: Wall,
+    /// Where it came from; `None`: this machine.
+    pub address: Option<IpAddr>,
+    /// When and why it ended; `None`: it is open.
+    pub end: Option<(Wall, Ending)>,
+}
+
+/// What is remembered of one client.
+#[derive(Debug, Default)]
+pub struct ClientRecord {
+    user: Option<Arc<str>>,
+    has_token_rules: bool,
+    /// The latest last; never empty.
+    connections: Vec<PastConnection>,
+    open: Option<ConnId>,
+    pattern: SendPattern,
+}
+
+/// The records, by client identifier.
+#[derive(Debug, Default)]
+pub struct History {
+    records: HashMap<Arc<str>, ClientRecord>,
+    /// The client of each open connection that has a record.
+    open: HashMap<ConnId, Arc<str>>,
+}
+
+impl History {
+    /// The record of a client.
+    pub fn of(&self, client: &str) -> Option<&ClientRecord> {
+        self.records.get(client)
+    }
+
+    /// All records, in no order.
+    pub fn all(&self) -> impl Iterator<Item = (&str, &ClientRecord)> {
+        self.records.iter().map(|(client, record)| (&**client, record))
+    }
+
+    /// Who sent regularly and has been silent for `after_s` or longer, the latest first: the client, the
+    /// seconds of its silence, and its usual interval.
+    pub fn silent(&self, after_s: u32, now: Mono) -> Vec<(&str, u32, u32)> {
+        let silent = self.named().filter_map(|(client, record)| {
+            let (for_s, every_s) = record.pattern.silence(after_s, seconds(now))?;
+            Some((client, for_s, every_s))
+        });
+        let mut silent: Vec<_> = silent.collect();
+        silent.shared_sort_by_key(|(client, for_s, _)| (*for_s, *client));
+        silent
+    }
+
+    /// The latest group of devices that were lost together and are still offline, in the order of their loss.
+    pub fn vanished(&self, now: Wall) -> Vec<(&str, Wall)> {
+        let lost = self.named().filter_map(|(client, record)| Some((client, record.lost_at()?, record)));
+        let mut lost: Vec<_> =
+            lost.filter(|(_, at, _)| VANISHED_MILLIS.contains(&now.millis_since(*at))).collect();
+        lost.shared_sort_by_key(|(client, at, _)| (*at, *client));
+        let groups = lost.chunk_by(|one, next| next.1.millis_since(one.1) <= TOGETHER_MILLIS);
+        let is_sudden = |group: &&[(&str, Wall, &ClientRecord)]| {
+            let mut runs = group.windows(VANISHED_MIN);
+            runs.any(|run| run[VANISHED_MIN - 1].1.millis_since(run[0].1) <= TOGETHER_MILLIS)
+        };
+        let mut offline = groups.rev().filter(is_sudden).map(|group| self.without_renamed(group));
+        offline.find(|group| group.len() >= VANISHED_MIN).unwrap_or_default()
+    }
+
+    /// A login was accepted.
+    pub(super) fn note_login(
+        &mut self,
+        id: ConnId,
+        client: Arc<str>,
+        identity: &Identity,
+        address: Option<IpAddr>,
+        now: Now,
+    ) {
+        if let Some(old) = self.records.get(&client).and_then(|record| record.open) {
+            self.note_end(old, Ending::TakenOver, 0, now);
+        }
+        if client.len() + identity.user.as_deref().map_or(0, str::len) > NAMES_BYTES_MAX {
+            self.records.remove(&client);
+            return;
+        }
+        if self.records.len() >= CLIENTS_KEPT + CLIENTS_SPARE && !self.records.contains_key(&client) {
+            self.evict();
+        }
+        self.open.insert(id, Arc::clone(&client));
+        let record = self.records.entry(client).or_default();
+        (record.open, record.has_token_rules) = (Some(id), identity.rules.is_some());
+        record.user.clone_from(&identity.user);
+        record.pattern.note(seconds(now.mono));
+        if record.connections.len() == CONNECTIONS_MAX {
+            record.connections.remove(0);
+        }
+        record.connections.reserve_exact(1);
+        let address = address.map(|address| address.to_canonical());
+        record.connections.push(PastConnection { since: now.wall, address, end: None });
+    }
+
+    /// A connection ends. `published_s`: when its last message came, in seconds since the start.
+    pub(super) fn note_end(&mut self, id: ConnId, ending: Ending, published_s: u32, now: Now) {
+        let Some(record) = self.open.remove(&id).and_then(|client| self.records.get_mut(&client)) else {
+            return;
+        };
+        record.open = None;
+        record.pattern.note(published_s);
+        if let Some(latest) = record.connections.last_mut() {
+            latest.end = Some((now.wall, ending));
+        }
+    }
+
+    /// Notes when the last message of each open connection came. To be called once a minute.
+    pub(super) fn sample(&mut self, published_s: impl Fn(ConnId) -> Option<u32>) {
+        for record in self.records.values_mut() {
+            if let Some(at_s) = record.open.and_then(&published_s) {
+                record.pattern.note(at_s);
+            }
+        }
+    }
+
+    /// Without the clients whose identifier was assigned: they come back under another one.
+    fn named(&self) -> impl Iterator<Item = (&str, &ClientRecord)> {
+        self.all().filter(|(client, _)| !Broker::is_assigned(client))
+    }
+
+    /// A device that makes up a client identifier for each connection is back if a new client has come from its
+    /// address with its user.
+    fn without_renamed<'a>(&self, lost: &[(&'a str, Wall, &ClientRecord)]) -> Vec<(&'a str, Wall)> {
+        let began = lost.first().map_or(Wall(0), |(_, at, _)| *at);
+        let mut newcomers: HashMap<_, usize> = HashMap::new();
+        for record in self.records.values() {
+            if record.open.is_some() && record.connections().all(|connection| connection.since >= began) {
+                *newcomers.entry((record.address(), record.user.clone())).or_default() += 1;
+            }
+        }
+        let mut is_back = |record: &ClientRecord| {
+            let left = newcomers.get_mut(&(record.address(), record.user.clone()));
+            left.filter(|left| **left > 0).map(|left| *left -= 1).is_some()
+        };
+        lost.iter().filter(|(.., record)| !is_back(record)).map(|(client, at, _)| (*client, *at)).collect()
+    }
+
+    /// Clients that came once and left go first, and regular devices last.
+    #[cold]
+    fn evict(&mut self) {
+        let worth = |record: &ClientRecord| {
+            let is_one_off =
+                record.connections.len() == 1 && matches!(record.end(), Some((_, Ending::Clean)));
+            (record.pattern.is_regular(), !is_one_off, record.pattern.last_s())
+        };
+        let mut ranked: Vec<_> = self
+            .records
+            .iter()
+            .map(|(client, record)| (Reverse(worth(record)), Arc::clone(client)))
+            .collect();
+        ranked.shared_sort();
+        for (_, client) in ranked.iter().skip(CLIENTS_KEPT) {
+            if let Some(id) = self.records.remove(client).and_then(|record| record.open) {
+                self.open.remove(&id);
+            }
+        }
+    }
+}
+
+impl ClientRecord {
+    /// The user of its last login; `None`: anonymous.
+    pub fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
+    /// Its last login brought ACL rules in a token.
+    pub fn has_token_rules(&self) -> bool {
+        self.has_token_rules
+    }
+
+    /// Its last connections, the latest first.
+    pub fn connections(&self) -> impl Iterator<Item = &PastConnection> {
+        self.connections.iter().rev()
+    }
+
+    /// Where it came from last; `None`: this machine.
+    pub fn address(&self) -> Option<IpAddr> {
+        self.connections.last()?.address
+    }
+
+    /// When and why its last connection ended; `None`: it is open.
+    pub fn end(&self) -> Option<(Wall, Ending)> {
+        self.connections.last()?.end
+    }
+
+    /// When it was lost, unless that is how its short connections end.
+    fn lost_at(&self) -> Option<Wall> {
+        let loss = |connection: &PastConnection| connection.end.filter(|(_, ending)| ending.is_loss());
+        let mut connections = self.connections();
+        let latest = connections.next()?;
+        let (at, _) = loss(latest)?;
+        let sleeps =
+            at.millis_since(latest.since) < AWAKE_MILLIS_MAX && connections.next().and_then(loss).is_some();
+        (!sleeps).then_some(at)
+    }
+}
+
+fn seconds(now: Mono) -> u32 {
+    (now.as_millis() / 1000) as u32
+}

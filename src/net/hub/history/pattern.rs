@@ -1,0 +1,54 @@
+//! How regularly a client connects or publishes. Times are seconds since the start.
+
+/// A device counts as regular after this many similar intervals.
+const REGULAR: u8 = 20;
+/// Messages closer together than this count as one.
+const SAME_S: u32 = 30;
+/// Tolerance for the minute between two samples.
+const SLACK_S: u32 = 60;
+/// A silence lasts at least so many times as long as the usual pause.
+const PAUSES: u32 = 3;
+/// After this long a device counts as removed.
+pub(super) const GONE_S: u32 = 7 * 86_400;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SendPattern {
+    /// `None`: it was not heard yet.
+    last_s: Option<u32>,
+    /// The usual pause.
+    pause_s: u32,
+    /// Consecutive intervals of about that length.
+    times: u8,
+}
+
+impl SendPattern {
+    /// The client was heard. A time before the last one changes nothing.
+    pub(super) fn note(&mut self, at_s: u32) {
+        let pause = self.last_s.map_or(0, |last_s| at_s.saturating_sub(last_s));
+        self.last_s = self.last_s.max(Some(at_s));
+        if pause < SAME_S {
+            return;
+        }
+        if self.pause_s > 0 && pause > self.pause_s * 2 + SLACK_S {
+            *self = Self { last_s: self.last_s, ..Self::default() };
+            return;
+        }
+        self.pause_s = if self.pause_s == 0 { pause } else { (self.pause_s * 3 + pause) / 4 };
+        self.times = self.times.saturating_add(1);
+    }
+
+    pub(super) fn last_s(&self) -> Option<u32> {
+        self.last_s
+    }
+
+    pub(super) fn is_regular(&self) -> bool {
+        self.times >= REGULAR
+    }
+
+    /// The length of its silence and its usual pause, if it was regular and is silent for `after_s` or longer.
+    pub(super) fn silence(&self, after_s: u32, now_s: u32) -> Option<(u32, u32)> {
+        let for_s = now_s.saturating_sub(self.last_s?);
+        let silent = after_s.max(self.pause_s.saturating_mul(PAUSES))..GONE_S;
+        (self.is_regular() && silent.contains(&for_s)).then_some((for_s, self.pause_s))
+    }
+}

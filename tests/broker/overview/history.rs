@@ -1,0 +1,147 @@
+//! `why`, the list of devices and the headline follow a device through its life.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::overview;
+use crate::broker::access::{Place, passwd, reload};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, program};
+
+fn get(gateway: &Gateway, path: &str) -> Value {
+    serde_json::from_str(&gateway.get(&format!("/api/v1/{path}")).1).unwrap()
+}
+
+fn why(gateway: &Gateway, name: &str) -> String {
+    gateway.run(&["why", name]).output.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Waits until the last connection of `client` has ended for this reason.
+fn await_end(gateway: &Gateway, client: &str, reason: &str) {
+    eventually(reason, PATIENCE, || {
+        let last = &get(gateway, &format!("clients/{client}"))["client"]["connections"][0];
+        (last["reason"] == reason).then_some(()).ok_or(last.to_string())
+    });
+}
+
+fn login(client: &str, user: &str) -> Login {
+    Login::fresh(Version::V311, client).user(user, user)
+}
+
+#[test]
+fn an_accepted_login_ends_a_rejection_though_the_device_disconnects_again() {
+    let gateway = Place::new().users_stored_with(&["pump-1"], &[]).start();
+    assert!(login("pump-3", "pump-3").open(gateway.address()).is_err());
+    assert_eq!(overview(&gateway)["health"]["headline"], "1 device cannot connect");
+    let status = gateway.run(&["status"]).output.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["there is no user pump-3", "tidegate passwd"] {
+        assert_eq!(status.matches(part).count(), 1, "{part} in {status}");
+    }
+
+    passwd(gateway.folder(), &["passwords", "pump-3"], "pump-3\n");
+    reload(&gateway);
+    login("pump-3", "pump-3").open(gateway.address()).unwrap().disconnect().unwrap();
+    await_end(&gateway, "pump-3", "disconnect");
+    let health = &overview(&gateway)["health"];
+    assert_eq!((&health["state"], &health["problems"]), (&json!("ready"), &json!([])));
+    let said = why(&gateway, "pump-3");
+    assert!(said.contains("Resolved: it logged in") && !said.contains("tidegate passwd"), "{said}");
+}
+
+#[test]
+fn why_finds_a_device_by_its_user_and_still_knows_it_after_a_loss_of_power() {
+    let place = Place::new().users_stored_with(&["pump-1"], &[]);
+    let gateway = place.rules("allow all pump-1/# user pump-1\n").start();
+    let device = login("DVES_3A7F10", "pump-1").open(gateway.address()).unwrap();
+    let said = why(&gateway, "pump-1");
+    assert!(said.starts_with("DVES_3A7F10 is connected from 127.0.0.1 as user pump-1"), "{said}");
+
+    drop(device);
+    await_end(&gateway, "DVES_3A7F10", "connection_lost");
+    for name in ["pump-1", "DVES_3A7F10"] {
+        let said = why(&gateway, name);
+        for part in ["DVES_3A7F10 has been offline", "127.0.0.1 as user pump-1", "its power", "pump-1/#"] {
+            assert!(said.contains(part) && !said.contains("everything is denied"), "{part} in {said}");
+        }
+    }
+    assert_eq!(get(&gateway, "clients")["total"], 0, "it has no session");
+    let listed = &get(&gateway, "clients?recent=true&user=pump-1&find=127.0.0")["clients"][0];
+    assert_eq!((&listed["client"], &listed["session_ended"]), (&json!("DVES_3A7F10"), &json!(true)));
+
+    let _second = login("DVES_0B11C2", "pump-1").open(gateway.address()).unwrap();
+    let said = why(&gateway, "pump-1");
+    for part in
+        ["a user with 2 clients", "DVES_0B11C2 at 127.0.0.1: connected", "3A7F10 at 127.0.0.1: offline"]
+    {
+        assert!(said.contains(part), "{part} in {said}");
+    }
+}
+
+#[test]
+fn each_end_of_a_connection_is_recorded_with_its_reason() {
+    let gateway = GatewayOptions::new().config("# defaults\n").start();
+    let open = |login: Login| login.open(gateway.address()).unwrap();
+    let pump = || Login::fresh(Version::V5, "pump");
+    let (_old, mut new) = (open(pump()), open(pump()));
+    assert!(gateway.run(&["session", "disconnect", "pump"]).status.success());
+    new.closed().unwrap();
+    let mut broken = open(pump());
+    broken.raw(&[0, 0]).unwrap();
+    broken.closed().unwrap();
+    open(pump().keep_alive(1)).closed().unwrap();
+    let _last = open(pump());
+    let found = get(&gateway, "clients/pump");
+    let reasons: Value =
+        found["client"]["connections"].as_array().unwrap().iter().map(|one| one["reason"].clone()).collect();
+    assert_eq!(reasons, json!([null, "keep_alive", "protocol", "operator", "taken_over"]));
+
+    for (last, reason) in [("DISCONNECT\n\n\0", "disconnect"), ("", "connection_lost")] {
+        let mut stomp = TcpStream::connect(gateway.stomp_address()).unwrap();
+        stomp.set_read_timeout(Some(PATIENCE)).unwrap();
+        stomp.write_all(b"CONNECT\naccept-version:1.2\nhost:x\nclient-id:panel\n\n\0").unwrap();
+        stomp.read_exact(&mut [0; 9]).unwrap();
+        stomp.write_all(last.as_bytes()).unwrap();
+        stomp.shutdown(std::net::Shutdown::Write).unwrap();
+        await_end(&gateway, "panel", reason);
+    }
+}
+
+#[test]
+fn devices_that_vanish_together_make_the_headline_until_they_are_back() {
+    let gateway = Gateway::start();
+    let open = |n: u32| Login::fresh(Version::V311, &format!("meter-{n}")).open(gateway.address()).unwrap();
+    drop((0..6).map(open).collect::<Vec<_>>());
+    // They have ten seconds to reconnect.
+    eventually("the headline", PATIENCE + Duration::from_secs(10), || {
+        std::thread::sleep(Duration::from_millis(250));
+        let headline = overview(&gateway)["health"]["headline"].to_string();
+        headline.contains("6 devices went offline together").then_some(()).ok_or(headline)
+    });
+    let _back: Vec<_> = (0..6).map(open).collect();
+    assert_eq!(overview(&gateway)["health"]["problems"], json!([]));
+}
+
+#[test]
+fn watch_shows_only_the_client_or_the_user_that_it_is_given() {
+    let gateway = Place::new().users_stored_with(&["ann", "bob"], &[]).start();
+    let mut devices =
+        [("lamp", "bob"), ("pump", "ann")].map(|(id, user)| login(id, user).open(gateway.address()).unwrap());
+    for name in ["pump", "ann"] {
+        let mut command = Command::new(program());
+        command.args(["watch", "--client", name, "--data-dir"]).arg(gateway.store_file().parent().unwrap());
+        let mut watch = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (mut began, mut first) = (String::new(), String::new());
+        BufReader::new(watch.stderr.as_mut().unwrap()).read_line(&mut began).unwrap();
+        for device in &mut devices {
+            device.publish(&Message::new("hall/state", "on", 1)).unwrap();
+        }
+        // One that shows nothing ends by itself after ten minutes.
+        BufReader::new(watch.stdout.as_mut().unwrap()).read_line(&mut first).unwrap();
+        watch.kill().unwrap();
+        watch.wait().unwrap();
+        assert!(began.contains(name) && first.contains("  pump  hall/state"), "{began}{first}");
+    }
+}
