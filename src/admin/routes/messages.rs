@@ -1,5 +1,6 @@
 //! Single messages, below `/api/v1/`: `POST publish`, `GET retained?filter=&after=&limit=`,
-//! `DELETE retained?topic=`, `GET` and `DELETE retained/matching?filter=`, and `POST retained/resend?bridge=`.
+//! `DELETE retained?topic=`, `GET` and `DELETE retained/matching?filter=`, and
+//! `POST retained/resend?bridge=`.
 //!
 //! A user who has logged in with a password publishes under its ACL. A retained message is deleted by
 //! publishing an empty one, which subscribers receive. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `PAGES_MAX`,

@@ -166,8 +166,8 @@ impl History {
         self.all().filter(|(client, _)| !Broker::is_assigned(client))
     }
 
-    /// A device that makes up a client identifier for each connection is back if a new client has come from its
-    /// address with its user.
+    /// A device that makes up a client identifier for each connection is back if a new client has come from
+    /// its address with its user.
     fn without_renamed<'a>(&self, lost: &[(&'a str, Wall, &ClientRecord)]) -> Vec<(&'a str, Wall)> {
         let began = lost.first().map_or(Wall(0), |(_, at, _)| *at);
         let mut newcomers: HashMap<_, usize> = HashMap::new();

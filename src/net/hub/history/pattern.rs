@@ -45,7 +45,7 @@ impl SendPattern {
         self.times >= REGULAR
     }
 
-    /// The length of its silence and its usual pause, if it was regular and is silent for `after_s` or longer.
+    /// The length of its silence and its usual pause, if it was regular and is silent for `after_s`.
     pub(super) fn silence(&self, after_s: u32, now_s: u32) -> Option<(u32, u32)> {
         let for_s = now_s.saturating_sub(self.last_s?);
         let silent = after_s.max(self.pause_s.saturating_mul(PAUSES))..GONE_S;

@@ -157,8 +157,8 @@ impl ClientFault<'_> {
                 Diagnosis::new("silent", Info, Listed, headline)
                     .cause(format!("It sent every {} before.", interval(device.every_s)))
                     .remedy(format!(
-                        "Check the device's power and network. This notice expires after a week. For its last \
-                         connections: tidegate why {}",
+                        "Check the device's power and network. This notice expires after a week. For its \
+                         last connections: tidegate why {}",
                         argument(&device.client, "CLIENT")
                     ))
                     .subject(&device.client)
