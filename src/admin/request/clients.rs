@@ -200,7 +200,8 @@ pub struct ClientListQuery {
     pub user: Option<String>,
     /// Only those that have published with this QoS.
     pub qos: Option<u8>,
-    /// Also the recent clients whose session has ended.
+    /// Also the recent clients whose session has ended. One that came only once and briefly is listed only for
+    /// `find` or `user`.
     pub recent: bool,
 }
 

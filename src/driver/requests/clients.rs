@@ -195,7 +195,9 @@ fn clients<'a>(hub: &'a Hub, query: &ClientListQuery, now: Now) -> Result<Page<'
 
 fn matches(hub: &Hub, query: &ClientListQuery, known: &Known<'_>) -> bool {
     let is_bridge = known.session.as_ref().is_some_and(|session| session.internal);
-    query.connected.is_none_or(|connected| connected == known.conn().is_some())
+    let is_one_off = known.session.is_none() && known.record.is_some_and(ClientRecord::is_one_off);
+    (!is_one_off || !query.find.is_empty() || query.user.is_some())
+        && query.connected.is_none_or(|connected| connected == known.conn().is_some())
         && query.link.is_none_or(|link| link == is_bridge)
         && query.user.as_deref().is_none_or(|user| known.user() == Some(user))
         && query.qos.is_none_or(|wanted| known.published_qos().any(|qos| qos == wanted))

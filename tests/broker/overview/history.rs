@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::overview;
 use crate::broker::access::{Place, passwd, reload};
-use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, program};
+use crate::harness::{Gateway, Login, Message, PATIENCE, Version, eventually, program};
 
 fn get(gateway: &Gateway, path: &str) -> Value {
     serde_json::from_str(&gateway.get(&format!("/api/v1/{path}")).1).unwrap()
@@ -34,6 +34,8 @@ fn login(client: &str, user: &str) -> Login {
 #[test]
 fn an_accepted_login_ends_a_rejection_though_the_device_disconnects_again() {
     let gateway = Place::new().users_stored_with(&["pump-1"], &[]).start();
+    // The harness has asked without a password whether the gateway is ready.
+    login("harness-probe", "pump-1").open(gateway.address()).unwrap().disconnect().unwrap();
     assert!(login("pump-3", "pump-3").open(gateway.address()).is_err());
     assert_eq!(overview(&gateway)["health"]["headline"], "1 device cannot connect");
     let status = gateway.run(&["status"]).output.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -48,6 +50,9 @@ fn an_accepted_login_ends_a_rejection_though_the_device_disconnects_again() {
     let health = &overview(&gateway)["health"];
     assert_eq!((&health["state"], &health["problems"]), (&json!("ready"), &json!([])));
     let said = why(&gateway, "pump-3");
+    let totals = ["", "&find=pump-3"]
+        .map(|find| get(&gateway, &format!("clients?recent=true{find}"))["total"].clone());
+    assert_eq!(totals, [0, 1], "one short visit is listed only in a search");
     assert!(said.contains("Resolved: it logged in") && !said.contains("tidegate passwd"), "{said}");
 }
 
@@ -82,8 +87,8 @@ fn why_finds_a_device_by_its_user_and_still_knows_it_after_a_loss_of_power() {
 
 #[test]
 fn each_end_of_a_connection_is_recorded_with_its_reason() {
-    let gateway = GatewayOptions::new().config("# defaults\n").start();
-    let open = |login: Login| login.open(gateway.address()).unwrap();
+    let gateway = Place::new().users_stored_with(&["ann", "panel"], &[]).start();
+    let open = |login: Login| login.user("ann", "ann").open(gateway.address()).unwrap();
     let pump = || Login::fresh(Version::V5, "pump");
     let (_old, mut new) = (open(pump()), open(pump()));
     assert!(gateway.run(&["session", "disconnect", "pump"]).status.success());
@@ -101,11 +106,15 @@ fn each_end_of_a_connection_is_recorded_with_its_reason() {
     for (last, reason) in [("DISCONNECT\n\n\0", "disconnect"), ("", "connection_lost")] {
         let mut stomp = TcpStream::connect(gateway.stomp_address()).unwrap();
         stomp.set_read_timeout(Some(PATIENCE)).unwrap();
-        stomp.write_all(b"CONNECT\naccept-version:1.2\nhost:x\nclient-id:panel\n\n\0").unwrap();
+        stomp.write_all(b"CONNECT\naccept-version:1.2\nhost:x\nlogin:panel\npasscode:panel\n\n\0").unwrap();
         stomp.read_exact(&mut [0; 9]).unwrap();
         stomp.write_all(last.as_bytes()).unwrap();
         stomp.shutdown(std::net::Shutdown::Write).unwrap();
-        await_end(&gateway, "panel", reason);
+        // Its client ID is assigned, so only its user finds it.
+        eventually(reason, PATIENCE, || {
+            let latest = &get(&gateway, "clients/panel")["client"]["user_clients"][0];
+            (latest["disconnect_reason"] == reason).then_some(()).ok_or(latest.to_string())
+        });
     }
 }
 

@@ -47,7 +47,9 @@ impl Evidence<'_> {
         let (rank, first) = self.most_urgent().unwrap_or_else(|| (Rank::Listed, self.without_fault()));
         let is_unused = self.overview.flow.waiting == 0 && self.status.traffic.messages_in == [0; 3];
         let lost = losses::sentence(self.status, self.problems);
-        let is_needless = is_unused && losses::is_flawless(self.status, self.problems);
+        // No ledger counts what a device could not send.
+        let is_about_devices = matches!(rank, Rank::DevicesLost | Rank::ClientsRejected);
+        let is_needless = is_about_devices || (is_unused && losses::is_flawless(self.status, self.problems));
         let waits = match rank {
             Rank::DevicesLost | Rank::ClientsRejected | Rank::NothingMatches => String::new(),
             // The headline or the remark has the count.

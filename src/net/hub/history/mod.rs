@@ -37,7 +37,7 @@ const VANISHED_MIN: usize = 5;
 const TOGETHER_MILLIS: u64 = 180_000;
 /// A lost device counts from the time that it needs to reconnect, and for a day.
 const VANISHED_MILLIS: std::ops::Range<u64> = 10_000..86_400_000;
-/// A device that is lost again after a shorter connection sleeps without a DISCONNECT.
+/// A shorter connection is that of a script, or of a device that sleeps in between.
 const AWAKE_MILLIS_MAX: u64 = 600_000;
 
 /// One connection of a client.
@@ -187,9 +187,7 @@ impl History {
     #[cold]
     fn evict(&mut self) {
         let worth = |record: &ClientRecord| {
-            let is_one_off =
-                record.connections.len() == 1 && matches!(record.end(), Some((_, Ending::Clean)));
-            (record.pattern.is_regular(), !is_one_off, record.pattern.last_s())
+            (record.pattern.is_regular(), !record.is_one_off(), record.pattern.last_s())
         };
         let mut ranked: Vec<_> = self
             .records
@@ -229,6 +227,14 @@ impl ClientRecord {
     /// When and why its last connection ended; `None`: it is open.
     pub fn end(&self) -> Option<(Wall, Ending)> {
         self.connections.last()?.end
+    }
+
+    /// It came once, briefly, and disconnected normally, as a script does.
+    pub fn is_one_off(&self) -> bool {
+        let [PastConnection { since, end: Some((until, Ending::Clean)), .. }] = self.connections[..] else {
+            return false;
+        };
+        until.millis_since(since) < AWAKE_MILLIS_MAX
     }
 
     /// When it was lost, unless that is how its short connections end.

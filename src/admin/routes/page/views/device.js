@@ -44,7 +44,7 @@ export async function loadDevice({ name }) {
       : last
         ? columns([connections(details, now)], [lastLogin(details, last), topics(details, now), acl(details)])
         : topics(details, now),
-    rejections(details.refused.filter((one) => one.ended != null), now, false, 'Resolved'),
+    rejections(details.refused.filter((one) => one.ended != null), now, false, 'Earlier rejections'),
   ];
 }
 
