@@ -205,7 +205,7 @@ fn title(overview: &Overview) -> String {
 
 /// The verdict and all problems.
 fn tell(overview: &Overview) -> String {
-    let line = |line: &String| if line.is_empty() { "\n".to_owned() } else { text::wrapped(line, 0) };
+    let line = |line: &String| if line.is_empty() { "\n".to_owned() } else { with_command(line, 0) };
     let mut out: String = verdict(overview).iter().map(line).collect();
     let others = other_problems(&overview.health);
     if !others.is_empty() {
@@ -213,12 +213,22 @@ fn tell(overview: &Overview) -> String {
     }
     for (problem, hint) in others {
         out += &text::wrapped(&problem.text, 2);
-        out.extend(hint.map(|hint| text::wrapped(hint, 4)));
+        out.extend(hint.map(|hint| with_command(hint, 4)));
     }
     if let Some(bytes) = overview.disk.written_per_day_bytes {
         out += &format!("\nDISK  {} written a day\n", table::bytes(bytes));
     }
     out + &outages(overview).map_or_else(String::new, |chart| format!("\nOUTAGES  {chart}\n"))
+}
+
+/// Wraps a text. A command at its end stays on one line, so that it can be copied.
+fn with_command(sentences: &str, indent: usize) -> String {
+    match sentences.rsplit_once(": tidegate ").filter(|(_, command)| !command.contains(". ")) {
+        Some((before, command)) => {
+            format!("{}{:indent$}  tidegate {command}\n", text::wrapped(&format!("{before}:"), indent), "")
+        }
+        None => text::wrapped(sentences, indent),
+    }
 }
 
 /// A chart of when bridges were offline in the last 24 hours; `None` if they never were.
