@@ -94,6 +94,19 @@ fn a_client_that_exceeds_the_announced_receive_maximum_is_closed() {
 }
 
 #[test]
+fn a_client_that_ignores_the_receive_maximum_with_qos_1_is_slowed_down() {
+    let gateway = Gateway::with(&["limits.receive_max=5"]);
+    let mut client = Login::persistent(Version::V5, "hasty").open(gateway.address()).unwrap();
+    client.subscribe("a/b", 1).unwrap();
+    let message = |id: u16| Message { id, ..Message::new("a/b", id.to_string(), 1) }.encode(Version::V5);
+    client.raw(&(1..=100).flat_map(message).collect::<Vec<u8>>()).unwrap();
+    for id in 1..=100 {
+        assert_eq!(client.finish(1, id).unwrap(), 0);
+    }
+    (1..=100).for_each(|id| assert_eq!(client.message().unwrap().text(), id.to_string()));
+}
+
+#[test]
 fn an_old_client_that_sends_too_much_waits_until_it_has_released_something() {
     let gateway = Gateway::with(&["limits.receive_max=5"]);
     let mut publisher = Login::fresh(Version::V311, "publisher").open(gateway.address()).unwrap();

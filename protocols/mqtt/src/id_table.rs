@@ -38,6 +38,11 @@ impl IdTable {
         self.find(id).map(|at| self.slots[at].state)
     }
 
+    /// The states of all identifiers, in no particular order.
+    pub(crate) fn states(&self) -> impl Iterator<Item = u8> {
+        self.slots.iter().filter(|slot| slot.id != 0).map(|slot| slot.state)
+    }
+
     /// Adds an identifier or changes its state.
     #[inline]
     pub(crate) fn set(&mut self, id: PacketId, state: u8) {

@@ -104,7 +104,7 @@ fn a_pubrec_with_an_error_ends_the_exchange() {
 }
 
 #[test]
-fn more_messages_than_receive_maximum_end_an_mqtt_5_connection() {
+fn more_messages_than_receive_maximum_wait_for_a_puback_or_end_the_connection() {
     let mut peer = Peer::open(V5, limits());
     peer.event(&publish(V5, Qos::AtLeastOnce, "t", Some(1), ()));
     peer.event(&publish(V5, Qos::ExactlyOnce, "t", Some(2), ()));
@@ -112,6 +112,12 @@ fn more_messages_than_receive_maximum_end_an_mqtt_5_connection() {
     let mut out = Vec::new();
     peer.connection.pubrec(&mut out, id(2), ReasonCode::Success, ());
     let third = publish(V5, Qos::AtLeastOnce, "t", Some(3), ());
+    assert_eq!(peer.receive(&third), Ok(Received::Blocked));
+    assert!(peer.connection.puback(&mut out, id(1), ReasonCode::Success, ()));
+    assert!(matches!(peer.event(&third), Event::Publish(_)));
+    assert!(peer.connection.puback(&mut out, id(3), ReasonCode::Success, ()));
+    peer.event(&publish(V5, Qos::ExactlyOnce, "t", Some(4), ()));
+    // Only a PUBREL could make room now, and it lies behind.
     let violation = peer.violation(&third);
     assert_eq!(violation, Violation::ReceiveMaximum);
     assert_eq!(peer.rejected(&violation), saying(0xe0, &[0x93], "receive maximum exceeded"));
@@ -214,7 +220,7 @@ fn what_comes_beside_an_unreleased_message_counts_for_itself_and_leaves_it_alone
         peer.event(&first);
         let third = publish(version, Qos::AtLeastOnce, "t", Some(3), ());
         match version {
-            V5 => assert_eq!(peer.violation(&third), Violation::ReceiveMaximum),
+            V5 => assert_eq!(peer.receive(&third), Ok(Received::Blocked)),
             _ => assert!(matches!(peer.event(&third), Event::Publish(_))),
         }
     }

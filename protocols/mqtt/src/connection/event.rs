@@ -24,8 +24,8 @@ pub enum Received<'a> {
         needed: usize,
     },
     /// A packet is complete but its turn has not come; nothing was consumed. Either CONNECT is not answered
-    /// yet, or a client before MQTT 5.0 has `inflight_publishes_max` messages unacknowledged. The driver
-    /// stops reading and calls again after it has written CONNACK or an acknowledgement.
+    /// yet, or the client has `inflight_publishes_max` messages unacknowledged. The driver stops reading and
+    /// calls again after it has written CONNACK or an acknowledgement.
     Blocked,
 }
 
@@ -129,7 +129,7 @@ pub enum Violation {
     /// What the client must be told does not fit into its Maximum Packet Size `[MQTT-3.1.2-24]`.
     #[error("packets of at most {0} bytes are too small for what the server has to say")]
     ClientPacketSize(u32),
-    /// More messages in flight than Receive Maximum allows `[MQTT-3.3.4-7]`.
+    /// More messages in flight than Receive Maximum allows, all of QoS 2 `[MQTT-3.3.4-7]`.
     #[error("receive maximum exceeded")]
     ReceiveMaximum,
     /// An identifier in use came with another message `[MQTT-2.2.1-3]`.

@@ -101,7 +101,7 @@ impl InboundIds {
         match window.version.is_v5() {
             _ if state & BESIDE != 0 && dup => Ok(Verdict::Duplicate(DuplicateAnswer::Pending)),
             true if state & BESIDE != 0 => Err(Violation::PacketIdInUse(id)),
-            true if full => Err(Violation::ReceiveMaximum),
+            true if full => self.judge_excess(),
             false if full || state & BESIDE != 0 => Ok(Verdict::Wait),
             _ => Ok(Verdict::Beside),
         }
@@ -112,11 +112,19 @@ impl InboundIds {
     fn judge_new(&self, window: Window) -> Result<Verdict, Violation> {
         let full = self.in_flight >= window.in_flight_max;
         match window.version.is_v5() {
-            true if full => Err(Violation::ReceiveMaximum),
+            true if full => self.judge_excess(),
             false if full => Ok(Verdict::Wait),
             false if self.table.len() >= usize::from(window.unreleased_max) => Err(Violation::ReceiveMaximum),
             _ => Ok(Verdict::New),
         }
+    }
+
+    /// Some clients, such as MQTT.js, ignore Receive Maximum. They wait if a PUBACK will make room. A quota
+    /// that is full of QoS 2 messages needs a PUBREL, which would never be read.
+    #[cold]
+    fn judge_excess(&self) -> Result<Verdict, Violation> {
+        let owes_puback = self.table.states().any(|state| state & STAGE == PENDING_1 || state & BESIDE != 0);
+        if owes_puback { Ok(Verdict::Wait) } else { Err(Violation::ReceiveMaximum) }
     }
 
     #[inline]
