@@ -25,6 +25,8 @@ pub struct TlsMachine {
     connection: UnbufferedServerConnection,
     /// The start of a message whose end has not come.
     incoming: Vec<u8>,
+    /// The longest content of a record of application data that the peer takes.
+    record_bytes_max: usize,
     /// Closed, or failed: nothing more is read or written.
     over: bool,
 }
@@ -44,7 +46,19 @@ impl TlsMachine {
     /// # Errors
     /// When rustls rejects the configuration.
     pub fn new(config: Arc<ServerConfig>) -> Result<Self, Error> {
-        Ok(Self { connection: UnbufferedServerConnection::new(config)?, incoming: Vec::new(), over: false })
+        let connection = UnbufferedServerConnection::new(config)?;
+        Ok(Self { connection, incoming: Vec::new(), record_bytes_max: usize::MAX, over: false })
+    }
+
+    /// Bounds the records of application data. rustls' own bound would cut the handshake too, and mbedTLS
+    /// before 3.6.3 cannot join a handshake message.
+    pub(crate) fn limit_records(&mut self, bytes_max: usize) {
+        self.record_bytes_max = bytes_max.max(1);
+    }
+
+    /// A ClientHello has been answered.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.connection.protocol_version().is_some()
     }
 
     /// The keys are not agreed on yet.
@@ -83,8 +97,11 @@ impl TlsMachine {
 
     /// Encrypts to the end of `out`. Does nothing once closed.
     pub fn send(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
+        let parts = bytes.chunks(self.record_bytes_max);
         self.write(out, |traffic, out| {
-            append(out, bytes.len() + RECORD_EXTRA_BYTES, |room| traffic.encrypt(bytes, room));
+            for part in parts {
+                append(out, part.len() + RECORD_EXTRA_BYTES, |room| traffic.encrypt(part, room));
+            }
         });
     }
 

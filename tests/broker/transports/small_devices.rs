@@ -33,7 +33,7 @@ impl Drop for Device {
 }
 
 #[test]
-fn no_record_is_longer_than_the_hello_asks_for() {
+fn no_record_after_the_handshake_is_longer_than_the_hello_asks_for() {
     let world = World::new();
     let mut home = Login::fresh(Version::V311, "home").open(world.gateway.address()).unwrap();
     home.publish(&Message::retained("a", [b'x'; 10_000], 1)).unwrap();
@@ -48,16 +48,20 @@ fn no_record_is_longer_than_the_hello_asks_for() {
         far.set_read_timeout(Some(PATIENCE)).unwrap();
         let (mut from, mut to) = (near.try_clone().unwrap(), far.try_clone().unwrap());
         std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let mut received = 0;
+        let (mut received, mut long) = (0, Vec::new());
         while received < 10_000 {
             let mut header = [0; 5];
             far.read_exact(&mut header).unwrap();
             let mut record = vec![0; usize::from(u16::from_be_bytes([header[3], header[4]]))];
-            assert!(record.len() <= 512 + RECORD_OVERHEAD_BYTES, "{version}: {} bytes", record.len());
+            if header[0] == APPLICATION_DATA && record.len() > 512 + RECORD_OVERHEAD_BYTES {
+                long.push(received);
+            }
             far.read_exact(&mut record).unwrap();
             near.write_all(&[&header[..], &record].concat()).unwrap();
             received += if header[0] == APPLICATION_DATA { record.len() } else { 0 };
         }
+        // In TLS 1.3 the first such record is the encrypted part of the handshake.
+        assert!(long.is_empty() || (version == "-tls1_3" && long == [0]), "{version}: after {long:?} bytes");
     }
 }
 

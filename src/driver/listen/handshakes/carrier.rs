@@ -7,7 +7,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::fault::Fault;
-use super::hello::Hello;
+use super::hello::{Hello, one_record_per_message};
 use crate::transport::stream::Stream;
 use crate::transport::tls_machine::{TlsEvent, TlsMachine};
 
@@ -43,18 +43,18 @@ impl Carrier {
         }
     }
 
-    /// The hello is read first, since rustls fixes the size of records when a connection is made.
-    async fn shake_hands(&mut self, mut config: Arc<ServerConfig>) -> Result<(), Fault> {
+    /// The hello is read first, since rustls does not show all that it asks for.
+    async fn shake_hands(&mut self, config: Arc<ServerConfig>) -> Result<(), Fault> {
         let hello = loop {
             match Hello::read(&self.received) {
                 Some(hello) => break hello,
                 None => self.listen().await?,
             }
         };
-        if let Some(size) = hello.max_fragment_size() {
-            Arc::make_mut(&mut config).max_fragment_size = Some(size);
+        let tls = self.tls.insert(Box::new(TlsMachine::new(config).map_err(Fault::Tls)?));
+        if let Some(bytes) = hello.record_bytes_max {
+            tls.limit_records(bytes);
         }
-        self.tls = Some(Box::new(TlsMachine::new(config).map_err(Fault::Tls)?));
         let mut wire = std::mem::take(&mut self.received);
         self.receive(&mut wire).await.map_err(|fault| fault.of_offer(&hello.suites))?;
         drop((wire, hello));
@@ -105,8 +105,11 @@ impl Carrier {
             self.received.extend_from_slice(wire);
             return if read == 0 { Err(Fault::left()) } else { Ok(()) };
         };
-        let mut out = Vec::new();
+        let (mut out, had_answered) = (Vec::new(), tls.has_answered());
         let result = tls.receive(wire, &mut self.received, &mut out);
+        if !had_answered {
+            out = one_record_per_message(&out);
+        }
         let written = self.stream.write_all(&out).await;
         match result {
             Err(error) => Err(Fault::Tls(error)),

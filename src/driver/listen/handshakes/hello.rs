@@ -1,10 +1,10 @@
 //! What a ClientHello asks for and rustls does not show: the size of records, and the cipher suites of a
-//! handshake that fails.
+//! handshake that fails. Also the records of its answer.
 //!
 //! Only the first record is read. Nothing is validated here: rustls gets the same bytes afterwards.
 
-/// Type, version and length of a record.
-const RECORD_HEADER_BYTES: usize = 5;
+/// Type and length of a handshake message.
+const MESSAGE_HEADER_BYTES: usize = 4;
 /// Longest content of a record (RFC 8446, 5.1).
 const RECORD_BYTES_MAX: usize = 1 << 14;
 const HANDSHAKE: u8 = 22;
@@ -38,11 +38,6 @@ impl Hello {
         Some(hello)
     }
 
-    /// For [`rustls::ServerConfig::max_fragment_size`], which counts the header too.
-    pub(crate) fn max_fragment_size(&self) -> Option<usize> {
-        self.record_bytes_max.map(|bytes| bytes + RECORD_HEADER_BYTES)
-    }
-
     fn read_fields(&mut self, message: &[u8]) -> Option<()> {
         // Behind type and length of the message, version and random.
         let mut rest = message.get(4 + 2 + 32..)?;
@@ -63,6 +58,23 @@ impl Hello {
             }
         }
     }
+}
+
+/// The answer to a ClientHello, with each message of its first record in a record of its own, as OpenSSL sends
+/// them. rustls puts them all into one, which a device with small buffers cannot hold. That record is never
+/// encrypted.
+pub(crate) fn one_record_per_message(flight: &[u8]) -> Vec<u8> {
+    let split = || {
+        let (head @ [HANDSHAKE, ..], mut rest) = flight.split_first_chunk::<3>()? else { return None };
+        let (mut messages, mut out) = (take_long(&mut rest)?, Vec::new());
+        while let Some(&[_, high, middle, low]) = messages.first_chunk() {
+            let bytes = MESSAGE_HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+            let length = u16::try_from(bytes).ok()?.to_be_bytes();
+            out.extend([&head[..], &length, messages.split_off(..bytes)?].concat());
+        }
+        messages.is_empty().then(|| [&out, rest].concat())
+    };
+    split().unwrap_or_else(|| flight.to_vec())
 }
 
 fn take_number(input: &mut &[u8]) -> Option<u16> {
@@ -105,6 +117,18 @@ mod tests {
         ] {
             let hello = Hello::read(&record(extensions));
             assert_eq!(hello, Some(Hello { suites: vec![0xc02f], record_bytes_max: expected }));
+        }
+    }
+
+    #[test]
+    fn the_first_record_is_split_between_its_messages_and_nowhere_else() {
+        let (one, two, behind) = (&[2, 0, 0, 1, 7][..], &[14, 0, 0, 0][..], &[20, 3, 3, 0, 1, 1][..]);
+        let head = |length: u8| [HANDSHAKE, 3, 3, 0, length];
+        let split = one_record_per_message(&[&head(9), one, two, behind].concat());
+        assert_eq!(split, [&head(5), one, &head(4), two, behind].concat());
+        for other in [&[][..], behind, &[&head(7), one, &two[..2]].concat(), &[&head(4), &one[..4]].concat()]
+        {
+            assert_eq!(one_record_per_message(other), other);
         }
     }
 
