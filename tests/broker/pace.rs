@@ -221,3 +221,24 @@ fn the_backlog_of_a_slow_consumer_costs_no_sync_and_leaves_nothing_on_the_disk()
     gateway.restart();
     assert_eq!(gateway.status()["queues_total"]["messages"], 0);
 }
+
+#[test]
+fn a_client_with_nagle_that_hears_itself_does_not_wait_for_a_delayed_tcp_acknowledgement() {
+    let gateway = Gateway::start();
+    for qos in [1, 2] {
+        let mut client = open(gateway.address(), "echo");
+        client.writer().unwrap().set_nodelay(false).unwrap();
+        client.subscribe("t", qos).unwrap();
+        let mut round_trip = || {
+            let start = Instant::now();
+            client.publish(&Message::new("t", "x", qos)).unwrap();
+            client.message().unwrap();
+            start.elapsed()
+        };
+        let mut times: Vec<_> = (0..101).map(|_| round_trip()).collect();
+        times.sort();
+        eprintln!("QoS {qos}: the median round trip takes {:?}", times[50]);
+        // The delay is 40 ms at least.
+        assert!(times[50] < Duration::from_millis(30), "QoS {qos}: {:?}", times[50]);
+    }
+}

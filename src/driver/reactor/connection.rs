@@ -124,6 +124,9 @@ fn poll_turn(
         None => receive(reactor, &mut hub, id, buffer.filled()),
         Some(layers) => receive_through(reactor, &mut hub, id, layers, buffer.filled_mut()),
     };
+    if hub.slots().take_tcp_ack(id) {
+        read.acknowledge();
+    }
     reactor.flush.wake();
     Poll::Ready(Read::Bytes(buffer.filled().len(), turn))
 }

@@ -132,6 +132,15 @@ impl ReadHalf {
         }
     }
 
+    /// Has TCP acknowledge what was read, without its usual delay.
+    #[inline(never)]
+    pub(crate) fn acknowledge(&self) {
+        if let Self::Tcp(half) = self {
+            // After an error the acknowledgement only comes later.
+            let _ = SockRef::from(half.as_ref()).set_tcp_quickack(true);
+        }
+    }
+
     /// Waits until the connection is broken, a reset for example, without reading. That the peer sends no
     /// more is none: it may still want its answers.
     pub async fn broken(&self) {

@@ -111,6 +111,13 @@ impl Connections {
         self.get(id).is_some_and(|slot| slot.held)
     }
 
+    /// Whether TCP is to acknowledge the connection's last read at once. Bytes that are about to be written
+    /// do that themselves.
+    #[inline]
+    pub fn take_tcp_ack(&self, id: ConnId) -> bool {
+        self.get(id).is_some_and(|slot| slot.outbox.is_empty() && slot.peer.take_tcp_ack())
+    }
+
     /// Computes the rates since the previous sample, or since the start.
     pub fn sample_rates(&self, now: Mono) {
         senders::sample(self.slots.iter().map(|(_, slot)| &slot.sent), &self.sampled, now);

@@ -162,6 +162,12 @@ impl Peer {
         }
     }
 
+    /// Whether TCP is to acknowledge the last read at once.
+    #[inline]
+    pub(super) fn take_tcp_ack(&self) -> bool {
+        matches!(self, Self::Mqtt(adapter) if adapter.take_tcp_ack())
+    }
+
     /// The socket took so many bytes.
     #[inline]
     pub(super) fn wrote(&mut self, bytes: usize) {

@@ -8,6 +8,7 @@
 mod inbound;
 mod outbound;
 mod reason_texts;
+mod tcp_ack;
 mod violations;
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use tidegate_mqtt::{Connection, ConnectionLimits, DecodeError, DecodeLimits, Rea
 
 use crate::adapter::{Misbehavior, Step};
 use crate::traffic::Traffic;
+use tcp_ack::TcpAck;
 
 /// User properties of one packet.
 const USER_PROPERTIES_MAX: u16 = 128;
@@ -46,6 +48,7 @@ pub(crate) struct Adapter {
     /// The client's mistake that ended the connection.
     misbehavior: Option<Box<Misbehavior>>,
     aliases: Charge,
+    tcp_ack: TcpAck,
 }
 
 impl Adapter {
@@ -76,6 +79,7 @@ impl Adapter {
             server_keep_alive: None,
             misbehavior: None,
             aliases: pool.charge(),
+            tcp_ack: TcpAck::default(),
         }
     }
 
@@ -95,6 +99,7 @@ impl Adapter {
             }
             Ok(Received::Event { consumed, event }) => {
                 traffic.packets_in += 1;
+                self.tcp_ack.note(&event);
                 self.event(event, consumed, shared, now, answers, traffic)
             }
             Ok(Received::Incomplete { needed }) => Step::Incomplete { need: needed },
@@ -141,6 +146,12 @@ impl Adapter {
     /// Takes the client's mistake, for the log of rejections.
     pub(crate) fn take_misbehavior(&mut self) -> Option<Box<Misbehavior>> {
         self.misbehavior.take()
+    }
+
+    /// Whether TCP is to acknowledge the last read at once; see [`tcp_ack`].
+    #[inline]
+    pub(crate) fn take_tcp_ack(&self) -> bool {
+        self.tcp_ack.take()
     }
 
     /// Notes the length of a partial packet.
