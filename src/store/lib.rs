@@ -42,7 +42,7 @@ pub use cold::database::catch_panic::panic_is_caught;
 pub use counters::Counters;
 pub use engine::backup::Passwords;
 pub use engine::read_only::verify_file;
-pub use engine::restore::{Restored, restore};
+pub use engine::restore::{PasswordFile, Restored, restore};
 pub use engine::tools::StoreTools;
 pub use engine::verify::Verification;
 pub use engine::{Store, StoreOptions};

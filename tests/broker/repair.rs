@@ -224,11 +224,54 @@ fn a_restore_refuses_a_running_gateway_and_a_damaged_backup_and_keeps_what_it_re
     }
     assert!(read("") == before);
 
-    assert_eq!(succeeds(&gateway, &["store", "restore", &file])["kept"].as_array().unwrap().len(), 3);
+    let restored = succeeds(&gateway, &["store", "restore", &file, "--replace-passwords"]);
+    assert_eq!(restored["kept"].as_array().unwrap().len(), 3);
     assert!(read(".replaced-1") == before && !gateway.folder().join(names[1]).exists());
     gateway.restart();
     assert_eq!(gateway.status()["store"]["backlogs"][0]["state"], "in_use");
     QUEUES.iter().for_each(|queue| assert!(drain(&gateway, queue, 1000).into_iter().eq(0..100)));
+}
+
+#[test]
+fn a_restore_keeps_newer_passwords_unless_it_is_asked_to_replace_them() {
+    let mut gateway = started();
+    let passwords = gateway.folder().join("data/passwords");
+    std::fs::write(&passwords, "# older\n").unwrap();
+    let file = backup(&gateway);
+    assert!(gateway.stop().success());
+    let restore = |flags: &[&str]| {
+        let done = gateway.run(&[&["store", "restore", &file], flags].concat());
+        assert!(done.status.success(), "{}", done.output);
+        (std::fs::read_to_string(&passwords).unwrap(), done.output.contains("--replace-passwords"))
+    };
+    assert_eq!(restore(&[]), ("# older\n".to_owned(), false));
+    std::fs::write(&passwords, "stolen:!\n").unwrap();
+    assert_eq!(restore(&[]), ("stolen:!\n".to_owned(), true));
+    assert_eq!(restore(&["--replace-passwords"]), ("# older\n".to_owned(), false));
+}
+
+#[test]
+fn no_damaged_page_of_a_backup_prints_a_panic() {
+    const PAGE_BYTES: usize = 4096;
+    let mut gateway = started();
+    publish(&gateway, &QUEUES[1..], 0..10, (100, 10));
+    let file = backup(&gateway);
+    assert!(gateway.stop().success());
+    let whole = std::fs::read(&file).unwrap();
+    let mut refused = 0;
+    // The first byte of a page of redb is its kind: 1 a leaf, 2 a branch. The number of entries follows.
+    for at in (0..whole.len()).step_by(PAGE_BYTES).filter(|at| matches!(whole[*at], 1 | 2)).take(12) {
+        for offset in [0, 3] {
+            let mut damaged = whole.clone();
+            damaged[at + offset] = 0xff;
+            std::fs::write(&file, damaged).unwrap();
+            let done = gateway.run(&["store", "restore", &file]);
+            assert!(!done.output.contains("panicked"), "byte {}: {}", at + offset, done.output);
+            assert!(done.status.success() || done.output.contains("was replaced"), "{}", done.output);
+            refused += usize::from(!done.status.success());
+        }
+    }
+    assert!(refused > 0);
 }
 
 #[test]

@@ -21,8 +21,9 @@ use tidegate_model::text::url::encode;
 use tidegate_model::text::wrap::COLUMNS;
 use tidegate_model::text::{counted, duration, messages, table};
 use tidegate_settings::Settings;
-use tidegate_store::restore;
-use tidegate_store::{Store, StoreError, StoreOptions, StoreTools, verify_file};
+use tidegate_store::{
+    PasswordFile, Store, StoreError, StoreOptions, StoreTools, panic_is_caught, restore, verify_file,
+};
 
 use crate::output::{Screen, complain, show};
 use crate::setup::service;
@@ -69,6 +70,9 @@ enum StoreCommand {
     Restore {
         /// A file that `store backup` has written.
         from: PathBuf,
+        /// Also restores the web UI's passwords over newer ones; deleted users can log in again.
+        #[arg(long)]
+        replace_passwords: bool,
         #[command(flatten)]
         settings: SettingsArgs,
     },
@@ -144,13 +148,14 @@ fn online(socket: &Path, what: &StoreCommand) -> anyhow::Result<Value> {
 }
 
 fn offline(settings: &Settings, what: &StoreCommand) -> anyhow::Result<Value> {
+    hide_caught_panics();
     let options = StoreOptions::new(settings.store_path.clone(), &settings.limits);
     let passwords = &settings.access.page_file;
     match what {
         StoreCommand::Verify(_) => {
             Ok(verification(&verify_file(&options).with_context(|| cannot_open(&options))?))
         }
-        StoreCommand::Restore { from, .. } => {
+        StoreCommand::Restore { from, replace_passwords, .. } => {
             // The restored files get the owner of their folder.
             if MissingDisk::of(&settings.data_dir).is_none()
                 && let Err(error) = service::create_data_folder(&settings.data_dir)
@@ -160,7 +165,7 @@ fn offline(settings: &Settings, what: &StoreCommand) -> anyhow::Result<Value> {
                     "warning: {folder} cannot be created for the user of the service: {error}"
                 ));
             }
-            restore_from(from, &options, passwords)
+            restore_from(from, &options, PasswordFile { path: passwords, is_replaced: *replace_passwords })
         }
         StoreCommand::Stats(_) => with_store(options, |tools| Ok(stats_of(tools))),
         StoreCommand::Acknowledge(_) => with_store(options, acknowledge_in),
@@ -173,6 +178,16 @@ fn offline(settings: &Settings, what: &StoreCommand) -> anyhow::Result<Value> {
             tools.forget(name).map(|messages| json!({ "backlog": name, "messages_given_up": messages }))
         }),
     }
+}
+
+/// redb panics over some damaged pages. The store reports that as damage, so the panic is not printed.
+fn hide_caught_panics() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        if !panic_is_caught(info.location().map_or("", |place| place.file())) {
+            report(info);
+        }
+    }));
 }
 
 /// Opens the store as a gateway does. A loss that this finds stays in it, and the gateway reports it too.
@@ -195,10 +210,17 @@ fn cannot_open(options: &StoreOptions) -> String {
     format!("the store {} cannot be opened", options.path.display())
 }
 
-fn restore_from(from: &Path, options: &StoreOptions, passwords: &Path) -> anyhow::Result<Value> {
+fn restore_from(from: &Path, options: &StoreOptions, passwords: PasswordFile<'_>) -> anyhow::Result<Value> {
     let restored = restore(from, options, passwords)
         .map_err(|error| anyhow!("{} cannot be restored: {error}", from.display()))?;
     restored.warnings.iter().for_each(|warning| complain(&format!("warning: {warning}")));
+    if restored.has_other_passwords {
+        complain(&format!(
+            "warning: the web UI's passwords in {} differ from the backup's, and were kept. To use the backup's, \
+             restore it again with --replace-passwords",
+            passwords.path.display()
+        ));
+    }
     let shown = |path: &PathBuf| path.display().to_string();
     Ok(json!({
         "store": shown(&options.path),

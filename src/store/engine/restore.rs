@@ -33,20 +33,36 @@ pub struct Restored {
     pub messages: u64,
     /// The file that holds these messages.
     pub messages_in: PathBuf,
-    /// The backup had passwords of the web UI.
+    /// The backup's passwords of the web UI were restored.
     pub passwords: bool,
+    /// The gateway's own were kept, and differ from those of the backup.
+    pub has_other_passwords: bool,
     /// Where the files are that were replaced.
     pub kept: Vec<PathBuf>,
     /// For the operator.
     pub warnings: Vec<String>,
 }
 
-/// Checks the backup `from` and makes it the store of `options`. `passwords` is the file of the web UI.
+/// The password file of the web UI.
+#[derive(Clone, Copy, Debug)]
+pub struct PasswordFile<'a> {
+    /// Where it is.
+    pub path: &'a Path,
+    /// Replace it even if it has content. That lets users in again who were deleted after the backup.
+    pub is_replaced: bool,
+}
+
+/// Checks the backup `from` and makes it the store of `options`.
 ///
 /// # Errors
 /// While a gateway has the store, when the backup is damaged, or when the system refuses. Nothing is replaced
 /// before all new files are complete.
-pub fn restore(from: &Path, options: &StoreOptions, passwords: &Path) -> Result<Restored, StoreError> {
+pub fn restore(
+    from: &Path,
+    options: &StoreOptions,
+    password_file: PasswordFile<'_>,
+) -> Result<Restored, StoreError> {
+    let passwords = password_file.path;
     let backlogs: Vec<PathBuf> = options.backlogs.iter().map(|file| file.place.path()).collect();
     let all = || [&*options.path, passwords].into_iter().chain(backlogs.iter().map(PathBuf::as_path));
     let _old_store = lock(&options.path)?;
@@ -54,7 +70,7 @@ pub fn restore(from: &Path, options: &StoreOptions, passwords: &Path) -> Result<
     let (mut backup, warnings) = check(from, options)?;
     let mut restored = Restored { warnings, ..Restored::default() };
     let mut new = NewFiles::default();
-    let replaces_passwords = write(&mut backup, options, passwords, (&mut new, &mut restored))?;
+    let replaces_passwords = write(&mut backup, options, password_file, (&mut new, &mut restored))?;
     drop(backup);
     let _old_backlogs = backlogs.iter().map(|path| lock(path)).collect::<Result<Vec<_>, _>>()?;
     let suffix = free_suffix("replaced", &all().collect::<Vec<_>>())?;
@@ -111,7 +127,7 @@ fn check(from: &Path, options: &StoreOptions) -> Result<(Opened, Vec<String>), S
 fn write(
     backup: &mut Opened,
     options: &StoreOptions,
-    passwords: &Path,
+    passwords: PasswordFile<'_>,
     (new, restored): (&mut NewFiles, &mut Restored),
 ) -> Result<bool, StoreError> {
     // A store that was not closed has messages in its ring.
@@ -137,14 +153,27 @@ fn write(
         let warning = "the messages fill the store: publishers may be rejected until some are delivered";
         restored.warnings.push(warning.to_owned());
     }
-    let found = source.passwords()?;
-    if let Passwords::File(content) = &found {
-        let file = new.create(passwords)?;
+    write_passwords(&source.passwords()?, passwords, (new, restored))
+}
+
+/// Returns whether the backup decides about the passwords.
+fn write_passwords(
+    found: &Passwords,
+    passwords: PasswordFile<'_>,
+    (new, restored): (&mut NewFiles, &mut Restored),
+) -> Result<bool, StoreError> {
+    if !passwords.is_replaced && passwords.path.metadata().is_ok_and(|file| file.len() > 0) {
+        let own = fs::read(passwords.path).map_err(StoreError::io("read the passwords"))?;
+        restored.has_other_passwords = *found != Passwords::Unknown && *found != Passwords::File(own);
+        return Ok(false);
+    }
+    if let Passwords::File(content) = found {
+        let file = new.create(passwords.path)?;
         let written = file.write_at(0, content).and_then(|()| file.sync_data());
         written.map_err(StoreError::io("write the passwords"))?;
         restored.passwords = true;
     }
-    Ok(found != Passwords::Unknown)
+    Ok(*found != Passwords::Unknown)
 }
 
 /// A file at `path` can hold messages of `stored` bytes, and take new ones.
