@@ -8,6 +8,7 @@
 use bytes::{Bytes, BytesMut};
 use tidegate_model::{ClientEvent, Mono, Now, Priority};
 
+use crate::config::kind::Kind;
 use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use crate::link::{AHEAD_BYTES_MIN, Detached, Link, Transport};
 use crate::orders::{Cause, Credentials, Order, Outcome};
@@ -75,7 +76,7 @@ impl Uplink {
     /// A connection is open, TLS included; `login` is what to log in with.
     pub fn handle_connected(&mut self, login: Credentials, now: Now) {
         self.link.handle_connected(now);
-        self.redactor = Redactor::new(&[&login.password]);
+        self.redactor = Redactor::of_login(self.link.config(), &login);
         self.session.set_session_terms(self.link.begin_login(), now.mono);
         if let Err(error) = self.session.open(self.link.address(), login, now.mono) {
             self.link.handle_outcome(Outcome::over(Cause::LoginRefused, error.to_string()), now);
@@ -90,6 +91,9 @@ impl Uplink {
         }
         while let Some(mut outcome) = self.session.receive(input, now.mono) {
             self.redactor.outcome(&mut outcome);
+            if matches!(outcome, Outcome::Refused { .. } | Outcome::Over { .. }) {
+                self.hide_payloads(&mut outcome);
+            }
             let is_welcome = matches!(outcome, Outcome::Welcome(_));
             if has_come
                 && matches!(outcome, Outcome::Over { cause: Cause::LoginRefused | Cause::OtherLogin, .. })
@@ -105,6 +109,16 @@ impl Uplink {
         self.note();
         if has_come && self.session.is_half_way(input) {
             self.link.handle_half_packet(now);
+        }
+    }
+
+    /// Hides the refused payload, or all that are unsettled. No text of an MQTT broker is about a message.
+    #[cold]
+    fn hide_payloads(&self, outcome: &mut Outcome) {
+        if self.link.config().kind != Kind::Mqtt {
+            let only = if let Outcome::Refused { tag, .. } = outcome { Some(*tag) } else { None };
+            let suspects = self.link.payloads().filter(|(tag, _)| only.is_none_or(|only| only == *tag));
+            Redactor::of_payloads(suspects.map(|(_, payload)| payload)).outcome(outcome);
         }
     }
 

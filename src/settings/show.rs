@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
+use tidegate_bridge::secret_username;
 use tidegate_model::Limits;
 use tidegate_model::text::units::Size;
 use toml_edit::{DocumentMut, Item, Value};
@@ -20,7 +21,11 @@ const HIDDEN: &str = "***";
 /// When a path is not UTF-8, which TOML cannot hold.
 pub fn effective_toml(loaded: &Loaded) -> Result<String, toml_edit::ser::Error> {
     let mut shown = loaded.effective.clone();
+    let tokens: Vec<_> = loaded.settings.bridges.iter().filter_map(secret_username).collect();
     for bridge in &mut shown.bridge {
+        if let Some(name) = bridge.username.as_mut().filter(|name| tokens.contains(&name.as_str())) {
+            HIDDEN.clone_into(name);
+        }
         for password in [&mut bridge.password, &mut bridge.proxy_password].into_iter().flatten() {
             HIDDEN.clone_into(password);
         }

@@ -1,7 +1,8 @@
 //! The bundle for whoever is to help: what it holds, and what it never does.
 
 use std::fs::Permissions;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -168,4 +169,63 @@ fn a_gateway_that_does_not_start_has_a_bundle_too_and_its_mistake_shows_no_passw
     let text = unpacked(&bundle);
     assert!(text.contains("NOT OK") || text.contains("bridge.up"), "{text}");
     assert!(!text.contains("secret-of-ann"), "{text}");
+}
+
+/// A STOMP broker that refuses each message with `error`, which gets the CONNECT and the SEND frame.
+fn quoting_broker(error: fn(&str, &str) -> String) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let serve = move |mut stream: TcpStream| -> Option<()> {
+        let mut frames = BufReader::new(stream.try_clone().ok()?).split(0);
+        let login = String::from_utf8(frames.next()?.ok()?).ok()?;
+        stream.write_all(b"CONNECTED\nversion:1.2\n\n\0").ok()?;
+        let send = String::from_utf8(frames.next()?.ok()?).ok()?;
+        write!(stream, "ERROR\nmessage:refused\n\n{}\0", error(&login, &send)).ok()?;
+        frames.next().map(drop)
+    };
+    std::thread::spawn(move || listener.incoming().flatten().take(100).filter_map(serve).count());
+    port
+}
+
+#[test]
+fn a_token_as_user_name_and_a_payload_that_a_central_broker_quotes_are_shown_nowhere() {
+    const TOKEN: &str = "token-0123456789";
+    let ports = [
+        quoting_broker(|_, send| format!("this frame:\n-----\n{send}\n-----")),
+        quoting_broker(|_, send| format!("no JSON: {}", send.split_once("\n\n").unwrap().1)),
+        quoting_broker(|login, _| format!("not for {login}")),
+    ];
+    let bridge = |(n, port): (usize, &u16)| {
+        format!(
+            "[[bridge]]\nname = 'b{n}'\nurl = 'stomp://127.0.0.1:{port}'\nclient_id = 'g{n}'\nusername = '{TOKEN}'\n\
+             out = [{{ filter = 'up/#', remote_prefix = '/queue/' }}]\n"
+        )
+    };
+    let gateway =
+        GatewayOptions::new().config(&ports.iter().enumerate().map(bridge).collect::<String>()).start();
+    let mut device = Login::fresh(Version::V5, "lock").open(gateway.address()).unwrap();
+    device.publish(&Message::new("up/code", PAYLOAD, 1)).unwrap();
+    for said in ["this frame: ----- SEND …", "no JSON: ***", "login:***"] {
+        gateway.await_line(&[said]);
+    }
+    let bundle = gateway.folder().join("support.tar.gz");
+    assert!(gateway.run(&["support", &bundle.display().to_string()]).status.success());
+    let paths = ["/health", "/status", "/api/v1/overview", "/api/v1/bridges/b0", "/api/v1/config"];
+    for text in paths.map(|path| gateway.get(path).1).into_iter().chain([unpacked(&bundle), gateway.log()]) {
+        assert!(!text.contains(TOKEN) && !text.contains(&PAYLOAD[..12]), "{text}");
+    }
+}
+
+#[test]
+fn the_status_in_the_bundle_is_whole_with_many_clients() {
+    let gateway = Gateway::start();
+    // Long names make it as large as many more clients do.
+    let login = |n: u32| Login::fresh(Version::V5, &format!("{n:0900}"));
+    let _clients: Vec<_> = (0..200).map(|n| login(n).open(gateway.address()).unwrap()).collect();
+    let bundle = gateway.folder().join("support.tar.gz");
+    assert!(gateway.run(&["support", &bundle.display().to_string()]).status.success());
+    let tar =
+        Command::new("tar").arg("-xzOf").arg(bundle).arg("tidegate-support/status.json").output().unwrap();
+    let status: serde_json::Value = serde_json::from_slice(&tar.stdout).unwrap();
+    assert!(tar.stdout.len() > 200_000 && status["queues"].as_array().unwrap().len() >= 200);
 }

@@ -88,7 +88,7 @@ pub struct LinkSettings {
     pub protocol: &'static str,
     /// Client identifier at the central broker.
     pub client_id: String,
-    /// User name at the central broker.
+    /// User name at the central broker; `***` if it is the whole credential.
     pub user: Option<String>,
     /// Keep-alive interval in seconds.
     pub keep_alive_s: u16,
@@ -188,7 +188,7 @@ impl From<&LinkConfig> for LinkSetup {
                 (Kind::Nats, _) => "NATS",
             },
             client_id: config.client_id.clone(),
-            user: config.username.clone(),
+            user: tidegate_bridge::shown_username(config).map(str::to_owned),
             keep_alive_s: config.keep_alive_secs,
             certificate_files: files.filter_map(|(key, file)| Some((key, file.clone()?))).collect(),
         };

@@ -81,7 +81,7 @@ impl Prober {
         for _ in 0..LOGINS_MAX {
             let login = fetch(&self.config).await.map_err(DialError::from)?.credentials;
             let stream = self.dialer.reach(0).await?;
-            let redactor = Redactor::new(&[&login.password]);
+            let redactor = Redactor::of_login(&self.config, &login);
             let result = timeout(Duration::from_millis(millis), self.log_in(stream, login)).await;
             match result.map_err(|_| ProbeError::LoginTimeout(millis))? {
                 ProbeResult::Accepted => return Ok(()),

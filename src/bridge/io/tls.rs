@@ -14,6 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use tidegate_files::certificates::{CertificateError, ca_roots, certificates, identity};
+use tidegate_model::text::instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
@@ -40,7 +41,7 @@ pub enum TlsError {
     Config(#[from] rustls::Error),
     #[error("TLS: {0}")]
     Verifier(#[from] rustls::client::VerifierBuilderError),
-    #[error("TLS handshake with {name} failed: {error}{}", remedy(.error))]
+    #[error("TLS handshake with {name} failed: {}{}", describe(.error), remedy(.error))]
     Handshake { name: String, error: std::io::Error },
 }
 
@@ -228,6 +229,22 @@ fn distrust(error: &rustls::Error) -> Option<Distrust> {
     }
 }
 
+/// The error of a handshake. rustls gives the times of a certificate in seconds since 1970.
+fn describe(error: &std::io::Error) -> String {
+    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    let (what, bound, now) = match cause(error) {
+        Some(rustls::Error::InvalidCertificate(ExpiredContext { time, not_after })) => {
+            ("expired on", not_after, time)
+        }
+        Some(rustls::Error::InvalidCertificate(NotValidYetContext { time, not_before })) => {
+            ("is not valid before", not_before, time)
+        }
+        _ => return error.to_string(),
+    };
+    let [bound, now] = [bound, now].map(|time| instant(time.as_secs().saturating_mul(1000)));
+    format!("its certificate {what} {bound}, and this machine's clock says {now}")
+}
+
 /// The remedy for a failed handshake, to be appended to its error.
 fn remedy(error: &std::io::Error) -> &'static str {
     use rustls::{AlertDescription, CertificateError, Error};
@@ -260,5 +277,30 @@ fn remedy(error: &std::io::Error) -> &'static str {
             | AlertDescription::HandshakeFailure,
         )) => ": the central broker does not accept the client certificate; check `cert_file` and `key_file`",
         _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+
+    #[test]
+    fn the_times_of_a_certificate_are_told_as_dates() {
+        let [early, late] =
+            [0, 1_798_104_902].map(|secs| UnixTime::since_unix_epoch(Duration::from_secs(secs)));
+        for (error, what) in [
+            (
+                NotValidYetContext { time: early, not_before: late },
+                "not valid before 2026-12-24 09:35:02 UTC",
+            ),
+            (ExpiredContext { time: late, not_after: early }, "clock says 2026-12-24 09:35:02 UTC"),
+        ] {
+            let error = std::io::Error::other(rustls::Error::InvalidCertificate(error));
+            let text = TlsError::Handshake { name: "central".into(), error }.to_string();
+            assert!(text.contains(what) && !text.contains("1798104902"), "{text}");
+        }
     }
 }

@@ -51,7 +51,7 @@ use tidegate_model::{Calendar, ClientCommand, LinkCommand, Mono, Now, Priority};
 
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;
-use crate::orders::{Cause, Order, Outcome};
+use crate::orders::{Cause, Order, Outcome, Tag};
 use crate::status::{LinkSnapshot, LinkState};
 use connector::Connector;
 pub use connector::{Transport, backoff};
@@ -242,6 +242,15 @@ impl Link {
     /// Where the link is.
     pub fn state(&self) -> LinkState {
         self.connector.state()
+    }
+
+    pub(crate) fn config(&self) -> &LinkConfig {
+        &self.config
+    }
+
+    /// The payloads of the unsettled messages.
+    pub(crate) fn payloads(&self) -> impl Iterator<Item = (Tag, &[u8])> {
+        self.window.entries().map(|(tag, entry)| (tag, entry.message().payload()))
     }
 
     /// Renews what other threads see.

@@ -29,7 +29,7 @@ use archive::Archive;
 use censor::Censor;
 use gather::Part;
 
-/// Bytes of one part, and of the longest one. All of them together stay below 2 MB, packed or not.
+/// Bytes of a text, and of the journal. JSON is never cut: the gateway bounds its lists.
 const PART_BYTES_MAX: usize = 150 << 10;
 const JOURNAL_BYTES_MAX: usize = 600 << 10;
 
@@ -82,7 +82,11 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
     let mut told = String::new();
     for Part { name, about, text } in gather::all(&settings) {
         let clean = censor.clean(&text);
-        let most = if name == gather::JOURNAL { JOURNAL_BYTES_MAX } else { PART_BYTES_MAX };
+        let most = match name {
+            gather::JOURNAL => JOURNAL_BYTES_MAX,
+            _ if name.ends_with(".json") => usize::MAX,
+            _ => PART_BYTES_MAX,
+        };
         let shown = end_of(&clean, most);
         archive.add(&format!("tidegate-support/{name}"), shown.as_bytes())?;
         let _ = writeln!(told, "  {name:<14} {:>10}  {about}", bytes(shown.len() as u64));
@@ -106,7 +110,12 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
 fn censor(settings: &SettingsArgs) -> Censor {
     let typed = settings.set.iter().filter_map(|flag| flag.split_once('='));
     let typed = typed.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let named = std::env::vars_os().filter_map(text).chain(typed).collect();
+    // Earlier lines of the journal may have a user name that is a token.
+    let bridges = settings.load().map(|loaded| loaded.settings.bridges).unwrap_or_default();
+    let tokens = bridges.iter().filter_map(|bridge| {
+        Some((format!("token of {}", bridge.name), tidegate_bridge::secret_username(bridge)?.to_owned()))
+    });
+    let named = std::env::vars_os().filter_map(text).chain(typed).chain(tokens).collect();
     Censor::new(&files(settings.config.as_deref()), &named)
 }
 

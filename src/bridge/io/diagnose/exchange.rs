@@ -54,7 +54,7 @@ impl<'a> Exchange<'a> {
                 match self.next(&mut connection).await {
                     Outcome::Welcome(terms) => {
                         connection.is_resumed = terms.memory == Memory::Kept;
-                        report(Progress::Passed(Step::Login, self.identity(login)));
+                        report(Progress::Passed(Step::Login, self.identity()));
                     }
                     Outcome::Remark(text) => report(Progress::Remark(text)),
                     Outcome::Ready => return None,
@@ -139,8 +139,8 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    fn identity(&self, login: &Credentials) -> String {
-        match login.username.as_str() {
+    fn identity(&self) -> String {
+        match crate::shown_username(self.config).unwrap_or_default() {
             "" => format!("no user name, client ID {}", self.config.client_id),
             user => format!("user {user}, client ID {}", self.config.client_id),
         }

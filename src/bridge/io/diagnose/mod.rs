@@ -144,7 +144,7 @@ impl Diagnosis {
     /// The first step that fails.
     pub async fn run(&self, report: &mut dyn FnMut(Progress)) -> Result<(), Failure> {
         let login = fetch(&self.config).await.map_err(|error| failure(Step::Password, error.into()))?;
-        let redactor = Redactor::new(&[&login.credentials.password]);
+        let redactor = Redactor::of_login(&self.config, &login.credentials);
         let redacted = &mut |progress| match progress {
             Progress::Remark(text) => report(Progress::Remark(redactor.text(&text))),
             passed => report(passed),

@@ -196,11 +196,19 @@ impl Dialect for Stomp {
 /// What a central broker says in an ERROR.
 fn error_text(frame: &Frame<'_>) -> String {
     let message = frame.headers.get("message").unwrap_or_default();
-    match (one_line(&message), one_line(&String::from_utf8_lossy(frame.body))) {
+    match (without_frame(&message), without_frame(&String::from_utf8_lossy(frame.body))) {
         (message, body) if body.is_empty() => message,
         // Some say the same twice.
         (message, body) if body.contains(&message) => body,
         (message, body) => format!("{message}: {body}"),
+    }
+}
+
+/// The text in one line, up to a SEND frame that it quotes (STOMP 1.2, "ERROR").
+fn without_frame(text: &str) -> String {
+    match ["SEND\n", "SEND\r\n"].iter().filter_map(|start| text.find(start)).min() {
+        Some(at) => one_line(&format!("{}SEND …", &text[..at])),
+        None => one_line(text),
     }
 }
 
