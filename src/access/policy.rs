@@ -15,6 +15,9 @@ pub struct AccessRules {
     pub users: Option<Arc<Users>>,
     /// A session belongs to the user that made it.
     pub owned_sessions: bool,
+    /// No listener takes user names from certificates. So a user without a token that is not in `users` has
+    /// been deleted.
+    pub lists_all_users: bool,
     /// What a client is told that asks where it may have its answers sent; `%c` and `%u` stand for its names.
     pub response_information: Option<Arc<str>>,
 }

@@ -239,6 +239,7 @@ impl Settings {
             rules: access.rules_after(had_rules)?,
             users: policy.users.clone(),
             owned_sessions: access.owned_sessions,
+            lists_all_users: self.listeners.iter().flat_map(|it| &it.tls).all(|tls| tls.user.is_none()),
             response_information: access.response_information.as_deref().map(Arc::from),
         };
         Ok(Access {

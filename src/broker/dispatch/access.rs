@@ -85,15 +85,24 @@ impl Access {
         }
     }
 
-    /// Sessions belong to their users, and this one belongs to another user.
+    /// Sessions belong to their users, and this one belongs to another user, who still exists.
     pub(super) fn is_owned_by_another(
         &self,
         client_id: &str,
         identity: &Identity,
         sessions: &Sessions,
     ) -> bool {
-        let owner = sessions.of_client(client_id).and_then(|key| sessions[key].user());
-        self.rules.owned_sessions && owner.is_some_and(|owner| Some(owner) != identity.user.as_ref())
+        let owner = sessions.of_client(client_id).and_then(|key| sessions[key].identity());
+        self.rules.owned_sessions
+            && owner.is_some_and(|owner| owner.user != identity.user && self.exists(owner))
+    }
+
+    /// The user may still log in, as far as this gateway can tell. An anonymous client is no user.
+    fn exists(&self, identity: &Identity) -> bool {
+        let Some(user) = &identity.user else { return false };
+        !self.rules.lists_all_users
+            || identity.method == Method::Token
+            || self.rules.users.as_ref().is_some_and(|users| users.find(user).is_some())
     }
 
     /// Notes who the session's client is. `true`: its rights are to be [refreshed](Self::refresh).
@@ -176,6 +185,20 @@ mod tests {
         assert!(!access.is_owned_by_another("device", &user("ann"), &tables.sessions));
         assert!(access.is_owned_by_another("device", &user("bob"), &tables.sessions));
         assert!(!Access::default().is_owned_by_another("device", &user("bob"), &tables.sessions));
+    }
+
+    #[test]
+    fn only_the_session_of_a_user_that_is_known_to_be_deleted_is_free() {
+        for (method, lists_all_users, is_free) in
+            [(Method::Password, true, true), (Method::Password, false, false), (Method::Token, true, false)]
+        {
+            let access =
+                Access::new(AccessRules { owned_sessions: true, lists_all_users, ..AccessRules::default() });
+            let mut tables = Tables::new();
+            let (key, _) = tables.add("device", Overflow::Reject, 0);
+            access.log_in(&mut tables.sessions[key], Identity { method, ..user("ann") });
+            assert_eq!(access.is_owned_by_another("device", &user("bob"), &tables.sessions), !is_free);
+        }
     }
 
     #[test]
