@@ -232,6 +232,7 @@ impl Broker {
                 dispatcher.answer(key, after, answer);
             }
             C::NoAutoHold => dispatcher.sessions[key].end_auto_hold(&mut dispatcher.journal),
+            C::NoCopies => dispatcher.sessions[key].forget_copies(),
             C::Sync { tag } => {
                 _ = dispatcher.answer(key, dispatcher.journal.all(), ClientEvent::Synced { tag })
             }

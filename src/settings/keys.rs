@@ -6,8 +6,8 @@ use serde::forward_to_deserialize_any;
 
 use crate::raw::{
     Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawDurability, RawFleet, RawIn, RawJwt, RawLimits,
-    RawListener, RawLog, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule,
-    RawUnpack, RawUpstream,
+    RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore,
+    RawTopicRule, RawUnpack, RawUpstream,
 };
 
 /// A table, or a list of tables.
@@ -33,6 +33,7 @@ pub fn section(path: &str) -> Option<Section> {
     Some(match path {
         "" => Section::Table(fields_of::<Raw>()),
         "listener" => Section::List(fields_of::<RawListener>()),
+        "mqtt" => Section::Table(fields_of::<RawMqtt>()),
         "store" => Section::Table(fields_of::<RawStore>()),
         "durability" => Section::Table(fields_of::<RawDurability>()),
         "topic_rule" => Section::List(fields_of::<RawTopicRule>()),

@@ -11,10 +11,11 @@ use crate::keys::{self, Section};
 use crate::place::{KeySource, Origins, SettingsError};
 
 /// Sections whose keys are named in hints.
-const SECTIONS: [&str; 19] = [
+const SECTIONS: [&str; 20] = [
     "listener",
     "access",
     "jwt",
+    "mqtt",
     "store",
     "durability",
     "topic_rule",

@@ -40,6 +40,7 @@ fn each_section_that_waits_for_a_start_is_called_by_its_own_name() {
         ("[[queue_def]]\nname = 'jobs'\nbind = ['jobs']", "queue_def"),
         ("[[topic_rule]]\nfilter = 'telemetry/#'\ndurability = 'relaxed'\nwithin = '1s'", "topic_rule"),
         ("[durability]\nhold = '100ms'", "durability"),
+        ("[mqtt]\ncopy_per_subscription_id = true", "mqtt"),
         ("[store]\nlinger = '2s'", "store"),
         ("[limits]\nreceive_max = 7", "limits"),
     ] {
@@ -75,4 +76,20 @@ fn whatever_is_wrong_the_answer_says_that_nothing_has_changed() {
         let end = "\nnothing has changed: the previous configuration stays in effect\n";
         assert!(refused.output.ends_with(end), "{}", refused.output);
     }
+}
+
+#[test]
+fn the_session_of_a_deleted_user_goes_to_its_device_under_another_user() {
+    let mut gateway = Place::new().users_stored_with(&["old", "older", "new"], &[]).start();
+    let login = |id: &str, user: &str| Login::persistent(Version::V5, id).user(user, user);
+    for (id, user) in [("pump", "old"), ("valve", "older")] {
+        login(id, user).open(gateway.address()).unwrap().disconnect().unwrap();
+        assert!(login(id, "new").clean(true).open(gateway.address()).is_err(), "its user exists");
+        passwd(gateway.folder(), &["passwords", "-D", user], "");
+    }
+    assert!(gateway.run(&["reload"]).status.success());
+    assert!(login("pump", "new").open(gateway.address()).unwrap().connack.session_present);
+    gateway.kill();
+    gateway.restart();
+    assert!(!login("valve", "new").clean(true).open(gateway.address()).unwrap().connack.session_present);
 }

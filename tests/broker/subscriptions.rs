@@ -1,5 +1,7 @@
 //! Filters, overlapping subscriptions and the options of MQTT 5.0.
 
+mod copies;
+
 use tidegate_mqtt::ReasonCode;
 
 use crate::harness::{Client, Filter, Gateway, Login, Message, Version, for_all_versions, for_both_versions};

@@ -135,6 +135,7 @@ impl Broker {
             gateway: self.links.gateway(),
             authentication_data: None,
             expiry: session.expiry,
+            gets_copies: session.gets_copies,
             unreleased: session.inbound.durable_tags(&self.dispatcher.journal),
             subscribers_note: match session.kind.is_bridge() {
                 true => self.links.notes.texts(Note::Subscribers, &session.client_id).into(),
@@ -168,6 +169,7 @@ fn attach(dispatcher: &mut Dispatcher, key: SessionKey, conn: ConnId, request: &
     session.kind = request.kind;
     session.reset_connection();
     session.window_max = request.receive_max.clamp(1, limit.clamp(1, WINDOW_MESSAGES_MAX));
+    session.gets_copies = dispatcher.limits.copy_per_subscription_id && request.kind.is_client();
     session.disconnected = Wall(0);
     dispatcher.timers.set_session_end(key, session, None);
     dispatcher.sessions.attach(key, conn);

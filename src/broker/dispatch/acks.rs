@@ -140,6 +140,11 @@ impl Dispatcher {
         let session = &mut self.sessions[key];
         match session.inflight.get(id).map(|slot| slot.stage) {
             Some(Awaits::Ack) => {}
+            Some(Awaits::AckOfCopy) => {
+                session.inflight.remove(id);
+                self.pump_session(key, now);
+                return AckOutcome::Other;
+            }
             Some(Awaits::Received) if outflow.is_refusal() => {}
             Some(Awaits::Received | Awaits::Completed) if !outflow.is_refusal() => {
                 return AckOutcome::Violation;
@@ -193,7 +198,7 @@ impl Dispatcher {
             session.inflight.get(id).map_or((None, Moment::PAST), |s| (Some(s.stage), s.stored_at));
         match stage {
             Some(Awaits::Received) => {}
-            Some(Awaits::Ack) => return AckOutcome::Violation,
+            Some(Awaits::Ack | Awaits::AckOfCopy) => return AckOutcome::Violation,
             Some(Awaits::Resend) => {
                 self.stats.acknowledgements_ignored += 1;
                 return AckOutcome::Other;
@@ -223,7 +228,7 @@ impl Dispatcher {
         let session = &mut self.sessions[key];
         match session.inflight.get(id).map(|slot| slot.stage) {
             Some(Awaits::Completed) => {}
-            Some(Awaits::Ack | Awaits::Received) => return AckOutcome::Violation,
+            Some(Awaits::Ack | Awaits::AckOfCopy | Awaits::Received) => return AckOutcome::Violation,
             Some(Awaits::Resend) | None => {
                 self.stats.acknowledgements_ignored += 1;
                 return AckOutcome::Other;

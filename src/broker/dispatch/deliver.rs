@@ -2,7 +2,8 @@
 
 use tidegate_model::link::ledger::Inflow;
 use tidegate_model::{
-    ClientEvent, Delivery, DeliveryOptions, DropCause, Message, Now, Overflow, Qos, QueueKey, Seq, SessionKey,
+    ClientEvent, ConnId, Delivery, DeliveryOptions, DropCause, Message, Now, Overflow, Qos, QueueKey, Seq,
+    SessionKey,
 };
 
 use super::Dispatcher;
@@ -125,12 +126,27 @@ impl Dispatcher {
         };
         self.stats.delivered[0] += 1;
         self.stats.delivered_bytes += u64::from(message.size());
-        let delivery = qos0_delivery(message, options);
+        if session.gets_copies {
+            return self.send_unqueued_copies(key, conn, qos0_delivery(message, options));
+        }
+        self.send_unqueued(key, conn, qos0_delivery(message, options));
+    }
+
+    #[inline(always)]
+    fn send_unqueued(&mut self, key: SessionKey, conn: ConnId, delivery: Delivery) {
         if let Some(after) = self.journal.atomic_step().or(self.qos0_order.leaves_at()) {
             self.qos0_order.note_delivery();
             return self.send_ordered(key, after, ClientEvent::Deliver(delivery));
         }
         self.effects.push(Effect::Client(conn, ClientEvent::Deliver(delivery)));
+    }
+
+    #[inline(never)]
+    fn send_unqueued_copies(&mut self, key: SessionKey, conn: ConnId, mut last: Delivery) {
+        for copy in self.sessions[key].further_copies(&mut last) {
+            self.send_unqueued(key, conn, copy);
+        }
+        self.send_unqueued(key, conn, last);
     }
 
     /// The newest message of a session's queue: straight to the client if nothing is before it, otherwise it
@@ -142,7 +158,10 @@ impl Dispatcher {
             queue.joins(seq, step);
         }
         let is_next = queue.window_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.held_from();
-        if is_next && session.takes(message.size(), self.limits.inflight_bytes_max) {
+        if is_next
+            && session.takes(message.size(), self.limits.inflight_bytes_max)
+            && session.takes_copies(&options)
+        {
             queue.pass(seq);
             let queue = QueueRef { key: session.queue, serial: queue.serial() };
             self.send(key, Outgoing { queue, seq, message, options, held: None, after: Moment::PAST });
@@ -311,7 +330,10 @@ impl Dispatcher {
             let session = &self.sessions[key];
             let queue = &mut self.queues[own];
             let Some(front) = queue.front() else { break };
-            if front.seq >= session.held_from() || !session.takes(front.message.size(), bytes_max) {
+            if front.seq >= session.held_from()
+                || !session.takes(front.message.size(), bytes_max)
+                || !session.takes_copies(&front.options)
+            {
                 break;
             }
             if front.message.is_expired(&self.calendar, now.wall) && !session.resend.contains_key(&front.seq)
@@ -353,6 +375,17 @@ impl Dispatcher {
             after = after.and(self.retained_sync.leaves_at(&self.sessions[key]));
         }
         let after = after.and(self.journal.atomic_step().unwrap_or(Moment::PAST));
+        if self.sessions[key].gets_copies {
+            return self.send_copies(key, after, delivery);
+        }
         self.send_ordered(key, after, ClientEvent::Deliver(delivery));
+    }
+
+    #[inline(never)]
+    fn send_copies(&mut self, key: SessionKey, after: Moment, mut last: Delivery) {
+        for copy in self.sessions[key].further_copies(&mut last) {
+            self.send_ordered(key, after, ClientEvent::Deliver(copy));
+        }
+        self.send_ordered(key, after, ClientEvent::Deliver(last));
     }
 }

@@ -105,7 +105,7 @@ impl Dispatcher {
             }
             let Some(front) = self.queues[queue].next_matched() else { break };
             let takes = self.sessions[session].takes(front.message.size(), self.limits.inflight_bytes_max);
-            if front.seq >= held_from || !takes {
+            if front.seq >= held_from || !takes || !self.sessions[session].takes_copies(&front.options) {
                 break;
             }
             // What has joined leaves from here, whichever queue of its bridge gets what is new.

@@ -26,6 +26,8 @@ use crate::queue::window::entry_memory;
 pub enum Awaits {
     /// PUBACK.
     Ack,
+    /// PUBACK of a [further copy](super::copies), which settles nothing.
+    AckOfCopy,
     /// PUBREC.
     Received,
     /// PUBCOMP; the message itself is settled.

@@ -12,6 +12,7 @@
 //! waiting QoS 1 messages get the DUP flag: too often is allowed, too seldom is not.
 
 pub(crate) mod access;
+mod copies;
 mod deliveries;
 mod inbound;
 pub(crate) mod inflight;
@@ -91,6 +92,8 @@ pub struct Session {
     pub congested: bool,
     /// Deliveries that may be in flight.
     pub window_max: u16,
+    /// The connection gets a copy of a message for each subscription identifier.
+    pub gets_copies: bool,
     /// Answers of this connection that wait for the store.
     pub waiting: u32,
     /// Deliveries to this connection that wait for the store.
@@ -170,6 +173,7 @@ impl Session {
             open: false,
             congested: false,
             window_max: 1,
+            gets_copies: false,
             waiting: 0,
             held: 0,
             inflight: InFlight::new(&pools.deliveries),
@@ -205,6 +209,7 @@ impl Session {
     /// Forgets the state of its connection, which begins or ends.
     pub(crate) fn reset_connection(&mut self) {
         (self.open, self.congested, self.waiting, self.held) = (false, false, 0, 0);
+        self.forget_copies();
     }
 
     /// A repeated subscription starts over: two jobs for one filter would send everything twice.

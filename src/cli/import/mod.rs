@@ -218,7 +218,9 @@ impl Draft {
             }));
         }
         let mut tables = self.listeners;
-        tables.extend([self.store, self.limits, self.queue]);
+        let mut mqtt = Table::section("mqtt");
+        mqtt.set("copy_per_subscription_id", true, "as Mosquitto does");
+        tables.extend([mqtt, self.store, self.limits, self.queue]);
         tables.extend(self.queue_rules);
         tables.push(self.access);
         tables.extend(self.bridges);

@@ -181,6 +181,7 @@ impl Reloader {
         let sections = [
             ("listener", open(old) != open(new)),
             ("store", place(old) != place(new) || of_store(before) != of_store(now)),
+            ("mqtt", before.copy_per_subscription_id != now.copy_per_subscription_id),
             ("durability", before.hold != now.hold),
             ("topic_rule", before.topic_rules != now.topic_rules),
             ("backlog", before.backlogs != now.backlogs),
@@ -227,6 +228,7 @@ fn without_sections(limits: &Limits) -> Limits {
         stalled_sessions_give_way: plain.stalled_sessions_give_way,
         store_linger_millis: plain.store_linger_millis,
         hold: plain.hold,
+        copy_per_subscription_id: plain.copy_per_subscription_id,
         hash_memory_bytes_max: plain.hash_memory_bytes_max,
         ..limits.clone()
     }

@@ -318,6 +318,8 @@ pub enum ClientCommand {
     /// The client waits for receipts: [`Hold::Auto`](crate::limits::Hold::Auto) holds none of its
     /// acknowledgements from now on.
     NoAutoHold,
+    /// The adapter makes the copies for overlapping subscriptions itself: see [`Connected::gets_copies`].
+    NoCopies,
     /// Answered with `Synced` when everything that the connection has asked for before is durable.
     Sync {
         /// Echoed in the reply.
@@ -371,6 +373,8 @@ pub struct Connected {
     pub gateway: Option<Arc<str>>,
     /// The last message of an extended authentication.
     pub authentication_data: Option<Vec<u8>>,
+    /// It gets a delivery for each subscription identifier of a message, instead of one with all of them.
+    pub gets_copies: bool,
     /// Life after the connection, as granted.
     pub expiry: SessionExpiry,
     /// Packet identifiers of QoS 2 messages that were received on an earlier connection, are durable and not

@@ -191,6 +191,8 @@ pub struct Limits {
     pub publisher_wait_millis_max: u32,
     /// Unacknowledged QoS 1 and 2 messages from one client (Receive Maximum that we announce).
     pub receive_max: u16,
+    /// An MQTT client gets a copy of a message for each subscription identifier that it matches.
+    pub copy_per_subscription_id: bool,
     /// Unsettled deliveries to one client, whatever it offers.
     pub inflight_messages_max: u16,
     /// Bytes of unsettled deliveries to one client (one message is always allowed).
@@ -307,6 +309,7 @@ impl Default for Limits {
             login_millis_max: 10_000,
             publisher_wait_millis_max: 300_000,
             receive_max: 1000,
+            copy_per_subscription_id: false,
             inflight_messages_max: 1000,
             inflight_bytes_max: 1 << 20,
             queue_memory_bytes_max: 8 * MIB,

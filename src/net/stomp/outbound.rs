@@ -81,6 +81,9 @@ impl Adapter {
         if self.connection.accept(out, &acceptance, to.now.mono.as_millis()).is_err() {
             self.end("the client cannot be admitted", to);
         }
+        if connected.gets_copies {
+            self.command(ClientCommand::NoCopies);
+        }
         self.deadline_moved = true;
     }
 

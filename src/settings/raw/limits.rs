@@ -1,4 +1,4 @@
-//! `[limits]`, `[store]` and `[durability]`
+//! `[limits]`, `[store]`, `[durability]` and `[mqtt]`
 
 use std::path::PathBuf;
 
@@ -73,5 +73,12 @@ keys! {
     /// `[durability]`
     pub struct RawDurability {
         pub hold: SpanOrAuto = SpanOrAuto(None),
+    }
+}
+
+keys! {
+    /// `[mqtt]`
+    pub struct RawMqtt for Limits {
+        pub copy_per_subscription_id: bool => copy_per_subscription_id,
     }
 }

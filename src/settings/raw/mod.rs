@@ -23,7 +23,7 @@ pub use bridge::{RawBridge, RawIn, RawOut, RawPack, RawUpstream};
 pub(crate) use declare::DISK_BYTES_MAX;
 pub use declare::{MIB, Number, Seconds, Section};
 pub use key_levels::RawKey;
-pub use limits::{RawDurability, RawLimits, RawStore};
+pub use limits::{RawDurability, RawLimits, RawMqtt, RawStore};
 pub use listener::RawListener;
 pub use queue::{RawBacklog, RawQueue, RawQueueDef, RawQueueRule, RawSafety, RawTopicRule, RawUnpack};
 
@@ -32,6 +32,7 @@ pub use queue::{RawBacklog, RawQueue, RawQueueDef, RawQueueRule, RawSafety, RawT
 #[serde(default, deny_unknown_fields)]
 pub struct Raw {
     pub listener: Vec<RawListener>,
+    pub mqtt: RawMqtt,
     pub store: RawStore,
     pub durability: RawDurability,
     #[serde(skip_serializing_if = "Vec::is_empty")]

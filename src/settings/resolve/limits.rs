@@ -70,6 +70,7 @@ fn each_alone(raw: &Raw, check: &Check<'_>) -> Result<Limits, SettingsError> {
     check.apply("limits", &raw.limits, &mut limits)?;
     limits.queue_rules = queue_rules(&raw.queue_rule, limits.queue, check)?;
     check.apply("store", &raw.store, &mut limits)?;
+    check.apply("mqtt", &raw.mqtt, &mut limits)?;
     if let Some(span) = raw.durability.hold.0 {
         limits.hold = Hold::Millis(check.within("durability.hold", span, 0..=10_000)?);
     }

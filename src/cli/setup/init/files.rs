@@ -23,6 +23,11 @@ const HEAD: &str = "\
 # The configuration of this gateway. docs/configuration.md explains all of it.
 # After a change: tidegate check, then systemctl restart tidegate.
 
+[mqtt]
+# A message that matches several subscriptions of a client is sent once for
+# each subscription identifier. Node-RED needs that with MQTT 5.0.
+copy_per_subscription_id = true
+
 [store]
 # Sessions that are offline or acknowledge nothing get half of the disk together.
 # Then they miss new messages, and each one is counted. With false, they may

@@ -1,0 +1,120 @@
+//! `mqtt.copy_per_subscription_id`: a message that matches several subscriptions of a client is sent once for
+//! each subscription identifier (MQTT 5.0, 3.3.4).
+//!
+//! The message is in the session's queue once. Its delivery goes last and settles it. The further copies go in
+//! front of it, so they have arrived when it is acknowledged, and they are sent again whenever it is. Nothing
+//! of them is stored; therefore they have QoS 1 at most.
+//!
+//! Bound: [`COPIES_MAX`].
+
+use smallvec::SmallVec;
+use tidegate_model::{Delivery, DeliveryId, DeliveryOptions, Qos, Wall};
+
+use super::Session;
+use super::inflight::{Awaits, Slot};
+use crate::journal::Moment;
+use crate::queue::QueueRef;
+
+/// Copies of one message for one client. The last one carries the identifiers beyond.
+const COPIES_MAX: usize = 16;
+
+/// What the subscriptions with one identifier ask for.
+struct Terms {
+    id: u32,
+    qos: Qos,
+    retain_as_published: bool,
+}
+
+impl Session {
+    /// The window has room for all copies of a message, or is empty.
+    #[inline]
+    pub(crate) fn takes_copies(&self, options: &DeliveryOptions) -> bool {
+        !self.gets_copies || {
+            let copies = options.subscription_ids.as_ref().map_or(1, |ids| ids.len().min(COPIES_MAX));
+            let in_flight = usize::from(self.inflight.count());
+            in_flight == 0 || in_flight + copies <= usize::from(self.window_max)
+        }
+    }
+
+    /// Leaves `last` the identifier with the highest QoS, and returns the copies that go in front of it.
+    /// `last` is in flight already, unless it has QoS 0.
+    #[inline(never)]
+    pub(crate) fn further_copies(&mut self, last: &mut Delivery) -> Vec<Delivery> {
+        let Some(ids) = last.subscription_ids.as_deref().filter(|ids| ids.len() > 1) else {
+            return Vec::new();
+        };
+        let mut further = self.terms_of(ids, last);
+        let rest = further.drain((further.len() - 1).min(COPIES_MAX - 1)..);
+        let rest: SmallVec<[Terms; 1]> = rest.collect();
+        let queue = last.id.and_then(|id| self.inflight.get(id)).map(|slot| slot.queue);
+        let copy = |terms: Terms| {
+            let id = queue.filter(|_| terms.qos != Qos::AtMostOnce).and_then(|queue| self.track_copy(queue));
+            Delivery {
+                id,
+                qos: if id.is_some() { Qos::AtLeastOnce } else { Qos::AtMostOnce },
+                retain: last.retain && terms.retain_as_published,
+                duplicate: last.duplicate && id.is_some(),
+                subscription_ids: Some([terms.id].into()),
+                ..last.clone()
+            }
+        };
+        let copies = further.into_iter().map(copy).collect();
+        last.retain &= rest.iter().any(|terms| terms.retain_as_published);
+        last.subscription_ids = Some(rest.iter().map(|terms| terms.id).collect());
+        copies
+    }
+
+    /// The terms of each of the ascending `ids` once, the highest QoS last. A subscription that has ended
+    /// since the message was queued has those of the delivery.
+    fn terms_of(&self, ids: &[u32], delivery: &Delivery) -> SmallVec<[Terms; 4]> {
+        let mut ids: SmallVec<[u32; 4]> = ids.into();
+        ids.dedup();
+        let mut found: SmallVec<[Option<(Qos, bool)>; 4]> = SmallVec::from_elem(None, ids.len());
+        for subscription in self.subscriptions.values().filter(|subscription| subscription.group.is_none()) {
+            if let Some(at) = subscription.id.and_then(|id| ids.binary_search(&id).ok()) {
+                let (qos, retains) = found[at].get_or_insert((Qos::AtMostOnce, false));
+                *qos = subscription.options.qos.max(*qos);
+                *retains |= subscription.options.retain_as_published;
+            }
+        }
+        let terms = |(id, found): (u32, Option<(Qos, bool)>)| {
+            let (qos, retain_as_published) = found.unwrap_or((delivery.qos, true));
+            Terms { id, qos, retain_as_published }
+        };
+        let mut all: SmallVec<[Terms; 4]> = ids.into_iter().zip(found).map(terms).collect();
+        if let Some(highest) = (0..all.len()).max_by_key(|at| all[*at].qos) {
+            all[highest..].rotate_left(1);
+        }
+        all
+    }
+
+    /// Puts a further copy in flight. `None`: the window is too small for it, and it goes with QoS 0.
+    fn track_copy(&mut self, queue: QueueRef) -> Option<DeliveryId> {
+        if self.inflight.count() >= self.window_max || !self.inflight.has_slot() {
+            return None;
+        }
+        let id = self.inflight.next_id()?;
+        self.inflight.insert(Slot {
+            id,
+            stage: Awaits::AckOfCopy,
+            has_row: false,
+            size: 0,
+            published: Wall(0),
+            seq: 0,
+            queue,
+            stored_at: Moment::PAST,
+            held: None,
+        });
+        Some(id)
+    }
+
+    /// The connection gets no further copies any more, and those in flight end.
+    pub(crate) fn forget_copies(&mut self) {
+        if std::mem::take(&mut self.gets_copies) {
+            let copies = self.inflight.iter().filter(|slot| slot.stage == Awaits::AckOfCopy);
+            for id in copies.map(|slot| slot.id).collect::<Vec<_>>() {
+                self.inflight.remove(id);
+            }
+        }
+    }
+}
