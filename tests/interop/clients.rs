@@ -1,14 +1,18 @@
 //! Client libraries as clients of the gateway alone: they publish, subscribe, and come back after it was
 //! killed.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rumqttc::{Client as RumqttClient, Connection, Event, MqttOptions, Packet as RumqttPacket, QoS};
 
-use crate::harness::{Client, Deadline, Gateway, Login, Message, PATIENCE, Version};
-use crate::interop::tools;
+use crate::harness::{
+    Client, Deadline, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port,
+    run_program,
+};
+use crate::interop::device::Device;
+use crate::interop::tools::{self, Tools};
 
 /// Ended with the test.
 struct Process(Child);
@@ -93,6 +97,17 @@ fn eclipse_paho_for_c_publishes_and_subscribes() {
     }
 }
 
+fn source(name: &str) -> PathBuf {
+    [env!("CARGO_MANIFEST_DIR"), "tests", "interop", name].iter().collect()
+}
+
+fn flow(node: &Path, gateway: &Gateway, folder: &Path, level: &str, qos: u8) -> Process {
+    let mut command = Command::new(node);
+    command.arg(source("node_red.js")).arg(gateway.address().port().to_string()).arg(folder);
+    command.args([level, &qos.to_string()]).stdin(Stdio::null()).stdout(Stdio::null());
+    Process(command.spawn().unwrap())
+}
+
 /// Publishes to the flow's input until its output answers: at first the flow may not be there yet.
 fn ask(client: &mut Client, text: &str, qos: u8) {
     let deadline = Deadline::after(PATIENCE.saturating_mul(2));
@@ -113,12 +128,7 @@ fn a_node_red_flow_subscribes_publishes_and_reconnects() {
     for (level, qos) in [("4", 1), ("5", 2)] {
         let mut gateway = Gateway::start();
         let folder = tempfile::tempdir().unwrap();
-        let script: PathBuf =
-            [env!("CARGO_MANIFEST_DIR"), "tests", "interop", "node_red.js"].iter().collect();
-        let mut command = Command::new(&node);
-        command.arg(script).arg(gateway.address().port().to_string()).arg(folder.path());
-        command.args([level, &qos.to_string()]).stdin(Stdio::null()).stdout(Stdio::null());
-        let _flow = Process(command.spawn().unwrap());
+        let _flow = flow(&node, &gateway, folder.path(), level, qos);
         for round in 0..2 {
             let mut client = Login::fresh(Version::V5, "tester").open(gateway.address()).unwrap();
             client.subscribe("node-red/out/#", 2).unwrap();
@@ -126,4 +136,85 @@ fn a_node_red_flow_subscribes_publishes_and_reconnects() {
             kill_and_restart(&mut gateway);
         }
     }
+}
+
+#[test]
+fn two_node_red_nodes_with_overlapping_topics_get_each_message() {
+    let Some(node) = tools::node_red() else { return };
+    let gateway = Gateway::with(&["mqtt.copy_per_subscription_id=true"]);
+    let folder = tempfile::tempdir().unwrap();
+    let _flow = flow(&node, &gateway, folder.path(), "5", 2);
+    eventually("both subscriptions", PATIENCE.saturating_mul(2), || {
+        let count = gateway.status()["subscriptions"].clone();
+        if count == 2 { Ok(()) } else { Err(count.to_string()) }
+    });
+    let mut client = Login::fresh(Version::V5, "tester").open(gateway.address()).unwrap();
+    client.subscribe("node-red/out/#", 1).unwrap();
+    for n in 0..12 {
+        client.publish(&Message::new("node-red/in/both", n.to_string(), n % 3)).unwrap();
+        let mut answers = [(); 2].map(|()| client.message().unwrap().text());
+        answers.sort();
+        assert_eq!(answers, [n.to_string(), format!("{n} was here")]);
+    }
+}
+
+#[test]
+fn a_burst_of_mqtt_js_beyond_the_receive_maximum_keeps_its_connection() {
+    const BURST: u64 = 3000;
+    let Some(tools) = Tools::find() else { return };
+    let gateway = Gateway::start();
+    let reader = Login::persistent(Version::V5, "reader");
+    reader.open(gateway.address()).unwrap().subscribe("burst", 1).unwrap();
+    let mut device = Device::mqtt_js(&tools, gateway.address(), "burst", 1);
+    // Without a connection it would queue the burst, and send it one by one.
+    for total in [1, BURST] {
+        device.allow(total);
+        eventually("acknowledgements", PATIENCE, || {
+            if device.acknowledged() == total { Ok(()) } else { Err(format!("{device:?}")) }
+        });
+    }
+    device.finish();
+    assert!(!gateway.get("/api/v1/refused").1.contains("burst"), "{}", gateway.log());
+    let mut reader = reader.open(gateway.address()).unwrap();
+    (0..BURST).for_each(|n| assert_eq!(reader.message().unwrap().text(), n.to_string()));
+}
+
+/// The device connects to 127.0.0.1, asks for records of `record_bytes`, and gets a retained message.
+fn serves_mbedtls(device: &Path, files: &Path, ca: &str, record_bytes: &str) {
+    let url = format!("mqtts://127.0.0.1:{}", free_port());
+    let at = |name: &str| files.join(name).display().to_string();
+    let (cert, key) = (at("server.pem"), at("server.key"));
+    let config = format!("[[listener]]\nurl = '{url}'\ncert_file = '{cert}'\nkey_file = '{key}'\n");
+    let gateway = GatewayOptions::new().config(&config).listen(&url).start();
+    let mut home = Login::fresh(Version::V311, "home").open(gateway.address()).unwrap();
+    home.publish(&Message::retained("a", [&[b'x'; 10_000][..], b"!"].concat(), 1)).unwrap();
+    let port = url.rsplit(':').next().unwrap();
+    let done = Command::new(device).args([port, &at(ca), record_bytes]).output().unwrap();
+    assert!(done.status.success(), "{record_bytes}: {}", String::from_utf8_lossy(&done.stderr));
+}
+
+#[test]
+fn mbedtls_with_small_records_takes_an_rsa_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(device) = tools::with_mbedtls(&source("device_mbedtls.c"), folder.path()) else { return };
+    let request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=127.0.0.1 -keyout server.key -out server.pem \
+                   -addext subjectAltName=DNS:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
+    let made = Command::new("openssl").args(request.split(' ')).current_dir(&folder).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    for record_bytes in ["512", "1024"] {
+        serves_mbedtls(&device, folder.path(), "server.pem", record_bytes);
+    }
+}
+
+#[test]
+fn mbedtls_connects_by_address_with_the_certificate_of_init() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(device) = tools::with_mbedtls(&source("device_mbedtls.c"), folder.path()) else { return };
+    let etc = folder.path().join("etc");
+    let init = "init -y --name site --listen mqtts://127.0.0.1:8883 --tls-names gateway,127.0.0.1 \
+                --devices pump --upstream none --output";
+    let words: Vec<&str> = init.split(' ').chain(etc.to_str()).collect();
+    let done = run_program(&words, folder.path());
+    assert!(done.status.success(), "{}", done.output);
+    serves_mbedtls(&device, &etc, "devices-ca.pem", "512");
 }

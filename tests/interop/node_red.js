@@ -40,6 +40,9 @@ const flow = [
     rh: 0,
     wires: [['change']]
   },
+  // Overlaps with the subscription above, which gets its messages too.
+  { id: 'exact', type: 'mqtt in', z: 'tab', topic: 'node-red/in/both', qos, datatype: 'utf8', broker: 'broker', wires: [['copy']] },
+  { id: 'copy', type: 'mqtt out', z: 'tab', topic: 'node-red/out/exact', qos, retain: 'false', broker: 'broker', wires: [] },
   {
     id: 'change',
     type: 'function',

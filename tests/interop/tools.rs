@@ -1,7 +1,7 @@
 //! The programs of others that the tests need.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// All of them, found.
@@ -118,6 +118,16 @@ pub fn node_red() -> Option<PathBuf> {
         )?;
         Ok(node)
     }))
+}
+
+/// Compiles a C program with mbedTLS into `folder`. A missing library is treated as in [`Tools::find`].
+pub fn with_mbedtls(source: &Path, folder: &Path) -> Option<PathBuf> {
+    let header = ["-E", "-include", "mbedtls/ssl.h", "-xc", "/dev/null"];
+    found_or_skipped(works(Command::new("cc").args(header), "libmbedtls-dev"))?;
+    let (program, libraries) = (folder.join("device"), ["-lmbedtls", "-lmbedx509", "-lmbedcrypto"]);
+    let built = Command::new("cc").arg(source).arg("-o").arg(&program).args(libraries).output().unwrap();
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    Some(program)
 }
 
 fn program(name: &str) -> Result<PathBuf, String> {
