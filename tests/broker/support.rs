@@ -197,8 +197,8 @@ fn a_token_as_user_name_and_a_payload_that_a_central_broker_quotes_are_shown_now
     ];
     let bridge = |(n, port): (usize, &u16)| {
         format!(
-            "[[bridge]]\nname = 'b{n}'\nurl = 'stomp://127.0.0.1:{port}'\nclient_id = 'g{n}'\nusername = '{TOKEN}'\n\
-             out = [{{ filter = 'up/#', remote_prefix = '/queue/' }}]\n"
+            "[[bridge]]\nname = 'b{n}'\nurl = 'stomp://127.0.0.1:{port}'\nclient_id = 'g{n}'\n\
+             username = '{TOKEN}'\nout = [{{ filter = 'up/#', remote_prefix = '/queue/' }}]\n"
         )
     };
     let gateway =
@@ -218,7 +218,7 @@ fn a_token_as_user_name_and_a_payload_that_a_central_broker_quotes_are_shown_now
 
 #[test]
 fn the_status_in_the_bundle_is_whole_with_many_clients() {
-    let gateway = Gateway::start();
+    let gateway = GatewayOptions::new().config("[store]\n").start();
     // Long names make it as large as many more clients do.
     let login = |n: u32| Login::fresh(Version::V5, &format!("{n:0900}"));
     let _clients: Vec<_> = (0..200).map(|n| login(n).open(gateway.address()).unwrap()).collect();

@@ -1,9 +1,9 @@
 //! `mqtt.copy_per_subscription_id`: a message that matches several subscriptions of a client is sent once for
 //! each subscription identifier (MQTT 5.0, 3.3.4).
 //!
-//! The message is in the session's queue once. Its delivery goes last and settles it. The further copies go in
-//! front of it, so they have arrived when it is acknowledged, and they are sent again whenever it is. Nothing
-//! of them is stored; therefore they have QoS 1 at most.
+//! The message is in the session's queue once. Its delivery goes last and settles it. The further copies go
+//! in front of it, so they have arrived when it is acknowledged, and they are sent again whenever it is.
+//! Nothing of them is stored; therefore they have QoS 1 at most.
 //!
 //! Bound: [`COPIES_MAX`].
 

@@ -1,8 +1,8 @@
 //! When TCP must acknowledge a client's bytes at once.
 //!
-//! Nothing answers a client's PUBACK or PUBCOMP, so TCP delays its own acknowledgement by 40 ms. A client with
-//! Nagle's algorithm holds its next PUBLISH back for that long. Only a client that both publishes and receives
-//! can be affected, so no other one costs a system call.
+//! Nothing answers a client's PUBACK or PUBCOMP, so TCP delays its own acknowledgement by 40 ms. A client
+//! with Nagle's algorithm holds its next PUBLISH back for that long. Only a client that both publishes and
+//! receives can be affected, so no other one costs a system call.
 
 use std::cell::Cell;
 

@@ -60,9 +60,9 @@ impl Hello {
     }
 }
 
-/// The answer to a ClientHello, with each message of its first record in a record of its own, as OpenSSL sends
-/// them. rustls puts them all into one, which a device with small buffers cannot hold. That record is never
-/// encrypted.
+/// The answer to a ClientHello, with each message of its first record in a record of its own, as OpenSSL
+/// sends them. rustls puts them all into one, which a device with small buffers cannot hold. That record is
+/// never encrypted.
 pub(crate) fn one_record_per_message(flight: &[u8]) -> Vec<u8> {
     let split = || {
         let (head @ [HANDSHAKE, ..], mut rest) = flight.split_first_chunk::<3>()? else { return None };
