@@ -25,7 +25,7 @@ It prints up to 20 messages per second, 1,024 bytes of each, and counts those th
 
 Examples:
   tidegate watch 'sensors/#'
-  tidegate watch --client pump-3
+  tidegate watch 'plant/#' --client pump-3
   tidegate watch --json 'sensors/+/temperature'")]
 pub struct WatchArgs {
     /// Topic filter, quoted for the shell.
