@@ -5,8 +5,8 @@ use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::forward_to_deserialize_any;
 
 use crate::raw::{
-    Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawDurability, RawFleet, RawIn, RawJwt, RawLimits,
-    RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore,
+    Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawClock, RawDurability, RawFleet, RawIn, RawJwt,
+    RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore,
     RawTopicRule, RawUnpack, RawUpstream,
 };
 
@@ -52,6 +52,7 @@ pub fn section(path: &str) -> Option<Section> {
         "access" => Section::Table(fields_of::<RawAccess>()),
         "jwt" => Section::Table(fields_of::<RawJwt>()),
         "admin" => Section::Table(fields_of::<RawAdmin>()),
+        "clock" => Section::Table(fields_of::<RawClock>()),
         "log" => Section::Table(fields_of::<RawLog>()),
         _ => return None,
     })

@@ -11,7 +11,7 @@ use crate::keys::{self, Section};
 use crate::place::{KeySource, Origins, SettingsError};
 
 /// Sections whose keys are named in hints.
-const SECTIONS: [&str; 20] = [
+const SECTIONS: [&str; 21] = [
     "listener",
     "access",
     "jwt",
@@ -31,6 +31,7 @@ const SECTIONS: [&str; 20] = [
     "unpack",
     "fleet",
     "admin",
+    "clock",
     "log",
 ];
 
