@@ -204,6 +204,12 @@ impl Uplink {
             self.session.take_output(out);
             self.link.handle_protocol_output(|| self.session.is_subscribe_due());
         }
+        if let Some(receipt) = self.link.poll_pack_receipt() {
+            if let Err(why) = self.session.send(&Order::Send(receipt), now.mono, out) {
+                self.link.handle_outcome(Outcome::Remark(format!("a receipt cannot be sent: {why}")), now);
+            }
+            return true;
+        }
         let Some(order) = self.link.poll_send(now) else { return false };
         match (self.session.send(&order, now.mono, out), &order) {
             (Ok(()), _) => self.link.handle_sent(),

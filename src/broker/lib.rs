@@ -110,7 +110,7 @@ impl Broker {
     /// An empty broker. `seed` makes the client identifiers that it assigns hard to guess.
     pub fn new(limits: Limits, seed: u64) -> Self {
         Self {
-            unpack: Unpack::new(limits.unpack.clone()),
+            unpack: Unpack::new(&limits),
             dispatcher: Dispatcher::new(limits, seed),
             wills: Wills::default(),
             transactions: Transactions::new(),

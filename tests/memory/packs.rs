@@ -1,7 +1,6 @@
 //! What packs make an unpacker keep, several times beyond its limits.
 
 use tidegate_model::Protocol::Mqtt;
-use tidegate_model::limits::unpack::{INCOMPLETE_INDEX_BYTES_MAX, SEEN_BYTES_MAX};
 use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Head, Item, Writer};
 
@@ -34,7 +33,7 @@ fn notes_of_what_was_seen_stay_within_their_part() {
         }
         writer.finish(pack::PACK_BYTES_MAX).expect("it fits").bytes
     });
-    assert_within(rig, SEEN_BYTES_MAX as u64 + SUBSCRIPTIONS_BYTES / 8);
+    assert_within(rig, limits().seen_bytes_max() + SUBSCRIPTIONS_BYTES / 8);
 }
 
 #[test]
@@ -48,6 +47,6 @@ fn incomplete_messages_stay_within_their_part() {
     assert!(stats.incomplete_messages > 500 && stats.refused > 500, "{stats:?}");
     assert_within(
         rig,
-        INCOMPLETE_INDEX_BYTES_MAX + limits().piece_cache_bytes_max() + SUBSCRIPTIONS_BYTES / 8,
+        limits().incomplete_index_bytes_max() + limits().piece_cache_bytes_max() + SUBSCRIPTIONS_BYTES / 8,
     );
 }

@@ -35,10 +35,9 @@ pub fn figures(status: &Status) -> String {
     status.upstreams.iter().for_each(|sharing| upstreams(&mut out, sharing, now));
     status.bridges.iter().for_each(|bridge| ledger(&mut out, bridge));
     links(&mut out, &status.links, now);
-    let unpacked = status
-        .unpack
-        .iter()
-        .flat_map(|unpack| ["unpack", "", ""].into_iter().zip(super::unpack::lines(unpack)));
+    let unpacked = status.unpack.iter().flat_map(|unpack| {
+        ["unpack"].into_iter().chain(std::iter::repeat("")).zip(super::unpack::lines(unpack))
+    });
     unpacked.for_each(|(label, text)| line(&mut out, label, &text));
     queues(&mut out, status);
     out

@@ -1,14 +1,15 @@
 //! What `[[unpack]]` has done, in words.
 
-use tidegate_model::status::UnpackStatus;
+use tidegate_model::status::{FailingSite, UnpackStatus};
+use tidegate_model::text::{cause, span, topic};
 
 use super::table::bytes;
 
 /// For a person at a terminal.
-pub(super) fn lines(unpack: &UnpackStatus) -> [String; 3] {
+pub(super) fn lines(unpack: &UnpackStatus) -> Vec<String> {
     let UnpackStatus { packs, messages, duplicates, dead_letters, refused, pieces, topics, .. } = unpack;
     let (packed, unpacked) = (bytes(unpack.pack_bytes), bytes(unpack.message_bytes));
-    [
+    let mut lines = vec![
         format!("packs {packs} ({packed}), messages {messages} ({unpacked}), pack topics {topics}"),
         format!("duplicates dropped {duplicates}, packs rejected {refused}, dead letters {dead_letters}"),
         format!(
@@ -17,7 +18,24 @@ pub(super) fn lines(unpack: &UnpackStatus) -> [String; 3] {
             bytes(unpack.incomplete_bytes),
             unpack.incomplete_dropped
         ),
-    ]
+        format!(
+            "receipts {}, out of sequence {}, messages rejected {}, not retained {}, packs dropped {}",
+            unpack.receipts,
+            unpack.out_of_sequence,
+            unpack.rejected_messages,
+            unpack.not_retained,
+            unpack.dropped_packs
+        ),
+    ];
+    lines.extend(unpack.failing.iter().map(failing));
+    let more = unpack.failing_sites.saturating_sub(unpack.failing.len() as u64);
+    lines.extend((more > 0).then(|| format!("and {more} more sites")));
+    lines
+}
+
+/// Without a full stop.
+pub(super) fn failing(site: &FailingSite) -> String {
+    format!("{} has failed for {}: {}", topic(&site.topic), span(site.age_ms / 1000), cause(&site.reason))
 }
 
 #[cfg(test)]

@@ -231,7 +231,9 @@ impl MessageRoutes {
                 let error = "a subscriber's queue or the disk is full: check the queues";
                 Err(refuse(StatusCode::CONFLICT, "full", error).into())
             }
-            Some(PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized) => {
+            Some(
+                PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized | PublishOutcome::PackRejected,
+            ) => {
                 let error = format!("publishing to {topic} is not allowed");
                 Err(refuse(StatusCode::FORBIDDEN, "not_allowed", error).into())
             }

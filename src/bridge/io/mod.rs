@@ -478,6 +478,9 @@ impl LinkTask {
                     topic, "a message from the central broker is dropped: no `in` rule matches its topic"
                 );
             }
+            Notice::InboundHeld { topic } => {
+                warn!(link, topic, "messages from the central broker are held: a queue or the disk is full");
+            }
             Notice::Loop { topic } => debug!(link, topic, "a message came back and is dropped"),
         }
     }

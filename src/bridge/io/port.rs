@@ -10,9 +10,9 @@ use crate::link::window::QUARANTINED_MAX;
 /// Commands that may wait for the broker, in messages.
 pub(crate) const PORT_COMMANDS_MAX: usize = 256;
 
-/// Answers that may wait for the bridge: one for each message that it has brought from its central broker,
+/// Answers that may wait for the bridge: two for each pack that it has brought from its central broker,
 /// which names them with 16 bits. A commit answers for all of them at a time.
-pub(crate) const PORT_ANSWERS_MAX: usize = 65_535;
+pub(crate) const PORT_ANSWERS_MAX: usize = 2 * 65_535;
 
 /// QoS 0 messages that may wait for the bridge; those beyond are dropped. They have places of their own, so
 /// that they take none from what must not be lost.

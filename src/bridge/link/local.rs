@@ -3,7 +3,7 @@
 use tidegate_model::api::{Note, Refusal, SessionKind, SubscribeOutcome, Will};
 use tidegate_model::{
     ClientCommand, ClientEvent, CloseReason, ConnectRequest, LinkCommand, Message, MessageHead, Now,
-    Priority, Qos, ReplyTag, SessionExpiry,
+    Priority, PublishOutcome, Qos, ReplyTag, SessionExpiry,
 };
 
 use super::Link;
@@ -55,8 +55,12 @@ impl Link {
             ClientEvent::Connected(connected) => self.on_session(priority, connected.subscribers_note, now),
             ClientEvent::Deliver(delivery) => self.admit(priority, delivery, now),
             ClientEvent::Published { tag, outcome, .. } => {
+                if outcome == PublishOutcome::QuotaExceeded {
+                    self.inbound.note_no_room(tag, outbox, now.mono);
+                }
                 self.inbound.published(tag, outcome, outbox, now.mono)
             }
+            ClientEvent::PackReceipt(receipt) => self.inbound.push_pack_receipt(receipt),
             ClientEvent::Subscribed { outcomes, .. } => {
                 log_refused_filters(config, priority, &outcomes, outbox)
             }

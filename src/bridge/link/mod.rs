@@ -51,7 +51,7 @@ use tidegate_model::{Calendar, ClientCommand, LinkCommand, Mono, Now, Priority};
 
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;
-use crate::orders::{Cause, Order, Outcome, Tag};
+use crate::orders::{Cause, Order, OutMessage, Outcome, Tag};
 use crate::status::{LinkSnapshot, LinkState};
 use connector::Connector;
 pub use connector::{Transport, backoff};
@@ -229,6 +229,13 @@ impl Link {
         self.outbox.poll_command()
     }
 
+    /// The next receipt for a pack that the link has brought. It goes before any order, and neither waits for
+    /// the link's own messages nor counts among them.
+    #[inline]
+    pub(crate) fn poll_pack_receipt(&mut self) -> Option<OutMessage> {
+        if self.connector.is_up() { self.inbound.poll_pack_receipt() } else { None }
+    }
+
     /// The next thing to log.
     pub fn poll_notice(&mut self) -> Option<Notice> {
         self.outbox.poll_notice()
@@ -274,6 +281,7 @@ impl Link {
             });
         }
         progress.transmitted_ms = self.acks.transmitted_at().map(|at| now.mono.millis_since(at));
+        progress.inbound_held = self.inbound.held(now.mono);
         progress.receive_maximum = self.window.limiting_receive_maximum();
         progress.subscriber_wait_ms = self.subscribers.holds_until().map(|end| end.millis_since(now.mono));
         progress.no_subscribers = self.subscribers.no_subscribers(now.mono);

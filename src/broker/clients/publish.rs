@@ -34,7 +34,7 @@ impl Broker {
             Ok(()) if self.links.intercepts(&self.dispatcher.sessions[key], &message) => {
                 Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
             }
-            Ok(()) if self.unpack.is_pack_topic(topic) => {
+            Ok(()) if self.unpack.claims(topic) => {
                 return self.publish_pack(key, PublishRequest { tag, message }, may_wait, now);
             }
             Ok(()) => self.dispatcher.distribute_in_order(&message, topic, key, now),
@@ -69,7 +69,7 @@ impl Broker {
         }
     }
 
-    /// Unpacks a message that its client may publish, and answers it.
+    /// Unpacks a message that its client may publish, and answers it. Only the unpacker publishes receipts.
     #[inline(never)]
     fn publish_pack(
         &mut self,
@@ -78,8 +78,11 @@ impl Broker {
         may_wait: MayWait,
         now: Now,
     ) -> Handled {
-        let PublishRequest { tag, message } = &request;
-        let arrival = Arrival { message, publisher: key, own_name: self.links.gateway(), may_wait, now };
+        if !self.unpack.is_pack_topic(request.message.topic()) {
+            return self.reject_publish(key, request, PublishOutcome::TopicInvalid, may_wait);
+        }
+        let (PublishRequest { tag, message }, own_name) = (&request, self.links.gateway());
+        let arrival = Arrival { message, publisher: Some(key), own_name, may_wait, is_retry: false, now };
         match self.unpack.receive(&mut self.dispatcher, &arrival) {
             Ok(()) => {
                 self.dispatcher.acknowledge_publish(key, *tag, message, Distributed::written(), now);

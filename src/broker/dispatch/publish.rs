@@ -166,11 +166,11 @@ impl Dispatcher {
     }
 
     /// Delivers a message that [needs no plan](Self::needs_no_plan). Says whether anybody wants it.
-    fn pass_on(&mut self, routes: &[Route], message: &Message, publisher: Option<SessionKey>) -> bool {
+    pub(crate) fn pass_on(&mut self, routes: &[Route], message: &Message, from: Option<SessionKey>) -> bool {
         let mut is_wanted = false;
         for route in routes {
             if let Sink::Session(key) = route.sink
-                && let Some(grant) = self.grant_for(key, route, message, publisher)
+                && let Some(grant) = self.grant_for(key, route, message, from)
             {
                 let subscription_ids = grant.subscription_ids.clone();
                 let options = DeliveryOptions { qos: Qos::AtMostOnce, retain: false, subscription_ids };
@@ -190,7 +190,7 @@ impl Dispatcher {
         now: Now,
     ) -> Result<Distributed, PublishOutcome> {
         let Routed { message, topic, to_queue, publisher, routes, decides, treatment } = routed;
-        self.plan_routes(routes, treatment, message, publisher, plan)?;
+        self.plan_routes(routes, treatment, message, (publisher, publisher.is_some()), plan)?;
         let retained =
             message.retain() && !to_queue && self.retain(message, decides, publisher.is_none(), now)?;
 
@@ -224,7 +224,7 @@ impl Dispatcher {
         routes: &[Route],
         treatment: Treatment,
         message: &Message,
-        publisher: Option<SessionKey>,
+        (publisher, can_refuse): (Option<SessionKey>, bool),
         plan: &mut Vec<Planned>,
     ) -> Result<(), PublishOutcome> {
         let is_sys = message.topic_bytes().starts_with(SYS_PREFIX.as_bytes());
@@ -250,13 +250,12 @@ impl Dispatcher {
                 Sink::Group(key) => self.plan_group(key, message, qos_max),
             };
             if planned.queued {
-                planned.verdict =
-                    self.verdict_for(planned.queue, message, publisher.is_some() && !planned.is_kept)?;
+                planned.verdict = self.verdict_for(planned.queue, message, can_refuse && !planned.is_kept)?;
             }
             plan.push(planned);
         }
         if self.disk.is_tight() {
-            self.plan_space(plan, message, treatment, publisher.is_some())?;
+            self.plan_space(plan, message, treatment, can_refuse)?;
         }
         Ok(())
     }
@@ -569,7 +568,7 @@ impl Dispatcher {
         let routes = self.router.route(message.topic());
         let mut plan = std::mem::take(&mut self.plan);
         // It joins no queue, so none can refuse it.
-        if self.plan_routes(&routes, Treatment::default(), message, None, &mut plan).is_ok() {
+        if self.plan_routes(&routes, Treatment::default(), message, (None, false), &mut plan).is_ok() {
             plan.retain(|planned| match planned.sink {
                 Sink::Session(key) => self.sessions[key].conn.is_some(),
                 Sink::Group(_) => true,

@@ -56,6 +56,13 @@ impl Dispatcher {
         });
     }
 
+    /// Why a message has found no room.
+    #[cold]
+    pub(crate) fn explain_no_room(&mut self, message: &Message) -> Why {
+        let (routes, decides) = self.router.route_and_rule(message.topic());
+        self.why_no_room(message, &routes, decides)
+    }
+
     /// Which queue has no room for a message that was refused.
     fn why_no_room(&self, message: &Message, routes: &[Route], decides: Decides) -> Why {
         let topic = message.topic();

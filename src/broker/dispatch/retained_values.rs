@@ -59,6 +59,11 @@ impl RetainedValues {
         !is_value || !finds_full && self.values.has_room_for(message) && !self.is_too_large(message)
     }
 
+    /// See [`Retained::is_partial`].
+    pub(super) fn set_partial(&mut self) {
+        self.values.is_partial = true;
+    }
+
     /// Makes the message its topic's value. `false`: there is no room.
     pub(super) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
         let is_recent =

@@ -308,6 +308,7 @@ fn lists_bytes(event: &ClientEvent) -> usize {
     match event {
         ClientEvent::Subscribed { outcomes, .. } => heap_bytes(size_of_val(&**outcomes)),
         ClientEvent::Unsubscribed { existed, .. } => heap_bytes(size_of_val(&**existed)),
+        ClientEvent::PackReceipt(receipt) => receipt.memory(),
         ClientEvent::Connected(connected) => {
             let texts = [&connected.assigned_client_id, &connected.response_information];
             heap_bytes(size_of_val(&**connected))

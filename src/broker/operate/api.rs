@@ -35,7 +35,8 @@ impl Broker {
         }
         let from = selection.next_queue(&self.dispatcher.queues)?;
         self.pause_bridges(&selection, now);
-        let done = Move { from, name, to, sharding: &self.links.sharding }.some(&mut self.dispatcher, now)?;
+        let Self { dispatcher, links, unpack, .. } = self;
+        let done = Move { from, name, to, links, unpack }.some(dispatcher, now)?;
         Ok(self.operate.end_step(&mut self.dispatcher, &selection, done, now))
     }
 
@@ -80,7 +81,7 @@ impl Broker {
         if changes_queues {
             self.pause_bridges(&selection, now);
         }
-        let Self { dispatcher, operate, links, .. } = self;
+        let Self { dispatcher, operate, links, unpack, .. } = self;
         if matches!(action, SearchAction::Move(_)) && !dispatcher.disk().may_move() {
             return Ok(None);
         }
@@ -89,7 +90,7 @@ impl Broker {
             operate.end_job(dispatcher, &selection, now);
             return Err(OperateError::Unavailable);
         }
-        let found = step.act(dispatcher, (name, action), part, &links.sharding, now)?;
+        let found = step.act(dispatcher, (name, action), part, (&*links, unpack), now)?;
         if found.next.is_none() && changes_queues {
             operate.end_job(dispatcher, &selection, now);
         }

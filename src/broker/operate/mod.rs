@@ -98,12 +98,29 @@ pub enum OperateError {
     /// The target takes nothing.
     #[error("the target queue cannot be created or is full")]
     TargetFull,
+    /// A dead pack is still damaged or forbidden.
+    #[error("a pack still cannot be unpacked in full: correct what its dead-letter-detail says, or purge it")]
+    BadPack,
+    /// The rights of a dead pack's publisher are not known.
+    #[error("the ACL of a pack's publisher applies, so it must be connected: try again when it is")]
+    PublisherOffline,
+    /// The store has to write or read first. The job continues with the next call.
+    #[error("the store is busy: try again")]
+    Busy,
 }
 
 impl OperateError {
     /// The error concerns one message: others of the same queue may still be moved.
     fn is_of_one_message(self) -> bool {
-        matches!(self, Self::NoOrigin | Self::NoSuchLink | Self::NotCovered | Self::SameQueue)
+        matches!(
+            self,
+            Self::NoOrigin
+                | Self::NoSuchLink
+                | Self::NotCovered
+                | Self::SameQueue
+                | Self::BadPack
+                | Self::PublisherOffline
+        )
     }
 }
 

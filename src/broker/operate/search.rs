@@ -16,9 +16,10 @@ use super::parts::{PageReader, Part, memory_part};
 use super::transfer::{Move, take_out};
 use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError};
 use crate::dispatch::Dispatcher;
-use crate::links::sharding::Sharding;
+use crate::links::Links;
 use crate::queue::table::Queues;
 use crate::queue::{Discard, Owner};
+use crate::unpack::Unpack;
 
 /// A position in a search has a message's sequence number in these low bits, and the number of its queue in
 /// the [`Selection`] above them.
@@ -162,7 +163,7 @@ impl<'a> Step<'a> {
         dispatcher: &mut Dispatcher,
         (name, action): (&str, SearchAction<'_>),
         part: Part,
-        sharding: &Sharding,
+        (links, unpack): (&Links, &mut Unpack),
         now: Now,
     ) -> Result<Found, OperateError> {
         let mut found = Found { lacks_some: part.is_unavailable, ..Found::default() };
@@ -182,14 +183,14 @@ impl<'a> Step<'a> {
                     dispatcher.stats.purged += u64::from(is_purged);
                     Ok(1)
                 }
-                SearchAction::Move(to) => {
-                    Move { from: self.key, name, to, sharding }.one(dispatcher, &entry, now).map(|()| 1)
-                }
+                SearchAction::Move(to) => Move { from: self.key, name, to, links, unpack: &mut *unpack }
+                    .one(dispatcher, &entry, now)
+                    .map(|()| 1),
             };
             match done {
                 Ok(count) => found.done += count,
                 Err(error) if error.is_of_one_message() => found.stay.get_or_insert((0, error)).0 += 1,
-                Err(error) if found.done == 0 => return Err(error),
+                Err(error) if found.done == 0 && error != OperateError::Busy => return Err(error),
                 Err(_) => {
                     next = seq;
                     break;

@@ -1,8 +1,10 @@
 //! The broker's part of a status, and views of its queues and sessions for operators.
 
 use tidegate_model::api::Will;
-use tidegate_model::status::{Retained, Sessions, Status, StoreCapacity, StoreStatus, Work, causes};
-use tidegate_model::{ConnId, Qos, SessionExpiry, Wall};
+use tidegate_model::status::{
+    Retained, Sessions, Status, StoreCapacity, StoreStatus, UnpackStatus, Work, causes,
+};
+use tidegate_model::{ConnId, Now, Qos, SessionExpiry, Wall};
 
 use crate::Broker;
 use crate::dispatch::classes::is_memory;
@@ -155,9 +157,13 @@ impl Broker {
             retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
             store: store.map(|store| self.with_room(store)).unwrap_or_default(),
             upstreams: self.sharings().collect(),
-            unpack: self.unpack_stats(),
             ..Status::default()
         }
+    }
+
+    /// [`unpack_stats`](Self::unpack_stats) with the sites that fail.
+    pub fn unpack_status(&self, now: Now) -> Option<UnpackStatus> {
+        self.unpack.status(now.mono)
     }
 
     fn with_room(&self, mut store: StoreStatus) -> StoreStatus {

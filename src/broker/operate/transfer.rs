@@ -9,22 +9,26 @@ use tidegate_model::{DeliveryOptions, Message, MessageHead, Now, Priority, Queue
 use super::names::Selection;
 use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::named::dead_letters::is_dead_letter_property;
+use crate::dispatch::named::dead_letters::{is_dead_letter_property, property};
 use crate::dispatch::placement::bridge_of;
 use crate::dispatch::session_queues::SessionQueues;
 use crate::dispatch::space::Claim;
+use crate::links::Links;
 use crate::links::sharding::Sharding;
 use crate::queue::Discard;
 use crate::queue::window::Entry;
+use crate::unpack::Unpack;
 
 /// A move out of one queue.
 pub(super) struct Move<'a> {
     pub(super) from: QueueKey,
     /// What the operator has called that queue.
     pub(super) name: &'a str,
-    /// The name of the target. `None`: each dead letter returns to the queue that it came from.
+    /// The name of the target. `None`: each dead letter returns to the queue that it came from, and a pack is
+    /// unpacked.
     pub(super) to: Option<&'a str>,
-    pub(super) sharding: &'a Sharding,
+    pub(super) links: &'a Links,
+    pub(super) unpack: &'a mut Unpack,
 }
 
 /// The queue that messages are to join, by the name that an operator has given.
@@ -35,7 +39,7 @@ pub(super) struct Target<'a> {
 
 impl Move<'_> {
     /// Moves some of the waiting messages that are in memory. Returns how many, or why not even one.
-    pub(super) fn some(&self, dispatcher: &mut Dispatcher, now: Now) -> Result<u64, OperateError> {
+    pub(super) fn some(&mut self, dispatcher: &mut Dispatcher, now: Now) -> Result<u64, OperateError> {
         if !dispatcher.disk().may_move() {
             return Ok(0);
         }
@@ -49,6 +53,7 @@ impl Move<'_> {
                     stays.get_or_insert(error);
                     continue;
                 }
+                Err(OperateError::Busy) => return Ok(done),
                 Err(error) if done == 0 => return Err(error),
                 Err(_) => break,
             }
@@ -59,17 +64,26 @@ impl Move<'_> {
     }
 
     pub(super) fn one(
-        &self,
+        &mut self,
         dispatcher: &mut Dispatcher,
         entry: &Entry,
         now: Now,
     ) -> Result<(), OperateError> {
-        let name = self.to.map_or_else(|| origin(&entry.message), Ok)?;
+        if self.to.is_none() && self.unpack.is_dead_pack(&entry.message) {
+            self.unpack.retry(dispatcher, &entry.message, self.links.gateway(), now)?;
+            let count = u64::from(take_out(dispatcher, self.from, entry, Discard::Moved));
+            dispatcher.stats.moved += count;
+            // It joins no other queue: the unpacker has consumed it.
+            dispatcher.stats.settled += count;
+            return Ok(());
+        }
+        let name = self.to.or_else(|| property(&entry.message, ORIGIN)).ok_or(OperateError::NoOrigin)?;
         if name == self.name {
             return Err(OperateError::SameQueue);
         }
         let message = without_dead_letter_properties(&entry.message);
-        let target = Target { name, sharding: self.sharding }.queue(dispatcher, Some(self.from), &message)?;
+        let target =
+            Target { name, sharding: &self.links.sharding }.queue(dispatcher, Some(self.from), &message)?;
         if target == self.from {
             return Err(OperateError::SameQueue);
         }
@@ -189,13 +203,6 @@ pub(super) fn take_out(dispatcher: &mut Dispatcher, key: QueueKey, entry: &Entry
     queue.settle_stored_in(&mut dispatcher.journal, seq, size);
     dispatcher.forget_delivery(key, seq);
     true
-}
-
-/// The queue that a dead letter comes from.
-fn origin(message: &Message) -> Result<&str, OperateError> {
-    let user = message.properties().map_or(&[][..], |properties| &properties.user);
-    let origin = user.iter().rev().find(|(name, _)| &**name == ORIGIN).map(|(_, value)| &**value);
-    origin.ok_or(OperateError::NoOrigin)
 }
 
 /// The message without its dead-letter properties.

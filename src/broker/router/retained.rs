@@ -69,6 +69,8 @@ pub struct RetainedSlice {
 /// All retained messages.
 #[derive(Debug)]
 pub struct Retained {
+    /// Values were passed on that found no room here. So a topic without a value may have one elsewhere.
+    pub is_partial: bool,
     messages_max: usize,
     bytes_max: u64,
     bytes: u64,
@@ -86,6 +88,7 @@ impl Retained {
     /// Nothing is retained; `retained_messages_max` and `retained_bytes_max` will hold.
     pub fn new(limits: &Limits) -> Self {
         Self {
+            is_partial: false,
             messages_max: usize::try_from(limits.retained_messages_max).unwrap_or(usize::MAX),
             bytes_max: limits.retained_bytes_max,
             bytes: 0,

@@ -1,6 +1,8 @@
 //! Packs: what comes out, what is dropped as seen, rights, full destinations, and pieces.
 
+mod apart;
 mod pieces;
+mod receipts;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use tidegate_model::link::VIA_PROPERTY;
 use tidegate_model::message::MessageId;
 use tidegate_model::message::dead_letter::{DETAIL, REASON};
 use tidegate_model::pack::{self, Head, Item, Writer};
-use tidegate_model::status::UnpackStatus;
+use tidegate_model::status::{FailingSite, UnpackStatus};
 use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
@@ -76,6 +78,19 @@ impl Rig {
     fn restart_datacenter(&mut self) -> (ConnId, ConnId) {
         self.kill_and_restart(1);
         (self.transient("gateway"), self.durable("app").0)
+    }
+
+    fn bridge(&mut self) -> ConnId {
+        self.connect_with("$bridge/central", |request| request.kind = SessionKind::Bridge)
+    }
+
+    fn set_acl(&mut self, text: &str) {
+        let rules = Some(Arc::new(RuleSet::parse("acl", text, true).unwrap()));
+        self.broker.set_access(AccessRules { rules, ..AccessRules::default() }, self.now());
+    }
+
+    fn failing(&self) -> Vec<FailingSite> {
+        self.broker.unpack_status(self.now()).unwrap().failing
     }
 
     fn pack_command(&self, topic: &str, bytes: &[u8]) -> ClientCommand {
@@ -205,24 +220,21 @@ fn a_message_comes_out_as_if_bridged_and_is_never_unpacked_again() {
 #[test]
 fn a_pack_has_no_more_rights_than_its_topic_and_its_publisher() {
     let (mut rig, gateway, app) = Rig::datacenter(limits());
-    let acl = |text: &str| {
-        let rules = Some(Arc::new(RuleSet::parse("acl", text, true).unwrap()));
-        AccessRules { rules, ..AccessRules::default() }
-    };
-    rig.broker.set_access(acl("deny write sites/17/secret\n"), rig.now());
+    rig.set_acl("deny write sites/17/secret\n");
     let topics = ["sites/18/a", "sites/170/a", "$queue/jobs", "$SYS/x", TOPIC, "sites/17/secret"];
     for (number, topic) in (1..).zip(topics) {
         let items = [item(2 * number, topic, b"bad"), item(2 * number + 1, "sites/17/a", b"good")];
         assert_eq!(rig.send_pack(gateway, &pack_of(&head("dc"), &items)), [ACCEPTED]);
     }
     rig.send(gateway, rig.pack_command("/pack", &pack_of(&head("dc"), &[item(1, "/a", b"bad")])));
+    assert_eq!(rig.outcomes(gateway), [PublishOutcome::PackRejected], "nothing of it may come out");
     assert_eq!(rig.drain(app), ["good"; 6]);
     let letters = rig.dead_packs();
     for ((letter, why), topic) in letters.iter().zip(topics) {
         assert!(letter.topic() == TOPIC && why.starts_with("1 of 2") && why.contains(topic), "{why}");
     }
-    assert!(letters[6].1.contains("no parent"));
-    rig.broker.set_access(acl(""), rig.now());
+    assert!(letters.len() == 6 && rig.failing().iter().any(|site| site.reason.contains("no parent")));
+    rig.set_acl("");
     rig.send_pack(gateway, letters[5].0.payload());
     assert_eq!(rig.drain(app), ["bad"], "the dead letter brings the rest");
 }
@@ -279,7 +291,7 @@ fn a_pack_waits_for_a_queue_that_blocks() {
 fn a_bridge_takes_back_what_it_brought_in_a_pack_and_a_client_with_no_local_does_not() {
     let mut rig = Rig::with(with_small_queue(Overflow::Reject, "$bridge/*"));
     rig.broker.links_mut().set_gateway("unpacker");
-    let bridge = rig.connect_with("$bridge/central", |request| request.kind = SessionKind::Bridge);
+    let bridge = rig.bridge();
     let gateway = rig.transient("gateway");
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, no_local: true, ..SubscribeOptions::default() };
     [bridge, gateway].into_iter().for_each(|conn| rig.subscribe_with(conn, "sites/#", options, None));

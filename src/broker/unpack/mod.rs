@@ -10,13 +10,18 @@
 //!   what is new comes out.
 //! - A pack that is not acknowledged waits or is refused as a whole. No decompressed pack is kept.
 //! - A message of an acknowledged pack is left out only if it was seen before, if it is a resent value that
-//!   is retained here already, if it has expired, or if the pack is a dead letter.
+//!   is retained here already, if it has expired, if the pack is a dead letter, or if the
+//!   receipt says so.
 //!
 //! | module | job |
 //! |---|---|
-//! | `contents` | which messages may come out, and their commit |
+//! | `rights` | which messages may come out |
+//! | `contents` | which of them are new, and their commit |
 //! | `pieces` | large messages that are incomplete |
-//! | `order` | no pack overtakes one that was refused |
+//! | `receipts`, `streams` | packs that ask for a receipt, and their order |
+//! | `order` | without receipts, no pack overtakes one that was refused |
+//! | `dead` | packs as dead letters, and their retry |
+//! | `failing` | the sites whose packs are not taken |
 //! | `source` | the time, ID, priority and expiry of what comes out |
 //! | `unsynced` | bounds what was unpacked and is not durable |
 //!
@@ -24,35 +29,37 @@
 //! [`tidegate_model::limits::unpack`].
 
 mod contents;
+mod dead;
+mod failing;
 mod order;
 mod pieces;
+mod receipts;
+mod rights;
 mod source;
+mod streams;
 mod unsynced;
 
 use std::sync::Arc;
 
-use tidegate_model::limits::DEAD_LETTERS;
-use tidegate_model::limits::unpack::SEEN_BYTES_MAX;
-use tidegate_model::message::dead_letter::DETAIL;
-use tidegate_model::pack::{self, Pack, Seen};
+use tidegate_model::pack::{self, Pack, ReadError, Seen};
 use tidegate_model::refusals::Cause;
-use tidegate_model::refusals::text::plain;
 use tidegate_model::status::UnpackStatus;
 use tidegate_model::storage::{RecoveredQueue, Space};
-use tidegate_model::topic::{self, QUEUE_PREFIX};
-use tidegate_model::{Message, Mono, Now, Page, PublishOutcome, Qos, QueueId, SessionKey};
+use tidegate_model::{Limits, Message, Mono, Now, Page, PublishOutcome, Qos, QueueId, SessionKey, topic};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;
-use crate::dispatch::named::dead_letters::{Reason, dead_letter};
+use failing::Failing;
 use order::{Barriers, Cursors, Place};
 use pieces::Pieces;
+use rights::Rejections;
+use streams::Streams;
 use unsynced::Unsynced;
 
 /// Begins the keys of the rows that note what was seen.
 const SEEN_ROW: &[u8] = b"unpack/seen/";
-/// Longest reason in a dead letter, in bytes.
-const DETAIL_BYTES_MAX: usize = 512;
+/// The key of an empty row: a value has come out that was not retained here.
+const NOT_RETAINED_ROW: &[u8] = b"unpack/not-retained";
 
 /// The state of all pack topics.
 #[derive(Debug)]
@@ -64,20 +71,25 @@ pub(crate) struct Unpack {
     unsynced: Unsynced,
     barriers: Barriers,
     cursors: Cursors,
+    streams: Streams,
+    failing: Failing,
     stats: UnpackStatus,
 }
 
 /// A pack as it has arrived.
 pub(crate) struct Arrival<'a> {
     pub(crate) message: &'a Message,
-    pub(crate) publisher: SessionKey,
+    /// `None`: it is a dead letter to which no ACL applies.
+    pub(crate) publisher: Option<SessionKey>,
     /// The name of this gateway in the path of messages.
     pub(crate) own_name: Option<Arc<str>>,
     pub(crate) may_wait: MayWait,
+    /// It is a dead letter that an operator retries.
+    pub(crate) is_retry: bool,
     pub(crate) now: Now,
 }
 
-/// Why a pack is not acknowledged.
+/// Why a pack is not taken.
 #[derive(Debug)]
 enum Setback {
     /// The store has to write or read something first.
@@ -88,8 +100,10 @@ enum Setback {
     NoRoom(&'static str),
     /// An earlier pack was refused and has not come again.
     Overtakes,
-    /// It is a piece that continues nothing. Its sender has to start the message again.
-    Restart,
+    /// It is a piece that continues nothing. Its sender has to start the message again, for this reason.
+    Restart(String),
+    /// None of its messages may come out.
+    Rejected,
 }
 
 /// What becomes of a pack that is not acknowledged.
@@ -101,14 +115,16 @@ pub(crate) enum Unacknowledged {
 }
 
 impl Unpack {
-    pub(crate) fn new(filters: Vec<Box<str>>) -> Self {
+    pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            filters,
-            seen: Seen::new(SEEN_BYTES_MAX),
+            filters: limits.unpack.clone(),
+            seen: Seen::new(usize::try_from(limits.seen_bytes_max()).unwrap_or(usize::MAX)),
             pieces: Pieces::default(),
             unsynced: Unsynced::default(),
             barriers: Barriers::default(),
             cursors: Cursors::default(),
+            streams: Streams::default(),
+            failing: Failing::default(),
             stats: UnpackStatus::default(),
         }
     }
@@ -117,10 +133,21 @@ impl Unpack {
         self.filters = filters;
     }
 
-    /// Messages on this topic are for [`receive`](Self::receive).
+    /// It is the topic of packs or of their receipts.
     #[inline(always)]
+    pub(crate) fn claims(&self, topic: &str) -> bool {
+        !self.filters.is_empty() && (self.is_pack_topic(topic) || self.is_receipt_topic(topic))
+    }
+
+    /// Messages on this topic are for [`receive`](Self::receive).
+    #[inline(never)]
     pub(crate) fn is_pack_topic(&self, topic: &str) -> bool {
-        !self.filters.is_empty() && matches_any(&self.filters, topic)
+        self.filters.iter().any(|filter| topic::matches(filter, topic))
+    }
+
+    #[inline(never)]
+    fn is_receipt_topic(&self, topic: &str) -> bool {
+        pack::pack_topic_of_receipt(topic).is_some_and(|topic| self.is_pack_topic(topic))
     }
 
     /// `None` without filters.
@@ -131,8 +158,14 @@ impl Unpack {
             incomplete_dropped: self.pieces.dropped(),
             topics: self.seen.topics() as u64,
             memory_bytes: self.seen.memory() as u64 + self.pieces.memory(),
-            ..self.stats
+            ..self.stats.clone()
         })
+    }
+
+    /// The same with the sites that fail.
+    pub(crate) fn status(&self, now: Mono) -> Option<UnpackStatus> {
+        let (failing_sites, failing) = self.failing.report(now);
+        Some(UnpackStatus { failing_sites, failing, ..self.stats()? })
     }
 
     /// A batch has become durable: packs that have waited for it may try again.
@@ -173,7 +206,7 @@ impl Unpack {
 
     /// The row of [`Space::Broker`] is for [`restore`](Self::restore).
     pub(crate) fn owns_row(key: &[u8]) -> bool {
-        key.starts_with(SEEN_ROW) || key.starts_with(pieces::ROW)
+        key.starts_with(SEEN_ROW) || key.starts_with(pieces::ROW) || key == NOT_RETAINED_ROW
     }
 
     /// A row that cannot be read is deleted: what it has noted may come twice.
@@ -184,6 +217,9 @@ impl Unpack {
         find: impl FnOnce(QueueId) -> Option<RecoveredQueue>,
         now: Now,
     ) {
+        if key == NOT_RETAINED_ROW {
+            return dispatcher.restore_partial_retained();
+        }
         let is_restored = match key.strip_prefix(SEEN_ROW) {
             Some(block) => self.seen.restore(block, value).is_ok(),
             None => self.pieces.restore(dispatcher, (key, value), find, now.mono).is_some(),
@@ -203,106 +239,184 @@ impl Unpack {
         if arrival.may_wait != MayWait::No && self.unsynced.is_full(&dispatcher.limits) {
             return Err(Unacknowledged::Waits);
         }
-        let read = pack::read(arrival.message.payload());
-        let place = read
-            .as_ref()
-            .ok()
-            .and_then(|pack| Place::of(&dispatcher.sessions[arrival.publisher], arrival, pack));
-        let result = match read {
-            Ok(pack) if self.barriers.stops(place.as_ref(), &pack, arrival.now.mono) => {
-                Err(Setback::Overtakes)
-            }
-            _ if self.unsynced.is_full(&dispatcher.limits) => Err(Setback::Busy),
-            Ok(pack) => self.open(dispatcher, arrival, pack),
-            Err(error) => self.make_dead_letter(dispatcher, arrival, &error.to_string()),
-        };
-        if let Err(setback) = result {
-            return Err(self.refuse(dispatcher, arrival, setback, place));
+        match pack::read(arrival.message.payload()) {
+            Ok(pack) => match pack.head.sequence {
+                Some(sequence) => self.receive_in_stream(dispatcher, arrival, pack, sequence)?,
+                None => self.receive_without_receipt(dispatcher, arrival, pack)?,
+            },
+            Err(error) => self.receive_unreadable(dispatcher, arrival, &error)?,
         }
         self.stats.packs += 1;
         self.stats.pack_bytes += arrival.message.payload().len() as u64;
         Ok(())
     }
 
+    fn receive_without_receipt(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        pack: Pack,
+    ) -> Result<(), Unacknowledged> {
+        let (place, queue) = (Place::of(dispatcher, arrival, &pack), pack.head.queue.clone());
+        let result = match self.barriers.stops(place.as_ref(), &pack, arrival.now.mono) {
+            true => Err(Setback::Overtakes),
+            false => self.take(dispatcher, arrival, pack, &queue),
+        };
+        result.map_err(|setback| self.refuse(dispatcher, arrival, &setback, (Some(&queue), place)))
+    }
+
+    /// What may not come out stays with a client that can be told, if that is all of the pack. Otherwise the
+    /// pack becomes a dead letter.
+    fn take(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        pack: Pack,
+        queue: &str,
+    ) -> Result<(), Setback> {
+        let total = pack.entries.len();
+        let opened = self.open(dispatcher, arrival, pack);
+        if let Err(Setback::Restart(why)) = &opened {
+            self.make_dead_letter(dispatcher, arrival, Some(queue), why)?;
+        }
+        let rejections = opened?;
+        let Some(why) = rejections.explain(total) else {
+            self.failing.clear(arrival.message.topic(), queue);
+            return Ok(());
+        };
+        if rejections.count == total && arrival.answered_client(dispatcher).is_some() {
+            self.reject(dispatcher, arrival, queue, (total, &why));
+            return Err(Setback::Rejected);
+        }
+        self.make_dead_letter(dispatcher, arrival, Some(queue), &why)
+            .inspect_err(|_| self.cursors.set(arrival.message, total))
+    }
+
+    fn receive_unreadable(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        error: &ReadError,
+    ) -> Result<(), Unacknowledged> {
+        let result = match self.unsynced.is_full(&dispatcher.limits) {
+            true => Err(Setback::Busy),
+            false => self.make_dead_letter(dispatcher, arrival, None, &error.to_string()),
+        };
+        // No release will ever read it, and while a bridge holds it, the packs of all sites wait.
+        let may_drop = arrival.bridge(dispatcher).is_some() && !matches!(error, ReadError::UnknownVersion(_));
+        match result {
+            Err(Setback::NoRoom(_)) if may_drop => {
+                self.stats.dropped_packs += 1;
+                let why = format!("{error}; it is dropped, because the dead-letter queue is full");
+                self.report(dispatcher, arrival, None, (Cause::QueueFull, &why));
+                Ok(())
+            }
+            result => result.map_err(|setback| self.refuse(dispatcher, arrival, &setback, (None, None))),
+        }
+    }
+
+    /// Publishes what is new and permitted, or stores a piece.
     fn open(
         &mut self,
         dispatcher: &mut Dispatcher,
         arrival: &Arrival<'_>,
         pack: Pack,
-    ) -> Result<(), Setback> {
+    ) -> Result<Rejections, Setback> {
+        if self.unsynced.is_full(&dispatcher.limits) {
+            return Err(Setback::Busy);
+        }
         let Pack { head, mut entries, piece, .. } = pack;
         let Some((piece, entry)) = piece.and_then(|piece| Some((piece, entries.pop()?))) else {
             return self.publish_entries(dispatcher, arrival, &head, entries);
         };
-        self.take_piece(dispatcher, arrival, &head, (piece, entry))?;
-        self.stats.pieces += 1;
-        Ok(())
+        self.take_piece(dispatcher, arrival, &head, (piece, entry)).inspect(|_| self.stats.pieces += 1)
     }
 
-    /// Decides whether the pack waits or is refused. Later packs must not overtake a refused one.
+    /// Decides whether the pack waits or is refused. Later packs must not overtake one that found no room.
     fn refuse(
         &mut self,
         dispatcher: &mut Dispatcher,
         arrival: &Arrival<'_>,
-        setback: Setback,
-        place: Option<Place>,
+        setback: &Setback,
+        (queue, place): (Option<&str>, Option<Place>),
     ) -> Unacknowledged {
-        let Arrival { publisher, may_wait, now, .. } = *arrival;
         match setback {
-            Setback::Restart => return Unacknowledged::Refused(PublishOutcome::TopicInvalid),
-            Setback::Busy if may_wait != MayWait::No => return Unacknowledged::Waits,
-            Setback::Full(ref message) if dispatcher.waits_for_room(message, may_wait) => {
+            Setback::Restart(_) => return Unacknowledged::Refused(PublishOutcome::TopicInvalid),
+            Setback::Rejected => return Unacknowledged::Refused(PublishOutcome::PackRejected),
+            Setback::Busy if arrival.may_wait != MayWait::No => return Unacknowledged::Waits,
+            Setback::Full(message) if dispatcher.waits_for_room(message, arrival.may_wait) => {
                 return Unacknowledged::Waits;
             }
-            Setback::Full(ref message) => {
-                dispatcher.notice_publish(publisher, message, PublishOutcome::QuotaExceeded);
-            }
-            Setback::NoRoom(why) => {
-                let topic = arrival.message.topic();
-                dispatcher.notice_any(publisher, topic, |_| (Cause::QueueFull, format!("{topic}: {why}")));
-            }
-            Setback::Busy | Setback::Overtakes => {}
+            _ => {}
         }
+        let lacks_room = self.report_no_room(dispatcher, arrival, queue, setback).is_some();
         // A bridge offers its pack again after a pause, which is its way to wait.
-        let is_pause = !dispatcher.sessions[publisher].kind.is_client()
-            && matches!(setback, Setback::Busy | Setback::Overtakes);
-        self.stats.refused += u64::from(!is_pause);
+        self.stats.refused += u64::from(lacks_room || arrival.bridge(dispatcher).is_none());
         if let Some(place) = place.filter(|_| !matches!(setback, Setback::Overtakes)) {
-            self.barriers.raise(place, now.mono);
+            self.barriers.raise(place, arrival.now.mono);
         }
         Unacknowledged::Refused(PublishOutcome::QuotaExceeded)
     }
 
-    /// The pack itself joins the dead letters, so that no topic appears there which its publisher may not
-    /// use.
-    fn make_dead_letter(
+    /// If the setback is a lack of room, reports it and returns what is full.
+    fn report_no_room(
         &mut self,
         dispatcher: &mut Dispatcher,
         arrival: &Arrival<'_>,
-        why: &str,
-    ) -> Result<(), Setback> {
-        let Arrival { message, publisher, now, .. } = *arrival;
-        let why = plain(why, DETAIL_BYTES_MAX);
-        let mut properties = message.properties().cloned().unwrap_or_default();
-        properties.user.retain(|(name, _)| &**name != DETAIL);
-        properties.user.push((DETAIL.into(), why.clone()));
-        let date = dispatcher.calendar.date(now.wall);
-        let letter = dead_letter(&message.with_properties(properties), "", Reason::Pack, 0, date);
-        let memory = letter.memory() as u64;
-        dispatcher.journal.split_point();
-        let queue = format!("{QUEUE_PREFIX}{DEAD_LETTERS}");
-        if !dispatcher.put_dead_letter(&queue, letter, Qos::AtLeastOnce, now) {
-            return Err(Setback::NoRoom("the pack cannot be unpacked, and the dead-letter queue is full"));
+        queue: Option<&str>,
+        setback: &Setback,
+    ) -> Option<String> {
+        let (cause, why) = match setback {
+            Setback::Full(message) => dispatcher.explain_no_room(message),
+            Setback::NoRoom(why) => (Cause::QueueFull, (*why).to_owned()),
+            _ => return None,
+        };
+        self.report(dispatcher, arrival, queue, (cause, &why));
+        Some(why)
+    }
+
+    /// So many messages stay with their gateway.
+    fn reject(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        queue: &str,
+        (messages, why): (usize, &str),
+    ) {
+        self.stats.rejected_messages += messages as u64;
+        self.report(dispatcher, arrival, Some(queue), (Cause::PackRejected, why));
+    }
+
+    /// Tells the status and the log that a pack of the gateway's `queue` is not taken in full.
+    fn report(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        queue: Option<&str>,
+        (cause, why): (Cause, &str),
+    ) {
+        let topic = arrival.message.topic();
+        self.failing.note(topic, queue, why, arrival.now.mono);
+        if let Some(publisher) = arrival.publisher {
+            dispatcher.notice_any(publisher, topic, |_| (cause, format!("{topic}: {why}")));
         }
-        self.unsynced.add(&mut dispatcher.journal, memory);
-        self.stats.dead_letters += 1;
-        let topic = message.topic();
-        dispatcher.notice_any(publisher, topic, |_| (Cause::BadPack, format!("{topic}: {why}")));
-        Ok(())
     }
 }
 
-#[inline(never)]
-fn matches_any(filters: &[Box<str>], topic: &str) -> bool {
-    filters.iter().any(|filter| topic::matches(filter, topic))
+impl Arrival<'_> {
+    /// The bridge that has brought it.
+    fn bridge(&self, dispatcher: &Dispatcher) -> Option<SessionKey> {
+        self.publisher.filter(|key| dispatcher.sessions[*key].kind.is_bridge())
+    }
+
+    /// The publisher of its messages. What a bridge brings in a pack counts as published here, so the same
+    /// bridge may take it back.
+    fn client(&self, dispatcher: &Dispatcher) -> Option<SessionKey> {
+        self.publisher.filter(|key| !dispatcher.sessions[*key].kind.is_bridge())
+    }
+
+    /// The same, if it learns of a refusal and keeps the messages.
+    fn answered_client(&self, dispatcher: &Dispatcher) -> Option<SessionKey> {
+        self.client(dispatcher).filter(|_| self.message.qos() != Qos::AtMostOnce)
+    }
 }

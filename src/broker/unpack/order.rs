@@ -8,10 +8,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tidegate_model::limits::unpack::{BARRIER_MILLIS, INTERRUPTED_PACKS_MAX};
 use tidegate_model::pack::{Entry, Pack};
-use tidegate_model::{ConnId, Message, Mono, Qos};
+use tidegate_model::{ConnId, Message, Mono};
 
 use super::Arrival;
-use crate::session::Session;
+use crate::dispatch::Dispatcher;
 
 /// A connection, with a digest of a pack topic and a queue.
 type Stream = (ConnId, u64);
@@ -38,9 +38,8 @@ pub(super) struct Cursors(BTreeMap<u64, usize>);
 impl Place {
     /// `None` for an empty pack, for one that nobody resends, and for one from a bridge: the broker keeps the
     /// order of all its rejected messages.
-    pub(super) fn of(session: &Session, arrival: &Arrival<'_>, pack: &Pack) -> Option<Self> {
-        let is_resent = arrival.message.qos() != Qos::AtMostOnce;
-        let conn = session.conn.filter(|_| is_resent && !session.kind.is_bridge())?;
+    pub(super) fn of(dispatcher: &Dispatcher, arrival: &Arrival<'_>, pack: &Pack) -> Option<Self> {
+        let conn = dispatcher.sessions[arrival.answered_client(dispatcher)?].conn?;
         let stream = (conn, digest((arrival.message.topic(), &pack.head.queue)));
         let offset = pack.piece.map_or(0, |piece| piece.offset);
         Some(Self { stream, first: digest_of_entry(pack.entries.first()?), offset })
@@ -85,7 +84,9 @@ impl Cursors {
     }
 
     pub(super) fn remove(&mut self, pack: &Message) {
-        self.0.remove(&digest_of_pack(pack));
+        if !self.0.is_empty() {
+            self.0.remove(&digest_of_pack(pack));
+        }
     }
 }
 
@@ -97,7 +98,7 @@ fn digest_of_pack(pack: &Message) -> u64 {
     digest((pack.topic(), pack.payload()))
 }
 
-fn digest(value: impl Hash) -> u64 {
+pub(super) fn digest(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

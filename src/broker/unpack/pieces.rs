@@ -15,8 +15,7 @@
 use std::collections::BTreeMap;
 
 use tidegate_model::limits::unpack::{
-    INCOMPLETE_DISK_BYTES_MAX, INCOMPLETE_EXPIRY_MILLIS, INCOMPLETE_IDLE_MILLIS, INCOMPLETE_INDEX_BYTES_MAX,
-    INCOMPLETE_PER_TOPIC_MAX,
+    INCOMPLETE_DISK_BYTES_MAX, INCOMPLETE_EXPIRY_MILLIS, INCOMPLETE_IDLE_MILLIS, INCOMPLETE_PER_TOPIC_MAX,
 };
 use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Entry, Head, Piece};
@@ -227,10 +226,14 @@ impl Pieces {
         (offset, last): (usize, &[u8]),
         now: Mono,
     ) -> Result<Added, Setback> {
-        let cache = self.incomplete.get(key).and_then(|message| message.cache.as_ref());
+        let cache = self.incomplete.get_mut(key).and_then(|message| message.cache.as_mut());
         let payload = match cache {
             _ if offset == 0 => last.to_vec(),
-            Some(cache) if !cache.is_loading => [&cache.bytes[..offset], last].concat(),
+            Some(cache) if !cache.is_loading => {
+                // If its destination is full, it must not keep the cache from other sites.
+                cache.pinned_until = now;
+                [&cache.bytes[..offset], last].concat()
+            }
             Some(_) => return Err(Setback::Busy),
             None => {
                 self.start_loading(dispatcher, key, now);
@@ -252,7 +255,7 @@ impl Pieces {
         {
             self.discard(dispatcher, &oldest.clone());
         }
-        while !self.has_room_for(key) {
+        while !self.has_room_for(key, &dispatcher.limits) {
             let idle = self.idle_for(INCOMPLETE_IDLE_MILLIS, now);
             let why = "incomplete large messages have reached their storage limit";
             self.discard(dispatcher, idle.first().ok_or(Setback::NoRoom(why))?);
@@ -266,9 +269,9 @@ impl Pieces {
         Ok(())
     }
 
-    fn has_room_for(&self, new: &Key) -> bool {
+    fn has_room_for(&self, new: &Key, limits: &Limits) -> bool {
         let all = || self.incomplete.keys().chain([new]);
-        all().map(Key::index_bytes).sum::<u64>() <= INCOMPLETE_INDEX_BYTES_MAX
+        all().map(Key::index_bytes).sum::<u64>() <= limits.incomplete_index_bytes_max()
             && all().map(|key| u64::from(key.size)).sum::<u64>() <= INCOMPLETE_DISK_BYTES_MAX
     }
 

@@ -15,6 +15,9 @@ pub enum PublishOutcome {
     TopicInvalid,
     /// Refused by the ACL.
     NotAuthorized,
+    /// Refused: it is a pack of which nothing may come out. Its publisher is to keep the messages, so this is
+    /// never acknowledged as a success.
+    PackRejected,
 }
 
 /// The outcome of subscribing to one filter.

@@ -5,8 +5,23 @@ use super::{Limits, MIB};
 /// Filters of pack topics. Each message is compared with all of them.
 pub const FILTERS_MAX: usize = 64;
 
-/// Memory of the notes of which messages have come out, for all pack topics, in bytes.
-pub const SEEN_BYTES_MAX: usize = 8 << 20;
+/// The default of `limits.connections_max` with `[[unpack]]`: 10,000 gateways, and room to spare.
+pub const CONNECTIONS_DEFAULT: u32 = 15_000;
+
+/// The least memory for the notes of which messages have come out, in bytes.
+const SEEN_BYTES_MIN: u64 = 8 * MIB;
+
+/// Streams of packs whose last number is known.
+pub const STREAMS_MAX: usize = 32_768;
+
+/// The same for one pack topic. A gateway has one for each queue.
+pub const STREAMS_PER_TOPIC_MAX: usize = 8;
+
+/// Sites whose failures are known.
+pub const FAILING_SITES_MAX: usize = 1000;
+
+/// Memory of the streams and the failures, in bytes.
+const SITES_BYTES: u64 = 3 * MIB;
 
 /// Refused packs that later ones are kept behind; and as many that were interrupted.
 pub const INTERRUPTED_PACKS_MAX: usize = 4096;
@@ -18,8 +33,8 @@ pub const BARRIER_MILLIS: u64 = 60_000;
 /// Incomplete large messages of one pack topic. The oldest one makes room.
 pub const INCOMPLETE_PER_TOPIC_MAX: usize = 16;
 
-/// Memory for knowing of all incomplete messages, in bytes: about 2,000 of them.
-pub const INCOMPLETE_INDEX_BYTES_MAX: u64 = 2 * MIB;
+/// The least memory for knowing of all incomplete messages, in bytes: about 2,000 of them.
+const INCOMPLETE_INDEX_BYTES_MIN: u64 = 2 * MIB;
 
 /// The sum of the full sizes of all incomplete messages, in bytes.
 pub const INCOMPLETE_DISK_BYTES_MAX: u64 = 1024 * MIB;
@@ -41,6 +56,27 @@ const READING_BYTES: u64 = 12 * MIB;
 const INTERRUPTED_BYTES: u64 = MIB;
 
 impl Limits {
+    /// Memory of the notes of which messages have come out, for all pack topics, in bytes.
+    pub fn seen_bytes_max(&self) -> u64 {
+        SEEN_BYTES_MIN.max(u64::from(self.connections_max) * (2 << 10))
+    }
+
+    /// Memory for knowing of all incomplete messages, in bytes: about one for each connection.
+    pub fn incomplete_index_bytes_max(&self) -> u64 {
+        INCOMPLETE_INDEX_BYTES_MIN.max(u64::from(self.connections_max) << 10)
+    }
+
+    /// The part of [`unpack_bytes_max`](Self::unpack_bytes_max) that only a large fleet takes. 0 without
+    /// `[[unpack]]`.
+    pub fn large_fleet_bytes(&self) -> u64 {
+        let notes = self.seen_bytes_max() + self.incomplete_index_bytes_max();
+        if self.unpack.is_empty() {
+            0
+        } else {
+            notes - SEEN_BYTES_MIN - INCOMPLETE_INDEX_BYTES_MIN + SITES_BYTES
+        }
+    }
+
     /// Memory for the bytes of incomplete messages. The others are read from the store with their last piece.
     pub fn piece_cache_bytes_max(&self) -> u64 {
         PIECE_CACHE_BYTES.max(self.packet_bytes_max.into())
@@ -50,8 +86,9 @@ impl Limits {
     pub fn unpack_bytes_max(&self) -> u64 {
         let unsynced = 2 * self.store_queue_bytes_max;
         // A message that is complete is copied twice.
-        let pieces =
-            INCOMPLETE_INDEX_BYTES_MAX + self.piece_cache_bytes_max() + 2 * u64::from(self.packet_bytes_max);
-        SEEN_BYTES_MAX as u64 + READING_BYTES + INTERRUPTED_BYTES + unsynced + pieces
+        let pieces = self.incomplete_index_bytes_max()
+            + self.piece_cache_bytes_max()
+            + 2 * u64::from(self.packet_bytes_max);
+        self.seen_bytes_max() + SITES_BYTES + READING_BYTES + INTERRUPTED_BYTES + unsynced + pieces
     }
 }

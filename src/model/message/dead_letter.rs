@@ -18,3 +18,6 @@ pub const UPSTREAM: &str = "dead-letter-upstream";
 /// User property of a message that a bridge could not forward: what the central broker answered or did. Of a
 /// pack: why it could not be unpacked.
 pub const DETAIL: &str = "dead-letter-detail";
+
+/// User property of a pack whose publisher was under an ACL: its client identifier.
+pub const CLIENT: &str = "dead-letter-client";

@@ -17,6 +17,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::SharedSort;
 use crate::message::{BadRecord, MessageId};
 use crate::varint::{put_bytes, put_varint, take_bytes, take_varint};
 
@@ -30,7 +31,7 @@ const TOPIC_OVERHEAD_BYTES: usize = 192;
 const BLOCK_OVERHEAD_BYTES: usize = 32;
 
 /// The ids of all pack topics. [`restore`](Self::restore) the stored rows first. Then, for each pack, call
-/// [`contains`](Self::contains) and [`insert`](Self::insert) for its messages, and commit
+/// [`among`](Self::among) once, [`insert`](Self::insert) for its new messages, and commit
 /// [`take_changes`](Self::take_changes) with them.
 #[derive(Debug)]
 pub struct Seen {
@@ -72,8 +73,26 @@ impl Seen {
 
     /// Whether this message has come out before.
     pub fn contains(&self, pack_topic: &str, queue: &str, id: MessageId) -> bool {
-        let blocks = self.topics.get(pack_topic).map_or(&[][..], Vec::as_slice);
-        blocks.iter().rev().any(|block| block.contains(queue, id))
+        !self.among(pack_topic, queue, vec![id]).is_empty()
+    }
+
+    /// Those of `ids` that have come out before, sorted. Each block is read once, in whatever order they are.
+    pub fn among(&self, pack_topic: &str, queue: &str, mut ids: Vec<MessageId>) -> Vec<MessageId> {
+        ids.shared_sort();
+        ids.dedup();
+        let mut is_seen = vec![false; ids.len()];
+        let blocks = self.topics.get(pack_topic).into_iter().flatten();
+        for block in blocks.filter(|block| *block.queue == *queue) {
+            let near = places(&ids, block.run, block.span);
+            if near.is_empty() {
+                continue;
+            }
+            let (ids, is_seen) = (&ids[near.clone()], &mut is_seen[near]);
+            for range in ranges(&mut &block.closed[..]).chain([block.open]) {
+                is_seen[places(ids, block.run, range)].fill(true);
+            }
+        }
+        ids.into_iter().zip(is_seen).filter_map(|(id, is_seen)| is_seen.then_some(id)).collect()
     }
 
     /// Notes that this message has come out.
@@ -209,14 +228,6 @@ impl Block {
         }
     }
 
-    fn contains(&self, queue: &str, MessageId { run, number }: MessageId) -> bool {
-        let holds = |(first, last): Range| (first..=last).contains(&number);
-        self.run == run
-            && holds(self.span)
-            && *self.queue == *queue
-            && (holds(self.open) || ranges(&mut &self.closed[..]).any(holds))
-    }
-
     fn takes(&self, queue: &str, id: MessageId) -> bool {
         self.run == id.run
             && (self.closed.len() < BLOCK_BYTES_MAX || self.continues_with(id.number))
@@ -264,6 +275,12 @@ impl Block {
         // The counter goes on from these, and must not overflow.
         (serial.max(written) < u64::MAX / 2).then_some((topic, block))
     }
+}
+
+/// Where the sorted `ids` are within a range of this run.
+fn places(ids: &[MessageId], run: u64, (first, last): Range) -> std::ops::Range<usize> {
+    let start = ids.partition_point(|id| (id.run, id.number) < (run, first));
+    start..start + ids[start..].partition_point(|id| (id.run, id.number) <= (run, last))
 }
 
 fn put_range(out: &mut Vec<u8>, base: u64, (first, last): Range) {

@@ -114,6 +114,7 @@ impl LinkSnapshot {
             progress.transmitted_ms.as_mut(),
             progress.unacknowledged.as_mut().map(|first| &mut first.age_ms),
             progress.last_refusal.as_mut().map(|refusal| &mut refusal.age_ms),
+            progress.inbound_held.as_mut().map(|held| &mut held.age_ms),
             unrouted,
             routed.flatten(),
         ];
@@ -283,6 +284,8 @@ pub struct LinkProgress {
     pub subscriber_wait_ms: Option<u64>,
     /// Set if the last acknowledgement was PUBACK 0x10.
     pub no_subscribers: Option<NoSubscribers>,
+    /// Set if a message of an `in` rule has found no room here for seconds.
+    pub inbound_held: Option<InboundHeld>,
     /// What the bridge has packed. `None`: it has no `pack`.
     pub pack: Option<PackStatus>,
 }
@@ -336,6 +339,18 @@ pub struct ReceiptStatus {
     pub waiting_ms: Option<u64>,
     /// Why the unpacker has not taken the last of them. `None`: it has not answered.
     pub reason: Option<String>,
+}
+
+/// See [`LinkProgress::inbound_held`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InboundHeld {
+    /// Its local topic.
+    pub topic: String,
+    /// Time since it first found no room.
+    pub age_ms: u64,
+    /// Inbound messages that wait in the bridge. More may wait at the central broker.
+    pub messages: u64,
 }
 
 /// See [`LinkProgress::unacknowledged`].

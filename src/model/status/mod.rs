@@ -17,12 +17,12 @@ use serde::{Deserialize, Serialize};
 
 pub use bridge::{BridgeStatus, BrokerShare, NoRule, Terms, UpstreamsStatus};
 pub use link::{
-    LastRefusal, LinkCounters, LinkProgress, LinkSnapshot, LinkStage, LinkState, NoSubscribers, PackStatus,
-    ReceiptStatus, Unacknowledged,
+    InboundHeld, LastRefusal, LinkCounters, LinkProgress, LinkSnapshot, LinkStage, LinkState, NoSubscribers,
+    PackStatus, ReceiptStatus, Unacknowledged,
 };
 pub use queue::{QueueStatus, QueueTotals, dropped_when_full};
 pub use store::{BacklogSnapshot, LossStatus, StoreCapacity, StoreStatus};
-pub use unpack::UnpackStatus;
+pub use unpack::{FailingSite, UnpackStatus};
 
 /// Queues that a [`Status`] lists: those with the most bytes.
 pub const QUEUES_LISTED_MAX: usize = 1000;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Counters since the start, and what waits now.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UnpackStatus {
     /// Packs that were acknowledged, pieces and dead letters included.
@@ -22,6 +22,20 @@ pub struct UnpackStatus {
     pub dead_letters: u64,
     /// Packs that were refused for lack of room.
     pub refused: u64,
+    /// Receipts that were sent.
+    pub receipts: u64,
+    /// Packs that were not taken because one before them in their stream was missing.
+    pub out_of_sequence: u64,
+    /// Messages that were rejected and stay with their gateways.
+    pub rejected_messages: u64,
+    /// Damaged packs from a bridge that were dropped, because the dead-letter queue was full.
+    pub dropped_packs: u64,
+    /// Retained values that came out and found no room among those of this broker.
+    pub not_retained: u64,
+    /// Sites whose last pack was not taken in full, counted up to 1,000.
+    pub failing_sites: u64,
+    /// Up to 20 of them, those that have failed longest.
+    pub failing: Vec<FailingSite>,
     /// Large messages that wait for further pieces.
     pub incomplete_messages: u64,
     /// The bytes that have arrived of them.
@@ -33,4 +47,18 @@ pub struct UnpackStatus {
     /// Memory of the notes and of the pieces in bytes. It is shown in [`Memory`](super::Memory).
     #[serde(skip)]
     pub memory_bytes: u64,
+}
+
+/// See [`UnpackStatus::failing`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailingSite {
+    /// Its pack topic.
+    pub topic: String,
+    /// Why its last pack was not taken in full.
+    pub reason: String,
+    /// Such packs in a row, repetitions included.
+    pub packs: u64,
+    /// Time since the first of them.
+    pub age_ms: u64,
 }

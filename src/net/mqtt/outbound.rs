@@ -52,6 +52,7 @@ impl Adapter {
             | ClientEvent::BrowseEnd { .. }
             | ClientEvent::Wanted { .. }
             | ClientEvent::WantedChanged { .. }
+            | ClientEvent::PackReceipt(_)
             | ClientEvent::Transacted { .. }
             | ClientEvent::Synced { .. } => Ok(()),
             ClientEvent::Refused(refusal) => {
@@ -103,9 +104,9 @@ impl Adapter {
             PublishOutcome::NoSubscribers if v5 => ReasonCode::NoMatchingSubscribers,
             PublishOutcome::QuotaExceeded if v5 => ReasonCode::QuotaExceeded,
             PublishOutcome::TopicInvalid if v5 => ReasonCode::TopicNameInvalid,
-            PublishOutcome::NotAuthorized if v5 => ReasonCode::NotAuthorized,
+            PublishOutcome::NotAuthorized | PublishOutcome::PackRejected if v5 => ReasonCode::NotAuthorized,
             // Without reason codes only closing the connection makes the client keep the message.
-            PublishOutcome::QuotaExceeded => return Encoded::MustClose,
+            PublishOutcome::QuotaExceeded | PublishOutcome::PackRejected => return Encoded::MustClose,
             // [MQTT-3.3.5-2] of MQTT 3.1.1: a message that may not be published is acknowledged all the same.
             PublishOutcome::NoSubscribers | PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized => {
                 ReasonCode::Success

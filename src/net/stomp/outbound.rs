@@ -45,8 +45,10 @@ impl Adapter {
             }
             ClientEvent::Close(reason) => self.end(close_text(reason), to),
             ClientEvent::Connected(connected) => self.branch_connected(branch, &connected, to),
-            ClientEvent::Released { .. } | ClientEvent::Wanted { .. } | ClientEvent::WantedChanged { .. } => {
-            }
+            ClientEvent::Released { .. }
+            | ClientEvent::Wanted { .. }
+            | ClientEvent::WantedChanged { .. }
+            | ClientEvent::PackReceipt(_) => {}
         }
         if self.connection.is_closed() { Encoded::MustClose } else { Encoded::Done }
     }
@@ -253,6 +255,7 @@ fn publish_fault(outcome: PublishOutcome) -> Option<&'static str> {
         PublishOutcome::QuotaExceeded => Some("the message is rejected: a queue or the disk is full"),
         PublishOutcome::TopicInvalid => Some("the message is rejected: its destination cannot be sent to"),
         PublishOutcome::NotAuthorized => Some("the message is rejected: not authorized"),
+        PublishOutcome::PackRejected => Some("the pack is rejected: none of its messages may be published"),
     }
 }
 

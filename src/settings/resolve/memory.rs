@@ -45,15 +45,22 @@ pub(crate) fn size_session_state(limits: &mut RawLimits, check: &Check<'_>) {
     limits.session_state_max.0 = bytes.clamp(SESSION_STATE_BYTES_MIN, BYTES_MAX).next_multiple_of(1 << 20);
 }
 
-/// Halves the defaults that were not set until everything together takes half of `memory` bytes.
+/// Halves the defaults that were not set until everything together takes half of `memory` bytes. On a large
+/// machine an unpacker gets more connections.
 pub(crate) fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[Listener], check: &Check<'_>) {
-    let Some(memory) = memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX) else { return };
+    let Some(memory) = memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX) else {
+        let is_free = raw.limits.memory_budget.0.is_none() && !check.origins.is_set("limits.connections_max");
+        if is_free && !raw.unpack.is_empty() {
+            raw.limits.connections_max.0 = tidegate_model::limits::unpack::CONNECTIONS_DEFAULT.into();
+        }
+        return;
+    };
     let links: u64 = raw.bridge.iter().map(|bridge| link_memory(bridge, &raw.limits)).sum();
     let fits = |limits: &RawLimits| {
         let unpack = raw.unpack.iter().map(|unpack| unpack.filter.as_str().into()).collect();
         let limits = Limits { unpack, ..in_force(limits) };
         // Released defaults were fitted without these parts, and an upgrade must not halve them.
-        let sum = memory_sum(&memory_parts(&limits, &[], listeners)) - beyond_windows(&limits);
+        let sum = memory_sum(&memory_parts(&limits, &[], listeners)) - not_fitted(&limits);
         sum.saturating_add(links) <= memory / DEFAULTS_SHARE
     };
     let mut tries = (0..=2 * HALVINGS_MAX + 1).map(|step| shrunk(&raw.limits, &halved(step), check));
@@ -139,13 +146,13 @@ fn halved(steps: u32) -> Limits {
 fn counted_later(limits: &Limits) -> u64 {
     let none = Limits { sessions_max: 0, session_state_bytes_max: 0, ..limits.clone() };
     let sessions = limits.memory_worst_case() - none.memory_worst_case();
-    let fixed = BASE_BYTES + limits.read_caches_bytes() + limits.answers_bytes_max() + beyond_windows(limits);
+    let fixed = BASE_BYTES + limits.read_caches_bytes() + limits.answers_bytes_max() + not_fitted(limits);
     fixed + sessions - u64::from(limits.sessions_max) * FIRST_SESSION_BYTES
 }
 
-/// What queued messages may take on top of `limits.queue_memory_max`.
-fn beyond_windows(limits: &Limits) -> u64 {
-    limits.overshoot_bytes_max() + limits.pages_excess_bytes_max()
+/// What queued messages may take on top of `limits.queue_memory_max`, and the notes of a large fleet.
+fn not_fitted(limits: &Limits) -> u64 {
+    limits.overshoot_bytes_max() + limits.pages_excess_bytes_max() + limits.large_fleet_bytes()
 }
 
 /// Refuses limits that exceed the budget, if there is one. See also [`doubt`].

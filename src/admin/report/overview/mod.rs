@@ -440,7 +440,7 @@ impl Overview {
             queues: queues.map(|queue| queue_view(queue, facts, watch)).collect(),
             queues_total: status.queues_total.count,
             dead_letters: facts.dead_letters.iter().map(|(name, _)| name.to_string()).collect(),
-            unpack: status.unpack,
+            unpack: status.unpack.clone(),
             top: facts.senders.clone(),
             process: ProcessView {
                 cpu_ms: facts.cpu_ms,

@@ -15,15 +15,21 @@
 //! come the same way; what is over the bound is then forgotten unacknowledged, and a new connection makes the
 //! central broker send it again.
 
+mod pack_receipts;
 mod receive;
+mod stall;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use tidegate_model::status::InboundHeld;
 use tidegate_model::{Message, Mono, PublishOutcome, ReplyTag};
 
 use crate::config::Rule;
 use crate::config::rules::{Direction, RuleSet};
-use crate::orders::Receipt;
+use crate::link::outbox::{Notice, Outbox};
+use crate::orders::{OutMessage, Receipt};
+use pack_receipts::PackReceipts;
+use stall::Stall;
 
 /// First pause before a message that found no room is offered again, in milliseconds; doubles up to
 /// [`RETRY_MILLIS_MAX`].
@@ -62,6 +68,8 @@ pub(crate) struct Inbound {
     pause_millis: u64,
     retry_at: Option<Mono>,
     forgotten: bool,
+    stall: Stall,
+    pack_receipts: PackReceipts,
 }
 
 impl Inbound {
@@ -82,6 +90,8 @@ impl Inbound {
             pause_millis: RETRY_MILLIS_MIN,
             retry_at: None,
             forgotten: false,
+            stall: Stall::default(),
+            pack_receipts: PackReceipts::default(),
         }
     }
 
@@ -122,6 +132,7 @@ impl Inbound {
             return None;
         }
         let open = self.remove(number)?;
+        self.stall.stored(open.message.topic_bytes());
         self.pause_millis = RETRY_MILLIS_MIN;
         (open.connection == self.connection).then_some(open.receipt)
     }
@@ -162,6 +173,7 @@ impl Inbound {
     pub(crate) fn connection_ended(&mut self) -> bool {
         self.connection += 1;
         self.receipts.clear();
+        self.pack_receipts = PackReceipts::default();
         self.retry_at = None;
         self.forgotten = false;
         let held: Vec<u64> =
@@ -202,6 +214,32 @@ impl Inbound {
     /// All that came on this connection is stored here.
     pub(crate) fn is_idle(&self) -> bool {
         self.open.is_empty() && !self.forgotten
+    }
+
+    /// The local broker has found no room for a message. Logs that, once it has lasted.
+    #[cold]
+    pub(super) fn note_no_room(&mut self, reply: ReplyTag, outbox: &mut Outbox, now: Mono) {
+        let open = self.by_tag.get(&reply.0).and_then(|number| self.open.get(number));
+        if let Some(open) = open.filter(|open| self.stall.refused(open.message.topic(), now)) {
+            outbox.notice(Notice::InboundHeld { topic: open.message.topic().into() });
+        }
+    }
+
+    /// What has found no room for seconds.
+    #[inline]
+    pub(super) fn held(&self, now: Mono) -> Option<InboundHeld> {
+        self.stall.report(self.open.len(), now)
+    }
+
+    /// The local broker has unpacked a pack, or could not.
+    pub(super) fn push_pack_receipt(&mut self, receipt: Message) {
+        self.pack_receipts.push(receipt);
+    }
+
+    /// The next receipt for a pack.
+    #[inline]
+    pub(super) fn poll_pack_receipt(&mut self) -> Option<OutMessage> {
+        self.pack_receipts.poll(&self.rules)
     }
 
     /// Messages that the local broker has not answered yet.

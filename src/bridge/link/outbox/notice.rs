@@ -52,6 +52,11 @@ pub enum Notice {
         /// Its topic at the central broker.
         topic: String,
     },
+    /// A message from the central broker has found no room here for seconds.
+    InboundHeld {
+        /// Its local topic.
+        topic: String,
+    },
     /// A message came back; it was dropped.
     Loop {
         /// Its topic at the central broker.

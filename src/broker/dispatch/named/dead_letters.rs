@@ -6,7 +6,7 @@
 //! has none of its own. When the dead-letter queue takes nothing, a message that was rejected stays where it
 //! is (`links::set_aside` has more for those of bridges); one that has expired is dropped.
 
-use tidegate_model::message::dead_letter::{COUNT, DETAIL, ORIGIN, REASON, TIME, UPSTREAM};
+use tidegate_model::message::dead_letter::{CLIENT, COUNT, DETAIL, ORIGIN, REASON, TIME, UPSTREAM};
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{DeliveryOptions, GroupKey, Message, MessageHead, Now, Properties, Qos, Wall};
 
@@ -59,7 +59,12 @@ impl Reason {
 
 /// One of the user properties of a dead letter.
 pub(crate) fn is_dead_letter_property(name: &str) -> bool {
-    [ORIGIN, REASON, COUNT, TIME, UPSTREAM, DETAIL].contains(&name)
+    [ORIGIN, REASON, COUNT, TIME, UPSTREAM, DETAIL, CLIENT].contains(&name)
+}
+
+/// The last user property of this name.
+pub(crate) fn property<'a>(letter: &'a Message, name: &str) -> Option<&'a str> {
+    letter.properties()?.user.iter().rfind(|(other, _)| &**other == name).map(|(_, value)| &**value)
 }
 
 impl Dispatcher {
@@ -131,7 +136,7 @@ pub(crate) fn dead_letter(
     let mut properties: Properties = message.properties().cloned().unwrap_or_default();
     let explains = |name: &str| match reason {
         Reason::Poison => [UPSTREAM, DETAIL].contains(&name),
-        Reason::Pack => name == DETAIL,
+        Reason::Pack => [DETAIL, CLIENT].contains(&name),
         _ => false,
     };
     properties.user.retain(|(name, _)| explains(name) || !is_dead_letter_property(name));

@@ -133,13 +133,14 @@ impl RetainedSync {
         }
         let topic = message.topic();
         let (is_deletion, is_stored) = (message.payload().is_empty(), cx.is_stored(topic));
+        let is_kept = !is_deletion && (!cx.values.is_partial || cx.values.get(topic).is_some());
         let source = publisher.and_then(|session| self.link_of(session));
         for at in 0..self.bridges.len() {
             let bridge = &mut self.bridges[at];
             let is_forwarded = bridge.forwards(topic);
             let is_inbound = source.is_some_and(|source| source.bridge == at);
-            bridge.set_inbound(topic, is_forwarded && is_inbound && !is_deletion, cx);
-            let has_own_value = is_forwarded && is_stored && !is_inbound && !is_deletion;
+            bridge.set_inbound(topic, is_forwarded && is_inbound && is_kept, cx);
+            let has_own_value = is_forwarded && is_stored && !is_inbound && is_kept;
             let hash = fnv(topic.as_bytes());
             let is_known =
                 if has_own_value { !bridge.known.insert(hash) } else { bridge.known.remove(&hash) };
@@ -251,9 +252,11 @@ impl Context<'_> {
     }
 }
 
-/// A broker that takes `message` retains on its topic what this one does.
+/// A broker that takes `message` retains on its topic what this one does, or would if it had room.
 fn is_present_value(values: &Retained, message: &Message) -> bool {
-    let Some(value) = values.get(message.topic()) else { return message.payload().is_empty() };
+    let Some(value) = values.get(message.topic()) else {
+        return message.payload().is_empty() || values.is_partial;
+    };
     let without_id = |of: &Message| of.properties().map(Properties::of_publisher).unwrap_or_default();
     let has_same_properties = || {
         value.properties() == message.properties()

@@ -8,7 +8,7 @@ use super::*;
 const RESTART: PublishOutcome = PublishOutcome::TopicInvalid;
 
 /// Bytes that do not compress.
-fn photo(len: usize) -> Vec<u8> {
+pub(super) fn photo(len: usize) -> Vec<u8> {
     let states = std::iter::successors(Some(1u64), |n| {
         Some(n.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
     });
@@ -25,12 +25,12 @@ fn cut(item: &Item<'_>, crc32: u32, bytes_max: usize) -> Vec<Vec<u8>> {
     pieces
 }
 
-fn pieces(number: u64, payload: &[u8], bytes_max: usize) -> Vec<Vec<u8>> {
+pub(super) fn pieces(number: u64, payload: &[u8], bytes_max: usize) -> Vec<Vec<u8>> {
     cut(&item(number, "sites/17/photo", payload), pack::checksum(payload), bytes_max)
 }
 
 impl Rig {
-    fn photos(&mut self, app: ConnId) -> Vec<Vec<u8>> {
+    pub(super) fn photos(&mut self, app: ConnId) -> Vec<Vec<u8>> {
         self.deliveries(app).iter().map(|delivery| delivery.message.payload().to_vec()).collect()
     }
 
@@ -96,8 +96,10 @@ fn a_wrong_checksum_a_foreign_topic_and_a_message_above_the_limit_publish_nothin
     let wrong = cut(&item(1, "sites/17/photo", &small), 1, 2_000);
     let outcomes: Vec<_> = wrong.iter().flat_map(|piece| rig.send_pack(gateway, piece)).collect();
     assert_eq!(outcomes.last(), Some(&RESTART));
-    rig.send_pack(gateway, &cut(&item(2, "sites/18/photo", &small), pack::checksum(&small), 2_000)[0]);
-    rig.send_pack(gateway, &pieces(3, &large, 2_000)[0]);
+    let bridge = rig.bridge();
+    rig.send_pack(bridge, &cut(&item(2, "sites/18/photo", &small), pack::checksum(&small), 2_000)[0]);
+    rig.send_pack(bridge, &pieces(3, &large, 2_000)[0]);
+    assert_eq!(rig.send_pack(gateway, &pieces(3, &large, 2_000)[0]), [PublishOutcome::PackRejected]);
     let letters = rig.dead_packs();
     for (at, said) in ["checksum", "not below sites/17/", "limits.packet_max"].into_iter().enumerate() {
         assert!(letters[at].1.contains(said), "{}", letters[at].1);

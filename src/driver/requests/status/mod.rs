@@ -132,6 +132,7 @@ impl Reporter {
             uptime_ms: now.mono.as_millis(),
             started_wall: broker.calendar().date(now.wall).0.saturating_sub(now.mono.as_millis()),
             traffic: traffic(hub, &self.gate, &bridges),
+            unpack: broker.unpack_status(now),
             bridges,
             links: links
                 .iter()

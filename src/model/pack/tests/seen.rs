@@ -88,6 +88,17 @@ fn a_queue_with_every_third_id_remembers_the_last_100_000_and_writes_little() {
 }
 
 #[test]
+fn shuffled_ids_are_looked_up_together() {
+    let mut seen = Seen::new(usize::MAX);
+    let shuffled = |n: u64| id(n * 7_919 % 100_003 * 2);
+    (0..30_000).for_each(|n| seen.insert("a/p", "dc", shuffled(n)));
+    let other_run = MessageId { run: 2, number: 0 };
+    let asked = (28_000..32_000).chain([28_000]).map(shuffled).chain([other_run]).collect();
+    let expected: BTreeSet<_> = (28_000..30_000).map(shuffled).collect();
+    assert_eq!(seen.among("a/p", "dc", asked), Vec::from_iter(expected));
+}
+
+#[test]
 fn a_topic_with_many_runs_does_not_displace_the_others() {
     let mut seen = Seen::new(10_000);
     seen.insert("quiet/p", "dc", id(1));

@@ -1,5 +1,6 @@
 //! Packs from end to end: a gateway that packs, a tidegate that unpacks, and Mosquitto.
 
+mod apart;
 mod bounds;
 mod faults;
 mod onward;

@@ -1,6 +1,8 @@
 //! Problems of one connection to a central broker.
 
-use tidegate_model::status::{BridgeStatus, LastRefusal, LinkSnapshot, LinkStage, PackStatus, Status};
+use tidegate_model::status::{
+    BridgeStatus, InboundHeld, LastRefusal, LinkSnapshot, LinkStage, PackStatus, Status,
+};
 use tidegate_model::text::{cause, messages, name, span, topic};
 
 use super::Rank::{Blocked, Harmless, Listed, NoSubscribers, Offline, SomeRejected, Throttled, Unreliable};
@@ -47,6 +49,8 @@ pub(super) enum LinkFault<'a> {
         millis: u64,
         by: StuckBy<'a>,
     },
+    /// Messages of `in` rules find no room here.
+    InboundHeld(&'a InboundHeld),
     ReceiveMaximum(u16),
     /// The bridge sends no faster than the central broker has taken its messages.
     Throttled {
@@ -98,6 +102,7 @@ pub(super) fn find_blocked<'a>(
             .or_else(|| rejects(link, bridge, facts))
             .or_else(|| stuck(link, status, watch))
     };
+    let held = |link: &'a LinkSnapshot| link.progress.inbound_held.as_ref().map(LinkFault::InboundHeld);
     let receive_maximum = |link: &LinkSnapshot| {
         let limit = link.progress.receive_maximum;
         limit.filter(|limit| link.queue_messages > u64::from(*limit)).map(LinkFault::ReceiveMaximum)
@@ -105,7 +110,10 @@ pub(super) fn find_blocked<'a>(
     let throttled =
         |link: &LinkSnapshot| link.progress.throttled_per_min.map(|per_min| LinkFault::Throttled { per_min });
     let no_subscribers = |link: &LinkSnapshot| no_subscribers(link, bridge);
-    check_each(status.links_of(&bridge.name), &[&blocked, &receive_maximum, &throttled, &no_subscribers])
+    check_each(
+        status.links_of(&bridge.name),
+        &[&blocked, &held, &receive_maximum, &throttled, &no_subscribers],
+    )
 }
 
 type Check<'a, 'b> = &'b dyn Fn(&'a LinkSnapshot) -> Option<LinkFault<'a>>;
@@ -245,6 +253,15 @@ impl LinkFault<'_> {
                     .remedy(remedy)
                     .count(link.queue_messages)
                     .since(now.saturating_sub(millis))
+            }
+            Self::InboundHeld(held) => {
+                let headline =
+                    format!("Messages from {shown} have been held for {}", span(held.age_ms / 1000));
+                Diagnosis::new("link_inbound_held", Warn, Blocked, headline)
+                    .cause(format!("There is no room here for the one on {}, and later ones wait at the central broker.", topic(&held.topic)))
+                    .remedy("Make room in the full queue, on the disk or among the retained values. To find it: tidegate queue list")
+                    .count(held.messages)
+                    .since(now.saturating_sub(held.age_ms))
             }
             Self::ReceiveMaximum(limit) => {
                 let headline = format!("The central broker limits the throughput of {shown}");

@@ -9,6 +9,7 @@ mod clients;
 mod clock;
 mod links;
 mod store;
+mod unpack;
 
 use std::cmp::Reverse;
 
@@ -27,6 +28,7 @@ pub(super) use links::LATE_MILLIS;
 use links::LinkFault;
 pub use store::StalledSession;
 use store::StoreFault;
+use unpack::UnpackFault;
 
 use super::{Action, Facts, Problem, Severity, Watch};
 
@@ -43,6 +45,7 @@ enum Fault<'a> {
     Store(StoreFault<'a>),
     Link(&'a LinkSnapshot, LinkFault<'a>),
     Bridge(&'a BridgeStatus, BridgeFault<'a>),
+    Unpack(UnpackFault<'a>),
     Client(ClientFault<'a>),
     Clock(ClockFault<'a>),
 }
@@ -111,6 +114,7 @@ pub(super) fn find<'a>(status: &'a Status, facts: &'a Facts, watch: &mut Watch) 
     let mut faults: Vec<Fault<'a>> = store::find(status, facts, watch).map(Fault::Store).collect();
     faults.extend(links::find_disconnected(status, facts, watch));
     faults.extend(status.bridges.iter().flat_map(|bridge| bridges::find(bridge, status, facts, watch)));
+    faults.extend(unpack::find(status).map(Fault::Unpack));
     faults.extend(clients::find(status, facts).map(Fault::Client));
     faults.extend(clock::find(status, facts).into_iter().map(Fault::Clock));
     let describe = |fault: Fault<'a>| {
@@ -150,6 +154,7 @@ impl Fault<'_> {
             Self::Store(fault) => fault.describe(),
             Self::Link(link, fault) => fault.describe(link, status).subject(&link.name),
             Self::Bridge(bridge, fault) => fault.describe(bridge).subject(&bridge.name),
+            Self::Unpack(fault) => fault.describe(status.now()),
             Self::Client(fault) => fault.describe(status.now()),
             Self::Clock(fault) => fault.describe(status),
         }

@@ -1,0 +1,74 @@
+//! Notices that the local broker has had no room for an inbound message for seconds. Pure.
+
+use tidegate_model::Mono;
+use tidegate_model::status::InboundHeld;
+
+/// A message that is held for so long is a problem, in milliseconds.
+const LONG_MILLIS: u64 = 3_000;
+/// A held message that is not offered for so long has not come again on a new connection.
+const GONE_MILLIS: u64 = 3 * super::RETRY_MILLIS_MAX;
+
+/// The first topic that has found no room, until a message on it is stored. It outlasts connections, which
+/// are replaced while messages are held.
+#[derive(Debug, Default)]
+pub(super) struct Stall(Option<Held>);
+
+#[derive(Debug)]
+struct Held {
+    topic: String,
+    since: Mono,
+    last: Mono,
+}
+
+impl Stall {
+    /// A message has found no room. `true`: that has just become a problem.
+    pub(super) fn refused(&mut self, topic: &str, now: Mono) -> bool {
+        self.0.take_if(|held| now.millis_since(held.last) > GONE_MILLIS);
+        let held = self.0.get_or_insert_with(|| Held { topic: topic.into(), since: now, last: now });
+        let was_long = held.is_long();
+        if held.topic == topic {
+            held.last = now;
+        }
+        held.is_long() && !was_long
+    }
+
+    #[inline]
+    pub(super) fn stored(&mut self, topic: &[u8]) {
+        self.0.take_if(|held| held.topic.as_bytes() == topic);
+    }
+
+    /// `messages` wait for the local broker.
+    #[inline]
+    pub(super) fn report(&self, messages: usize, now: Mono) -> Option<InboundHeld> {
+        let held = self.0.as_ref().filter(|held| messages > 0 && held.is_long())?;
+        let (topic, age_ms) = (held.topic.clone(), now.millis_since(held.since));
+        (now.millis_since(held.last) <= GONE_MILLIS).then_some(InboundHeld {
+            topic,
+            age_ms,
+            messages: messages as u64,
+        })
+    }
+}
+
+impl Held {
+    fn is_long(&self) -> bool {
+        self.last.millis_since(self.since) >= LONG_MILLIS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_without_room_is_a_problem_after_seconds_and_until_one_of_its_messages_is_stored() {
+        let (mut stall, at) = (Stall::default(), |millis| Mono(0).plus_millis(millis));
+        let logged = [0, 2_000, 4_000, 8_000].map(|millis| stall.refused("a", at(millis)));
+        assert_eq!(logged, [false, false, true, false]);
+        stall.stored(b"b");
+        assert_eq!(stall.report(2, at(9_000)).map(|held| (held.age_ms, held.messages)), Some((9_000, 2)));
+        assert_eq!(stall.report(2, at(9_000 + GONE_MILLIS)), None);
+        stall.stored(b"a");
+        assert!(!stall.refused("a", at(9_000)) && stall.report(1, at(9_000)).is_none());
+    }
+}

@@ -1,0 +1,96 @@
+//! Packs as dead letters, and their retry.
+//!
+//! The pack itself is the letter, so that no topic appears there which its publisher may not use. The ids of
+//! its rejected messages are not noted, so a retry brings exactly those.
+
+use std::sync::Arc;
+
+use tidegate_model::limits::DEAD_LETTERS;
+use tidegate_model::message::dead_letter::{CLIENT, DETAIL, ORIGIN, REASON};
+use tidegate_model::refusals::Cause;
+use tidegate_model::refusals::text::plain;
+use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::{Message, Now, Qos, pack};
+
+use super::{Arrival, Setback, Unpack};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::backpressure::MayWait;
+use crate::dispatch::named::dead_letters::{Reason, dead_letter, property};
+use crate::dispatch::space::Claim;
+use crate::operate::OperateError;
+
+/// Longest reason in a dead letter, in bytes.
+const DETAIL_BYTES_MAX: usize = 512;
+
+impl Unpack {
+    /// The message is a dead letter for [`retry`](Self::retry).
+    pub(crate) fn is_dead_pack(&self, letter: &Message) -> bool {
+        self.is_pack_topic(letter.topic())
+            && property(letter, REASON) == Some(Reason::Pack.text())
+            && property(letter, ORIGIN).is_none()
+    }
+
+    /// Unpacks a dead letter under today's limits, and today's rights of its publisher. `Ok`: it may leave
+    /// its queue, in the open batch or later.
+    pub(crate) fn retry(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        letter: &Message,
+        own_name: Option<Arc<str>>,
+        now: Now,
+    ) -> Result<(), OperateError> {
+        // The claims of a token are known only while its client is connected.
+        let connected = |client| {
+            let key = dispatcher.sessions.of_client(client);
+            key.filter(|key| dispatcher.sessions[*key].conn.is_some()).ok_or(OperateError::PublisherOffline)
+        };
+        let publisher = property(letter, CLIENT).map(connected).transpose()?;
+        let pack = pack::read(letter.payload()).map_err(|_| OperateError::BadPack)?;
+        let arrival =
+            Arrival { message: letter, publisher, own_name, may_wait: MayWait::No, is_retry: true, now };
+        match self.open(dispatcher, &arrival, pack) {
+            Ok(rejections) if rejections.count == 0 => Ok(()),
+            Ok(_) | Err(Setback::Restart(_) | Setback::Rejected) => Err(OperateError::BadPack),
+            Err(Setback::Busy | Setback::Overtakes) => Err(OperateError::Busy),
+            Err(Setback::Full(_) | Setback::NoRoom(_)) => Err(OperateError::TargetFull),
+        }
+    }
+
+    /// It is admitted like a published message, and never into the reserve of a full disk.
+    pub(super) fn make_dead_letter(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        queue: Option<&str>,
+        why: &str,
+    ) -> Result<(), Setback> {
+        let why = plain(why, DETAIL_BYTES_MAX);
+        let letter = letter_of(dispatcher, arrival, &why);
+        let (target, memory) = (format!("{QUEUE_PREFIX}{DEAD_LETTERS}"), letter.memory() as u64);
+        dispatcher.journal.split_point();
+        let has_disk = dispatcher.named_queue(&target).is_ok_and(|group| {
+            let claim = Claim::new(letter.size(), None);
+            !dispatcher.disk().is_full()
+                && dispatcher.disk_shortage(dispatcher.groups[group].queue(), claim).is_none()
+        });
+        if !has_disk || !dispatcher.put_dead_letter(&target, letter, Qos::AtLeastOnce, arrival.now) {
+            return Err(Setback::NoRoom("the pack cannot be unpacked, and the dead-letter queue is full"));
+        }
+        self.unsynced.add(&mut dispatcher.journal, memory);
+        self.stats.dead_letters += 1;
+        self.report(dispatcher, arrival, queue, (Cause::BadPack, &why));
+        Ok(())
+    }
+}
+
+fn letter_of(dispatcher: &Dispatcher, arrival: &Arrival<'_>, why: &str) -> Message {
+    let mut properties = arrival.message.properties().cloned().unwrap_or_default();
+    properties.user.retain(|(name, _)| ![DETAIL, CLIENT].contains(&&**name));
+    properties.user.push((DETAIL.into(), why.into()));
+    let publisher = arrival.publisher.map(|key| &dispatcher.sessions[key]);
+    if let Some(publisher) = publisher.filter(|session| session.rights().is_some()) {
+        properties.user.push((CLIENT.into(), (*publisher.client_id).into()));
+    }
+    let date = dispatcher.calendar.date(arrival.now.wall);
+    dead_letter(&arrival.message.with_properties(properties), "", Reason::Pack, 0, date)
+}

@@ -1,0 +1,96 @@
+//! The sites whose last pack was not taken in full, for the status.
+//!
+//! A site leaves the list with the next whole pack of the same queue, or after [`FORGET_MILLIS`] without a
+//! failure. Bound: [`FAILING_SITES_MAX`] sites, of which a status names [`NAMED_MAX`].
+
+use std::collections::BTreeMap;
+
+use tidegate_model::limits::unpack::FAILING_SITES_MAX;
+use tidegate_model::refusals::text::plain;
+use tidegate_model::status::FailingSite;
+use tidegate_model::{Mono, SharedSort};
+
+use super::order::digest;
+
+const NAMED_MAX: usize = 20;
+/// Longer than a gateway pauses between two tries.
+const FORGET_MILLIS: u64 = 20 * 60_000;
+/// Of a topic and of a reason, in bytes.
+const TEXT_BYTES_MAX: usize = 256;
+
+#[derive(Debug)]
+struct Failure {
+    topic: Box<str>,
+    /// A digest of the gateway's queue. `None`: the pack could not be read.
+    queue: Option<u64>,
+    reason: Box<str>,
+    packs: u64,
+    since: Mono,
+    last: Mono,
+}
+
+/// By the digest of the pack topic.
+#[derive(Debug, Default)]
+pub(super) struct Failing(BTreeMap<u64, Failure>);
+
+impl Failing {
+    /// A pack was not taken, or not in full.
+    pub(super) fn note(&mut self, topic: &str, queue: Option<&str>, reason: &str, now: Mono) {
+        let known = self.0.remove(&digest(topic)).filter(|known| known.is_recent(now));
+        if self.0.len() >= FAILING_SITES_MAX {
+            self.0.retain(|_, failure| failure.is_recent(now));
+        }
+        if self.0.len() < FAILING_SITES_MAX {
+            let (packs, since) = known.map_or((1, now), |known| (known.packs + 1, known.since));
+            let [shown, reason] = [topic, reason].map(|text| plain(text, TEXT_BYTES_MAX));
+            let failure = Failure { topic: shown, queue: queue.map(digest), reason, packs, since, last: now };
+            self.0.insert(digest(topic), failure);
+        }
+    }
+
+    /// A pack was taken in full.
+    pub(super) fn clear(&mut self, topic: &str, queue: &str) {
+        let is_over = |failure: &Failure| failure.queue.is_none_or(|failed| failed == digest(queue));
+        if !self.0.is_empty() && self.0.get(&digest(topic)).is_some_and(is_over) {
+            self.0.remove(&digest(topic));
+        }
+    }
+
+    /// How many they are, and those that have failed longest.
+    pub(super) fn report(&self, now: Mono) -> (u64, Vec<FailingSite>) {
+        let mut recent: Vec<_> = self.0.values().filter(|failure| failure.is_recent(now)).collect();
+        recent.shared_sort_by_key(|failure| failure.since);
+        let site = |failure: &&Failure| FailingSite {
+            topic: failure.topic.to_string(),
+            reason: failure.reason.to_string(),
+            packs: failure.packs,
+            age_ms: now.millis_since(failure.since),
+        };
+        (recent.len() as u64, recent.iter().take(NAMED_MAX).map(site).collect())
+    }
+}
+
+impl Failure {
+    fn is_recent(&self, now: Mono) -> bool {
+        now.millis_since(self.last) < FORGET_MILLIS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_list_is_bounded_names_the_oldest_and_forgets_sites_that_are_silent() {
+        let mut failing = Failing::default();
+        let at = |millis| Mono(0).plus_millis(millis);
+        (0..2 * FAILING_SITES_MAX as u64).for_each(|n| failing.note(&n.to_string(), None, "why", at(n)));
+        failing.note("0", None, "again", at(5_000));
+        let (count, named) = failing.report(at(6_000));
+        assert_eq!((count, named.len()), (FAILING_SITES_MAX as u64, NAMED_MAX));
+        let first = FailingSite { topic: "0".into(), reason: "again".into(), packs: 2, age_ms: 6_000 };
+        assert_eq!(named[0], first);
+        failing.note("new", None, "why", at(FORGET_MILLIS + 4_000));
+        assert_eq!(failing.report(at(FORGET_MILLIS + 4_000)).0, 2);
+    }
+}

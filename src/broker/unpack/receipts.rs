@@ -1,0 +1,91 @@
+//! Packs that ask for a receipt. Their gateway keeps what is not taken, so nothing of them is held here or
+//! becomes a dead letter, and they are acknowledged whatever the receipt says.
+//!
+//! A receipt has QoS 0, joins no queue, and leaves when all that came out of its pack is durable.
+
+use tidegate_model::pack::{self, Outcome, Pack, Receipt, Sequence};
+use tidegate_model::{ClientEvent, Message, MessageHead, PublishOutcome, Qos};
+
+use super::streams::Turn;
+use super::{Arrival, Setback, Unacknowledged, Unpack};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::backpressure::MayWait;
+use crate::router::{Route, Sink};
+
+impl Unpack {
+    /// Takes the pack if it is its turn and there is room, and says what became of it.
+    pub(super) fn receive_in_stream(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        pack: Pack,
+        sequence: Sequence,
+    ) -> Result<(), Unacknowledged> {
+        let outcome = match self.streams.turn(arrival.message.topic(), sequence) {
+            Turn::Repeated => {
+                self.stats.duplicates += pack.entries.len() as u64;
+                return Ok(());
+            }
+            Turn::Gap => {
+                self.stats.out_of_sequence += 1;
+                Outcome::OutOfSequence
+            }
+            Turn::Next => self.take_next(dispatcher, arrival, pack, sequence)?,
+        };
+        self.stats.receipts += 1;
+        send(dispatcher, arrival, &Receipt::new(sequence, outcome));
+        Ok(())
+    }
+
+    fn take_next(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        pack: Pack,
+        sequence: Sequence,
+    ) -> Result<Outcome, Unacknowledged> {
+        let (queue, total) = (pack.head.queue.clone(), pack.entries.len());
+        let is_offered_again =
+            arrival.bridge(dispatcher).is_some() && arrival.message.qos() != Qos::AtMostOnce;
+        match self.open(dispatcher, arrival, pack) {
+            Ok(rejections) => {
+                self.streams.advance(arrival.message.topic(), sequence);
+                match rejections.explain(total) {
+                    Some(why) => self.reject(dispatcher, arrival, &queue, (rejections.count, &why)),
+                    None => self.failing.clear(arrival.message.topic(), &queue),
+                }
+                Ok(Outcome::Taken(rejections.list))
+            }
+            // The store is a moment behind. That is the same for all sites, and not worth their uplinks.
+            Err(Setback::Busy) if arrival.may_wait != MayWait::No => Err(Unacknowledged::Waits),
+            Err(Setback::Busy) if is_offered_again => {
+                Err(Unacknowledged::Refused(PublishOutcome::QuotaExceeded))
+            }
+            Err(Setback::Restart(_)) => Ok(Outcome::StartAgain),
+            Err(setback) => {
+                self.stats.refused += 1;
+                let why = self.report_no_room(dispatcher, arrival, Some(&queue), &setback);
+                Ok(Outcome::NotNow(why.unwrap_or_else(|| "the unpacker is busy".into())))
+            }
+        }
+    }
+}
+
+/// Through the bridge that has brought the pack, whatever its `out` rules are. For a client's pack: to the
+/// clients that subscribe to the receipt topic.
+fn send(dispatcher: &mut Dispatcher, arrival: &Arrival<'_>, receipt: &Receipt) {
+    let head = MessageHead { qos: Qos::AtMostOnce, published: arrival.now.wall, ..MessageHead::default() };
+    let message = Message::new(&pack::receipt_topic(arrival.message.topic()), &receipt.encode(), head);
+    if let Some(bridge) = arrival.bridge(dispatcher) {
+        dispatcher.answer(bridge, dispatcher.journal.all(), ClientEvent::PackReceipt(message));
+        return;
+    }
+    let routes = dispatcher.router.route(message.topic());
+    let is_client = |route: &&Route| match route.sink {
+        Sink::Session(key) => dispatcher.sessions[key].kind.is_client(),
+        Sink::Group(_) => false,
+    };
+    let routes: Vec<Route> = routes.iter().filter(is_client).cloned().collect();
+    dispatcher.atomically(|dispatcher| dispatcher.pass_on(&routes, &message, None));
+    dispatcher.note_commit(None);
+}

@@ -1,0 +1,113 @@
+//! Which messages may come out of a pack.
+
+use tidegate_model::pack::{self, Rejected};
+use tidegate_model::{Message, Properties, topic};
+
+use super::{Arrival, Unpack};
+use crate::dispatch::Dispatcher;
+use crate::router::Sink;
+
+/// What a message may have beside its payload, in bytes, if that is as large as a packet.
+const HEAD_BYTES_MAX: u64 = 16 << 10;
+/// A message takes at most this fraction of the ring: a retained one is written twice.
+const RING_PART: u64 = 4;
+
+/// The messages of a pack that may not come out.
+#[derive(Debug, Default)]
+pub(super) struct Rejections {
+    /// As a receipt has them.
+    pub(super) list: Vec<Rejected>,
+    pub(super) count: usize,
+    /// Of the first one.
+    topic: String,
+}
+
+impl Rejections {
+    /// The message at this place of the pack is rejected.
+    pub(super) fn add(&mut self, at: usize, topic: &str, reason: &str) {
+        if self.count == 0 {
+            topic.clone_into(&mut self.topic);
+        }
+        self.count += 1;
+        Rejected::add(&mut self.list, at, reason);
+    }
+
+    /// For the operator. `None`: there are none.
+    pub(super) fn explain(&self, total: usize) -> Option<String> {
+        let (Self { count, topic, .. }, reason) = (self, &self.list.first()?.reason);
+        Some(format!("{count} of {total} messages were not unpacked; the first, on {topic}: {reason}"))
+    }
+}
+
+impl Unpack {
+    /// Whether the message may come out. The error is for people. It names no topic of a message, so that a
+    /// receipt has few different ones.
+    pub(super) fn check_message(
+        &self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        message: &Message,
+    ) -> Result<(), String> {
+        let bytes = u64::from(message.size()).saturating_sub(HEAD_BYTES_MAX);
+        self.check(dispatcher, arrival, message.topic(), bytes.max(message.payload().len() as u64))?;
+        if message.properties().is_some_and(has_unsafe_text) && is_forwarded(dispatcher, message.topic()) {
+            return Err("a property has a control character, at which other brokers disconnect".into());
+        }
+        Ok(())
+    }
+
+    /// The same for any message of so many bytes on this topic.
+    pub(super) fn check(
+        &self,
+        dispatcher: &Dispatcher,
+        arrival: &Arrival<'_>,
+        topic: &str,
+        bytes: u64,
+    ) -> Result<(), String> {
+        let (pack_topic, limits) = (arrival.message.topic(), &dispatcher.limits);
+        if self.is_receipt_topic(topic) {
+            return Err("the topic is reserved for receipts".into());
+        }
+        if !pack::may_hold(pack_topic, topic) {
+            return Err(match pack::parent(pack_topic) {
+                Some(_) if topic == pack_topic => "the topic is that of the pack itself".into(),
+                Some(parent) => format!("the topic is not below {parent}"),
+                None => "the topic of the pack has no parent".into(),
+            });
+        }
+        topic::check_name(topic, limits).map_err(|error| format!("the topic {error}"))?;
+        if is_unsafe(topic) {
+            return Err("the topic has a control character, at which other brokers disconnect".into());
+        }
+        if arrival.publisher.is_some_and(|key| !dispatcher.sessions[key].may_publish_to(topic)) {
+            return Err("the unpacker's ACL does not let the publisher of the pack write to the topic".into());
+        }
+        let bytes_max = u64::from(limits.packet_bytes_max).min(limits.ring_bytes / RING_PART);
+        if bytes > bytes_max {
+            return Err(format!(
+                "the unpacker's limits.packet_max and store.ring allow only {bytes_max} bytes"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// A bridge of this broker subscribes to the topic.
+fn is_forwarded(dispatcher: &mut Dispatcher, topic: &str) -> bool {
+    let routes = dispatcher.router.route(topic);
+    routes
+        .iter()
+        .any(|route| matches!(route.sink, Sink::Session(key) if dispatcher.sessions[key].kind.is_bridge()))
+}
+
+fn has_unsafe_text(properties: &Properties) -> bool {
+    let user = properties.user.iter().flat_map(|(name, value)| [name, value]);
+    user.chain(&properties.content_type).chain(&properties.response_topic).any(|text| is_unsafe(text))
+}
+
+/// It has a control character or a noncharacter. A receiver may take that for a malformed packet (MQTT 5.0,
+/// 1.5.4), and Mosquitto does.
+fn is_unsafe(text: &str) -> bool {
+    let is_noncharacter = |c: char| matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe;
+    text.chars().any(|c| c.is_control() || is_noncharacter(c))
+}

@@ -1,0 +1,95 @@
+//! Keeps the order of packs that ask for receipts.
+//!
+//! A pack is taken if it is first, or follows the one that was taken last from its stream. Nothing of this is
+//! stored. A stream that is forgotten costs its gateway the packs in flight, and never the order.
+//!
+//! Bounds: [`STREAMS_MAX`] streams, and [`STREAMS_PER_TOPIC_MAX`] of one pack topic, so that no site
+//! displaces the others.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::SharedSort;
+use tidegate_model::limits::unpack::{STREAMS_MAX, STREAMS_PER_TOPIC_MAX};
+use tidegate_model::pack::Sequence;
+
+use super::order::digest;
+
+/// What the number of a pack means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// It may be taken.
+    Next,
+    /// It was taken before, or a later one was.
+    Repeated,
+    /// A pack before it is missing.
+    Gap,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Last {
+    number: u64,
+    /// [`Streams::taken`] at that time.
+    at: u64,
+}
+
+/// The last pack of each stream, by a digest of its pack topic and its name.
+#[derive(Debug, Default)]
+pub(super) struct Streams {
+    last: BTreeMap<(u64, u64), Last>,
+    /// Counts the packs of all streams.
+    taken: u64,
+}
+
+impl Streams {
+    pub(super) fn turn(&self, topic: &str, Sequence { stream, number, first }: Sequence) -> Turn {
+        match self.last.get(&(digest(topic), stream)) {
+            Some(last) if number <= last.number => Turn::Repeated,
+            Some(last) if number - 1 == last.number => Turn::Next,
+            _ if first => Turn::Next,
+            _ => Turn::Gap,
+        }
+    }
+
+    /// The pack was taken. The streams that have been idle longest make room.
+    pub(super) fn advance(&mut self, topic: &str, Sequence { stream, number, .. }: Sequence) {
+        let topic = digest(topic);
+        self.taken += 1;
+        if self.last.insert((topic, stream), Last { number, at: self.taken }).is_some() {
+            return;
+        }
+        let of_topic = self.last.range((topic, 0)..=(topic, u64::MAX));
+        if of_topic.clone().count() > STREAMS_PER_TOPIC_MAX
+            && let Some((&idle, _)) = of_topic.min_by_key(|(_, last)| last.at)
+        {
+            self.last.remove(&idle);
+        }
+        if self.last.len() > STREAMS_MAX {
+            let mut times: Vec<u64> = self.last.values().map(|last| last.at).collect();
+            times.shared_sort();
+            self.last.retain(|_, last| last.at > times[STREAMS_MAX / 4]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(stream: u64, number: u64) -> Sequence {
+        Sequence { stream, number, first: false }
+    }
+
+    #[test]
+    fn a_site_with_many_streams_displaces_only_its_own_and_all_together_are_bounded() {
+        let mut streams = Streams::default();
+        streams.advance("quiet/p", at(1, 0));
+        (0..2 * STREAMS_MAX as u64).for_each(|stream| streams.advance("loud/p", at(stream, 0)));
+        assert_eq!(streams.turn("quiet/p", at(1, 1)), Turn::Next);
+        assert_eq!(streams.last.len(), 1 + STREAMS_PER_TOPIC_MAX);
+
+        (0..STREAMS_MAX).for_each(|site| streams.advance(&format!("{site}/p"), at(1, 0)));
+        assert!(streams.last.len() <= STREAMS_MAX);
+        assert_eq!(streams.turn("quiet/p", at(1, 1)), Turn::Gap);
+        assert_eq!(streams.turn(&format!("{}/p", STREAMS_MAX / 2), at(1, 1)), Turn::Next);
+    }
+}
