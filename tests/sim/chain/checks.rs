@@ -22,6 +22,8 @@ const RECOVERY: u64 = 120 * SECOND;
 const LIST_CHANGE: u64 = 180 * SECOND;
 /// After so long without an arrival, and with empty queues, the world is at rest.
 const QUIET: u64 = 60 * SECOND;
+/// packs.md: the pause between two tries is at most as long as the unpacker has been silent.
+const RECEIPT_PAUSE: u64 = 330 * SECOND;
 const COMMANDS: u64 = 50;
 const DRAIN_MAX: u64 = 7_200 * SECOND;
 /// Some retained values are resent only after an hour, and a failback can take as long.
@@ -59,6 +61,8 @@ impl World {
     /// From now on all is healthy: the backlog leaves at the speed of the link.
     pub fn check_drain(&mut self) -> Verdict {
         let pause = if self.sites.iter().any(|site| site.was_sharded) { LIST_CHANGE } else { 0 };
+        let has_receipts = self.setup.receipts && self.setup.unpacker.is_some();
+        let pause = pause + if has_receipts { RECEIPT_PAUSE } else { 0 };
         let (healthy_at, allowed) = (self.net.now, RECOVERY + pause + 3 * self.ideal_drain());
         self.come_to_rest()?;
         // forwarding.md: a message that was rejected may be in quarantine for a while.

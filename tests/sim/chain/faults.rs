@@ -183,8 +183,9 @@ impl World {
         if changes_session || new.keys.contains(&"protocol = 4") {
             self.had_subscribers.retain(|(_, client)| !client.starts_with(host));
         }
-        // packs.md: an older value that is still with the unpacker can replace a newer one.
-        if old.pack.is_some() && new.pack.is_none() && self.setup.unpacker == Some(Unpacker::Beside) {
+        // packs.md: without receipts, an older value that is still with the unpacker can replace a newer one.
+        let is_beside = self.setup.unpacker == Some(Unpacker::Beside);
+        if old.pack.is_some() && new.pack.is_none() && is_beside && !self.setup.receipts {
             self.model.may_differ.extend((0..4).map(|variant| format!("sites/{index}/state/{variant}")));
         }
         // packs.md: plain messages may overtake a pack, and those from before `pack` have no ID.

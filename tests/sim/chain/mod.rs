@@ -15,7 +15,7 @@ use model::Kind;
 use world::{Role, World};
 
 use crate::kit::link::Planted;
-use crate::kit::{NEVER, SECOND, Tally, Verdict, seeds, trace};
+use crate::kit::{NEVER, Random, SECOND, Tally, Verdict, seeds, trace};
 
 /// Seeds that every run of the tests repeats.
 const FIXED: std::ops::Range<u64> = 1..41;
@@ -31,6 +31,9 @@ impl World {
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.chance(3)).collect();
         faults.push(*self.random.pick(&Fault::ALL));
         let (one_in, mut healthy_at) = (*self.random.pick(&[4, 10, 25]), 0);
+        if self.setup.receipts && self.later.chance(2) {
+            self.scripted.iter_mut().for_each(|broker| broker.loses_packs = Some(Random(self.later.next())));
+        }
         for second in 0..SECONDS {
             (0..self.sites.len()).for_each(|site| self.add_traffic(site));
             // Faults meet messages in flight.
@@ -50,6 +53,7 @@ impl World {
             self.publish(site, Kind::Reading, variant);
         }
         self.run(healthy_at.saturating_sub(self.net.now))?;
+        self.scripted.iter_mut().for_each(|broker| broker.loses_packs = None);
         trace(self.net.now, "world", format_args!("all is healthy"));
         self.check_drain()?;
         self.send_many_commands()?;
@@ -112,6 +116,7 @@ fn every_acknowledged_message_goes_the_whole_way() {
         "operator: restore",
         "unpacker: beside",
         "unpacker: central",
+        "packs with receipts lost",
         "sharding",
         "failover",
     ]);

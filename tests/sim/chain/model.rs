@@ -178,7 +178,7 @@ impl Model {
         subscriber: &'static str,
         publish: &Publish,
     ) -> Result<Option<(usize, bool)>, String> {
-        if publish.topic.ends_with("/pack") || publish.payload.is_empty() {
+        if publish.topic.contains("/pack") || publish.payload.is_empty() {
             return Ok(None);
         }
         let number = self

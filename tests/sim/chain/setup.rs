@@ -22,6 +22,8 @@ pub struct Setup {
     pub brokers: Vec<Host>,
     pub unpacker: Option<Unpacker>,
     pub sites: Vec<SiteSetup>,
+    /// Every bridge that packs has `receipts`.
+    pub receipts: bool,
 }
 
 /// What stays the same for a site through a run.
@@ -82,7 +84,8 @@ fn maybe<T: Copy>(random: &mut Random, one_in: u64, of: &[T]) -> Option<T> {
 }
 
 impl Setup {
-    pub fn draw(random: &mut Random) -> Self {
+    /// `later` draws what was added after the first seeds were committed.
+    pub fn draw(random: &mut Random, later: &mut Random) -> Self {
         let unpacker = maybe(random, 2, &[Unpacker::Central, Unpacker::Beside, Unpacker::Beside]);
         let behaviour = (!random.chance(4)).then(|| behaviour(random, unpacker.is_some()));
         let brokers = if unpacker.is_none() && random.chance(2) { vec!["a", "b"] } else { vec!["a"] };
@@ -91,6 +94,7 @@ impl Setup {
             behaviour,
             brokers,
             unpacker,
+            receipts: later.chance(2),
             sites: hosts.iter().map(|host| SiteSetup::draw(host, random)).collect(),
         }
     }
@@ -153,7 +157,7 @@ impl Setup {
         lines.extend(numbers.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", value?))));
         lines.extend(bridge.pack.map(|(within, bytes)| {
             format!(
-                "pack = {{ topic = \"sites/{index}/pack\", within = \"{within}s\", bytes_max = {bytes} }}"
+                "pack = {{ topic = \"sites/{index}/pack\", within = \"{within}s\", bytes_max = {bytes}, receipts = {} }}", self.receipts
             )
         }));
         if self.protocol() == Protocol::Mqtt {
@@ -231,6 +235,7 @@ impl Setup {
             ("failover", bridge.brokers == Brokers::Failover),
             ("sharding", matches!(bridge.brokers, Brokers::Sharded(_))),
             ("pack", bridge.pack.is_some()),
+            ("receipts", bridge.pack.is_some() && self.receipts),
             ("priorities", bridge.priorities),
             ("live_first", bridge.live_first),
             ("window", bridge.window.is_some()),

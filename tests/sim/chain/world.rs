@@ -66,6 +66,8 @@ pub struct Counted {
 pub struct World {
     pub setup: Setup,
     pub random: Random,
+    /// For choices that must leave the draws of the committed seeds as they are.
+    pub later: Random,
     pub net: Net,
     /// The sites, in their order, and then the machines of the datacenter.
     pub gateways: Vec<Gateway>,
@@ -86,11 +88,12 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64) -> Self {
-        let mut random = Random(seed);
-        let setup = Setup::draw(&mut random);
+        let (mut random, mut later) = (Random(seed), Random(seed ^ (16 << 32)));
+        let setup = Setup::draw(&mut random, &mut later);
         let mut world = Self {
             setup: setup.clone(),
             random,
+            later,
             net: Net::default(),
             gateways: Vec::new(),
             scripted: Vec::new(),
@@ -336,6 +339,11 @@ impl World {
         let may_settle = self.forgot_at.is_some_and(|at| at + wait <= now)
             || !self.had_subscribers.contains(&(broker, sender.to_owned()));
         let (numbers, retained) = self.model.contents(publish);
+        // packs.md, "Receipts": whatever the broker does to such a pack excuses nothing.
+        if self.setup.receipts && publish.topic.ends_with("/pack") {
+            numbers.into_iter().for_each(|number| self.model.messages[number].has_crossed |= is_accepted);
+            return self.tally.count("packs with receipts lost", u64::from(is_lost));
+        }
         self.model
             .may_differ
             .extend(retained.into_iter().filter(|_| is_lost || has_no_subscriber && may_settle));

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::mqtt::{self, Fields, Packet, Publish};
 use super::net::{Host, Net, Read, Socket};
 pub use super::sinks::Protocol;
-use super::{NEVER, SECOND, sinks};
+use super::{NEVER, Random, SECOND, sinks};
 
 /// Messages in flight to one client. Like many brokers, it does not read Receive Maximum.
 const WINDOW: usize = 20;
@@ -100,6 +100,8 @@ pub struct Scripted {
     pub full_until: u64,
     /// One more topic that is forbidden.
     pub forbidden: Option<&'static str>,
+    /// It acknowledges and drops one in ten packs, and as many receipts.
+    pub loses_packs: Option<Random>,
     /// Logins with Clean Start.
     pub clean_starts: u64,
     /// Each message with its publisher and its outcome, until the simulation takes them.
@@ -119,6 +121,7 @@ impl Scripted {
             behaviour,
             full_until: 0,
             forbidden: None,
+            loses_packs: None,
             clean_starts: 0,
             outcomes: Vec::new(),
             down_until: Some(0),
@@ -311,6 +314,12 @@ impl Scripted {
         if let Some(rejection) = self.rejection(client, &message.topic, now) {
             self.outcomes.push((client.to_owned(), message, Outcome::Rejected));
             return Err(rejection);
+        }
+        if message.topic.contains("/pack")
+            && self.loses_packs.as_mut().is_some_and(|random| random.chance(10))
+        {
+            self.outcomes.push((client.to_owned(), message, Outcome::Lost("unpacker".to_owned())));
+            return Ok(0);
         }
         if message.retain && message.payload.is_empty() {
             self.retained.remove(&message.topic);
