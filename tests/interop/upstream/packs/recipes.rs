@@ -33,7 +33,11 @@ fn start(example: &str, broker: SocketAddr) -> Gateway {
 
 /// Sends messages of all kinds, and expects them at Mosquitto. Returns the packs that were there too.
 fn forward(gateway: &Gateway, mosquitto: &Upstream) -> Vec<Message> {
-    let (mut reader, mut random) = (reader(mosquitto.address()), Random::for_test("recipes of packs"));
+    let mut random = Random::for_test("recipes of packs");
+    let mut reader =
+        Login::persistent(Version::V5, "recipe").keep_alive(0).open(mosquitto.address()).unwrap();
+    let filters = [PACK_TOPIC, "sites/17/sensors/#", "sites/17/alarms/#"];
+    reader.subscribe_all(None, &filters.map(|filter| Filter::new(filter, 1).retain_as_published())).unwrap();
     let sent: Vec<_> = (0..500).map(|n| publication(n, &mut random)).collect();
     publish(gateway, sent.clone());
     assert_arrive(&mut reader, &sent, &["gateway-17", "unpacker"])
@@ -59,14 +63,18 @@ fn a_tidegate_beside_mosquitto_unpacks_and_publishes_back() {
     let gateway = start(GATEWAY, mosquitto.address());
     assert!(forward(&gateway, &mosquitto).len() > 1);
 
-    // Mosquitto keeps packs while the unpacker is offline.
+    // The gateway keeps its messages while the unpacker is offline.
     await_drained(&unpacker);
     assert!(unpacker.stop().success());
     publish(&gateway, [Message::new("sensors/late", "21.5", 1)]);
-    await_drained(&gateway);
-    unpacker.restart();
+    gateway.await_status("a pack that waits for its receipt", |status| {
+        let link = &status["links"][0];
+        link["pack"]["receipts"]["waiting_ms"].as_u64().filter(|_| link["queue_messages"] == 1)
+    });
     let mut reader = reader(mosquitto.address());
+    unpacker.restart();
     while reader.message().unwrap().topic != "sites/17/sensors/late" {}
+    await_drained(&gateway);
 }
 
 /// Publishes packs without messages until one is unpacked.
