@@ -4,6 +4,7 @@ mod advice;
 mod bridge_test;
 mod certificates;
 mod clock;
+mod receipts;
 mod recipes;
 mod slips;
 mod tutorial;

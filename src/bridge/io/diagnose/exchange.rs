@@ -3,16 +3,19 @@
 use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::date;
+use tidegate_model::pack::{self, Head, Item, Receipt, Sequence, Writer};
 use tidegate_model::{Message, MessageHead, Mono, Qos};
 use tokio::time::timeout;
 
-use super::{ClientId, Failure, Fault, Progress, Report, Step, no_answer};
+use super::{ClientId, Failure, Fault, Progress, Report, Step, no_answer, plain_topic};
 use crate::config::LinkConfig;
 use crate::io::socket::{Socket, Turn, Wire};
 use crate::orders::{Cause, Credentials, Memory, Order, OutMessage, Outcome, Stamps, Tag};
 use crate::upstream::{self, Conversation};
 
 const PAYLOAD: &[u8] = br#"{"test":"tidegate bridge test"}"#;
+/// The longest wait for a receipt, in milliseconds.
+const RECEIPT_MILLIS_MAX: u64 = 10_000;
 
 /// Call [`log_in`](Self::log_in) with new connections until it returns one, then [`finish`](Self::finish).
 pub(crate) struct Exchange<'a> {
@@ -20,6 +23,9 @@ pub(crate) struct Exchange<'a> {
     client_id: ClientId,
     session: Box<dyn Conversation>,
     started: Instant,
+    /// The place of the test's pack, and what the unpacker has said about it.
+    sequence: Sequence,
+    receipt: Option<pack::Outcome>,
 }
 
 /// A connection on which a login was sent.
@@ -33,7 +39,15 @@ pub struct Connection {
 
 impl<'a> Exchange<'a> {
     pub(crate) fn new(config: &'a LinkConfig, client_id: ClientId) -> Self {
-        Self { config, client_id, session: upstream::begin(config), started: Instant::now() }
+        let sequence = Sequence { stream: date().0, number: 0, first: true };
+        Self {
+            config,
+            client_id,
+            session: upstream::begin(config),
+            started: Instant::now(),
+            sequence,
+            receipt: None,
+        }
     }
 
     /// `None`: another login mode is worth a try, on a new connection.
@@ -57,6 +71,11 @@ impl<'a> Exchange<'a> {
                         report(Progress::Passed(Step::Login, self.identity()));
                     }
                     Outcome::Remark(text) => report(Progress::Remark(text)),
+                    Outcome::FilterRefused { filter, why } => {
+                        report(Progress::Remark(format!(
+                            "the central broker rejects the subscription {filter}: {why}"
+                        )));
+                    }
                     Outcome::Ready => return None,
                     Outcome::Over { cause, why } => return Some((cause, why)),
                     _ => {}
@@ -72,17 +91,14 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Sends the message if there is a topic, and disconnects.
+    /// Sends the message if there is a topic, and the pack if the bridge packs, and disconnects.
     pub(crate) async fn finish(
         &mut self,
         mut connection: Connection,
         topic: Option<&str>,
         report: Report<'_>,
     ) -> Result<(), Failure> {
-        let result = match topic {
-            Some(topic) => self.publish(&mut connection, topic, report).await,
-            None => Ok(()),
-        };
+        let result = self.send_all(&mut connection, topic, report).await;
         // A session that the test has made would hide from the bridge that its own was lost.
         let forget = self.client_id == ClientId::Test || !connection.is_resumed;
         if self.session.send(&Order::Leave { forget }, self.now(), &mut connection.socket.output).is_ok() {
@@ -91,32 +107,93 @@ impl<'a> Exchange<'a> {
         result
     }
 
+    async fn send_all(
+        &mut self,
+        connection: &mut Connection,
+        topic: Option<&str>,
+        report: Report<'_>,
+    ) -> Result<(), Failure> {
+        let (config, plain) = (self.config, plain_topic(self.config, topic));
+        if let Some(topic) = plain {
+            self.publish(connection, Step::Publish, &message(topic, PAYLOAD, Tag(1)), report).await?;
+        }
+        let Some(packs) = &config.pack else { return Ok(()) };
+        // A queue of its own keeps it apart from the streams of a running bridge.
+        let (queue, sequence) = (format!("{}-test", config.name), packs.receipts.then_some(self.sequence));
+        let mut writer = Writer::new(&Head { queue, sequence, ..Head::default() });
+        if let Some(topic) = topic.filter(|_| plain.is_none()) {
+            let pushed =
+                writer.push(&Item { topic, payload: PAYLOAD, qos: Qos::AtLeastOnce, ..Item::default() });
+            pushed.map_err(|why| Failure { step: Step::Pack, fault: Fault::Other, why: why.to_string() })?;
+        }
+        let pack = message(&packs.topic, &writer.finish_whole(), Tag(2));
+        self.publish(connection, Step::Pack, &pack, report).await?;
+        let Some(topic) = config.receipt_topic() else { return Ok(()) };
+        self.await_receipt(connection, &topic).await?;
+        report(Progress::Passed(Step::Receipt, "the unpacker has taken the pack".to_owned()));
+        Ok(())
+    }
+
+    async fn await_receipt(&mut self, connection: &mut Connection, topic: &str) -> Result<(), Failure> {
+        let failure = |fault, why| Err(Failure { step: Step::Receipt, fault, why });
+        let millis = self.config.ack_timeout_millis.min(RECEIPT_MILLIS_MAX);
+        let answer = async {
+            loop {
+                if let Some(outcome) = self.receipt.take() {
+                    return Ok(outcome);
+                }
+                if let Outcome::Over { why, .. } = self.next(connection).await {
+                    return Err(why);
+                }
+            }
+        };
+        match timeout(Duration::from_millis(millis), answer).await {
+            Ok(Ok(pack::Outcome::Taken(rejected))) => rejected.first().map_or(Ok(()), |first| {
+                failure(Fault::Rejected, format!("the unpacker rejects the message: {}", first.reason))
+            }),
+            Ok(Ok(pack::Outcome::NotNow(why))) => {
+                failure(Fault::Rejected, format!("the unpacker cannot take the pack now: {why}"))
+            }
+            Ok(Ok(_)) => failure(Fault::Rejected, "the unpacker has not taken the pack".to_owned()),
+            Ok(Err(why)) => failure(Fault::Other, why),
+            Err(_) => failure(Fault::NoUnpacker, format!("{topic}: {}", no_answer(millis))),
+        }
+    }
+
     async fn publish(
         &mut self,
         connection: &mut Connection,
-        topic: &str,
+        step: Step,
+        message: &OutMessage,
         report: Report<'_>,
     ) -> Result<(), Failure> {
-        let failure = |fault, why| Failure { step: Step::Publish, fault, why: format!("{topic}: {why}") };
-        let sent = self.session.send(&Order::Send(message(topic)), self.now(), &mut connection.socket.output);
+        let topic = &message.topic;
+        let failure = |fault, why| Failure { step, fault, why: format!("{topic}: {why}") };
+        let sent =
+            self.session.send(&Order::Send(message.clone()), self.now(), &mut connection.socket.output);
         sent.map_err(|error| failure(Fault::Other, error.to_string()))?;
         let millis = self.config.ack_timeout_millis;
+        // A reader that takes packs by a rule of the central broker has no subscription, and may answer.
+        let needs_subscriber = step == Step::Pack && self.config.receipt_topic().is_none();
         let answer = async {
             loop {
                 match self.next(connection).await {
+                    Outcome::Unrouted(_) if needs_subscriber => {
+                        return Err(failure(Fault::NoUnpacker, "nobody subscribes to it".to_owned()));
+                    }
                     Outcome::Acknowledged(_) | Outcome::Unrouted(_) => return Ok(()),
-                    Outcome::Refused { why, .. } | Outcome::Over { why, .. } => return Err(why),
+                    Outcome::Refused { why, .. } | Outcome::Over { why, .. } => {
+                        return Err(failure(Fault::Rejected, why));
+                    }
                     Outcome::Remark(text) => report(Progress::Remark(text)),
                     _ => {}
                 }
             }
         };
         let answer = timeout(Duration::from_millis(millis), answer).await;
-        let answer = answer.map_err(|_| failure(Fault::Other, no_answer(millis)))?;
-        answer.map_err(|why| failure(Fault::Rejected, why))?;
-        report(Progress::Passed(Step::Publish, format!("{topic} acknowledged")));
-        let now = self.now();
-        while let Some(Outcome::Remark(text)) = self.session.receive(&mut connection.socket.input, now) {
+        answer.map_err(|_| failure(Fault::Other, no_answer(millis)))??;
+        report(Progress::Passed(step, format!("{topic} acknowledged")));
+        while let Some(Outcome::Remark(text)) = self.receive(connection) {
             report(Progress::Remark(text));
         }
         Ok(())
@@ -125,7 +202,7 @@ impl<'a> Exchange<'a> {
     /// Writes what is pending, and reads until the central broker has said something.
     async fn next(&mut self, connection: &mut Connection) -> Outcome {
         loop {
-            let outcome = self.session.receive(&mut connection.socket.input, self.now());
+            let outcome = self.receive(connection);
             self.session.take_output(&mut connection.socket.output);
             match outcome {
                 Some(outcome) => return outcome,
@@ -137,6 +214,18 @@ impl<'a> Exchange<'a> {
                 self.session.lost(why, self.now());
             }
         }
+    }
+
+    /// Notes the receipt of the test's pack, which may come before its PUBACK.
+    fn receive(&mut self, connection: &mut Connection) -> Option<Outcome> {
+        let outcome = self.session.receive(&mut connection.socket.input, self.now())?;
+        if let Outcome::Message(message) = &outcome
+            && let Some(receipt) = Receipt::decode(&message.payload)
+            && receipt.stream == self.sequence.stream
+        {
+            self.receipt.get_or_insert(receipt.outcome);
+        }
+        Some(outcome)
     }
 
     fn identity(&self) -> String {
@@ -151,15 +240,15 @@ impl<'a> Exchange<'a> {
     }
 }
 
-fn message(topic: &str) -> OutMessage {
+fn message(topic: &str, payload: &[u8], tag: Tag) -> OutMessage {
     let head = MessageHead { qos: Qos::AtLeastOnce, published: date(), ..MessageHead::default() };
     OutMessage {
-        tag: Some(Tag(1)),
+        tag: Some(tag),
         stamps: Stamps::default(),
         duplicate: false,
         retain: false,
         topic: topic.to_owned(),
-        message: Message::new(super::TEST_LEVEL, PAYLOAD, head),
+        message: Message::new(super::TEST_LEVEL, payload, head),
         expiry_secs: None,
     }
 }

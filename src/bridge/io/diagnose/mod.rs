@@ -1,7 +1,8 @@
 //! Tests one address of a bridge step by step: the connection, the login, and one acknowledged message.
 //!
-//! It uses the bridge's own dialer and protocol code, but no queue, will or subscription. It logs in under
-//! another client ID and leaves no session, so a running bridge stays connected.
+//! It uses the bridge's own dialer and protocol code, but no queue, will or `in` rule. It logs in under
+//! another client ID and leaves no session, so a running bridge stays connected. A bridge that packs is
+//! tested with a pack.
 //!
 //! Bounds: `connect_timeout` for each step, `ack_timeout` for the message, `LOGINS_MAX` login modes.
 
@@ -11,6 +12,7 @@ mod exchange;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use tidegate_model::pack;
 use tidegate_model::text::span;
 
 use super::connect::system_lookup;
@@ -51,6 +53,10 @@ pub enum Step {
     Login,
     /// Sends a message and waits for its acknowledgement.
     Publish,
+    /// The same for a pack.
+    Pack,
+    /// Waits for the unpacker's receipt.
+    Receipt,
 }
 
 /// The progress of a test.
@@ -82,6 +88,8 @@ pub enum Fault {
     Untrusted(Box<Certificate>),
     /// It has rejected the login or the message.
     Rejected,
+    /// Nobody subscribes to the pack, or nobody answers it.
+    NoUnpacker,
     /// Anything else.
     Other,
 }
@@ -133,7 +141,9 @@ impl Diagnosis {
             (Step::Tls, self.config.addresses[self.index].tls),
             (Step::WebSocket, self.config.websocket(self.index).is_some()),
             (Step::Login, true),
-            (Step::Publish, self.topic.is_some()),
+            (Step::Publish, plain_topic(&self.config, self.topic.as_deref()).is_some()),
+            (Step::Pack, self.config.pack.is_some()),
+            (Step::Receipt, self.config.receipt_topic().is_some()),
         ];
         steps.into_iter().filter(|(later, applies)| *applies && *later > step).map(|(it, _)| it).collect()
     }
@@ -260,6 +270,11 @@ pub fn test_topic(link: &LinkConfig) -> Option<String> {
         .filter(|filter| !filter.starts_with('$'))
         .filter_map(|filter| remote_topic(link, &filter.replace(['+', '#'], TEST_LEVEL)))
         .find(|remote| remote.contains(TEST_LEVEL))
+}
+
+/// The topic of the test message, unless the bridge would put that into a pack.
+fn plain_topic<'a>(link: &LinkConfig, topic: Option<&'a str>) -> Option<&'a str> {
+    topic.filter(|topic| link.pack.as_ref().is_none_or(|config| !pack::may_hold(&config.topic, topic)))
 }
 
 fn failed_at(step: Step, result: DialStep) -> Failure {

@@ -77,7 +77,7 @@ pub fn run(
     client_id: ClientId,
     topic: Option<String>,
 ) -> anyhow::Result<Result<(), Failure>> {
-    let has_topic = topic.is_some();
+    let sends = topic.is_some() || link.pack.is_some();
     let diagnosis = Diagnosis::new(link, index, client_id, topic);
     say(&wrapped(&format!("Testing bridge {}: {}", link.name, link.url(index).unwrap_or_default()), 0))?;
     let mut printed = Ok(());
@@ -94,7 +94,7 @@ pub fn run(
     let result = runtime.block_on(diagnosis.run(&mut print));
     printed?;
     match &result {
-        Ok(()) if has_topic => {}
+        Ok(()) if sends => {}
         Ok(()) => say(&line("skipped", label(Step::Publish), "no out rule has a wildcard; give --topic"))?,
         Err(failure) => say(&failed(failure, &diagnosis))?,
     }
@@ -116,7 +116,10 @@ pub(crate) fn remedy(failure: &Failure, link: &LinkConfig, client_id: ClientId) 
             "Get the CA certificate from whoever runs the central broker, and set ca_file in the bridge."
                 .to_owned()
         }
-        (Fault::Rejected, Step::Publish) => format!("Check the ACL of the central broker.{own}"),
+        (Fault::NoUnpacker, Step::Receipt) => "The unpacker is not running, or an ACL forbids the pack topic or its receipt topic, or the unpacker's release sends no receipts.".to_owned(),
+        (Fault::NoUnpacker, _) => "Start the unpacker, and check that it may subscribe to the pack topic.".to_owned(),
+        (Fault::Rejected, Step::Receipt) => "Run tidegate status at the unpacker.".to_owned(),
+        (Fault::Rejected, Step::Publish | Step::Pack) => format!("Check the ACL of the central broker.{own}"),
         (Fault::Rejected, _) => format!("Check the bridge's username and password.{own}"),
         (Fault::Other, Step::Password) => "Check the source of the bridge's password.".to_owned(),
         (Fault::Other, _) => "Check the bridge's url and TLS keys, and the central broker's log.".to_owned(),
@@ -205,5 +208,7 @@ fn label(step: Step) -> &'static str {
         Step::WebSocket => "WebSocket",
         Step::Login => "login",
         Step::Publish => "publish",
+        Step::Pack => "pack",
+        Step::Receipt => "receipt",
     }
 }

@@ -150,7 +150,8 @@ fn bridge(bridge: &Bridge, name: Option<&str>) -> String {
     }
     if bridge.is_metered {
         text += "# Messages leave in compressed packs. The central tidegate needs an [[unpack]].\n";
-        text += "pack = { topic = \"%g/pack\", within = \"10s\" }\n";
+        let receipts = if bridge.has_receipts { ", receipts = true" } else { "" };
+        text += &format!("pack = {{ topic = \"%g/pack\", within = \"10s\"{receipts} }}\n");
     }
     text + OUT_RULE
 }

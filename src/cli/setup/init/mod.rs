@@ -76,6 +76,9 @@ pub struct InitArgs {
     /// Sends messages in compressed packs.
     #[arg(long)]
     metered: bool,
+    /// Uses receipts even if the test gets none.
+    #[arg(long, requires = "metered")]
+    receipts: bool,
     /// Does not connect to the central broker.
     #[arg(long)]
     no_test: bool,

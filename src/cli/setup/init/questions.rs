@@ -53,6 +53,7 @@ pub struct Bridge {
     /// The certificates to trust, in PEM form; `None`: the system's CAs.
     pub ca: Option<String>,
     pub is_metered: bool,
+    pub has_receipts: bool,
 }
 
 /// Asks for what the flags and the `known` configuration leave open.
@@ -168,7 +169,7 @@ fn bridge(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Option<Bridge>> {
     let question = "   Is the uplink metered? Messages then leave in compressed packs";
     let is_metered = is_mqtt && (args.metered || (offers_packs && prompt.confirm(question, false)?));
     let login = login(prompt, args.upstream_user.as_deref(), "none")?;
-    Ok(Some(Bridge { url, login, ca, is_metered }))
+    Ok(Some(Bridge { url, login, ca, is_metered, has_receipts: args.receipts }))
 }
 
 /// A flag that had no effect is a mistake, since its user relies on it.

@@ -9,6 +9,7 @@ use super::draft::Draft;
 use super::files::Files;
 use super::prompt::{Prompt, is_none, yes_or_no};
 use super::questions::{self, Answers, Bridge};
+use crate::say;
 use crate::setup::bridge::test;
 use crate::text::wrapped;
 
@@ -39,7 +40,10 @@ pub fn run(folder: &Path, files: &Files, answers: &mut Answers, prompt: &Prompt)
         rounds += 1;
         let draft = Draft::new(folder, &files.with(answers))?;
         let links = draft.load()?.settings.bridges;
-        let Some((link, failure)) = worst_failure(&links, client_id)? else { return Ok(passed(&links)) };
+        let Some((link, failure)) = worst_failure(&links, client_id)? else {
+            offer_receipts(&links, answers, client_id)?;
+            return Ok(passed(&links));
+        };
         // It holds passwords, and a question may be interrupted.
         drop(draft);
         let bridge = answers.bridge.as_mut().filter(|_| prompt.is_interactive() && rounds < ROUNDS_MAX);
@@ -53,6 +57,18 @@ pub fn run(folder: &Path, files: &Files, answers: &mut Answers, prompt: &Prompt)
             _ => return Ok(Verdict::Failed { remedy: test::remedy(&failure, link, client_id) }),
         }
     }
+}
+
+/// Turns receipts on for a metered uplink, if a test with them passes too.
+fn offer_receipts(links: &[LinkConfig], answers: &mut Answers, client_id: ClientId) -> anyhow::Result<()> {
+    let bridge = answers.bridge.as_mut().filter(|bridge| bridge.is_metered && !bridge.has_receipts);
+    let (Some(bridge), Some(mut link)) = (bridge, links.iter().find(|it| it.pack.is_some()).cloned()) else {
+        return Ok(());
+    };
+    link.pack.iter_mut().for_each(|pack| pack.receipts = true);
+    say("Does the unpacker send receipts?\n")?;
+    bridge.has_receipts = test::run(&link, 0, client_id, test_topic(&link))?.is_ok();
+    say(if bridge.has_receipts { "Receipts are on.\n" } else { "Receipts stay off.\n" })
 }
 
 /// Tests the first address of each bridge. A rejection counts before being offline.
@@ -95,6 +111,7 @@ fn correct(
             let user = bridge.login.as_ref().map_or("none", |(user, _)| user);
             bridge.login = questions::login(prompt, None, user)?;
         }
+        (Fault::NoUnpacker, _) | (Fault::Rejected, Step::Receipt) => return Ok(false),
         (Fault::Rejected, _) if *client_id == ClientId::Test => {
             explain(
                 "Its ACL may allow only the bridge's own client ID. A test with that one disconnects a gateway that uses it now.",

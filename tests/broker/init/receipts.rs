@@ -1,0 +1,80 @@
+//! What `init`, `bridge test` and `status` say about an unpacker behind a central tidegate.
+
+use super::{init, said};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, run_program};
+
+fn bridge(central: &Gateway, client_id: &str, more: &str) -> String {
+    format!(
+        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://{}'\nclient_id = '{client_id}'\n{more}\n",
+        central.address()
+    )
+}
+
+fn site(central: &Gateway, receipts: bool) -> String {
+    let pack = format!("pack = {{ topic = 'site/pack', receipts = {receipts} }}\nack_timeout = '5s'");
+    bridge(central, "site", &format!("{pack}\nout = [{{ filter = '#', remote_prefix = 'site/' }}]"))
+}
+
+fn unpacker(central: &Gateway) -> Gateway {
+    let rules = "in = [{ filter = '+/pack' }]\nout = [{ filter = 'site/#' }]\n[[unpack]]\nfilter = '+/pack'";
+    let unpacker = GatewayOptions::new().config(&bridge(central, "unpacker", rules)).start();
+    unpacker.await_status("its bridge", |status| (status["links"][0]["state"] == "up").then_some(()));
+    unpacker
+}
+
+/// Whether `bridge test` passes, and its output in one line.
+fn tested(config: &str) -> (bool, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("t.toml").display().to_string();
+    std::fs::write(&file, config).unwrap();
+    let done = run_program(&["bridge", "test", "--config", &file], folder.path());
+    (done.status.success(), done.output.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn without_an_unpacker_messages_wait_and_status_and_test_say_why() {
+    for (receipts, headline, step) in [
+        (false, "No unpacker at dc", "FAILED pack"),
+        (true, "No receipt from the unpacker at dc", "FAILED receipt"),
+    ] {
+        let central = Gateway::start();
+        let gateway = GatewayOptions::new().config(&site(&central, receipts)).start();
+        let mut reader = Login::fresh(Version::V5, "reader").keep_alive(0).open(central.address()).unwrap();
+        reader.subscribe("site/a", 1).unwrap();
+        let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+        device.publish(&Message::new("a", "21.5", 1)).unwrap();
+        eventually(headline, PATIENCE, || {
+            let said = gateway.run(&["status"]).output;
+            if said.contains(headline) { Ok(()) } else { Err(said) }
+        });
+        let (has_passed, said) = tested(&site(&central, receipts));
+        assert!(!has_passed && said.contains(step), "{said}");
+
+        let _unpacker = unpacker(&central);
+        assert_eq!(reader.message().unwrap().payload, b"21.5");
+        gateway.await_status("an empty queue", |status| {
+            (status["links"][0]["queue_messages"] == 0).then_some(())
+        });
+        let (has_passed, said) = tested(&site(&central, receipts));
+        assert!(has_passed && said.contains("ok pack") && said.contains("ok receipt") == receipts, "{said}");
+    }
+}
+
+#[test]
+fn a_metered_uplink_gets_receipts_if_its_test_gets_one_or_a_flag_says_so() {
+    let central = Gateway::start();
+    let url = format!("mqtt://{}", central.address());
+    let has_receipts = |more: &[&str]| {
+        let folder = tempfile::tempdir().unwrap();
+        let flags = ["--yes", "--name", "site", "--upstream", &url, "--metered"];
+        let done = init(folder.path(), &[&flags[..], more].concat(), "");
+        assert!(done.status.success(), "{}", said(&done));
+        std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap().contains("receipts = true")
+    };
+    assert!(has_receipts(&["--no-test", "--receipts"]));
+    let mut silent = Login::fresh(Version::V5, "reader").keep_alive(0).open(central.address()).unwrap();
+    silent.subscribe("+/pack", 0).unwrap();
+    assert!(!has_receipts(&[]));
+    let _unpacker = unpacker(&central);
+    assert!(has_receipts(&[]));
+}
