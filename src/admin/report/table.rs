@@ -245,6 +245,10 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
         if let Some(pack) = &link.progress.pack {
             let (before, after) = (bytes(pack.bytes_before), bytes(pack.bytes_after));
             line(out, "", &format!("packs {}: {before} before packing, {after} after", pack.packs));
+            if let Some(receipts) = &pack.receipts {
+                let ago = |millis: u64| format!("last receipt {} ago", duration(millis / 1000 * 1000));
+                line(out, "", &receipts.heard_ms.map_or_else(|| "no receipt yet".to_owned(), ago));
+            }
         }
         let refused = link
             .refused_filters

@@ -53,6 +53,8 @@ pub struct Stamps {
     pub lacks_time: bool,
     /// When it expires, in milliseconds since the Unix epoch. `None`: never, or the date is not set.
     pub expires: Option<u64>,
+    /// It is never forwarded, so it needs no path mark: a receipt, whose bytes cross a metered uplink.
+    pub omits_path: bool,
 }
 
 /// The queue that a message waits in, and its delivery there.
@@ -97,7 +99,7 @@ impl LinkConfig {
             properties.user.append(&mut headers);
             *message = message.with_properties(properties);
         }
-        Stamps { id, headers, lacks_time: wants_time && time.is_none(), expires: None }
+        Stamps { id, headers, lacks_time: wants_time && time.is_none(), ..Stamps::default() }
     }
 
     fn sends_id(&self, rule: &Rule) -> bool {

@@ -154,6 +154,12 @@ impl Link {
             Outcome::Acknowledged(tag) => self.on_acknowledged(tag, false, now),
             Outcome::Unrouted(tag) => self.on_unrouted(tag, now),
             Outcome::Refused { tag, how, why } => self.on_refused(tag, how, &why, now),
+            Outcome::Message(message)
+                if self.packer.as_ref().is_some_and(|packer| packer.is_receipt_topic(&message.topic)) =>
+            {
+                self.inbound.consume(message.receipt);
+                self.on_receipt(&message.payload, now);
+            }
             Outcome::Message(message) => self.inbound.receive(message, self.config.via_id(), outbox, now),
             Outcome::Unfit { receipt, topic, why } => self.inbound.discard(receipt, &topic, &why, outbox),
             Outcome::Alive => {
@@ -170,6 +176,7 @@ impl Link {
     /// again, and no rate is assumed.
     pub fn handle_retry(&mut self, now: Now) {
         self.subscribers.retry(now.mono);
+        self.packer.iter_mut().for_each(|packer| packer.retry(now.mono));
         self.forget_limits();
         if self.state() == LinkState::Backoff {
             self.connector.start_attempt(now.mono);
@@ -267,7 +274,6 @@ impl Link {
         self.outbox.report(snapshot);
         snapshot.unsettled = self.window.unsettled() as u64;
         snapshot.in_flight = self.window.in_flight() as u64;
-        self.packer.iter().for_each(|packer| packer.report(&self.window, snapshot));
         snapshot.is_taking_in = !self.inbound.is_idle();
         let first = self.window.first_sent();
         let tag = first.map(|(tag, _)| tag.0);
@@ -286,6 +292,7 @@ impl Link {
         progress.subscriber_wait_ms = self.subscribers.holds_until().map(|end| end.millis_since(now.mono));
         progress.no_subscribers = self.subscribers.no_subscribers(now.mono);
         progress.throttled_per_min = self.rate_probe.limit().map(|rate| (rate * 60.0).round() as u64);
+        self.packer.iter().for_each(|packer| packer.report(&self.window, snapshot));
     }
 
     /// No new message is sent any more; see [`is_quiet`](Self::is_quiet).
@@ -295,7 +302,9 @@ impl Link {
 
     /// Nothing is in flight in either direction: stopping now repeats nothing.
     pub fn is_quiet(&self) -> bool {
-        let is_answered = !self.has_in_flight() && !self.retained.awaits_probe();
+        let is_answered = !self.has_in_flight()
+            && !self.retained.awaits_probe()
+            && !self.packer.as_ref().is_some_and(|packer| packer.expects_receipts());
         !self.connector.is_up() || (is_answered && self.inbound.waiting() == 0)
     }
 

@@ -106,9 +106,6 @@ impl Link {
     /// The next order for the central broker. Ask only while the write buffer has room: what is not asked for
     /// stays bounded here.
     pub(crate) fn poll_send(&mut self, now: Now) -> Option<Order> {
-        if let Some((_, receipts)) = &mut self.outbox.receipts {
-            std::mem::take(receipts).iter().for_each(|receipt| self.on_receipt(receipt, now));
-        }
         self.discount_unread(now.mono);
         if let Some(receipt) = self.inbound.poll_receipt() {
             return Some(Order::Accept(receipt));

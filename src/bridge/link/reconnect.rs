@@ -75,7 +75,6 @@ impl Link {
         };
         let (to, has_session) = (self.address(), self.config.session_expiry_secs > 0);
         self.outbox.login_accepted();
-        self.outbox.receipts = self.config.receipt_topic().map(|topic| (topic, Vec::new()));
         self.inbound.connection_began(terms.memory != Memory::Unwanted && has_session);
         self.packer
             .iter_mut()

@@ -87,14 +87,19 @@ impl Setup {
     /// `later` draws what was added after the first seeds were committed.
     pub fn draw(random: &mut Random, later: &mut Random) -> Self {
         let unpacker = maybe(random, 2, &[Unpacker::Central, Unpacker::Beside, Unpacker::Beside]);
-        let behaviour = (!random.chance(4)).then(|| behaviour(random, unpacker.is_some()));
+        let mut behaviour = (!random.chance(4)).then(|| behaviour(random, unpacker.is_some()));
+        let receipts = later.chance(2);
+        if receipts && unpacker == Some(Unpacker::Beside) {
+            // That recipe cannot log in with MQTT 3.1.1, and the gateways would keep their messages for ever.
+            behaviour.iter_mut().for_each(|behaviour| behaviour.version = 5);
+        }
         let brokers = if unpacker.is_none() && random.chance(2) { vec!["a", "b"] } else { vec!["a"] };
         let hosts = &["gateway-0", "gateway-1"][..1 + usize::from(random.chance(3))];
         Self {
             behaviour,
             brokers,
             unpacker,
-            receipts: later.chance(2),
+            receipts,
             sites: hosts.iter().map(|host| SiteSetup::draw(host, random)).collect(),
         }
     }

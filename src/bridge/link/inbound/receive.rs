@@ -20,10 +20,6 @@ impl Inbound {
         outbox: &mut Outbox,
         now: Now,
     ) {
-        if let Some((_, receipts)) = outbox.receipts.as_mut().filter(|(topic, _)| *topic == message.topic) {
-            receipts.push(message.payload);
-            return self.consume(message.receipt);
-        }
         outbox.counters.received += 1;
         outbox.counters.received_bytes += (message.topic.len() + message.payload.len()) as u64;
         let Some((topic, rule)) = self.rules.map(&message.topic).filter(|(topic, _)| may_enter(topic)) else {

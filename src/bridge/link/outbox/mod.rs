@@ -28,8 +28,6 @@ const LOCAL_COMMANDS_HIGH: usize = 1024;
 pub(super) struct Outbox {
     /// Only written: no code decides by a counter.
     pub counters: LinkCounters,
-    /// The topic of the unpacker's receipts, and those that the link has not handled yet.
-    pub receipts: Option<(String, Vec<bytes::Bytes>)>,
     /// Each with the priority of the session that gives it.
     commands: VecDeque<(Priority, ClientCommand)>,
     /// `Sync` commands that the local broker has not answered.
@@ -71,7 +69,7 @@ impl Outbox {
 
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.commands.len() + self.receipts.as_ref().map_or(0, |(_, all)| all.len()) >= LOCAL_COMMANDS_HIGH
+        self.commands.len() >= LOCAL_COMMANDS_HIGH
     }
 
     /// Asks the local broker to say when the commands so far are durable.

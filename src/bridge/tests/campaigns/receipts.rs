@@ -197,8 +197,8 @@ fn an_unpacker_that_is_away_costs_little_ends_no_connection_and_is_found_at_once
 }
 
 #[test]
-fn a_new_alarm_ends_a_long_pause() {
-    let ends: [fn(&mut World); 1] = [|site| _ = site.publish(Priority::High)];
+fn a_new_alarm_and_an_operator_end_a_long_pause() {
+    let ends: [fn(&mut World); 2] = [|site| _ = site.publish(Priority::High), World::retry];
     for end_pause in ends {
         let mut fleet = Fleet::new(1, 10, LTE);
         (fleet.messages_per_second, fleet.queue_max) = (0, 0);

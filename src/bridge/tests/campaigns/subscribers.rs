@@ -176,7 +176,7 @@ fn packs_wait_for_an_unpacker_though_the_central_broker_never_had_subscribers() 
         run_for(&mut world, minutes * MINUTE);
         let progress = world.status().progress;
         assert!(progress.pack.unwrap().no_subscriber_ms.is_some() && world.cloud.unrouted_at.len() < 60);
-        assert_eq!(world.unrouted, lost);
+        assert_eq!((world.unrouted, progress.subscriber_wait_ms.is_some()), (lost, lost == 0));
         world.cloud.subscribed = Some("");
         run_for(&mut world, MINUTE);
         assert!(world.cloud.order.iter().copied().eq(lost..300));

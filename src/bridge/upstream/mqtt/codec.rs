@@ -135,12 +135,13 @@ impl Codec {
 
     fn properties_out(&self, publish: &OutMessage) -> Result<Option<v5::v5::PublishProperties>, EncodeError> {
         let own = publish.message.properties();
-        if own.is_none() && self.via.is_none() && publish.expiry_secs.is_none() {
+        let via = self.via.as_ref().filter(|_| !publish.stamps.omits_path);
+        if own.is_none() && via.is_none() && publish.expiry_secs.is_none() {
             return Ok(None);
         }
         let mut properties = own.map_or_else(|| Ok(v5::v5::PublishProperties::default()), translate_out)?;
         properties.message_expiry_interval = publish.expiry_secs;
-        if let Some(id) = &self.via {
+        if let Some(id) = via {
             properties.user_properties.push((VIA_PROPERTY.to_owned(), id.clone()));
         }
         Ok(Some(properties))
