@@ -35,7 +35,7 @@ impl PackReceipts {
             if let Some(topic) = remote_topic(rules, message.topic()) {
                 return Some(OutMessage {
                     tag: None,
-                    stamps: Stamps::default(),
+                    stamps: Stamps { omits_path: true, ..Stamps::default() },
                     duplicate: false,
                     retain: false,
                     topic,
