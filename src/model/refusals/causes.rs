@@ -1,7 +1,8 @@
 //! Every cause with its code, its message and its remedy. Log, terminal and HTTP all use this table.
 //!
 //! In a text `{who}` is the client with its address; `{client}`, `{user}`, `{address}` and `{detail}` are
-//! filled in. An exclamation mark, as in `{user!}`, quotes the name for a shell command.
+//! filled in. An exclamation mark, as in `{user!}`, quotes the name for a shell command. So do
+//! `{topic!}`, what the ACL has denied, and `{login!}`, the user or `-` for an anonymous client.
 
 macro_rules! causes {
     ($($(#[$doc:meta])* $cause:ident $code:literal $text:literal $hint:literal;)*) => {
@@ -123,7 +124,7 @@ causes! {
     TlsUntrusted "tls_untrusted"
         "{who} closed the connection: it does not trust the certificate of this gateway ({detail})."
         "Install the CA that signed this listener's cert_file in the device, and connect to a host name \
-         that the certificate lists.";
+         that the certificate lists. To add one to the certificate of init: tidegate cert server NAME";
     /// It disconnected during or right after the TLS handshake, without an alert.
     TlsLeft "tls_left"
         "{who} closed the connection {detail}, without a TLS alert."
@@ -191,18 +192,18 @@ causes! {
     /// A rule forbids it to publish.
     PublishDenied "publish_denied"
         "{who} may not publish to {detail}."
-        "For details: tidegate acl explain {user!} {client!} write TOPIC. To allow it, edit \
-         access.acl_file and run: tidegate reload";
+        "To allow it, edit access.acl_file and run tidegate reload. For details: tidegate acl explain \
+         {login!} {client!} write {topic!}";
     /// A rule forbids it to subscribe.
     SubscribeDenied "subscribe_denied"
         "{who} may not subscribe to {detail}."
-        "For details: tidegate acl explain {user!} {client!} subscribe FILTER. To allow it, edit \
-         access.acl_file and run: tidegate reload";
+        "To allow it, edit access.acl_file and run tidegate reload. For details: tidegate acl explain \
+         {login!} {client!} subscribe {topic!}";
     /// A rule forbids its will.
     WillDenied "will_denied"
         "{who} is rejected: it may not publish its will to {detail}."
-        "For details: tidegate acl explain {user!} {client!} write TOPIC. Edit access.acl_file, or change \
-         the will in the device.";
+        "Edit access.acl_file, or change the will in the device. For details: tidegate acl explain {login!} \
+         {client!} write {topic!}";
     /// The topic of its will is invalid.
     WillRefused "will_refused"
         "{who} is rejected: its will topic is invalid, {detail}."

@@ -283,8 +283,21 @@ impl Entry {
             "detail" => out.push_str(&self.detail()),
             "client!" => text::word(&self.client, "CLIENT", out),
             "user!" => text::word(&self.user, "USER", out),
+            "login!" if self.user.is_empty() => out.push('-'),
+            "login!" => text::word(&self.user, "USER", out),
+            "topic!" => text::word(self.denied_topic().unwrap_or_default(), "TOPIC", out),
             "passwords!" => text::word(self.passwords.as_deref().unwrap_or_default(), "FILE", out),
             other => unreachable!("the table names {other}"),
+        }
+    }
+
+    /// The topic or filter that the ACL has denied last. Except for a will, one clause with the reason
+    /// follows it in the detail.
+    fn denied_topic(&self) -> Option<&str> {
+        let detail = self.details.last().filter(|detail| !detail.ends_with('…'))?;
+        match detail.rsplit_once(", ") {
+            Some((topic, _)) if self.cause != Cause::WillDenied => Some(topic),
+            _ => Some(detail),
         }
     }
 

@@ -44,7 +44,7 @@ fn continuation(line: &str) -> usize {
 }
 
 fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords) -> String {
-    let words: Vec<&str> = line.split(' ').collect();
+    let words = words_of(line);
     let (mut out, mut column, mut gap, mut command_end) = (String::new(), 0, 0, 0);
     for (at, word) in words.iter().enumerate() {
         gap += usize::from(at > 0);
@@ -68,6 +68,19 @@ fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords) -> Stri
         }
     }
     out + "\n"
+}
+
+/// The parts between spaces. What is quoted for a shell is one part: a line end would change it.
+fn words_of(line: &str) -> Vec<&str> {
+    let (mut words, mut rest) = (Vec::new(), line);
+    loop {
+        let closing = rest.strip_prefix('\'').and_then(|inside| inside.find("' ").or(inside.rfind('\'')));
+        let quoted = closing.map_or(0, |at| at + 1);
+        let end = rest[quoted..].find(' ').map_or(rest.len(), |at| quoted + at);
+        words.push(&rest[..end]);
+        let Some(next) = rest.get(end + 1..) else { return words };
+        rest = next;
+    }
 }
 
 /// The command that begins with the word `at`. It ends with its clause.
@@ -104,6 +117,8 @@ mod tests {
             hanging(text, " ", 22),
             "To end it:\n tidegate session \\\n end pump-3. Or wait\n for it.\n"
         );
+        assert_eq!(hanging("Run: tidegate why 'a b'", "", 21), "Run:\ntidegate why 'a b'\n");
+        assert_eq!(hanging("Run: tidegate why 'a b c'", "", 18), "Run:\ntidegate why \\\n'a b c'\n");
         for columns in 14..60 {
             let lines = hanging(text, "  ", columns);
             assert!(lines.lines().all(|line| width(line) <= columns), "{lines}");

@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use super::{init, said};
 use crate::broker::access::Place;
 use crate::harness::{
-    Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port, program,
+    Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, Will, eventually, free_port, program,
 };
 use crate::interop::tools;
 use crate::stomp::client::Stomp;
@@ -47,6 +47,30 @@ fn the_advised_passwd_lets_the_device_in() {
     let done = paste(&gateway, &line);
     assert!(done.status.success(), "{line}\n{}", said(&done));
     login.open(gateway.address()).unwrap();
+}
+
+#[test]
+fn the_advised_acl_explain_asks_about_what_was_denied() {
+    let gateway = Place::new().rules("allow all plant/#\ndeny write alarm/#\n").start();
+    let login = |id: &str| Login::fresh(Version::V5, id);
+    let long = format!("tele/{}/it's, hot", "x".repeat(40));
+    login("a").open(gateway.address()).unwrap().publish(&Message::new(&long, "1", 1)).unwrap();
+    login("b").open(gateway.address()).unwrap().publish(&Message::new("alarm/1", "1", 1)).unwrap();
+    assert!(
+        login("c").open(gateway.address()).unwrap().subscribe_all(None, &[Filter::new("cmnd/#", 1)]).is_ok()
+    );
+    assert!(login("d").will(Will::new("lwt, d", "0", 1)).open(gateway.address()).is_err());
+    for (client, topic) in [("a", &*long), ("b", "alarm/1"), ("c", "cmnd/#"), ("d", "lwt, d")] {
+        let line = advised(&gateway, client, "tidegate acl explain");
+        let done = paste(&gateway, &line);
+        let answer = String::from_utf8_lossy(&done.stdout);
+        let verdict = answer.lines().next().unwrap_or_default();
+        assert!(
+            verdict.starts_with("denied: an anonymous") && verdict.ends_with(topic),
+            "{line}\n{}",
+            said(&done)
+        );
+    }
 }
 
 #[test]
