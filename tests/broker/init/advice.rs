@@ -17,8 +17,8 @@ use crate::stomp::client::Stomp;
 const SOURCES: [&str; 9] =
     ["access", "admin", "broker", "cli/remote", "driver", "model", "net", "settings", "store"];
 /// Commands that need more than one gateway's folder. Each has tests of its own, and is only parsed here.
-const PARSED_ONLY: [&str; 7] =
-    ["fleet", "import-mosquitto", "init", "run", "store forget", "store restore", "watch"];
+const PARSED_ONLY: [&str; 8] =
+    ["bridge test", "fleet", "import-mosquitto", "init", "run", "store forget", "store restore", "watch"];
 
 /// Runs a line in a shell of a machine on which `gateway` has the default data folder.
 fn paste(gateway: &Gateway, line: &str) -> Output {
