@@ -1,5 +1,6 @@
 //! Gateways send packs and pieces to an unpacker on the real store, while connections break, a queue is full,
-//! the process is killed and the power fails at any operation of the disk.
+//! the process is killed and the power fails at any operation of the disk. One of them asks for receipts,
+//! through a broker that loses and repeats packs and loses receipts.
 //!
 //! After each start a persistent session must hold a prefix of each gateway's messages, byte for byte, at
 //! least as far as they were acknowledged or seen by a live subscriber. At the end it must hold all of them.
@@ -101,6 +102,9 @@ impl World {
                 (LIVE, ClientEvent::Deliver(delivery)) => {
                     self.senders[sender::site_of(&delivery.message)].see_live(&delivery.message);
                 }
+                (_, ClientEvent::PackReceipt(receipt)) if !self.random.chance(20) => {
+                    self.senders[sender::site_of(&receipt)].handle_receipt(&receipt);
+                }
                 (_, ClientEvent::Published { outcome, .. }) => {
                     self.senders.iter_mut().for_each(|sender| sender.handle_answer(conn, outcome));
                 }
@@ -156,6 +160,7 @@ impl World {
         assert_eq!((stats.dead_letters, stats.incomplete_dropped), (0, 0));
         self.tally.count("duplicates", stats.duplicates);
         self.tally.count("refusals", stats.refused);
+        self.tally.count("gaps", stats.out_of_sequence);
         self.tally.count("crashes", 1);
         let opened = self.disks.open().unwrap();
         let queues = opened.1.queues.clone();
@@ -200,7 +205,7 @@ impl World {
 
 fn run(seed: u64, sabotage: Sabotage) -> Tally {
     let mut random = Random(!seed);
-    let senders = (0..3).map(|site| Sender::mixed(site, &mut random)).collect();
+    let senders = (0..4).map(|site| Sender::mixed(site, &mut random)).collect();
     let mut world = World::new(seed, senders, *random.pick(&[16 << 10, 4 << 20]), sabotage);
     for _ in 0..ROUNDS {
         world.round(true);
@@ -218,7 +223,7 @@ fn each_message_comes_out_once_and_in_order_through_cuts_kills_and_a_full_queue(
     let count = seeds::number("TIDEGATE_SIM_PACKS", SEEDS);
     let tally = seeds::run_all(seeds::first(count), |seed| run(seed, Sabotage::default()));
     if count >= SEEDS {
-        tally.require(&["crashes", "duplicates", "refusals", "waits"]);
+        tally.require(&["crashes", "duplicates", "refusals", "waits", "gaps"]);
         tally.require(&["starts with pieces", "starts with unacknowledged messages"]);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use tidegate_model::message::MessageId;
-use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::pack::{self, Head, Item, Outcome, Receipt, Sequence, Writer};
 use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Now, PublishOutcome, Qos};
 
 use crate::kit::core::Core;
@@ -16,6 +16,10 @@ const WINDOW: usize = 4;
 const WHOLE_BYTES_MAX: usize = 5_000;
 /// The packs of this site arrive through a bridge, which cannot wait.
 const BRIDGED_SITE: usize = 2;
+/// Those of this one too, and it asks for receipts.
+const RECEIPTS_SITE: usize = 3;
+/// Turns without a receipt after which a new stream begins.
+const TIMEOUT_TURNS: u32 = 8;
 
 /// A message of the queue, and a byte of its payload.
 type Position = (usize, usize);
@@ -42,6 +46,9 @@ pub struct Sender {
     waiting: Option<(ClientCommand, u64)>,
     /// The messages before this one were delivered to the live subscriber, or will never be.
     seen_live: usize,
+    /// The stream, and the number of its first pack in flight.
+    unconfirmed: (u64, u64),
+    silent_turns: u32,
 }
 
 pub fn site_of(message: &Message) -> usize {
@@ -87,6 +94,8 @@ impl Sender {
             was_refused: false,
             waiting: None,
             seen_live: 0,
+            unconfirmed: (0, 0),
+            silent_turns: 0,
         }
     }
 
@@ -100,14 +109,18 @@ impl Sender {
 
     /// What was in flight is sent again. Returns the client identifier.
     pub fn reconnect(&mut self, conn: ConnId) -> String {
-        (self.conn, self.sent, self.was_refused, self.waiting) = (conn, self.acknowledged, false, None);
-        self.in_flight.clear();
-        format!("{}site-{}", if self.site == BRIDGED_SITE { "$bridge/" } else { "" }, self.site)
+        (self.conn, self.was_refused, self.waiting) = (conn, false, None);
+        self.begin_stream();
+        format!("{}site-{}", if self.site >= BRIDGED_SITE { "$bridge/" } else { "" }, self.site)
     }
 
     /// Offers one pack, if it may. Returns 1 if that has to wait. As in the hub, a pack that waits is offered
     /// again only when room was made.
     pub fn send(&mut self, core: &mut Core, random: &mut Random) -> u64 {
+        if self.site == RECEIPTS_SITE {
+            self.send_in_stream(core, random);
+            return 0;
+        }
         let (broker, now) = (&mut core.broker, core.now);
         if self.was_refused && self.in_flight.is_empty() {
             (self.sent, self.was_refused) = (self.acknowledged, false);
@@ -127,8 +140,48 @@ impl Sender {
         u64::from(self.waiting.is_some())
     }
 
+    fn begin_stream(&mut self) {
+        (self.sent, self.unconfirmed, self.silent_turns) =
+            (self.acknowledged, (self.unconfirmed.0 + 1, 0), 0);
+        self.in_flight.clear();
+    }
+
+    /// A pack that the bridge would hold counts as lost.
+    fn send_in_stream(&mut self, core: &mut Core, random: &mut Random) {
+        self.silent_turns += 1;
+        if self.silent_turns > TIMEOUT_TURNS {
+            self.begin_stream();
+        }
+        if self.in_flight.len() < WINDOW && self.sent.0 < self.queue.len() {
+            let command = self.next_pack(random, core.now);
+            core.broker.handle(self.conn, ClientCommand::Link(LinkCommand::OfferAgain), core.now);
+            for _ in 0..*random.pick(&[0, 1, 1, 1, 1, 1, 1, 1, 1, 2]) {
+                core.broker.handle(self.conn, command.clone(), core.now);
+            }
+        }
+    }
+
+    pub fn handle_receipt(&mut self, message: &Message) {
+        let Receipt { stream, number, outcome } = Receipt::decode(message.payload()).unwrap();
+        assert_ne!(outcome, Outcome::StartAgain, "pieces are durable before their receipts");
+        if (stream, number) == self.unconfirmed && outcome == Outcome::Taken(Vec::new()) {
+            self.acknowledged = self.in_flight.pop_front().expect("a receipt has its pack");
+            (self.unconfirmed.1, self.silent_turns) = (number + 1, 0);
+        } else if stream == self.unconfirmed.0 && number >= self.unconfirmed.1 {
+            self.begin_stream();
+        }
+    }
+
     fn next_pack(&mut self, random: &mut Random, now: Now) -> ClientCommand {
-        let head = Head { queue: "dc".into(), via: Some(format!("site-{}", self.site)), ..Head::default() };
+        let (stream, number) = (self.unconfirmed.0, self.unconfirmed.1 + self.in_flight.len() as u64);
+        let sequence = Sequence { stream, number, first: self.in_flight.is_empty() };
+        let sequence = (self.site == RECEIPTS_SITE).then_some(sequence);
+        let head = Head {
+            queue: "dc".into(),
+            via: Some(format!("site-{}", self.site)),
+            sequence,
+            ..Head::default()
+        };
         let (at, offset) = self.sent;
         let first = &self.queue[at];
         let bytes = if first.payload.len() > WHOLE_BYTES_MAX {
@@ -151,7 +204,7 @@ impl Sender {
     }
 
     pub fn handle_answer(&mut self, conn: ConnId, outcome: PublishOutcome) {
-        if conn != self.conn {
+        if conn != self.conn || self.site == RECEIPTS_SITE {
             return;
         }
         let end = self.in_flight.pop_front().expect("an answer has its pack");
