@@ -82,8 +82,8 @@ pub enum LineFault {
     #[error("an anonymous client has no user name and is in no group")]
     AnonymousUser,
     #[error(
-        "found \"{0}\" after the topic; expected user NAME, group NAME, client NAME or anonymous (a topic \
-         with spaces must be quoted)"
+        "found \"{0}\" after the topic; expected user NAME, group NAME, client NAME, listener NAME or \
+         anonymous (a topic with spaces must be quoted)"
     )]
     UnknownCondition(Box<str>),
     #[error("has no name after {0}")]

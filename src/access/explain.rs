@@ -81,8 +81,7 @@ fn rule_of(decision: &Decision) -> Option<RuleLocation> {
 }
 
 fn place_of(rights: &Rights, place: RuleLocation) -> String {
-    let set = rights.set(place);
-    format!("{}:{}", set.source(), set.rule(place.at()).line)
+    rights.set(place).place(place.at())
 }
 
 fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut String) {
@@ -125,21 +124,31 @@ fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut
     }
 }
 
-/// Describes the rules that would apply to the client if its names could be substituted.
-pub fn unusable_rules(set: &RuleSet, user: Option<&str>, client: &str) -> Vec<String> {
+/// Describes the rules that would apply to the client if its names could be substituted, or at another
+/// listener than `listener`.
+pub fn unusable_rules(
+    set: &RuleSet,
+    user: Option<&str>,
+    client: &str,
+    listener: Option<&str>,
+) -> Vec<String> {
     let names = Names { user, client };
-    let mut found = Vec::new();
+    let (mut found, mut others) = (Vec::new(), Vec::new());
     for at in set.applicable(user, client).into_iter().flatten() {
         let rule = set.rule(at);
-        if let Err(unfit) = fill_in(&rule.topic, &names) {
+        if let Some(other) = rule.conditions.listener.as_deref().filter(|it| Some(*it) != listener) {
+            if !others.contains(&other) {
+                others.push(other);
+                found.push(format!("{}: clients of the listener {other} have other rules", set.place(at)));
+            }
+        } else if let Err(unfit) = fill_in(&rule.topic, &names) {
             let effect = match rule.allow {
                 true => "does not apply",
                 false => "applies to everything from that level on",
             };
             found.push(format!(
-                "{}:{}: {effect}: %{} is empty or contains one of + # / or a leading $ for this client",
-                set.source(),
-                rule.line,
+                "{}: {effect}: %{} is empty or contains one of + # / or a leading $ for this client",
+                set.place(at),
                 unfit.name
             ));
         }

@@ -104,6 +104,8 @@ pub struct Identity {
     pub rules: Option<Arc<RuleSet>>,
     /// Seconds until the login expires.
     pub lasts_secs: Option<u64>,
+    /// The name of its listener, if that has one.
+    pub listener: Option<Arc<str>>,
 }
 
 /// Why a login is denied. The client is told less.

@@ -18,6 +18,8 @@ pub struct AccessRules {
     /// No listener takes user names from certificates. So a user without a token that is not in `users` has
     /// been deleted.
     pub lists_all_users: bool,
+    /// A client whose will the rules deny is admitted without it.
+    pub drops_denied_wills: bool,
     /// What a client is told that asks where it may have its answers sent; `%c` and `%u` stand for its names.
     pub response_information: Option<Arc<str>>,
 }
@@ -33,6 +35,17 @@ impl AccessRules {
     }
 }
 
+/// What applies to the clients of one listener.
+#[derive(Clone, Debug, Default)]
+pub struct ListenerAccess {
+    /// Its name in ACL rules.
+    pub name: Option<Arc<str>>,
+    /// It accepts clients without credentials.
+    pub anonymous: bool,
+    /// User names and passwords are not checked: their clients are anonymous.
+    pub ignores_credentials: bool,
+}
+
 /// Authentication and authorization settings.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
@@ -40,8 +53,8 @@ pub struct Access {
     pub policy: Policy,
     /// What clients may do.
     pub rules: AccessRules,
-    /// For each listener, whether it lets clients in that present nothing. Listeners that are not listed do.
-    pub anonymous: Vec<bool>,
+    /// In the order of the listeners. Those that are not listed accept anonymous clients.
+    pub listeners: Vec<ListenerAccess>,
     /// The path of the password file, for commands in messages.
     pub password_file: Option<Arc<str>>,
     /// Who of the users may open the web UI.

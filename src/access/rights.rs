@@ -90,8 +90,19 @@ pub struct Rights {
 
 impl Rights {
     /// Of the client `client` that has logged in as `user`, with the rules of its token behind those of the
-    /// file.
+    /// file. Its listener has no name.
     pub fn new(file: &Arc<RuleSet>, user: Option<&str>, client: &str, token: Option<&Arc<RuleSet>>) -> Self {
+        Self::at_listener(file, user, client, token, None)
+    }
+
+    /// The same for a client of the listener with this name.
+    pub fn at_listener(
+        file: &Arc<RuleSet>,
+        user: Option<&str>,
+        client: &str,
+        token: Option<&Arc<RuleSet>>,
+        listener: Option<&str>,
+    ) -> Self {
         let names = Names { user, client };
         let (mut runs, mut has_unfit_name) = (Vec::<Run>::new(), false);
         let sets = [(false, Some(file)), (true, token)];
@@ -99,7 +110,8 @@ impl Rights {
             for rules in set.applicable(user, client) {
                 let rule = set.rule(rules.start);
                 let is_unfit = rule.has_names && fill_in(&rule.topic, &names).is_err();
-                if is_unfit && rule.allow {
+                let is_elsewhere = rule.conditions.listener.as_deref().is_some_and(|it| Some(it) != listener);
+                if is_elsewhere || (is_unfit && rule.allow) {
                     continue;
                 }
                 has_unfit_name |= is_unfit;
@@ -234,9 +246,9 @@ impl Rights {
 
     /// The rules that apply, in their order, each with its place.
     pub fn texts(&self) -> Vec<String> {
-        let text = |(rule, place): (&Rule, RuleLocation)| {
+        let text = |(_, place): (&Rule, RuleLocation)| {
             let set = self.set(place);
-            format!("{}:{}: {}", set.source(), rule.line, set.text(place.at))
+            format!("{}: {}", set.place(place.at), set.text(place.at))
         };
         self.applied().map(text).collect()
     }

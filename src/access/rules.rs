@@ -5,6 +5,7 @@
 //! deny  write       sensors/alarm/+    group readers
 //! allow all         devices/%c/#       client dev-*
 //! allow read        public/#
+//! allow everything                     listener local
 //! group readers ann "bob b." carl
 //! ```
 //!
@@ -12,6 +13,7 @@
 //! behind it are not asked. Bounds: [`RULES_MAX`] rules and [`MEMBERS_MAX`] members of groups.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use tidegate_model::Limits;
@@ -21,7 +23,7 @@ use tidegate_model::topic::Filter;
 
 use crate::error::{LineError, LineFault};
 use crate::lines::{Word, lines, words};
-use crate::pattern::{covers, has_names, intersection};
+use crate::pattern::{EVERYTHING, covers, has_names, intersection};
 
 /// Rules of one file.
 pub const RULES_MAX: usize = 100_000;
@@ -63,6 +65,7 @@ pub(crate) struct Conditions {
     user: Option<NamePattern>,
     group: Option<Box<str>>,
     client: Option<NamePattern>,
+    pub(crate) listener: Option<Box<str>>,
     anonymous: bool,
 }
 
@@ -79,7 +82,9 @@ pub struct Rule {
     pub(crate) exactly: bool,
     pub(crate) conditions: Conditions,
     /// Where it was written, from 1.
-    pub line: u32,
+    line: u32,
+    /// The file that it was converted from; `None`: that of its set.
+    file: Option<Arc<str>>,
 }
 
 impl Rule {
@@ -145,6 +150,15 @@ impl RuleSet {
         Ok(set)
     }
 
+    /// The text was converted from other files: `places` has file and line for each of its lines.
+    pub fn relocate(&mut self, places: &[(Arc<str>, u32)]) {
+        for rule in &mut self.rules {
+            if let Some((file, line)) = places.get(rule.line as usize - 1) {
+                (rule.file, rule.line) = (Some(Arc::clone(file)), *line);
+            }
+        }
+    }
+
     /// `NAME MEMBER…`; says how many members.
     fn group(&mut self, words: &[Word]) -> Result<usize, LineFault> {
         let Some((name, members)) = words.split_first().filter(|(_, members)| !members.is_empty()) else {
@@ -182,6 +196,7 @@ impl RuleSet {
     }
 
     /// The places of the rules that apply to a client, in order, in runs of rules that are alike.
+    /// Those for other listeners than the client's are among them.
     pub(crate) fn applicable(&self, user: Option<&str>, client: &str) -> Vec<Range<u32>> {
         let of_user = user.and_then(|user| self.by_user.get(user)).map_or(&[][..], Vec::as_slice);
         let of_client = self.by_client.get(client).map_or(&[][..], Vec::as_slice);
@@ -203,6 +218,12 @@ impl RuleSet {
 
     pub(crate) fn rule(&self, at: u32) -> &Rule {
         &self.rules[at as usize]
+    }
+
+    /// Where the rule with this number was written, as `FILE:LINE`.
+    pub fn place(&self, at: u32) -> String {
+        let rule = self.rule(at);
+        format!("{}:{}", rule.file.as_deref().unwrap_or(&self.source), rule.line)
     }
 
     /// The rule as it was written.
@@ -234,23 +255,22 @@ impl RuleSet {
         self.default_allow
     }
 
-    /// The topic of each rule, with its line.
+    /// The topic of each rule, with the rule's number.
     pub fn topics(&self) -> impl Iterator<Item = (u32, &str)> {
-        self.rules.iter().map(|rule| (rule.line, &*rule.topic))
+        (0..).zip(&self.rules).map(|(at, rule)| (at, &*rule.topic))
     }
 
-    /// The users that rules name, directly or by a group, each with the line of its first rule. Sorted.
+    /// The listeners that rules name, each with the rule's number.
+    pub fn named_listeners(&self) -> impl Iterator<Item = (u32, &str)> {
+        (0..).zip(&self.rules).filter_map(|(at, rule)| Some((at, rule.conditions.listener.as_deref()?)))
+    }
+
+    /// The users that rules name, directly or by a group, each with the number of its first rule. Sorted.
     pub fn named_users(&self) -> Vec<(u32, &str)> {
-        let first =
-            self.by_user.iter().filter_map(|(user, at)| Some((self.rule(*at.first()?).line, &**user)));
+        let first = self.by_user.iter().filter_map(|(user, at)| Some((*at.first()?, &**user)));
         let mut users: Vec<_> = first.collect();
         users.sort_unstable();
         users
-    }
-
-    /// The file that holds it.
-    pub fn source(&self) -> &str {
-        &self.source
     }
 
     /// The decision if no rule matches.
@@ -260,7 +280,7 @@ impl RuleSet {
 
     /// Its memory in bytes, at most.
     pub fn memory(&self) -> usize {
-        // Its places in the lists, which may be half empty, and up to four allocations.
+        // Its places in the lists, which may be half empty, and up to five allocations.
         const RULE_BYTES: usize = 2 * size_of::<Rule>() + 256;
         let rules: usize = self.texts.iter().map(|text| RULE_BYTES + 3 * text.len()).sum();
         size_of::<Self>() + RULE_BYTES + self.source.len() + rules + self.groups_memory()
@@ -291,9 +311,16 @@ impl RuleSet {
     }
 }
 
-/// `ACTIONS [exactly] TOPIC [CONDITION…]`
+/// `ACTIONS [exactly] TOPIC [CONDITION…]`, or `everything [CONDITION…]`
 fn rule(line: u32, allow: bool, found: &[Word]) -> Result<Rule, LineFault> {
     let (actions, rest) = found.split_first().ok_or(LineFault::IncompleteRule)?;
+    let of = |actions, topic: &str, exactly, conditions| {
+        let (topic, has_names) = (topic.into(), has_names(topic));
+        Rule { allow, actions, topic, has_names, exactly, conditions, line, file: None }
+    };
+    if actions.is("everything") {
+        return Ok(of(Actions::ALL, EVERYTHING, false, conditions(rest)?));
+    }
     let actions = actions_of(&actions.text)?;
     let (topic, rest) = rest.split_first().ok_or(LineFault::IncompleteRule)?;
     let (exactly, topic, rest) = match rest.split_first() {
@@ -308,8 +335,7 @@ fn rule(line: u32, allow: bool, found: &[Word]) -> Result<Rule, LineFault> {
     if topic.text.contains("%u") && conditions.anonymous {
         return Err(LineFault::AnonymousPlaceholder);
     }
-    let topic = topic.text.as_str();
-    Ok(Rule { allow, actions, topic: topic.into(), has_names: has_names(topic), exactly, conditions, line })
+    Ok(of(actions, &topic.text, exactly, conditions))
 }
 
 fn actions_of(text: &str) -> Result<Actions, LineFault> {
@@ -350,7 +376,8 @@ fn conditions(found: &[Word]) -> Result<Conditions, LineFault> {
             ("user", Some(name)) => conditions.user.replace(NamePattern(name)).is_some(),
             ("client", Some(name)) => conditions.client.replace(NamePattern(name)).is_some(),
             ("group", Some(name)) => conditions.group.replace(name).is_some(),
-            ("user" | "client" | "group", None) => {
+            ("listener", Some(name)) => conditions.listener.replace(name).is_some(),
+            ("user" | "client" | "group" | "listener", None) => {
                 return Err(LineFault::NoName(word.text.as_str().into()));
             }
             (other, _) => return Err(LineFault::UnknownCondition(other.into())),

@@ -182,6 +182,7 @@ impl TokenKeys {
             method: Method::Token,
             rules: rules.map(Arc::new),
             lasts_secs: Some(expires - now_secs),
+            listener: None,
         })
     }
 }

@@ -76,7 +76,7 @@ impl Wills {
         }
         if pending.has_row {
             dispatcher.journal.delete(Space::Will, client_id.as_bytes().into());
-            if pending.owner.is_some_and(|owner| owner.user.is_some()) {
+            if pending.owner.is_some_and(|owner| owner.user.is_some() || owner.listener.is_some()) {
                 dispatcher.journal.delete(Space::Broker, owner_rows::will_key(client_id));
             }
             // A will that a power cut brings back would tell of a death that was none.

@@ -131,7 +131,7 @@ enum Command {
 /// Where the settings come from.
 #[derive(Clone, Debug, Default, Args)]
 struct SettingsArgs {
-    /// Configuration file; also reads conf.d next to it.
+    /// TOML file or mosquitto.conf; also reads conf.d.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Folder of the store and the admin socket.
@@ -153,7 +153,12 @@ impl SettingsArgs {
     fn load_in(&self, environment: &Environment) -> Result<Loaded, SettingsError> {
         let overrides =
             Overrides { data_dir: self.data_dir.clone(), listen: self.listen.clone(), set: self.set.clone() };
-        let mut loaded = load(self.config.as_deref(), environment, &overrides)?;
+        let mut loaded = match self.config.as_deref() {
+            Some(file) if import::direct::is_mosquitto_conf(file) => {
+                import::direct::load(file, environment, &overrides)?
+            }
+            file => load(file, environment, &overrides)?,
+        };
         loaded.settings.admin.arguments = self.arguments();
         let folder = &loaded.settings.data_dir;
         if let Some(place) = tidegate_store::volatile(folder) {

@@ -197,7 +197,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
     spawn_local(requests::remote::serve(Rc::clone(&reactor), settings.admin.socket.clone()));
     spawn_local(requests::status::remember(Rc::clone(&reactor), Rc::clone(&reporter), ends));
     if let Some(interval) = settings.admin.sys_interval {
-        spawn_local(requests::sys::run(Rc::clone(&reactor), reporter, interval));
+        spawn_local(requests::sys::run(Rc::clone(&reactor), Rc::clone(&reporter), interval));
     }
     let accepting = start_accepting(&reactor, listeners, &settings, &gate, stop_listeners)?;
     settings.limits.connections_max = connections_max;
@@ -210,6 +210,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
         link_files,
         started_with: settings,
         links: running,
+        reporter,
     };
     spawn_local(reloader.serve(Rc::clone(&reactor)));
     signals::notify_ready();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tidegate_access::edit::{in_force, reconciled};
 use tidegate_access::error::LineError;
-use tidegate_access::policy::{Access, AccessRules};
+use tidegate_access::policy::{Access, AccessRules, ListenerAccess};
 use tidegate_access::roles::{Operators, Roles};
 use tidegate_access::token::TokenTerms;
 use tidegate_access::{Policy, RuleSet, TokenKeys, Users};
@@ -18,7 +18,7 @@ use tidegate_files::rights::cannot_read;
 use tidegate_files::{edit, text};
 
 use crate::place::{KeySource, SettingsError};
-use crate::{Listener, Settings};
+use crate::{ConvertedFile, Listener, Settings};
 
 /// Size of one file in bytes.
 pub const ACCESS_FILE_BYTES_MAX: u64 = 32 << 20;
@@ -45,6 +45,8 @@ pub struct AccessSettings {
     pub default_allow: bool,
     /// A session belongs to the user that made it.
     pub owned_sessions: bool,
+    /// A client whose will the ACL denies is admitted without it.
+    pub drops_denied_wills: bool,
     /// Wrong passwords that one address may send in a minute; 0: any number.
     pub failures_per_minute: u32,
     /// Memory that checking passwords may take, in bytes.
@@ -57,6 +59,8 @@ pub struct AccessSettings {
     pub roles: Arc<Roles>,
     /// What the web UI writes: its users win until they change in `password_file`.
     pub page_file: PathBuf,
+    /// Texts that are used in place of their files.
+    pub converted: Vec<ConvertedFile>,
 }
 
 impl AccessSettings {
@@ -75,9 +79,25 @@ impl AccessSettings {
 
     fn rules_after(&self, had_some: bool) -> Result<Option<Arc<RuleSet>>, SettingsError> {
         let Some(path) = &self.acl_file else { return Ok(None) };
-        let text = text_after(path, had_some)?;
-        let set = RuleSet::parse(&path.display().to_string(), &text, self.default_allow);
-        set.map(|set| Some(Arc::new(set))).map_err(|error| at_line(path, &text, error))
+        let file = self.file_after(path, had_some)?;
+        let set = RuleSet::parse(&path.display().to_string(), &file.text, self.default_allow);
+        let mut set = set.map_err(|error| file.relocated(at_line(path, &file.text, error)))?;
+        set.relocate(&file.places);
+        Ok(Some(Arc::new(set)))
+    }
+
+    /// A file, which may be empty only if it had nothing in it before.
+    fn file_after(&self, path: &Path, had_some: bool) -> Result<ConvertedFile, SettingsError> {
+        let file = match self.converted.iter().find(|file| file.path == path) {
+            Some(converted) => converted.clone(),
+            None => ConvertedFile { path: path.to_owned(), text: text(path)?, places: Vec::new() },
+        };
+        if had_some && file.text.trim().is_empty() {
+            let what = "is empty: was it lost in a copy, or is it being written at this moment? If nobody is meant to \
+                        be in it, write a comment into it, such as \"# nobody\"";
+            return Err(SettingsError::new(KeySource::File(path.to_owned()), "", what));
+        }
+        Ok(file)
     }
 
     /// With `wrong`, invalid lines are skipped and collected there, as long as some are valid.
@@ -87,7 +107,7 @@ impl AccessSettings {
         had_some: bool,
     ) -> Result<Option<Arc<Users>>, SettingsError> {
         let Some(path) = &self.password_file else { return Ok(None) };
-        let written = text_after(path, had_some)?;
+        let written = self.file_after(path, had_some)?.text;
         let (mut users, faults) = Users::parse_valid_lines(&written);
         let mut faults: Vec<_> = faults.into_iter().map(|error| at_line(path, &written, error)).collect();
         if let Some(path) = self.files().and_then(PasswordFiles::second) {
@@ -240,16 +260,33 @@ impl Settings {
             users: policy.users.clone(),
             owned_sessions: access.owned_sessions,
             lists_all_users: self.listeners.iter().flat_map(|it| &it.tls).all(|tls| tls.user.is_none()),
+            drops_denied_wills: access.drops_denied_wills,
             response_information: access.response_information.as_deref().map(Arc::from),
         };
+        let listeners: Vec<_> = self.listeners.iter().map(Listener::access).collect();
+        if let Some((place, name)) = unknown_listener(&rules, &listeners) {
+            let what = format!("{place}: no listener has name = \"{name}\"; set it, or correct the rule");
+            return Err(SettingsError::whole(what));
+        }
         Ok(Access {
             policy,
             rules,
-            anonymous: self.listeners.iter().map(|Listener { anonymous, .. }| *anonymous).collect(),
+            listeners,
             password_file: access.password_file.as_ref().map(|path| path.display().to_string().into()),
             roles: Arc::clone(&access.roles),
         })
     }
+}
+
+/// The place of the first rule that names none of the `listeners`, and that name. Such a rule could fail to
+/// deny.
+pub fn unknown_listener<'a>(
+    rules: &'a AccessRules,
+    listeners: &[ListenerAccess],
+) -> Option<(String, &'a str)> {
+    let rules = rules.rules.as_ref()?;
+    let is_known = |name| listeners.iter().any(|listener| listener.name.as_deref() == Some(name));
+    rules.named_listeners().find(|(_, name)| !is_known(*name)).map(|(at, name)| (rules.place(at), name))
 }
 
 fn at_line(path: &Path, text: &str, error: LineError) -> SettingsError {
@@ -259,17 +296,6 @@ fn at_line(path: &Path, text: &str, error: LineError) -> SettingsError {
     let unseen = text.lines().nth(before).and_then(text::deceptive);
     let what = unseen.map_or_else(|| error.what.to_string(), |unseen| format!("{}; {unseen}", error.what));
     SettingsError::new(KeySource::Line(path.to_owned(), before + 1), "", what)
-}
-
-/// The text of a file, which may be empty only if it had nothing in it before.
-fn text_after(path: &Path, had_some: bool) -> Result<String, SettingsError> {
-    let text = text(path)?;
-    if had_some && text.trim().is_empty() {
-        let what = "is empty: was it lost in a copy, or is it being written at this moment? If nobody is meant to be in it, write a comment \
-                    into it, such as \"# nobody\"";
-        return Err(SettingsError::new(KeySource::File(path.to_owned()), "", what));
-    }
-    Ok(text)
 }
 
 fn text(path: &Path) -> Result<String, SettingsError> {

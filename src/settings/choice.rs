@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 use tidegate_model::Overflow;
 
 use crate::keys::nearest;
-use crate::raw::{RawAlgorithm, RawDefault, RawSafety, RawSessions};
+use crate::raw::{RawAlgorithm, RawDefault, RawDeniedWill, RawSafety, RawSessions};
 use crate::{CertificateUser, ClientCertificate, LogFormat};
 
 /// A value that the file names by a word.
@@ -81,6 +81,7 @@ choices! {
     Overflow { Reject "reject", Block "block", DropHead "drop-head", DropTail "drop-tail" }
     RawSafety { Sync "sync", Group "group", Relaxed "relaxed", Memory "memory" }
     RawDefault { Deny "deny", Allow "allow" }
+    RawDeniedWill { Reject "reject", Drop "drop" }
     RawSessions { OfUser "of-user", OfAnyone "of-anyone" }
     RawAlgorithm { Hs256 "HS256", Rs256 "RS256", Es256 "ES256" }
     LogFormat { Auto "auto", Human "human", Json "json", Journald "journald" }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use config::{File, FileFormat, Source, Value, ValueKind};
 use tidegate_files::text;
 
+use crate::ConvertedFile;
 use crate::keys::{self, Section};
 use crate::load::{Environment, about_line, explain, read, without_comment};
 use crate::place::{KeySource, Origins, SettingsError};
@@ -50,7 +51,18 @@ impl Layers {
         });
         self.deceptive.extend(said);
         noted.map_err(|error| about_line(error, &self.deceptive))?;
-        let values = File::from_str(&text, FileFormat::Toml)
+        self.add(file, &text, origins)
+    }
+
+    pub(crate) fn converted(&mut self, file: &ConvertedFile) -> Result<(), SettingsError> {
+        let mut origins = Origins::default();
+        note_positions(&file.path, &file.text, &mut BTreeMap::new(), &mut origins)
+            .map_err(|error| file.relocated(error))?;
+        self.add(&file.path, &file.text, origins.map(|place| file.source_of(place)))
+    }
+
+    fn add(&mut self, file: &Path, text: &str, origins: Origins) -> Result<(), SettingsError> {
+        let values = File::from_str(text, FileFormat::Toml)
             .collect()
             .map_err(|error| SettingsError::new(KeySource::File(file.into()), "", error.to_string()))?;
         let places = self.tree.places(&values);

@@ -6,7 +6,7 @@
 //!
 //! | step | modules |
 //! |---|---|
-//! | read and merge the layers | `load`, `layers`, `tree`, `target`, `typed`, `positions` |
+//! | read and merge the layers | `load`, `converted`, `layers`, `tree`, `target`, `typed`, `positions` |
 //! | expand `%h`, `%g` and `%m` | [`placeholders`] |
 //! | deserialize; the structs there define which keys exist | `raw`, `keys`, `choice` |
 //! | check ranges, derive defaults, build [`Settings`] | `resolve` |
@@ -18,6 +18,7 @@
 mod access;
 pub mod certificates;
 mod choice;
+mod converted;
 mod fleet_topics;
 mod keys;
 mod layers;
@@ -47,12 +48,13 @@ use std::time::Duration;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_model::Limits;
 
-pub use access::{ACCESS_FILE_BYTES_MAX, AccessSettings, JwtSettings};
+pub use access::{ACCESS_FILE_BYTES_MAX, AccessSettings, JwtSettings, unknown_listener};
+pub use converted::ConvertedFile;
 pub use keys::nearest;
 pub use listener::{
     CertificateUser, ClientCertificate, Endpoint, Listener, ListenerTls, Transport, excludes,
 };
-pub use load::{Environment, Loaded, Overrides, load};
+pub use load::{Environment, Loaded, Overrides, load, load_converted};
 pub use log::{CRATE_PREFIX, DirectiveError, LogFormat, LogSettings, TARGET_PREFIX};
 pub use place::{KeySource, SettingsError};
 pub use show::{memory_parts, memory_sum, memory_table};
@@ -101,6 +103,8 @@ pub struct Settings {
     pub limits: Limits,
     /// Links to upstream brokers.
     pub bridges: Vec<LinkConfig>,
+    /// Bridges of a mosquitto.conf that drop messages in an outage. Set by the command line.
+    pub lossy_bridges: Vec<String>,
     /// Who may do what.
     pub access: AccessSettings,
     /// The admin interface.

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use tidegate_access::policy::ListenerAccess;
 use tidegate_model::Protocol;
 use tidegate_model::text::url::{Url, UrlError, split_scheme};
 
@@ -112,9 +113,19 @@ pub struct Listener {
     pub mode: Option<u32>,
     /// Clients may come in that present nothing.
     pub anonymous: bool,
+    /// User names and passwords are not checked: their clients are anonymous.
+    pub ignores_credentials: bool,
+    /// Its name in ACL rules.
+    pub name: Option<String>,
 }
 
 impl Listener {
+    /// What applies to its clients.
+    pub fn access(&self) -> ListenerAccess {
+        let (anonymous, ignores_credentials) = (self.anonymous, self.ignores_credentials);
+        ListenerAccess { name: self.name.as_deref().map(Into::into), anonymous, ignores_credentials }
+    }
+
     /// The address of a listener that has one.
     pub fn addr(&self) -> Option<SocketAddr> {
         match &self.endpoint {

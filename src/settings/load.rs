@@ -9,12 +9,11 @@ use tidegate_files::rights::cannot_read;
 use tidegate_files::text;
 use tidegate_model::SharedSort;
 
-use crate::Settings;
 use crate::layers::{Layers, Merged};
 use crate::place::{KeySource, Origins, SettingsError};
 use crate::raw::{Raw, RawListener};
 use crate::resolve::resolve;
-use crate::slips;
+use crate::{ConvertedFile, Settings, slips};
 
 /// Size of one configuration file in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -98,6 +97,34 @@ pub fn load(
             layers.file(&extra)?;
         }
     }
+    finish(layers, left_out, environment, flags)
+}
+
+/// As [`load`], with a converted configuration in place of the file.
+///
+/// # Errors
+/// The first thing that is wrong, with its place.
+pub fn load_converted(
+    file: &ConvertedFile,
+    environment: &Environment,
+    flags: &Overrides,
+) -> Result<Loaded, SettingsError> {
+    let mut layers = Layers::default();
+    layers.converted(file)?;
+    // The other files of that folder are those of the other program.
+    for extra in conf_files(&file.path, &mut Vec::new())? {
+        layers.file(&extra)?;
+    }
+    finish(layers, Vec::new(), environment, flags)
+}
+
+/// Adds the layers above the files. `left_out`: warnings about files that were not read.
+fn finish(
+    mut layers: Layers,
+    mut left_out: Vec<String>,
+    environment: &Environment,
+    flags: &Overrides,
+) -> Result<Loaded, SettingsError> {
     layers.environment(environment)?;
     layers.set_flags(&flags.set)?;
     let files = std::mem::take(&mut layers.files);
@@ -173,7 +200,8 @@ pub(crate) fn read(file: &Path) -> Result<String, SettingsError> {
     let text = text::decode(&bytes).map_err(|fault| SettingsError::unreadable(file, fault))?;
     if let Some(line) = slips::mosquitto_option(&text) {
         let what = format!(
-            "this is a Mosquitto configuration; convert it with: tidegate import-mosquitto {} --output DIR",
+            "this is a Mosquitto configuration; name it mosquitto.conf, or convert it with: tidegate \
+             import-mosquitto {} --output DIR",
             file.display()
         );
         return Err(SettingsError::new(KeySource::Line(file.into(), line), "", what));

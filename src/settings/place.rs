@@ -103,6 +103,11 @@ impl Origins {
         }
     }
 
+    /// Replaces each source.
+    pub(crate) fn map(self, new: impl Fn(KeySource) -> KeySource) -> Self {
+        Self(self.0.into_iter().map(|(key, place)| (key, new(place))).collect())
+    }
+
     /// The source of exactly this key.
     pub(crate) fn exactly(&self, key: &str) -> Option<&KeySource> {
         self.0.get(key)

@@ -28,7 +28,7 @@ impl Settings {
     /// Warnings about ACL rules that match less than their author expects.
     pub fn acl_slips(&self, access: &Access) -> Vec<String> {
         let Some(rules) = &access.rules.rules else { return Vec::new() };
-        let stars = rules.topics().filter_map(|(line, topic)| Some((line, star(topic)?)));
+        let stars = rules.topics().filter_map(|(at, topic)| Some((at, star(topic)?)));
         let mut warnings = listed(rules, stars.collect::<Vec<_>>(), Clone::clone);
         let has_stomp = self.listeners.iter().any(|it| it.protocol != Some(Protocol::Mqtt));
         let destinations = rules.topics().filter_map(|(line, it)| Some((line, destination(it, has_stomp)?)));
@@ -135,10 +135,9 @@ fn unknown_user(user: &str, users: &Users) -> String {
 
 /// The first [`LISTED_MAX`] findings as `FILE:LINE: what`, and the number of the others.
 fn listed<T>(rules: &RuleSet, found: Vec<(u32, T)>, what: impl Fn(&T) -> String) -> Vec<String> {
-    let file = rules.source();
-    let first = found.iter().take(LISTED_MAX).map(|(line, it)| format!("{file}:{line}: {}", what(it)));
-    let more = found.get(LISTED_MAX).map(|(line, _)| {
-        format!("{file}:{line}: {} more of the same from here on", found.len() - LISTED_MAX)
+    let first = found.iter().take(LISTED_MAX).map(|(at, it)| format!("{}: {}", rules.place(*at), what(it)));
+    let more = found.get(LISTED_MAX).map(|(at, _)| {
+        format!("{}: {} more of the same from here on", rules.place(*at), found.len() - LISTED_MAX)
     });
     first.chain(more).collect()
 }

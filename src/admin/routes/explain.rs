@@ -68,6 +68,6 @@ async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -
             json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
         );
     }
-    let notes = unusable_rules(&file, user, client);
+    let notes = unusable_rules(&file, user, client, None);
     Ok(Json(json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules })))
 }

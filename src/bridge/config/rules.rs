@@ -14,7 +14,8 @@
 //!   it sends and the central broker's name to what it receives, so the path is complete whichever side
 //!   opened the connection. The bridge checks inbound messages ([`path`]), the broker checks what clients
 //!   publish.
-//! * MQTT 3.1.1 has neither, so [`check`] refuses rules whose remote filters overlap.
+//! * MQTT 3.1.1 has neither, so [`check`] refuses rules whose remote filters overlap. A bridge that falls
+//!   back to it does not subscribe to such filters.
 
 use std::collections::BTreeMap;
 
@@ -362,6 +363,11 @@ fn valid_filter(filter: &str) -> Result<(), FilterError> {
 /// Messages that go out would come back in, unless the protocol prevents it.
 pub fn remote_filters_overlap(config: &LinkConfig) -> bool {
     overlapping(config).is_some()
+}
+
+/// A subscription to `filter` at the central broker matches some of what goes out.
+pub(crate) fn would_echo(config: &LinkConfig, filter: &str) -> bool {
+    config.out.iter().any(|rule| topic::overlap(&remote_filter(rule), filter))
 }
 
 /// The first pair of rules whose filters at the central broker overlap.

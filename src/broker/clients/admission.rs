@@ -102,7 +102,7 @@ fn check_memory(
     {
         return Ok(());
     }
-    let rights = dispatcher.access().rights_of(identity.user.as_deref(), client_id, identity.rules.as_ref());
+    let rights = dispatcher.access().rights_of(identity, client_id);
     let new = will + identity_bytes(client_id, Some(identity), rights.as_ref());
     let session = dispatcher.sessions.of_client(client_id).map(|key| &dispatcher.sessions[key]);
     let old = wills.memory_of(client_id) + session.map_or(0, |session| session.identity_charge.bytes());

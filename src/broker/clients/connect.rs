@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tidegate_access::Identity;
 use tidegate_model::api::{Connected, Note};
+use tidegate_model::refusals::Cause;
 use tidegate_model::{
     ClientEvent, CloseReason, ConnId, ConnectRequest, Now, SessionExpiry, SessionKey, Wall,
 };
@@ -58,6 +59,8 @@ impl Broker {
         {
             request.will = None;
         }
+        let is_dropped = self.dispatcher.access().drops_will(&request, &identity, &client_id);
+        let dropped_will = request.will.take_if(|_| is_dropped);
         let checked = admission::check(&self.dispatcher, &self.wills, &request, &identity, &client_id);
         if let Err(refusal) = checked {
             self.dispatcher.stats.connects_refused += 1;
@@ -86,6 +89,9 @@ impl Broker {
         };
         attach(&mut self.dispatcher, key, conn, &request);
         self.dispatcher.set_identity(key, identity);
+        if let Some(will) = dropped_will {
+            self.dispatcher.notice(key, "", |_| (Cause::WillDropped, will.topic.to_string()));
+        }
         if store_connected(&mut self.dispatcher, key, request.expiry, !present) {
             after = self.dispatcher.journal.moment();
         }

@@ -61,7 +61,8 @@ impl Broker {
     pub fn rules_about(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
         let sessions = &self.dispatcher.sessions;
         let of_session = sessions.of_client(client_id).and_then(|key| sessions[key].rights().cloned());
-        let rights = of_session.or_else(|| self.dispatcher.access().rights_of(user, client_id, None))?;
+        let identity = Identity { user: user.map(Arc::from), ..Identity::default() };
+        let rights = of_session.or_else(|| self.dispatcher.access().rights_of(&identity, client_id))?;
         Some((rights.texts(), rights.default_allow()))
     }
 }

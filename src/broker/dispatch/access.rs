@@ -40,15 +40,30 @@ impl Access {
         &self.rules
     }
 
-    /// What a client may do, with the rules of its `token` if it has any. `None`: everything.
-    pub(crate) fn rights_of(
-        &self,
-        user: Option<&str>,
-        client_id: &str,
-        token: Option<&Arc<RuleSet>>,
-    ) -> Option<Rights> {
+    /// What a client may do, with the rules of its token if it has any. `None`: everything.
+    pub(crate) fn rights_of(&self, identity: &Identity, client_id: &str) -> Option<Rights> {
+        let token = identity.rules.as_ref();
         let acl = self.rules.rules.clone().or_else(|| token.map(|_| Arc::new(RuleSet::empty("", false))))?;
-        Some(Rights::new(&acl, user, client_id, token))
+        Some(Rights::at_listener(
+            &acl,
+            identity.user.as_deref(),
+            client_id,
+            token,
+            identity.listener.as_deref(),
+        ))
+    }
+
+    /// The client is to be admitted without its will.
+    pub(crate) fn drops_will(&self, request: &ConnectRequest, identity: &Identity, client_id: &str) -> bool {
+        self.rules.drops_denied_wills && self.denies_will(request, identity, client_id)
+    }
+
+    fn denies_will(&self, request: &ConnectRequest, identity: &Identity, client_id: &str) -> bool {
+        let is_denied = |will: &Will| {
+            self.rights_of(identity, client_id).is_some_and(|rights| !rights.write(&will.topic).allowed)
+                && !is_own_state(client_id, &will.topic)
+        };
+        request.kind.has_access_control() && request.will.as_ref().is_some_and(is_denied)
     }
 
     /// Where a client may have its answers sent. `None` if nothing is configured, or a name of the client
@@ -67,17 +82,12 @@ impl Access {
         client_id: &str,
         sessions: &Sessions,
     ) -> Result<(), Refusal> {
-        let is_denied = |will: &Will| {
-            let rights = self.rights_of(identity.user.as_deref(), client_id, identity.rules.as_ref());
-            rights.is_some_and(|rights| !rights.write(&will.topic).allowed)
-                && !is_own_state(client_id, &will.topic)
-        };
         if !request.kind.has_access_control() {
             Ok(())
         } else if client_id.starts_with(LINK_PREFIX) {
             Err(Refusal::ClientIdInvalid)
         } else if self.is_owned_by_another(client_id, identity, sessions)
-            || request.will.as_ref().is_some_and(is_denied)
+            || self.denies_will(request, identity, client_id)
         {
             Err(Refusal::NotAuthorized)
         } else {
@@ -108,7 +118,9 @@ impl Access {
     /// Notes who the session's client is. `true`: its rights are to be [refreshed](Self::refresh).
     pub(super) fn log_in(&self, session: &mut Session, identity: Identity) -> bool {
         let is_known = session.kind.has_access_control()
-            && (identity.method != Method::Anonymous || self.rules.rules.is_some());
+            && (identity.method != Method::Anonymous
+                || identity.listener.is_some()
+                || self.rules.rules.is_some());
         session.set_access(is_known.then(|| SessionAccess::without_rights(identity)));
         session.filtered = false;
         is_known
@@ -122,7 +134,7 @@ impl Access {
         let identity = session.identity().cloned().unwrap_or_default();
         // A token's claims are not stored: they are unknown until its client reconnects.
         let unknown = identity.method == Method::Token && identity.rules.is_none() && session.conn.is_none();
-        let rights = self.rights_of(identity.user.as_deref(), &session.client_id, identity.rules.as_ref());
+        let rights = self.rights_of(&identity, &session.client_id);
         let Some(rights) = rights.filter(|_| !unknown) else {
             session.filtered = false;
             return session.set_access(Some(SessionAccess::without_rights(identity)));
@@ -150,14 +162,16 @@ impl Access {
 
     /// Whether a will may still be published. One without an owner was checked when its client connected.
     pub(crate) fn may_publish_will(&self, client_id: &str, owner: Option<&WillOwner>, topic: &str) -> bool {
-        let Some(WillOwner { user, proof }) = owner else { return true };
+        let Some(WillOwner { user, proof, listener }) = owner else { return true };
         let is_deleted = |user| self.rules.users.as_ref().is_some_and(|users| users.find(user).is_none());
-        let token = match proof {
+        let rules = match proof {
             Proof::Password if user.as_deref().is_some_and(is_deleted) => return false,
-            Proof::TokenRules(rules) => rules.as_ref(),
+            Proof::TokenRules(rules) => rules.clone(),
             Proof::Password | Proof::Other => None,
         };
-        let Some(rights) = self.rights_of(user.as_deref(), client_id, token) else { return true };
+        let identity =
+            Identity { user: user.clone(), rules, listener: listener.clone(), ..Identity::default() };
+        let Some(rights) = self.rights_of(&identity, client_id) else { return true };
         let decision = rights.write(topic);
         // Where the ACL has no rule, the token's rules allowed it when its client connected.
         let is_up_to_token = matches!(proof, Proof::TokenRules(None)) && decision.reason == Reason::Default;

@@ -59,7 +59,6 @@ impl QueueOwners {
         let queue = self.queue(dispatcher, row.queue, Owner::Session(key), client_id)?;
         let tail = dispatcher.queues[queue].tail();
         let client_id: Arc<str> = client_id.into();
-        let owner = row.owner.clone();
         let mut session = Session::new(client_id, queue, Some(row.queue), &dispatcher.pools);
         session.expiry = row.expiry;
         // If the client was connected when the last run ended, any of its messages may have been sent. The
@@ -72,9 +71,7 @@ impl QueueOwners {
         dispatcher.sessions.insert(session);
         plan_session_end(dispatcher, key, self.now);
         self.sessions.insert(row.queue, key);
-        if let Some(owner) = owner {
-            dispatcher.sessions[key].restore_owner(owner);
-        }
+        dispatcher.sessions[key].restore_identity(row.owner, row.listener);
         if row.connected {
             dispatcher.sessions[key].store(&mut dispatcher.journal);
             dispatcher.journal.split_point();

@@ -54,10 +54,15 @@ impl Session {
         Some(Owner { user: self.user()?.clone(), by_token: self.identity()?.method == Method::Token })
     }
 
-    /// It was found in the store, with this owner.
-    pub(crate) fn restore_owner(&mut self, owner: Owner) {
-        let method = if owner.by_token { Method::Token } else { Method::Password };
-        let identity = Identity { user: Some(owner.user), method, ..Identity::default() };
+    /// It was found in the store, with this owner and the name of its client's last listener.
+    pub(crate) fn restore_identity(&mut self, owner: Option<Owner>, listener: Option<Arc<str>>) {
+        let (user, method) = match owner {
+            Some(Owner { user, by_token: true }) => (Some(user), Method::Token),
+            Some(Owner { user, by_token: false }) => (Some(user), Method::Password),
+            None if listener.is_some() => (None, Method::Anonymous),
+            None => return,
+        };
+        let identity = Identity { user, method, listener, ..Identity::default() };
         self.set_access(Some(SessionAccess::without_rights(identity)));
     }
 
@@ -86,6 +91,8 @@ pub(crate) struct WillOwner {
     pub user: Option<Arc<str>>,
     /// What its rights depend on beside the ACL.
     pub proof: Proof,
+    /// The name of its client's listener.
+    pub listener: Option<Arc<str>>,
 }
 
 /// How the owner of a will had logged in.
@@ -108,7 +115,7 @@ impl WillOwner {
             (None, Method::Password | Method::Scram) => Proof::Password,
             (None, _) => Proof::Other,
         };
-        Self { user: identity.user.clone(), proof }
+        Self { user: identity.user.clone(), proof, listener: identity.listener.clone() }
     }
 }
 

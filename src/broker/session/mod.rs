@@ -228,6 +228,7 @@ impl Session {
             disconnected: self.disconnected,
             sent_below: self.sent_below,
             owner: self.owner(),
+            listener: self.identity().and_then(|identity| identity.listener.clone()),
         };
         journal.put(Space::Session, self.client_id.as_bytes().into(), row.encode());
     }

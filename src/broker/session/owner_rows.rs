@@ -3,16 +3,19 @@
 //!
 //! ```text
 //! will-owner/ client identifier  -> 1 | proof u8 (0 other, 1 password, 2 token with rules) | user name
+//!                                or 2 | proof u8 | listener's name | NUL | user name (empty: anonymous)
 //! txn-owner/ number u32 BE       -> 1 | user name
 //! ```
 //!
-//! An anonymous owner has no row.
+//! An anonymous owner has no row, unless its listener has a name.
 
 use std::sync::Arc;
 
 use super::access::{Proof, WillOwner};
+use super::rows::take_listener;
 
 const VERSION: u8 = 1;
+const WITH_LISTENER: u8 = 2;
 const WILL: &[u8] = b"will-owner/";
 const TRANSACTION: &[u8] = b"txn-owner/";
 
@@ -20,26 +23,34 @@ pub(crate) fn will_key(client_id: &str) -> Box<[u8]> {
     [WILL, client_id.as_bytes()].concat().into()
 }
 
-/// `None`: the owner is anonymous.
+/// `None`: there is nothing to store about the owner.
 pub(crate) fn will_row(owner: &WillOwner) -> Option<Box<[u8]>> {
     let proof = match owner.proof {
         Proof::Other => 0,
         Proof::Password => 1,
         Proof::TokenRules(_) => 2,
     };
-    Some([&[VERSION, proof][..], owner.user.as_ref()?.as_bytes()].concat().into())
+    let user = owner.user.as_deref().map(str::as_bytes);
+    let row = match &owner.listener {
+        Some(name) => [&[WITH_LISTENER, proof][..], name.as_bytes(), &[0], user.unwrap_or_default()].concat(),
+        None => [&[VERSION, proof][..], user?].concat(),
+    };
+    Some(row.into())
 }
 
 /// The client identifier and the owner. `None`: it is another kind of row.
 pub(crate) fn read_will<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a str, WillOwner)> {
     let client_id = std::str::from_utf8(key.strip_prefix(WILL)?).ok()?;
-    let [VERSION, proof, user @ ..] = value else { return None };
+    let [version @ (VERSION | WITH_LISTENER), proof, rest @ ..] = value else { return None };
+    let mut rest = rest;
+    let listener = (*version == WITH_LISTENER).then(|| take_listener(&mut rest)).transpose().ok()?;
+    let user = std::str::from_utf8(rest).ok()?;
     let proof = match proof {
         1 => Proof::Password,
         2 => Proof::TokenRules(None),
         _ => Proof::Other,
     };
-    Some((client_id, WillOwner { user: Some(std::str::from_utf8(user).ok()?.into()), proof }))
+    Some((client_id, WillOwner { user: (!user.is_empty()).then(|| user.into()), proof, listener }))
 }
 
 pub(crate) fn transaction_key(number: u32) -> Box<[u8]> {

@@ -4,7 +4,8 @@
 //! Session       client identifier            -> 1 | queue varint | expiry varint (0 with the connection, 1 never, n: n - 1 seconds)
 //!                                               | connected u8 | disconnected varint (ms)
 //!                                               | flags u8, absent in older rows: bits 0-1 owner (0 none, 1 by password or
-//!                                                 certificate, 2 by token), 2 "sent below this place", a varint, follows
+//!                                                 certificate, 2 by token), 2 "sent below this place", a varint, follows,
+//!                                                 3 the name of a listener and a NUL follow
 //!                                               | the owner's name
 //! Subscription  number u32 BE | filter       -> options u8 (bits 0-1 QoS, 2 No Local, 3 retain as published, 4-5 retain handling)
 //!                                               | identifier varint (0: none)
@@ -39,6 +40,8 @@ pub struct BadRow(pub &'static str);
 const VERSION: u8 = 1;
 /// Of a session's flags: the place follows up to which its queue was sent.
 const HAS_PLACE: u8 = 4;
+/// Of a session's flags: the name of a listener follows.
+const HAS_LISTENER: u8 = 8;
 
 /// A durable session as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +58,8 @@ pub(crate) struct SessionRow {
     pub sent_below: Seq,
     /// The user that it belongs to.
     pub owner: Option<Owner>,
+    /// The name of the listener that its client used last.
+    pub listener: Option<Arc<str>>,
 }
 
 /// The user that a session belongs to.
@@ -80,8 +85,11 @@ impl SessionRow {
         out.push(u8::from(self.connected));
         put_varint(&mut out, self.disconnected.0);
         let kind = self.owner.as_ref().map_or(0, |owner| if owner.by_token { 2 } else { 1 });
-        out.push(kind | HAS_PLACE);
+        out.push(kind | HAS_PLACE | if self.listener.is_some() { HAS_LISTENER } else { 0 });
         put_varint(&mut out, self.sent_below);
+        if let Some(listener) = &self.listener {
+            out.extend(listener.bytes().chain([0]));
+        }
         if let Some(owner) = &self.owner {
             out.extend_from_slice(owner.user.as_bytes());
         }
@@ -105,9 +113,20 @@ impl SessionRow {
         let disconnected = Wall(take(&mut input, "session's end of connection")?);
         let (&flags, mut rest) = input.split_first().unwrap_or((&0, &[]));
         let sent_below = if flags & HAS_PLACE == 0 { 0 } else { take(&mut rest, "session's place")? };
-        let owner = take_owner(flags & !HAS_PLACE, rest)?;
-        Ok(Self { queue: QueueId(queue), expiry, connected: connected != 0, disconnected, sent_below, owner })
+        let listener = (flags & HAS_LISTENER != 0).then(|| take_listener(&mut rest)).transpose()?;
+        let owner = take_owner(flags & !(HAS_PLACE | HAS_LISTENER), rest)?;
+        let (queue, connected) = (QueueId(queue), connected != 0);
+        Ok(Self { queue, expiry, connected, disconnected, sent_below, owner, listener })
     }
+}
+
+/// The name of a listener, which ends with a NUL.
+pub(super) fn take_listener(input: &mut &[u8]) -> Result<Arc<str>, BadRow> {
+    let bad = BadRow("listener's name");
+    let end = input.iter().position(|byte| *byte == 0).ok_or(bad)?;
+    let name = std::str::from_utf8(&input[..end]).map_err(|_| bad)?.into();
+    *input = &input[end + 1..];
+    Ok(name)
 }
 
 /// The end of a session's row.
@@ -335,7 +354,9 @@ mod tests {
         ] {
             let owner = Some(Owner { user: "ann".into(), by_token: true });
             let (queue, disconnected, sent_below) = (QueueId(7), Wall(99), 1 << 40);
-            let row = SessionRow { queue, expiry, connected: true, disconnected, sent_below, owner };
+            let listener = (expiry == SessionExpiry::Never).then(|| "local".into());
+            let row =
+                SessionRow { queue, expiry, connected: true, disconnected, sent_below, owner, listener };
             assert_eq!(SessionRow::decode(&row.encode()), Ok(row));
         }
     }

@@ -1,8 +1,7 @@
-//! Who may connect and do what: anonymous clients, passwords, rules.
+//! Who may connect: anonymous clients, passwords, plugins.
 //!
-//! There is one password file and one file of rules here, for all listeners. With `per_listener_settings`
-//! those of the first listener that has any are taken, and listeners that would get other ones by that are
-//! left out.
+//! There is one password file here, for all listeners. With `per_listener_settings` that of the first
+//! listener that has any is taken, and listeners with another one are left out.
 
 use tidegate_model::text::units::Size;
 
@@ -10,11 +9,23 @@ use super::listener::ListenerError;
 use super::report::{Report, Verdict};
 use super::source::{Line, Section, Source};
 use super::toml::Table;
-use super::{Draft, Files, Paths, acl, listener, passwords, value};
+use super::{Draft, Paths, Target, listener, passwords, value};
 
-/// Names of the files that are written beside the configuration.
+/// The file that is written beside the configuration.
 const PASSWORDS_NAME: &str = "passwords";
-const RULES_NAME: &str = "acl";
+/// The empty one that is in force in its place while no listener is carried over.
+const NO_USERS_NAME: &str = "no-users";
+
+/// Plugins of the Mosquitto project that decide neither logins nor rights.
+const PASSIVE_PLUGINS: [&str; 7] = [
+    "mosquitto_add_properties",
+    "mosquitto_client_lifetime_stats",
+    "mosquitto_connection_state",
+    "mosquitto_message_timestamp",
+    "mosquitto_payload_size_stats",
+    "mosquitto_persist_sqlite",
+    "mosquitto_sparkplug_aware",
+];
 
 /// The words that open an unauthenticated listener to the network.
 const ANYONE_MAY_CONNECT: &str = "yes, anyone who reaches this address may connect";
@@ -67,9 +78,7 @@ impl Policy {
         } else if policy.anonymous {
             table.set("allow_anonymous", true, "");
         } else if !policy.by_password {
-            return Err(
-                "no client could connect: anonymous clients are rejected, and it has no password file".into(),
-            );
+            return Err("no client could connect: add a password_file, or allow_anonymous true".into());
         } else if !self.has_passwords {
             return Err("its clients need passwords, and its password file is not carried over".into());
         } else {
@@ -93,121 +102,83 @@ impl Policy {
         table.set("url", "mqtt://localhost:1883", "the default of Mosquitto");
         table.set("allow_anonymous", anonymous, "");
         draft.listeners.push(table);
-        if anonymous || self.has_passwords {
+        if anonymous || (self.has_passwords && !is_left_over) {
             return;
         }
+        let name = if self.has_passwords { NO_USERS_NAME } else { PASSWORDS_NAME };
         // Without an output folder the file is not written, and the broker does not start until it exists.
-        let _unwritten = draft.secret(PASSWORDS_NAME, NO_USERS);
-        draft.access.set("password_file", PASSWORDS_NAME, "");
+        let _unwritten = draft.secret(name, NO_USERS);
+        draft.access.set("password_file", name, "");
+        if draft.target == Target::Memory {
+            let text = "no client could connect: add one, or allow_anonymous true";
+            let verdict = if is_left_over { Verdict::Dropped } else { Verdict::Lost };
+            return report.whole(&paths.main_name(), "password_file (not given)", verdict, text);
+        }
         let text = format!(
-            "nobody may connect to mqtt://127.0.0.1:1883 before there are users: tidegate passwd {PASSWORDS_NAME} USER"
+            "nobody may connect to mqtt://127.0.0.1:1883 before there are users: tidegate passwd {name} USER"
         );
         report.whole(&paths.main_name(), "password_file (not given)", Verdict::Differs, text);
     }
 }
 
-/// Writes the section about access, and finds out what holds for each listener.
-pub fn access(
-    source: &Source,
-    files: &dyn Files,
-    paths: &Paths<'_>,
-    draft: &mut Draft,
-    report: &mut Report,
-) -> Policy {
-    let mut access = Access { source, files, paths, draft, report };
+/// Writes the keys about logins, and finds out what holds for each listener.
+pub fn access(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mut Report) -> Policy {
+    let mut access = Access { source, paths, draft, report };
     access.plugins();
     access.prefixes();
     let anonymous = access.anonymous();
-    let default_anonymous = access.default_anonymous();
+    let given = source.security.get("allow_anonymous");
+    let default_anonymous = given.is_none_or(|line| value::boolean(&line.value) == Ok(true));
     let mut policy = Policy { default_anonymous, ..Policy::default() };
-    let (passwords, rules) = (access.chosen("password_file"), access.chosen("acl_file"));
+    let passwords = access.chosen();
     for (section, anonymous) in access.scopes().into_iter().zip(anonymous) {
-        let conflict = access.conflict(section, anonymous, passwords, rules);
-        let by_password = section.get("password_file").is_some();
-        policy.listeners.push(OfListener { anonymous, by_password, conflict });
+        let own = section.get("password_file");
+        let conflict = own.zip(passwords).filter(|(own, chosen)| own.value != chosen.value).map(|(_, chosen)| {
+            let place = access.report.place(chosen.id);
+            format!("it has another password_file than {place}, and there is one for all listeners; use the same one")
+        });
+        policy.listeners.push(OfListener { anonymous, by_password: own.is_some(), conflict });
     }
-    let open = policy.listeners.iter().zip(access.scopes()).any(|(listener, section)| {
-        listener.conflict.is_none()
-            && listener.anonymous
-            && rules.is_some()
-            && section.get("acl_file").is_none()
-    });
     access.passwords(passwords);
-    policy.has_passwords = access.draft.access.value("password_file").is_some();
-    access.rules(rules, open);
-    access.unproven_names(rules, policy.has_passwords);
-    access.sessions(policy.has_passwords);
+    policy.has_passwords = draft.access.value("password_file").is_some();
+    draft.access.set("sessions", "of-anyone", "as in Mosquitto, the client ID alone selects a session");
     policy
 }
 
-struct Access<'a> {
+struct Access<'a, 'r> {
     source: &'a Source,
-    files: &'a dyn Files,
-    paths: &'a Paths<'a>,
-    draft: &'a mut Draft,
-    report: &'a mut Report,
+    paths: &'r Paths<'r>,
+    draft: &'r mut Draft,
+    report: &'r mut Report,
 }
 
-impl<'a> Access<'a> {
+impl<'a> Access<'a, '_> {
     /// For each listener, the section that holds its settings about access.
     fn scopes(&self) -> Vec<&'a Section> {
-        let source = self.source;
-        let scope = |section: &'a Section| if source.per_listener { section } else { &source.security };
-        source.listeners.iter().map(scope).collect()
+        self.source.listeners.iter().map(|listener| self.source.access_of(listener)).collect()
     }
 
+    /// Any plugin that is not known to be passive may deny logins or topics.
     fn plugins(&mut self) {
-        let lines: Vec<_> = self.all_sections().flat_map(Section::lines).collect();
-        for line in lines.into_iter().filter(|line| matches!(line.name, "plugin" | "plugin_use")) {
-            let file = line.value.rsplit(['/', '\\', ' ']).next().unwrap_or_default();
-            let what = match file {
-                name if name.starts_with("mosquitto_dynamic_security") => {
-                    "plugins are not loaded: write the users of the dynamic security plugin with `tidegate passwd` and its roles as an ACL"
-                }
-                name if name.starts_with("mosquitto_password_file")
-                    || name.starts_with("mosquitto_acl_file") =>
-                {
-                    "plugins are not loaded: name the file in a line password_file or acl_file and import again"
-                }
-                _ => {
-                    "plugins are not loaded: clients need passwords, certificates or tokens, and an ACL file"
-                }
-            };
-            self.report.dropped(line.id, what);
-        }
-    }
-
-    fn all_sections(&self) -> impl Iterator<Item = &'a Section> {
-        [&self.source.security].into_iter().chain(&self.source.listeners)
-    }
-
-    fn has_plugin(&self, section: &Section) -> bool {
-        let has = |section: &Section| {
-            section.lines().iter().any(|line| matches!(line.name, "plugin" | "plugin_use"))
-        };
-        has(section) || has(&self.source.security)
-    }
-
-    fn prefixes(&mut self) {
-        let lines: Vec<_> = self
-            .all_sections()
-            .flat_map(|section| [section.get("auto_id_prefix"), section.get("listener_auto_id_prefix")])
-            .flatten()
-            .collect();
-        for line in lines {
-            let made = "assigned client IDs begin with auto-";
-            match line.value.as_str() {
-                "auto-" => self.report.same(line.id, made),
-                _ => self.report.dropped(line.id, made),
+        let lines = self.source.access_sections().flat_map(Section::lines);
+        for line in lines.filter(|line| matches!(line.name, "plugin" | "global_plugin" | "plugin_use")) {
+            let file = line.value.rsplit(['/', '\\']).next().unwrap_or_default();
+            match PASSIVE_PLUGINS.contains(&file.trim_end_matches(".so")) {
+                true => self.report.dropped(line.id, "plugins are not loaded"),
+                false => self.report.lost(
+                    line.id,
+                    "plugins are not loaded, and this one may decide who can do what; put its users into a \
+                     password_file and its rules into an acl_file, then remove the line",
+                ),
             }
         }
     }
 
-    fn default_anonymous(&self) -> bool {
-        let given = self.source.security.get("allow_anonymous").map(|line| value::boolean(&line.value));
-        match given {
-            Some(given) => given == Ok(true) && !self.has_plugin(&self.source.security),
-            None => !self.has_plugin(&self.source.security),
+    fn prefixes(&mut self) {
+        let lines = self.source.access_sections().flat_map(Section::lines);
+        for line in lines.filter(|line| line.name.ends_with("auto_id_prefix")) {
+            let verdict = if line.value == "auto-" { Verdict::Same } else { Verdict::Differs };
+            self.report.say(line.id, verdict, "assigned client IDs begin with auto-");
         }
     }
 
@@ -228,23 +199,17 @@ impl<'a> Access<'a> {
         for (section, scope) in self.source.listeners.iter().zip(scopes) {
             let line = section.get("listener_allow_anonymous").or_else(|| scope.get("allow_anonymous"));
             let given = line.map(|line| (line, value::boolean(&line.value)));
-            let plugin = self.has_plugin(section);
             is_used |= section.get("listener_allow_anonymous").is_none();
             found.push(match given {
-                Some((line, Ok(true))) if plugin => {
-                    self.report
-                        .dropped(line.id, "anonymous clients are rejected, because the plugin is not loaded");
-                    false
-                }
                 Some((line, Ok(anonymous))) => {
                     self.report.carried(line.id, format!("allow_anonymous = {anonymous} for its listeners"));
                     anonymous
                 }
                 Some((line, Err(what))) => {
-                    self.report.dropped(line.id, format!("{what}; anonymous clients are rejected"));
+                    self.report.lost(line.id, what);
                     false
                 }
-                None => local && !plugin,
+                None => local,
             });
             is_given |= line.is_some();
         }
@@ -254,7 +219,7 @@ impl<'a> Access<'a> {
         if let (Some(line), true) = (general, self.source.listeners.is_empty()) {
             match value::boolean(&line.value) {
                 Ok(_) => self.report.carried(line.id, "for the default listener"),
-                Err(what) => self.report.dropped(line.id, what),
+                Err(what) => self.report.lost(line.id, what),
             }
         }
         if !is_given && !local {
@@ -264,84 +229,24 @@ impl<'a> Access<'a> {
         found
     }
 
-    /// The line whose file applies to all listeners.
-    fn chosen(&self, name: &str) -> Option<&'a Line> {
+    /// The line whose password file applies to all listeners.
+    fn chosen(&self) -> Option<&'a Line> {
         if self.source.listeners.is_empty() {
-            return self.source.security.get(name);
+            return self.source.security.get("password_file");
         }
-        self.scopes().into_iter().find_map(|section| section.get(name))
-    }
-
-    /// Why a listener cannot get the files that were chosen.
-    fn conflict(
-        &mut self,
-        section: &Section,
-        anonymous: bool,
-        passwords: Option<&Line>,
-        rules: Option<&Line>,
-    ) -> Option<String> {
-        if !self.source.per_listener {
-            return None;
-        }
-        for (name, chosen) in [("password_file", passwords), ("acl_file", rules)] {
-            let Some(chosen) = chosen else { continue };
-            let place = self.report.place(chosen.id).to_string();
-            match section.get(name) {
-                Some(own) if own.value == chosen.value => {}
-                Some(own) => {
-                    let what = format!("the {name} of {place} applies to all listeners");
-                    self.report.dropped(own.id, what);
-                    return Some(format!(
-                        "it has another {name} than {place}, and there is one for all listeners; run a second broker"
-                    ));
-                }
-                // Without a password file only anonymous clients come, or none.
-                None if name == "password_file" => {
-                    if anonymous {
-                        let what =
-                            format!("clients that give a user name need its password, as {place} says");
-                        self.of_listener(section, what);
-                    }
-                }
-                None if !anonymous || !self.guests_have_rules(chosen) => {
-                    self.of_listener(section, format!("the rules of {place} apply to its users too"));
-                }
-                None => {
-                    return Some(format!(
-                        "it has no acl_file, and that of {place} applies to anonymous clients of all listeners; run a second broker"
-                    ));
-                }
-            }
-        }
-        None
-    }
-
-    /// Reports a difference that concerns a whole listener.
-    fn of_listener(&mut self, section: &Section, what: String) {
-        match &section.head {
-            Some(head) => self.report.differs(head.id, what),
-            None => {
-                self.report.whole(&self.paths.main_name(), "default listener", Verdict::Differs, what);
-            }
-        }
-    }
-
-    /// Anonymous clients come in over a listener that has these rules.
-    fn guests_have_rules(&self, rules: &Line) -> bool {
-        self.source.listeners.iter().any(|section| {
-            let anonymous =
-                section.get("listener_allow_anonymous").or_else(|| section.get("allow_anonymous"));
-            section.get("acl_file").is_some_and(|line| line.value == rules.value)
-                && anonymous.is_some_and(|line| value::boolean(&line.value) == Ok(true))
-        })
+        self.scopes().into_iter().find_map(|section| section.get("password_file"))
     }
 
     fn passwords(&mut self, chosen: Option<&Line>) {
-        self.for_others(chosen, "password_file");
+        for line in self.source.access_sections().filter_map(|section| section.get("password_file")) {
+            match chosen.is_some_and(|chosen| chosen.value == line.value) {
+                true => self.report.carried(line.id, ""),
+                false => self.report.same(line.id, ""),
+            }
+        }
         let Some(line) = chosen else { return };
-        let Some((name, text)) = self.read(line) else { return };
+        let Some((name, text)) = self.paths.read(line, self.report) else { return };
         let converted = passwords::convert(&name, &text, self.report);
-        let origin = format!("{} password_file", self.report.place(line.id));
         if converted.memory > HASH_MEMORY_BYTES_DEFAULT {
             let memory = Size(converted.memory.next_multiple_of(1 << 20)).to_string();
             self.draft.access.set(
@@ -350,110 +255,16 @@ impl<'a> Access<'a> {
                 "the memory of the most expensive password hash",
             );
         }
-        match self.draft.secret(PASSWORDS_NAME, &converted.text) {
-            Some(file) => {
-                self.report.carried(
-                    line.id,
-                    format!("access.password_file = \"{file}\", {} users", converted.users),
-                );
-                self.draft.access.set("password_file", file, origin);
-            }
-            None if converted.is_whole => {
-                self.report.carried(
-                    line.id,
-                    format!("access.password_file = \"{name}\", {} users", converted.users),
-                );
-                self.draft.access.set("password_file", name, origin);
-            }
-            None => {
-                let what = "the file has lines that cannot be carried over: use --output DIR, which writes one without them";
-                self.report.dropped(line.id, what);
-            }
-        }
-    }
-
-    fn rules(&mut self, chosen: Option<&Line>, open: bool) {
-        self.for_others(chosen, "acl_file");
-        let Some(line) = chosen else { return };
-        let origin = format!("{} acl_file", self.report.place(line.id));
-        // Without rules everything would be allowed, so a file is named in any case.
-        let (text, is_read) = match self.read(line) {
-            Some((name, text)) => (acl::convert(&name, &text, open, self.report), true),
-            None => (acl::nothing_allowed(), false),
+        let file = match self.draft.target {
+            Target::Text | Target::Memory if converted.is_whole => Some(name),
+            _ => self.draft.converted(PASSWORDS_NAME, &name, &converted.lines),
         };
-        self.draft.access.set("acl_file", RULES_NAME, origin);
-        let said = match self.draft.secret(RULES_NAME, &text) {
-            None => format!(
-                "the ACL has another format here: use --output DIR, which writes the file \"{RULES_NAME}\""
-            ),
-            Some(_) if !is_read => format!("access.acl_file = \"{RULES_NAME}\" allows nothing"),
-            Some(_) => {
-                let what = format!(
-                    "access.acl_file = \"{RULES_NAME}\"; a SUBSCRIBE that the ACL fully denies is rejected, where Mosquitto grants it \
-                     and sends nothing"
-                );
-                return self.report.carried(line.id, what);
-            }
+        let Some(file) = file else {
+            let what = "the file has lines that cannot be carried over: use --output DIR, which writes one without them";
+            return self.report.dropped(line.id, what);
         };
-        self.report.dropped(line.id, said);
-    }
-
-    /// Mosquitto applies a user's ACL to a client that only claims the name. This broker does not.
-    fn unproven_names(&mut self, rules: Option<&Line>, has_passwords: bool) {
-        let Some(line) = rules.filter(|_| !has_passwords && !self.names_by_certificate()) else { return };
-        let what = "there is no password file, so rules for users never apply: a user name counts only when it is authenticated";
-        self.report.differs(line.id, what);
-    }
-
-    fn sessions(&mut self, has_passwords: bool) {
-        if !has_passwords && !self.names_by_certificate() {
-            return;
-        }
-        let what = "a session belongs to the user that created it, while Mosquitto lets any user take it over by its client ID; \
-                    access.sessions = \"of-anyone\" does that here";
-        self.report.whole(&self.paths.main_name(), "sessions (not given)", Verdict::Differs, what);
-    }
-
-    fn names_by_certificate(&self) -> bool {
-        let names = ["use_identity_as_username", "use_subject_as_username"];
-        let is_set = |section: &Section, name| {
-            section.get(name).is_some_and(|line| value::boolean(&line.value) == Ok(true))
-        };
-        self.source.listeners.iter().any(|section| names.iter().any(|name| is_set(section, name)))
-    }
-
-    /// Other lines of the same option: the same file once more, or without effect.
-    fn for_others(&mut self, chosen: Option<&Line>, name: &str) {
-        let lines: Vec<_> = self.all_sections().filter_map(|section| section.get(name)).collect();
-        for line in lines {
-            match chosen {
-                Some(chosen) if chosen.id == line.id => {}
-                Some(chosen) if chosen.value == line.value && self.source.per_listener => {
-                    self.report.carried(line.id, "it applies to all listeners");
-                }
-                _ if !self.report.is_settled(line.id) => {
-                    self.report.same(line.id, "it has no effect: per_listener_settings is true");
-                }
-                _ => {}
-            }
-        }
-    }
-
-    fn read(&mut self, line: &Line) -> Option<(String, String)> {
-        let text = match value::string(&line.value) {
-            Ok(text) => text,
-            Err(what) => {
-                self.report.dropped(line.id, what);
-                return None;
-            }
-        };
-        let path = self.paths.resolve(text, line, self.report);
-        match self.files.read(&path) {
-            Ok(text) => Some((path.display().to_string(), text)),
-            Err(what) => {
-                self.report.dropped(line.id, format!("{}: {what}", path.display()));
-                None
-            }
-        }
+        self.report
+            .carried(line.id, format!("access.password_file = \"{file}\", {} users", converted.lines.len()));
+        self.draft.access.set("password_file", file, self.report.origin(line));
     }
 }

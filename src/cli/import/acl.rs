@@ -5,13 +5,12 @@
 //! rules are written in that order. A rule that cannot be written exactly never widens what its file allows:
 //! one that grants is left out, one that denies is written for more topics.
 
-use std::fmt::Write;
-
 use tidegate_model::topic::Filter;
 use tidegate_model::{Limits, SharedSort};
 
 use super::error::ValueError;
 use super::report::{LineId, Report, SourceLine, Verdict};
+use super::toml::Lines;
 use super::value;
 
 /// A rule of the file.
@@ -21,6 +20,7 @@ struct Rule {
     grants: Option<&'static str>,
     topic: String,
     who: Who,
+    line: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,33 +31,66 @@ enum Who {
     Everybody,
 }
 
-/// The rules as our file has them. Each line that grants or denies something is one finding, unless it is
-/// carried over as it is; these are counted in one. `open`: anonymous clients come from a listener without
-/// rules alone, and may do everything.
-pub(crate) fn convert(file: &str, text: &str, open: bool, report: &mut Report) -> String {
+/// The rules of one file, in the order in which Mosquitto asks them.
+pub(crate) struct Acl {
+    file: String,
+    rules: Vec<Rule>,
+    is_blank: bool,
+}
+
+impl Acl {
+    /// The file has not even a comment.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.is_blank
+    }
+
+    /// Some rule depends on the user name.
+    pub(crate) fn names_users(&self) -> bool {
+        self.rules.iter().any(|rule| matches!(rule.who, Who::User(_)) || rule.topic.contains("%u"))
+    }
+
+    /// The rules in our format, each with `condition` at its end.
+    pub(crate) fn lines(&self, condition: &str) -> Lines {
+        // Mosquitto grants every SUBSCRIBE, and checks each message.
+        let subscribe = ["#", "$SYS/#"].into_iter().filter(|_| !self.rules.is_empty());
+        let subscribe = subscribe.map(|filter| (format!("allow subscribe \"{filter}\"{condition}"), None));
+        let rules = self.rules.iter().map(|rule| {
+            let start =
+                rule.grants.map_or("deny read,write".to_owned(), |actions| format!("allow {actions}"));
+            let who = match &rule.who {
+                Who::Anonymous => " anonymous".to_owned(),
+                Who::User(user) => format!(" user {}", quoted(user)),
+                Who::Everybody => String::new(),
+            };
+            let place = SourceLine { file: self.file.clone(), line: rule.line };
+            (format!("{start} {}{who}{condition}", quoted(&rule.topic)), Some(place))
+        });
+        subscribe.chain(rules).collect()
+    }
+}
+
+/// Each line that grants or denies something is one finding, unless it is carried over as it is; these are
+/// counted in one.
+pub(crate) fn convert(file: &str, text: &str, report: &mut Report) -> Acl {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut reader = Reader { file, user: None, rules: Vec::new(), carried: 0, report };
+    let mut reader = Reader { file, user: None, rules: Vec::new(), report };
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if !line.is_empty() && !line.starts_with('#') {
             reader.line(number, line);
         }
     }
-    let (rules, carried) = (reader.rules, reader.carried);
-    report.whole(file, "acl_file", Verdict::Carried, format!("{carried} rules"));
-    write(file, rules, open)
-}
-
-/// A file that allows nothing.
-pub(crate) fn nothing_allowed() -> String {
-    "# The rules of Mosquitto's acl_file could not be read: nothing is allowed.\n".to_owned()
+    let mut rules = reader.rules;
+    report.whole(file, "acl_file", Verdict::Carried, format!("{} rules", rules.len()));
+    // A stable sort keeps the order of the lines among equals.
+    rules.shared_sort_by_key(|rule| (rule.who == Who::Everybody, rule.grants.is_some()));
+    Acl { file: file.to_owned(), rules, is_blank: text.trim().is_empty() }
 }
 
 struct Reader<'a> {
     file: &'a str,
     user: Option<String>,
     rules: Vec<Rule>,
-    carried: usize,
     report: &'a mut Report,
 }
 
@@ -66,19 +99,20 @@ impl Reader<'_> {
         self.report.line(SourceLine { file: self.file.to_owned(), line }, &value::shown(option))
     }
 
-    fn dropped(&mut self, line: u32, option: &str, what: impl ToString) {
+    /// Mosquitto does not start with such a line, and it may be meant to deny something.
+    fn invalid(&mut self, line: u32, option: &str, what: impl ToString) {
         let id = self.finding(line, option);
-        self.report.dropped(id, what);
+        self.report.lost(id, what);
     }
 
     fn line(&mut self, number: u32, text: &str) {
         let (keyword, rest) = text.split_once([' ', '\t']).unwrap_or((text, ""));
         let rest = rest.trim();
         match keyword {
-            "user" if rest.is_empty() => self.dropped(number, "user", "has no name"),
+            "user" if rest.is_empty() => self.invalid(number, "user", "has no name"),
             "user" => self.user = Some(rest.to_owned()),
             "topic" | "pattern" => self.rule(number, keyword, rest),
-            other => self.dropped(number, other, "expected user, topic or pattern"),
+            other => self.invalid(number, other, "expected user, topic or pattern"),
         }
     }
 
@@ -95,20 +129,24 @@ impl Reader<'_> {
             other => {
                 let what =
                     format!("expected read, write, readwrite or deny, found \"{}\"", value::shown(other));
-                return self.dropped(number, keyword, what);
+                return self.invalid(number, keyword, what);
             }
         };
-        if let Err(what) = check_topic(topic) {
-            return self.dropped(number, keyword, what);
+        match check_topic(topic) {
+            Ok(()) => {}
+            Err(what @ ValueError::SharedFilter) => {
+                let id = self.finding(number, keyword);
+                return self.report.same(id, what);
+            }
+            Err(what) => return self.invalid(number, keyword, what),
         }
         let who = match (keyword, &self.user) {
             ("pattern", _) => Who::Everybody,
             (_, Some(user)) => Who::User(user.clone()),
             (_, None) => Who::Anonymous,
         };
-        let rule = Rule { grants, topic: topic.to_owned(), who };
+        let rule = Rule { grants, topic: topic.to_owned(), who, line: number };
         if let Some(rule) = self.made_exact(number, keyword, rule) {
-            self.carried += 1;
             self.rules.push(rule);
         }
     }
@@ -127,8 +165,9 @@ impl Reader<'_> {
         } else {
             "a * in a user name is a wildcard here"
         };
+        let id = self.finding(number, keyword);
         if rule.grants.is_some() {
-            self.dropped(number, keyword, format!("{why}; the rule is left out"));
+            self.report.dropped(id, format!("{why}; the rule is left out"));
             return None;
         }
         if is_literal {
@@ -137,8 +176,7 @@ impl Reader<'_> {
                 levels.map(|level| if level.contains("%u") || level.contains("%c") { "+" } else { level });
             rule.topic = wide.collect::<Vec<_>>().join("/");
         }
-        let id = self.finding(number, keyword);
-        self.report.differs(id, format!("{why}; the rule denies more than it did"));
+        self.report.dropped(id, format!("{why}; the rule denies more than it did"));
         Some(rule)
     }
 }
@@ -152,32 +190,6 @@ fn check_topic(topic: &str) -> Result<(), ValueError> {
     Ok(())
 }
 
-fn write(file: &str, mut rules: Vec<Rule>, open: bool) -> String {
-    let shown: String = file.chars().map(|c| if c.is_control() { '?' } else { c }).collect();
-    let mut out = format!(
-        "# Written by `tidegate import-mosquitto` from {shown}.\n# The first rule that matches decides; what no rule allows is denied.\n"
-    );
-    // Mosquitto's own order; a stable sort keeps that of the lines among equals.
-    if open {
-        rules.retain(|rule| rule.who != Who::Anonymous);
-        out.push_str("allow all \"#\" anonymous\nallow read \"$SYS/#\" anonymous\n");
-    }
-    rules.shared_sort_by_key(|rule| (rule.who == Who::Everybody, rule.grants.is_some()));
-    for rule in rules {
-        let start = match rule.grants {
-            Some(actions) => format!("allow {actions}"),
-            None => "deny read,write".to_owned(),
-        };
-        let who = match &rule.who {
-            Who::Anonymous => " anonymous".to_owned(),
-            Who::User(user) => format!(" user {}", quoted(user)),
-            Who::Everybody => String::new(),
-        };
-        let _ = writeln!(out, "{start} {}{who}", quoted(&rule.topic));
-    }
-    out
-}
-
 fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
@@ -188,8 +200,8 @@ mod tests {
 
     fn converted(text: &str) -> (String, Report) {
         let mut report = Report::default();
-        let out = convert("acl", text, false, &mut report);
-        let rules = out.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n");
+        let lines = convert("acl", text, &mut report).lines("").into_iter();
+        let rules = lines.filter_map(|(rule, place)| place.and(Some(rule))).collect::<Vec<_>>().join("\n");
         (rules, report)
     }
 
@@ -206,7 +218,7 @@ mod tests {
                         allow read \"p/%c/#\"";
         assert_eq!(rules, expected);
         // `topic a b` has "a" where the access type belongs.
-        assert_eq!(report.count(Verdict::Dropped), 1);
+        assert_eq!(report.count(Verdict::Lost), 1);
     }
 
     #[test]
@@ -217,7 +229,7 @@ mod tests {
         let expected = "deny read,write \"d\" user \"a*\"\n\
                         deny read,write \"a/+/b\" user \"ann\"";
         assert!(rules.starts_with(expected), "{rules}");
-        assert_eq!((report.count(Verdict::Dropped), report.count(Verdict::Differs)), (2, 2));
+        assert_eq!(report.count(Verdict::Dropped), 4);
     }
 
     #[test]

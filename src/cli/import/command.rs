@@ -27,9 +27,9 @@ const KEPT_MAX: usize = 99;
 /// What to read and where to write.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Without --output the configuration goes to standard output, and no ACL or password file is written. Standard error reports the result for each line.
+Without --output the configuration goes to standard output, and no ACL or password file is written. Standard error says what is left to do. `tidegate run --config mosquitto.conf` needs no import.
 
-Exit codes: 0 everything was carried over, 1 failure, 2 the files cannot be read, 3 something was NOT carried over.")]
+Exit codes: 0 everything was carried over, 1 failure, 2 the files cannot be read, 3 some behaviour changes.")]
 pub struct ImportArgs {
     /// The mosquitto.conf; its include_dir files are read too.
     file: PathBuf,
@@ -39,6 +39,9 @@ pub struct ImportArgs {
     /// Replaces files, and keeps them as NAME.old1.
     #[arg(long, requires = "output")]
     force: bool,
+    /// Also reports what became of each line.
+    #[arg(long)]
+    verbose: bool,
 }
 
 pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
@@ -47,6 +50,9 @@ pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
     match &args.output {
         None => output::show_toml(&import.config)?,
         Some(folder) => write(folder, &import, args.force)?,
+    }
+    if args.verbose {
+        output::note(&import.report.in_full());
     }
     output::note(&import.report.to_string());
     if let Some(folder) = &args.output {

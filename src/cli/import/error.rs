@@ -15,11 +15,11 @@ use super::value::shown;
 /// A file or folder cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    #[error("there is no such file")]
+    #[error("there is no such file; correct the path")]
     NoFile,
     #[error("there is no such folder; create it or remove the line")]
     NoFolder,
-    #[error("it may not be read; run this command as root")]
+    #[error("this user may not read it; run the command as root, or change the file's group or mode")]
     Denied,
     #[error("is a folder; name the file in it")]
     IsFolder,
@@ -89,20 +89,22 @@ pub(crate) enum PasswordLineError {
 pub enum BridgeError {
     #[error("there are more than {0}")]
     TooMany(usize),
-    #[error("it uses TLS with a pre-shared key, which is not supported")]
+    #[error(
+        "TLS with pre-shared keys is not supported; give the bridge a certificate or a password over TLS"
+    )]
     PreSharedKey,
     #[error("it has no name")]
     NoName,
-    #[error("it has no address")]
+    #[error("it has no address: add a line such as `address HOST:PORT`")]
     NoAddress,
     #[error("it has no valid address")]
     NoValidAddress,
-    #[error("it has no topic line that can be carried over")]
+    #[error("it has no topic line that can be carried over: add one such as `topic # out 1`")]
     NoTopic,
     #[error("its client ID depends on this machine's host name, which is unknown: set remote_clientid")]
     NoHostName,
     #[error("{0} is a listener of this broker itself")]
     OwnListener(String),
-    #[error("another bridge uses the same client ID at {0}")]
+    #[error("another bridge uses the same client ID at {0}: set another remote_clientid")]
     DuplicateClientId(String),
 }

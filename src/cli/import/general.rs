@@ -77,20 +77,15 @@ impl<'a> General<'a> {
         }
     }
 
-    fn origin(&self, line: &Line) -> String {
-        format!("{} {}", self.report.place(line.id), line.name)
-    }
-
     /// Sets a key and reports it.
     fn limit(&mut self, line: &Line, name: &'static str, value: impl Into<toml_edit::Value>) {
         let value = value.into();
-        let origin = self.origin(line);
+        let origin = self.report.origin(line);
         self.report.carried(line.id, format!("limits.{name} = {}", value.to_string().trim()));
         self.draft.limits.set(name, value, origin);
     }
 
     fn packets(&mut self) {
-        let bounds = "Mosquitto 2.0 takes packets of up to 256 MiB, 2.1 of up to 2,000,000 bytes";
         let packet = self.integer("max_packet_size", 0..=i64::from(u32::MAX));
         let payload = self.integer("message_size_limit", 0..=i64::from(u32::MAX));
         let mut bound = None;
@@ -129,9 +124,7 @@ impl<'a> General<'a> {
                 &self.main,
                 "max_packet_size (not given)",
                 Verdict::Differs,
-                format!(
-                    "{bounds}; limits.packet_max = {PACKET_BYTES_DEFAULT}: raise it if larger ones are sent"
-                ),
+                format!("limits.packet_max = {PACKET_BYTES_DEFAULT}, as in Mosquitto 2.1; 2.0 has no limit"),
             );
         }
         self.packet_bound(bound);
@@ -147,7 +140,7 @@ impl<'a> General<'a> {
                     let what = format!("expected {PACKET_BYTES_LEAST} to {PACKET_BYTES_MOST} bytes here");
                     self.report.differs(line.id, what);
                 }
-                (kept, self.origin(line))
+                (kept, self.report.origin(line))
             }
             None => (PACKET_BYTES_DEFAULT, "what Mosquitto 2.1 takes".into()),
         };
@@ -210,7 +203,7 @@ impl<'a> General<'a> {
             if count > 0 {
                 is_bounded = true;
                 let all = signed(count + inflight);
-                let origin = self.origin(line);
+                let origin = self.report.origin(line);
                 self.report.carried(
                     line.id,
                     format!("queue.messages_max = {all}: {count} that wait and {inflight} in flight"),
@@ -224,7 +217,7 @@ impl<'a> General<'a> {
             if bytes > 0 {
                 is_bounded = true;
                 let kept = bytes.max(QUEUE_BYTES_LEAST);
-                let origin = self.origin(line);
+                let origin = self.report.origin(line);
                 self.report.carried(line.id, format!("queue.bytes_max = {kept}"));
                 self.draft.queue.set("bytes_max", signed(kept), origin);
                 if kept != bytes {
@@ -246,8 +239,7 @@ impl<'a> General<'a> {
                 &self.main,
                 "max_queued_messages (not given)",
                 Verdict::Differs,
-                "Mosquitto keeps 1000 messages for each client and drops the others; here the disk is the limit: set \
-                 queue.messages_max and queue.overflow if you want another one",
+                "the disk limits the queue of a client; Mosquitto keeps 1000 messages",
             );
         }
     }
@@ -310,6 +302,7 @@ impl<'a> General<'a> {
     }
 
     fn store(&mut self, paths: &Paths<'_>) {
+        self.draft.store.set("stalled_sessions_give_way", true, "an offline client never blocks publishers");
         if let Some(line) = self.get("persistence") {
             match value::boolean(&line.value) {
                 Ok(true) => self.report.differs(
@@ -330,8 +323,11 @@ impl<'a> General<'a> {
                 Ok(text) => {
                     let folder = paths.resolve(text, line, self.report).join("tidegate");
                     let folder = folder.display().to_string();
-                    let origin = self.origin(line);
-                    self.report.carried(line.id, format!("store.data_dir = \"{folder}\", which must belong to tidegate's user; run as root: install -d -o tidegate -g tidegate {folder}"));
+                    let origin = self.report.origin(line);
+                    self.report.carried(line.id, format!("store.data_dir = \"{folder}\""));
+                    self.report.advise(format!(
+                        "give the store's folder to the service's user: install -d -o tidegate -g tidegate {folder}"
+                    ));
                     self.draft.store.set("data_dir", folder, origin);
                 }
                 Err(what) => self.report.dropped(line.id, what),
@@ -341,7 +337,7 @@ impl<'a> General<'a> {
             match value::string(&line.value) {
                 Ok("mosquitto.db") => self.report.same(line.id, "the file is called tidegate.db"),
                 Ok(name) if Path::new(name).file_name().is_some_and(|file| file == name) => {
-                    let origin = self.origin(line);
+                    let origin = self.report.origin(line);
                     self.report.carried(line.id, format!("store.file = \"{}\"", value::shown(name)));
                     self.draft.store.set("file", name, origin);
                 }
@@ -373,7 +369,7 @@ impl<'a> General<'a> {
         const LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
         if let Some((rank, decisive)) = level {
             let level = LEVELS[usize::from(rank)];
-            let origin = self.origin(decisive);
+            let origin = self.report.origin(decisive);
             for line in self.options.all("log_type") {
                 self.report.carried(line.id, format!("log.level = \"{level}\""));
             }
@@ -387,9 +383,9 @@ impl<'a> General<'a> {
     fn log_destination(&mut self, line: &Line) {
         let stderr = "logs go to standard error";
         match line.value.split_whitespace().next().unwrap_or_default() {
-            "stderr" => self.report.same(line.id, stderr),
+            "stderr" | "stdout" => self.report.same(line.id, stderr),
             "none" => {
-                let origin = self.origin(line);
+                let origin = self.report.origin(line);
                 self.report.carried(line.id, "log.level = \"off\"");
                 self.draft.log.set("level", "off", origin);
             }
@@ -397,13 +393,12 @@ impl<'a> General<'a> {
                 line.id,
                 format!("{stderr}; systemd takes them to the journal and from there to syslog"),
             ),
-            "stdout" => self.report.differs(line.id, stderr),
-            "file" => self.report.dropped(
+            "file" => self.report.differs(
                 line.id,
                 format!("{stderr}: the journal has them under systemd; otherwise run tidegate with 2>>FILE"),
             ),
             "topic" => self.report.dropped(line.id, format!("{stderr}, not to $SYS/broker/log")),
-            "dlt" | "android" => self.report.dropped(line.id, stderr),
+            "dlt" | "android" => self.report.differs(line.id, stderr),
             other => {
                 self.report.dropped(line.id, format!("\"{}\" is not a log destination", value::shown(other)))
             }
@@ -424,10 +419,9 @@ impl<'a> General<'a> {
         if let Some((line, bytes)) = self.integer("memory_limit", 0..=i64::MAX) {
             match bytes {
                 0 => self.report.same(line.id, "no limit"),
-                _ => self.report.dropped(
+                _ => self.report.differs(
                     line.id,
-                    "each use of memory has a bound of its own, and `tidegate check` shows their sum: lower them in [limits], then \
-                     set limits.memory_budget so that it stays there",
+                    "each use of memory has its own limit; `tidegate check` shows their sum",
                 ),
             }
         }
@@ -440,7 +434,7 @@ impl<'a> General<'a> {
     fn sys_interval(&mut self, line: &Line, secs: u64) {
         let secs = secs.min(SYS_INTERVAL_SECS_MOST);
         self.report.carried(line.id, format!("admin.sys_interval = \"{secs}s\""));
-        let origin = self.origin(line);
+        let origin = self.report.origin(line);
         self.draft.admin.set("sys_interval", format!("{secs}s"), origin);
     }
 
@@ -459,13 +453,6 @@ impl<'a> General<'a> {
         }
         if let Some(line) = self.get("log_timestamp_format") {
             self.report.differs(line.id, "times are written in UTC, in the form of RFC 3339");
-        }
-        if let Some(line) = self.get("per_listener_settings") {
-            match value::boolean(&line.value) {
-                Ok(false) => self.report.same(line.id, "access settings apply to all listeners"),
-                Ok(true) => self.report.carried(line.id, "see the listeners' own lines"),
-                Err(what) => self.report.dropped(line.id, what),
-            }
         }
     }
 }

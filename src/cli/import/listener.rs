@@ -9,30 +9,33 @@ use tidegate_settings::excludes;
 use super::access::Policy;
 use super::error::ValueError;
 use super::general::connections_of_listeners;
-use super::options::{NO_PSK, PSK_OPTIONS};
-use super::report::{Report, Verdict};
+use super::options::NO_PSK;
+use super::report::{Report, SourceLine, Verdict};
 use super::source::{Line, Section, Source};
 use super::toml::Table;
 use super::{Draft, Paths, value};
 
 /// Listeners of one broker.
 const LISTENERS_MAX: usize = 16;
-const PORT_DEFAULT: i64 = 1883;
+pub(super) const PORT_DEFAULT: i64 = 1883;
 const CONNECTIONS_MOST: i64 = 1_000_000;
 /// Mosquitto's default for topic aliases per client.
 const ALIASES_DEFAULT: i64 = 10;
 
-/// Writes one section for each listener.
-pub fn listeners(
-    source: &Source,
+/// Writes one section for each listener, and returns the sources of these.
+pub fn listeners<'a>(
+    source: &'a Source,
     policy: &Policy,
     paths: &Paths<'_>,
     draft: &mut Draft,
     report: &mut Report,
-) {
-    if source.listeners.is_empty() {
+) -> Vec<&'a Section> {
+    let common =
+        lost_protection(&source.general, report).or_else(|| lost_protection(&source.security, report));
+    let mut kept = Vec::new();
+    if source.listeners.is_empty() && common.is_none() {
         nothing_given(policy, paths, draft, report);
-        return;
+        return kept;
     }
     let is_local_only = is_local_only(source);
     let mut sum = 0u64;
@@ -46,8 +49,9 @@ pub fn listeners(
             paths,
             table: Table::element("listener"),
         };
-        let written = match draft.listeners.len() {
-            LISTENERS_MAX => Err(format!("there are more than {LISTENERS_MAX}").into()),
+        let written = match (draft.listeners.len(), &common) {
+            (_, Some(obstacle)) => Err(obstacle.clone()),
+            (LISTENERS_MAX, _) => Err(format!("there are more than {LISTENERS_MAX}").into()),
             _ => listener.write(),
         };
         let taken = draft.listeners.iter().any(|other| is_taken(address(&listener.table), address(other)));
@@ -59,6 +63,7 @@ pub fn listeners(
             Ok(connections) => {
                 sum = sum.saturating_add(connections);
                 draft.listeners.push(std::mem::take(&mut listener.table));
+                kept.push(section);
             }
             Err(obstacle) => left_out(section, &obstacle, paths, report),
         }
@@ -71,6 +76,12 @@ pub fn listeners(
         report.whole(&paths.main_name(), "listener", Verdict::Dropped, text);
         policy.write_for_loopback(true, paths, draft, report);
     }
+    kept
+}
+
+/// No listener stays open without a protection that it had.
+fn lost_protection(section: &Section, report: &Report) -> Option<ListenerError> {
+    section.lines().iter().find_map(|line| Some(ListenerError::of(line.name, report.loss(line.id)?)))
 }
 
 /// Without any listener Mosquitto is there for this machine alone.
@@ -89,25 +100,25 @@ fn nothing_given(policy: &Policy, paths: &Paths<'_>, draft: &mut Draft, report: 
 }
 
 fn left_out(section: &Section, obstacle: &ListenerError, paths: &Paths<'_>, report: &mut Report) {
-    let of = match &section.head {
-        Some(head) => {
-            report.withdrawn(head.id, format!("the listener is left out: {obstacle}"));
-            format!("the listener of {}", report.place(head.id))
-        }
+    let (head, of) = match &section.head {
+        Some(head) => (head.id, format!("the listener of {}", report.place(head.id))),
         None => {
-            let text = format!("the listener is left out: {obstacle}");
-            report.whole(&paths.main_name(), "default listener", Verdict::Dropped, text);
-            "the default listener".to_owned()
+            let place = SourceLine { file: paths.main_name(), line: 0 };
+            let head =
+                section.get("port").map_or_else(|| report.line(place, "default listener"), |port| port.id);
+            (head, "the default listener".to_owned())
         }
     };
+    let text = format!("the listener is left out: {obstacle}");
+    match obstacle.option {
+        Some(_) => report.withdrawn(head, text),
+        None => report.left_out(head, text),
+    }
     for line in section.lines() {
         if obstacle.option == Some(line.name) {
-            report.dropped(line.id, obstacle.what.as_str());
+            report.lost(line.id, &obstacle.what);
         }
-        match PSK_OPTIONS.contains(&line.name) {
-            true => report.withdrawn(line.id, format!("{NO_PSK}; {of} is left out")),
-            false => report.withdrawn(line.id, format!("{of} is left out")),
-        }
+        report.withdrawn(line.id, format!("{of} is left out"));
     }
 }
 
@@ -155,7 +166,7 @@ fn aliases(source: &Source, draft: &mut Draft, report: &mut Report) {
 }
 
 /// Why a listener is left out.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ListenerError {
     /// The option that is to blame, if it is a single one.
     option: Option<&'static str>,
@@ -219,6 +230,7 @@ impl<'a> Listener<'a> {
         self.proxy()?;
         let connections = self.connections();
         self.notes();
+        lost_protection(self.section, self.report).map_or(Ok(()), Err)?;
         self.policy.write(self.index, is_remote, by_certificate, &mut self.table)?;
         Ok(connections)
     }
@@ -235,7 +247,7 @@ impl<'a> Listener<'a> {
 
     fn set(&mut self, line: &Line, key: &'static str, value: impl Into<toml_edit::Value>) {
         let value = value.into();
-        let origin = format!("{} {}", self.report.place(line.id), line.name);
+        let origin = self.report.origin(line);
         self.report.carried(line.id, format!("{key} = {}", value.to_string().trim()));
         self.table.set(key, value, origin);
     }
@@ -325,6 +337,8 @@ impl<'a> Listener<'a> {
             (false, true) => "ws",
             (true, true) => "wss",
         };
+        // Mosquitto 2.0 takes the name of an interface there.
+        let host = host.map(|host| if websocket && host == "lo" { "127.0.0.1".to_owned() } else { host });
         let address = self.address(host.as_deref(), line)?;
         let is_both = host.as_deref() == Some("localhost") && self.get("socket_domain").is_none();
         let shown = match address {
@@ -449,9 +463,7 @@ impl<'a> Listener<'a> {
             return self.no_client_certificates();
         };
         let Some(authorities) = self.get("cafile") else {
-            return Err(
-                "client certificates are required, but there is no cafile (CA folders are not read)".into()
-            );
+            return Err("client certificates are required, and CA folders are not read: add a cafile".into());
         };
         self.set_file(authorities, "client_ca_file")?;
         self.set(line, "client_cert", "required");
@@ -509,7 +521,7 @@ impl<'a> Listener<'a> {
         let Some(line) = self.get("tls_version") else { return };
         match line.value.split_whitespace().next().unwrap_or_default() {
             "tlsv1.2" => self.report.same(line.id, "TLS 1.2 and 1.3 are supported"),
-            "tlsv1.3" => self.report.dropped(line.id, "TLS 1.2 is accepted too"),
+            "tlsv1.3" => self.report.lost(line.id, "TLS 1.2 is accepted too; write tlsv1.2 to allow that"),
             "tlsv1.1" | "tlsv1" => self.report.differs(line.id, "TLS 1.2 is the minimum"),
             other => self.report.dropped(line.id, format!("there is no version \"{}\"", value::shown(other))),
         }
@@ -555,13 +567,15 @@ impl<'a> Listener<'a> {
             }
         }
         if let Some(line) = self.get("max_topic_alias_broker") {
-            self.report.differs(line.id, "topic aliases towards clients are not configurable");
+            self.report.same(line.id, "topic aliases towards clients are not configurable");
         }
         if let Some(line) = self.get("accept_protocol_versions") {
             let given: Vec<_> = line.value.split([',', ' ']).filter(|part| !part.is_empty()).collect();
             match ["3", "4", "5"].iter().all(|version| given.contains(version)) {
                 true => self.report.same(line.id, "all versions are accepted"),
-                false => self.report.dropped(line.id, "MQTT 3.1, 3.1.1 and 5.0 are always accepted"),
+                false => {
+                    self.report.lost(line.id, "all versions are accepted; remove the line to allow that")
+                }
             }
         }
     }

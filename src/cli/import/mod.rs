@@ -10,16 +10,18 @@
 //! |---|---|
 //! | `options` | the table of all options and what becomes of them |
 //! | `source`, `value` | files, lines, sections, values, as Mosquitto reads them |
-//! | `general`, `listener`, `access`, `acl`, `passwords`, `bridge`, `address`, `topic`, `qos0` | what is written for each group of options |
+//! | `general`, `listener`, `access`, `rights`, `acl`, `passwords`, `bridge`, `address`, `topic`, `qos0` | what is written for each group of options |
 //! | `toml` | the text of the configuration |
 //! | `error` | why a file, line or section is not imported |
 //! | `report` | what is said about each line |
+//! | `command`, `direct` | the two uses: files for `import-mosquitto`, memory for `--config mosquitto.conf` |
 
 mod access;
 mod acl;
 mod address;
 mod bridge;
 pub(crate) mod command;
+pub(crate) mod direct;
 mod error;
 mod general;
 mod listener;
@@ -27,6 +29,7 @@ mod options;
 mod passwords;
 mod qos0;
 mod report;
+mod rights;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -36,13 +39,15 @@ mod value;
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tidegate_files::certificates::pem_warnings;
+use tidegate_settings::ConvertedFile;
 
 use error::ReadError;
 use report::{Report, Verdict};
 use source::Line;
-use toml::{Table, document};
+use toml::{Lines, Table, document, text_of};
 
 /// The configuration's name in its folder.
 pub(crate) const CONFIG_NAME: &str = "tidegate.toml";
@@ -75,6 +80,10 @@ pub enum Target {
     Text,
     /// A folder with the configuration and the files that it names.
     Folder,
+    /// The same for `tidegate init`, whose bridges keep QoS 0 messages through an outage.
+    Init,
+    /// The settings of this process; password and ACL files stay where they are.
+    Memory,
 }
 
 /// A file to write beside the configuration.
@@ -89,8 +98,12 @@ pub struct OutFile {
 pub struct Import {
     /// The configuration.
     pub config: String,
-    /// Files that it names, for [`Target::Folder`]. All of them are secrets.
+    /// For each of its lines, the file and line that it comes from.
+    pub places: Vec<(Arc<str>, u32)>,
+    /// Files that it names, for a folder. All of them are secrets.
     pub files: Vec<OutFile>,
+    /// What stands for Mosquitto's password and ACL files, for [`Target::Memory`].
+    pub in_memory: Vec<ConvertedFile>,
     /// What became of each line.
     pub report: Report,
 }
@@ -116,8 +129,9 @@ pub fn import(main: &Path, files: &dyn Files, target: Target) -> Result<Import, 
     let paths = Paths { main, folder, files };
     let mut draft = Draft::new(target);
     general::general(&source, &paths, &mut draft, &mut report);
-    let policy = access::access(&source, files, &paths, &mut draft, &mut report);
-    listener::listeners(&source, &policy, &paths, &mut draft, &mut report);
+    let policy = access::access(&source, &paths, &mut draft, &mut report);
+    let listeners = listener::listeners(&source, &policy, &paths, &mut draft, &mut report);
+    rights::rights(&source, &listeners, &paths, &mut draft, &mut report);
     bridge::bridges(&source, files, &paths, &mut draft, &mut report);
     Ok(draft.finish(main, report))
 }
@@ -149,6 +163,16 @@ impl Paths<'_> {
         self.folder.join(path)
     }
 
+    /// Path and text of the password or ACL file that a line names. Mosquitto does not start without it.
+    fn read(&self, line: &Line, report: &mut Report) -> Option<(String, String)> {
+        let name = value::string(&line.value).map_err(|what| report.lost(line.id, what)).ok()?;
+        let path = self.resolve(name, line, report);
+        let name = path.display().to_string();
+        let text =
+            self.files.read(&path).map_err(|what| report.lost(line.id, format!("{name}: {what}"))).ok()?;
+        Some((name, text))
+    }
+
     /// Reports problems of an imported certificate, if it can be read.
     fn check_certificate(&self, path: &Path, is_servers: bool, line: &Line, report: &mut Report) {
         let text = self.files.read(path).unwrap_or_default();
@@ -173,6 +197,7 @@ struct Draft {
     admin: Table,
     log: Table,
     files: Vec<OutFile>,
+    in_memory: Vec<ConvertedFile>,
 }
 
 impl Draft {
@@ -189,16 +214,28 @@ impl Draft {
             admin: Table::section("admin"),
             log: Table::section("log"),
             files: Vec::new(),
+            in_memory: Vec::new(),
         }
     }
 
     /// Puts a secret into a file of its own and gives its name, if files can be written.
     fn secret(&mut self, name: &str, content: &str) -> Option<String> {
-        if self.target == Target::Text {
+        if matches!(self.target, Target::Text | Target::Memory) {
             return None;
         }
         self.files.push(OutFile { name: name.to_owned(), content: content.to_owned() });
         Some(name.to_owned())
+    }
+
+    /// Puts what stands for the file `original` into a file `name`, or into memory. Gives the path for the
+    /// configuration, unless the target has no place for it.
+    fn converted(&mut self, name: &str, original: &str, lines: &Lines) -> Option<String> {
+        let text = text_of(lines);
+        if self.target != Target::Memory {
+            return self.secret(name, &text);
+        }
+        self.in_memory.push(ConvertedFile { path: original.into(), text, places: places(lines, original) });
+        Some(original.to_owned())
     }
 
     fn finish(self, main: &Path, report: Report) -> Import {
@@ -206,7 +243,7 @@ impl Draft {
             format!("Written by `tidegate import-mosquitto` from {}.", main.display()),
             "Comments name the source line of each value. Other keys have their defaults.".to_owned(),
         ];
-        let left: Vec<_> = report.findings().iter().filter(|f| f.verdict == Some(Verdict::Dropped)).collect();
+        let left: Vec<_> = report.findings().iter().filter(|f| f.verdict >= Some(Verdict::Dropped)).collect();
         if !left.is_empty() {
             head.extend(["".into(), "NOT carried over:".to_owned()]);
             head.extend(left.iter().map(|finding| {
@@ -225,6 +262,21 @@ impl Draft {
         tables.push(self.access);
         tables.extend(self.bridges);
         tables.extend([self.admin, self.log]);
-        Import { config: document(&head, &tables), files: self.files, report }
+        let lines = document(&head, &tables);
+        let places = places(&lines, &main.display().to_string());
+        Import { config: text_of(&lines), places, files: self.files, in_memory: self.in_memory, report }
     }
+}
+
+/// The source of each line; `file` as a whole for those that have none.
+fn places(lines: &Lines, file: &str) -> Vec<(Arc<str>, u32)> {
+    let mut last: Arc<str> = file.into();
+    let places = lines.iter().map(|(_, place)| {
+        let (file, line) = place.as_ref().map_or((file, 0), |place| (&*place.file, place.line));
+        if *last != *file {
+            last = file.into();
+        }
+        (Arc::clone(&last), line)
+    });
+    places.collect()
 }

@@ -22,8 +22,8 @@ pub enum OptionSupport {
     Decided,
     /// Whatever its value is, nothing has to be written.
     Same(&'static str),
-    /// Whatever its value is, it has no counterpart.
-    Dropped(&'static str),
+    /// Whatever its value is, it has no counterpart, and ends so.
+    Always(Verdict, &'static str),
     /// A boolean of which this broker does one value by itself; the other one ends so.
     Bool(bool, Verdict, &'static str),
 }
@@ -39,14 +39,12 @@ pub struct MosquittoOption {
 }
 
 /// Older and other names, and the ones that stand for them here.
-const ALIASES: [(&str, &str); 9] = [
+const ALIASES: [(&str, &str); 7] = [
     ("addresses", "address"),
     ("auth_plugin", "plugin"),
     ("clientid", "remote_clientid"),
-    ("global_plugin", "plugin"),
     ("maximum_qos", "max_qos"),
     ("password", "remote_password"),
-    ("plugin_load", "plugin"),
     ("retained_persistence", "persistence"),
     ("username", "remote_username"),
 ];
@@ -95,12 +93,10 @@ const LOCAL: &str = "a bridge has its own session, which needs no login and is e
 /// What becomes of pre-shared keys: rustls has none.
 pub(crate) const NO_PSK: &str =
     "TLS with pre-shared keys is not supported; give the clients certificates, or passwords over TLS";
-/// Options that are about them.
-pub(crate) const PSK_OPTIONS: [&str; 4] = ["bridge_identity", "bridge_psk", "psk_file", "psk_hint"];
 const PLUGIN: &str = "it belongs to a plugin; see the line of the plugin";
 
-use OptionSupport::{Bool, Decided, Dropped, Same};
-use Verdict::Differs;
+use OptionSupport::{Always, Bool, Decided, Same};
+use Verdict::{Differs, Dropped, Lost};
 
 /// The table, in the order of the names within each scope.
 pub(crate) static OPTIONS: &[MosquittoOption] = &[
@@ -112,30 +108,24 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     general("autosave_on_changes", Same(SAVED)),
     general(
         "check_retain_source",
-        Bool(
-            false,
-            Verdict::Dropped,
-            "the ACL is checked for the subscriber, not again for the publisher of the retained message",
-        ),
+        Bool(false, Differs, "a retained message stays when its publisher loses the right to its topic"),
     ),
     general(
         "clientid_prefixes",
-        Dropped("client IDs are not restricted; write ACL rules with conditions such as: client PREFIX*"),
+        Always(Lost, "logins are not restricted by client ID; use a password_file, and remove the line"),
     ),
     general("connection_messages", Decided),
     general(
         "enable_control_api",
-        Bool(false, Verdict::Dropped, "there is no $CONTROL topic; use the command `tidegate status`"),
+        Bool(false, Dropped, "there is no $CONTROL topic; use the command `tidegate status`"),
     ),
     general("ffdc_output", Same(NO_EFFECT)),
     general("global_max_clients", Decided),
     general("global_max_connections", Decided),
+    general("global_plugin", Decided),
     general("include_dir", Decided),
     general("log_dest", Decided),
-    general(
-        "log_facility",
-        Dropped("logs go to standard error; systemd takes them to the journal under the unit's name"),
-    ),
+    general("log_facility", Same("logs go to standard error")),
     general("log_timestamp", Decided),
     general("log_timestamp_format", Decided),
     general("log_type", Decided),
@@ -154,23 +144,22 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     general("persistence_file", Decided),
     general("persistence_location", Decided),
     general("persistent_client_expiration", Decided),
-    general(
-        "pid_file",
-        Dropped(
-            "no such file is written; systemd knows the process, and a second broker on the same data does not start",
-        ),
-    ),
+    general("pid_file", Same("no such file is needed: a second broker on the same data does not start")),
+    general("plugin_load", Always(Dropped, "plugins are not loaded")),
     general("queue_qos0_messages", Decided),
     general("retain_available", Decided),
     general("retain_expiry_interval", Same("expired retained messages are removed when they expire")),
     general("retry_interval", Same(NO_EFFECT)),
-    general("set_tcp_nodelay", Bool(true, Differs, "TCP_NODELAY is always set")),
+    general("set_tcp_nodelay", Same("TCP_NODELAY is always set")),
     general("store_clean_interval", Same(NO_EFFECT)),
     general("sys_interval", Decided),
     general("trace_level", Same(NO_EFFECT)),
     general("trace_output", Same(NO_EFFECT)),
     general("upgrade_outgoing_qos", Decided),
-    general("user", Dropped("the process keeps the user that starts it; set User= in the systemd unit")),
+    general(
+        "user",
+        Always(Differs, "the process keeps the user that starts it; set User= in the systemd unit"),
+    ),
     general(
         "websockets_headers_size",
         Same("the headers of a WebSocket request may be longer than Mosquitto allows"),
@@ -180,9 +169,13 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     security("allow_anonymous", Decided),
     security(
         "allow_zero_length_clientid",
-        Bool(true, Verdict::Dropped, "clients without a client ID are always assigned one"),
+        Bool(
+            true,
+            Lost,
+            "clients without a client ID are always assigned one; remove the line to accept that",
+        ),
     ),
-    security("auth_opt_*", Dropped(PLUGIN)),
+    security("auth_opt_*", Same(PLUGIN)),
     security(
         "auth_plugin_deny_special_chars",
         Bool(true, Differs, "names with + # or / never widen a rule, whatever this says"),
@@ -190,25 +183,25 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     security("auto_id_prefix", Decided),
     security("password_file", Decided),
     security("plugin", Decided),
-    security("plugin_opt_*", Dropped(PLUGIN)),
+    security("plugin_opt_*", Same(PLUGIN)),
     security("plugin_use", Decided),
-    security("psk_file", Dropped(NO_PSK)),
+    security("psk_file", Always(Dropped, NO_PSK)),
     listener("accept_protocol_versions", Decided),
     listener("bind_address", Decided),
     listener("bind_interface", Decided),
     listener("cafile", Decided),
     listener("capath", Decided),
     listener("certfile", Decided),
-    listener("ciphers", Dropped(SUITES)),
-    listener("ciphers_tls1.3", Dropped(SUITES)),
+    listener("ciphers", Always(Differs, SUITES)),
+    listener("ciphers_tls1.3", Always(Differs, SUITES)),
     listener("crlfile", Decided),
     listener("dhparamfile", Same("key exchange uses elliptic curves, which need no parameters")),
-    listener(
-        "disable_client_cert_date_checks",
-        Bool(false, Verdict::Dropped, "expired certificates are rejected"),
-    ),
+    listener("disable_client_cert_date_checks", Bool(false, Dropped, "expired certificates are rejected")),
     listener("enable_proxy_protocol", Decided),
-    listener("http_dir", Dropped("files are not served over HTTP; use a web server beside the broker")),
+    listener(
+        "http_dir",
+        Always(Dropped, "files are not served over HTTP; use a web server beside the broker"),
+    ),
     listener("keyfile", Decided),
     listener("listener", Decided),
     listener("listener_allow_anonymous", Decided),
@@ -222,13 +215,17 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     listener("protocol", Decided),
     listener(
         "proxy_protocol_v2_require_tls",
-        Bool(false, Verdict::Dropped, "TLS information from the proxy is ignored; require TLS at the proxy"),
+        Bool(
+            false,
+            Lost,
+            "TLS information from the proxy is ignored; require TLS at the proxy, and remove the line",
+        ),
     ),
     listener("psk_hint", Decided),
     listener("require_certificate", Decided),
     listener("socket_domain", Decided),
-    listener("tls_engine", Dropped(ENGINE)),
-    listener("tls_engine_kpass_sha1", Dropped(ENGINE)),
+    listener("tls_engine", Always(Dropped, ENGINE)),
+    listener("tls_engine_kpass_sha1", Always(Dropped, ENGINE)),
     listener("tls_keyform", Decided),
     listener("tls_version", Decided),
     listener("use_identity_as_username", Decided),
@@ -237,16 +234,19 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
         "use_username_as_clientid",
         Bool(
             false,
-            Verdict::Dropped,
-            "clients choose their own client IDs, so one can disconnect another that has the same ID",
+            Lost,
+            "clients choose their own client IDs; write %u for %c in the ACL, and remove the line",
         ),
     ),
     listener(
         "websockets_origin",
-        Dropped("the Origin of a WebSocket is not checked; let a reverse proxy do it"),
+        Always(
+            Lost,
+            "the Origin of a WebSocket is not checked; let a reverse proxy do it, and remove the line",
+        ),
     ),
     bridge("address", Decided),
-    bridge("bridge_alpn", Dropped("write the same name into the [[bridge]]: alpn = \"NAME\"")),
+    bridge("bridge_alpn", Decided),
     bridge(
         "bridge_attempt_unsubscribe",
         Bool(
@@ -255,15 +255,12 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
             "nothing is unsubscribed: if a topic was `in` before, end the old session at the central broker once",
         ),
     ),
-    bridge(
-        "bridge_bind_address",
-        Dropped("write the same address into the [[bridge]]: local_address = \"ADDRESS\""),
-    ),
+    bridge("bridge_bind_address", Decided),
     bridge("bridge_cafile", Decided),
     bridge("bridge_capath", Decided),
     bridge("bridge_certfile", Decided),
-    bridge("bridge_ciphers", Dropped(SUITES)),
-    bridge("bridge_ciphers_tls1.3", Dropped(SUITES)),
+    bridge("bridge_ciphers", Always(Differs, SUITES)),
+    bridge("bridge_ciphers_tls1.3", Always(Differs, SUITES)),
     bridge("bridge_identity", Decided),
     bridge("bridge_insecure", Decided),
     bridge("bridge_keyfile", Decided),
@@ -276,19 +273,22 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     bridge("bridge_reload_type", Same("a restart applies changes to bridges, and loses nothing")),
     bridge(
         "bridge_require_ocsp",
-        Bool(false, Verdict::Dropped, "OCSP is not used; trust only the central broker's own CA (ca_file)"),
+        Bool(false, Lost, "OCSP is not used; trust only the central broker's own CA, and remove the line"),
     ),
     bridge("bridge_session_expiry_interval", Decided),
     bridge(
         "bridge_tcp_keepalive",
-        Dropped("a dead connection is detected by keep_alive and ack_timeout of the bridge"),
+        Always(Differs, "a dead connection is detected by keep_alive and ack_timeout of the bridge"),
     ),
-    bridge("bridge_tcp_user_timeout", Dropped("a dead connection is detected by ack_timeout of the bridge")),
+    bridge(
+        "bridge_tcp_user_timeout",
+        Always(Differs, "a dead connection is detected by ack_timeout of the bridge"),
+    ),
     bridge("bridge_tls_use_os_certs", Decided),
     bridge("bridge_tls_version", Decided),
     bridge("cleansession", Decided),
     bridge("connection", Decided),
-    bridge("idle_timeout", Dropped(LAZY)),
+    bridge("idle_timeout", Same(LAZY)),
     bridge("keepalive_interval", Decided),
     bridge("local_cleansession", Decided),
     bridge("local_clientid", Same(LOCAL)),
@@ -303,7 +303,7 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     bridge("restart_timeout", Decided),
     bridge("round_robin", Decided),
     bridge("start_type", Decided),
-    bridge("threshold", Dropped(LAZY)),
+    bridge("threshold", Same(LAZY)),
     bridge("topic", Decided),
     bridge("try_private", Decided),
 ];

@@ -1,7 +1,6 @@
 //! Mosquitto's password file, whose lines are understood here as they are.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use tidegate_access::password::Stored;
 use tidegate_access::users::check_name;
@@ -9,14 +8,13 @@ use tidegate_model::SharedSort;
 
 use super::error::PasswordLineError;
 use super::report::{Report, SourceLine, Verdict};
+use super::toml::Lines;
 
 /// What came of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Passwords {
-    /// The file as it is written here.
-    pub text: String,
-    /// How many users it has.
-    pub users: usize,
+    /// One for each user.
+    pub lines: Lines,
     /// No line was left out, so that the file may be used as it is.
     pub is_whole: bool,
     /// Memory that the costliest check takes, in bytes.
@@ -53,11 +51,8 @@ pub(crate) fn convert(file: &str, text: &str, report: &mut Report) -> Passwords 
     let mut lines: Vec<_> = users.iter().map(|(user, (number, hash))| (number, user, hash)).collect();
     lines.shared_sort();
     let memory = users.values().filter_map(|(_, hash)| Some(Stored::parse(hash).ok()?.memory())).max();
-    let mut out = String::new();
-    for (_, user, hash) in lines {
-        let _ = writeln!(out, "{user}:{hash}");
-    }
-    Passwords { text: out, users: users.len(), is_whole, memory: memory.unwrap_or(0) }
+    let lines = lines.into_iter().map(|(_, user, hash)| (format!("{user}:{hash}"), None)).collect();
+    Passwords { lines, is_whole, memory: memory.unwrap_or(0) }
 }
 
 /// User and hash of a line.
@@ -82,12 +77,12 @@ mod tests {
         let text = format!("# people\nann:{HASH}\r\nbob:secret\n\nno colon\n carl :{HASH}\nann:{HASH}\n:x\n");
         let mut report = Report::default();
         let found = convert("passwd", &text, &mut report);
-        assert_eq!(found.text, format!("carl:{HASH}\nann:{HASH}\n"));
-        assert_eq!((found.users, found.is_whole), (2, false));
+        let written = crate::import::text_of(&found.lines);
+        assert_eq!((&written, found.is_whole), (&format!("carl:{HASH}\nann:{HASH}\n"), false));
         let places: Vec<_> = report.findings().iter().map(|finding| finding.place.line).collect();
         assert_eq!(places, [3, 5, 2, 8, 0]);
-        assert_eq!(Users::parse(&found.text).unwrap().len(), 2);
-        assert!(!report.to_string().contains("secret"));
+        assert_eq!(Users::parse(&written).unwrap().len(), 2);
+        assert!(!report.in_full().contains("secret"));
     }
 
     #[test]

@@ -6,7 +6,8 @@ use tidegate_model::Qos;
 
 use super::report::Report;
 use super::source::{Line, Source};
-use super::value;
+use super::toml::Table;
+use super::{Target, value};
 
 /// Queues QoS 0 messages like others.
 const QUEUE: &str = "queue_qos0_messages";
@@ -18,11 +19,13 @@ const UPGRADE: &str = "upgrade_outgoing_qos";
 pub struct Qos0<'a> {
     queue: Option<&'a Line>,
     upgrade: Option<&'a Line>,
+    /// Every rule keeps them, whatever the lines say.
+    is_always: bool,
 }
 
 impl<'a> Qos0<'a> {
     /// Reports the lines that say `false`, or nothing that is understood.
-    pub fn read(source: &'a Source, report: &mut Report) -> Self {
+    pub fn read(source: &'a Source, target: Target, report: &mut Report) -> Self {
         let mut switched_on = |name: &str| {
             let line = source.general.get(name)?;
             match value::boolean(&line.value) {
@@ -32,18 +35,28 @@ impl<'a> Qos0<'a> {
             }
             None
         };
-        Self { queue: switched_on(QUEUE), upgrade: switched_on(UPGRADE) }
+        Self { queue: switched_on(QUEUE), upgrade: switched_on(UPGRADE), is_always: target == Target::Init }
     }
 
     /// The `out` rule that keeps through an outage what Mosquitto keeps.
     pub(crate) fn apply(self, rule: Rule) -> Rule {
-        let keep_qos0 = self.queue.is_some() || (self.upgrade.is_some() && rule.qos != Qos::AtMostOnce);
+        let keep_qos0 =
+            self.is_always || self.queue.is_some() || (self.upgrade.is_some() && rule.qos != Qos::AtMostOnce);
         let qos = if keep_qos0 { rule.qos.max(Qos::AtLeastOnce) } else { rule.qos };
         Rule { qos, keep_qos0, ..rule }
     }
 
-    /// Reports the other lines. `is_used`: a rule with `keep_qos0` was written.
-    pub fn report(self, is_used: bool, report: &mut Report) {
+    /// Reports the other lines, and what the `bridges` that were written drop.
+    pub fn report(self, bridges: &[Table], report: &mut Report) {
+        let rules = bridges.iter().filter(|table| table.is_element_of("bridge.out"));
+        let keep: Vec<bool> = rules.map(|rule| rule.value("keep_qos0").is_some()).collect();
+        if keep.contains(&false) {
+            report.advise(
+                "an outage drops QoS 0 messages, as in Mosquitto; to keep them, set qos = 1 and keep_qos0 = true \
+                 in each [[bridge.out]]",
+            );
+        }
+        let is_used = keep.contains(&true);
         let for_clients = [
             (self.queue, "QoS 0 messages are not kept for clients that are offline"),
             (self.upgrade, "a client never gets a message with a higher QoS than it was published with"),

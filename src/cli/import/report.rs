@@ -1,9 +1,9 @@
 //! What became of each line, and why.
 
-use std::fmt;
+use std::fmt::{self, Write};
 
-/// Behind the name of an option that no line sets.
-const NOT_GIVEN: &str = " (not given)";
+use super::source::Line;
+use super::toml::Comment;
 
 /// What became of a line. The later one is the worse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,10 +12,12 @@ pub enum Verdict {
     Same,
     /// The same was written.
     Carried,
-    /// Something like it was written, or holds by itself, with a difference that the text names.
+    /// Something like it was written, or holds by itself. The difference breaks no client and no bridge.
     Differs,
-    /// Nothing was written.
+    /// Clients or a central broker may be treated differently.
     Dropped,
+    /// A listener, a bridge or a protection is missing. The broker does not start from such a file.
+    Lost,
 }
 
 impl Verdict {
@@ -25,7 +27,7 @@ impl Verdict {
             Self::Same => "nothing to do",
             Self::Carried => "carried over",
             Self::Differs => "carried over with a difference",
-            Self::Dropped => "NOT carried over",
+            Self::Dropped | Self::Lost => "NOT carried over",
         }
     }
 }
@@ -59,6 +61,8 @@ pub struct Finding {
     pub verdict: Option<Verdict>,
     /// What was done or why not, and what to do.
     pub text: String,
+    /// It follows from another finding, which has the reason.
+    is_implied: bool,
 }
 
 impl fmt::Display for Finding {
@@ -77,12 +81,15 @@ pub struct LineId(usize);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     findings: Vec<Finding>,
+    /// What the user should do although nothing has failed.
+    advice: Vec<String>,
 }
 
 impl Report {
     /// A line about which nothing is known yet.
     pub fn line(&mut self, place: SourceLine, option: &str) -> LineId {
-        self.findings.push(Finding { place, option: option.to_owned(), verdict: None, text: String::new() });
+        let (option, text) = (option.to_owned(), String::new());
+        self.findings.push(Finding { place, option, verdict: None, text, is_implied: false });
         LineId(self.findings.len() - 1)
     }
 
@@ -122,18 +129,46 @@ impl Report {
         self.say(line, Verdict::Differs, text);
     }
 
-    /// Nothing was written.
+    /// The behaviour changes.
     pub fn dropped(&mut self, line: LineId, text: impl ToString) {
         self.say(line, Verdict::Dropped, text);
     }
 
-    /// The line was not imported after all. Replaces its earlier findings, except those that give a reason.
+    /// A listener, a bridge or a protection is missing.
+    pub fn lost(&mut self, line: LineId, text: impl ToString) {
+        self.say(line, Verdict::Lost, text);
+    }
+
+    /// The line is left out with its section. Replaces its earlier findings, except those that give a reason.
     pub(crate) fn withdrawn(&mut self, line: LineId, text: impl ToString) {
         let finding = &mut self.findings[line.0];
-        if finding.verdict != Some(Verdict::Dropped) {
+        if finding.verdict < Some(Verdict::Dropped) {
             finding.text.clear();
+            finding.is_implied = true;
         }
         self.dropped(line, text);
+    }
+
+    /// The section that begins at this line is left out, and no other line has the reason.
+    pub(crate) fn left_out(&mut self, head: LineId, text: impl ToString) {
+        self.withdrawn(head, text);
+        let finding = &mut self.findings[head.0];
+        (finding.verdict, finding.is_implied) = (Some(Verdict::Lost), false);
+    }
+
+    pub(crate) fn advise(&mut self, text: impl ToString) {
+        self.advice.push(text.to_string());
+    }
+
+    /// What is missing, if the line is [lost](Verdict::Lost).
+    pub(crate) fn loss(&self, line: LineId) -> Option<&str> {
+        let finding = &self.findings[line.0];
+        (finding.verdict == Some(Verdict::Lost)).then_some(&*finding.text)
+    }
+
+    /// Names the line as the source of a key.
+    pub(crate) fn origin(&self, line: &Line) -> Comment {
+        Comment::Source(self.place(line.id).clone(), line.name)
     }
 
     /// Whether anything is known about a line.
@@ -155,28 +190,37 @@ impl Report {
         self.findings.iter().filter(|finding| finding.verdict == Some(verdict)).count()
     }
 
-    /// Nothing was left behind.
+    /// The findings with this verdict that do not follow from others.
+    pub fn causes(&self, verdict: Verdict) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.verdict == Some(verdict) && !finding.is_implied)
+    }
+
+    /// No behaviour changes.
     pub fn is_complete(&self) -> bool {
-        self.findings.iter().all(|finding| finding.verdict.is_some_and(|verdict| verdict != Verdict::Dropped))
+        self.findings.iter().all(|finding| finding.verdict.is_some_and(|verdict| verdict < Verdict::Dropped))
+    }
+
+    /// Every finding, in the order of the lines.
+    pub fn in_full(&self) -> String {
+        self.findings.iter().fold(String::new(), |mut text, finding| {
+            let _ = writeln!(text, "{finding}");
+            text
+        })
     }
 }
 
+/// What the user must do, then the differences, then the counts.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for finding in &self.findings {
-            writeln!(f, "{finding}")?;
-        }
-        let is_default = |finding: &&Finding| {
-            finding.verdict == Some(Verdict::Differs) && finding.option.ends_with(NOT_GIVEN)
-        };
-        let defaults: Vec<_> = self
-            .findings
-            .iter()
-            .filter(is_default)
-            .map(|finding| &finding.option[..finding.option.len() - NOT_GIVEN.len()])
-            .collect();
-        if !defaults.is_empty() {
-            writeln!(f, "defaults that differ from Mosquitto's, see above: {}", defaults.join(", "))?;
+        let failures = self.causes(Verdict::Lost).chain(self.causes(Verdict::Dropped));
+        let tasks: Vec<_> = failures.map(Finding::to_string).chain(self.advice.iter().cloned()).collect();
+        let note = |Finding { place, option, text, .. }: &Finding| format!("{place}: {option}: {text}");
+        let notes: Vec<_> = self.causes(Verdict::Differs).map(note).collect();
+        writeln!(f, "{}", if tasks.is_empty() { "To do: nothing." } else { "To do:" })?;
+        tasks.iter().try_for_each(|task| writeln!(f, "  {task}"))?;
+        if !notes.is_empty() {
+            writeln!(f, "Differences from Mosquitto:")?;
+            notes.iter().try_for_each(|note| writeln!(f, "  {note}"))?;
         }
         writeln!(
             f,
@@ -185,7 +229,7 @@ impl fmt::Display for Report {
             self.count(Verdict::Carried),
             self.count(Verdict::Differs),
             self.count(Verdict::Same),
-            self.count(Verdict::Dropped),
+            self.count(Verdict::Dropped) + self.count(Verdict::Lost),
         )
     }
 }

@@ -117,8 +117,17 @@ fn opens(line: &Line) -> bool {
 }
 
 /// Options that may be repeated.
-const REPEATED: [&str; 7] =
-    ["log_dest", "log_type", "topic", "plugin", "plugin_use", "websockets_origin", "include_dir"];
+const REPEATED: [&str; 9] = [
+    "global_plugin",
+    "include_dir",
+    "log_dest",
+    "log_type",
+    "plugin",
+    "plugin_load",
+    "plugin_use",
+    "topic",
+    "websockets_origin",
+];
 
 /// Reads the file and what it includes.
 ///
@@ -202,11 +211,11 @@ impl Reader<'_> {
             }
             OptionSupport::Decided => {}
             OptionSupport::Same(text) => self.report.same(id, text),
-            OptionSupport::Dropped(text) => self.report.dropped(id, text),
+            OptionSupport::Always(verdict, text) => self.report.say(id, verdict, text),
             OptionSupport::Bool(equal, verdict, text) => match value::boolean(&line.value) {
                 Ok(given) if given == equal => self.report.same(id, "tidegate does the same"),
                 Ok(_) => self.report.say(id, verdict, text),
-                Err(what) => self.report.dropped(id, what),
+                Err(what) => self.report.say(id, verdict.max(Verdict::Dropped), what),
             },
         }
         self.put(line, known.scope, source, current);
@@ -217,21 +226,22 @@ impl Reader<'_> {
         let near = nearest(option, options::names());
         let text = match near {
             Some(near) => format!("Mosquitto has no such option; is \"{near}\" meant?"),
-            None => "Mosquitto has no such option".into(),
+            None => "Mosquitto has no such option; remove the line".into(),
         };
         let text = text::deceptive(option).map_or(text.clone(), |unseen| format!("{text}; {unseen}"));
-        self.report.dropped(id, text);
+        // Mosquitto does not start either, and the line may be meant to protect something.
+        self.report.lost(id, text);
     }
 
     fn include(&mut self, line: &Line, source: &mut Source, is_main: bool) -> Result<(), ImportError> {
         if !is_main {
-            self.report.dropped(line.id, "Mosquitto accepts it only in the main file");
+            self.report.same(line.id, "Mosquitto ignores it outside the main file");
             return Ok(());
         }
         let folder = match value::string(&line.value) {
             Ok(folder) => self.main.parent().unwrap_or(Path::new("")).join(folder),
             Err(what) => {
-                self.report.dropped(line.id, what);
+                self.report.lost(line.id, what);
                 return Ok(());
             }
         };
@@ -261,8 +271,15 @@ impl Reader<'_> {
     fn put(&mut self, line: Line, scope: Scope, source: &mut Source, current: &mut Current) {
         match (scope, line.name) {
             (_, "per_listener_settings") => {
-                if let Ok(value) = value::boolean(&line.value) {
-                    source.per_listener = value;
+                match value::boolean(&line.value) {
+                    Ok(true) if !source.security.lines.is_empty() => {
+                        self.report.lost(line.id, "move it before all other lines about access");
+                    }
+                    Ok(value) => {
+                        source.per_listener = value;
+                        self.report.carried(line.id, "");
+                    }
+                    Err(what) => self.report.lost(line.id, what),
                 }
                 self.add(&mut source.general, line);
             }
@@ -287,7 +304,7 @@ impl Reader<'_> {
             }
             (Scope::Bridge, _) => match current.bridge {
                 Some(at) => self.add(&mut source.bridges[at], line),
-                None => self.report.dropped(line.id, "comes before the first `connection` line of its file"),
+                None => self.report.lost(line.id, "move it behind a `connection` line of its file"),
             },
         }
     }
@@ -307,6 +324,16 @@ impl Reader<'_> {
 }
 
 impl Source {
+    /// The section with a listener's options about access.
+    pub fn access_of<'a>(&'a self, listener: &'a Section) -> &'a Section {
+        if self.per_listener { listener } else { &self.security }
+    }
+
+    /// All sections that may have options about access.
+    pub fn access_sections(&self) -> impl Iterator<Item = &Section> {
+        [&self.general, &self.security].into_iter().chain(&self.listeners)
+    }
+
     fn default_listener(&mut self) -> usize {
         *self.default_listener.get_or_insert_with(|| {
             self.listeners.push(Section::default());

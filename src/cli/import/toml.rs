@@ -1,8 +1,8 @@
 //! The file that is written: sections and keys, each with the line that it comes from.
 
-use std::fmt::Write;
-
 use tidegate_settings::placeholders;
+
+use super::report::SourceLine;
 
 /// Longest line of comments, without its `# `.
 const COMMENT_CHARS_MAX: usize = 78;
@@ -20,7 +20,33 @@ struct Key {
     name: &'static str,
     /// As TOML.
     value: String,
-    comment: String,
+    comment: Comment,
+}
+
+/// Why a key has its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Comment {
+    /// It comes from this line, which has this option.
+    Source(SourceLine, &'static str),
+    Text(String),
+}
+
+impl From<&str> for Comment {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
+/// Lines of a file that is written, each with the line that it comes from.
+pub type Lines = Vec<(String, Option<SourceLine>)>;
+
+impl Key {
+    fn source(&self) -> Option<&SourceLine> {
+        match &self.comment {
+            Comment::Source(place, _) => Some(place),
+            Comment::Text(_) => None,
+        }
+    }
 }
 
 impl Table {
@@ -39,7 +65,7 @@ impl Table {
         &mut self,
         name: &'static str,
         value: impl Into<toml_edit::Value>,
-        comment: impl Into<String>,
+        comment: impl Into<Comment>,
     ) {
         let key = Key { name, value: value.into().to_string().trim().to_owned(), comment: comment.into() };
         match self.keys.iter_mut().find(|known| known.name == name) {
@@ -53,43 +79,49 @@ impl Table {
         self.keys.iter().find(|key| key.name == name).map(|key| key.value.as_str())
     }
 
+    pub(crate) fn is_element_of(&self, list: &str) -> bool {
+        self.header.trim_matches(['[', ']']) == list
+    }
+
     /// There are no keys.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    fn write(&self, out: &mut String) {
-        let _ = writeln!(out, "\n{}", self.header);
+    fn write(&self, out: &mut Lines) {
+        let first = self.keys.iter().find_map(Key::source);
+        out.extend([(String::new(), None), (self.header.clone(), first.cloned())]);
         let section = self.header.trim_matches(['[', ']']);
-        for Key { name, value, comment } in &self.keys {
+        for key @ Key { name, value, comment } in &self.keys {
             // Mosquitto has no placeholders in these, so a percent sign is one.
             let holds_names = placeholders::are_in(&format!("{section}.{name}"));
             let value = if holds_names { placeholders::quoted(value) } else { value.clone() };
-            if comment.is_empty() {
-                let _ = writeln!(out, "{name} = {value}");
-            } else {
-                let _ = writeln!(out, "{name} = {value}  # {}", one_line(comment));
-            }
+            let comment = match comment {
+                Comment::Source(place, option) => format!("  # {place} {option}"),
+                Comment::Text(text) if text.is_empty() => String::new(),
+                Comment::Text(text) => format!("  # {text}"),
+            };
+            out.push((format!("{name} = {value}{}", one_line(&comment)), key.source().or(first).cloned()));
         }
     }
 }
 
 /// The whole file: `head` in comments, then the tables, in order; empty sections are left out.
-pub fn document(head: &[String], tables: &[Table]) -> String {
-    let mut out = String::new();
-    for line in head {
-        for part in wrapped(&one_line(line)) {
-            let _ = writeln!(out, "{}", format!("# {part}").trim_end());
-        }
-    }
+pub fn document(head: &[String], tables: &[Table]) -> Lines {
+    let comments = head.iter().flat_map(|line| wrapped(&one_line(line)));
+    let mut out: Lines = comments.map(|part| (format!("# {part}").trim_end().to_owned(), None)).collect();
     for table in tables.iter().filter(|table| !table.is_empty()) {
         table.write(&mut out);
     }
     out
 }
 
+pub fn text_of(lines: &Lines) -> String {
+    lines.iter().flat_map(|(line, _)| [line.as_str(), "\n"]).collect()
+}
+
 /// A comment must not end early: what follows would be configuration.
-fn one_line(text: &str) -> String {
+pub fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
@@ -119,7 +151,7 @@ mod tests {
         table.set("name", "a\"b\\c\nd", "m.conf:1\n[evil]");
         table.set("name", "x\ty", "m.conf:2");
         table.set("window", 5, "");
-        let text = document(&["one\ntwo".into()], &[table, Table::section("log")]);
+        let text = text_of(&document(&["one\ntwo".into()], &[table, Table::section("log")]));
         let parsed: toml_edit::DocumentMut = text.parse().unwrap();
         let bridge = parsed["bridge"].as_array_of_tables().unwrap().get(0).unwrap();
         assert_eq!(bridge["name"].as_str(), Some("x\ty"));
@@ -132,13 +164,13 @@ mod tests {
         let mut table = Table::element("bridge.out");
         table.set("filter", "soil/%humidity/50%", "");
         table.set("qos", 1, "");
-        let text = document(&[], &[table]);
+        let text = text_of(&document(&[], &[table]));
         assert!(text.contains("filter = \"soil/%%humidity/50%%\"\n"), "{text}");
     }
 
     #[test]
     fn long_comments_are_wrapped() {
-        let text = document(&["word ".repeat(60)], &[]);
+        let text = text_of(&document(&["word ".repeat(60)], &[]));
         assert!(
             text.lines().all(|line| line.starts_with('#') && line.chars().count() <= COMMENT_CHARS_MAX + 2)
         );

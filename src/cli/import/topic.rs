@@ -9,7 +9,7 @@ use super::error::{BridgeError, ValueError};
 use super::qos0::Qos0;
 use super::report::{LineId, Report};
 use super::source::{Line, Section};
-use super::toml::Table;
+use super::toml::{Comment, Table};
 use super::value;
 
 /// What `qos = 0` in an `out` rule costs.
@@ -27,7 +27,7 @@ pub struct Rules {
 struct Written {
     rule: Rule,
     line: LineId,
-    origin: String,
+    origin: Comment,
 }
 
 impl Written {
@@ -38,7 +38,7 @@ impl Written {
     fn table(&self, list: &str) -> Table {
         let mut table = Table::element(list);
         let rule = &self.rule;
-        table.set("filter", rule.filter.as_str(), self.origin.as_str());
+        table.set("filter", rule.filter.as_str(), self.origin.clone());
         for (key, prefix) in [("local_prefix", &rule.local_prefix), ("remote_prefix", &rule.remote_prefix)] {
             if !prefix.is_empty() {
                 table.set(key, prefix.as_str(), "");
@@ -62,16 +62,10 @@ impl Rules {
         !self.inbound.is_empty()
     }
 
-    /// What goes up could come down again.
-    pub(crate) fn come_back(&self) -> bool {
-        self.out.iter().any(|out| self.inbound.iter().any(|inbound| overlap(out, inbound)))
-    }
-
-    /// The line has a part in that.
-    pub(crate) fn is_both_ways(&self, line: LineId) -> bool {
-        let pairs = self.out.iter().flat_map(|out| self.inbound.iter().map(move |inbound| (out, inbound)));
-        let mut pairs = pairs.filter(|(out, inbound)| out.line == line || inbound.line == line);
-        pairs.any(|(out, inbound)| overlap(out, inbound))
+    /// The line takes in some of what goes out.
+    pub(crate) fn comes_back(&self, line: LineId) -> bool {
+        let mut own = self.inbound.iter().filter(|inbound| inbound.line == line);
+        own.any(|inbound| self.out.iter().any(|out| overlap(out, inbound)))
     }
 
     /// As sections of the file.
@@ -98,11 +92,11 @@ pub fn rules(section: &Section, qos0: Qos0<'_>, report: &mut Report) -> Result<R
             Ok((rule, direction)) => {
                 let out = direction.out.then(|| qos0.apply(Rule { retain: keeps_retain, ..rule.clone() }));
                 if out.as_ref().is_some_and(|out| out.qos != rule.qos) {
-                    report.differs(line.id, "they are forwarded with QoS 1, so that an outage loses none");
+                    report.carried(line.id, "they are forwarded with QoS 1, so that an outage loses none");
                 }
                 add(&mut rules, line, out, direction.inbound.then_some(rule), report);
             }
-            Err(what) => report.dropped(line.id, what),
+            Err(what) => report.lost(line.id, what),
         }
     }
     if rules.out.is_empty() && rules.inbound.is_empty() {
@@ -119,16 +113,15 @@ struct Direction {
 }
 
 fn add(rules: &mut Rules, line: &Line, out: Option<Rule>, inbound: Option<Rule>, report: &mut Report) {
-    let place = report.place(line.id).to_string();
     for (rule, is_out, key) in [(out, true, "bridge.out"), (inbound, false, "bridge.in")] {
         let Some(rule) = rule else { continue };
         if let Err(Mistake { what, .. }) = check(&rule, is_out) {
-            report.dropped(line.id, format!("{key}: {what}"));
+            report.lost(line.id, format!("{key}: {what}"));
             continue;
         }
         let list = if is_out { &mut rules.out } else { &mut rules.inbound };
         if list.len() >= RULES_MAX {
-            report.dropped(line.id, format!("there are more than {RULES_MAX} [[{key}]]"));
+            report.lost(line.id, format!("there are more than {RULES_MAX} [[{key}]]"));
             continue;
         }
         report.carried(line.id, format!("[[{key}]]"));
@@ -136,9 +129,12 @@ fn add(rules: &mut Rules, line: &Line, out: Option<Rule>, inbound: Option<Rule>,
             report.carried(line.id, NOT_QUEUED);
         }
         if rule.qos == Qos::ExactlyOnce {
-            report.differs(line.id, "a bridge sends QoS 2 as QoS 1");
+            report.dropped(
+                line.id,
+                "a bridge uses QoS 1 for QoS 2, so a message may arrive twice; write 1 to accept that",
+            );
         }
-        list.push(Written { rule, line: line.id, origin: format!("{place} topic") });
+        list.push(Written { rule, line: line.id, origin: report.origin(line) });
     }
 }
 

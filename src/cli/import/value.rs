@@ -1,5 +1,7 @@
 //! Values of options, as Mosquitto reads them.
 
+use core::net::IpAddr;
+
 use super::error::ValueError;
 
 /// Longest value shown in an error.
@@ -61,6 +63,10 @@ pub(crate) fn integer_in(text: &str, range: std::ops::RangeInclusive<i64>) -> Re
         return Ok(number);
     }
     Err(ValueError::OutOfRange { range, found: number })
+}
+
+pub(crate) fn ip_address(text: &str) -> Result<IpAddr, ValueError> {
+    word(text)?.parse().map_err(|_| ValueError::Unexpected("an IP address", text.into()))
 }
 
 /// The rest of the line.

@@ -36,6 +36,9 @@ struct ExplainArgs {
     action: ActionArg,
     /// Topic, or the filter of a subscription.
     topic: String,
+    /// Name of the client's listener.
+    #[arg(long, value_name = "NAME")]
+    listener: Option<String>,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -97,8 +100,9 @@ fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanatio
         notes.push("there is no access.acl_file, so no ACL restricts clients".to_owned());
     }
     let rules = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
-    notes.extend(unusable_rules(&rules, user, &args.client));
-    let rights = Rights::new(&rules, user, &args.client, None);
+    let listener = args.listener.as_deref();
+    notes.extend(unusable_rules(&rules, user, &args.client, listener));
+    let rights = Rights::at_listener(&rules, user, &args.client, None, listener);
     let explanation = explain(&rights, &query, &settings.limits)
         .with_context(|| format!("denied whatever the rules say: \"{}\"", args.topic))?;
     Ok((explanation, notes))

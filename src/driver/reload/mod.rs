@@ -10,11 +10,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tidegate_access::Users;
-use tidegate_access::policy::Access;
+use tidegate_access::policy::{Access, ListenerAccess};
 use tidegate_admin::request::reload::ReloadReport;
 use tidegate_admin::request::{Reply, RequestError, Slot};
 use tidegate_model::Limits;
-use tidegate_settings::{Listener, Loaded, Settings, SettingsError};
+use tidegate_settings::{Listener, Loaded, Settings, SettingsError, unknown_listener};
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, info, warn};
 
@@ -22,6 +22,7 @@ use crate::links::RunningLinks;
 use crate::logging::LevelSwitch;
 use crate::reactor::Reactor;
 use crate::requests::certificate_expiry::LinkFiles;
+use crate::requests::status::Reporter;
 use crate::transport::tls::{Certificates, Renewal};
 
 /// Users that are named in a warning; of the others there is the number.
@@ -54,6 +55,8 @@ pub struct Reloader {
     pub started_with: Settings,
     /// The running links.
     pub links: RunningLinks,
+    /// Reports the status.
+    pub reporter: Rc<Reporter>,
 }
 
 impl Reloader {
@@ -113,7 +116,11 @@ impl Reloader {
         let (loaded, mut access, renewal) = read?;
         let settings = &loaded.settings;
         let level = self.reload.log.prepare(&settings.log.level).map_err(RequestError::rejected)?;
-        access.anonymous = self.anonymous(settings);
+        access.listeners = self.listeners(settings);
+        if let Some((place, name)) = unknown_listener(&access.rules, &access.listeners) {
+            let what = format!("{place}: no open listener has the name \"{name}\" yet; restart the gateway");
+            return Err(RequestError::rejected(SettingsError::whole(what)));
+        }
         let mut report = ReloadReport {
             users: access.policy.users.as_ref().map(|users| users.len() as u64),
             rules: access.rules.rules.as_ref().map(|rules| rules.len() as u64),
@@ -143,16 +150,17 @@ impl Reloader {
             self.links.change(&reactor.hub, || reactor.now(), &settings.bridges).await;
         reactor.flush.wake();
         self.link_files.note(&settings.bridges);
+        self.reporter.note_reload(settings);
         report.unmatched = unmatched::counted(reactor).await;
         Ok(report)
     }
 
-    /// For each listener that is open, whether it takes anonymous clients now.
-    fn anonymous(&self, new: &Settings) -> Vec<bool> {
+    /// What applies to each open listener now. Its name stays, because its clients' sessions have it.
+    fn listeners(&self, new: &Settings) -> Vec<ListenerAccess> {
         let open = self.started_with.listeners.iter();
         open.map(|open| {
             let same = new.listeners.iter().find(|listener| listener.endpoint == open.endpoint);
-            same.unwrap_or(open).anonymous
+            ListenerAccess { name: open.access().name, ..same.unwrap_or(open).access() }
         })
         .collect()
     }
@@ -161,10 +169,7 @@ impl Reloader {
     fn waiting(&self, new: &Settings) -> Vec<String> {
         let old = &self.started_with;
         let listeners = |settings: &Settings| -> Vec<_> {
-            let listeners = settings.listeners.iter().cloned();
-            listeners
-                .map(|listener| (listener.url.clone(), Listener { anonymous: true, ..listener }))
-                .collect()
+            settings.listeners.iter().map(|listener| (listener.url.clone(), fixed_part(listener))).collect()
         };
         compared("listener", &listeners(old), &listeners(new))
     }
@@ -172,10 +177,7 @@ impl Reloader {
     /// Sections that have changed and are read at start alone.
     fn needs_restart(&self, new: &Settings) -> Vec<String> {
         let old = &self.started_with;
-        let open = |settings: &Settings| -> Vec<_> {
-            let listeners = settings.listeners.iter().cloned();
-            listeners.map(|listener| Listener { anonymous: true, ..listener }).collect()
-        };
+        let open = |settings: &Settings| -> Vec<_> { settings.listeners.iter().map(fixed_part).collect() };
         let place = |settings: &Settings| (settings.data_dir.clone(), settings.store_path.clone());
         let (before, now) = (&old.limits, &new.limits);
         let sections = [
@@ -202,6 +204,11 @@ pub(crate) fn reconcile_passwords(settings: &Settings) {
     if let Err(error) = settings.access.reconcile_passwords() {
         warn!(%error, file = %settings.access.page_file.display(), "the password file of the web UI cannot be updated");
     }
+}
+
+/// A listener without what a reload changes.
+fn fixed_part(listener: &Listener) -> Listener {
+    Listener { anonymous: true, ignores_credentials: false, ..listener.clone() }
 }
 
 /// What `[store]` says beside the place of the store.

@@ -29,6 +29,7 @@ pub(crate) struct Observer {
     /// How long a regular device may be silent, in seconds; `None`: for ever.
     silent_after_s: Option<u32>,
     certificates: RefCell<Vec<CertificateEnd>>,
+    lossy_bridges: RefCell<Vec<String>>,
     gateway: String,
     title: String,
     dead_letters: Vec<Box<str>>,
@@ -47,10 +48,15 @@ impl Observer {
             watch: RefCell::default(),
             silent_after_s: settings.admin.silent_after.map(|after| after.as_secs() as u32),
             certificates: RefCell::default(),
+            lossy_bridges: RefCell::new(settings.lossy_bridges.clone()),
             title: settings.admin.name.clone(),
             gateway: of_links.filter(|name| !name.is_empty()).unwrap_or_else(host),
             dead_letters,
         }
+    }
+
+    pub(crate) fn note_reload(&self, settings: &Settings) {
+        self.lossy_bridges.replace(settings.lossy_bridges.clone());
     }
 
     /// The result of `/health`.
@@ -132,6 +138,7 @@ impl Observer {
                 .min(),
             dead_letters: self.dead_letters(broker),
             short_lived: short_lived.map(|link| link.name).collect(),
+            lossy_bridges: self.lossy_bridges.borrow().clone(),
             senders: senders(hub),
             cpu_ms: cpu_millis(),
             silent: self.silent(hub, &vanished, now.mono),

@@ -204,6 +204,11 @@ causes! {
         "{who} is rejected: it may not publish its will to {detail}."
         "Edit access.acl_file, or change the will in the device. For details: tidegate acl explain {login!} \
          {client!} write {topic!}";
+    /// A rule forbids its will, and it was admitted without.
+    WillDropped "will_dropped"
+        "{who} is connected without its will: it may not publish to {detail}."
+        "Edit access.acl_file, or change the will in the device. For details: tidegate acl explain {login!} \
+         {client!} write {topic!}";
     /// The topic of its will is invalid.
     WillRefused "will_refused"
         "{who} is rejected: its will topic is invalid, {detail}."

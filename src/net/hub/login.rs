@@ -94,7 +94,8 @@ impl Hub {
             Ok(_) if self.broker.is_saturated() && self.broker.will_of(client).is_some() => {
                 self.deliver(id, ClientEvent::Refused(Refusal::Busy), now);
             }
-            Ok(identity) => {
+            Ok(mut identity) => {
+                identity.listener = self.logins.listener_of(&self.slots[key]).and_then(|it| it.name.clone());
                 self.logins.note_accepted(id, &identity, now.mono);
                 if let Some(old) = self.broker.connection_of(client).and_then(|old| self.slots.get(old)) {
                     self.rejections.note_takeover(client, [old.address(), self.slots[key].address()], now);

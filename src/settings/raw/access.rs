@@ -21,6 +21,13 @@ pub enum RawSessions {
     OfAnyone,
 }
 
+/// What happens when the ACL denies a client's will.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RawDeniedWill {
+    Reject,
+    Drop,
+}
+
 keys! {
     /// `[access]`
     pub struct RawAccess {
@@ -28,6 +35,7 @@ keys! {
         pub acl_file: Option<PathBuf>,
         pub default: Word<RawDefault> = Word(RawDefault::Deny),
         pub sessions: Word<RawSessions> = Word(RawSessions::OfUser),
+        pub denied_will: Word<RawDeniedWill> = Word(RawDeniedWill::Reject),
         pub failures_per_minute: Count = Count(20),
         pub hash_memory_max: Size = Size(48 * MIB),
         pub response_information: Option<String>,

@@ -12,8 +12,10 @@ keys! {
     /// `[[listener]]`
     pub struct RawListener {
         pub url: String,
+        pub name: Option<String>,
         pub allow_anonymous: Option<bool>,
         pub allow_anonymous_remote: Option<String>,
+        pub ignore_credentials: bool,
         pub connections_max: Bound<Count> = Bound(None),
         pub mode: Option<String>,
         pub proxy_protocol: bool,

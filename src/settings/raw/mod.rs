@@ -16,7 +16,7 @@ mod queue;
 
 use serde::{Deserialize, Serialize};
 
-pub use access::{RawAccess, RawAlgorithm, RawDefault, RawJwt, RawSessions};
+pub use access::{RawAccess, RawAlgorithm, RawDefault, RawDeniedWill, RawJwt, RawSessions};
 pub use admin::{RawAdmin, RawClock, RawFleet, RawLog};
 pub(crate) use bridge::{BYTES_PER_SECOND, UPSTREAMS_MAX};
 pub use bridge::{RawBridge, RawIn, RawOut, RawPack, RawUpstream};

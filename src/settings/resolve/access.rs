@@ -10,7 +10,7 @@ use super::Check;
 use crate::access::{AccessSettings, JwtSettings};
 use crate::choice::Choice;
 use crate::place::SettingsError;
-use crate::raw::{RawAccess, RawDefault, RawJwt, RawSessions};
+use crate::raw::{RawAccess, RawDefault, RawDeniedWill, RawJwt, RawSessions};
 
 /// Wrong passwords that one address may send in a minute, at most.
 const FAILURES_PER_MINUTE_MAX: u64 = 1_000_000;
@@ -41,6 +41,7 @@ pub fn access(
         acl_file: raw.acl_file.clone(),
         default_allow: raw.default.0 == RawDefault::Allow,
         owned_sessions: raw.sessions.0 == RawSessions::OfUser,
+        drops_denied_wills: raw.denied_will.0 == RawDeniedWill::Drop,
         failures_per_minute: check.within(
             "access.failures_per_minute",
             raw.failures_per_minute,
@@ -55,6 +56,7 @@ pub fn access(
         jwt: tokens(jwt, check)?,
         roles: Arc::default(),
         page_file: PathBuf::new(),
+        converted: Vec::new(),
     })
 }
 

@@ -14,6 +14,7 @@ use crate::raw::RawListener;
 pub(crate) const ANYONE_MAY_CONNECT: &str = "yes, anyone who reaches this address may connect";
 /// Listeners of one broker.
 const LISTENERS_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 64;
 /// Permissions that a socket's file may have: read, write and execute, of which writing is what connecting
 /// takes.
 const MODE_MAX: u32 = 0o777;
@@ -40,6 +41,9 @@ pub fn listeners(
         let mut listener = listener(raw, &at)?;
         at.may_be_reached(raw, &listener, authenticates)?;
         listener.anonymous = at.takes_anonymous(raw, &listener, authenticates)?;
+        if listener.ignores_credentials && !listener.anonymous {
+            return at.fail("ignore_credentials", "makes all clients anonymous: allow anonymous clients too");
+        }
         at.beside_others(&listener, &listeners)?;
         listeners.push(listener);
     }
@@ -63,6 +67,11 @@ fn listener(raw: &mut RawListener, at: &At<'_>) -> Result<Listener, SettingsErro
     if raw.trailing_lf && url.protocol == Some(Protocol::Mqtt) {
         return at.fail("trailing_lf", "is for STOMP, and this listener speaks MQTT");
     }
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let is_name = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_plain);
+    if !raw.name.iter().all(is_name) {
+        return at.fail("name", format!("expected 1 to {NAME_BYTES_MAX} letters, digits, - _ or ."));
+    }
     let connections_max = at.check.within(&at.key("connections_max"), raw.connections_max, 1..=1_000_000)?;
     Ok(Listener {
         url: raw.url.clone(),
@@ -78,6 +87,8 @@ fn listener(raw: &mut RawListener, at: &At<'_>) -> Result<Listener, SettingsErro
         connections_max,
         mode: mode(raw, url.transport, at)?,
         anonymous: false,
+        ignores_credentials: raw.ignore_credentials,
+        name: raw.name.clone(),
     })
 }
 

@@ -62,8 +62,18 @@ pub fn resolve(
     let admin = admin::admin(&mut raw.admin, &mut access, &around)?;
     let log = log(&raw.log, &check)?;
     let trusts_clock = raw.clock.trusted;
-    let settings =
-        Settings { listeners, data_dir, store_path, limits, bridges, access, admin, log, trusts_clock };
+    let settings = Settings {
+        listeners,
+        data_dir,
+        store_path,
+        limits,
+        bridges,
+        lossy_bridges: Vec::new(),
+        access,
+        admin,
+        log,
+        trusts_clock,
+    };
     Ok(Resolved { settings, warnings, effective: raw })
 }
 

@@ -75,6 +75,8 @@ pub struct Facts {
     pub dead_letters: Vec<(Box<str>, u64)>,
     /// Bridges whose connections do not last.
     pub short_lived: Vec<String>,
+    /// Bridges of a mosquitto.conf that drop messages in an outage.
+    pub lossy_bridges: Vec<String>,
     /// Who sends most, the first ones.
     pub senders: Vec<Sender>,
     /// Processor time of this process so far, in milliseconds.

@@ -31,7 +31,7 @@ impl Conversation for Session {
     fn set_session_terms(&mut self, terms: SessionTerms, now: Mono) {
         if (terms == SessionTerms::Long) != (self.session_terms == SessionTerms::Long) {
             std::mem::swap(&mut self.filters, &mut self.other_session_filters);
-            self.filters.want(&self.demand.filters(now));
+            self.want_filters(now);
         }
         self.session_terms = terms;
     }

@@ -132,8 +132,6 @@ impl AddressState {
 #[derive(Clone, Debug)]
 pub(crate) struct LoginFallback {
     wanted: LoginMode,
-    /// MQTT 3.1.1 is no choice: messages would loop.
-    needs_v5: bool,
     /// The bridge is there only for what waits at the central broker.
     needs_session: bool,
     /// Standbys hear of the gateway from this bridge too.
@@ -143,9 +141,9 @@ pub(crate) struct LoginFallback {
 
 impl LoginFallback {
     /// Everything is tried as `wanted` first.
-    pub(crate) fn new(wanted: LoginMode, needs_v5: bool, addresses: usize) -> Self {
+    pub(crate) fn new(wanted: LoginMode, addresses: usize) -> Self {
         let known = vec![AddressState::new(wanted); addresses.max(1)];
-        Self { wanted, needs_v5, needs_session: false, has_presence_at_standbys: true, known }
+        Self { wanted, needs_session: false, has_presence_at_standbys: true, known }
     }
 
     /// The bridge is there only for what waits at the central broker: no login may delete that.
@@ -216,7 +214,7 @@ impl LoginFallback {
     /// The central broker has refused the login. `true`: another login mode is worth a try at the same
     /// address.
     pub(crate) fn refused(&mut self, address: usize, how: Refusal, now: Mono) -> bool {
-        let (wanted, needs_v5) = (self.wanted(address), self.needs_v5);
+        let wanted = self.wanted(address);
         let known = &mut self.known[address];
         if known.login_mode.keeps_session {
             known.rounds.refused(now);
@@ -241,7 +239,7 @@ impl LoginFallback {
             Refusal::Silent | Refusal::NotAuthorized | Refusal::Will if login_mode.presence => {
                 Some(login_mode.without_presence())
             }
-            Refusal::Silent | Refusal::Version if login_mode.protocol == Protocol::V5 && !needs_v5 => {
+            Refusal::Silent | Refusal::Version if login_mode.protocol == Protocol::V5 => {
                 Some(older(login_mode))
             }
             Refusal::Silent if login_mode.keeps_session && may_forget => {
@@ -291,7 +289,7 @@ mod tests {
     const TELLING: LoginMode = LoginMode { presence: true, ..WANTED };
 
     fn login_fallback() -> LoginFallback {
-        LoginFallback::new(WANTED, false, 2)
+        LoginFallback::new(WANTED, 2)
     }
 
     #[test]
@@ -340,20 +338,16 @@ mod tests {
     }
 
     #[test]
-    fn every_mode_is_tried_when_the_upstream_says_nothing_and_rules_may_forbid_the_older_version() {
-        let tried = |needs_v5| {
-            let mut login_fallback = LoginFallback::new(WANTED, needs_v5, 1);
-            assert!(!silences(&mut login_fallback, 59).iter().any(|login_mode| !login_mode.keeps_session));
-            let now = Mono(0).plus_millis(SILENCE_MILLIS);
-            let mut tried = vec![login_fallback.choose(0, now)];
-            while login_fallback.refused(0, Refusal::Silent, now) {
-                tried.push(login_fallback.choose(0, now));
-            }
-            assert_eq!(login_fallback.choose(0, now), WANTED);
-            tried
-        };
-        assert_eq!(tried(false), [WANTED, OLD, SHORT, LoginMode { keeps_session: false, ..OLD }]);
-        assert_eq!(tried(true), [WANTED, SHORT]);
+    fn every_mode_is_tried_when_the_upstream_says_nothing() {
+        let mut login_fallback = LoginFallback::new(WANTED, 1);
+        assert!(!silences(&mut login_fallback, 59).iter().any(|login_mode| !login_mode.keeps_session));
+        let now = Mono(0).plus_millis(SILENCE_MILLIS);
+        let mut tried = vec![login_fallback.choose(0, now)];
+        while login_fallback.refused(0, Refusal::Silent, now) {
+            tried.push(login_fallback.choose(0, now));
+        }
+        assert_eq!(login_fallback.choose(0, now), WANTED);
+        assert_eq!(tried, [WANTED, OLD, SHORT, LoginMode { keeps_session: false, ..OLD }]);
     }
 
     /// What is tried at a central broker that says nothing, one round in each of the first `seconds`.
@@ -371,7 +365,7 @@ mod tests {
     #[test]
     fn what_waits_at_an_upstream_is_not_deleted_because_it_is_offline_or_refuses_everybody_for_a_while() {
         let keeps = |tried: &[LoginMode]| tried.iter().all(|login_mode| login_mode.keeps_session);
-        let mut login_fallback = LoginFallback::new(OLD, false, 1);
+        let mut login_fallback = LoginFallback::new(OLD, 1);
         assert!(login_fallback.accepted(0, Mono(0)));
         assert!(keeps(&silences(&mut login_fallback, RETRY_MILLIS / 1000 - 1)));
         assert!(!login_fallback.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS - 1)));
@@ -381,7 +375,7 @@ mod tests {
             "a rule of the upstream has changed"
         );
 
-        let mut last = LoginFallback::new(OLD, false, 1);
+        let mut last = LoginFallback::new(OLD, 1);
         last.keep_session();
         assert!(keeps(&silences(&mut last, 2 * RETRY_MILLIS / 1000)));
         assert!(!last.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(3 * RETRY_MILLIS)));
@@ -389,7 +383,7 @@ mod tests {
 
     #[test]
     fn an_upstream_that_is_known_to_keep_no_session_is_not_waited_for_again() {
-        let mut login_fallback = LoginFallback::new(OLD, false, 1);
+        let mut login_fallback = LoginFallback::new(OLD, 1);
         let shorter = LoginMode { keeps_session: false, ..OLD };
         let at = |seconds: u64| Mono(0).plus_millis(seconds * 1000);
         assert_eq!(silences(&mut login_fallback, 59).last(), Some(&OLD));
@@ -406,7 +400,7 @@ mod tests {
     #[test]
     fn a_will_that_is_refused_is_left_out_after_the_second_time_and_tried_again_after_an_hour() {
         for how in [Refusal::NotAuthorized, Refusal::Silent] {
-            let mut login_fallback = LoginFallback::new(TELLING, false, 1);
+            let mut login_fallback = LoginFallback::new(TELLING, 1);
             assert!(login_fallback.refused(0, how, Mono(0)));
             assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
             assert!(!login_fallback.accepted(0, Mono(0)), "{how:?}: it may have been another reason");
@@ -420,10 +414,10 @@ mod tests {
 
     #[test]
     fn a_will_is_not_given_up_for_a_session_or_a_version_that_is_refused() {
-        let mut login_fallback = LoginFallback::new(TELLING, false, 1);
+        let mut login_fallback = LoginFallback::new(TELLING, 1);
         assert!(login_fallback.refused(0, Refusal::Version, Mono(0)));
         assert_eq!(login_fallback.choose(0, Mono(0)), LoginMode { presence: true, ..OLD });
-        let mut login_fallback = LoginFallback::new(TELLING, false, 1);
+        let mut login_fallback = LoginFallback::new(TELLING, 1);
         assert!(
             login_fallback.refused(0, Refusal::NotAuthorized, Mono(0))
                 && login_fallback.refused(0, Refusal::NotAuthorized, Mono(0))
@@ -433,7 +427,7 @@ mod tests {
 
     #[test]
     fn an_upstream_that_ends_two_connections_at_the_topics_is_told_nothing_for_an_hour() {
-        let mut login_fallback = LoginFallback::new(TELLING, false, 1);
+        let mut login_fallback = LoginFallback::new(TELLING, 1);
         login_fallback.closed_at_presence(0, Mono(0));
         login_fallback.presence_acknowledged(0);
         login_fallback.closed_at_presence(0, Mono(0));

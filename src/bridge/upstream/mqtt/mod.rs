@@ -37,7 +37,7 @@ use bytes::BytesMut;
 use codec::Codec;
 use tidegate_model::Mono;
 
-use crate::config::rules::{Direction, RuleSet, remote_filters_overlap};
+use crate::config::rules::{Direction, RuleSet};
 use crate::config::standbys::Standbys;
 use crate::config::{LinkConfig, Protocol};
 use crate::orders::{Cause, Memory, Outcome, SessionTerms, Tag, Terms};
@@ -133,8 +133,7 @@ impl Session {
             keeps_session: true,
             presence: config.presence.is_some(),
         };
-        let mut login_fallback =
-            LoginFallback::new(wanted, remote_filters_overlap(&config), config.addresses.len());
+        let mut login_fallback = LoginFallback::new(wanted, config.addresses.len());
         if config.standbys == Standbys::Others && config.presence.as_ref().is_some_and(Presence::is_shared) {
             login_fallback.skip_presence_at_standbys();
         }
@@ -266,13 +265,8 @@ impl Session {
             LoginRefused { not_authorized: true, .. } => Refusal::NotAuthorized,
             _ => Refusal::Other,
         };
-        let mut why = format!("the central broker rejected the login: {}", refused.why);
+        let why = format!("the central broker rejected the login: {}", refused.why);
         let has_other = self.login_fallback.refused(self.address, how, now);
-        if how == Refusal::Version && !has_other && self.login_mode.protocol == Protocol::V5 {
-            why.push_str(
-                "; MQTT 3.1.1 cannot be used, because rules for both directions overlap and messages would come back",
-            );
-        }
         self.end(if has_other { Cause::OtherLogin } else { Cause::LoginRefused }, why);
     }
 

@@ -3,10 +3,11 @@
 //! At a standby the bridge has a separate session. The filters of the session at home are kept meanwhile.
 
 use bytes::{BufMut, BytesMut};
-use tidegate_model::Mono;
+use tidegate_model::{Mono, Qos};
 
 use super::filters::Request;
 use super::{CLOSES_CONNECTION, Session};
+use crate::config::rules::{remote_filters_overlap, would_echo};
 use crate::config::{LinkConfig, Protocol};
 use crate::orders::{Outcome, SessionTerms};
 
@@ -18,9 +19,22 @@ const LAST_ID: u16 = 65_503;
 /// DISCONNECT of MQTT 5.0 with a Session Expiry Interval of 0.
 const DISCONNECT_FOR_GOOD: [u8; 9] = [0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0];
 
+/// Why a filter is left out after a fallback to MQTT 3.1.1.
+const WOULD_ECHO: &str = "it overlaps an out rule, and without MQTT 5.0 the bridge would get its own messages \
+                          back; use different topics for the two directions";
+
 impl Session {
+    /// Wants the filters that are in demand. Returns those that this connection's protocol rules out.
+    pub(super) fn want_filters(&mut self, now: Mono) -> Vec<(String, Qos)> {
+        let lacks_no_local = self.login_mode.protocol == Protocol::V4;
+        let echoes = |(filter, _): &(String, Qos)| lacks_no_local && would_echo(&self.config, filter);
+        let (left_out, wanted): (Vec<_>, Vec<_>) = self.demand.filters(now).into_iter().partition(echoes);
+        self.filters.want(&wanted);
+        left_out
+    }
+
     pub(super) fn update_filters(&mut self, now: Mono) {
-        self.filters.want(&self.demand.filters(now));
+        self.want_filters(now);
         self.is_changed = true;
         if self.is_logged_in() && self.answer_by.is_none() {
             self.subscribe(now);
@@ -33,6 +47,12 @@ impl Session {
             self.filters.may_have(self.demand.wholes());
         }
         self.is_known = true;
+        if remote_filters_overlap(&self.config) {
+            for (filter, _) in self.want_filters(now) {
+                self.filters.may_have([filter.as_str()].into_iter());
+                self.outcomes.push_back(Outcome::FilterRefused { filter, why: WOULD_ECHO.to_owned() });
+            }
+        }
         if self.session_terms != SessionTerms::Silent {
             self.filters.may_have(self.inherited.iter().map(String::as_str));
         }
@@ -46,7 +66,7 @@ impl Session {
         if !self.demand.refuse(&filter, now) {
             return Outcome::FilterRefused { filter, why };
         }
-        self.filters.want(&self.demand.filters(now));
+        self.want_filters(now);
         Outcome::Remark(format!(
             "the central broker rejects the filter {filter}, so other filters are subscribed instead: {why}"
         ))

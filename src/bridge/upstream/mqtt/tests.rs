@@ -133,15 +133,29 @@ fn an_old_broker_is_spoken_to_in_its_version_and_that_is_said() {
 }
 
 #[test]
-fn an_old_broker_is_not_used_when_messages_would_come_back() {
-    let mut overlapping = config(0);
-    overlapping.inbound = vec![Rule { filter: "up/x".into(), ..Rule::default() }];
+fn an_old_broker_costs_only_the_filters_at_which_messages_would_come_back() {
+    let mut overlapping = config(1);
+    overlapping.inbound.push(Rule { filter: "up/x".into(), ..Rule::default() });
     let mut session = Session::new(overlapping);
     open(&mut session, 0);
-    let outcomes = receive(&mut session, &[0x20, 2, 0, 1], 0);
-    let [Outcome::Over { cause: Cause::LoginRefused, why }] = &outcomes[..] else { panic!("{outcomes:?}") };
-    assert!(why.contains("overlap"), "{why}");
-    assert_eq!(open(&mut session, 0).0, 5);
+    receive(&mut session, &[0x20, 2, 0, 1], 0);
+    assert_eq!(open(&mut session, 0).0, 4);
+    let outcomes = receive(&mut session, &[0x20, 2, 1, 0], 0);
+    let is_named = |it: &Outcome| matches!(it, Outcome::FilterRefused { filter, .. } if filter == "up/x");
+    assert!(outcomes.iter().any(is_named), "{outcomes:?}");
+    let [(0x82, subscribe)] = &written(&mut session)[..] else { panic!("no SUBSCRIBE") };
+    assert_eq!(&subscribe[2..], b"\0\x06down/0\x01");
+    let outcomes = receive(&mut session, &[0x90, 3, subscribe[0], subscribe[1], 1], 0);
+    // The session that it has resumed may have the filter from another program.
+    let [(0xa2, unsubscribe)] = &written(&mut session)[..] else { panic!("no UNSUBSCRIBE") };
+    assert!(unsubscribe.ends_with(b"up/x") && outcomes == [Outcome::Ready], "{outcomes:?}");
+
+    lose(&mut session);
+    let later = super::login_fallback::RETRY_MILLIS * 1000;
+    assert_eq!(open(&mut session, later).0, 5);
+    receive(&mut session, &[0x20, 3, 1, 0, 0], later);
+    let [(0x82, subscribe)] = &written(&mut session)[..] else { panic!("no SUBSCRIBE") };
+    assert!(subscribe.windows(4).any(|part| part == b"up/x"), "MQTT 5.0 has No Local");
 }
 
 #[test]

@@ -98,7 +98,7 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     let folder = args.output.clone().unwrap_or_else(|| {
         if rustix::process::geteuid().is_root() { SYSTEM_FOLDER.into() } else { PathBuf::from(".") }
     });
-    let import = args.from_mosquitto.as_ref().map(|file| import::import(file, &Disk, Target::Folder));
+    let import = args.from_mosquitto.as_ref().map(|file| import::import(file, &Disk, Target::Init));
     let import = import.transpose()?;
     let config = import.as_ref().map_or("", |import| &import.config);
     let known: DocumentMut = config.parse().context("the imported configuration")?;

@@ -68,6 +68,11 @@ impl Reporter {
         Self { worst_case_bytes, links, store, gate, store_path, observer }
     }
 
+    /// These settings are in force from now on.
+    pub(crate) fn note_reload(&self, settings: &Settings) {
+        self.observer.note_reload(settings);
+    }
+
     /// For a hub without listeners and without a store's file, as a simulation has it.
     pub fn without_io(settings: &Settings, links: Links) -> Self {
         Self::new(settings, links, None, Arc::new(Gate::new(&[], &settings.limits)))

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tidegate_access::logins::{Begin, Done, Job, Verdict, address_key};
-use tidegate_access::policy::{Access, AccessRules};
+use tidegate_access::policy::{Access, AccessRules, ListenerAccess};
 use tidegate_access::roles::Operators;
 use tidegate_access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
 use tidegate_model::{ConnId, ConnectRequest, Limits, Mono, SharedSort};
@@ -71,8 +71,7 @@ pub(super) enum Progress {
 #[derive(Debug)]
 pub struct Logins {
     gate: Gate,
-    /// For each listener, whether it takes anonymous clients.
-    anonymous: Vec<bool>,
+    listeners: Vec<ListenerAccess>,
     /// Connection requests whose login waits for a job, or for the client's next message.
     pending: HashMap<ConnId, Pending>,
     /// The last messages of extended authentications that have passed, until the CONNACK takes them.
@@ -90,7 +89,7 @@ impl Logins {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
             gate: Gate::new(Policy::default(), &[0; 32]),
-            anonymous: Vec::new(),
+            listeners: Vec::new(),
             pending: HashMap::new(),
             last_messages: HashMap::new(),
             reauthentications: VecDeque::new(),
@@ -128,10 +127,10 @@ impl Logins {
         access: Access,
         clients: impl Iterator<Item = (ConnId, &'a Origin, Option<&'a Identity>)>,
     ) -> (AccessRules, Vec<ConnId>) {
-        let Access { policy, rules, anonymous, password_file, roles } = access;
+        let Access { policy, rules, listeners, password_file, roles } = access;
         let users = policy.users.clone();
         self.operators = Operators { roles, users, rules: rules.rules.clone(), password_file };
-        self.anonymous = anonymous;
+        self.listeners = listeners;
         let invalid = clients.filter(|(_, origin, identity)| !self.stays_valid(origin, *identity, &policy));
         let mut invalid: Vec<ConnId> = invalid.map(|(id, ..)| id).collect();
         invalid.shared_sort();
@@ -151,7 +150,11 @@ impl Logins {
     }
 
     fn takes_anonymous(&self, origin: &Origin) -> bool {
-        self.anonymous.get(usize::from(origin.listener)).copied().unwrap_or(true)
+        self.listeners.get(usize::from(origin.listener)).is_none_or(|listener| listener.anonymous)
+    }
+
+    pub(super) fn listener_of(&self, slot: &Slot) -> Option<&ListenerAccess> {
+        self.listeners.get(usize::from(slot.origin.as_ref()?.listener))
     }
 
     /// A client wants to log in.
@@ -166,9 +169,10 @@ impl Logins {
             return self.begin_exchange(slot, method, message, request, now);
         }
         let pending = Pending { request, user: credentials.user.clone() };
+        let is_checked = self.listener_of(slot).is_none_or(|listener| !listener.ignores_credentials);
         let login = Login {
-            user: credentials.user,
-            password: credentials.password,
+            user: credentials.user.filter(|_| is_checked),
+            password: credentials.password.filter(|_| is_checked),
             certificate_user: certificate_user(slot),
             address: address_of(slot),
             anonymous_allowed: slot.origin.as_ref().is_none_or(|origin| self.takes_anonymous(origin)),

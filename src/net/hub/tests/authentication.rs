@@ -128,7 +128,7 @@ impl World {
         let users = Users::parse(&(line("ann") + &line("bob"))).unwrap();
         let policy = Policy { users: Some(Arc::new(users)), ..Policy::default() };
         let mut world = Self { hub, mono: Mono(1), seed, clients: BTreeMap::new() };
-        let access = Access { policy, anonymous: vec![false], ..Access::default() };
+        let access = Access { policy, listeners: vec![Default::default()], ..Access::default() };
         world.hub.set_access(access, world.now());
         world
     }

@@ -457,7 +457,8 @@ fn guarded() -> Rig {
     let mut rig = Rig::new(Limits::default());
     let users = Some(std::sync::Arc::new(tidegate_access::Users::parse(ANN).unwrap()));
     let policy = tidegate_access::Policy { users, ..tidegate_access::Policy::default() };
-    rig.hub.set_access(Access { policy, anonymous: vec![false], ..Access::default() }, rig.now());
+    rig.hub
+        .set_access(Access { policy, listeners: vec![Default::default()], ..Access::default() }, rig.now());
     rig
 }
 

@@ -5,7 +5,7 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::status::{BridgeStatus, LastRefusal, Status};
 use tidegate_model::text::{counted, messages, name, span, topic, waiting};
 
-use super::Rank::{Backlog, Blocked, DataAtRisk, NoRule, NothingMatches, Unreliable};
+use super::Rank::{Backlog, Blocked, DataAtRisk, Harmless, NoRule, NothingMatches, Unreliable};
 use super::links::{self, LATE_MILLIS, last_rejection};
 use super::{Diagnosis, Fault, argument};
 use crate::report::overview::Severity::{Bad, Info, Warn};
@@ -31,6 +31,8 @@ pub(super) enum BridgeFault<'a> {
     /// Rejected messages stay in the bridge's queue.
     DeadLettersFull(&'a LastRefusal),
     DeletionsMissed,
+    /// As its mosquitto.conf says, it does not queue all messages.
+    Lossy,
     Growing(Change),
     /// Clients publish, and no `out` rule matches. `is_lost`: the messages have no other subscriber either.
     NothingMatches {
@@ -60,6 +62,7 @@ pub(super) fn find<'a>(
         bridge.no_rule.as_ref().filter(|left| left.messages > 0).map(BridgeFault::RuleRemoved),
         dead_letters_full(bridge, status),
         (bridge.retained_deletions_missed > 0).then_some(BridgeFault::DeletionsMissed),
+        facts.lossy_bridges.contains(&bridge.name).then_some(BridgeFault::Lossy),
         growing(bridge, status, watch),
         nothing_matches(bridge, status, facts, watch),
     ];
@@ -177,6 +180,12 @@ impl BridgeFault<'_> {
                     .cause(format!("{} could not be recorded for it.", counted(count, "deletion", "deletions")))
                     .remedy("Compare the retained topics of both brokers, and delete the stale ones at the central broker.")
                     .count(count)
+            }
+            Self::Lossy => {
+                let headline = format!("The bridge {shown} drops messages in an outage");
+                Diagnosis::new("qos0_not_queued", Info, Harmless, headline)
+                    .cause("What is published or forwarded with QoS 0 is not queued.")
+                    .remedy("Add this line to mosquitto.conf, and reload: queue_qos0_messages true")
             }
             Self::Growing(change) => {
                 let (growth, time) = (messages(change.now - change.before), span(change.millis / 1000));

@@ -1,12 +1,13 @@
 //! `connection` sections: bridges to central brokers.
 
+mod tls;
+
 use core::net::SocketAddr;
 
 use tidegate_bridge::config::{ADDRESSES_MAX, WINDOW_MAX};
 
 use super::address::{Found, addresses};
 use super::error::{BridgeError, ValueError};
-use super::options::PSK_OPTIONS;
 use super::qos0::Qos0;
 use super::report::{Report, Verdict};
 use super::source::{Line, Section, Source};
@@ -14,8 +15,6 @@ use super::toml::Table;
 use super::topic::{Rules, rules};
 use super::{Draft, Files, Paths, value};
 
-const NO_BRIDGE_PSK: &str =
-    "TLS with pre-shared keys is not supported; give the bridge a certificate or a password over TLS; ";
 /// Bridges of one broker.
 const BRIDGES_MAX: usize = 16;
 /// Longest name of a bridge.
@@ -39,7 +38,7 @@ pub fn bridges(
     let ours: Vec<SocketAddr> =
         draft.listeners.iter().filter_map(|table| socket_of(table.value("url")?)).collect();
     let mut others = Others { ours, ..Others::default() };
-    let qos0 = Qos0::read(source, report);
+    let qos0 = Qos0::read(source, draft.target, report);
     for section in &source.bridges {
         let Some(head) = &section.head else { continue };
         let mut bridge =
@@ -47,14 +46,13 @@ pub fn bridges(
         let written = bridge.write(source, files, &mut others, draft);
         if let Err(why) = written {
             let place = report.place(head.id).to_string();
-            report.withdrawn(head.id, format!("the bridge is left out: {why}"));
+            report.left_out(head.id, format!("the bridge is left out: {why}"));
             for line in section.lines() {
-                let remedy = if PSK_OPTIONS.contains(&line.name) { NO_BRIDGE_PSK } else { "" };
-                report.withdrawn(line.id, format!("{remedy}the bridge of {place} is left out"));
+                report.withdrawn(line.id, format!("the bridge of {place} is left out"));
             }
         }
     }
-    qos0.report(draft.bridges.iter().any(|table| table.value("keep_qos0").is_some()), report);
+    qos0.report(&draft.bridges, report);
 }
 
 /// What the bridges before, and the listeners, have taken.
@@ -117,13 +115,9 @@ impl<'a> Bridge<'a, '_> {
         self.section.get(name)
     }
 
-    fn origin(&self, line: &Line) -> String {
-        format!("{} {}", self.report.place(line.id), line.name)
-    }
-
     fn set(&mut self, line: &Line, key: &'static str, value: impl Into<toml_edit::Value>) {
         let value = value.into();
-        let origin = self.origin(line);
+        let origin = self.report.origin(line);
         self.report.carried(line.id, format!("{key} = {}", value.to_string().trim()));
         self.table.set(key, value, origin);
     }
@@ -162,14 +156,6 @@ impl<'a> Bridge<'a, '_> {
         }
         self.set(head, "name", name.as_str());
         Ok(name)
-    }
-
-    fn uses_tls(&self) -> bool {
-        let os =
-            self.get("bridge_tls_use_os_certs").is_some_and(|line| value::boolean(&line.value) == Ok(true));
-        os || ["bridge_cafile", "bridge_capath", "bridge_certfile"]
-            .iter()
-            .any(|name| self.get(name).is_some())
     }
 
     fn addresses(&mut self) -> Result<(), BridgeError> {
@@ -247,18 +233,20 @@ impl<'a> Bridge<'a, '_> {
 
     /// Loops are prevented by No Local, which MQTT 3.1.1 does not have.
     fn loops(&mut self, rules: &Rules) {
-        if self.protocol == 4 && rules.come_back() {
+        if self.protocol == 4 && self.section.all("topic").any(|line| rules.comes_back(line.id)) {
             self.protocol = 5;
-            let what = "protocol = 5: topics that go both ways need it, to prevent loops; the central broker must support \
-                        MQTT 5.0";
-            self.report.differs(self.head.id, what);
-            for line in self.section.all("topic").filter(|line| rules.is_both_ways(line.id)) {
-                self.report.differs(line.id, "needs MQTT 5.0 at the central broker");
+            // Who names the version may know that the central broker has no other.
+            let is_named = self.get("bridge_protocol_version").is_some();
+            let verdict = if is_named { Verdict::Dropped } else { Verdict::Differs };
+            let what = "topics that go both ways come in only if the central broker supports MQTT 5.0; if it \
+                        does not, use different topics for the two directions";
+            for line in self.section.all("topic").filter(|line| rules.comes_back(line.id)) {
+                self.report.say(line.id, verdict, what);
             }
         }
-        let origin = self
-            .get("bridge_protocol_version")
-            .map_or_else(|| "MQTT 3.1.1 unless topics go both ways".to_owned(), |line| self.origin(line));
+        let given = self.get("bridge_protocol_version");
+        let origin = given
+            .map_or_else(|| "MQTT 3.1.1 unless topics go both ways".into(), |line| self.report.origin(line));
         self.table.set("protocol", i64::from(self.protocol), origin);
         if let Some(line) = self.get("bridge_protocol_version") {
             self.report.carried(line.id, format!("protocol = {}", self.protocol));
@@ -276,7 +264,7 @@ impl<'a> Bridge<'a, '_> {
         let id = format!("{host}.{name}");
         self.report.differs(
             self.head.id,
-            format!("client_id = \"{id}\", as Mosquitto makes it on this machine: change it if the bridge moves to another one"),
+            format!("its client ID {id} depends on this machine's name; remote_clientid sets a fixed one"),
         );
         self.table.set("client_id", id, "this machine's name and the bridge's");
         Ok(())
@@ -290,9 +278,9 @@ impl<'a> Bridge<'a, '_> {
         }
         let Some((line, password)) = password else { return };
         if user.is_none() {
-            return self.report.dropped(line.id, "without remote_username Mosquitto sends no password");
+            return self.report.same(line.id, "without remote_username Mosquitto sends no password");
         }
-        let origin = self.origin(line);
+        let origin = self.report.origin(line);
         match draft.secret(&format!("{name}.password"), &password) {
             Some(file) => {
                 self.report.carried(line.id, format!("password_file = \"{file}\""));
@@ -304,75 +292,6 @@ impl<'a> Bridge<'a, '_> {
                     "password, in the configuration itself: keep the file unreadable for other users",
                 );
                 self.table.set("password", password, origin);
-            }
-        }
-    }
-
-    fn certificates(&mut self) {
-        for (option, key) in
-            [("bridge_cafile", "ca_file"), ("bridge_certfile", "cert_file"), ("bridge_keyfile", "key_file")]
-        {
-            let other = match option {
-                "bridge_certfile" => Some("bridge_keyfile"),
-                "bridge_keyfile" => Some("bridge_certfile"),
-                _ => None,
-            };
-            let Some(line) = self.get(option) else { continue };
-            let is_missing =
-                |name: &str| self.get(name).is_none_or(|line| value::string(&line.value).is_err());
-            match value::string(&line.value) {
-                Ok(_) if other.is_some_and(is_missing) => {
-                    self.report.dropped(line.id, format!("needs {} too", other.unwrap_or_default()));
-                }
-                Ok(text) => {
-                    let path = self.paths.resolve(text, line, self.report);
-                    self.set(line, key, path.display().to_string());
-                    if key != "key_file" {
-                        self.paths.check_certificate(&path, false, line, self.report);
-                    }
-                }
-                Err(what) => self.report.dropped(line.id, what),
-            }
-        }
-        if let Some(line) = self.get("bridge_capath") {
-            self.report.dropped(
-                line.id,
-                "CA folders are not read, so the system's are trusted: put the certificates into one file and set ca_file",
-            );
-        }
-        self.trust();
-    }
-
-    fn trust(&mut self) {
-        if let Some((line, given)) = self.parsed("bridge_tls_use_os_certs", value::boolean) {
-            match given {
-                true if self.get("bridge_cafile").is_some() => {
-                    self.report.differs(line.id, "only the CAs of bridge_cafile are trusted");
-                }
-                true => {
-                    self.report.carried(line.id, "mqtts:// without ca_file: the system's CAs are trusted")
-                }
-                false => self.report.same(line.id, ""),
-            }
-        }
-        if let Some((line, given)) = self.parsed("bridge_insecure", value::boolean) {
-            match given {
-                false => self.report.same(line.id, "the central broker's name is verified"),
-                true => self.report.dropped(
-                    line.id,
-                    "the central broker's name is always verified: set server_name to the one in its certificate if they differ",
-                ),
-            }
-        }
-        if let Some(line) = self.get("bridge_tls_version") {
-            match line.value.split_whitespace().next().unwrap_or_default() {
-                "tlsv1.2" | "tlsv1.3" => self
-                    .report
-                    .same(line.id, "TLS 1.3 is used where the central broker supports it, else 1.2"),
-                other => {
-                    let what = format!("only TLS 1.2 and 1.3 are supported, not \"{}\"", value::shown(other));
-                    self.report.dropped(line.id, what);
-                }
             }
         }
     }
@@ -460,22 +379,18 @@ impl<'a> Bridge<'a, '_> {
         {
             let most = i64::from(WINDOW_MAX);
             let kept = if count == 0 { most } else { count.min(most) };
-            let origin = self.origin(line);
+            let origin = self.report.origin(line);
             self.table.set("window", kept, origin);
         }
     }
 
     fn other_options(&mut self) {
         self.notifications();
-        match self.parsed("try_private", value::boolean) {
-            Some((line, false)) => {
-                self.report.same(line.id, "the central broker is not told that this is a bridge")
-            }
-            Some((line, true)) => {
-                let what = "the central broker is not told that this is a bridge; in MQTT 5.0 No Local and a property against loops do the same";
-                self.report.differs(line.id, what);
-            }
-            None => {}
+        if let Some((line, _)) = self.parsed("try_private", value::boolean) {
+            self.report.same(line.id, "loops are prevented without it, by No Local of MQTT 5.0");
+        }
+        if let Some((line, address)) = self.parsed("bridge_bind_address", value::ip_address) {
+            self.set(line, "local_address", address.to_string());
         }
         if let Some((line, keeps)) = self.parsed("bridge_outgoing_retain", value::boolean) {
             match keeps {
@@ -483,8 +398,7 @@ impl<'a> Bridge<'a, '_> {
                 false => self.report.carried(line.id, "retain = false in each [[bridge.out]]"),
             }
         }
-        if self.get("round_robin").is_some_and(|line| !self.report.is_settled(line.id)) {
-            let line = self.get("round_robin").expect("it was there a moment ago");
+        if let Some(line) = self.get("round_robin").filter(|line| !self.report.is_settled(line.id)) {
             self.report.same(line.id, "there is one address");
         }
         let Some(line) = self.get("start_type") else { return };
@@ -507,7 +421,7 @@ impl<'a> Bridge<'a, '_> {
         let topic = self.parsed("notification_topic", notification_topic);
         if let Some((line, false)) = wants {
             let here = "the state (0 or 1) is published only locally, to $SYS/broker/connection/NAME/state";
-            self.report.differs(line.id, here);
+            self.report.same(line.id, here);
             for line in [local.map(|(line, _)| line), topic.map(|(line, _)| line)].into_iter().flatten() {
                 self.report.same(line.id, "there are no notifications");
             }

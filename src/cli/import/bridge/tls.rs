@@ -1,0 +1,110 @@
+//! The options of a bridge about TLS.
+
+use std::path::Path;
+
+use tidegate_bridge::proxy::TEXT_BYTES_MAX;
+
+use super::Bridge;
+use crate::import::value;
+
+/// Where Linux distributions keep the system's CAs.
+const SYSTEM_CA_FOLDERS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
+
+impl Bridge<'_, '_> {
+    pub(super) fn uses_tls(&self) -> bool {
+        let os =
+            self.get("bridge_tls_use_os_certs").is_some_and(|line| value::boolean(&line.value) == Ok(true));
+        os || ["bridge_cafile", "bridge_capath", "bridge_certfile"]
+            .iter()
+            .any(|name| self.get(name).is_some())
+    }
+
+    pub(super) fn certificates(&mut self) {
+        for (option, key) in
+            [("bridge_cafile", "ca_file"), ("bridge_certfile", "cert_file"), ("bridge_keyfile", "key_file")]
+        {
+            let other = match option {
+                "bridge_certfile" => Some("bridge_keyfile"),
+                "bridge_keyfile" => Some("bridge_certfile"),
+                _ => None,
+            };
+            let Some(line) = self.get(option) else { continue };
+            let is_missing =
+                |name: &str| self.get(name).is_none_or(|line| value::string(&line.value).is_err());
+            match value::string(&line.value) {
+                Ok(_) if other.is_some_and(is_missing) => {
+                    self.report.dropped(line.id, format!("needs {} too", other.unwrap_or_default()));
+                }
+                Ok(text) => {
+                    let path = self.paths.resolve(text, line, self.report);
+                    self.set(line, key, path.display().to_string());
+                    if key != "key_file" {
+                        self.paths.check_certificate(&path, false, line, self.report);
+                    }
+                }
+                Err(what) => self.report.dropped(line.id, what),
+            }
+        }
+        self.ca_folder();
+        self.trust();
+        self.alpn();
+    }
+
+    fn ca_folder(&mut self) {
+        let Some(line) = self.get("bridge_capath") else { return };
+        let unread =
+            "CA folders are not read; put the certificates into one file, and name it in bridge_cafile";
+        if self.get("bridge_cafile").is_some() {
+            self.report.dropped(line.id, unread);
+        } else if SYSTEM_CA_FOLDERS.iter().any(|folder| Path::new(folder) == Path::new(&line.value)) {
+            self.report.carried(line.id, "mqtts:// without ca_file: the system's CAs are trusted");
+        } else {
+            self.report.lost(line.id, unread);
+        }
+    }
+
+    fn alpn(&mut self) {
+        let Some(line) = self.get("bridge_alpn") else { return };
+        if !self.uses_tls() {
+            self.report.same(line.id, "it has no effect without TLS");
+        } else if (1..=TEXT_BYTES_MAX).contains(&line.value.len()) {
+            self.set(line, "alpn", line.value.as_str());
+        } else {
+            self.report.dropped(line.id, format!("expected a name of 1 to {TEXT_BYTES_MAX} bytes"));
+        }
+    }
+
+    fn trust(&mut self) {
+        if let Some((line, given)) = self.parsed("bridge_tls_use_os_certs", value::boolean) {
+            match given {
+                true if self.get("bridge_cafile").is_some() => {
+                    self.report.differs(line.id, "only the CAs of bridge_cafile are trusted");
+                }
+                true => {
+                    self.report.carried(line.id, "mqtts:// without ca_file: the system's CAs are trusted")
+                }
+                false => self.report.same(line.id, ""),
+            }
+        }
+        if let Some((line, given)) = self.parsed("bridge_insecure", value::boolean) {
+            match given {
+                false => self.report.same(line.id, "the central broker's name is verified"),
+                true => self.report.dropped(
+                    line.id,
+                    "the central broker's name is always verified: if the address is not in its certificate, set bridge.server_name",
+                ),
+            }
+        }
+        if let Some(line) = self.get("bridge_tls_version") {
+            match line.value.split_whitespace().next().unwrap_or_default() {
+                "tlsv1.2" | "tlsv1.3" => self
+                    .report
+                    .same(line.id, "TLS 1.3 is used where the central broker supports it, else 1.2"),
+                other => {
+                    let what = format!("only TLS 1.2 and 1.3 are supported, not \"{}\"", value::shown(other));
+                    self.report.dropped(line.id, what);
+                }
+            }
+        }
+    }
+}

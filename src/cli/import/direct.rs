@@ -1,0 +1,72 @@
+//! `--config mosquitto.conf`: the importer's conversion, in memory, at each start and reload.
+
+use std::path::Path;
+
+use tidegate_bridge::config::LinkConfig;
+use tidegate_settings::{
+    ConvertedFile, Environment, KeySource, Loaded, Overrides, SettingsError, load_converted,
+};
+
+use super::command::Disk;
+use super::report::{Finding, Report, Verdict};
+use super::{Files, Target, import, options};
+
+/// Lines that a refusal names.
+const LOSSES_SHOWN_MAX: usize = 10;
+
+/// Whether the file is Mosquitto's: by its first option, or by its name if it has none.
+pub(crate) fn is_mosquitto_conf(file: &Path) -> bool {
+    // A pipe can be read only once.
+    if !file.is_file() || file.extension().is_some_and(|extension| extension == "toml") {
+        return false;
+    }
+    let is_named = file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("mosquitto"));
+    let text = Disk.read(file).unwrap_or_default();
+    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let Some(first) = lines.find(|line| !line.is_empty() && !line.starts_with('#')) else { return is_named };
+    let (option, value) = first.split_once([' ', '\t']).unwrap_or((first, ""));
+    let is_toml = option.starts_with('[') || option.contains('=') || value.trim_start().starts_with('=');
+    !is_toml && (is_named || options::find(options::canonical(option)).is_some())
+}
+
+/// Loads a mosquitto.conf, with the variables and flags above it.
+///
+/// # Errors
+/// When a listener, a bridge or a protection would be lost, or the result is invalid.
+pub(crate) fn load(
+    file: &Path,
+    environment: &Environment,
+    flags: &Overrides,
+) -> Result<Loaded, SettingsError> {
+    let import = import(file, &Disk, Target::Memory).map_err(SettingsError::whole)?;
+    if let Some(refusal) = refusal(file, &import.report) {
+        return Err(refusal);
+    }
+    let config = ConvertedFile { path: file.to_owned(), text: import.config, places: import.places };
+    let mut loaded = load_converted(&config, environment, flags)?;
+    loaded.settings.access.converted = import.in_memory;
+    loaded.warnings.extend(import.report.causes(Verdict::Dropped).map(Finding::to_string));
+    let is_lossy = |link: &&LinkConfig| link.out.iter().any(|rule| !rule.keep_qos0);
+    let lossy = &mut loaded.settings.lossy_bridges;
+    lossy.extend(loaded.settings.bridges.iter().filter(is_lossy).map(|link| link.bridge().to_owned()));
+    lossy.dedup();
+    loaded.warnings.extend(lossy.iter().map(|name| {
+        format!(
+            "bridge \"{name}\" drops messages in an outage, because QoS 0 is not queued; add this line to {}: \
+             queue_qos0_messages true",
+            file.display()
+        )
+    }));
+    Ok(loaded)
+}
+
+fn refusal(file: &Path, report: &Report) -> Option<SettingsError> {
+    let losses = report.causes(Verdict::Lost).take(LOSSES_SHOWN_MAX);
+    let lines: String = losses.map(|it| format!("\n{}: {}: {}", it.place, it.option, it.text)).collect();
+    let what = format!("a listener, a bridge or a protection would be lost; change these lines:{lines}");
+    (!lines.is_empty()).then(|| SettingsError {
+        place: KeySource::File(file.into()),
+        key: String::new(),
+        what,
+    })
+}

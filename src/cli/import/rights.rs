@@ -1,0 +1,140 @@
+//! What the clients of each listener may do.
+//!
+//! There is one ACL here. Where Mosquitto's listeners have different ACL files, or some have none, the
+//! listeners are named after their ports, and the rules name them.
+
+use super::acl::{self, Acl};
+use super::report::{Report, Verdict};
+use super::source::{Line, Section, Source};
+use super::toml::{Lines, Table, one_line};
+use super::{Draft, Paths, Target};
+
+/// The file that is written beside the configuration.
+const ACL_NAME: &str = "acl";
+
+/// An ACL file, and the first line that names it.
+struct File<'a> {
+    line: &'a Line,
+    path: String,
+    acl: Acl,
+}
+
+/// Writes the ACL for `listeners`, which are the sources of those in the draft.
+pub fn rights(
+    source: &Source,
+    listeners: &[&Section],
+    paths: &Paths<'_>,
+    draft: &mut Draft,
+    report: &mut Report,
+) {
+    let scopes: Vec<&Section> = listeners.iter().map(|listener| source.access_of(listener)).collect();
+    // Without any, the draft has the default listener.
+    let scopes = if scopes.is_empty() { vec![&source.security] } else { scopes };
+    let mut files = Vec::new();
+    let used: Vec<Option<usize>> =
+        scopes.iter().map(|scope| Some(read(scope.get("acl_file")?, &mut files, paths, report))).collect();
+    let has_passwords = draft.access.value("password_file").is_some();
+    for ((scope, file), table) in scopes.iter().zip(&used).zip(&mut draft.listeners) {
+        let for_users = scope.get("acl_file").filter(|_| file.is_some_and(|at| files[at].acl.names_users()));
+        if scope.get("password_file").is_none() && table.value("user_from_cert").is_none() {
+            unchecked_names(for_users, has_passwords, table, report);
+        }
+    }
+    for line in source.access_sections().filter_map(|section| section.get("acl_file")) {
+        report.same(line.id, "");
+    }
+    let Some(first) = files.first() else { return };
+    let lines = merged(&files, &used, listeners, &mut draft.listeners, report);
+    let file = draft.converted(ACL_NAME, &first.path, &lines);
+    if draft.target == Target::Text {
+        let what = format!(
+            "the ACL has another format here: use --output DIR, which writes the file \"{ACL_NAME}\""
+        );
+        report.say(first.line.id, Verdict::Dropped, what);
+    }
+    // Without an ACL everything would be allowed, so a file is named in any case.
+    draft.access.set("acl_file", file.as_deref().unwrap_or(ACL_NAME), report.origin(first.line));
+    draft.access.set("denied_will", "drop", "as in Mosquitto, the client is admitted");
+}
+
+/// Adds the file that a line names, unless it is there, and returns its index. One that cannot be read
+/// allows nothing.
+fn read<'a>(line: &'a Line, files: &mut Vec<File<'a>>, paths: &Paths<'_>, report: &mut Report) -> usize {
+    report.carried(line.id, "access.acl_file");
+    files.iter().position(|file| file.line.value == line.value).unwrap_or_else(|| {
+        let (path, text) = paths.read(line, report).unwrap_or_default();
+        files.push(File { line, acl: acl::convert(&path, &text, report), path });
+        files.len() - 1
+    })
+}
+
+/// A listener without a password file believes any user name in Mosquitto. `for_users`: the line of its ACL,
+/// if that depends on these names.
+fn unchecked_names(for_users: Option<&Line>, has_passwords: bool, table: &mut Table, report: &mut Report) {
+    match (for_users, has_passwords) {
+        (None, true) if table.value("allow_anonymous") != Some("false") => {
+            table.set("ignore_credentials", true, "it has no password file");
+        }
+        (None, _) => {}
+        (Some(line), true) => report.dropped(
+            line.id,
+            "clients that give a user name need its password here too; name the password_file for this listener",
+        ),
+        (Some(line), false) => report.dropped(
+            line.id,
+            "rules for users never apply: a user name counts only when it is authenticated; add a password_file",
+        ),
+    }
+}
+
+/// The rules of all files. `used` has the index of each listener's file.
+fn merged(
+    files: &[File<'_>],
+    used: &[Option<usize>],
+    listeners: &[&Section],
+    tables: &mut [Table],
+    report: &Report,
+) -> Lines {
+    let place = |line: &Line| Some(report.place(line.id).clone());
+    let (mut lines, mut names) = (Lines::new(), Vec::new());
+    for ((listener, file), table) in listeners.iter().zip(used).zip(tables) {
+        if file.is_some() && files.len() == 1 {
+            continue;
+        }
+        let name = name_of(listener, &names);
+        table.set("name", name.as_str(), "for the ACL");
+        let condition = format!(" listener {name}");
+        match file {
+            Some(at) => lines.extend(files[*at].acl.lines(&condition)),
+            None => {
+                lines.push((format!("allow everything{condition}"), listener.head.as_ref().and_then(place)))
+            }
+        }
+        names.push(name);
+    }
+    if let [only] = files {
+        lines.extend(only.acl.lines(""));
+    }
+    // An empty file stays empty: a reload takes that for a file that is being written.
+    if files.iter().all(|file| file.acl.is_blank()) && lines.is_empty() {
+        return lines;
+    }
+    let sources: Vec<_> = files.iter().map(|file| one_line(&file.path)).collect();
+    let head = [
+        format!("# Written by `tidegate import-mosquitto` from {}.", sources.join(", ")),
+        "# The first rule that matches decides; what no rule allows is denied.".to_owned(),
+    ];
+    head.into_iter().map(|line| (line, None)).chain(lines).collect()
+}
+
+/// The listener's port, or "unix", with a number behind it if that is `taken`.
+fn name_of(listener: &Section, taken: &[String]) -> String {
+    let line = listener.head.as_ref().or(listener.get("port"));
+    let word = line.and_then(|line| line.value.split_whitespace().next());
+    let port = match word.and_then(|word| super::value::integer(word).ok()) {
+        Some(0) => "unix".to_owned(),
+        port => port.unwrap_or(super::listener::PORT_DEFAULT).to_string(),
+    };
+    let numbered = (2..).map(|number| format!("{port}-{number}"));
+    [port.clone()].into_iter().chain(numbered).find(|name| !taken.contains(name)).expect("numbers do not end")
+}
