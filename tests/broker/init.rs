@@ -249,6 +249,14 @@ fn a_mosquitto_configuration_is_taken_over_and_only_the_rest_is_asked() {
     assert!(text.contains("\n[admin]\nhttp = \"127.0.0.1:9883\"\n"), "the page is on: {text}");
     assert!(said(&done).contains("tidegate run --config"), "{}", said(&done));
     assert_eq!(files(folder.path()), ["tidegate.toml"]);
+
+    std::fs::write(&file, "connection up\naddress 127.0.0.1:1\ntopic tele/# out 1\n").unwrap();
+    let done = init(folder.path(), &["--from-mosquitto", &file, "--yes", "--no-test", "--force"], "");
+    assert!(done.status.success(), "{}", said(&done));
+    let text = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
+    for line in ["\nkeep_qos0 = true", "\nstalled_sessions_give_way = true"] {
+        assert!(text.contains(line), "as without Mosquitto: {text}");
+    }
 }
 
 #[test]

@@ -49,11 +49,12 @@ impl Acl {
         self.rules.iter().any(|rule| matches!(rule.who, Who::User(_)) || rule.topic.contains("%u"))
     }
 
-    /// The rules in our format, each with `condition` at its end.
-    pub(crate) fn lines(&self, condition: &str) -> Lines {
+    /// The rules in our format, each with `condition` at its end. `named_at`: the line that names the file.
+    pub(crate) fn lines(&self, condition: &str, named_at: Option<&SourceLine>) -> Lines {
         // Mosquitto grants every SUBSCRIBE, and checks each message.
         let subscribe = ["#", "$SYS/#"].into_iter().filter(|_| !self.rules.is_empty());
-        let subscribe = subscribe.map(|filter| (format!("allow subscribe \"{filter}\"{condition}"), None));
+        let subscribe =
+            subscribe.map(|filter| (format!("allow subscribe \"{filter}\"{condition}"), named_at.cloned()));
         let rules = self.rules.iter().map(|rule| {
             let start =
                 rule.grants.map_or("deny read,write".to_owned(), |actions| format!("allow {actions}"));
@@ -200,7 +201,7 @@ mod tests {
 
     fn converted(text: &str) -> (String, Report) {
         let mut report = Report::default();
-        let lines = convert("acl", text, &mut report).lines("").into_iter();
+        let lines = convert("acl", text, &mut report).lines("", None).into_iter();
         let rules = lines.filter_map(|(rule, place)| place.and(Some(rule))).collect::<Vec<_>>().join("\n");
         (rules, report)
     }

@@ -156,6 +156,12 @@ impl Report {
         (finding.verdict, finding.is_implied) = (Some(Verdict::Lost), false);
     }
 
+    /// The line has no effect after all, whatever was said about it.
+    pub(crate) fn void(&mut self, line: LineId, text: impl ToString) {
+        let finding = &mut self.findings[line.0];
+        (finding.verdict, finding.text) = (Some(Verdict::Same), text.to_string());
+    }
+
     pub(crate) fn advise(&mut self, text: impl ToString) {
         self.advice.push(text.to_string());
     }

@@ -4,10 +4,11 @@
 //! listeners are named after their ports, and the rules name them.
 
 use super::acl::{self, Acl};
-use super::report::{Report, Verdict};
+use super::listener::PORT_DEFAULT;
+use super::report::Report;
 use super::source::{Line, Section, Source};
 use super::toml::{Lines, Table, one_line};
-use super::{Draft, Paths, Target};
+use super::{Draft, Paths, Target, value};
 
 /// The file that is written beside the configuration.
 const ACL_NAME: &str = "acl";
@@ -50,7 +51,7 @@ pub fn rights(
         let what = format!(
             "the ACL has another format here: use --output DIR, which writes the file \"{ACL_NAME}\""
         );
-        report.say(first.line.id, Verdict::Dropped, what);
+        report.dropped(first.line.id, what);
     }
     // Without an ACL everything would be allowed, so a file is named in any case.
     draft.access.set("acl_file", file.as_deref().unwrap_or(ACL_NAME), report.origin(first.line));
@@ -96,6 +97,7 @@ fn merged(
     report: &Report,
 ) -> Lines {
     let place = |line: &Line| Some(report.place(line.id).clone());
+    let rules = |file: &File<'_>, condition: &str| file.acl.lines(condition, place(file.line).as_ref());
     let (mut lines, mut names) = (Lines::new(), Vec::new());
     for ((listener, file), table) in listeners.iter().zip(used).zip(tables) {
         if file.is_some() && files.len() == 1 {
@@ -105,7 +107,7 @@ fn merged(
         table.set("name", name.as_str(), "for the ACL");
         let condition = format!(" listener {name}");
         match file {
-            Some(at) => lines.extend(files[*at].acl.lines(&condition)),
+            Some(at) => lines.extend(rules(&files[*at], &condition)),
             None => {
                 lines.push((format!("allow everything{condition}"), listener.head.as_ref().and_then(place)))
             }
@@ -113,7 +115,7 @@ fn merged(
         names.push(name);
     }
     if let [only] = files {
-        lines.extend(only.acl.lines(""));
+        lines.extend(rules(only, ""));
     }
     // An empty file stays empty: a reload takes that for a file that is being written.
     if files.iter().all(|file| file.acl.is_blank()) && lines.is_empty() {
@@ -131,9 +133,9 @@ fn merged(
 fn name_of(listener: &Section, taken: &[String]) -> String {
     let line = listener.head.as_ref().or(listener.get("port"));
     let word = line.and_then(|line| line.value.split_whitespace().next());
-    let port = match word.and_then(|word| super::value::integer(word).ok()) {
+    let port = match word.and_then(|word| value::integer(word).ok()) {
         Some(0) => "unix".to_owned(),
-        port => port.unwrap_or(super::listener::PORT_DEFAULT).to_string(),
+        port => port.unwrap_or(PORT_DEFAULT).to_string(),
     };
     let numbered = (2..).map(|number| format!("{port}-{number}"));
     [port.clone()].into_iter().chain(numbered).find(|name| !taken.contains(name)).expect("numbers do not end")

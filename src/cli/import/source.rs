@@ -315,7 +315,7 @@ impl Reader<'_> {
             for at in (0..section.lines.len()).rev() {
                 if section.lines[at].name == line.name {
                     let old = section.lines.remove(at);
-                    self.report.same(old.id, format!("{place} overrides it"));
+                    self.report.void(old.id, format!("{place} overrides it"));
                 }
             }
         }
@@ -348,7 +348,7 @@ impl Source {
             return;
         }
         for line in self.listeners.remove(at).lines {
-            report.same(line.id, "it comes before the first listener, where it has no effect in Mosquitto");
+            report.void(line.id, "it comes before the first listener, where it has no effect in Mosquitto");
         }
         self.default_listener = None;
     }

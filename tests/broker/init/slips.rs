@@ -64,6 +64,7 @@ fn an_acl_is_checked_against_the_password_file_and_for_mosquittos_format() {
             "acl:2: the rule is for user \"pump1\", who is not in the password file; did you mean \"pump-1\"?",
         ),
         ("group g pump-1 zoe\nallow all a group g\n", 0, "acl:2: the rule is for user \"zoe\""),
+        ("deny everything listener lan\n", 2, "acl:1: no listener has name = \"lan\""),
         ("deny write a/*\n", 0, "acl:1: * is not a wildcard"),
         (
             "allow all /queue/orders\n",

@@ -52,10 +52,9 @@ fn a_listener_that_would_let_nobody_in_or_whose_files_are_not_the_common_ones_is
     let users = "per_listener_settings true\nlistener 1 127.0.0.1\npassword_file passwd\n";
     for (text, why) in [
         (format!("{open}listener 2\nallow_anonymous false"), "no client could connect"),
-        (format!("{open}listener 2\npassword_file missing"), "is not carried over"),
+        (format!("{open}listener 2\npassword_file missing"), "no such file"),
         (format!("{users}listener 2\npassword_file other-passwd"), "another password_file"),
         (format!("{users}listener 2"), "no client could connect"),
-        (format!("{open}acl_file acl\nlistener 2\nallow_anonymous true"), "has no acl_file"),
         (
             "allow_anonymous true\nlistener 1 127.0.0.1\nlistener 1 127.0.0.1".into(),
             "has its address already",
@@ -89,26 +88,58 @@ fn where_no_listener_is_left_nobody_comes_in() {
 }
 
 #[test]
-fn a_rule_for_a_user_is_not_for_whoever_claims_the_name_and_a_session_is_its_users() {
-    let (import, _) = doors("listener 1883\nallow_anonymous true\nacl_file acl");
-    assert!(said(&import, "acl_file").1.contains("a user name counts only when it is authenticated"));
-    let (import, _) = doors("listener 1883\npassword_file passwd\nacl_file acl");
-    assert!(!said(&import, "acl_file").1.contains("authenticated"));
-    assert_eq!(said(&import, "sessions (not given)").0, Verdict::Differs);
-    let report = import.report.to_string();
-    let told =
-        "defaults that differ from Mosquitto's, see above: max_packet_size, max_queued_messages, sessions\n";
-    assert!(report.contains(told), "{report}");
+fn a_protection_without_a_counterpart_leaves_nobody_a_way_in() {
+    let certificates = "listener 8883\ncertfile /c\nkeyfile /k\ncafile /a\nrequire_certificate true\n\
+                        use_identity_as_username true";
+    let lines = [
+        "plugin /usr/lib/mosquitto_dynamic_security.so",
+        "auth_plugin /go-auth.so",
+        "global_plugin /any.so",
+        "clientid_prefixes secure-",
+        "allow_zero_length_clientid false",
+    ];
+    for listener in [certificates, "password_file passwd", "listener 1\npassword_file passwd", ""] {
+        for (first, line) in lines.iter().flat_map(|line| [("", line), ("per_listener_settings true", line)])
+        {
+            let text = format!("{first}\n{listener}\n{line}\n");
+            let import = files(&text).import(Target::Folder).unwrap();
+            let (name, _) = line.split_once(' ').unwrap();
+            assert!(
+                import.report.causes(Verdict::Lost).any(|it| it.option == name),
+                "{text}{}",
+                import.report
+            );
+            let settings = checked(&import).unwrap().settings;
+            assert!(
+                matches!(&settings.listeners[..], [only] if !only.anonymous && only.tls.is_none()),
+                "{text}"
+            );
+            let in_force = settings.access.password_file.unwrap();
+            let users = import.files.iter().find(|file| in_force.ends_with(&file.name)).unwrap();
+            assert!(users.content.lines().all(|line| line.starts_with('#')), "{text}");
+        }
+    }
+    let (import, found) =
+        doors("plugin /lib/mosquitto_message_timestamp.so\nlistener 1\nallow_anonymous true");
+    assert_eq!((said(&import, "plugin").0, found[0].1), (Verdict::Dropped, true));
 }
 
 #[test]
-fn differences_between_listeners_that_share_files_are_told() {
-    let (import, _) = doors(
-        "per_listener_settings true\nlistener 1 127.0.0.1\nallow_anonymous true\n\
-         listener 2 127.0.0.1\npassword_file passwd\nacl_file acl",
+fn a_rule_for_a_user_is_not_for_whoever_claims_the_name() {
+    let (import, _) = doors("listener 1883\nallow_anonymous true\nacl_file acl");
+    assert!(said(&import, "acl_file").1.contains("a user name counts only when it is authenticated"));
+    assert!(!import.report.is_complete());
+    let (import, _) = doors("listener 1883\npassword_file passwd\nacl_file acl");
+    assert!(import.report.is_complete(), "{}", import.report);
+}
+
+#[test]
+fn a_listener_without_an_acl_beside_one_with_an_acl_is_named_in_the_rules() {
+    let (import, found) = doors(
+        "per_listener_settings true\nlistener 1 127.0.0.1\nallow_anonymous true\nlistener 1 127.0.0.2\n\
+         allow_anonymous true\nlistener 2\nallow_anonymous true\npassword_file passwd\nacl_file acl",
     );
-    let (verdict, text) = said(&import, "listener");
-    assert_eq!(verdict, Verdict::Differs);
-    assert!(text.contains("need its password") && text.contains("apply to its users too"), "{text}");
-    assert!(import.files[1].content.contains("allow all \"#\" anonymous"), "{:?}", import.files);
+    assert!(import.report.is_complete() && found.len() == 3, "{}", import.report);
+    let rules = &import.files[1].content;
+    assert!(rules.contains("\nallow everything listener 1\nallow everything listener 1-2\n"), "{rules}");
 }

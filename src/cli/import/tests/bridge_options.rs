@@ -2,20 +2,20 @@
 //! that needs something done.
 
 use super::{imported, said};
-use crate::import::Verdict::{self, Carried, Differs, Dropped, Same};
+use crate::import::Verdict::{self, Carried, Differs, Dropped, Lost, Same};
 
 /// Option, value, and what becomes of it.
 const OPTIONS: [(&str, &str, Verdict); 49] = [
     ("address", "up.example.com:1884", Carried),
     ("addresses", "up.example.com:1884", Carried),
-    ("bridge_alpn", "x-amzn-mqtt-ca", Dropped),
+    ("bridge_alpn", "x-amzn-mqtt-ca", Carried),
     ("bridge_attempt_unsubscribe", "true", Differs),
-    ("bridge_bind_address", "192.0.2.7", Dropped),
+    ("bridge_bind_address", "192.0.2.7", Carried),
     ("bridge_cafile", "/ca.pem", Carried),
-    ("bridge_capath", "/certs", Dropped),
+    ("bridge_capath", "/certs", Lost),
     ("bridge_certfile", "/c.pem\nbridge_keyfile /c.key", Carried),
-    ("bridge_ciphers", "DEFAULT", Dropped),
-    ("bridge_ciphers_tls1.3", "TLS_AES_128_GCM_SHA256", Dropped),
+    ("bridge_ciphers", "DEFAULT", Differs),
+    ("bridge_ciphers_tls1.3", "TLS_AES_128_GCM_SHA256", Differs),
     ("bridge_identity", "gw\nbridge_psk 1234", Dropped),
     ("bridge_insecure", "true", Dropped),
     ("bridge_keyfile", "/c.key\nbridge_certfile /c.pem", Carried),
@@ -26,16 +26,16 @@ const OPTIONS: [(&str, &str, Verdict); 49] = [
     ("bridge_psk", "1234\nbridge_identity gw", Dropped),
     ("bridge_receive_maximum", "30", Carried),
     ("bridge_reload_type", "immediate", Same),
-    ("bridge_require_ocsp", "true", Dropped),
+    ("bridge_require_ocsp", "true", Lost),
     ("bridge_session_expiry_interval", "60\nbridge_protocol_version mqttv50", Carried),
-    ("bridge_tcp_keepalive", "60 10 3", Dropped),
-    ("bridge_tcp_user_timeout", "30000", Dropped),
+    ("bridge_tcp_keepalive", "60 10 3", Differs),
+    ("bridge_tcp_user_timeout", "30000", Differs),
     ("bridge_tls_use_os_certs", "true", Carried),
     ("bridge_tls_version", "tlsv1.3", Same),
     ("cleansession", "true", Differs),
     ("clientid", "gw", Carried),
     ("connection", "second", Differs),
-    ("idle_timeout", "60", Dropped),
+    ("idle_timeout", "60", Same),
     ("keepalive_interval", "30", Carried),
     ("local_cleansession", "true", Differs),
     ("local_clientid", "local", Same),
@@ -51,9 +51,9 @@ const OPTIONS: [(&str, &str, Verdict); 49] = [
     ("restart_timeout", "5 60", Carried),
     ("round_robin", "false\naddress up.example.com other.example.com", Same),
     ("start_type", "lazy", Dropped),
-    ("threshold", "10", Dropped),
+    ("threshold", "10", Same),
     ("topic", "cmd/# in 1", Carried),
-    ("try_private", "true", Differs),
+    ("try_private", "true", Same),
     ("username", "gw", Carried),
 ];
 
@@ -88,7 +88,7 @@ fn each_option_of_a_bridge_is_carried_over_or_named_with_its_remedy_and_in_the_m
         if verdict != expected {
             wrong.push(format!("{option}: {verdict:?}, not {expected:?}: {text}"));
         }
-        if verdict == Dropped {
+        if verdict >= Dropped {
             assert!(text.len() > 20, "{option} is left out without a remedy: {text}");
             left_out.push(option);
         }

@@ -105,7 +105,6 @@ fn the_default_listener_is_there_exactly_where_mosquitto_opens_it() {
         ("tls_version tlsv1.2", false),
         ("require_certificate false\nuse_identity_as_username false", false),
         ("use_username_as_clientid false", false),
-        ("use_username_as_clientid true", true),
         ("socket_domain ipv4", true),
         ("ciphers HIGH", true),
     ] {
@@ -181,6 +180,7 @@ fn a_listener_binds_what_it_bound() {
         ("listener 1883 ::1\nsocket_domain ipv6", &["mqtt://[::1]:1883"]),
         ("listener 1883 localhost\nsocket_domain ipv6", &["mqtt://[::1]:1883"]),
         ("listener 9001 0.0.0.0\nprotocol websockets", &["ws://0.0.0.0:9001"]),
+        ("listener 9001 lo\nprotocol websockets", &["ws://127.0.0.1:9001"]),
         ("listener 0 /run/a b.sock", &["mqtt+unix:///run/a b.sock"]),
         ("listener 1 127.0.0.1\nlistener 2 127.0.0.1\nmount_point x/", &["mqtt://127.0.0.1:1"]),
         (
@@ -211,11 +211,15 @@ fn a_listener_whose_protection_has_no_counterpart_is_left_out() {
         ("listener 1884 127.0.0.1\nsocket_domain ipv6".into(), "does not fit"),
         ("listener 1884 127.0.0.1\nprotocol http_api".into(), "no protocol"),
         ("listener 0".into(), "its path is missing"),
+        ("listener 1884\nuse_username_as_clientid true".into(), "choose their own client IDs"),
+        ("listener 1884\naccept_protocol_versions 5".into(), "all versions"),
+        (format!("{tls}tls_version tlsv1.3"), "TLS 1.2 is accepted"),
     ] {
         let (import, loaded) = imported(&format!("allow_anonymous true\nport 1883\n{text}\n"));
         assert_eq!(loaded.settings.listeners.len(), 1, "{text}");
-        let (verdict, said) = said(&import, "listener");
-        assert!(verdict == Verdict::Dropped && said.contains(why), "{text}: {said}");
+        assert!(said(&import, "listener").1.contains(why), "{text}: {}", import.report);
+        let losses: Vec<_> = import.report.causes(Verdict::Lost).collect();
+        assert!(matches!(losses[..], [only] if only.text.contains(why)), "{text}: {losses:?}");
     }
 }
 
@@ -229,7 +233,7 @@ fn the_option_that_keeps_a_listener_out_is_told_so_at_its_own_line() {
         ("max_qos", "the listener of ".to_owned()),
     ] {
         let (verdict, said) = said(&import, option);
-        assert!(verdict == Verdict::Dropped && said.starts_with(&start), "{option}: {said}");
+        assert!(verdict >= Verdict::Dropped && said.starts_with(&start), "{option}: {said}");
     }
 }
 
@@ -266,7 +270,7 @@ fn a_bridge_becomes_a_link_with_its_rules() {
         "connection up\naddress a.example:8883 b.example:8884\nbridge_cafile /ca\nbridge_certfile /c\nbridge_keyfile /k\n\
          bridge_protocol_version mqttv50\nremote_clientid gw\nremote_username u\nremote_password p p\nkeepalive_interval 3\n\
          restart_timeout 10 30 60\nbridge_max_packet_size 5000\nbridge_receive_maximum 9\nbridge_session_expiry_interval 100\n\
-         bridge_outgoing_retain false\ntopic a/# both 1 l/ r/\ntopic \"\" out 0 x y\n",
+         bridge_alpn mqtt\nbridge_bind_address 192.0.2.7\nbridge_outgoing_retain false\ntopic a/# both 1 l/ r/\ntopic \"\" out 0 x y\n",
     );
     let link = &loaded.settings.bridges[0];
     let addresses: Vec<_> = link.addresses.iter().map(ToString::to_string).collect();
@@ -283,6 +287,8 @@ fn a_bridge_becomes_a_link_with_its_rules() {
         link.out.iter().map(|r| (&*r.filter, &*r.local_prefix, &*r.remote_prefix, r.qos, r.retain)).collect();
     assert_eq!(rules, [("a/#", "l/", "r/", Qos::AtLeastOnce, false), ("", "x", "y", Qos::AtMostOnce, false)]);
     assert!(link.inbound[0].retain);
+    assert_eq!(link.tls.as_ref().unwrap().alpn.as_deref(), Some("mqtt"));
+    assert_eq!(link.local_address, Some([192, 0, 2, 7].into()));
 }
 
 #[test]
@@ -297,7 +303,7 @@ fn a_bridge_that_cannot_be_what_it_was_is_left_out() {
         let (import, loaded) = imported(&format!("connection c\n{text}\n"));
         assert!(loaded.settings.bridges.is_empty(), "{text}");
         let (verdict, said) = said(&import, "connection");
-        assert!(verdict == Verdict::Dropped && said.contains(why), "{text}: {said}");
+        assert!(verdict == Verdict::Lost && said.contains(why), "{text}: {said}");
     }
 }
 
@@ -335,7 +341,7 @@ fn the_last_of_several_lines_holds_and_the_others_say_so() {
 fn unknown_options_are_told_with_the_one_that_was_probably_meant() {
     let (import, _) = imported("max_inflight_mesages 5\nfoo bar\n");
     assert!(said(&import, "max_inflight_mesages").1.contains("is \"max_inflight_messages\" meant?"));
-    assert_eq!(said(&import, "foo"), (Verdict::Dropped, "Mosquitto has no such option"));
+    assert_eq!(said(&import, "foo"), (Verdict::Lost, "Mosquitto has no such option; remove the line"));
 }
 
 #[test]
@@ -404,4 +410,38 @@ fn what_mosquitto_keeps_of_qos_0_for_a_bridge_becomes_keep_qos0() {
     }
     let (import, _) = imported("queue_qos0_messages true\nconnection up\naddress h\ntopic a in 1\n");
     assert_eq!(said(&import, "queue_qos0_messages").0, Verdict::Dropped);
+}
+
+#[test]
+fn both_ways_is_a_failure_where_the_file_names_a_version_without_no_local() {
+    for (version, is_complete) in
+        [("", true), ("bridge_protocol_version mqttv50", true), ("bridge_protocol_version mqttv311", false)]
+    {
+        let (import, _) = imported(&format!("connection c\naddress h\n{version}\ntopic a both 1\n"));
+        assert_eq!(import.report.is_complete(), is_complete, "{version}\n{}", import.report);
+    }
+}
+
+#[test]
+fn init_keeps_qos_0_through_an_outage_and_lets_stalled_sessions_give_way() {
+    let files = Memory::new("connection c\naddress h\ntopic a out 0\ntopic b out 1\n");
+    let import = files.import(Target::Init).unwrap();
+    let settings = checked(&import).unwrap().settings;
+    let rules: Vec<_> = settings.bridges[0].out.iter().map(|rule| (rule.qos, rule.keep_qos0)).collect();
+    assert_eq!(rules, [(Qos::AtLeastOnce, true); 2]);
+    assert!(settings.limits.stalled_sessions_give_way);
+    assert!(import.report.to_string().starts_with("To do: nothing.\n"), "{}", import.report);
+    let report = files.import(Target::Folder).unwrap().report.to_string();
+    assert!(report.starts_with("To do:\n  an outage drops QoS 0 messages"), "{report}");
+}
+
+#[test]
+fn the_report_begins_with_the_lines_to_change_and_leaves_out_what_follows_from_them() {
+    let text = "pid_file /run/m.pid\nuser m\nlog_dest topic\nallow_anonymous true\nlistener 1\nlistener 2\n\
+                max_qos 2\nmount_point a/\n";
+    let report = imported(text).0.report.to_string();
+    let lines: Vec<_> = report.lines().collect();
+    assert_eq!((lines[0], lines[3]), ("To do:", "Differences from Mosquitto:"), "{report}");
+    assert!(lines[1].contains(":8: mount_point: ") && lines[2].contains(":3: log_dest: "), "{report}");
+    assert!(lines.len() < 10 && !report.contains("pid_file") && !report.contains("max_qos"), "{report}");
 }

@@ -121,7 +121,7 @@ fn a_file_that_is_included_twice_or_by_itself_is_read_once() {
 #[test]
 fn a_file_that_cannot_be_read_is_an_error_with_its_place() {
     let error = Memory::default().import(Target::Text).unwrap_err();
-    assert_eq!(error.to_string(), "/etc/mosquitto/mosquitto.conf: there is no such file");
+    assert_eq!(error.to_string(), "/etc/mosquitto/mosquitto.conf: there is no such file; correct the path");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn no_secret_is_in_the_report_or_in_the_configuration_of_a_folder() {
     let files = Memory::new(text);
     for target in [Target::Text, Target::Folder] {
         let import = files.import(target).unwrap();
-        let report = import.report.to_string();
+        let report = import.report.in_full();
         assert!(!report.contains("hunter2") && !report.contains("0123456789abcdef"), "{report}");
         assert_eq!(import.config.contains("hunter2 hunter3"), target == Target::Text, "{}", import.config);
     }

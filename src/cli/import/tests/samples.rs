@@ -7,11 +7,11 @@ use super::*;
 type Sample = (&'static str, &'static str, &'static [&'static str]);
 
 const SAMPLES: [Sample; 16] = [
-    ("both-ways", include_str!("samples/both-ways.conf"), &[]),
+    ("both-ways", include_str!("samples/both-ways.conf"), &["5 topic"]),
     ("cloud-bridges", include_str!("samples/cloud-bridges.conf"), &[]),
-    ("debian", include_str!("samples/debian.conf"), &["3 pid_file", "8 log_dest"]),
+    ("debian", include_str!("samples/debian.conf"), &[]),
     ("empty", include_str!("samples/empty.conf"), &[]),
-    ("limits", include_str!("samples/limits.conf"), &["8 memory_limit", "15 check_retain_source"]),
+    ("limits", include_str!("samples/limits.conf"), &[]),
     (
         "mistakes",
         include_str!("samples/mistakes.conf"),
@@ -32,18 +32,14 @@ const SAMPLES: [Sample; 16] = [
             "0 listener",
         ],
     ),
-    ("old-style", include_str!("samples/old-style.conf"), &["7 user", "13 log_facility"]),
+    ("old-style", include_str!("samples/old-style.conf"), &[]),
     ("passwords", include_str!("samples/passwords.conf"), &[]),
     (
         "per-listener",
         include_str!("samples/per-listener.conf"),
         &["13 listener", "14 password_file", "15 allow_anonymous", "16 certfile", "17 keyfile"],
     ),
-    (
-        "plugin",
-        include_str!("samples/plugin.conf"),
-        &["2 plugin", "3 plugin_opt_config_file", "4 listener", "5 allow_anonymous", "0 listener"],
-    ),
+    ("plugin", include_str!("samples/plugin.conf"), &["2 plugin", "4 listener", "0 listener"]),
     (
         "protections",
         include_str!("samples/protections.conf"),
@@ -65,7 +61,6 @@ const SAMPLES: [Sample; 16] = [
             "16 protocol",
             "17 listener",
             "18 certfile",
-            "21 plugin_opt_x",
             "22 connection",
             "23 address",
             "24 bridge_identity",
@@ -75,12 +70,12 @@ const SAMPLES: [Sample; 16] = [
     ),
     ("tls-clients", include_str!("samples/tls-clients.conf"), &[]),
     ("unix", include_str!("samples/unix.conf"), &[]),
+    ("version-2-1", include_str!("samples/version-2-1.conf"), &[]),
     (
-        "version-2-1",
-        include_str!("samples/version-2-1.conf"),
-        &["11 proxy_protocol_v2_require_tls", "20 bridge_tcp_keepalive"],
+        "websockets",
+        include_str!("samples/websockets.conf"),
+        &["5 http_dir", "6 listener", "7 protocol", "8 certfile", "9 keyfile", "10 websockets_origin"],
     ),
-    ("websockets", include_str!("samples/websockets.conf"), &["5 http_dir", "10 websockets_origin"]),
     ("windows", include_str!("samples/windows.conf"), &[]),
 ];
 
@@ -104,7 +99,7 @@ fn each_sample_is_carried_over_but_for_the_lines_that_are_listed() {
             .report
             .findings()
             .iter()
-            .filter(|finding| finding.verdict == Some(Verdict::Dropped))
+            .filter(|finding| finding.verdict >= Some(Verdict::Dropped))
             .map(|finding| format!("{} {}", finding.place.line, finding.option))
             .collect();
         if dropped != left {

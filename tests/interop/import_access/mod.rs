@@ -1,6 +1,8 @@
 //! Included folders, and listeners with settings of their own: Mosquitto decides, then tidegate with what it
 //! imported.
 
+mod direct;
+
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -75,7 +77,7 @@ impl Site {
         let source = format!("{to}.conf");
         self.write(&source, config);
         let [source, output] = [self.shown(&source), self.shown(to)];
-        run_program(&["import-mosquitto", &source, "--output", &output], self.folder.path())
+        run_program(&["import-mosquitto", &source, "--output", &output, "--verbose"], self.folder.path())
     }
 
     /// Tidegate with what was imported `to` a folder.
@@ -219,7 +221,7 @@ fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do
     assert!(site.publish(local, &["-u", "ann", "-P", "Secret"]).success(), "it has no passwords to check");
     mosquitto.stop();
     let import = site.import(&config, "new");
-    assert_eq!(import.status.code(), Some(0), "{}", import.output);
+    assert_eq!(import.status.code(), Some(3), "{}", import.output);
     assert!(import.output.contains("clients that give a user name need its password"), "{}", import.output);
     let tidegate = site.tidegate("new");
     assert_eq!(decisions(), before, "{}", import.output);
@@ -230,7 +232,7 @@ fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do
 }
 
 /// Two listeners with users and rules of their own. One broker here has one of each: the second listener is
-/// left out, and the report says what to do: a second broker.
+/// left out, until a second broker serves it.
 #[test]
 fn a_listener_with_other_passwords_and_rules_lets_nobody_in_until_it_has_a_broker_of_its_own() {
     let Some(site) = Site::find() else { return };
@@ -263,7 +265,7 @@ fn a_listener_with_other_passwords_and_rules_lets_nobody_in_until_it_has_a_broke
     assert_eq!(import.status.code(), Some(3), "{}", import.output);
     for said in [
         ":5: listener: NOT carried over: the listener is left out: it has another password_file than",
-        "and there is one for all listeners; run a second broker",
+        "and there is one for all listeners; use the same one",
         ":6: password_file: NOT carried over",
         ":7: acl_file: NOT carried over",
     ] {
@@ -299,13 +301,8 @@ fn a_listener_with_pre_shared_keys_is_closed_and_the_report_names_the_line_and_w
     let clients =
         "TLS with pre-shared keys is not supported; give the clients certificates, or passwords over TLS";
     let bridge =
-        "TLS with pre-shared keys is not supported; give the bridge a certificate or a password over TLS";
-    for (line, option, said) in [
-        (4, "psk_hint", clients),
-        (5, "psk_file", clients),
-        (8, "bridge_psk", bridge),
-        (9, "bridge_identity", bridge),
-    ] {
+        "the bridge is left out: TLS with pre-shared keys is not supported; give the bridge a certificate";
+    for (line, option, said) in [(4, "psk_hint", clients), (6, "connection", bridge)] {
         let said = format!("new.conf:{line}: {option}: NOT carried over: {said}");
         assert!(import.output.contains(&said), "{said}\n{}", import.output);
     }

@@ -1,0 +1,275 @@
+//! `tidegate run --config mosquitto.conf`, beside Mosquitto with the same file.
+
+use std::io::{Read, Write as _};
+use std::net::{TcpListener, TcpStream};
+
+use super::*;
+use crate::harness::{Message, Proxy, Will};
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
+
+const RULES: &str = "topic read public/#\npattern read end/#\nuser admin\ntopic readwrite #\n\
+                     topic readwrite $aws/#\nuser ann\ntopic readwrite home/#\ntopic deny home/safe\n";
+const OTHER_RULES: &str = "pattern read end/#\npattern write public/#\nuser ann\ntopic read plant/#\n";
+
+impl Site {
+    /// Writes mosquitto.conf and the files that it may name. `{dir}` stands for their folder.
+    fn configure(&self, config: &str) -> String {
+        self.passwords("passwd", &["admin", "ann", "bob"]);
+        self.write("aclfile", RULES);
+        self.write("other-aclfile", OTHER_RULES);
+        let config = format!("{config}persistence_location {{dir}}\n").replace("{dir}", &self.shown(""));
+        self.write("mosquitto.conf", &config);
+        config
+    }
+
+    fn run(&self) -> Process {
+        let mut command = Command::new(program());
+        command.arg("run").arg("--config").arg(self.path("mosquitto.conf"));
+        let process = Process::start(&mut command, &self.path("tidegate.txt"));
+        eventually("the gateway", PATIENCE, || match self.log().contains(": ready") {
+            true => Ok(()),
+            false => Err(self.log()),
+        });
+        process
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.path("tidegate.txt")).unwrap()
+    }
+
+    /// Runs a command with the configuration.
+    fn command(&self, arguments: &[&str]) -> Stopped {
+        run_program(&[arguments, &["--config", &self.shown("mosquitto.conf")]].concat(), self.folder.path())
+    }
+}
+
+/// A listener for users with the main ACL, then `others`.
+fn per_listener(users: SocketAddr, others: &str) -> String {
+    format!(
+        "per_listener_settings true\nlistener {} 127.0.0.1\nallow_anonymous true\npassword_file {{dir}}/passwd\n\
+         acl_file {{dir}}/aclfile\n{others}",
+        users.port()
+    )
+}
+
+#[test]
+fn both_brokers_admit_and_deliver_the_same_with_the_same_file() {
+    let Some(site) = Site::find() else { return };
+    let [users, second] = [loopback(), loopback()];
+    let listener = format!("listener {} 127.0.0.1\nallow_anonymous true\n", second.port());
+    let common = "password_file {dir}/passwd\nacl_file {dir}/aclfile\n";
+    for config in [
+        format!("pid_file {{dir}}/pid\n{common}listener {} 127.0.0.1\n{listener}", users.port()),
+        per_listener(users, &listener),
+        per_listener(
+            users,
+            &format!("{listener}password_file {{dir}}/passwd\nacl_file {{dir}}/other-aclfile\n"),
+        ),
+    ] {
+        let config = site.configure(&config);
+        let decisions = || {
+            let mut said = String::new();
+            for address in [users, second] {
+                for who in [anonymous(), login("ann")] {
+                    rights(
+                        &who,
+                        address,
+                        users,
+                        &["public/a", "home/a", "home/safe", "plant/a", "$aws/a"],
+                        &mut said,
+                    );
+                }
+                site.doors(address, &mut said);
+                let _ =
+                    writeln!(said, "subscribes: {}", open(address, &login("bob")).subscribe("x", 1).is_ok());
+            }
+            said
+        };
+        let mosquitto = site.mosquitto(&config);
+        let before = decisions();
+        mosquitto.stop();
+        let tidegate = site.run();
+        assert_eq!(decisions(), before, "{config}");
+        tidegate.stop();
+        assert_has_both(&before);
+    }
+}
+
+#[test]
+fn a_file_that_would_lose_a_listener_a_bridge_or_a_protection_is_refused_at_its_line() {
+    let Some(site) = Site::find() else { return };
+    let start = format!("listener {} 127.0.0.1\npassword_file {{dir}}/passwd\n", loopback().port());
+    site.write("wrong-aclfile", "user ann\ntopic denied a\n");
+    for (lines, said) in [
+        ("plugin /lib/mosquitto_dynamic_security.so\n", "mosquitto.conf:3: plugin: plugins are not loaded"),
+        (
+            "acl_fiel {dir}/aclfile\n",
+            "mosquitto.conf:3: acl_fiel: Mosquitto has no such option; is \"acl_file\"",
+        ),
+        ("acl_file {dir}/missing\n", "mosquitto.conf:3: acl_file: "),
+        ("acl_file {dir}/wrong-aclfile\n", "wrong-aclfile:2: topic: expected read, write"),
+        ("mount_point a/\n", "mosquitto.conf:3: mount_point: "),
+        ("per_listener_settings true\n", "mosquitto.conf:3: per_listener_settings: move it"),
+        ("connection up\ntopic # out 1\n", "mosquitto.conf:3: connection: the bridge is left out"),
+    ] {
+        site.configure(&format!("{start}{lines}"));
+        for command in ["check", "run"] {
+            let done = site.command(&[command]);
+            assert!(done.status.code() == Some(2) && done.output.contains(said), "{lines}{}", done.output);
+        }
+    }
+    site.configure(&format!("{start}log_dest topic\nmax_inflight_messages 7\n"));
+    let done = site.command(&["check", "--set", "limits.sessions_max=77"]);
+    for said in ["mosquitto.conf:3: log_dest: NOT", "sessions_max = 77  # flag", "mosquitto.conf:4\n", "# OK"]
+    {
+        assert!(done.status.success() && done.output.contains(said), "{said}\n{}", done.output);
+    }
+}
+
+#[test]
+fn password_and_acl_files_are_read_again_where_they_are() {
+    let Some(site) = Site::find() else { return };
+    let address = loopback();
+    site.configure(&per_listener(address, ""));
+    let tidegate = site.run();
+    let bob_writes =
+        || carries(open(address, &login("bob")), "plant/a", open(address, &login("admin")), false);
+    assert!(!bob_writes() && login("eve").open(address).is_err());
+    site.passwords("passwd", &["admin", "bob", "eve"]);
+    site.write("aclfile", &format!("{RULES}user bob\ntopic write plant/#\n"));
+    tidegate.hang_up();
+    drop(open(address, &login("eve")));
+    assert!(bob_writes() && login("ann").open(address).is_err());
+    let explained = site.command(&["acl", "explain", "bob", "c", "write", "plant/a"]).output;
+    assert!(explained.contains("aclfile:10: allow write"), "{explained}");
+
+    for (rules, said) in [("topic wrote a\n", "aclfile:1: topic: "), ("", "aclfile: is empty")] {
+        site.write("aclfile", rules);
+        let done = site.command(&["reload"]);
+        assert!(!done.status.success() && done.output.contains(said), "{}", done.output);
+        assert!(bob_writes(), "the old rules stay");
+    }
+    tidegate.stop();
+}
+
+#[test]
+fn a_client_whose_will_is_denied_is_admitted_without_it_and_named() {
+    let Some(site) = Site::find() else { return };
+    let address = loopback();
+    site.configure(&per_listener(address, ""));
+    let tidegate = site.run();
+    let mut admin = open(address, &login("admin"));
+    admin.subscribe("#", 1).unwrap();
+    let first = login("ann").will(Will::new("plant/status", "denied", 1)).open(address).unwrap();
+    let why = site.command(&["why"]).output;
+    assert!(why.contains("without its will") && why.contains("plant/status"), "{why}");
+    drop(first);
+    drop(login("ann").will(Will::new("home/status", "end", 1)).open(address).unwrap());
+    assert!(admin.messages_until("end").unwrap().is_empty());
+    tidegate.stop();
+}
+
+#[test]
+fn an_offline_session_and_a_will_keep_the_rights_of_their_listener_across_a_kill() {
+    let Some(site) = Site::find() else { return };
+    let [users, local] = [loopback(), loopback()];
+    site.configure(&per_listener(
+        users,
+        &format!("listener {} 127.0.0.1\nallow_anonymous true\n", local.port()),
+    ));
+    site.write("conf.d/own.toml", "[limits]\nwill_grace = \"1s\"\n");
+    let tidegate = site.run();
+    let logger = Login::persistent(Version::V311, "logger");
+    let mut client = open(local, &logger);
+    client.subscribe("plant/#", 1).unwrap();
+    client.disconnect().unwrap();
+    let driver = open(local, &anonymous().will(Will::new("plant/driver", "end", 1)));
+    drop((tidegate, driver));
+
+    let tidegate = site.run();
+    open(users, &login("admin")).publish(&Message::new("plant/a", "while offline", 1)).unwrap();
+    let mut client = open(local, &logger);
+    let mut texts = [0, 1].map(|_| client.message().unwrap().text());
+    texts.sort_unstable();
+    assert_eq!(texts, ["end", "while offline"]);
+    tidegate.stop();
+}
+
+#[test]
+fn a_bridge_that_drops_in_an_outage_is_named_with_the_line_that_mends_it() {
+    let (Some(site), Some(tools)) = (Site::find(), Tools::find()) else { return };
+    let central = Upstream::start(&tools);
+    let (address, uplink) = (loopback(), Proxy::to(central.address()).unwrap());
+    uplink.cut();
+    let config = format!(
+        "listener {} 127.0.0.1\nallow_anonymous true\nconnection up\naddress {}\nrestart_timeout 1\n\
+         remote_username u\nremote_password a=b\ntopic tele/# out 0\n",
+        address.port(),
+        uplink.address()
+    );
+    site.configure(&config);
+    let tidegate = site.run();
+    let remedy = "queue_qos0_messages true";
+    assert!(site.log().contains(remedy), "{}", site.log());
+    assert!(site.command(&["status"]).output.contains(remedy));
+    site.configure(&format!("{remedy}\n{config}"));
+    let done = site.command(&["reload"]);
+    assert!(done.status.success() && !done.output.contains("drops messages"), "{}", done.output);
+    assert!(!site.command(&["status"]).output.contains(remedy));
+
+    let mut office = open(central.address(), &anonymous());
+    office.subscribe("tele/#", 1).unwrap();
+    let mut plug = open(address, &anonymous());
+    (0..50).for_each(|n| plug.send(&Message::new("tele/plug", n.to_string(), 0)).unwrap());
+    plug.publish(&Message::new("tele/plug", "end", 1)).unwrap();
+    uplink.mend();
+    assert_eq!(office.messages_until("end").unwrap().len(), 50);
+    tidegate.stop();
+}
+
+/// Refuses logins of MQTT 5.0 as an old broker does, and connects the first other one to `central`.
+fn without_mqtt_5(central: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let copy = |mut from: TcpStream, mut to: TcpStream| drop(std::io::copy(&mut from, &mut to));
+    std::thread::spawn(move || {
+        for mut near in listener.incoming().flatten() {
+            let mut connect = [0; 1024];
+            let bytes = near.read(&mut connect).unwrap();
+            if connect[..bytes].windows(5).any(|part| part == b"MQTT\x05") {
+                near.write_all(&[0x20, 2, 0, 1]).unwrap();
+                continue;
+            }
+            let mut far = TcpStream::connect(central).unwrap();
+            far.write_all(&connect[..bytes]).unwrap();
+            let (from, to) = (far.try_clone().unwrap(), near.try_clone().unwrap());
+            std::thread::spawn(move || copy(from, to));
+            return copy(near, far);
+        }
+    });
+    address
+}
+
+#[test]
+fn both_ways_to_a_broker_without_mqtt_5_costs_only_the_inbound_half() {
+    let (Some(site), Some(tools)) = (Site::find(), Tools::find()) else { return };
+    let (central, address) = (Upstream::start(&tools), loopback());
+    site.configure(&format!(
+        "listener {} 127.0.0.1\nallow_anonymous true\nconnection up\naddress {}\nnotifications false\n\
+         bridge_protocol_version mqttv311\ntopic lamp both 1\ntopic command in 1\n",
+        address.port(),
+        without_mqtt_5(central.address())
+    ));
+    let mut office = open(central.address(), &anonymous());
+    office.subscribe("lamp", 1).unwrap();
+    let tidegate = site.run();
+    assert!(site.log().contains("mosquitto.conf:7: topic: NOT carried over"), "{}", site.log());
+    let mut shed = open(address, &anonymous());
+    shed.subscribe("#", 1).unwrap();
+    shed.publish(&Message::new("lamp", "on", 1)).unwrap();
+    assert_eq!(office.message().unwrap().text(), "on");
+    office.publish(&Message::new("command", "end", 1)).unwrap();
+    assert_eq!(shed.messages_until("end").unwrap().len(), 1, "its own message, and no echo");
+    tidegate.stop();
+}
