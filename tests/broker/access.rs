@@ -315,7 +315,7 @@ fn a_file_that_is_wrong_leaves_everything_as_it_was_and_says_where() {
     let mut client = open(&gateway, Version::V5, "ann");
     let passwords = std::fs::read_to_string(gateway.folder().join("passwords")).unwrap();
     for (name, content, said) in [
-        ("acl", "deny all #\n\nallow everything #\n", "acl:3: \"everything\" is not an action"),
+        ("acl", "deny all #\n\nallow anything #\n", "acl:3: \"anything\" is not an action"),
         ("passwords", "bob:plain\n", "passwords:1: user \"bob\": the password is not hashed"),
         ("tidegate.toml", "[access]\npasword_file = \"x\"\n", "did you mean \"password_file\""),
         ("tidegate.toml", "[access]\npassword_file = \"missing\"\n", "missing: cannot be opened"),
