@@ -42,8 +42,8 @@ pub struct ListenerAccess {
     pub name: Option<Arc<str>>,
     /// It accepts clients without credentials.
     pub anonymous: bool,
-    /// User names and passwords are not checked: their clients are anonymous.
-    pub ignores_credentials: bool,
+    /// A client is the user that it names; its password is not checked.
+    pub trusts_user_names: bool,
 }
 
 /// Authentication and authorization settings.

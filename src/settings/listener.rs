@@ -113,8 +113,8 @@ pub struct Listener {
     pub mode: Option<u32>,
     /// Clients may come in that present nothing.
     pub anonymous: bool,
-    /// User names and passwords are not checked: their clients are anonymous.
-    pub ignores_credentials: bool,
+    /// A client is the user that it names; its password is not checked.
+    pub trusts_user_names: bool,
     /// Its name in ACL rules.
     pub name: Option<String>,
 }
@@ -122,8 +122,8 @@ pub struct Listener {
 impl Listener {
     /// What applies to its clients.
     pub fn access(&self) -> ListenerAccess {
-        let (anonymous, ignores_credentials) = (self.anonymous, self.ignores_credentials);
-        ListenerAccess { name: self.name.as_deref().map(Into::into), anonymous, ignores_credentials }
+        let (anonymous, trusts_user_names) = (self.anonymous, self.trusts_user_names);
+        ListenerAccess { name: self.name.as_deref().map(Into::into), anonymous, trusts_user_names }
     }
 
     /// The address of a listener that has one.

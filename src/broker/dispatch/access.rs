@@ -118,9 +118,7 @@ impl Access {
     /// Notes who the session's client is. `true`: its rights are to be [refreshed](Self::refresh).
     pub(super) fn log_in(&self, session: &mut Session, identity: Identity) -> bool {
         let is_known = session.kind.has_access_control()
-            && (identity.method != Method::Anonymous
-                || identity.listener.is_some()
-                || self.rules.rules.is_some());
+            && (identity.user.is_some() || identity.listener.is_some() || self.rules.rules.is_some());
         session.set_access(is_known.then(|| SessionAccess::without_rights(identity)));
         session.filtered = false;
         is_known

@@ -163,7 +163,10 @@ impl Report {
     }
 
     pub(crate) fn advise(&mut self, text: impl ToString) {
-        self.advice.push(text.to_string());
+        let text = text.to_string();
+        if !self.advice.contains(&text) {
+            self.advice.push(text);
+        }
     }
 
     /// What is missing, if the line is [lost](Verdict::Lost).

@@ -36,9 +36,15 @@ pub fn rights(
         scopes.iter().map(|scope| Some(read(scope.get("acl_file")?, &mut files, paths, report))).collect();
     let has_passwords = draft.access.value("password_file").is_some();
     for ((scope, file), table) in scopes.iter().zip(&used).zip(&mut draft.listeners) {
-        let for_users = scope.get("acl_file").filter(|_| file.is_some_and(|at| files[at].acl.names_users()));
-        if scope.get("password_file").is_none() && table.value("user_from_cert").is_none() {
-            unchecked_names(for_users, has_passwords, table, report);
+        let is_open = scope.get("password_file").is_none() && table.value("allow_anonymous") != Some("false");
+        if is_open && (has_passwords || file.is_some()) {
+            table.set("trust_user_names", true, "as in Mosquitto, because it has no password file");
+        }
+        let names_users = file.is_some_and(|at| files[at].acl.names_users());
+        if let Some(line) = scope.get("acl_file").filter(|_| is_open && names_users) {
+            let what =
+                "as in Mosquitto, a client has the rights of any user that it names; add a password_file";
+            report.advise(format!("{}: acl_file: {what}", report.place(line.id)));
         }
     }
     for line in source.access_sections().filter_map(|section| section.get("acl_file")) {
@@ -67,25 +73,6 @@ fn read<'a>(line: &'a Line, files: &mut Vec<File<'a>>, paths: &Paths<'_>, report
         files.push(File { line, acl: acl::convert(&path, &text, report), path });
         files.len() - 1
     })
-}
-
-/// A listener without a password file believes any user name in Mosquitto. `for_users`: the line of its ACL,
-/// if that depends on these names.
-fn unchecked_names(for_users: Option<&Line>, has_passwords: bool, table: &mut Table, report: &mut Report) {
-    match (for_users, has_passwords) {
-        (None, true) if table.value("allow_anonymous") != Some("false") => {
-            table.set("ignore_credentials", true, "it has no password file");
-        }
-        (None, _) => {}
-        (Some(line), true) => report.dropped(
-            line.id,
-            "clients that give a user name need its password here too; name the password_file for this listener",
-        ),
-        (Some(line), false) => report.dropped(
-            line.id,
-            "rules for users never apply: a user name counts only when it is authenticated; add a password_file",
-        ),
-    }
 }
 
 /// The rules of all files. `used` has the index of each listener's file.

@@ -208,7 +208,7 @@ pub(crate) fn reconcile_passwords(settings: &Settings) {
 
 /// A listener without what a reload changes.
 fn fixed_part(listener: &Listener) -> Listener {
-    Listener { anonymous: true, ignores_credentials: false, ..listener.clone() }
+    Listener { anonymous: true, trusts_user_names: false, ..listener.clone() }
 }
 
 /// What `[store]` says beside the place of the store.

@@ -95,7 +95,7 @@ impl Hub {
                 self.deliver(id, ClientEvent::Refused(Refusal::Busy), now);
             }
             Ok(mut identity) => {
-                identity.listener = self.logins.listener_of(&self.slots[key]).and_then(|it| it.name.clone());
+                self.logins.complete(&mut identity, &self.slots[key], user.as_deref());
                 self.logins.note_accepted(id, &identity, now.mono);
                 if let Some(old) = self.broker.connection_of(client).and_then(|old| self.slots.get(old)) {
                     self.rejections.note_takeover(client, [old.address(), self.slots[key].address()], now);

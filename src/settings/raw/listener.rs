@@ -15,7 +15,7 @@ keys! {
         pub name: Option<String>,
         pub allow_anonymous: Option<bool>,
         pub allow_anonymous_remote: Option<String>,
-        pub ignore_credentials: bool,
+        pub trust_user_names: bool,
         pub connections_max: Bound<Count> = Bound(None),
         pub mode: Option<String>,
         pub proxy_protocol: bool,

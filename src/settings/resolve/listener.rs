@@ -41,8 +41,8 @@ pub fn listeners(
         let mut listener = listener(raw, &at)?;
         at.may_be_reached(raw, &listener, authenticates)?;
         listener.anonymous = at.takes_anonymous(raw, &listener, authenticates)?;
-        if listener.ignores_credentials && !listener.anonymous {
-            return at.fail("ignore_credentials", "makes all clients anonymous: allow anonymous clients too");
+        if listener.trusts_user_names && !listener.anonymous {
+            return at.fail("trust_user_names", "lets anyone in: allow anonymous clients too");
         }
         at.beside_others(&listener, &listeners)?;
         listeners.push(listener);
@@ -87,7 +87,7 @@ fn listener(raw: &mut RawListener, at: &At<'_>) -> Result<Listener, SettingsErro
         connections_max,
         mode: mode(raw, url.transport, at)?,
         anonymous: false,
-        ignores_credentials: raw.ignore_credentials,
+        trusts_user_names: raw.trust_user_names,
         name: raw.name.clone(),
     })
 }

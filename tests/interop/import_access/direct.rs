@@ -62,6 +62,7 @@ fn both_brokers_admit_and_deliver_the_same_with_the_same_file() {
     for config in [
         format!("pid_file {{dir}}/pid\n{common}listener {} 127.0.0.1\n{listener}", users.port()),
         per_listener(users, &listener),
+        per_listener(users, &format!("{listener}acl_file {{dir}}/aclfile\n")),
         per_listener(
             users,
             &format!("{listener}password_file {{dir}}/passwd\nacl_file {{dir}}/other-aclfile\n"),
@@ -150,6 +151,24 @@ fn password_and_acl_files_are_read_again_where_they_are() {
         assert!(!done.status.success() && done.output.contains(said), "{}", done.output);
         assert!(bob_writes(), "the old rules stay");
     }
+    tidegate.stop();
+}
+
+#[test]
+fn a_password_file_that_is_added_ends_the_connections_of_unchecked_names() {
+    let Some(site) = Site::find() else { return };
+    let address = loopback();
+    let config =
+        format!("listener {} 127.0.0.1\nallow_anonymous true\nacl_file {{dir}}/aclfile\n", address.port());
+    site.configure(&config);
+    let tidegate = site.run();
+    let impostor = Login::fresh(Version::V311, "c").user("admin", "a guess");
+    let (mut claimed, mut nameless) = (open(address, &impostor), open(address, &anonymous()));
+    site.configure(&format!("{config}password_file {{dir}}/passwd\n"));
+    assert!(site.command(&["reload"]).status.success());
+    claimed.closed().unwrap();
+    nameless.ping().unwrap();
+    assert!(impostor.open(address).is_err());
     tidegate.stop();
 }
 

@@ -221,11 +221,11 @@ fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do
     assert!(site.publish(local, &["-u", "ann", "-P", "Secret"]).success(), "it has no passwords to check");
     mosquitto.stop();
     let import = site.import(&config, "new");
-    assert_eq!(import.status.code(), Some(3), "{}", import.output);
-    assert!(import.output.contains("clients that give a user name need its password"), "{}", import.output);
+    assert_eq!(import.status.code(), Some(0), "{}", import.output);
+    assert!(import.output.contains("the rights of any user that it names"), "{}", import.output);
     let tidegate = site.tidegate("new");
     assert_eq!(decisions(), before, "{}", import.output);
-    assert!(!site.publish(local, &["-u", "ann", "-P", "Secret"]).success(), "as the report says");
+    assert!(site.publish(local, &["-u", "ann", "-P", "Secret"]).success(), "as the report says");
     assert!(site.publish(local, &[]).success());
     tidegate.stop();
     assert_has_both(&before);

@@ -125,12 +125,18 @@ fn a_protection_without_a_counterpart_leaves_nobody_a_way_in() {
 }
 
 #[test]
-fn a_rule_for_a_user_is_not_for_whoever_claims_the_name() {
-    let (import, _) = doors("listener 1883\nallow_anonymous true\nacl_file acl");
-    assert!(said(&import, "acl_file").1.contains("a user name counts only when it is authenticated"));
-    assert!(!import.report.is_complete());
-    let (import, _) = doors("listener 1883\npassword_file passwd\nacl_file acl");
-    assert!(import.report.is_complete(), "{}", import.report);
+fn user_names_are_trusted_only_where_mosquitto_checks_no_password() {
+    for (login, is_trusted) in [("", true), ("password_file passwd", false)] {
+        let import = files(&format!("listener 1\nallow_anonymous true\n{login}\nacl_file acl"));
+        let import = import.import(Target::Folder).unwrap();
+        assert_eq!(checked(&import).unwrap().settings.listeners[0].trusts_user_names, is_trusted);
+        assert_eq!(
+            import.report.to_string().contains("add a password_file"),
+            is_trusted,
+            "{}",
+            import.report
+        );
+    }
 }
 
 #[test]

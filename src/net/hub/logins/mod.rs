@@ -17,6 +17,7 @@ use std::sync::Arc;
 use tidegate_access::logins::{Begin, Done, Job, Verdict, address_key};
 use tidegate_access::policy::{Access, AccessRules, ListenerAccess};
 use tidegate_access::roles::Operators;
+use tidegate_access::users::USER_BYTES_MAX;
 use tidegate_access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
 use tidegate_model::{ConnId, ConnectRequest, Limits, Mono, SharedSort};
 
@@ -145,6 +146,7 @@ impl Logins {
             (Method::Password | Method::Scram, Some(user)) => stored(old, user) == stored(new, user),
             (Method::Token, _) => old.tokens == new.tokens,
             (Method::Certificate, _) => true,
+            (Method::Anonymous, Some(_)) => self.trusts_user_names(origin),
             (Method::Anonymous | Method::Password | Method::Scram, _) => self.takes_anonymous(origin),
         }
     }
@@ -153,8 +155,17 @@ impl Logins {
         self.listeners.get(usize::from(origin.listener)).is_none_or(|listener| listener.anonymous)
     }
 
-    pub(super) fn listener_of(&self, slot: &Slot) -> Option<&ListenerAccess> {
-        self.listeners.get(usize::from(slot.origin.as_ref()?.listener))
+    fn trusts_user_names(&self, origin: &Origin) -> bool {
+        self.listeners.get(usize::from(origin.listener)).is_some_and(|listener| listener.trusts_user_names)
+    }
+
+    /// Adds what the listener says about an accepted client that gave the name `user`.
+    pub(super) fn complete(&self, identity: &mut Identity, slot: &Slot, user: Option<&str>) {
+        let Some(origin) = &slot.origin else { return };
+        identity.listener = self.listeners.get(usize::from(origin.listener)).and_then(|it| it.name.clone());
+        if identity.method == Method::Anonymous && self.trusts_user_names(origin) {
+            identity.user = user.filter(|user| (1..=USER_BYTES_MAX).contains(&user.len())).map(Arc::from);
+        }
     }
 
     /// A client wants to log in.
@@ -169,7 +180,7 @@ impl Logins {
             return self.begin_exchange(slot, method, message, request, now);
         }
         let pending = Pending { request, user: credentials.user.clone() };
-        let is_checked = self.listener_of(slot).is_none_or(|listener| !listener.ignores_credentials);
+        let is_checked = slot.origin.as_ref().is_none_or(|origin| !self.trusts_user_names(origin));
         let login = Login {
             user: credentials.user.filter(|_| is_checked),
             password: credentials.password.filter(|_| is_checked),
