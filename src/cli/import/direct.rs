@@ -8,7 +8,7 @@ use tidegate_settings::{
 };
 
 use super::command::Disk;
-use super::report::{Finding, Report, Verdict};
+use super::report::{Report, Verdict};
 use super::{Files, Target, import, options};
 
 /// Lines that a refusal names.
@@ -45,7 +45,7 @@ pub(crate) fn load(
     let config = ConvertedFile { path: file.to_owned(), text: import.config, places: import.places };
     let mut loaded = load_converted(&config, environment, flags)?;
     loaded.settings.access.converted = import.in_memory;
-    loaded.warnings.extend(import.report.causes(Verdict::Dropped).map(Finding::to_string));
+    loaded.warnings.extend(import.report.causes(Verdict::Dropped).map(|it| it.to_string()));
     let is_lossy = |link: &&LinkConfig| link.out.iter().any(|rule| !rule.keep_qos0);
     let lossy = &mut loaded.settings.lossy_bridges;
     lossy.extend(loaded.settings.bridges.iter().filter(is_lossy).map(|link| link.bridge().to_owned()));

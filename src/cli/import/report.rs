@@ -1,5 +1,6 @@
 //! What became of each line, and why.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use super::source::Line;
@@ -199,9 +200,23 @@ impl Report {
         self.findings.iter().filter(|finding| finding.verdict == Some(verdict)).count()
     }
 
-    /// The findings with this verdict that do not follow from others.
-    pub fn causes(&self, verdict: Verdict) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(move |finding| finding.verdict == Some(verdict) && !finding.is_implied)
+    /// The findings with this verdict that do not follow from others. Of those that say the same, the first
+    /// stands for all.
+    pub fn causes(&self, verdict: Verdict) -> impl Iterator<Item = Finding> {
+        let (mut causes, mut known) = (Vec::<(&Finding, usize)>::new(), BTreeMap::new());
+        for finding in self.findings.iter().filter(|it| it.verdict == Some(verdict) && !it.is_implied) {
+            let at = *known.entry((&finding.option, &finding.text)).or_insert(causes.len());
+            match causes.get_mut(at) {
+                Some((_, more)) => *more += 1,
+                None => causes.push((finding, 0)),
+            }
+        }
+        causes.into_iter().map(|(first, more)| match more {
+            0 => first.clone(),
+            _ => {
+                Finding { text: format!("{} (the same at {} lines)", first.text, more + 1), ..first.clone() }
+            }
+        })
     }
 
     /// No behaviour changes.
@@ -222,8 +237,8 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let failures = self.causes(Verdict::Lost).chain(self.causes(Verdict::Dropped));
-        let tasks: Vec<_> = failures.map(Finding::to_string).chain(self.advice.iter().cloned()).collect();
-        let note = |Finding { place, option, text, .. }: &Finding| format!("{place}: {option}: {text}");
+        let tasks: Vec<_> = failures.map(|it| it.to_string()).chain(self.advice.iter().cloned()).collect();
+        let note = |Finding { place, option, text, .. }: Finding| format!("{place}: {option}: {text}");
         let notes: Vec<_> = self.causes(Verdict::Differs).map(note).collect();
         writeln!(f, "{}", if tasks.is_empty() { "To do: nothing." } else { "To do:" })?;
         tasks.iter().try_for_each(|task| writeln!(f, "  {task}"))?;

@@ -219,7 +219,7 @@ fn a_listener_whose_protection_has_no_counterpart_is_left_out() {
         assert_eq!(loaded.settings.listeners.len(), 1, "{text}");
         assert!(said(&import, "listener").1.contains(why), "{text}: {}", import.report);
         let losses: Vec<_> = import.report.causes(Verdict::Lost).collect();
-        assert!(matches!(losses[..], [only] if only.text.contains(why)), "{text}: {losses:?}");
+        assert!(matches!(&losses[..], [only] if only.text.contains(why)), "{text}: {losses:?}");
     }
 }
 
@@ -437,11 +437,12 @@ fn init_keeps_qos_0_through_an_outage_and_lets_stalled_sessions_give_way() {
 
 #[test]
 fn the_report_begins_with_the_lines_to_change_and_leaves_out_what_follows_from_them() {
-    let text = "pid_file /run/m.pid\nuser m\nlog_dest topic\nallow_anonymous true\nlistener 1\nlistener 2\n\
+    let text = "pid_file /run/m.pid\nlog_dest topic\nlog_dest topic\nallow_anonymous true\nlistener 1\nlistener 2\n\
                 max_qos 2\nmount_point a/\n";
     let report = imported(text).0.report.to_string();
     let lines: Vec<_> = report.lines().collect();
     assert_eq!((lines[0], lines[3]), ("To do:", "Differences from Mosquitto:"), "{report}");
-    assert!(lines[1].contains(":8: mount_point: ") && lines[2].contains(":3: log_dest: "), "{report}");
+    assert!(lines[1].contains(":8: mount_point: ") && lines[2].contains(":2: log_dest: "), "{report}");
+    assert!(lines[2].ends_with("(the same at 2 lines)"), "{report}");
     assert!(lines.len() < 10 && !report.contains("pid_file") && !report.contains("max_qos"), "{report}");
 }
