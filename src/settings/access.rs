@@ -255,11 +255,13 @@ impl Settings {
             failures_per_minute: access.failures_per_minute,
             hash_memory_bytes_max: access.hash_memory_bytes_max,
         };
+        let brings_users =
+            |it: &Listener| it.trusts_user_names || it.tls.iter().any(|tls| tls.user.is_some());
         let rules = AccessRules {
             rules: access.rules_after(had_rules)?,
             users: policy.users.clone(),
             owned_sessions: access.owned_sessions,
-            lists_all_users: self.listeners.iter().flat_map(|it| &it.tls).all(|tls| tls.user.is_none()),
+            lists_all_users: !self.listeners.iter().any(brings_users),
             drops_denied_wills: access.drops_denied_wills,
             response_information: access.response_information.as_deref().map(Arc::from),
         };
