@@ -93,8 +93,8 @@ impl AccessSettings {
             None => ConvertedFile { path: path.to_owned(), text: text(path)?, places: Vec::new() },
         };
         if had_some && file.text.trim().is_empty() {
-            let what = "is empty: was it lost in a copy, or is it being written at this moment? If nobody is meant to \
-                        be in it, write a comment into it, such as \"# nobody\"";
+            let what = "is empty: was it lost in a copy, or is it being written at this moment? If nobody \
+                        is meant to be in it, write a comment into it, such as \"# nobody\"";
             return Err(SettingsError::new(KeySource::File(path.to_owned()), "", what));
         }
         Ok(file)

@@ -4,8 +4,8 @@
 //! Session       client identifier            -> 1 | queue varint | expiry varint (0 with the connection, 1 never, n: n - 1 seconds)
 //!                                               | connected u8 | disconnected varint (ms)
 //!                                               | flags u8, absent in older rows: bits 0-1 owner (0 none, 1 by password or
-//!                                                 certificate, 2 by token), 2 "sent below this place", a varint, follows,
-//!                                                 3 the name of a listener and a NUL follow
+//!                                                 certificate, 2 by token), 2 "sent below this place", a varint,
+//!                                                 follows, 3 the name of a listener and a NUL follow
 //!                                               | the owner's name
 //! Subscription  number u32 BE | filter       -> options u8 (bits 0-1 QoS, 2 No Local, 3 retain as published, 4-5 retain handling)
 //!                                               | identifier varint (0: none)

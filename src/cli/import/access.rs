@@ -133,9 +133,12 @@ pub fn access(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mu
     let passwords = access.chosen();
     for (section, anonymous) in access.scopes().into_iter().zip(anonymous) {
         let own = section.get("password_file");
-        let conflict = own.zip(passwords).filter(|(own, chosen)| own.value != chosen.value).map(|(_, chosen)| {
-            let place = access.report.place(chosen.id);
-            format!("it has another password_file than {place}, and there is one for all listeners; use the same one")
+        let other = passwords.filter(|chosen| own.is_some_and(|own| own.value != chosen.value));
+        let conflict = other.map(|chosen| {
+            format!(
+                "it has another password_file than {}, and there is one for all listeners; use the same one",
+                access.report.place(chosen.id)
+            )
         });
         policy.listeners.push(OfListener { anonymous, by_password: own.is_some(), conflict });
     }
@@ -260,7 +263,8 @@ impl<'a> Access<'a, '_> {
             _ => self.draft.converted(PASSWORDS_NAME, &name, &converted.lines),
         };
         let Some(file) = file else {
-            let what = "the file has lines that cannot be carried over: use --output DIR, which writes one without them";
+            let what = "the file has lines that cannot be carried over: use --output DIR, which writes \
+                        one without them";
             return self.report.dropped(line.id, what);
         };
         self.report

@@ -52,8 +52,8 @@ pub(crate) fn load(
     lossy.dedup();
     loaded.warnings.extend(lossy.iter().map(|name| {
         format!(
-            "bridge \"{name}\" drops messages in an outage, because QoS 0 is not queued; add this line to {}: \
-             queue_qos0_messages true",
+            "bridge \"{name}\" drops messages in an outage, because QoS 0 is not queued; add this line \
+             to {}: queue_qos0_messages true",
             file.display()
         )
     }));

@@ -326,7 +326,8 @@ impl<'a> General<'a> {
                     let origin = self.report.origin(line);
                     self.report.carried(line.id, format!("store.data_dir = \"{folder}\""));
                     self.report.advise(format!(
-                        "give the store's folder to the service's user: install -d -o tidegate -g tidegate {folder}"
+                        "give the store's folder to the service's user: \
+                         install -d -o tidegate -g tidegate {folder}"
                     ));
                     self.draft.store.set("data_dir", folder, origin);
                 }

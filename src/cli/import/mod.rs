@@ -10,7 +10,9 @@
 //! |---|---|
 //! | `options` | the table of all options and what becomes of them |
 //! | `source`, `value` | files, lines, sections, values, as Mosquitto reads them |
-//! | `general`, `listener`, `access`, `rights`, `acl`, `passwords`, `bridge`, `address`, `topic`, `qos0` | what is written for each group of options |
+//! | `general`, `listener` | what is written for the broker and its listeners |
+//! | `access`, `passwords`, `rights`, `acl` | who may connect, and do what |
+//! | `bridge`, `address`, `topic`, `qos0` | what is written for bridges |
 //! | `toml` | the text of the configuration |
 //! | `error` | why a file, line or section is not imported |
 //! | `report` | what is said about each line |

@@ -52,8 +52,8 @@ impl<'a> Qos0<'a> {
         let keep: Vec<bool> = rules.map(|rule| rule.value("keep_qos0").is_some()).collect();
         if keep.contains(&false) {
             report.advise(
-                "an outage drops QoS 0 messages, as in Mosquitto; to keep them, set qos = 1 and keep_qos0 = true \
-                 in each [[bridge.out]]",
+                "an outage drops QoS 0 messages, as in Mosquitto; to keep them, set qos = 1 and \
+                 keep_qos0 = true in each [[bridge.out]]",
             );
         }
         let is_used = keep.contains(&true);

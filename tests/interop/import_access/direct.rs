@@ -47,8 +47,8 @@ impl Site {
 /// A listener for users with the main ACL, then `others`.
 fn per_listener(users: SocketAddr, others: &str) -> String {
     format!(
-        "per_listener_settings true\nlistener {} 127.0.0.1\nallow_anonymous true\npassword_file {{dir}}/passwd\n\
-         acl_file {{dir}}/aclfile\n{others}",
+        "per_listener_settings true\nlistener {} 127.0.0.1\nallow_anonymous true\n\
+         password_file {{dir}}/passwd\nacl_file {{dir}}/aclfile\n{others}",
         users.port()
     )
 }

@@ -20,8 +20,8 @@ const LAST_ID: u16 = 65_503;
 const DISCONNECT_FOR_GOOD: [u8; 9] = [0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0];
 
 /// Why a filter is left out after a fallback to MQTT 3.1.1.
-const WOULD_ECHO: &str = "it overlaps an out rule, and without MQTT 5.0 the bridge would get its own messages \
-                          back; use different topics for the two directions";
+const WOULD_ECHO: &str = "it overlaps an out rule, and without MQTT 5.0 the bridge would get its own \
+                          messages back; use different topics for the two directions";
 
 impl Session {
     /// Wants the filters that are in demand. Returns those that this connection's protocol rules out.

@@ -91,7 +91,8 @@ impl Bridge<'_, '_> {
                 false => self.report.same(line.id, "the central broker's name is verified"),
                 true => self.report.dropped(
                     line.id,
-                    "the central broker's name is always verified: if the address is not in its certificate, set bridge.server_name",
+                    "the central broker's name is always verified: if the address is not in its \
+                     certificate, set bridge.server_name",
                 ),
             }
         }

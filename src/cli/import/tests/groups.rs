@@ -437,8 +437,8 @@ fn init_keeps_qos_0_through_an_outage_and_lets_stalled_sessions_give_way() {
 
 #[test]
 fn the_report_begins_with_the_lines_to_change_and_leaves_out_what_follows_from_them() {
-    let text = "pid_file /run/m.pid\nlog_dest topic\nlog_dest topic\nallow_anonymous true\nlistener 1\nlistener 2\n\
-                max_qos 2\nmount_point a/\n";
+    let text = "pid_file /run/m.pid\nlog_dest topic\nlog_dest topic\nallow_anonymous true\n\
+                listener 1\nlistener 2\nmax_qos 2\nmount_point a/\n";
     let report = imported(text).0.report.to_string();
     let lines: Vec<_> = report.lines().collect();
     assert_eq!((lines[0], lines[3]), ("To do:", "Differences from Mosquitto:"), "{report}");
