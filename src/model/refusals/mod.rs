@@ -296,7 +296,7 @@ impl Entry {
     fn denied_topic(&self) -> Option<&str> {
         let detail = self.details.last().filter(|detail| !detail.ends_with('…'))?;
         match detail.rsplit_once(", ") {
-            Some((topic, _)) if self.cause != Cause::WillDenied => Some(topic),
+            Some((topic, _)) if !matches!(self.cause, Cause::WillDenied | Cause::WillDropped) => Some(topic),
             _ => Some(detail),
         }
     }
