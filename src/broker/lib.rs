@@ -13,6 +13,7 @@
 //! | `transactions` | open, prepared and committed transactions |
 //! | `unpack` | packs from gateways: which messages have come out, and pieces of large ones |
 //! | [`links`] | what bridges need beside their queues: demand, sharding, saved state |
+//! | [`mosquitto_db`] | the takeover of Mosquitto's file at the first start |
 //! | [`operate`] | operators' work on queues, and `$SYS/` |
 //!
 //! A part's state is private. It borrows the dispatcher for one call, and the dispatcher calls no part: it
@@ -36,6 +37,7 @@ mod dates;
 mod dispatch;
 mod journal;
 pub mod links;
+pub mod mosquitto_db;
 pub mod operate;
 mod pools;
 pub mod queue;

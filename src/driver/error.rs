@@ -7,6 +7,7 @@ use tidegate_store::StoreError;
 use tokio::task::JoinError;
 
 use crate::listen::ListenError;
+use crate::mosquitto_db::TakeoverError;
 
 /// What ends [`run`](crate::run). Each message includes its cause.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +21,8 @@ pub enum RunError {
     OpenStore(PathBuf, StoreError),
     #[error("the store holds rows that this version cannot read: {0}")]
     Restore(Box<dyn std::error::Error + Send + Sync>),
+    #[error("{0} {1}")]
+    MosquittoDb(PathBuf, TakeoverError),
     #[error(transparent)]
     Listen(#[from] ListenError),
     #[error("the system's random number generator failed")]

@@ -17,6 +17,7 @@
 //! | [`links`] | starting, changing and stopping bridges |
 //! | `requests` | requests of the admin interface, and ports of bridges |
 //! | `reload` | reloading the configuration |
+//! | `mosquitto_db` | Mosquitto's file, at the first start |
 //!
 //! Each module uses only those above it in this table.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -26,6 +27,7 @@ mod error;
 pub mod links;
 mod listen;
 pub mod logging;
+mod mosquitto_db;
 mod opening;
 mod reactor;
 mod reload;
@@ -137,10 +139,21 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
     let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
     let history = requests::status::stored_history(&recovered);
+    let takeover = mosquitto_db::pending(&settings, &recovered)?;
     broker.restore(recovered, clock.now()).map_err(|error| RunError::Restore(error.into()))?;
     links::recall(&broker, &mut settings.bridges);
     links::prepare(&mut broker, &mut settings.bridges, clock.now());
     info!(queues, messages = waiting, millis = started.elapsed().as_millis() as u64, "store open");
+    if let Some(takeover) = takeover {
+        tokio::select! {
+            name = signals.wait_for_stop(&hangups) => {
+                info!(signal = name, "stopped: the next start continues the takeover");
+                return store.close().map_err(RunError::CloseStore);
+            }
+            taken = takeover.run(&mut broker, &store, &wake, clock) => taken?,
+            () = opening::extend_start_timeout() => {}
+        }
+    }
 
     let tools = store.tools();
     let mut hub = Hub::new(broker, settings.limits.clone());

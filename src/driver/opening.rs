@@ -138,7 +138,7 @@ async fn read_again(plan: &mut Plan, reload: &Reload) {
 }
 
 /// Reading a damaged store, or one that was left in the middle of a change, takes as long as the disk needs.
-async fn extend_start_timeout() {
+pub(crate) async fn extend_start_timeout() {
     let since = Instant::now();
     loop {
         tokio::time::sleep(EXTEND_TIMEOUT_INTERVAL).await;

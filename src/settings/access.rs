@@ -65,7 +65,7 @@ pub struct AccessSettings {
 
 impl AccessSettings {
     /// Clients can prove who they are.
-    pub(crate) fn authenticates(&self) -> bool {
+    pub fn authenticates(&self) -> bool {
         self.password_file.is_some() || self.jwt.is_some()
     }
 

@@ -99,6 +99,8 @@ pub struct Settings {
     pub data_dir: PathBuf,
     /// The store's file, inside `data_dir`.
     pub store_path: PathBuf,
+    /// Mosquitto's file, which the first start takes over. It may not exist.
+    pub mosquitto_db: Option<PathBuf>,
     /// All limits of the broker and the store.
     pub limits: Limits,
     /// Links to upstream brokers.

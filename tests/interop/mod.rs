@@ -13,6 +13,7 @@ mod import;
 mod import_access;
 mod import_links;
 mod manual;
+mod mosquitto_db;
 mod reader;
 mod refusals;
 mod stomp;

@@ -65,6 +65,8 @@ pub struct LinkConfig {
     pub client_id: String,
     /// Names this gateway in `VIA_PROPERTY`; the same for all its links. Empty: `client_id`.
     pub gateway_id: String,
+    /// Matches the session in `store.mosquitto_db` that holds its backlog. `None`: `local.` and `client_id`.
+    pub mosquitto_client_id: Option<String>,
     /// User name.
     pub username: Option<String>,
     /// Password; `password_file` wins.
@@ -158,6 +160,7 @@ impl Default for LinkConfig {
             protocol: Protocol::V5,
             virtual_host: None,
             client_id: String::new(),
+            mosquitto_client_id: None,
             gateway_id: String::new(),
             username: None,
             password: None,

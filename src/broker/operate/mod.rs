@@ -22,7 +22,7 @@ mod retained;
 mod search;
 pub(crate) mod status;
 pub(crate) mod sys;
-mod transfer;
+pub(crate) mod transfer;
 
 use tidegate_model::{Mono, Now, QueueKey};
 

@@ -32,9 +32,9 @@ pub(super) struct Move<'a> {
 }
 
 /// The queue that messages are to join, by the name that an operator has given.
-pub(super) struct Target<'a> {
-    pub(super) name: &'a str,
-    pub(super) sharding: &'a Sharding,
+pub(crate) struct Target<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) sharding: &'a Sharding,
 }
 
 impl Move<'_> {
@@ -153,7 +153,7 @@ impl Target<'_> {
 
     /// The queue of a bridge that takes the message under today's rules. That need not be the one called
     /// `name`: a rule's priority may have changed since the message left it.
-    fn queue_of_link(
+    pub(crate) fn queue_of_link(
         &self,
         dispatcher: &Dispatcher,
         name: &str,

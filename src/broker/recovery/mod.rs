@@ -4,7 +4,7 @@
 //! queues that a crash or a bug left behind) is deleted. Sessions whose time is over end in the first turns,
 //! a bounded number in each.
 
-mod owners;
+pub(crate) mod owners;
 mod salvage;
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::stored_mark;
 use crate::journal::Moment;
 use crate::queue::group::Group;
-use crate::session::rows::{BadRow, decode_subscription, split_key, tag_of};
+use crate::session::rows::{BadRow, decode_outbound, decode_subscription, split_key, tag_of};
 use crate::transactions::Transactions;
 use crate::unpack::Unpack;
 use owners::{QueueOwners, restore_outbound};
@@ -124,7 +124,9 @@ impl Broker {
                     (Some(session), Space::InboundQos2) => {
                         self.dispatcher.sessions[session].inbound.insert(tag_of(rest)?, Moment::PAST);
                     }
-                    (Some(session), _) => restore_outbound(&mut self.dispatcher, session, key, rest, value)?,
+                    (Some(session), _) => {
+                        restore_outbound(&mut self.dispatcher, session, key, decode_outbound(rest, value)?)
+                    }
                 }
             }
             Space::Retained => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use tidegate_model::storage::{RecoveredQueue, Space};
-use tidegate_model::{Now, QueueId, QueueKey, SessionKey, SharedSort, Wall, topic};
+use tidegate_model::{DeliveryId, Now, QueueId, QueueKey, Seq, SessionKey, SharedSort, Wall, topic};
 
 use super::{RestoreError, stored_filter};
 use crate::dates::plan_session_end;
@@ -15,7 +15,7 @@ use crate::queue::group::Group;
 use crate::queue::{Owner, Queue, QueueRef};
 use crate::session::Session;
 use crate::session::inflight::{Awaits, Slot};
-use crate::session::rows::{BadRow, SessionRow, decode_group, decode_named, decode_outbound};
+use crate::session::rows::{BadRow, SessionRow, decode_group, decode_named};
 
 /// The recovered queues while the rows are restored.
 pub(super) struct QueueOwners {
@@ -126,14 +126,12 @@ impl QueueOwners {
 }
 
 /// Restores a QoS 2 delivery to the session `key`.
-pub(super) fn restore_outbound(
+pub(crate) fn restore_outbound(
     dispatcher: &mut Dispatcher,
     key: SessionKey,
     row: &[u8],
-    rest: &[u8],
-    value: &[u8],
-) -> Result<(), RestoreError> {
-    let (id, stage, seq) = decode_outbound(rest, value)?;
+    (id, stage, seq): (DeliveryId, Awaits, Seq),
+) {
     let session = &mut dispatcher.sessions[key];
     let queue = &dispatcher.queues[session.queue];
     let waits = queue.spilled_from() <= seq && seq < queue.tail();
@@ -154,5 +152,4 @@ pub(super) fn restore_outbound(
     } else if stage == Awaits::Resend {
         session.resend.insert(seq, id);
     }
-    Ok(())
 }

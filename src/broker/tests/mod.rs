@@ -17,6 +17,7 @@ mod hold;
 mod links;
 mod memory;
 mod model;
+mod mosquitto_db;
 mod notices;
 mod operators;
 mod overflow;

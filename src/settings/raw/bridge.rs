@@ -33,6 +33,7 @@ keys! {
         pub virtual_host: Option<String>,
         pub client_id: Option<String>,
         pub gateway_id: Option<String>,
+        pub mosquitto_client_id: Option<String> => mosquitto_client_id,
         pub username: Option<String> => username,
         pub password: Option<String>,
         pub password_file: Option<PathBuf> => password_file,

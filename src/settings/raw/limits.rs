@@ -60,6 +60,7 @@ keys! {
     pub struct RawStore for Limits {
         pub data_dir: Option<PathBuf>,
         pub file: String = "tidegate.db".into(),
+        pub mosquitto_db: Option<PathBuf>,
         pub ring: Size => ring_bytes in MIB..=GIB,
         pub cache: Size => store_cache_bytes in 256 * KIB..=16 * GIB,
         pub disk_max: Bound<Size> => disk_bytes_max in 16 * MIB..=DISK_BYTES_MAX,

@@ -61,11 +61,14 @@ pub fn resolve(
     let around = admin::AdminContext { check: &check, data_dir: &data_dir, listeners: &listeners };
     let admin = admin::admin(&mut raw.admin, &mut access, &around)?;
     let log = log(&raw.log, &check)?;
+    let mosquitto_db = raw.store.mosquitto_db.as_ref();
+    let mosquitto_db = mosquitto_db.map(|path| check.whole_path("store.mosquitto_db", path)).transpose()?;
     let trusts_clock = raw.clock.trusted;
     let settings = Settings {
         listeners,
         data_dir,
         store_path,
+        mosquitto_db,
         limits,
         bridges,
         lossy_bridges: Vec::new(),

@@ -43,7 +43,12 @@ impl Dispatcher {
             // The level at which bridges take everything that waits for them.
             Owner::Session(_) => (Qos::AtLeastOnce, options.retain),
         };
-        let options = DeliveryOptions { qos, retain, subscription_ids: None };
+        self.join(target, message, DeliveryOptions { qos, retain, subscription_ids: None }, now);
+    }
+
+    /// A message joins a durable queue, whatever its bounds say.
+    pub(crate) fn join(&mut self, target: QueueKey, message: &Message, options: DeliveryOptions, now: Now) {
+        let owner = self.queues[target].owner();
         let mut targets = Targets::new();
         let seq = self.append(target, Inflow::MovedIn, message, &options, &mut targets);
         if self.disk.is_tight() {

@@ -1,0 +1,197 @@
+//! What one record of the file becomes in the broker.
+//!
+//! Mosquitto has acknowledged these messages, so the bounds of a queue drop none of them. A QoS 2 handshake
+//! continues with its packet identifier. A bridge resends all that was not completed.
+
+use tidegate_model::glob::pattern_matches;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::storage::Space;
+use tidegate_model::{
+    DeliveryId, DeliveryOptions, Message, MessageHead, Now, Qos, ReplyTag, Seq, SessionExpiry, SessionKey,
+    Wall,
+};
+
+use super::Plan;
+use super::chunk::{Delivery, Session, Stage, Subscription};
+use super::reader::{Named, Record};
+use super::report::{LeftOut, Taken};
+use crate::Broker;
+use crate::clients::admission::granted_expiry;
+use crate::clients::connect::create_session;
+use crate::dates::plan_session_end;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::publish::is_sys;
+use crate::journal::Moment;
+use crate::operate::transfer::Target;
+use crate::recovery::owners::restore_outbound;
+use crate::session::inflight::Awaits;
+use crate::session::rows::{Owner, encode_inbound, qos2_key};
+
+/// `None`: there is nothing to count, as of what has expired.
+type Outcome = Result<Option<Taken>, LeftOut>;
+
+pub(super) fn record(broker: &mut Broker, plan: &Plan, record: Record, now: Now) -> Outcome {
+    let is_of_bridge =
+        |client: &str| plan.bridges.iter().any(|bridge| pattern_matches(&bridge.pattern, client));
+    match record {
+        Record::Noted => Ok(None),
+        Record::Session(found) if is_of_bridge(&found.client) => Ok(None),
+        Record::Session(found) => session(&mut broker.dispatcher, &found, plan.has_users, now),
+        Record::Subscription(found) => subscription(broker, &found),
+        Record::Retained(message) => retained(&mut broker.dispatcher, message, now),
+        Record::Delivery(found, message) => {
+            match plan.bridges.iter().find(|bridge| *bridge.client == *found.client) {
+                Some(bridge) => {
+                    of_bridge(broker, &format!("{LINK_PREFIX}{}", bridge.name), &found, message, now)
+                }
+                None => of_client(&mut broker.dispatcher, &found, message, now),
+            }
+        }
+    }
+}
+
+fn session(dispatcher: &mut Dispatcher, found: &Session, has_users: bool, now: Now) -> Outcome {
+    let asked =
+        if found.interval == u32::MAX { SessionExpiry::Never } else { SessionExpiry::After(found.interval) };
+    let expiry = granted_expiry(asked, &dispatcher.limits);
+    let ends = found.ends.map(|date| dispatcher.calendar.deadline_at(date));
+    let disconnected = match (expiry, ends) {
+        (SessionExpiry::WithConnection, _) => return Ok(None),
+        (SessionExpiry::After(_), Some(ends)) if ends <= now.wall => return Ok(None),
+        (SessionExpiry::After(seconds), Some(ends)) => {
+            Wall(ends.0.saturating_sub(u64::from(seconds) * 1000)).min(now.wall)
+        }
+        _ => now.wall,
+    };
+    if found.client.len() > usize::from(dispatcher.limits.client_id_bytes_max)
+        || found.client.starts_with(LINK_PREFIX)
+        || dispatcher.sessions.of_client(&found.client).is_some()
+        || dispatcher.sessions.len() >= dispatcher.limits.sessions_max as usize
+    {
+        return Err(LeftOut::Limit);
+    }
+    let key = create_session(dispatcher, &found.client.clone().into(), expiry);
+    let session = &mut dispatcher.sessions[key];
+    (session.expiry, session.disconnected) = (expiry, disconnected);
+    if let Some(user) = found.user.as_deref().filter(|_| has_users) {
+        session.restore_owner(Owner { user: user.into(), by_token: false });
+    }
+    session.store(&mut dispatcher.journal);
+    plan_session_end(dispatcher, key, now);
+    Ok(Some(Taken::Session))
+}
+
+fn subscription(broker: &mut Broker, found: &Subscription) -> Outcome {
+    let Some(key) = client_session(&broker.dispatcher, &found.client) else { return Ok(None) };
+    broker.subscribe_one(key, found.id, &found.filter).map_err(|_| LeftOut::Limit)?;
+    Ok(Some(Taken::Subscription))
+}
+
+fn retained(dispatcher: &mut Dispatcher, message: Named, now: Now) -> Outcome {
+    let Some(message) = current(dispatcher, message, now)? else { return Ok(None) };
+    let (_, decides) = dispatcher.router.route_and_rule(message.topic());
+    dispatcher.retain(&message, decides, false, now).map_err(|_| LeftOut::Limit)?;
+    Ok(Some(Taken::Retained))
+}
+
+fn of_bridge(broker: &mut Broker, name: &str, found: &Delivery, message: Named, now: Now) -> Outcome {
+    let Broker { dispatcher, links, .. } = broker;
+    let Some(message) = current(dispatcher, message, now)? else { return Ok(None) };
+    if found.stage == Stage::Unreleased {
+        let publisher = dispatcher.sessions.of_client(name);
+        return publish(dispatcher, publisher, &message, now);
+    }
+    let target = Target { name, sharding: &links.sharding };
+    let queue = target.queue_of_link(dispatcher, name, &message).map_err(|_| LeftOut::NoRule)?;
+    let options = DeliveryOptions { retain: found.retain, ..DeliveryOptions::default() };
+    dispatcher.join_from_elsewhere(queue, &message, &options, now);
+    dispatcher.note_absence(queue, now);
+    Ok(Some(Taken::Backlog))
+}
+
+fn of_client(dispatcher: &mut Dispatcher, found: &Delivery, message: Named, now: Now) -> Outcome {
+    let key = client_session(dispatcher, &found.client).ok_or(LeftOut::NoSession)?;
+    let queue = dispatcher.sessions[key].queue;
+    let seq = dispatcher.queues[queue].tail();
+    match found.stage {
+        Stage::Received => {
+            continue_handshake(dispatcher, key, found, Awaits::Completed, seq);
+            return Ok(None);
+        }
+        Stage::Unreleased => {
+            let session = &mut dispatcher.sessions[key];
+            session.inbound.insert(ReplyTag(found.packet_id), Moment::PAST);
+            let row = qos2_key(session.number.ok_or(LeftOut::NoSession)?, found.packet_id);
+            dispatcher.journal.put(Space::InboundQos2, row, encode_inbound());
+        }
+        Stage::Queued | Stage::Sent => {}
+    }
+    let Some(message) = current(dispatcher, message, now)? else { return Ok(None) };
+    if found.stage == Stage::Unreleased {
+        return publish(dispatcher, Some(key), &message, now);
+    } else if found.qos == Qos::AtMostOnce {
+        return Err(LeftOut::Qos0);
+    }
+    let subscription_ids = found.subscription_id.map(|id| [id].into());
+    dispatcher.join(
+        queue,
+        &message,
+        DeliveryOptions { qos: found.qos, retain: found.retain, subscription_ids },
+        now,
+    );
+    dispatcher.note_absence(queue, now);
+    if found.stage == Stage::Sent {
+        let session = &mut dispatcher.sessions[key];
+        (session.sent_below, session.repeated_below) = (seq + 1, seq + 1);
+        session.store(&mut dispatcher.journal);
+        continue_handshake(dispatcher, key, found, Awaits::Resend, seq);
+    }
+    Ok(Some(Taken::Queued))
+}
+
+/// A QoS 2 delivery keeps its packet identifier, by which the client knows a repetition.
+fn continue_handshake(
+    dispatcher: &mut Dispatcher,
+    key: SessionKey,
+    found: &Delivery,
+    stage: Awaits,
+    seq: Seq,
+) {
+    let session = &mut dispatcher.sessions[key];
+    if let (Qos::ExactlyOnce, Some(id), Some(number)) =
+        (found.qos, DeliveryId::new(found.packet_id), session.number)
+        && session.inflight.get(id).is_none()
+    {
+        session.put_outbound_row(id, seq, stage, &mut dispatcher.journal);
+        restore_outbound(dispatcher, key, &qos2_key(number, id.get()), (id, stage, seq));
+    }
+}
+
+fn publish(
+    dispatcher: &mut Dispatcher,
+    publisher: Option<SessionKey>,
+    message: &Message,
+    now: Now,
+) -> Outcome {
+    dispatcher.distribute(message, message.topic(), publisher, now).map_err(|_| LeftOut::Limit)?;
+    Ok(Some(Taken::Queued))
+}
+
+fn client_session(dispatcher: &Dispatcher, client: &str) -> Option<SessionKey> {
+    dispatcher.sessions.of_client(client).filter(|_| !client.starts_with(LINK_PREFIX))
+}
+
+/// The message as if it were published now, since the file does not say when it was. `None`: it has expired,
+/// or is one of Mosquitto's own below `$SYS/`.
+fn current(dispatcher: &Dispatcher, message: Named, now: Now) -> Result<Option<Message>, LeftOut> {
+    let message = message?;
+    let expires = message.expires().map(|date| dispatcher.calendar.deadline_at(date));
+    if is_sys(message.topic()) || expires.is_some_and(|at| at <= now.wall) {
+        return Ok(None);
+    } else if !dispatcher.topic_is_valid(message.topic(), false) {
+        return Err(LeftOut::Limit);
+    }
+    let (qos, retain, properties) =
+        (message.qos(), message.retain(), message.properties().cloned().map(Box::new));
+    Ok(Some(message.with_head(MessageHead { qos, retain, published: now.wall, expires, properties })))
+}

@@ -1,0 +1,141 @@
+//! Takes over the file in which Mosquitto keeps its state: retained values, sessions, subscriptions, queued
+//! messages, and the backlog of its bridges.
+//!
+//! A driver calls [`Takeover::step`] between the preparation of the bridges and the first client, and has each
+//! step's batch written before the next step. A batch holds its records together with the [`Progress`], so
+//! after a crash each record still has its effect exactly once.
+//!
+//! | module | job |
+//! |---|---|
+//! | `chunk` | decodes one chunk |
+//! | `reader` | walks the file, and finds the messages that chunks name |
+//! | `apply` | gives one record to the broker |
+//! | `report` | the counts, and their row |
+
+mod apply;
+mod chunk;
+#[cfg(any(test, feature = "simulation"))]
+pub mod fuzz;
+mod reader;
+mod report;
+
+use tidegate_model::glob::pattern_matches;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::storage::Space;
+use tidegate_model::{Limits, Now, Recovered};
+
+use crate::Broker;
+use crate::journal::BATCH_BYTES_MAX;
+use reader::Reader;
+
+pub use reader::{ReadError, Source};
+pub use report::Progress;
+
+/// Records of one step.
+const STEP_RECORDS_MAX: usize = 16_384;
+
+/// What the configuration says about the sessions in the file.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// The bridges that get a backlog.
+    pub bridges: Vec<Bridge>,
+    /// Logins are checked, so the user name of a session says who owns it.
+    pub has_users: bool,
+}
+
+/// One of our bridges, and the session in which Mosquitto has its backlog.
+#[derive(Clone, Debug)]
+pub struct Bridge {
+    /// Our name of it.
+    pub name: String,
+    /// Matches that session's client identifier. Mosquitto derives one from the host name, so each earlier
+    /// container may have left a session with copies of the messages.
+    pub pattern: String,
+    /// The client identifier. If the file lacks it, the newest one that matches is taken.
+    pub client: String,
+}
+
+/// A takeover in progress.
+#[derive(Debug)]
+pub struct Takeover<S> {
+    reader: Reader<S>,
+    plan: Plan,
+    progress: Progress,
+    /// Records that this process has read.
+    read: u64,
+}
+
+/// The store holds nothing that values and messages from an older file could replace or follow.
+pub fn is_unused(recovered: &Recovered) -> bool {
+    recovered.queues.iter().all(|queue| queue.messages == 0)
+        && recovered.rows.iter().all(|(space, key, _)| match space {
+            Space::Session => key.starts_with(LINK_PREFIX.as_bytes()),
+            space => *space != Space::Retained,
+        })
+}
+
+impl<S: Source> Takeover<S> {
+    /// Begins, or continues behind `progress`, which must be of the same file.
+    ///
+    /// # Errors
+    /// If the file has another format or cannot be read.
+    pub fn new(source: S, mut plan: Plan, progress: Progress, limits: &Limits) -> Result<Self, ReadError> {
+        let reader = Reader::open(source, limits.packet_bytes_max)?;
+        let mut found: Vec<Option<String>> = vec![None; plan.bridges.len()];
+        reader.for_each_client(|client| {
+            for (bridge, found) in plan.bridges.iter().zip(&mut found) {
+                if pattern_matches(&bridge.pattern, client) && found.as_ref() != Some(&bridge.client) {
+                    *found = Some(client.to_owned());
+                }
+            }
+        })?;
+        for (bridge, found) in plan.bridges.iter_mut().zip(found) {
+            bridge.client = found.unwrap_or_default();
+        }
+        Ok(Self { reader, plan, progress, read: 0 })
+    }
+
+    /// Gives the broker as many records as one batch takes.
+    ///
+    /// # Errors
+    /// If the file cannot be read. The broker's open batch must not be written then.
+    pub fn step(&mut self, broker: &mut Broker, now: Now) -> Result<(), ReadError> {
+        // With its last message a batch still fits into one record of the store, which is never split.
+        let bytes_max = (broker.limits().ring_bytes / 8).min(BATCH_BYTES_MAX as u64) as usize;
+        for _ in 0..STEP_RECORDS_MAX {
+            let Some(record) = self.reader.next_record()? else {
+                self.progress.is_finished = true;
+                break;
+            };
+            self.read += 1;
+            if self.read > self.progress.records {
+                self.progress.records = self.read;
+                match apply::record(broker, &self.plan, record, now) {
+                    Ok(Some(what)) => self.progress.taken[what as usize] += 1,
+                    Ok(None) => {}
+                    Err(why) => self.progress.left_out[why as usize] += 1,
+                }
+                if broker.batch_memory() >= bytes_max {
+                    break;
+                }
+            }
+        }
+        broker.dispatcher.journal.put(Space::Broker, report::ROW_KEY.into(), self.progress.encode());
+        Ok(())
+    }
+
+    /// How far it has come.
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Once it is finished: how many bytes lie before the damage, if the file has any.
+    pub fn damaged_at(&self) -> Option<u64> {
+        self.reader.damaged_at()
+    }
+
+    /// Mosquitto went on running after it had written the file.
+    pub fn is_autosave(&self) -> bool {
+        self.reader.is_autosave()
+    }
+}

@@ -1,0 +1,218 @@
+//! Reads `mosquitto.db` from front to back, one chunk at a time.
+//!
+//! The file has all messages first. Then come the sessions, each with its deliveries, the subscriptions and
+//! the retained values, which name messages by number. So the reader keeps where each message lies, and reads
+//! it again when it is named. The file has no checksum: damage is a chunk that does not decode.
+//!
+//! Bounds: one chunk and one message, and about 32 bytes for each of [`MESSAGES_MAX`] messages.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tidegate_model::Message;
+
+use super::chunk::{self, Delivery, Session, Stage, Subscription};
+use super::report::LeftOut;
+
+const MAGIC: &[u8; 15] = b"\x00\xb5\x00mosquitto db";
+const FORMAT: u32 = 6;
+const FILE_HEAD_BYTES: usize = 23;
+const CHUNK_HEAD_BYTES: usize = 8;
+/// A chunk without payload and properties is shorter: it has three texts at most.
+const CHUNK_BYTES_MAX: u32 = 256 << 10;
+/// Messages that are remembered, and the same for unreleased ones.
+const MESSAGES_MAX: usize = 1 << 24;
+
+/// The bytes of a file.
+pub trait Source {
+    /// Its length.
+    fn size(&self) -> u64;
+
+    /// Fills `buffer` from `offset` on. The range lies within the file.
+    ///
+    /// # Errors
+    /// What the system says.
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), String>;
+}
+
+/// Why a file is not read at all, or no further. The text follows the name of the file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// Its [`Source`] has failed.
+    #[error("cannot be read: {0}")]
+    Source(String),
+    /// Another version of Mosquitto has written it.
+    #[error(
+        "has format {0}, and only format 6 is read. Mosquitto 2.0 and 2.1 write that: start and stop one of \
+         them on an older file"
+    )]
+    Format(u32),
+    /// Mosquitto's plugin for SQLite has written it.
+    #[error("is an SQLite database, and only the format of `persistence true` is read")]
+    Sqlite,
+}
+
+/// A message that a record names. Its `expires` is a date.
+pub(crate) type Named = Result<Message, LeftOut>;
+
+/// What a chunk says.
+#[derive(Debug)]
+pub(crate) enum Record {
+    /// Nothing to act on yet.
+    Noted,
+    Session(Session),
+    Subscription(Subscription),
+    Delivery(Delivery, Named),
+    Retained(Named),
+}
+
+/// Where a chunk lies, without its head.
+#[derive(Clone, Copy, Debug)]
+struct Extent {
+    offset: u64,
+    len: u32,
+}
+
+/// Yields the records of a file. Unreleased messages come last, because they need all subscriptions.
+#[derive(Debug)]
+pub(crate) struct Reader<S> {
+    source: S,
+    /// The end of the last good chunk.
+    offset: u64,
+    has_ended: bool,
+    message_bytes_max: u32,
+    messages: BTreeMap<u64, Extent>,
+    unreleased: VecDeque<Extent>,
+    is_autosave: bool,
+}
+
+impl<S: Source> Reader<S> {
+    /// Checks the head of the file. Messages above `message_bytes_max` are left out.
+    pub(crate) fn open(source: S, message_bytes_max: u32) -> Result<Self, ReadError> {
+        let mut head = [0; FILE_HEAD_BYTES];
+        if source.size() >= head.len() as u64 {
+            source.read(0, &mut head).map_err(ReadError::Source)?;
+        }
+        let [.., a, b, c, d] = head;
+        let (has_magic, format) = (head.starts_with(MAGIC), u32::from_be_bytes([a, b, c, d]));
+        if head.starts_with(b"SQLite format") {
+            return Err(ReadError::Sqlite);
+        } else if has_magic && format != FORMAT {
+            return Err(ReadError::Format(format));
+        }
+        Ok(Self {
+            source,
+            offset: if has_magic { head.len() as u64 } else { 0 },
+            has_ended: !has_magic,
+            message_bytes_max,
+            messages: BTreeMap::new(),
+            unreleased: VecDeque::new(),
+            is_autosave: false,
+        })
+    }
+
+    /// At the end: how many bytes lie before the damage, if there is any.
+    pub(crate) fn damaged_at(&self) -> Option<u64> {
+        (self.offset < self.source.size()).then_some(self.offset)
+    }
+
+    /// Mosquitto went on running after it had written the file.
+    pub(crate) fn is_autosave(&self) -> bool {
+        self.is_autosave
+    }
+
+    /// Looks ahead for the client identifiers of all sessions, in their order.
+    pub(crate) fn for_each_client(&self, mut found: impl FnMut(&str)) -> Result<(), ReadError> {
+        let mut offset = self.offset;
+        while let Some((kind, extent)) = self.head_at(offset)? {
+            if kind == chunk::SESSION {
+                let Some(session) = chunk::session(&self.bytes(extent)?) else { break };
+                found(&session.client);
+            }
+            offset = extent.offset + u64::from(extent.len);
+        }
+        Ok(())
+    }
+
+    /// `None`: the file has ended, or the rest of it is damaged.
+    pub(crate) fn next_record(&mut self) -> Result<Option<Record>, ReadError> {
+        if !self.has_ended
+            && let Some((kind, extent)) = self.head_at(self.offset)?
+            && let Some(record) = self.decode(kind, extent)?
+        {
+            self.offset = extent.offset + u64::from(extent.len);
+            return Ok(Some(record));
+        }
+        self.has_ended = true;
+        let Some(extent) = self.unreleased.pop_front() else { return Ok(None) };
+        let bytes = self.bytes(extent)?;
+        let message = self.named(&bytes)?;
+        Ok(chunk::delivery(&bytes).map(|delivery| Record::Delivery(delivery, message)))
+    }
+
+    /// The kind and place of the chunk at `offset`, if it may be one and lies within the file.
+    fn head_at(&self, offset: u64) -> Result<Option<(u32, Extent)>, ReadError> {
+        let mut head = [0; CHUNK_HEAD_BYTES];
+        let behind = offset + head.len() as u64;
+        let Some(left) = self.source.size().checked_sub(behind) else { return Ok(None) };
+        self.source.read(offset, &mut head).map_err(ReadError::Source)?;
+        let head = u64::from_be_bytes(head);
+        let (kind, len) = ((head >> 32) as u32, head as u32);
+        let is_known = (chunk::START..=chunk::SESSION).contains(&kind);
+        let fits = u64::from(len) <= left && (kind == chunk::MESSAGE || len <= CHUNK_BYTES_MAX);
+        Ok((is_known && fits).then_some((kind, Extent { offset: behind, len })))
+    }
+
+    /// `None`: the chunk is damaged.
+    fn decode(&mut self, kind: u32, extent: Extent) -> Result<Option<Record>, ReadError> {
+        let is_read = self.may_read(extent);
+        let bytes = self.bytes(if is_read { extent } else { Extent { len: 8, ..extent } })?;
+        Ok(match kind {
+            chunk::START => chunk::start(&bytes).map(|at_shutdown| {
+                self.is_autosave = !at_shutdown;
+                Record::Noted
+            }),
+            chunk::MESSAGE if is_read && chunk::message(&bytes).is_none() => None,
+            chunk::MESSAGE => chunk::number(&bytes).map(|number| {
+                if self.messages.len() < MESSAGES_MAX {
+                    self.messages.insert(number, extent);
+                }
+                Record::Noted
+            }),
+            chunk::DELIVERY => match chunk::delivery(&bytes) {
+                Some(Delivery { stage: Stage::Unreleased, .. }) if self.unreleased.len() < MESSAGES_MAX => {
+                    self.unreleased.push_back(extent);
+                    Some(Record::Noted)
+                }
+                Some(delivery) => Some(Record::Delivery(delivery, self.named(&bytes)?)),
+                None => None,
+            },
+            chunk::RETAINED if bytes.len() == 8 => Some(Record::Retained(self.named(&bytes)?)),
+            chunk::SUBSCRIPTION => chunk::subscription(&bytes).map(Record::Subscription),
+            chunk::SESSION => chunk::session(&bytes).map(Record::Session),
+            _ => None,
+        })
+    }
+
+    /// The message with whose number a chunk begins.
+    fn named(&self, bytes: &[u8]) -> Result<Named, ReadError> {
+        let message = match chunk::number(bytes).and_then(|number| self.messages.get(&number)) {
+            Some(extent) if !self.may_read(*extent) => return Ok(Err(LeftOut::TooLarge)),
+            Some(extent) => chunk::message(&self.bytes(*extent)?),
+            None => None,
+        };
+        Ok(match message {
+            Some(message) if message.size() > self.message_bytes_max => Err(LeftOut::TooLarge),
+            message => message.ok_or(LeftOut::Missing),
+        })
+    }
+
+    fn may_read(&self, extent: Extent) -> bool {
+        extent.len <= self.message_bytes_max.saturating_add(CHUNK_BYTES_MAX)
+    }
+
+    fn bytes(&self, extent: Extent) -> Result<Vec<u8>, ReadError> {
+        let mut bytes = vec![0; extent.len as usize];
+        self.source.read(extent.offset, &mut bytes).map_err(ReadError::Source)?;
+        Ok(bytes)
+    }
+}

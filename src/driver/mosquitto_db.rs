@@ -1,0 +1,200 @@
+//! Takes `store.mosquitto_db` over before the first client is served. The file is only read.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use ring::digest::{Context, SHA256};
+use tidegate_broker::Broker;
+use tidegate_broker::mosquitto_db::{self, Bridge, Plan, Progress, ReadError, Source, Takeover};
+use tidegate_files::rights;
+use tidegate_model::{Recovered, StoreEvent};
+use tidegate_settings::Settings;
+use tidegate_store::Store;
+use tokio::sync::Notify;
+use tracing::{error, info, warn};
+
+use crate::RunError;
+use crate::reactor::Clock;
+
+/// Bytes that are read at a time for the digest.
+const READ_BYTES: usize = 64 << 10;
+
+/// Why the gateway does not start. The text follows the name of the file.
+#[derive(Debug, thiserror::Error)]
+pub enum TakeoverError {
+    #[error("{0}. To start without its content, move the file away")]
+    Unreadable(String),
+    #[error(
+        "has changed or is gone since its takeover was interrupted. Put it back, or remove the store {0} to \
+         begin again"
+    )]
+    Changed(PathBuf),
+    #[error("does not fit into the store. Free disk space or raise store.disk_max; the next start continues")]
+    StoreFull,
+}
+
+/// A takeover that has to begin or continue.
+pub struct Pending {
+    path: PathBuf,
+    size: u64,
+    takeover: Takeover<OpenFile>,
+}
+
+struct OpenFile {
+    file: File,
+    size: u64,
+}
+
+impl Source for OpenFile {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), String> {
+        self.file.read_exact_at(buffer, offset).map_err(|error| error.to_string())
+    }
+}
+
+/// Compares the file with what the store remembers of it. `None`: there is nothing to take over.
+///
+/// # Errors
+/// If starting would lose what the file holds.
+pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pending>, RunError> {
+    let Some(path) = &settings.mosquitto_db else { return Ok(None) };
+    let failed = |error| RunError::MosquittoDb(path.clone(), error);
+    let (file, store) = (path.display(), settings.store_path.display());
+    let stored = Progress::stored(recovered);
+    let found = match open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        found => Some(found),
+    };
+    let (source, progress) = match (stored, found) {
+        (Some(stored), found) if stored.is_finished => {
+            if matches!(found, Some(Ok((_, digest))) if digest != stored.digest) {
+                warn!(
+                    "{file} has changed since it was taken over, and is not read again. Move it away, or \
+                     remove the store {store} with all that it holds to take the file over anew"
+                );
+            }
+            return Ok(None);
+        }
+        (None, None) => return Ok(None),
+        (None, Some(_)) if !mosquitto_db::is_unused(recovered) => {
+            warn!(
+                "{file} is not taken over, because the store is in use already. Move the file away, or remove \
+                 the store {store} with all that it holds to take the file over"
+            );
+            return Ok(None);
+        }
+        (_, Some(Err(error))) => {
+            return Err(failed(TakeoverError::Unreadable(rights::cannot_read(path, &error))));
+        }
+        (None, Some(Ok((source, digest)))) => (source, Progress::new(digest)),
+        (Some(stored), Some(Ok((source, digest)))) if digest == stored.digest => {
+            info!("the takeover of {file} was interrupted, and continues behind {stored}");
+            (source, stored)
+        }
+        (Some(_), _) => return Err(failed(TakeoverError::Changed(settings.store_path.clone()))),
+    };
+    let size = source.size;
+    let takeover = Takeover::new(source, plan(settings), progress, &settings.limits);
+    Ok(Some(Pending {
+        path: path.clone(),
+        size,
+        takeover: takeover.map_err(|error| unreadable(path, &error))?,
+    }))
+}
+
+impl Pending {
+    /// Returns when all of it is durable. `wake` is the store's signal for events.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or the store is full or fails.
+    pub async fn run(
+        mut self,
+        broker: &mut Broker,
+        store: &Store,
+        wake: &Notify,
+        clock: Clock,
+    ) -> Result<(), RunError> {
+        info!(bytes = self.size, "taking over {}", self.path.display());
+        loop {
+            write(broker, store, wake, clock).await?;
+            if self.takeover.progress().is_finished {
+                self.report();
+                return Ok(());
+            } else if broker.disk().is_full() {
+                return Err(RunError::MosquittoDb(self.path, TakeoverError::StoreFull));
+            }
+            self.takeover.step(broker, clock.now()).map_err(|error| unreadable(&self.path, &error))?;
+        }
+    }
+
+    fn report(&self) {
+        let (file, size, progress) = (self.path.display(), self.size, self.takeover.progress());
+        match self.takeover.damaged_at() {
+            Some(good) => error!(
+                "{file} is damaged behind {good} of its {size} bytes, and the rest is lost. Taken over from \
+                 before the damage: {progress}"
+            ),
+            None => info!("{file} is taken over: {progress}"),
+        }
+        progress.left_out().for_each(|what| warn!("not taken over from {file}: {what}"));
+        if self.takeover.is_autosave() {
+            warn!(
+                "Mosquitto did not write {file} at a stop: what it received after its last autosave is missing"
+            );
+        }
+    }
+}
+
+/// Submits the broker's batch, and waits until it is durable.
+async fn write(broker: &mut Broker, store: &Store, wake: &Notify, clock: Clock) -> Result<(), RunError> {
+    let asked = broker.write_at_once();
+    if let Some(batch) = broker.take_batch(clock.now()) {
+        store.submit(batch);
+    }
+    let mut events = Vec::new();
+    loop {
+        store.poll_events(&mut events);
+        for event in events.drain(..) {
+            if let StoreEvent::Failed(reason) = event {
+                return Err(RunError::StoreFailed(reason));
+            }
+            broker.store_event(event, clock.now());
+        }
+        if broker.is_written(asked) {
+            return Ok(());
+        }
+        wake.notified().await;
+    }
+}
+
+/// Opens the file, and computes its digest.
+fn open(path: &Path) -> io::Result<(OpenFile, [u8; 32])> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len();
+    let (mut rest, mut hash, mut buffer) = ((&file).take(size), Context::new(&SHA256), vec![0; READ_BYTES]);
+    while let read @ 1.. = rest.read(&mut buffer)? {
+        hash.update(&buffer[..read]);
+    }
+    let digest = hash.finish().as_ref().try_into().expect("SHA-256 has 32 bytes");
+    Ok((OpenFile { file, size }, digest))
+}
+
+fn plan(settings: &Settings) -> Plan {
+    let bridges = settings.bridges.iter().map(|link| {
+        let client = format!("local.{}", link.client_id);
+        let pattern = link.mosquitto_client_id.clone().unwrap_or_else(|| client.clone());
+        Bridge { name: link.bridge().to_owned(), pattern, client }
+    });
+    let mut tls = settings.listeners.iter().filter_map(|listener| listener.tls.as_ref());
+    let has_users = settings.access.authenticates() || tls.any(|tls| tls.user.is_some());
+    Plan { bridges: bridges.collect(), has_users }
+}
+
+fn unreadable(path: &Path, error: &ReadError) -> RunError {
+    RunError::MosquittoDb(path.to_owned(), TakeoverError::Unreadable(error.to_string()))
+}

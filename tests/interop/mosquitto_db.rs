@@ -1,0 +1,283 @@
+//! A real Mosquitto with retained values, offline sessions and a bridge's backlog is stopped, and tidegate
+//! starts on its configuration and its `mosquitto.db`.
+//!
+//! `TIDEGATE_TAKEOVER_RETAINED`, `TIDEGATE_TAKEOVER_SESSIONS` and `TIDEGATE_TAKEOVER_BACKLOG` set the amounts.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tidegate_model::testing::Random;
+use tidegate_mqtt::packet::PacketType;
+
+use crate::harness::{
+    Client, Filter, Gateway, Login, Message, PATIENCE, Proxy, Version, eventually, free_port, program,
+    run_program,
+};
+use crate::interop::import::Process;
+use crate::interop::tools;
+
+/// Messages for each session.
+const QUEUED: usize = 20;
+const BACKLOG: usize = 500;
+
+fn amount(name: &str, default: usize) -> usize {
+    std::env::var(format!("TIDEGATE_TAKEOVER_{name}")).map_or(default, |text| text.parse().unwrap())
+}
+
+/// A folder with Mosquitto's files, and the central broker of its bridge behind an uplink that is cut.
+struct Site {
+    folder: TempDir,
+    mosquitto: PathBuf,
+    address: SocketAddr,
+    central: Gateway,
+    uplink: Proxy,
+}
+
+impl Site {
+    fn new() -> Option<Self> {
+        let [mosquitto, _] = tools::mosquitto()?;
+        let (folder, central) = (tempfile::tempdir().unwrap(), Gateway::start());
+        let (address, uplink) =
+            (SocketAddr::from(([127, 0, 0, 1], free_port())), Proxy::to(central.address()).unwrap());
+        uplink.cut();
+        // Without this line it drops root's rights and cannot write to the folder.
+        let root = if rustix::process::geteuid().is_root() { "user root\n" } else { "" };
+        let config = format!(
+            "{root}listener {} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location {}/\n\
+             max_queued_messages 0\nconnection central\naddress {}\ntopic # out 1 up/ site/\nnotifications false\n\
+             restart_timeout 1 2\n",
+            address.port(),
+            folder.path().display(),
+            uplink.address(),
+        );
+        fs::write(folder.path().join("mosquitto.conf"), config).unwrap();
+        Some(Self { folder, mosquitto, address, central, uplink })
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn open(&self, login: &Login) -> Client {
+        eventually("the broker", PATIENCE, || login.open(self.address).map_err(|error| error.to_string()))
+    }
+
+    /// Runs Mosquitto while `work` uses it, with a publisher.
+    fn with_mosquitto<T>(&self, work: impl FnOnce(&mut Client) -> T) -> T {
+        let mut command = Command::new(&self.mosquitto);
+        let process =
+            Process::start(command.arg("-c").arg(self.file("mosquitto.conf")), &self.file("old.txt"));
+        let result = work(&mut self.open(&Login::fresh(Version::V5, "publisher")));
+        process.stop();
+        result
+    }
+
+    fn start(&self, config: &str) -> Process {
+        let mut command = Command::new(program());
+        command.arg("run").arg("--config").arg(self.file(config)).args(["--set", "store.ring=4MiB"]);
+        Process::start(&mut command, &self.file("log.txt"))
+    }
+
+    fn await_line(&self, part: &str) -> String {
+        eventually("a line of the log", PATIENCE, || {
+            let log = fs::read_to_string(self.file("log.txt")).unwrap();
+            log.lines()
+                .find(|line| line.contains(part))
+                .map(str::to_owned)
+                .ok_or(format!("no {part} in\n{log}"))
+        })
+    }
+}
+
+fn device(number: usize) -> Login {
+    Login::persistent([Version::V311, Version::V5][number % 2], &format!("device-{number}"))
+}
+
+/// Bytes that do not compress, and enough of them that the takeover needs many commits.
+fn reading(number: usize) -> Vec<u8> {
+    let mut random = Random(number as u64);
+    (0..(32 << 20) / amount("BACKLOG", BACKLOG) / 8).flat_map(|_| random.number().to_le_bytes()).collect()
+}
+
+/// The amounts of retained values, sessions and the backlog.
+fn fill(site: &Site) -> [usize; 3] {
+    let amounts = [amount("RETAINED", 300), amount("SESSIONS", 4), amount("BACKLOG", BACKLOG)];
+    let [retained, sessions, backlog] = amounts;
+    site.with_mosquitto(|publisher| {
+        let values = (0..retained).map(|at| Message::retained(&format!("state/{at}"), at.to_string(), 1));
+        publisher.publish_all(values, 10).unwrap();
+        for number in 0..sessions {
+            let (mut client, topic) = (site.open(&device(number)), format!("to/{number}"));
+            client.subscribe(&topic, 2).unwrap();
+            client.disconnect().unwrap();
+            for at in 0..QUEUED {
+                publisher.publish(&Message::new(&topic, at.to_string(), 1 + (at % 2) as u8)).unwrap();
+            }
+        }
+        publisher.publish_all((0..backlog).map(|at| Message::new("up/meter", reading(at), 1)), 10).unwrap();
+        publisher.publish(&Message::retained("up/state", "on", 0)).unwrap();
+        publisher.ping().unwrap();
+    });
+    amounts
+}
+
+/// Each client and the central broker get what waited for them, once and in order, and then what is new.
+fn assert_all_arrives(site: &Site, [retained, sessions, backlog]: [usize; 3]) {
+    let mut publisher = site.open(&Login::fresh(Version::V5, "publisher"));
+    for number in 0..sessions {
+        publisher.publish(&Message::new(&format!("to/{number}"), "new", 2)).unwrap();
+        let mut client = site.open(&device(number));
+        assert!(client.connack.session_present);
+        let got: Vec<_> =
+            client.messages_until("new").unwrap().iter().map(|got| (got.text(), got.qos)).collect();
+        assert_eq!(got, (0..QUEUED).map(|at| (at.to_string(), 1 + (at % 2) as u8)).collect::<Vec<_>>());
+    }
+    let mut reader = site.open(&Login::fresh(Version::V5, "reader"));
+    reader.subscribe("state/#", 1).unwrap();
+    let mut values: Vec<_> = (0..retained).map(|_| reader.message().unwrap()).collect();
+    values.sort_by_key(|value| value.text().parse::<usize>().unwrap());
+    assert!(
+        values.iter().enumerate().all(|(at, value)| value.retain && value.topic == format!("state/{at}"))
+    );
+
+    let [mut meter, mut state] = ["meter", "state"].map(|name| {
+        let mut client = Login::persistent(Version::V5, name).open(site.central.address()).unwrap();
+        client.subscribe(&format!("site/{name}"), 1).unwrap();
+        client
+    });
+    publisher.publish(&Message::new("up/meter", "new", 1)).unwrap();
+    site.uplink.mend();
+    let got = meter.messages_until("new").unwrap();
+    assert!(
+        got.iter().map(|got| got.payload.clone()).eq((0..backlog).map(reading)),
+        "{} of {backlog}",
+        got.len()
+    );
+    assert_eq!(state.message().unwrap().text(), "on");
+    println!(
+        "arrived in order: {retained} retained values, {} messages of {sessions} sessions, a backlog of {backlog}",
+        sessions * QUEUED
+    );
+}
+
+#[test]
+fn all_that_mosquitto_held_arrives_once_and_a_later_change_of_its_file_is_reported() {
+    let Some(site) = Site::new() else { return };
+    let amounts = fill(&site);
+    let before = fs::read(site.file("mosquitto.db")).unwrap();
+    let gateway = site.start("mosquitto.conf");
+    println!("{}", site.await_line("is taken over"));
+    gateway.stop();
+    assert!(fs::read(site.file("mosquitto.db")).unwrap() == before);
+
+    site.with_mosquitto(|publisher| publisher.publish(&Message::new("to/0", "while back", 1)).unwrap());
+    let _gateway = site.start("mosquitto.conf");
+    site.await_line("has changed since it was taken over");
+    assert_all_arrives(&site, amounts);
+}
+
+#[test]
+fn kills_in_the_middle_of_the_takeover_lose_and_repeat_nothing() {
+    let Some(site) = Site::new() else { return };
+    let amounts = fill(&site);
+    let config = site.file("mosquitto.conf").display().to_string();
+    // A full store stops the takeover in the middle, however fast the machine is.
+    let small = ["run", "--config", &config, "--set", "store.ring=4MiB", "--set", "store.disk_max=16MiB"];
+    let stopped = run_program(&small, site.folder.path());
+    assert!(stopped.output.contains("does not fit into the store"), "{}", stopped.output);
+    fs::rename(site.file("mosquitto.db"), site.file("away")).unwrap();
+    let stopped = run_program(&small, site.folder.path());
+    assert!(stopped.output.contains("since its takeover was interrupted"), "{}", stopped.output);
+    fs::rename(site.file("away"), site.file("mosquitto.db")).unwrap();
+
+    let mut resumed = Vec::new();
+    let _gateway = loop {
+        let gateway = site.start("mosquitto.conf");
+        site.await_line("store open");
+        let log = fs::read_to_string(site.file("log.txt")).unwrap();
+        let Some((_, rest)) = log.split_once("continues behind ") else { break gateway };
+        resumed.push(rest.lines().next().unwrap().to_owned());
+        // Each process lives longer, until one comes to the end.
+        std::thread::sleep(std::time::Duration::from_millis(5 << resumed.len()));
+    };
+    println!("{} kills; the starts continued behind {resumed:#?}", resumed.len());
+    assert_all_arrives(&site, amounts);
+}
+
+#[test]
+fn the_importer_names_the_file_and_properties_and_open_handshakes_survive() {
+    let Some(site) = Site::new() else { return };
+    let (reader, sender) = (device(1).expiry(3600), device(0));
+    let rich = Message {
+        text: true,
+        content_type: Some("text/plain".into()),
+        response_topic: Some("answers".into()),
+        correlation: Some(vec![0, 1]),
+        user: vec![("unit".into(), "°C".into())],
+        ..Message::new("t", "rich", 1).with_expiry(3600)
+    };
+    let (received, sent, _connected) = site.with_mosquitto(|publisher| {
+        let (mut reader, mut sender) = (site.open(&reader), site.open(&sender));
+        reader.subscribe_all(Some(300), &[Filter::new("t", 2).no_local()]).unwrap();
+        for message in [Message::new("t", "received", 2), Message::new("t", "sent", 2), rich.clone()] {
+            publisher.publish(&message).unwrap();
+        }
+        let [received, sent, _] = [(); 3].map(|()| reader.take().unwrap());
+        reader.ack(PacketType::Pubrec, received.id).unwrap();
+        reader.await_pubrel(received.id).unwrap();
+        sender.send(&Message { id: 7, ..Message::new("t", "unreleased", 2) }).unwrap();
+        sender.await_pubrec(7).unwrap();
+        (received, sent, (reader, sender))
+    });
+    let [source, output] = ["mosquitto.conf", "new"].map(|name| site.file(name).display().to_string());
+    run_program(&["import-mosquitto", &source, "--output", &output], site.folder.path());
+    let _gateway = site.start("new/tidegate.toml");
+
+    assert_eq!(site.open(&sender).release(7).unwrap(), 0);
+    let mut reader = site.open(&reader);
+    reader.await_pubrel(received.id).unwrap();
+    let again = reader.message().unwrap();
+    assert_eq!((again.text().as_str(), again.id, again.dup), ("sent", sent.id, true));
+    let got = reader.message().unwrap();
+    assert!(got.expiry.is_some_and(|left| (3000..=3600).contains(&left)), "{got:?}");
+    assert_eq!(
+        got,
+        Message { id: got.id, expiry: got.expiry, dup: true, subscription_ids: vec![300], ..rich }
+    );
+    assert_eq!(reader.message().unwrap().text(), "unreleased");
+    reader.publish(&Message::new("t", "own", 1)).unwrap();
+    site.open(&sender).publish(&Message::new("t", "end", 1)).unwrap();
+    assert!(reader.messages_until("end").unwrap().is_empty());
+}
+
+#[test]
+fn another_format_stops_the_start_a_damaged_file_does_not_and_a_used_store_takes_nothing() {
+    let Some(site) = Site::new() else { return };
+    let values = (0..10).map(|at| Message::retained(&format!("state/{at}"), "on", 1));
+    site.with_mosquitto(|publisher| publisher.publish_all(values, 1).unwrap());
+    let (path, config) = (site.file("mosquitto.db"), site.file("mosquitto.conf").display().to_string());
+    let whole = fs::read(&path).unwrap();
+    fs::write(&path, [&whole[..22], &[5], &whole[23..]].concat()).unwrap();
+    let stopped = run_program(&["run", "--config", &config], site.folder.path());
+    assert!(!stopped.status.success() && stopped.output.contains("has format 5"), "{}", stopped.output);
+
+    // A retained value takes 16 bytes at the end.
+    fs::write(&path, &whole[..whole.len() - 40]).unwrap();
+    let gateway = site.start("mosquitto.conf");
+    let line =
+        site.await_line(&format!("is damaged behind {} of its {} bytes", whole.len() - 48, whole.len() - 40));
+    assert!(line.contains("7 retained values"), "{line}");
+    gateway.stop();
+
+    fs::remove_file(&path).unwrap();
+    fs::remove_dir_all(site.file("tidegate")).unwrap();
+    let gateway = site.start("mosquitto.conf");
+    site.open(&device(0)).disconnect().unwrap();
+    gateway.stop();
+    fs::write(&path, whole).unwrap();
+    let _gateway = site.start("mosquitto.conf");
+    site.await_line("is not taken over, because the store is in use");
+}
