@@ -1,4 +1,4 @@
-# The gateway as an app (add-on) of Home Assistant, whose base images have bash and jq.
+# The gateway as an app (add-on) of Home Assistant, whose base images have bash, curl and jq.
 # `cross/release` lays the programs beside this file, so nothing is compiled on the gateway.
 ARG BUILD_FROM=ghcr.io/home-assistant/base:latest
 FROM ${BUILD_FROM}

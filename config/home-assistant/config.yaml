@@ -26,9 +26,14 @@ map:
 # A copy of the store while it is written is not a whole one.
 backup: cold
 watchdog: tcp://[HOST]:[PORT:1883]
+# Apps such as zigbee2mqtt find the broker by this.
+services:
+  - mqtt:provide
 options:
   logins: []
+  mqtt_service: true
 schema:
   logins:
     - username: str
       password: password
+  mqtt_service: bool

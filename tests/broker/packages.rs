@@ -2,11 +2,13 @@
 //! folder.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::harness::{Disk, Login, Message, PATIENCE, Version, eventually, free_port, program};
+use crate::harness::{Client, Disk, Login, Message, PATIENCE, Version, eventually, free_port, program};
 
 /// A file of the repository, with the folders `moved` below `root`.
 fn shipped(name: &str, root: &Path, moved: &[&str]) -> String {
@@ -24,24 +26,28 @@ impl Drop for App {
     }
 }
 
-#[test]
-fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
-    if Command::new("jq").arg("--version").output().is_err() {
-        return eprintln!("there is no jq: nothing is tested");
+/// Lays the Home Assistant app below `root`, with its Supervisor at `supervisor`. Returns what starts it and
+/// logs in. `None`: a tool of the base image is missing.
+fn install_app(root: &Path, supervisor: &str) -> Option<impl Fn() -> (App, Client) + use<>> {
+    if ["jq", "curl"].iter().any(|tool| Command::new(tool).arg("--version").output().is_err()) {
+        eprintln!("there is no jq or no curl: nothing is tested");
+        return None;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let (root, address) = (folder.path(), format!("127.0.0.1:{}", free_port()));
+    let (root, address) = (root.to_owned(), format!("127.0.0.1:{}", free_port()));
     ["data", "bin", "etc/tidegate"].iter().for_each(|part| fs::create_dir_all(root.join(part)).unwrap());
     let moved =
-        |name: &str| shipped(&format!("config/home-assistant/{name}"), root, &["/data", "/etc/tidegate"]);
+        |name: &str| shipped(&format!("config/home-assistant/{name}"), &root, &["/data", "/etc/tidegate"]);
     let config = moved("tidegate.toml").replace("0.0.0.0:1883", &address);
     assert!(config.contains(&format!("data_dir = \"{}/data\"", root.display())), "{config}");
     fs::write(root.join("etc/tidegate/tidegate.toml"), config).unwrap();
-    fs::write(root.join("run.sh"), moved("run.sh")).unwrap();
+    let script = moved("run.sh").replace("http://supervisor/", &format!("http://{supervisor}/"));
+    fs::write(root.join("run.sh"), script).unwrap();
     fs::write(root.join("data/options.json"), r#"{"logins": [{"username": "ha", "password": "secret"}]}"#)
         .unwrap();
     symlink(program(), root.join("bin/tidegate")).unwrap();
-    let start = || {
+    fs::write(root.join("bin/with-contenv"), "#!/bin/sh\nSUPERVISOR_TOKEN=token exec \"$@\"\n").unwrap();
+    fs::set_permissions(root.join("bin/with-contenv"), fs::Permissions::from_mode(0o755)).unwrap();
+    Some(move || {
         let mut run = Command::new("bash");
         run.arg(root.join("run.sh")).env_clear().env("PATH", format!("{}/bin:/usr/bin:/bin", root.display()));
         // An emulator finds its libraries by these.
@@ -50,7 +56,58 @@ fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
         let login = Login::fresh(Version::V5, "ha").user("ha", "secret");
         let open = || login.open(address.parse().unwrap()).map_err(|error| error.to_string());
         (app, eventually("the app", PATIENCE, open))
+    })
+}
+
+/// Answers one request to the Supervisor. Returns its first line and its body.
+fn answer(supervisor: &TcpListener, status: u16) -> (String, Vec<u8>) {
+    let (mut stream, _) = supervisor.accept().unwrap();
+    let mut reader = BufReader::new(stream.try_clone().unwrap());
+    let head: Vec<_> =
+        (&mut reader).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+    assert!(head.iter().any(|line| line == "Authorization: Bearer token"), "{head:?}");
+    let length = head.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    reader.read_exact(&mut body).unwrap();
+    write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n").unwrap();
+    (head[0].clone(), body)
+}
+
+#[test]
+fn the_home_assistant_app_provides_the_mqtt_service_with_a_login_that_stays() {
+    let (folder, supervisor) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let Some(start) = install_app(folder.path(), &supervisor.local_addr().unwrap().to_string()) else {
+        return;
     };
+    // At first there is no entry to delete.
+    let requests = std::thread::spawn(move || [400, 200, 200, 200].map(|status| answer(&supervisor, status)));
+    drop(start());
+    let (app, client) = start();
+    eventually("the requests", PATIENCE, || requests.is_finished().then_some(()).ok_or_else(String::new));
+    let [(delete, _), first, _, second] = requests.join().unwrap();
+    assert_eq!([&*delete, &*first.0], ["DELETE /services/mqtt HTTP/1.1", "POST /services/mqtt HTTP/1.1"]);
+    assert_eq!(first, second);
+    let service: serde_json::Value = serde_json::from_slice(&first.1).unwrap();
+    assert!(service["port"] == 1883 && service["ssl"] == false && service["host"] != "", "{service}");
+    let [user, password] = ["username", "password"].map(|name| service[name].as_str().unwrap());
+    let (login, address) =
+        (Login::fresh(Version::V311, "z2m"), client.writer().unwrap().peer_addr().unwrap());
+    let login = login.user(user, password);
+    assert!(password.len() == 48 && login.open(address).is_ok());
+
+    drop(app);
+    let options = r#"{"logins": [{"username": "ha", "password": "secret"}], "mqtt_service": false}"#;
+    fs::write(folder.path().join("data/options.json"), options).unwrap();
+    let _app = start();
+    assert!(login.open(address).is_err());
+}
+
+#[test]
+fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path();
+    // It starts although the Supervisor does not answer.
+    let Some(start) = install_app(root, &format!("127.0.0.1:{}", free_port())) else { return };
     let (app, mut client) = start();
     client.publish(&Message::retained("plug/state", "ON", 1)).unwrap();
     drop(app);
@@ -61,7 +118,10 @@ fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
     assert_eq!(client.message().unwrap().payload, b"ON");
     assert!(root.join("data/passwords").exists());
     for deprecated in ["addon_config", "armv7", "armhf", "i386"] {
-        assert!(!moved("config.yaml").contains(deprecated), "{deprecated}");
+        assert!(
+            !shipped("config/home-assistant/config.yaml", root, &[]).contains(deprecated),
+            "{deprecated}"
+        );
     }
 }
 

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 use tidegate_model::testing::Random;
-use tidegate_mqtt::packet::PacketType;
+use tidegate_mqtt::PacketType;
 
 use crate::harness::{
     Client, Filter, Gateway, Login, Message, PATIENCE, Proxy, Version, eventually, free_port, program,

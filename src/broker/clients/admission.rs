@@ -39,7 +39,7 @@ impl ClientIds {
 }
 
 /// The session expiry that a client gets: what it asks for, within the limit.
-pub(super) fn granted_expiry(asked: SessionExpiry, limits: &Limits) -> SessionExpiry {
+pub(crate) fn granted_expiry(asked: SessionExpiry, limits: &Limits) -> SessionExpiry {
     match (asked, limits.session_expiry_max_secs) {
         (SessionExpiry::After(0) | SessionExpiry::WithConnection, _) | (_, Some(0)) => {
             SessionExpiry::WithConnection

@@ -1,0 +1,18 @@
+# The second tag: the gateway with the paths and the user of the image `eclipse-mosquitto`, in whose place it runs.
+# `cross/release` lays everything that is copied here beside this file. docs/mosquitto-data.md says how to run it.
+FROM scratch
+ARG TARGETARCH
+ARG TARGETVARIANT
+COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+COPY LICENSE-APACHE LICENSE-MIT notices.gz /usr/share/doc/tidegate/
+COPY tidegate-${TARGETARCH}${TARGETVARIANT} /usr/bin/tidegate
+COPY mosquitto.conf /mosquitto/config/mosquitto.conf
+COPY --chown=1883:1883 data /mosquitto/data
+# Where `persistence_location /mosquitto/data` puts the store. It is there without that line too.
+ENV STATE_DIRECTORY=/mosquitto/data/tidegate
+USER 1883:1883
+VOLUME ["/mosquitto/data"]
+EXPOSE 1883
+HEALTHCHECK CMD ["/usr/bin/tidegate", "status", "--config", "/mosquitto/config/mosquitto.conf"]
+ENTRYPOINT ["/usr/bin/tidegate"]
+CMD ["run", "--config", "/mosquitto/config/mosquitto.conf"]
