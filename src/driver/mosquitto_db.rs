@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
 use tidegate_broker::Broker;
-use tidegate_broker::mosquitto_db::{self, Bridge, Plan, Progress, ReadError, Source, Takeover};
+use tidegate_broker::mosquitto_db::{self, Bridge, Listener, Plan, Progress, ReadError, Source, Takeover};
 use tidegate_files::rights;
 use tidegate_model::{Recovered, StoreEvent};
-use tidegate_settings::Settings;
+use tidegate_settings::{Endpoint, Settings};
 use tidegate_store::Store;
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
@@ -190,9 +190,13 @@ fn plan(settings: &Settings) -> Plan {
         let pattern = link.mosquitto_client_id.clone().unwrap_or_else(|| client.clone());
         Bridge { name: link.bridge().to_owned(), pattern, client }
     });
-    let mut tls = settings.listeners.iter().filter_map(|listener| listener.tls.as_ref());
-    let has_users = settings.access.authenticates() || tls.any(|tls| tls.user.is_some());
-    Plan { bridges: bridges.collect(), has_users }
+    let listeners = settings.listeners.iter().map(|listener| Listener {
+        port: if let Endpoint::Ip(address) = listener.endpoint { Some(address.port()) } else { None },
+        name: listener.name.as_deref().map(Into::into),
+        has_users: settings.access.authenticates() && !listener.ignores_credentials
+            || listener.tls.as_ref().is_some_and(|tls| tls.user.is_some()),
+    });
+    Plan { bridges: bridges.collect(), listeners: listeners.collect() }
 }
 
 fn unreadable(path: &Path, error: &ReadError) -> RunError {

@@ -203,7 +203,7 @@ fn kills_in_the_middle_of_the_takeover_lose_and_repeat_nothing() {
         // Each process lives longer, until one comes to the end.
         std::thread::sleep(std::time::Duration::from_millis(5 << resumed.len()));
     };
-    println!("{} kills; the starts continued behind {resumed:#?}", resumed.len());
+    println!("{} kills; the starts continued behind {resumed:?}", resumed.len());
     assert_all_arrives(&site, amounts);
 }
 

@@ -36,7 +36,7 @@ pub(super) fn record(broker: &mut Broker, plan: &Plan, record: Record, now: Now)
     match record {
         Record::Noted => Ok(None),
         Record::Session(found) if is_of_bridge(&found.client) => Ok(None),
-        Record::Session(found) => session(&mut broker.dispatcher, &found, plan.has_users, now),
+        Record::Session(found) => session(&mut broker.dispatcher, &found, plan, now),
         Record::Subscription(found) => subscription(broker, &found),
         Record::Retained(message) => retained(&mut broker.dispatcher, message, now),
         Record::Delivery(found, message) => {
@@ -50,7 +50,7 @@ pub(super) fn record(broker: &mut Broker, plan: &Plan, record: Record, now: Now)
     }
 }
 
-fn session(dispatcher: &mut Dispatcher, found: &Session, has_users: bool, now: Now) -> Outcome {
+fn session(dispatcher: &mut Dispatcher, found: &Session, plan: &Plan, now: Now) -> Outcome {
     let asked =
         if found.interval == u32::MAX { SessionExpiry::Never } else { SessionExpiry::After(found.interval) };
     let expiry = granted_expiry(asked, &dispatcher.limits);
@@ -73,9 +73,13 @@ fn session(dispatcher: &mut Dispatcher, found: &Session, has_users: bool, now: N
     let key = create_session(dispatcher, &found.client.clone().into(), expiry);
     let session = &mut dispatcher.sessions[key];
     (session.expiry, session.disconnected) = (expiry, disconnected);
-    if let Some(user) = found.user.as_deref().filter(|_| has_users) {
-        session.restore_owner(Owner { user: user.into(), by_token: false });
-    }
+    let listener = plan.listeners.iter().find(|listener| listener.port == Some(found.port));
+    // An owner that a listener does not know would lock the client out of its session.
+    let has_users =
+        listener.map_or_else(|| plan.listeners.iter().all(|any| any.has_users), |own| own.has_users);
+    let owner =
+        found.user.as_deref().filter(|_| has_users).map(|user| Owner { user: user.into(), by_token: false });
+    session.restore_identity(owner, listener.and_then(|listener| listener.name.clone()));
     session.store(&mut dispatcher.journal);
     plan_session_end(dispatcher, key, now);
     Ok(Some(Taken::Session))

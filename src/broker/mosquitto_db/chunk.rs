@@ -37,6 +37,8 @@ const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
 pub(crate) struct Session {
     pub client: Box<str>,
     pub user: Option<Box<str>>,
+    /// Of the listener that its client used; 0: unknown.
+    pub port: u16,
     /// In seconds; `u32::MAX`: it never expires.
     pub interval: u32,
     /// The date of its end.
@@ -140,12 +142,12 @@ pub(super) fn session(mut input: &[u8]) -> Option<Session> {
     let input = &mut input;
     let ends = date(input)?;
     let interval = u32::from_be_bytes(take(input)?);
-    let [_packet_id, client_len, _port, user_len] = shorts(input)?;
+    let [_packet_id, client_len, port, user_len] = shorts(input)?;
     let padding = input.len().checked_sub(usize::from(client_len) + usize::from(user_len))?;
     input.split_off(..padding).filter(|padding| matches!(padding.len(), 0 | 4))?;
     let client = name(input, client_len)?.into();
     let user = if user_len == 0 { None } else { Some(name(input, user_len)?.into()) };
-    Some(Session { client, user, interval, ends })
+    Some(Session { client, user, port, interval, ends })
 }
 
 /// The rest of a chunk: the properties of a message, and a subscription identifier.

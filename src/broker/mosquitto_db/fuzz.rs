@@ -27,8 +27,8 @@ pub fn take_anything(bytes: &[u8]) {
     let now = Timeline::anchored(Wall(1_700_000_000_000), Wall(0)).at(Mono(0));
     for file in [bytes, &[HEAD, bytes].concat()] {
         let mut broker = Broker::new(Limits::default(), 1);
-        let plan = Plan { bridges: Vec::new(), has_users: true };
-        let Ok(mut takeover) = Takeover::new(file, plan, Progress::default(), broker.limits()) else {
+        let Ok(mut takeover) = Takeover::new(file, Plan::default(), Progress::default(), broker.limits())
+        else {
             continue;
         };
         while !takeover.progress().is_finished {

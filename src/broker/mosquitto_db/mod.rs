@@ -19,6 +19,8 @@ pub mod fuzz;
 mod reader;
 mod report;
 
+use std::sync::Arc;
+
 use tidegate_model::glob::pattern_matches;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::storage::Space;
@@ -39,7 +41,18 @@ const STEP_RECORDS_MAX: usize = 16_384;
 pub struct Plan {
     /// The bridges that get a backlog.
     pub bridges: Vec<Bridge>,
-    /// Logins are checked, so the user name of a session says who owns it.
+    /// The listeners, which decide the rights of a session until its client connects.
+    pub listeners: Vec<Listener>,
+}
+
+/// One of our listeners.
+#[derive(Clone, Debug)]
+pub struct Listener {
+    /// `None`: it is a Unix socket.
+    pub port: Option<u16>,
+    /// Its name in ACL rules.
+    pub name: Option<Arc<str>>,
+    /// It checks logins, so the user name of a session says who owns it.
     pub has_users: bool,
 }
 

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::links::LinkSession;
 use crate::mosquitto_db::fuzz::{HEAD, take_anything};
-use crate::mosquitto_db::{Bridge, Plan, Progress, ReadError, Takeover, is_unused};
+use crate::mosquitto_db::{Bridge, Listener, Plan, Progress, ReadError, Takeover, is_unused};
 
 const NOW_SECS: i64 = START.0 as i64 / 1000;
 /// QoS, state and direction of a delivery.
@@ -94,7 +94,8 @@ impl Rig {
     fn begin_takeover<'a>(&self, file: &'a [u8], progress: Progress) -> Takeover<&'a [u8]> {
         let bridge =
             Bridge { name: "up".into(), pattern: "local.*.up".into(), client: "local.here.up".into() };
-        Takeover::new(file, Plan { bridges: vec![bridge], has_users: true }, progress, &self.limits).unwrap()
+        Takeover::new(file, Plan { bridges: vec![bridge], listeners: Vec::new() }, progress, &self.limits)
+            .unwrap()
     }
 
     fn take_file<'a>(&mut self, file: &'a [u8]) -> Takeover<&'a [u8]> {
@@ -196,6 +197,34 @@ fn what_is_left_out_is_counted_by_its_reason_and_the_rest_arrives() {
         ["2 messages are larger", "1 sessions, sub", "1 messages waited", "1 messages of", "1 messages are"];
     assert!(said.len() == 5 && said.iter().zip(reasons).all(|(said, why)| said.starts_with(why)), "{said:?}");
     assert_eq!(rig.waiting_for("a"), ["first", "second"]);
+}
+
+#[test]
+fn a_session_belongs_to_its_user_only_if_its_listener_checks_logins() {
+    for (ports, user, name) in
+        [([1883, 1], Some("ann"), Some("users")), ([1, 1883], None, Some("open")), ([1, 2], None, None)]
+    {
+        let (mut rig, mut db) = (Rig::new(), Db::new());
+        let listener = |port, name: &str| Listener {
+            port: Some(port),
+            name: Some(name.into()),
+            has_users: name == "users",
+        };
+        let plan = Plan {
+            bridges: vec![],
+            listeners: vec![listener(ports[0], "users"), listener(ports[1], "open")],
+        };
+        let (file, now) = (&db.session("a").bytes[..], rig.now());
+        Takeover::new(file, plan, Progress::default(), &rig.limits)
+            .unwrap()
+            .step(&mut rig.broker, now)
+            .unwrap();
+        rig.turn();
+        rig.kill_and_restart(1);
+        let sessions = &rig.broker.dispatcher.sessions;
+        let identity = sessions[sessions.of_client("a").unwrap()].identity().cloned().unwrap_or_default();
+        assert_eq!((identity.user.as_deref(), identity.listener.as_deref()), (user, name));
+    }
 }
 
 #[test]

@@ -1,0 +1,49 @@
+//! Names Mosquitto's file and the sessions of its bridges, so that the first start takes them over.
+
+use std::path::PathBuf;
+
+use super::report::Report;
+use super::source::{Line, Section, Source};
+use super::toml::Table;
+use super::{Draft, Paths, Target, value};
+
+/// Sets `store.mosquitto_db`, if Mosquitto keeps a file.
+pub fn file(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mut Report) {
+    let Some(line) = persistence(source) else { return };
+    let name = text(&source.general, "persistence_file").unwrap_or("mosquitto.db");
+    let path = match text(&source.general, "persistence_location") {
+        Some(folder) => PathBuf::from(folder).join(name.trim_start_matches('/')),
+        None => name.into(),
+    };
+    let path = paths.folder.join(path).display().to_string();
+    report.carried(line.id, format!("store.mosquitto_db = \"{}\"", value::shown(&path)));
+    if draft.target != Target::Memory {
+        report.advise(format!(
+            "stop Mosquitto before the first start, and let the service read its data: chgrp tidegate {path} && \
+             chmod g+r {path}"
+        ));
+    }
+    draft.store.set("mosquitto_db", path, report.origin(line));
+}
+
+/// Sets `mosquitto_client_id` of a bridge, unless that follows from its `client_id`.
+pub fn bridge_session(source: &Source, bridge: &Section, head: &Line, table: &mut Table) {
+    let name = head.value.split_whitespace().next().unwrap_or_default();
+    let id = match (text(bridge, "local_clientid"), text(bridge, "remote_clientid")) {
+        (Some(id), _) => id.to_owned(),
+        // Each container has another host name.
+        (None, None) => format!("local.*.{name}"),
+        (None, Some(_)) => return,
+    };
+    if persistence(source).is_some() {
+        table.set("mosquitto_client_id", id, "its backlog in mosquitto.db");
+    }
+}
+
+fn persistence(source: &Source) -> Option<&Line> {
+    source.general.get("persistence").filter(|line| value::boolean(&line.value) == Ok(true))
+}
+
+fn text<'a>(section: &'a Section, option: &str) -> Option<&'a str> {
+    value::string(&section.get(option)?.value).ok()
+}
