@@ -193,7 +193,8 @@ fn plan(settings: &Settings) -> Plan {
     let listeners = settings.listeners.iter().map(|listener| Listener {
         port: if let Endpoint::Ip(address) = listener.endpoint { Some(address.port()) } else { None },
         name: listener.name.as_deref().map(Into::into),
-        has_users: settings.access.authenticates() && !listener.ignores_credentials
+        has_users: settings.access.authenticates()
+            || listener.trusts_user_names
             || listener.tls.as_ref().is_some_and(|tls| tls.user.is_some()),
     });
     Plan { bridges: bridges.collect(), listeners: listeners.collect() }

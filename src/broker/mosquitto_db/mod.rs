@@ -52,7 +52,7 @@ pub struct Listener {
     pub port: Option<u16>,
     /// Its name in ACL rules.
     pub name: Option<Arc<str>>,
-    /// It checks logins, so the user name of a session says who owns it.
+    /// Its clients have users, so the user name of a session says who owns it.
     pub has_users: bool,
 }
 

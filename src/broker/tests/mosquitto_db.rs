@@ -200,7 +200,7 @@ fn what_is_left_out_is_counted_by_its_reason_and_the_rest_arrives() {
 }
 
 #[test]
-fn a_session_belongs_to_its_user_only_if_its_listener_checks_logins() {
+fn a_session_belongs_to_its_user_only_if_its_listener_has_users() {
     for (ports, user, name) in
         [([1883, 1], Some("ann"), Some("users")), ([1, 1883], None, Some("open")), ([1, 2], None, None)]
     {

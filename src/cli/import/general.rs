@@ -305,11 +305,7 @@ impl<'a> General<'a> {
         self.draft.store.set("stalled_sessions_give_way", true, "an offline client never blocks publishers");
         if let Some(line) = self.get("persistence") {
             match value::boolean(&line.value) {
-                Ok(true) => self.report.differs(
-                    line.id,
-                    "everything is always kept on disk; the content of mosquitto.db (retained and waiting messages, sessions) is \
-                     not read",
-                ),
+                Ok(true) => self.report.same(line.id, "everything is always kept on disk"),
                 Ok(false) => self.report.differs(line.id, "everything is always kept on disk"),
                 Err(what) => self.report.dropped(line.id, what),
             }

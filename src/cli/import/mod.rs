@@ -13,6 +13,7 @@
 //! | `general`, `listener` | what is written for the broker and its listeners |
 //! | `access`, `passwords`, `rights`, `acl` | who may connect, and do what |
 //! | `bridge`, `address`, `topic`, `qos0` | what is written for bridges |
+//! | `persistence` | the keys for the takeover of `mosquitto.db` |
 //! | `toml` | the text of the configuration |
 //! | `error` | why a file, line or section is not imported |
 //! | `report` | what is said about each line |
@@ -29,6 +30,7 @@ mod general;
 mod listener;
 mod options;
 mod passwords;
+mod persistence;
 mod qos0;
 mod report;
 mod rights;
@@ -131,6 +133,7 @@ pub fn import(main: &Path, files: &dyn Files, target: Target) -> Result<Import, 
     let paths = Paths { main, folder, files };
     let mut draft = Draft::new(target);
     general::general(&source, &paths, &mut draft, &mut report);
+    persistence::file(&source, &paths, &mut draft, &mut report);
     let policy = access::access(&source, &paths, &mut draft, &mut report);
     let listeners = listener::listeners(&source, &policy, &paths, &mut draft, &mut report);
     rights::rights(&source, &listeners, &paths, &mut draft, &mut report);

@@ -98,6 +98,7 @@ impl<'a> Bridge<'a, '_> {
         let rules = rules(self.section, self.qos0, self.report)?;
         self.loops(&rules);
         self.client_id(&name, files)?;
+        super::persistence::bridge_session(source, self.section, self.head, &mut self.table);
         self.login(&name, draft);
         self.certificates();
         self.session(&rules);

@@ -148,9 +148,22 @@ fn data_lies_where_the_administrator_wanted_it_but_not_among_the_files_of_mosqui
     let (_, loaded) =
         imported("persistence true\npersistence_location /mnt/ssd/mosquitto/\npersistence_file plant.db");
     assert_eq!(loaded.settings.store_path, Path::new("/mnt/ssd/mosquitto/tidegate/plant.db"));
+    assert_eq!(loaded.settings.mosquitto_db.unwrap(), Path::new("/mnt/ssd/mosquitto/plant.db"));
     let (_, loaded) =
         imported("persistence true\npersistence_location /var/lib/mosquitto/\npersistence_file mosquitto.db");
     assert_eq!(loaded.settings.store_path, Path::new("/var/lib/tidegate/tidegate.db"));
+}
+
+#[test]
+fn a_bridge_names_the_session_in_which_mosquitto_keeps_its_backlog() {
+    for (line, session) in
+        [("", Some("local.*.a+b")), ("local_clientid own", Some("own")), ("remote_clientid far", None)]
+    {
+        let (_, loaded) =
+            imported(&format!("persistence true\nconnection a+b\naddress h\ntopic # out 1\n{line}"));
+        assert_eq!(loaded.settings.bridges[0].mosquitto_client_id.as_deref(), session);
+    }
+    assert_eq!(imported("persistence false").1.settings.mosquitto_db, None);
 }
 
 #[test]
