@@ -185,7 +185,7 @@ fn kills_in_the_middle_of_the_takeover_lose_and_repeat_nothing() {
     let amounts = fill(&site);
     let config = site.file("mosquitto.conf").display().to_string();
     // A full store stops the takeover in the middle, however fast the machine is.
-    let small = ["run", "--config", &config, "--set", "store.disk_max=16MiB"];
+    let small = ["run", "--config", &config, "--set", "store.ring=8MiB", "--set", "store.disk_max=16MiB"];
     let stopped = run_program(&small, site.folder.path());
     assert!(stopped.output.contains("does not fit into the store"), "{}", stopped.output);
     fs::rename(site.file("mosquitto.db"), site.file("away")).unwrap();
