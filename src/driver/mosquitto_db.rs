@@ -83,8 +83,8 @@ pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pend
         (None, None) => return Ok(None),
         (None, Some(_)) if !mosquitto_db::is_unused(recovered) => {
             warn!(
-                "{file} is not taken over, because the store is in use already. Move the file away, or remove \
-                 the store {store} with all that it holds to take the file over"
+                "{file} is not taken over, because the store is in use already. Move the file away, or \
+                 remove the store {store} with all that it holds to take the file over"
             );
             return Ok(None);
         }
@@ -144,7 +144,8 @@ impl Pending {
         progress.left_out().for_each(|what| warn!("not taken over from {file}: {what}"));
         if self.takeover.is_autosave() {
             warn!(
-                "Mosquitto did not write {file} at a stop: what it received after its last autosave is missing"
+                "Mosquitto did not write {file} at a stop: what it received after its last autosave is \
+                 missing"
             );
         }
     }

@@ -1,7 +1,8 @@
 //! A real Mosquitto with retained values, offline sessions and a bridge's backlog is stopped, and tidegate
 //! starts on its configuration and its `mosquitto.db`.
 //!
-//! `TIDEGATE_TAKEOVER_RETAINED`, `TIDEGATE_TAKEOVER_SESSIONS` and `TIDEGATE_TAKEOVER_BACKLOG` set the amounts.
+//! `TIDEGATE_TAKEOVER_RETAINED`, `TIDEGATE_TAKEOVER_SESSIONS` and `TIDEGATE_TAKEOVER_BACKLOG` set the
+//! amounts.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -47,8 +48,8 @@ impl Site {
         let root = if rustix::process::geteuid().is_root() { "user root\n" } else { "" };
         let config = format!(
             "{root}listener {} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location {}/\n\
-             max_queued_messages 0\nconnection central\naddress {}\ntopic # out 1 up/ site/\nnotifications false\n\
-             restart_timeout 1 2\n",
+             max_queued_messages 0\nconnection central\naddress {}\ntopic # out 1 up/ site/\n\
+             notifications false\nrestart_timeout 1 2\n",
             address.port(),
             folder.path().display(),
             uplink.address(),
@@ -158,7 +159,8 @@ fn assert_all_arrives(site: &Site, [retained, sessions, backlog]: [usize; 3]) {
     );
     assert_eq!(state.message().unwrap().text(), "on");
     println!(
-        "arrived in order: {retained} retained values, {} messages of {sessions} sessions, a backlog of {backlog}",
+        "arrived in order: {retained} retained values, {} messages of {sessions} sessions, \
+         a backlog of {backlog}",
         sessions * QUEUED
     );
 }

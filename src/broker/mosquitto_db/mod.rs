@@ -1,8 +1,8 @@
 //! Takes over the file in which Mosquitto keeps its state: retained values, sessions, subscriptions, queued
 //! messages, and the backlog of its bridges.
 //!
-//! A driver calls [`Takeover::step`] between the preparation of the bridges and the first client, and has each
-//! step's batch written before the next step. A batch holds its records together with the [`Progress`], so
+//! A driver calls [`Takeover::step`] between the preparation of the bridges and the first client, and has
+//! each batch written before the next step. A batch holds its records together with the [`Progress`], so
 //! after a crash each record still has its effect exactly once.
 //!
 //! | module | job |

@@ -252,7 +252,8 @@ proptest! {
     fn everything_arrives_once_and_in_order_wherever_the_power_fails(
         messages in messages(40_000), cuts in vec((1..4_usize, any::<bool>()), 0..6),
     ) {
-        let (mut rig, db) = (Rig::with(Limits { ring_bytes: 1 << 20, ..Limits::default() }), Db::of(&messages));
+        let mut rig = Rig::with(Limits { ring_bytes: 1 << 20, ..Limits::default() });
+        let db = Db::of(&messages);
         let mut progress = Progress::default();
         for (steps, is_last_lost) in cuts.into_iter().chain([(usize::MAX, false)]) {
             let (mut takeover, now) = (rig.begin_takeover(&db.bytes, progress), rig.now());
@@ -273,18 +274,21 @@ proptest! {
             rig.kill_and_restart(1);
         }
         let count = messages.len();
-        let counted = format!("{count} retained values, 3 sessions, 3 subscriptions, {count} messages for clients");
+        let counted =
+            format!("{count} retained values, 3 sessions, 3 subscriptions, {count} messages for clients");
         prop_assert!(progress.is_finished && progress.to_string().starts_with(&counted), "{progress}");
         prop_assert_eq!(rig.broker.dispatcher.retained_values().len(), count);
         for (at, client) in CLIENTS.into_iter().enumerate() {
-            let expected = messages.iter().filter(|(client, _)| *client == at).map(|(_, payload)| payload.clone());
+            let expected =
+                messages.iter().filter(|(client, _)| *client == at).map(|(_, payload)| payload.clone());
             prop_assert!(rig.waiting_for(client) == expected.collect::<Vec<_>>(), "{client}");
         }
     }
 
     #[test]
     fn a_file_that_is_cut_gives_what_its_whole_chunks_give_and_says_where_they_end(
-        messages in messages(20), cut in any::<prop::sample::Index>(), zeros in prop_oneof![Just(0), Just(64)],
+        messages in messages(20), cut in any::<prop::sample::Index>(),
+        zeros in prop_oneof![Just(0), Just(64)],
     ) {
         let db = Db::of(&messages);
         // Zeros within a payload cannot be told from data, so they begin with a chunk.
