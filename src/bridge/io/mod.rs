@@ -454,6 +454,9 @@ impl LinkTask {
                 client_id = self.config.client_id,
                 "connections end soon after the central broker accepted them: does another client use the same client_id?"
             ),
+            Notice::Held { topic, why } => {
+                warn!(link, topic, "a message is held after repeated failures: {why}")
+            }
             Notice::DeadLetter { topic, bytes, why } => {
                 warn!(link, topic, bytes, "a message becomes a dead letter: {why}");
             }

@@ -134,6 +134,7 @@ impl Link {
         while let Some(action) = self.rejections.poll_action() {
             match action {
                 Action::Report { topic, why } => self.outbox.note_refusal(&topic, &why),
+                Action::Log { topic, why } => self.outbox.notice(Notice::Held { topic, why }),
                 Action::RestoreRate => self.rate_probe.take_back(),
                 Action::KeepRate => self.rate_probe.keep(),
                 Action::DeadLetter { entry, why } => self.dead_letter_sent(&entry, &why),

@@ -23,6 +23,13 @@ pub enum Notice {
     },
     /// Connections do not last.
     Alarm,
+    /// A message has failed repeatedly, and later ones are tried before it.
+    Held {
+        /// Its topic at the local broker.
+        topic: String,
+        /// Why.
+        why: String,
+    },
     /// A message has become a dead letter.
     DeadLetter {
         /// Its topic at the local broker.

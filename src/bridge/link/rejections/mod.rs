@@ -95,6 +95,11 @@ pub enum Action {
         topic: String,
         why: String,
     },
+    /// Log the first message that is deferred since one was accepted.
+    Log {
+        topic: String,
+        why: String,
+    },
     /// A message has caused the failures, so they have shown no rate limit.
     RestoreRate,
     /// A message that had failed was accepted, so a rate limit may well be the cause.
@@ -473,6 +478,9 @@ impl Rejections {
         }
         self.is_unexplained = false;
         let (topic, why) = (before.message().topic().to_owned(), failure.why.to_owned());
+        if self.deferrals == 0 && state == Some(&State::Deferred) {
+            self.actions.push_back(Action::Log { topic: topic.clone(), why: why.clone() });
+        }
         self.actions.push_back(Action::Report { topic, why });
         self.deferrals += usize::from(state == Some(&State::Deferred) || failure.is_explicit);
         if state == Some(&State::Deferred) {

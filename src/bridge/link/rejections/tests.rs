@@ -15,6 +15,8 @@ struct Bridge {
     accepted: Vec<u16>,
     dead: Vec<u16>,
     count: u16,
+    /// The topics that the log names.
+    logged: Vec<String>,
 }
 
 fn message(topic: &str, bytes: usize) -> Message {
@@ -25,9 +27,10 @@ impl Bridge {
     /// One message for each letter, which is its topic.
     fn new(topics: &str) -> Self {
         let config = LinkConfig { window: 100, adaptive_window: false, ..LinkConfig::default() };
-        let (rejections, sent, accepted, dead) = Default::default();
+        let (rejections, sent, accepted, dead, logged) = Default::default();
         let window = Window::new(&config);
-        let mut bridge = Self { rejections, window, config, now: Mono(0), sent, accepted, dead, count: 0 };
+        let mut bridge =
+            Self { rejections, window, config, now: Mono(0), sent, accepted, dead, count: 0, logged };
         bridge.publish(topics);
         bridge
     }
@@ -60,8 +63,10 @@ impl Bridge {
                 self.accepted.push(number);
             }
             while let Some(action) = self.rejections.poll_action() {
-                if let Action::DeadLetter { entry, .. } = action {
-                    self.dead.push(entry.delivery().get());
+                match action {
+                    Action::DeadLetter { entry, .. } => self.dead.push(entry.delivery().get()),
+                    Action::Log { topic, .. } => self.logged.push(topic),
+                    _ => {}
                 }
             }
         }
@@ -125,6 +130,7 @@ fn a_broker_that_accepts_nothing_makes_no_dead_letter() {
     let mut bridge = Bridge::new("ababab");
     bridge.run(600, Cause::Closed, |_| false);
     assert!(bridge.rejections.accepts_nothing());
+    assert_eq!(bridge.logged, ["a"]);
     bridge.run(70, Cause::Closed, |_| true);
     assert_eq!((bridge.accepted, bridge.dead), (vec![1, 2, 3, 4, 5, 6], vec![]));
 }
