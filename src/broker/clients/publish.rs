@@ -96,7 +96,8 @@ impl Broker {
         }
     }
 
-    /// The message waits for room if its client can. Otherwise the client is told, unless it has QoS 0.
+    /// Without room, a message of any QoS waits if its protocol cannot refuse (MQTT 3), its queue has the
+    /// policy `block`, or room is being made. Otherwise the client is told, unless the message has QoS 0.
     #[cold]
     fn reject_publish(
         &mut self,

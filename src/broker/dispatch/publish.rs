@@ -343,7 +343,7 @@ impl Dispatcher {
         let step = self.journal.atomic_step();
         let is_urgent = !can_refuse
             || plan.iter().any(|planned| self.owners().is_high_priority(&self.queues[planned.queue]));
-        let mut is_missed = false;
+        let mut skips_stalled = false;
         for planned in plan.iter_mut().filter(|planned| planned.queued) {
             let claim = Claim {
                 is_urgent,
@@ -353,28 +353,31 @@ impl Dispatcher {
             let Some(shortage) = self.disk_shortage(planned.queue, claim) else { continue };
             let lack = shortage.cause;
             // At its own bound a queue does not grow.
-            if planned.verdict == Verdict::DropNew
-                || planned.verdict == Verdict::DropOldest
-                    && matches!(lack, NoSpace::Part | NoSpace::Unserved | NoSpace::Full)
+            let has_reserve = matches!(lack, NoSpace::Part | NoSpace::Unserved | NoSpace::Full);
+            if planned.verdict == Verdict::DropNew || (planned.verdict == Verdict::DropOldest && has_reserve)
             {
                 continue;
             }
-            is_missed |= lack == NoSpace::Stalled;
+            skips_stalled |= lack == NoSpace::Stalled;
             let queue = &self.queues[planned.queue];
             let has_begun = |step| queue.has_joined_since(self.moving_since.unwrap_or(step));
             planned.verdict = match verdict_on_full_disk(queue, shortage) {
                 // Nothing of a commit is refused any more, and a queue gets all of it or nothing.
                 Verdict::Refuse if step.is_some() => Verdict::Accept,
                 Verdict::DropNew if step.is_some_and(has_begun) => Verdict::Accept,
-                Verdict::Refuse if planned.is_kept || !can_refuse && lack == NoSpace::Part => {
-                    Verdict::DropNew
-                }
+                Verdict::Refuse if planned.is_kept => Verdict::DropNew,
+                // A will is dropped at the share of its topic, and refused only by a full disk.
+                Verdict::Refuse if !can_refuse && lack == NoSpace::Part => Verdict::DropNew,
                 Verdict::Refuse => return Err(PublishOutcome::QuotaExceeded),
                 verdict => verdict,
             };
         }
         let is_promised = can_refuse && step.is_none() && message.qos() != Qos::AtMostOnce;
-        if is_missed && is_promised && !message.retain() && !plan.iter().any(|planned| self.takes(planned)) {
+        if skips_stalled
+            && is_promised
+            && !message.retain()
+            && !plan.iter().any(|planned| self.takes(planned))
+        {
             return Err(PublishOutcome::QuotaExceeded);
         }
         Ok(())
@@ -580,7 +583,7 @@ impl Dispatcher {
     }
 }
 
-/// What a queue does with a message for which its disk has no room.
+/// What a queue does with a message for which its disk has no room. The last four arms are the full disk.
 pub(super) fn verdict_on_full_disk(queue: &Queue, shortage: Shortage) -> Verdict {
     match (shortage.cause, queue.overflow(), shortage.displacing) {
         (NoSpace::Stalled | NoSpace::Qos0, ..) => Verdict::DropNew,

@@ -200,6 +200,7 @@ impl Rejections {
         }
         // Each group costs a round trip, and so does each message of the group that is interrupted.
         let group = (2 * window.isolating()).isqrt().max(GROUP_MIN);
+        // The first message of a connection goes alone too: it is the likeliest cause of the last disconnect.
         let is_single = is_alone || state.goes_alone() || newest_answered == 0 || self.has_deferred(window);
         !is_single && window.in_flight() < group
     }
@@ -266,13 +267,15 @@ impl Rejections {
     }
 
     /// Other topics have had their turn. Then come later messages on the topics of the deferred ones, and
-    /// then timed retries. Of each [`DEFERRALS_MAX`] retries, one looks ahead and one goes to a later
-    /// message.
+    /// then timed retries. Of each [`DEFERRALS_MAX`] retries, the second looks behind the window, and the
+    /// third goes to a later message in it.
     #[inline(never)]
     fn next_try(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Idle {
         // A congested broker would accept a later message by chance, out of order.
         let may_overtake = window.deferred() > 0 && now >= self.congested_until;
-        if may_overtake && window.deferred() + self.look_ahead.held() <= DEFERRALS_MAX && window.open_topics()
+        if may_overtake
+            && window.deferred() + self.look_ahead.held() <= DEFERRALS_MAX
+            && window.release_topics()
         {
             return Idle::Changed;
         }
@@ -295,7 +298,7 @@ impl Rejections {
         let may_hide_others = window.is_full(config) || self.retries as usize > DEFERRALS_MAX;
         match self.retries as usize % DEFERRALS_MAX {
             2 if may_overtake && may_hide_others => self.look_ahead.set_aside(window, &mut self.actions, now),
-            3 if may_overtake && window.open_topics() => {}
+            3 if may_overtake && window.release_topics() => {}
             _ => self.retry_one(window),
         }
         Idle::Changed
@@ -447,6 +450,7 @@ impl Rejections {
                 self.apply(window, tag, Event::Interrupted);
             }
         }
+        // `fail` has cleared it if a message has left its isolation.
         !self.is_unexplained
     }
 

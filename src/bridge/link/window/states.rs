@@ -53,7 +53,7 @@ impl Window {
 
     /// Later messages may overtake the deferred ones on their topics, until another one is deferred. `false`:
     /// they could already.
-    pub(crate) fn open_topics(&mut self) -> bool {
+    pub(crate) fn release_topics(&mut self) -> bool {
         self.next = self.base;
         std::mem::take(&mut self.holds_topics)
     }
