@@ -144,14 +144,15 @@ impl Broker {
         &mut self.dispatcher.observer
     }
 
-    /// Messages on topics that match these filters are packs from now on.
-    pub fn set_unpack(&mut self, filters: Vec<Box<str>>) {
-        self.unpack.set_filters(filters);
+    /// Takes the filters of `[[unpack]]` from these limits.
+    pub fn set_unpack(&mut self, limits: &Limits) {
+        self.dispatcher.limits.unpack.clone_from(&limits.unpack);
+        self.dispatcher.limits.unpack_receipts_only.clone_from(&limits.unpack_receipts_only);
     }
 
     /// `None` without `[[unpack]]`.
     pub fn unpack_stats(&self) -> Option<UnpackStatus> {
-        self.unpack.stats()
+        self.unpack.stats(&self.dispatcher.limits)
     }
 
     /// A command of the connection `conn`. Commands of a connection that is unknown or closed are counted and

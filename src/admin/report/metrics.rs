@@ -302,7 +302,7 @@ families! {
     "unpack_receipts" COUNTER None, "Receipts sent to gateways", |s, out| out.unpack(s, |u| u.receipts);
     "unpack_out_of_sequence_packs" COUNTER None, "Packs not taken because an earlier one of their stream was missing", |s, out| out.unpack(s, |u| u.out_of_sequence);
     "unpack_rejected_messages" COUNTER None, "Messages of packs that were rejected and stay with their gateways", |s, out| out.unpack(s, |u| u.rejected_messages);
-    "unpack_dropped_packs" COUNTER None, "Damaged packs dropped because the dead-letter queue was full", |s, out| out.unpack(s, |u| u.dropped_packs);
+    "unpack_dropped_packs" COUNTER None, "Packs dropped for lack of room: damaged ones, and those without a receipt under receipts_only", |s, out| out.unpack(s, |u| u.dropped_packs);
     "unpack_not_retained_messages" COUNTER None, "Retained values that were forwarded but found no room here", |s, out| out.unpack(s, |u| u.not_retained);
     "unpack_failing_sites" GAUGE None, "Sites whose last pack was not taken in full, up to 1,000", |s, out| out.unpack(s, |u| u.failing_sites);
     "unpack_incomplete_messages" GAUGE None, "Large messages that wait for further pieces", |s, out| out.unpack(s, |u| u.incomplete_messages);

@@ -34,7 +34,7 @@ impl Broker {
             Ok(()) if self.links.intercepts(&self.dispatcher.sessions[key], &message) => {
                 Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
             }
-            Ok(()) if self.unpack.claims(topic) => {
+            Ok(()) if self.dispatcher.limits.is_pack_topic(topic) => {
                 return self.publish_pack(key, PublishRequest { tag, message }, may_wait, now);
             }
             Ok(()) => self.dispatcher.distribute_in_order(&message, topic, key, now),
@@ -78,9 +78,6 @@ impl Broker {
         may_wait: MayWait,
         now: Now,
     ) -> Handled {
-        if !self.unpack.is_pack_topic(request.message.topic()) {
-            return self.reject_publish(key, request, PublishOutcome::TopicInvalid, may_wait);
-        }
         let (PublishRequest { tag, message }, own_name) = (&request, self.links.gateway());
         let arrival = Arrival { message, publisher: Some(key), own_name, may_wait, is_retry: false, now };
         match self.unpack.receive(&mut self.dispatcher, &arrival) {

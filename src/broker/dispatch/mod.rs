@@ -44,6 +44,7 @@ pub(crate) mod session_queues;
 pub(crate) mod space;
 mod spill;
 mod subscriptions;
+mod sys;
 mod timers;
 
 use std::collections::VecDeque;

@@ -101,7 +101,9 @@ struct Routed<'a> {
 
 impl Dispatcher {
     pub(crate) fn topic_is_valid(&self, topic: &str, may_be_reserved: bool) -> bool {
-        topic::check_name(topic, &self.limits).is_ok() && (may_be_reserved || !is_reserved(topic))
+        topic::check_name(topic, &self.limits).is_ok()
+            && (may_be_reserved || !is_reserved(topic))
+            && !self.limits.unpacker_rejects(topic)
     }
 
     /// Acknowledges a QoS 2 message that was accepted before. `false`: it is new.
@@ -477,7 +479,7 @@ impl Dispatcher {
         seq
     }
 
-    fn offer_planned(&mut self, message: &Message, plan: &mut [Planned], now: Now) {
+    pub(super) fn offer_planned(&mut self, message: &Message, plan: &mut [Planned], now: Now) {
         for planned in plan {
             let options = std::mem::take(&mut planned.options);
             match (planned.sink, planned.queued) {
@@ -565,21 +567,6 @@ impl Dispatcher {
             Some(_) => self.stats.refused_topic += 1,
             None => {}
         }
-    }
-
-    pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {
-        let routes = self.router.route(message.topic());
-        let mut plan = std::mem::take(&mut self.plan);
-        // It joins no queue, so none can refuse it.
-        if self.plan_routes(&routes, Treatment::default(), message, (None, false), &mut plan).is_ok() {
-            plan.retain(|planned| match planned.sink {
-                Sink::Session(key) => self.sessions[key].conn.is_some(),
-                Sink::Group(_) => true,
-            });
-            self.offer_planned(message, &mut plan, now);
-        }
-        plan.clear();
-        self.plan = plan;
     }
 }
 

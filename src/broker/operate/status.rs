@@ -163,7 +163,7 @@ impl Broker {
 
     /// [`unpack_stats`](Self::unpack_stats) with the sites that fail.
     pub fn unpack_status(&self, now: Now) -> Option<UnpackStatus> {
-        self.unpack.status(now.mono)
+        self.unpack.status(&self.dispatcher.limits, now.mono)
     }
 
     fn with_room(&self, mut store: StoreStatus) -> StoreStatus {

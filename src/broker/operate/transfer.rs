@@ -69,7 +69,7 @@ impl Move<'_> {
         entry: &Entry,
         now: Now,
     ) -> Result<(), OperateError> {
-        if self.to.is_none() && self.unpack.is_dead_pack(&entry.message) {
+        if self.to.is_none() && Unpack::is_dead_pack(&dispatcher.limits, &entry.message) {
             self.unpack.retry(dispatcher, &entry.message, self.links.gateway(), now)?;
             let count = u64::from(take_out(dispatcher, self.from, entry, Discard::Moved));
             dispatcher.stats.moved += count;

@@ -340,7 +340,7 @@ fn filters_change_while_the_broker_runs() {
     let (mut rig, gateway, app) = Rig::datacenter(Limits::default());
     rig.send_pack(gateway, &numbered("dc", [1]));
     assert_eq!((rig.deliveries(app)[0].message.topic(), rig.broker.unpack_stats()), (TOPIC, None));
-    rig.broker.set_unpack(limits().unpack);
+    rig.broker.set_unpack(&limits());
     rig.send_pack(gateway, &numbered("dc", [1]));
     assert_eq!(rig.payloads(app), ["1"]);
 }

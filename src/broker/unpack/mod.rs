@@ -10,8 +10,8 @@
 //!   what is new comes out.
 //! - A pack that is not acknowledged waits or is refused as a whole. No decompressed pack is kept.
 //! - A message of an acknowledged pack is left out only if it was seen before, if it is a resent value that
-//!   is retained here already, if it has expired, if the pack is a dead letter, or if the
-//!   receipt says so.
+//!   is retained here already, if it has expired, if the pack is a dead letter, if the receipt says so,
+//!   or if `receipts_only` lets the pack be dropped.
 //!
 //! | module | job |
 //! |---|---|
@@ -64,8 +64,6 @@ const NOT_RETAINED_ROW: &[u8] = b"unpack/not-retained";
 /// The state of all pack topics.
 #[derive(Debug)]
 pub(crate) struct Unpack {
-    /// Messages on topics that match these are packs.
-    filters: Vec<Box<str>>,
     seen: Seen,
     pieces: Pieces,
     unsynced: Unsynced,
@@ -117,7 +115,6 @@ pub(crate) enum Unacknowledged {
 impl Unpack {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            filters: limits.unpack.clone(),
             seen: Seen::new(usize::try_from(limits.seen_bytes_max()).unwrap_or(usize::MAX)),
             pieces: Pieces::default(),
             unsynced: Unsynced::default(),
@@ -129,30 +126,9 @@ impl Unpack {
         }
     }
 
-    pub(crate) fn set_filters(&mut self, filters: Vec<Box<str>>) {
-        self.filters = filters;
-    }
-
-    /// It is the topic of packs or of their receipts.
-    #[inline(always)]
-    pub(crate) fn claims(&self, topic: &str) -> bool {
-        !self.filters.is_empty() && (self.is_pack_topic(topic) || self.is_receipt_topic(topic))
-    }
-
-    /// Messages on this topic are for [`receive`](Self::receive).
-    #[inline(never)]
-    pub(crate) fn is_pack_topic(&self, topic: &str) -> bool {
-        self.filters.iter().any(|filter| topic::matches(filter, topic))
-    }
-
-    #[inline(never)]
-    fn is_receipt_topic(&self, topic: &str) -> bool {
-        pack::pack_topic_of_receipt(topic).is_some_and(|topic| self.is_pack_topic(topic))
-    }
-
     /// `None` without filters.
-    pub(crate) fn stats(&self) -> Option<UnpackStatus> {
-        (!self.filters.is_empty()).then(|| UnpackStatus {
+    pub(crate) fn stats(&self, limits: &Limits) -> Option<UnpackStatus> {
+        (!limits.unpack.is_empty()).then(|| UnpackStatus {
             incomplete_messages: self.pieces.messages() as u64,
             incomplete_bytes: self.pieces.bytes(),
             incomplete_dropped: self.pieces.dropped(),
@@ -163,9 +139,9 @@ impl Unpack {
     }
 
     /// The same with the sites that fail.
-    pub(crate) fn status(&self, now: Mono) -> Option<UnpackStatus> {
+    pub(crate) fn status(&self, limits: &Limits, now: Mono) -> Option<UnpackStatus> {
         let (failing_sites, failing) = self.failing.report(now);
-        Some(UnpackStatus { failing_sites, failing, ..self.stats()? })
+        Some(UnpackStatus { failing_sites, failing, ..self.stats(limits)? })
     }
 
     /// A batch has become durable: packs that have waited for it may try again.
@@ -262,11 +238,19 @@ impl Unpack {
             true => Err(Setback::Overtakes),
             false => self.take(dispatcher, arrival, pack, &queue),
         };
-        result.map_err(|setback| self.refuse(dispatcher, arrival, &setback, (Some(&queue), place)))
+        match result {
+            Err(setback @ (Setback::Full(_) | Setback::NoRoom(_))) if arrival.is_never_held(dispatcher) => {
+                self.drop_pack(dispatcher, arrival, Some(&queue), &setback);
+                Ok(())
+            }
+            result => {
+                result.map_err(|setback| self.refuse(dispatcher, arrival, &setback, (Some(&queue), place)))
+            }
+        }
     }
 
     /// What may not come out stays with a client that can be told, if that is all of the pack. Otherwise the
-    /// pack becomes a dead letter.
+    /// pack becomes a dead letter. So does a piece: it is always alone, and would stop its queue for good.
     fn take(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -274,7 +258,7 @@ impl Unpack {
         pack: Pack,
         queue: &str,
     ) -> Result<(), Setback> {
-        let total = pack.entries.len();
+        let (total, is_piece) = (pack.entries.len(), pack.piece.is_some());
         let opened = self.open(dispatcher, arrival, pack);
         if let Err(Setback::Restart(why)) = &opened {
             self.make_dead_letter(dispatcher, arrival, Some(queue), why)?;
@@ -284,7 +268,7 @@ impl Unpack {
             self.failing.clear(arrival.message.topic(), queue);
             return Ok(());
         };
-        if rejections.count == total && arrival.answered_client(dispatcher).is_some() {
+        if rejections.count == total && !is_piece && arrival.answered_client(dispatcher).is_some() {
             self.reject(dispatcher, arrival, queue, (total, &why));
             return Err(Setback::Rejected);
         }
@@ -303,15 +287,28 @@ impl Unpack {
             false => self.make_dead_letter(dispatcher, arrival, None, &error.to_string()),
         };
         // No release will ever read it, and while a bridge holds it, the packs of all sites wait.
-        let may_drop = arrival.bridge(dispatcher).is_some() && !matches!(error, ReadError::UnknownVersion(_));
+        let is_damaged =
+            arrival.bridge(dispatcher).is_some() && !matches!(error, ReadError::UnknownVersion(_));
         match result {
-            Err(Setback::NoRoom(_)) if may_drop => {
-                self.stats.dropped_packs += 1;
-                let why = format!("{error}; it is dropped, because the dead-letter queue is full");
-                self.report(dispatcher, arrival, None, (Cause::QueueFull, &why));
+            Err(setback @ Setback::NoRoom(_)) if is_damaged || arrival.is_never_held(dispatcher) => {
+                self.drop_pack(dispatcher, arrival, None, &setback);
                 Ok(())
             }
             result => result.map_err(|setback| self.refuse(dispatcher, arrival, &setback, (None, None))),
+        }
+    }
+
+    /// The pack is acknowledged though there is no room for it, so that the packs behind it go on.
+    fn drop_pack(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        arrival: &Arrival<'_>,
+        queue: Option<&str>,
+        setback: &Setback,
+    ) {
+        self.stats.dropped_packs += 1;
+        if let Some((cause, why)) = setback.lack_of_room(dispatcher) {
+            self.report(dispatcher, arrival, queue, (cause, &format!("a pack is dropped: {why}")));
         }
     }
 
@@ -366,11 +363,7 @@ impl Unpack {
         queue: Option<&str>,
         setback: &Setback,
     ) -> Option<String> {
-        let (cause, why) = match setback {
-            Setback::Full(message) => dispatcher.explain_no_room(message),
-            Setback::NoRoom(why) => (Cause::QueueFull, (*why).to_owned()),
-            _ => return None,
-        };
+        let (cause, why) = setback.lack_of_room(dispatcher)?;
         self.report(dispatcher, arrival, queue, (cause, &why));
         Some(why)
     }
@@ -403,7 +396,25 @@ impl Unpack {
     }
 }
 
+impl Setback {
+    /// What is full, if that is the reason.
+    fn lack_of_room(&self, dispatcher: &mut Dispatcher) -> Option<(Cause, String)> {
+        match self {
+            Self::Full(message) => Some(dispatcher.explain_no_room(message)),
+            Self::NoRoom(why) => Some((Cause::QueueFull, (*why).to_owned())),
+            _ => None,
+        }
+    }
+}
+
 impl Arrival<'_> {
+    /// A bridge has brought it on a topic with `receipts_only`.
+    fn is_never_held(&self, dispatcher: &Dispatcher) -> bool {
+        let mut filters = dispatcher.limits.unpack_receipts_only.iter();
+        self.bridge(dispatcher).is_some()
+            && filters.any(|filter| topic::matches(filter, self.message.topic()))
+    }
+
     /// The bridge that has brought it.
     fn bridge(&self, dispatcher: &Dispatcher) -> Option<SessionKey> {
         self.publisher.filter(|key| dispatcher.sessions[*key].kind.is_bridge())

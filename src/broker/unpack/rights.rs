@@ -65,7 +65,7 @@ impl Unpack {
         bytes: u64,
     ) -> Result<(), String> {
         let (pack_topic, limits) = (arrival.message.topic(), &dispatcher.limits);
-        if self.is_receipt_topic(topic) {
+        if limits.is_receipt_topic(topic) {
             return Err("the topic is reserved for receipts".into());
         }
         if !pack::may_hold(pack_topic, topic) {
@@ -76,7 +76,7 @@ impl Unpack {
             });
         }
         topic::check_name(topic, limits).map_err(|error| format!("the topic {error}"))?;
-        if is_unsafe(topic) {
+        if pack::is_unsafe(topic) {
             return Err("the topic has a control character, at which other brokers disconnect".into());
         }
         if arrival.publisher.is_some_and(|key| !dispatcher.sessions[key].may_publish_to(topic)) {
@@ -102,12 +102,5 @@ fn is_forwarded(dispatcher: &mut Dispatcher, topic: &str) -> bool {
 
 fn has_unsafe_text(properties: &Properties) -> bool {
     let user = properties.user.iter().flat_map(|(name, value)| [name, value]);
-    user.chain(&properties.content_type).chain(&properties.response_topic).any(|text| is_unsafe(text))
-}
-
-/// It has a control character or a noncharacter. A receiver may take that for a malformed packet (MQTT 5.0,
-/// 1.5.4), and Mosquitto does.
-fn is_unsafe(text: &str) -> bool {
-    let is_noncharacter = |c: char| matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe;
-    text.chars().any(|c| c.is_control() || is_noncharacter(c))
+    user.chain(&properties.content_type).chain(&properties.response_topic).any(|text| pack::is_unsafe(text))
 }

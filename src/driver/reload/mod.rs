@@ -143,7 +143,7 @@ impl Reloader {
         renewal.put_into_force();
         let now = reactor.now();
         reactor.hub.borrow_mut().set_access(access, now);
-        reactor.hub.borrow_mut().broker_mut().set_unpack(settings.limits.unpack.clone());
+        reactor.hub.borrow_mut().broker_mut().set_unpack(&settings.limits);
         reactor.logins.notify_one();
         reactor.flush.wake();
         (report.bridges, report.waiting) =
@@ -227,6 +227,7 @@ fn without_sections(limits: &Limits) -> Limits {
         queue_defs: plain.queue_defs,
         topic_rules: plain.topic_rules,
         unpack: plain.unpack,
+        unpack_receipts_only: plain.unpack_receipts_only,
         backlogs: plain.backlogs,
         ring_bytes: plain.ring_bytes,
         store_cache_bytes: plain.store_cache_bytes,

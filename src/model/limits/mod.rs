@@ -212,6 +212,8 @@ pub struct Limits {
     pub topic_rules: Vec<TopicRule>,
     /// Messages on topics that match one of these filters are packs.
     pub unpack: Vec<Box<str>>,
+    /// Those of them whose packs a bridge never holds.
+    pub unpack_receipts_only: Vec<Box<str>>,
     /// Named queues, defined or made on first use.
     pub named_queues_max: u32,
     /// Definitions of named queues. The first match wins; other queues get the default.
@@ -319,6 +321,7 @@ impl Default for Limits {
             backlogs: Vec::new(),
             topic_rules: Vec::new(),
             unpack: Vec::new(),
+            unpack_receipts_only: Vec::new(),
             named_queues_max: 10_000,
             queue_defs: Vec::new(),
             transactions_per_session_max: 16,

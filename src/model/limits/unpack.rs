@@ -1,6 +1,7 @@
 //! The bounds of `[[unpack]]`.
 
 use super::{Limits, MIB};
+use crate::{pack, topic};
 
 /// Filters of pack topics. Each message is compared with all of them.
 pub const FILTERS_MAX: usize = 64;
@@ -56,6 +57,24 @@ const READING_BYTES: u64 = 12 * MIB;
 const INTERRUPTED_BYTES: u64 = MIB;
 
 impl Limits {
+    /// Messages on this topic are packs.
+    #[inline]
+    pub fn is_pack_topic(&self, topic: &str) -> bool {
+        self.unpack.iter().any(|filter| topic::matches(filter, topic))
+    }
+
+    /// Only the unpacker publishes to this topic.
+    pub fn is_receipt_topic(&self, topic: &str) -> bool {
+        pack::pack_topic_of_receipt(topic).is_some_and(|topic| self.is_pack_topic(topic))
+    }
+
+    /// An unpacker takes no message on this topic: it is that of receipts, or it would cut the onward
+    /// connection that all sites share.
+    #[inline]
+    pub fn unpacker_rejects(&self, topic: &str) -> bool {
+        !self.unpack.is_empty() && (self.is_receipt_topic(topic) || pack::is_unsafe(topic))
+    }
+
     /// Memory of the notes of which messages have come out, for all pack topics, in bytes.
     pub fn seen_bytes_max(&self) -> u64 {
         SEEN_BYTES_MIN.max(u64::from(self.connections_max) * (2 << 10))

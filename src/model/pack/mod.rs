@@ -170,3 +170,10 @@ pub fn checksum(payload: &[u8]) -> u32 {
     crc.update(payload);
     crc.sum()
 }
+
+/// The text has a control character or a noncharacter. A receiver may take that for a malformed packet
+/// (MQTT 5.0, 1.5.4), and Mosquitto does.
+pub fn is_unsafe(text: &str) -> bool {
+    let is_noncharacter = |c: char| matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe;
+    text.chars().any(|c| c.is_control() || is_noncharacter(c))
+}

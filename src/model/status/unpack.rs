@@ -28,7 +28,7 @@ pub struct UnpackStatus {
     pub out_of_sequence: u64,
     /// Messages that were rejected and stay with their gateways.
     pub rejected_messages: u64,
-    /// Damaged packs from a bridge that were dropped, because the dead-letter queue was full.
+    /// Packs from a bridge that were dropped for lack of room: damaged ones, and those under `receipts_only`.
     pub dropped_packs: u64,
     /// Retained values that came out and found no room among those of this broker.
     pub not_retained: u64,

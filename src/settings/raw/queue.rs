@@ -76,5 +76,6 @@ keys! {
     /// `[[unpack]]`
     pub struct RawUnpack {
         pub filter: String,
+        pub receipts_only: bool,
     }
 }

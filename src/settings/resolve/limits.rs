@@ -40,6 +40,8 @@ pub fn limits(
     limits.queue_defs = queue_defs(&raw.queue_def, &limits, check)?;
     limits.topic_rules = topic_rules(&mut raw.topic_rule, &limits, check)?;
     limits.unpack = unpack::filters(&raw.unpack, &limits, check)?;
+    let receipts_only = raw.unpack.iter().filter(|unpack| unpack.receipts_only);
+    limits.unpack_receipts_only = receipts_only.map(|unpack| unpack.filter.as_str().into()).collect();
     together(&limits, raw, check)?;
     Ok(limits)
 }

@@ -17,7 +17,7 @@ pub fn filters(
     check: &Check<'_>,
 ) -> Result<Vec<Box<str>>, SettingsError> {
     let mut filters: Vec<Box<str>> = Vec::new();
-    for (index, RawUnpack { filter }) in raw.iter().enumerate() {
+    for (index, RawUnpack { filter, .. }) in raw.iter().enumerate() {
         if let Some(what) = fault(filter, limits) {
             return check.fail(&format!("unpack[{index}].filter"), what);
         }

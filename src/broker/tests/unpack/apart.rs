@@ -64,6 +64,21 @@ fn dead_packs_never_take_the_reserve_and_a_bridge_does_not_hold_a_damaged_one() 
 }
 
 #[test]
+fn with_receipts_only_a_bridge_holds_no_pack() {
+    let small = with_small_queue(Overflow::Reject, "app");
+    let (mut rig, gateway, app) =
+        Rig::datacenter(Limits { unpack_receipts_only: limits().unpack, named_queues_max: 0, ..small });
+    let bridge = rig.bridge();
+    let forbidden = pack_of(&head("dc"), &[item(9, "sites/18/a", b"")]);
+    for pack in [forbidden, numbered("dc", 1..=3), numbered("dc", 4..=5)] {
+        assert_eq!(rig.send_pack(bridge, &pack), [ACCEPTED]);
+    }
+    assert_eq!(rig.unpacked().dropped_packs, 2);
+    assert_eq!(rig.send_pack(gateway, &numbered("dc", 4..=5)), [FULL], "a client keeps its pack");
+    assert_eq!(rig.drain(app), texts(1..=3));
+}
+
+#[test]
 fn a_move_unpacks_dead_packs_under_the_present_acl_of_their_publisher() {
     let (mut rig, gateway, app) = Rig::datacenter(limits());
     rig.set_acl("deny write sites/17/secret\n");

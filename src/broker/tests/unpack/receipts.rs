@@ -130,6 +130,9 @@ fn a_connected_gateway_gets_its_receipt_after_the_commit_no_bridge_does_and_no_c
 
     let device = rig.transient("device");
     rig.publish(device, RECEIPTS, "{}", Qos::AtLeastOnce, 1);
-    assert_eq!(rig.outcomes(device), [PublishOutcome::TopicInvalid]);
+    rig.publish(device, "sites/17/a\r", "{}", Qos::AtLeastOnce, 2);
+    assert_eq!(rig.outcomes(device), [PublishOutcome::TopicInvalid; 2]);
+    let forger = rig.connect_with("forger", |request| request.will = Some(will(RECEIPTS, 0)));
+    rig.lose(forger);
     assert!(rig.heard(gateway).is_empty());
 }

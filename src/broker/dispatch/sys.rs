@@ -1,0 +1,24 @@
+//! Messages on `$SYS/` topics: they reach those who are connected, and join no queue.
+
+use tidegate_model::{Message, Now};
+
+use super::Dispatcher;
+use super::classes::Treatment;
+use crate::router::Sink;
+
+impl Dispatcher {
+    pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {
+        let routes = self.router.route(message.topic());
+        let mut plan = std::mem::take(&mut self.plan);
+        // It joins no queue, so none can refuse it.
+        if self.plan_routes(&routes, Treatment::default(), message, (None, false), &mut plan).is_ok() {
+            plan.retain(|planned| match planned.sink {
+                Sink::Session(key) => self.sessions[key].conn.is_some(),
+                Sink::Group(_) => true,
+            });
+            self.offer_planned(message, &mut plan, now);
+        }
+        plan.clear();
+        self.plan = plan;
+    }
+}
