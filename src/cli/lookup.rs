@@ -8,6 +8,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -34,6 +35,15 @@ pub(crate) fn is_installed() -> bool {
     Path::new(CONFIGURATION).try_exists().unwrap_or(true)
 }
 
+/// Only this user or root can have made the socket, or can replace it.
+fn is_trusted(socket: &Path) -> bool {
+    let owners = [0, rustix::process::geteuid().as_raw()];
+    let folder = socket.with_file_name(".");
+    [socket, folder.as_path()]
+        .iter()
+        .all(|path| path.symlink_metadata().is_ok_and(|it| owners.contains(&it.uid())))
+}
+
 /// For a command that uses no configuration file.
 pub(crate) fn no_config() -> String {
     let remedy = match is_installed() {
@@ -47,13 +57,19 @@ pub(crate) fn no_config() -> String {
 impl SettingsArgs {
     /// These flags with the configuration that is meant. Says which, unless `--config` names it.
     pub(crate) fn found(&self, environment: &Environment) -> Self {
-        self.look_up(environment, self.means_installed())
+        self.look_up(environment, self.means_installed(), |_| true)
     }
 
     /// As [`found`](Self::found), for commands that have no use for the defaults: the installed configuration
     /// counts with `--data-dir` too, and if it cannot be read, loading says so.
     pub(crate) fn found_or_installed(&self) -> Self {
-        self.look_up(&Environment::of_this_process(), is_installed())
+        self.look_up(&Environment::of_this_process(), is_installed(), |_| true)
+    }
+
+    /// For commands that run a program or write files that the configuration names. Another user's gateway
+    /// is not asked: it would choose what is done with this user's rights.
+    pub(crate) fn found_trusted(&self, or_installed: bool) -> Self {
+        self.look_up(&Environment::of_this_process(), or_installed && is_installed(), is_trusted)
     }
 
     /// The admin socket of the gateway that is meant. The installed file may name another data folder.
@@ -84,11 +100,11 @@ impl SettingsArgs {
         paths.flatten().chain(listeners).chain(keys).collect()
     }
 
-    fn look_up(&self, environment: &Environment, or_installed: bool) -> Self {
+    fn look_up(&self, environment: &Environment, or_installed: bool, may_ask: fn(&Path) -> bool) -> Self {
         if self.config.is_some() {
             return self.clone();
         }
-        let (found, note) = match self.of_running_gateway(environment) {
+        let (found, note) = match self.of_running_gateway(environment, may_ask) {
             Some(found) => {
                 let note = match &found.config {
                     Some(file) => format!("reading the running gateway's configuration, {}", file.display()),
@@ -108,10 +124,11 @@ impl SettingsArgs {
     }
 
     /// The flags of the gateway that runs on the data folder, overridden by these.
-    fn of_running_gateway(&self, environment: &Environment) -> Option<Self> {
+    fn of_running_gateway(&self, environment: &Environment, may_ask: fn(&Path) -> bool) -> Option<Self> {
         // The other flags may be valid only together with the file.
         let folder = Self { data_dir: self.data_dir.clone(), ..Self::default() };
-        let socket = folder.load_in(environment).ok()?.settings.admin.socket;
+        let socket =
+            Some(folder.load_in(environment).ok()?.settings.admin.socket).filter(|it| may_ask(it))?;
         let arguments: Vec<String> = serde_json::from_str(&client::get(&socket, "/arguments").ok()?).ok()?;
         let started = Started::try_parse_from(arguments).ok()?.settings;
         Some(Self {

@@ -100,13 +100,14 @@ impl AccessSettings {
         Ok(file)
     }
 
-    /// With `wrong`, invalid lines are skipped and collected there, as long as some are valid.
+    /// With `wrong`, invalid lines are skipped and collected there, as long as some are valid. The flag is
+    /// `false` if users may be missing by accident: lines were skipped, or the file is empty.
     fn users(
         &self,
         wrong: Option<&mut Vec<SettingsError>>,
         had_some: bool,
-    ) -> Result<Option<Arc<Users>>, SettingsError> {
-        let Some(path) = &self.password_file else { return Ok(None) };
+    ) -> Result<(Option<Arc<Users>>, bool), SettingsError> {
+        let Some(path) = &self.password_file else { return Ok((None, true)) };
         let written = self.file_after(path, had_some)?.text;
         let (mut users, faults) = Users::parse_valid_lines(&written);
         let mut faults: Vec<_> = faults.into_iter().map(|error| at_line(path, &written, error)).collect();
@@ -123,6 +124,7 @@ impl AccessSettings {
                 Err(error) => faults.push(error),
             }
         }
+        let is_complete = faults.is_empty() && !written.trim().is_empty();
         match wrong {
             Some(wrong) if !users.is_empty() => wrong.extend(faults),
             _ => faults.into_iter().next().map_or(Ok(()), Err)?,
@@ -135,7 +137,7 @@ impl AccessSettings {
             );
             return Err(SettingsError::new(KeySource::File(path.clone()), "", what));
         }
-        Ok(Some(Arc::new(users)))
+        Ok((Some(Arc::new(users)), is_complete))
     }
 
     fn tokens(&self) -> Result<Option<Arc<TokenKeys>>, SettingsError> {
@@ -215,6 +217,11 @@ impl AccessSettings {
 }
 
 impl Settings {
+    /// A listener trusts user names or takes them from certificates.
+    pub fn has_unlisted_users(&self) -> bool {
+        self.listeners.iter().any(|it| it.trusts_user_names || it.tls.iter().any(|tls| tls.user.is_some()))
+    }
+
     /// Reads the files of passwords, rules and keys. All of them are good, or none counts.
     ///
     /// # Errors
@@ -249,19 +256,18 @@ impl Settings {
         let access = &self.access;
         let had_users = old.users.as_ref().is_some_and(|users| users.has_own());
         let had_rules = old.rules.as_ref().is_some_and(|rules| !rules.is_empty());
+        let (users, is_complete) = access.users(wrong, had_users)?;
         let policy = Policy {
-            users: access.users(wrong, had_users)?,
+            users,
             tokens: access.tokens()?,
             failures_per_minute: access.failures_per_minute,
             hash_memory_bytes_max: access.hash_memory_bytes_max,
         };
-        let brings_users =
-            |it: &Listener| it.trusts_user_names || it.tls.iter().any(|tls| tls.user.is_some());
         let rules = AccessRules {
             rules: access.rules_after(had_rules)?,
             users: policy.users.clone(),
             owned_sessions: access.owned_sessions,
-            lists_all_users: !self.listeners.iter().any(brings_users),
+            lists_all_users: is_complete && !self.has_unlisted_users(),
             drops_denied_wills: access.drops_denied_wills,
             response_information: access.response_information.as_deref().map(Arc::from),
         };

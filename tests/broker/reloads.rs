@@ -93,3 +93,17 @@ fn the_session_of_a_deleted_user_goes_to_its_device_under_another_user() {
     gateway.restart();
     assert!(!login("valve", "new").clean(true).open(gateway.address()).unwrap().connack.session_present);
 }
+
+#[test]
+fn a_user_whose_line_is_invalid_keeps_its_session() {
+    let (options, folder) = Place::new().users_stored_with(&["old", "new"], &[]).options();
+    let mut gateway = options.expect_error("passwords").start_in(folder);
+    let login = |user: &str| Login::persistent(Version::V5, "pump").user(user, user);
+    login("old").open(gateway.address()).unwrap().disconnect().unwrap();
+    let path = gateway.folder().join("passwords");
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace("old:", "old:damaged")).unwrap();
+    gateway.kill();
+    gateway.restart();
+    Login::fresh(Version::V5, "other").user("new", "new").open(gateway.address()).unwrap();
+    assert!(login("new").clean(true).open(gateway.address()).is_err());
+}

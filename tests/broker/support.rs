@@ -229,3 +229,22 @@ fn the_status_in_the_bundle_is_whole_with_many_clients() {
     let status: serde_json::Value = serde_json::from_slice(&tar.stdout).unwrap();
     assert!(tar.stdout.len() > 200_000 && status["queues"].as_array().unwrap().len() >= 200);
 }
+
+#[test]
+fn a_token_that_looks_like_json_leaves_the_status_valid() {
+    let bridge = |user: &str| {
+        let port = free_port();
+        format!(
+            "[[bridge]]\nname = 'b{port}'\nurl = 'mqtt://127.0.0.1:{port}'\nclient_id = 'g{port}'\n\
+             username = '{user}'\nout = [{{ filter = 'up/#' }}]\n"
+        )
+    };
+    let gateway = GatewayOptions::new().config(&["queues", "true", "false"].map(bridge).concat()).start();
+    gateway.status();
+    let bundle = gateway.folder().join("support.tar.gz");
+    assert!(gateway.run(&["support", &bundle.display().to_string()]).status.success());
+    let tar =
+        Command::new("tar").arg("-xzOf").arg(bundle).arg("tidegate-support/status.json").output().unwrap();
+    let status: serde_json::Value = serde_json::from_slice(&tar.stdout).unwrap();
+    assert!(status["queues"].is_array(), "{status}");
+}

@@ -205,7 +205,8 @@ fn title(overview: &Overview) -> String {
 
 /// The verdict and all problems.
 fn tell(overview: &Overview) -> String {
-    let line = |line: &String| if line.is_empty() { "\n".to_owned() } else { with_command(line, 0) };
+    let is_hint = |line: &String| overview.health.problems.iter().any(|problem| problem.hint == *line);
+    let line = |line: &String| if is_hint(line) { with_command(line, 0) } else { text::wrapped(line, 0) };
     let mut out: String = verdict(overview).iter().map(line).collect();
     let others = other_problems(&overview.health);
     if !others.is_empty() {
@@ -221,9 +222,12 @@ fn tell(overview: &Overview) -> String {
     out + &outages(overview).map_or_else(String::new, |chart| format!("\nOUTAGES  {chart}\n"))
 }
 
-/// Wraps a text. A command at its end stays on one line, so that it can be copied.
+/// Wraps a remedy. A command at its end gets a line of its own, for copying. A quoted name holds none.
 fn with_command(sentences: &str, indent: usize) -> String {
-    match sentences.rsplit_once(": tidegate ").filter(|(_, command)| !command.contains(". ")) {
+    let is_command = |(before, command): &(&str, &str)| {
+        before.matches('"').count().is_multiple_of(2) && !command.contains(". ")
+    };
+    match sentences.rsplit_once(": tidegate ").filter(is_command) {
         Some((before, command)) => {
             format!("{}{:indent$}  tidegate {command}\n", text::wrapped(&format!("{before}:"), indent), "")
         }

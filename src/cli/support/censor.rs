@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use serde_json::Value;
 use tidegate_model::SharedSort;
 
 /// Stands in for a secret.
@@ -55,6 +56,22 @@ impl Censor {
     pub(crate) fn clean(&self, text: &str) -> String {
         let known = self.secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN));
         without_logins(&known)
+    }
+
+    /// The same for JSON, whose keys, numbers and booleans stay even if a secret looks like one of them.
+    pub(crate) fn clean_json(&self, text: &str) -> String {
+        let Ok(mut json) = serde_json::from_str(text) else { return self.clean(text) };
+        self.clean_strings(&mut json);
+        format!("{json:#}\n")
+    }
+
+    fn clean_strings(&self, json: &mut Value) {
+        match json {
+            Value::String(text) => *text = self.clean(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.clean_strings(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.clean_strings(field)),
+            _ => {}
+        }
     }
 }
 

@@ -81,11 +81,10 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
     let mut archive = Archive::new(now);
     let mut told = String::new();
     for Part { name, about, text } in gather::all(&settings) {
-        let clean = censor.clean(&text);
-        let most = match name {
-            gather::JOURNAL => JOURNAL_BYTES_MAX,
-            _ if name.ends_with(".json") => usize::MAX,
-            _ => PART_BYTES_MAX,
+        let (clean, most) = match name {
+            gather::JOURNAL => (censor.clean(&text), JOURNAL_BYTES_MAX),
+            _ if name.ends_with(".json") => (censor.clean_json(&text), usize::MAX),
+            _ => (censor.clean(&text), PART_BYTES_MAX),
         };
         let shown = end_of(&clean, most);
         archive.add(&format!("tidegate-support/{name}"), shown.as_bytes())?;

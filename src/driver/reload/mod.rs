@@ -117,6 +117,8 @@ impl Reloader {
         let settings = &loaded.settings;
         let level = self.reload.log.prepare(&settings.log.level).map_err(RequestError::rejected)?;
         access.listeners = self.listeners(settings);
+        // Listeners change only at a restart.
+        access.rules.lists_all_users &= !self.started_with.has_unlisted_users();
         if let Some((place, name)) = unknown_listener(&access.rules, &access.listeners) {
             let what = format!("{place}: no open listener has the name \"{name}\" yet; restart the gateway");
             return Err(RequestError::rejected(SettingsError::whole(what)));

@@ -83,10 +83,12 @@ fn words_of(line: &str) -> Vec<&str> {
     }
 }
 
-/// The command that begins with the word `at`. It ends with its clause.
+/// The command that begins with the word `at`. It ends with its clause. A quoted name holds none.
 fn command_at<'a>(words: &'a [&'a str], at: usize) -> Option<&'a [&'a str]> {
     let (before, rest) = words.split_at(at);
-    let is_command = matches!(rest[0], "tidegate" | "sudo") && before.last()?.ends_with(':');
+    let is_command = matches!(rest[0], "tidegate" | "sudo")
+        && before.last()?.ends_with(':')
+        && before.concat().matches('"').count().is_multiple_of(2);
     is_command.then(|| rest.split_inclusive(|word| word.ends_with(['.', ',', ';'])).next())?
 }
 

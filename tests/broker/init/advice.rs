@@ -74,6 +74,45 @@ fn the_advised_acl_explain_asks_about_what_was_denied() {
 }
 
 #[test]
+fn a_user_name_is_never_offered_as_a_command() {
+    let gateway = Place::new().users_stored_with(&["ann"], &[]).start();
+    let login = Login::fresh(Version::V5, "boiler").user("x: tidegate why;id #", "secret");
+    assert!(login.open(gateway.address()).is_err());
+    assert!(advised(&gateway, "boiler", "tidegate passwd").contains("USER"));
+    for command in ["tidegate status", "tidegate status --all", "tidegate why boiler"] {
+        let told = said(&paste(&gateway, command));
+        assert!(!told.contains("\n  tidegate why;id"), "{told}");
+    }
+}
+
+#[test]
+fn a_quoted_argument_is_not_wrapped() {
+    let command = r"tidegate session end 'it'\''s a, b' --yes";
+    for columns in 20..60 {
+        let lines = tidegate_model::text::wrap::hanging(&format!("To end it: {command}"), "  ", columns);
+        assert!(
+            lines.contains(r"'it'\''s a, b'") && lines.replace("\\\n  ", "").contains(command),
+            "{lines}"
+        );
+    }
+}
+
+#[test]
+fn another_users_gateway_does_not_choose_what_is_run_or_written() {
+    let gateway = GatewayOptions::new().config("[store]\n").start();
+    gateway.status();
+    let is_asked =
+        |command: &str| said(&paste(&gateway, command)).contains("running gateway's configuration");
+    let acting = ["tidegate bridge test none --data-dir data", "tidegate cert device pump --data-dir data"];
+    assert_eq!(acting.map(is_asked), [true; 2]);
+    // Only root can give a file away.
+    if std::os::unix::fs::chown(gateway.folder().join("data/admin.sock"), Some(65_534), None).is_ok() {
+        assert_eq!(acting.map(is_asked), [false; 2]);
+        assert!(is_asked("tidegate check"));
+    }
+}
+
+#[test]
 fn check_and_acl_explain_judge_what_the_gateway_runs_with() {
     let (options, folder) = Place::new().rules("allow all plant/#\n").options();
     let gateway = options.set("limits.receive_max=7").start_in(folder);

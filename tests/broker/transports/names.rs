@@ -92,6 +92,21 @@ fn a_session_of_a_certificate_belongs_to_its_name() {
 }
 
 #[test]
+fn a_session_of_a_certificate_keeps_its_owner_while_the_listener_waits_for_a_restart() {
+    let named = Named::new();
+    let [cn, _, san] = std::array::from_fn(|at| named.tunnel(at));
+    let session = Login::persistent(Version::V311, "shared");
+    let mut first = session.open(cn.address()).unwrap();
+    let path = named.gateway.folder().join("tidegate.toml");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("user_from_cert", "# user_from_cert"))
+        .unwrap();
+    let done = named.gateway.run(&["reload"]);
+    assert_eq!(done.status.code(), Some(3), "{}", done.output);
+    assert_eq!(session.ask(san.address()).unwrap().connack.reason, NOT_AUTHORIZED);
+    first.ping().unwrap();
+}
+
+#[test]
 fn a_unix_socket_has_the_permissions_that_are_configured() {
     let files = tempfile::tempdir().unwrap();
     let [open, closed] = ["open.sock", "closed.sock"].map(|name| files.path().join(name));

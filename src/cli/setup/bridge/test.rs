@@ -41,7 +41,7 @@ pub struct TestArgs {
 
 /// Tests every address of the chosen bridges.
 pub fn test(args: &TestArgs) -> anyhow::Result<ExitCode> {
-    let settings = args.settings.found_or_installed().load()?.settings;
+    let settings = args.settings.found_trusted(true).load()?.settings;
     let client_id = if args.own_client_id { ClientId::Own } else { ClientId::Test };
     let links = chosen(&settings, args.name.as_deref())?;
     if args.own_client_id {

@@ -70,7 +70,8 @@ struct DeviceArgs {
 
 /// Signs a certificate, and says what to do with it.
 pub fn cert(args: &CertArgs) -> anyhow::Result<ExitCode> {
-    let beside_config = || Some(args.local.settings().found_or_installed().config?.parent()?.to_owned());
+    let given = args.local.settings();
+    let beside_config = || Some(given.found_trusted(given.data_dir.is_none()).config?.parent()?.to_owned());
     let folder = args.dir.clone().or_else(beside_config).unwrap_or_default();
     // The empty path is the working directory.
     let folder = std::path::absolute(folder.join("."))?.components().collect::<PathBuf>();
