@@ -24,8 +24,16 @@ const READ_BYTES: usize = 64 << 10;
 /// Why the gateway does not start. The text follows the name of the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
-    #[error("{0}. To start without its content, move the file away")]
+    #[error(
+        "{0}. To start without its content, move the file away, and remove the store if the takeover had \
+         begun"
+    )]
     Unreadable(String),
+    #[error(
+        "does not fit the limits: {0}. Raise the limit; the next start continues. To take over only what \
+         fits, create the file {1}"
+    )]
+    Limit(String, PathBuf),
     #[error(
         "has changed or is gone since its takeover was interrupted. Put it back, or remove the store {0} to \
          begin again"
@@ -80,7 +88,19 @@ pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pend
             }
             return Ok(None);
         }
-        (None, None) => return Ok(None),
+        (None, None) => {
+            if mosquitto_db::is_unused(recovered) {
+                warn!(
+                    "{file} does not exist, so nothing is taken over. If Mosquitto's file is elsewhere, set \
+                     store.mosquitto_db before clients connect"
+                );
+            }
+            return Ok(None);
+        }
+        (None, Some(Ok((source, _)))) if source.size == 0 => {
+            warn!("{file} is empty, so nothing is taken over");
+            return Ok(None);
+        }
         (None, Some(_)) if !mosquitto_db::is_unused(recovered) => {
             warn!(
                 "{file} is not taken over, because the store is in use already. Move the file away, or \
@@ -129,6 +149,19 @@ impl Pending {
                 return Err(RunError::MosquittoDb(self.path, TakeoverError::StoreFull));
             }
             self.takeover.step(broker, clock.now()).map_err(|error| unreadable(&self.path, &error))?;
+            self.check_limits()?;
+        }
+    }
+
+    /// Fails before the batch is written if a limit has left something out, unless the user accepts that.
+    fn check_limits(&self) -> Result<(), RunError> {
+        let consent = PathBuf::from(format!("{}.skip", self.path.display()));
+        // A reason that a setting can mend names the section.
+        match self.takeover.progress().left_out().find(|why| why.contains("limits")) {
+            Some(why) if !consent.exists() => {
+                Err(RunError::MosquittoDb(self.path.clone(), TakeoverError::Limit(why, consent)))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -265,6 +265,13 @@ fn another_format_stops_the_start_a_damaged_file_does_not_and_a_used_store_takes
     fs::write(&path, [&whole[..22], &[5], &whole[23..]].concat()).unwrap();
     let stopped = run_program(&["run", "--config", &config], site.folder.path());
     assert!(!stopped.status.success() && stopped.output.contains("has format 5"), "{}", stopped.output);
+    assert!(stopped.output.contains("remove the store if"), "{}", stopped.output);
+
+    fs::write(&path, "").unwrap();
+    let gateway = site.start("mosquitto.conf");
+    site.await_line("is empty, so nothing is taken over");
+    site.await_line(": ready");
+    gateway.stop();
 
     // A retained value takes 16 bytes at the end.
     fs::write(&path, &whole[..whole.len() - 40]).unwrap();
@@ -277,9 +284,49 @@ fn another_format_stops_the_start_a_damaged_file_does_not_and_a_used_store_takes
     fs::remove_file(&path).unwrap();
     fs::remove_dir_all(site.file("tidegate")).unwrap();
     let gateway = site.start("mosquitto.conf");
+    site.await_line(&format!("{} does not exist", path.display()));
     site.open(&device(0)).disconnect().unwrap();
     gateway.stop();
     fs::write(&path, whole).unwrap();
     let _gateway = site.start("mosquitto.conf");
     site.await_line("is not taken over, because the store is in use");
+}
+
+#[test]
+fn a_limit_stops_the_takeover_until_it_is_raised_or_the_loss_is_accepted() {
+    let Some(site) = Site::new() else { return };
+    let values = [Message::retained("small", "on", 1), Message::retained("large", vec![7; 100_000], 1)];
+    site.with_mosquitto(|publisher| publisher.publish_all(values, 1).unwrap());
+    let config = site.file("mosquitto.conf").display().to_string();
+    let small = "limits.packet_max=50000";
+    for limit in [small, "limits.retained_messages_max=1"] {
+        let stopped = run_program(&["run", "--config", &config, "--set", limit], site.folder.path());
+        assert!(stopped.output.contains("does not fit the limits"), "{}", stopped.output);
+    }
+    let gateway = site.start("mosquitto.conf");
+    site.await_line("is taken over: 2 retained values");
+    site.await_line(": ready");
+    gateway.stop();
+
+    fs::remove_dir_all(site.file("tidegate")).unwrap();
+    fs::write(site.file("mosquitto.db.skip"), "").unwrap();
+    let mut command = Command::new(program());
+    let _gateway =
+        Process::start(command.args(["run", "--config", &config, "--set", small]), &site.file("log.txt"));
+    site.await_line("is taken over: 1 retained values");
+    site.await_line("1 messages are larger than limits.packet_max");
+}
+
+#[test]
+fn a_relative_persistence_location_is_found_in_the_working_directory() {
+    let Some(site) = Site::new() else { return };
+    site.with_mosquitto(|publisher| publisher.publish(&Message::retained("state", "on", 1)).unwrap());
+    fs::create_dir(site.file("config")).unwrap();
+    let config =
+        format!("listener {} 127.0.0.1\npersistence true\npersistence_location ./\n", site.address.port());
+    fs::write(site.file("config/mosquitto.conf"), config).unwrap();
+    let mut command = Command::new(program());
+    command.args(["run", "--config", "config/mosquitto.conf"]).current_dir(site.folder.path());
+    let _gateway = Process::start(&mut command, &site.file("log.txt"));
+    site.await_line("is taken over: 1 retained values");
 }

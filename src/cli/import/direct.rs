@@ -46,6 +46,11 @@ pub(crate) fn load(
     let mut loaded = load_converted(&config, environment, flags)?;
     loaded.settings.access.converted = import.in_memory;
     loaded.warnings.extend(import.report.causes(Verdict::Dropped).map(|it| it.to_string()));
+    if environment.root {
+        let what =
+            "started as root, tidegate stays root, whatever `user` says; set User= in the systemd unit";
+        loaded.warnings.push(what.to_owned());
+    }
     let is_lossy = |link: &&LinkConfig| link.out.iter().any(|rule| !rule.keep_qos0);
     let lossy = &mut loaded.settings.lossy_bridges;
     lossy.extend(loaded.settings.bridges.iter().filter(is_lossy).map(|link| link.bridge().to_owned()));

@@ -15,7 +15,9 @@ pub fn file(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mut 
         Some(folder) => PathBuf::from(folder).join(name.trim_start_matches('/')),
         None => name.into(),
     };
-    let path = paths.folder.join(path).display().to_string();
+    // In place of Mosquitto, the process has the working directory at which Mosquitto's path starts.
+    let own = std::path::absolute(&path).ok().filter(|own| draft.target == Target::Memory && own.exists());
+    let path = own.unwrap_or_else(|| paths.folder.join(path)).display().to_string();
     report.carried(line.id, format!("store.mosquitto_db = \"{}\"", value::shown(&path)));
     if draft.target != Target::Memory {
         report.advise(format!(

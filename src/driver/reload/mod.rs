@@ -116,6 +116,10 @@ impl Reloader {
         let (loaded, mut access, renewal) = read?;
         let settings = &loaded.settings;
         let level = self.reload.log.prepare(&settings.log.level).map_err(RequestError::rejected)?;
+        if self.strands_a_listener(settings) {
+            let what = "the listeners that the ACL depends on have changed; restart the gateway";
+            return Err(RequestError::rejected(SettingsError::whole(what)));
+        }
         access.listeners = self.listeners(settings);
         // Listeners change only at a restart.
         access.rules.lists_all_users &= !self.started_with.has_unlisted_users();
@@ -155,6 +159,18 @@ impl Reloader {
         self.reporter.note_reload(settings);
         report.unmatched = unmatched::counted(reactor).await;
         Ok(report)
+    }
+
+    /// The ACL of a mosquitto.conf is made for the listeners in that file. An open one that is gone from it,
+    /// or has another name now, would get the rules of others, or none.
+    fn strands_a_listener(&self, new: &Settings) -> bool {
+        let open = &self.started_with.listeners;
+        let stays = |old: &Listener| {
+            new.listeners.iter().any(|it| it.endpoint == old.endpoint && it.name == old.name)
+        };
+        !self.started_with.access.converted.is_empty()
+            && open.iter().any(|it| it.name.is_some())
+            && !open.iter().all(stays)
     }
 
     /// What applies to each open listener now. Its name stays, because its clients' sessions have it.

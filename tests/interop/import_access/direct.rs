@@ -112,6 +112,11 @@ fn a_file_that_would_lose_a_listener_a_bridge_or_a_protection_is_refused_at_its_
         ("acl_file {dir}/wrong-aclfile\n", "wrong-aclfile:2: topic: expected read, write"),
         ("mount_point a/\n", "mosquitto.conf:3: mount_point: "),
         ("per_listener_settings true\n", "mosquitto.conf:3: per_listener_settings: move it"),
+        (
+            "connection up\naddress 127.0.0.1:1\nbridge_tls_version tlsv1.3\nbridge_tls_use_os_certs true\n\
+             topic # out 1\n",
+            "mosquitto.conf:5: bridge_tls_version: TLS 1.2 is accepted too",
+        ),
         ("connection up\ntopic # out 1\n", "mosquitto.conf:3: connection: the bridge is left out"),
     ] {
         site.configure(&format!("{start}{lines}"));
@@ -126,6 +131,28 @@ fn a_file_that_would_lose_a_listener_a_bridge_or_a_protection_is_refused_at_its_
     {
         assert!(done.status.success() && done.output.contains(said), "{said}\n{}", done.output);
     }
+    assert_eq!(done.output.contains("stays root"), rustix::process::geteuid().is_root(), "{}", done.output);
+}
+
+#[test]
+fn a_reload_does_not_take_the_acl_off_a_listener_that_stays_open() {
+    let Some(site) = Site::find() else { return };
+    let [local, guarded] = [loopback(), loopback()];
+    let block = |at: SocketAddr| format!("listener {} 127.0.0.1\nallow_anonymous true\n", at.port());
+    let first = format!("per_listener_settings true\n{}", block(local));
+    site.configure(&format!("{first}{}acl_file {{dir}}/aclfile\n", block(guarded)));
+    let tidegate = site.run();
+    assert!(site.command(&["reload"]).status.success());
+    site.configure(&first);
+    let done = site.command(&["reload"]);
+    assert!(!done.status.success() && done.output.contains("restart the gateway"), "{}", done.output);
+    let mut client = open(guarded, &anonymous());
+    client.subscribe("#", 1).unwrap();
+    let mut writer = open(local, &Login::fresh(Version::V311, "writer"));
+    writer.publish(&Message::new("plant/a", "secret", 1)).unwrap();
+    writer.publish(&Message::new("public/a", "end", 1)).unwrap();
+    assert!(client.messages_until("end").unwrap().is_empty());
+    tidegate.stop();
 }
 
 #[test]

@@ -98,7 +98,10 @@ impl Bridge<'_, '_> {
         }
         if let Some(line) = self.get("bridge_tls_version") {
             match line.value.split_whitespace().next().unwrap_or_default() {
-                "tlsv1.2" | "tlsv1.3" => self
+                "tlsv1.3" => {
+                    self.report.lost(line.id, "TLS 1.2 is accepted too; write tlsv1.2 to allow that")
+                }
+                "tlsv1.2" => self
                     .report
                     .same(line.id, "TLS 1.3 is used where the central broker supports it, else 1.2"),
                 other => {

@@ -31,7 +31,7 @@ const OPTIONS: [(&str, &str, Verdict); 49] = [
     ("bridge_tcp_keepalive", "60 10 3", Differs),
     ("bridge_tcp_user_timeout", "30000", Differs),
     ("bridge_tls_use_os_certs", "true", Carried),
-    ("bridge_tls_version", "tlsv1.3", Same),
+    ("bridge_tls_version", "tlsv1.2", Same),
     ("cleansession", "true", Differs),
     ("clientid", "gw", Carried),
     ("connection", "second", Differs),
