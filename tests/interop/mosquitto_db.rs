@@ -322,8 +322,10 @@ fn a_relative_persistence_location_is_found_in_the_working_directory() {
     let Some(site) = Site::new() else { return };
     site.with_mosquitto(|publisher| publisher.publish(&Message::retained("state", "on", 1)).unwrap());
     fs::create_dir(site.file("config")).unwrap();
-    let config =
-        format!("listener {} 127.0.0.1\npersistence true\npersistence_location ./\n", site.address.port());
+    let config = format!(
+        "listener {} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location ./\n",
+        site.address.port()
+    );
     fs::write(site.file("config/mosquitto.conf"), config).unwrap();
     let mut command = Command::new(program());
     command.args(["run", "--config", "config/mosquitto.conf"]).current_dir(site.folder.path());
