@@ -62,6 +62,29 @@ groups:
         annotations:
           summary: "The store of {{ $labels.instance }} is damaged"
           description: "The readable part is in service. tidegate status says what is lost, and tidegate store acknowledge ends this alert."
+      - alert: TidegateUnpackFailing
+        expr: tidegate_unpack_failing_sites > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot take the packs of {{ $value }} sites in full"
+          description: "tidegate status names the sites and the reasons."
+      - alert: TidegateUnpackRejecting
+        expr: >-
+          increase(tidegate_unpack_dead_letters_total[1h]) > 0 or increase(tidegate_unpack_dropped_packs_total[1h]) > 0
+          or increase(tidegate_unpack_rejected_messages_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} permanently rejects packs, or messages in them"
+          description: "Look at the dead letters: on the gateway if it has receipts, else on the unpacker."
+      # Beside a second unpacker that works, no gateway would tell.
+      - alert: TidegateUnpackIdle
+        expr: increase(tidegate_unpack_packs_total[30m]) == 0 and tidegate_unpack_topics > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has taken no pack for an hour"
+          description: "Check its bridge, and its right to read the pack topics."
 
   # From tidegate fleet --metrics, which knows all gateways.
   - name: tidegate-fleet
@@ -104,6 +127,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The store of {{ $labels.gateway }} is damaged"
+      - alert: TidegateGatewayNotUnpacked
+        expr: tidegate_gateway_problem{problem=~"link_no_unpacker|link_no_receipt|link_unpacker_refuses"} == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No unpacker takes the packs of {{ $labels.gateway }}: {{ $labels.problem }}"
       - alert: TidegateFleetDeaf
         expr: tidegate_fleet_connected == 0
         for: 5m

@@ -35,11 +35,15 @@ pub struct Upstream {
 
 impl Upstream {
     pub fn start(tools: &Tools) -> Self {
+        Self::with(tools, "persistence true\nmax_queued_messages 0\nmax_inflight_messages 0\n")
+    }
+
+    /// With these lines in its configuration, in place of those that make it keep everything.
+    pub fn with(tools: &Tools, settings: &str) -> Self {
         let folder = tempfile::Builder::new().prefix("tidegate-upstream-").tempdir().unwrap();
         let port = free_port();
         let config = format!(
-            "listener {port} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location {}/\n\
-             max_queued_messages 0\nmax_inflight_messages 0\n{}",
+            "listener {port} 127.0.0.1\nallow_anonymous true\npersistence_location {}/\n{settings}{}",
             folder.path().display(),
             // Without this line it drops root's rights and cannot write to the folder.
             if rustix::process::geteuid().is_root() { "user root\n" } else { "" }
@@ -68,6 +72,13 @@ impl Upstream {
                 .map(|client| drop(client.disconnect()))
                 .map_err(|error| error.to_string())
         });
+    }
+
+    /// SIGKILL: it loses what it has not saved.
+    pub fn kill(&mut self) {
+        let mut child = self.child.take().expect("the central broker runs");
+        child.kill().unwrap();
+        child.wait().unwrap();
     }
 
     /// SIGTERM: it saves what it holds, and loses nothing.

@@ -18,6 +18,12 @@ tests:
       - { series: 'tidegate_gateway_oldest_age_seconds{job="fleet", instance="f", gateway="g"}', values: 2x120 }
       - { series: 'tidegate_gateway_dropped_messages{job="fleet", instance="f", gateway="g"}', values: 5x120 }
       - { series: 'tidegate_fleet_connected{job="fleet", instance="f"}', values: 1x120 }
+      - { series: 'tidegate_unpack_packs_total{job="site", instance="a"}', values: 0+5x120 }
+      - { series: 'tidegate_unpack_topics{job="site", instance="a"}', values: 3x120 }
+      - { series: 'tidegate_unpack_failing_sites{job="site", instance="a"}', values: 0x120 }
+      - { series: 'tidegate_unpack_dead_letters_total{job="site", instance="a"}', values: 2x120 }
+      - { series: 'tidegate_unpack_packs_total{job="site", instance="new"}', values: 0x120 }
+      - { series: 'tidegate_unpack_topics{job="site", instance="new"}', values: 0x120 }
       - { series: 'up{job="node", instance="a"}', values: 0x120 }
     promql_expr_test:
       - expr: &firing 'count by (alertname) (ALERTS{alertstate="firing"})'
@@ -178,3 +184,49 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="TidegateFleetDown"}', value: 1 }
+  - name: an unpacker cannot take the packs of some sites, and they say so
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_unpack_failing_sites{job="site", instance="a"}', values: 2x20 }
+      - { series: 'tidegate_gateway_problem{job="fleet", instance="f", gateway="a", problem="link_no_unpacker"}', values: 1x20 }
+      - { series: 'tidegate_gateway_problem{job="fleet", instance="f", gateway="b", problem="link_no_receipt"}', values: 1x20 }
+      - { series: 'tidegate_gateway_problem{job="fleet", instance="f", gateway="c", problem="link_unpacker_refuses"}', values: 1x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TidegateUnpackFailing"}', value: 1 }
+          - { labels: '{alertname="TidegateGatewayNotUnpacked"}', value: 3 }
+  - name: unpackers reject packs and messages
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_unpack_dead_letters_total{job="site", instance="a"}', values: 0x9 1x80 }
+      - { series: 'tidegate_unpack_dropped_packs_total{job="site", instance="b"}', values: 0x9 1x80 }
+      - { series: 'tidegate_unpack_rejected_messages_total{job="site", instance="c"}', values: 0x9 1x80 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="TidegateUnpackRejecting"}', value: 3 }
+      - expr: *firing
+        eval_time: 80m
+        exp_samples: []
+  - name: the packs stop coming
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_unpack_packs_total{job="site", instance="a"}', values: 0+5x10 50x70 }
+      - { series: 'tidegate_unpack_topics{job="site", instance="a"}', values: 3x80 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 60m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 75m
+        exp_samples:
+          - { labels: '{alertname="TidegateUnpackIdle"}', value: 1 }

@@ -23,6 +23,7 @@ fn existing() -> BTreeSet<String> {
     let mut status = Status::default();
     let queue = QueueStatus { oldest_age_ms: Some(1), dropped: some("expired"), ..QueueStatus::default() };
     status.queues.push(queue);
+    status.unpack = Some(Default::default());
     status.links.push(LinkSnapshot::default());
     status.bridges.push(BridgeStatus::default());
     status.bridges[0].ledger.dropped = some("queue_full");

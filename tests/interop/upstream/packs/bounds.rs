@@ -10,13 +10,14 @@ use tidegate_model::{Qos, Wall};
 
 use super::*;
 use crate::harness::{Packet, Proxy, program};
-use crate::interop::tools::Tools;
-use crate::interop::upstream::Upstream;
 
 const MIB: u64 = 1 << 20;
 const GATEWAYS: u64 = 200;
 const READINGS_PER_SECOND_MIN: f64 = 50_000.0;
 const UNPACKER_BYTES_MAX: u64 = 64 * MIB;
+/// Messages that are not checkpointed yet are in memory, and an ID adds 130 bytes to each.
+const IDS_BYTES_MAX: u64 = 3 * MIB;
+/// The bridge holds 5,120 messages, which fill a satellite uplink.
 const PACKING_BYTES_MAX: u64 = 4 * MIB;
 
 /// The readings with these numbers, as the gateway of `site` would pack them.
@@ -77,23 +78,28 @@ fn one_unpacker_stores_the_readings_of_200_gateways_in_bounded_memory() {
 
 /// `TIDEGATE_PACK_BACKLOG` sets the number of messages.
 #[test]
-fn a_gateway_that_packs_a_backlog_needs_at_most_4_mib_more() {
+fn a_gateway_that_packs_a_backlog_needs_at_most_3_mib_more_for_ids_and_4_mib_for_packs() {
     let Some(tools) = Tools::find() else { return };
     let (mosquitto, backlog) = (Upstream::start(&tools), parameter("PACK_BACKLOG").unwrap_or(10_000));
-    let [plain, packing] = ["", "pack = { topic = 'sites/17/pack' }"].map(|pack| {
+    let ids = "[[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\nid_property = 'id'";
+    let [plain, with_ids, packing] = ["", ids, "pack = { topic = 'sites/17/pack' }"].map(|more| {
         let (uplink, mut random) =
             (Proxy::to(mosquitto.address()).unwrap(), Random::for_test("a packed backlog"));
         uplink.cut();
-        let gateway = site(uplink.address(), pack);
+        let gateway = site(uplink.address(), more);
         publish(&gateway, (0..backlog).map(|n| reading(n, &mut random)));
         uplink.mend();
         await_drained(&gateway);
         let packs = gateway.status()["links"][0]["pack"]["packs"].as_u64();
-        assert!(pack.is_empty() || packs.is_some_and(|packs| packs < backlog / 20), "{packs:?} packs");
+        assert!(
+            !more.starts_with("pack") || packs.is_some_and(|packs| packs < backlog / 20),
+            "{packs:?} packs"
+        );
         gateway.peak_rss()
     });
-    println!("a backlog of {backlog}: {} KiB plain, {} KiB with packs", plain >> 10, packing >> 10);
-    assert!(packing <= plain + PACKING_BYTES_MAX);
+    let kib = [plain, with_ids, packing].map(|bytes| bytes >> 10);
+    println!("a backlog of {backlog}: {kib:?} KiB plain, with IDs, and with packs");
+    assert!(with_ids <= plain + IDS_BYTES_MAX && packing <= with_ids + PACKING_BYTES_MAX);
 }
 
 /// Valid gzip of so many MiB of blanks: one independent deflate block, repeated.

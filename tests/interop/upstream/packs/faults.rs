@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use super::*;
-use crate::harness::{PATIENCE, Proxy};
+use crate::harness::Proxy;
 
 const PACK: &str = "pack = { topic = 'sites/17/pack', within = '20ms', bytes_max = '8KiB' }";
 const PUBACK_BYTES: usize = 4;

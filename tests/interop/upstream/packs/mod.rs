@@ -3,8 +3,11 @@
 mod apart;
 mod bounds;
 mod faults;
+mod lossy;
+mod older;
 mod onward;
 mod recipes;
+mod spare;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -12,7 +15,11 @@ use std::time::Duration;
 
 use tidegate_mqtt::Version;
 
-use crate::harness::{Client, Filter, Gateway, GatewayOptions, Login, Message, Random, eventually};
+use crate::harness::{
+    Client, Deadline, Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Random, eventually,
+};
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
 
 const PACK_TOPIC: &str = "sites/17/pack";
 const UNPACK: &str = "[[unpack]]\nfilter = 'sites/+/pack'\n";
@@ -26,14 +33,26 @@ fn parameter(name: &str) -> Option<u64> {
 
 /// A gateway with `more` in its bridge, which forwards `sensors/` and, with high priority, `alarms/`.
 fn site(central: SocketAddr, more: &str) -> Gateway {
+    site_options(17, central, more).start()
+}
+
+fn site_options(number: u64, central: SocketAddr, more: &str) -> GatewayOptions {
     let config = format!(
-        "[[bridge]]\nname = 'datacenter'\nurl = 'mqtt://{central}'\nclient_id = 'gateway-17'\n\
+        "[[bridge]]\nname = 'datacenter'\nurl = 'mqtt://{central}'\nclient_id = 'gateway-{number}'\n\
          backoff_min = '50ms'\nbackoff_max = '100ms'\n{more}\n\
-         [[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\n\
-         [[bridge.out]]\nfilter = 'alarms/#'\nremote_prefix = 'sites/17/'\npriority = 'high'\n"
+         [[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/{number}/'\n\
+         [[bridge.out]]\nfilter = 'alarms/#'\nremote_prefix = 'sites/{number}/'\npriority = 'high'\n"
     );
     // Short connections look like another client with the same identifier.
-    GatewayOptions::new().expect_error("client_id").config(&config).start()
+    GatewayOptions::new().expect_error("client_id").config(&config)
+}
+
+/// A bridge that takes the packs from `broker`.
+fn packs_from(broker: SocketAddr) -> String {
+    format!(
+        "[[bridge]]\nname = 'broker'\nurl = 'mqtt://{broker}'\nclient_id = 'unpacker'\n\
+         backoff_min = '50ms'\nbackoff_max = '100ms'\n[[bridge.in]]\nfilter = 'sites/+/pack'\n"
+    )
 }
 
 fn publish(gateway: &Gateway, messages: impl IntoIterator<Item = Message>) {
@@ -43,9 +62,14 @@ fn publish(gateway: &Gateway, messages: impl IntoIterator<Item = Message>) {
 
 /// A persistent session with all topics of the sites.
 fn reader(broker: SocketAddr) -> Client {
-    let mut client = Login::persistent(Version::V5, "reader").keep_alive(0).open(broker).unwrap();
+    reader_of(broker, "sites/#")
+}
+
+fn reader_of(broker: SocketAddr, filter: &str) -> Client {
+    let mut client =
+        Login::persistent(Version::V5, &format!("reader of {filter}")).keep_alive(0).open(broker).unwrap();
     if !client.connack.session_present {
-        let filter = Filter::new("sites/#", 1).retain_as_published();
+        let filter = Filter::new(filter, 1).retain_as_published();
         assert_eq!(client.subscribe_all(None, &[filter]).unwrap(), [1]);
     }
     client
@@ -62,10 +86,29 @@ fn unpacked(unpacker: &Gateway, counter: &str) -> u64 {
     unpacker.status()["unpack"][counter].as_u64().expect("a counter of `unpack`")
 }
 
+/// Publishes packs without messages until one is unpacked.
+fn await_subscription(unpacker: &Gateway, mosquitto: &Upstream) {
+    let mut client = Login::fresh(Version::V5, "probe").open(mosquitto.address()).unwrap();
+    let empty = Message::new("sites/0/pack", gzip(b"{\"pack\":1,\"queue\":\"probe\"}\n"), 1);
+    eventually("the unpacker's subscription", PATIENCE, || {
+        client.publish(&empty).unwrap();
+        (unpacked(unpacker, "packs") > 0).then_some(()).ok_or_else(String::new)
+    });
+}
+
 fn gzip(text: &[u8]) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     std::io::Write::write_all(&mut encoder, text).unwrap();
     encoder.finish().unwrap()
+}
+
+/// Gives the unpacker a moment to get a pack, so that the next fault meets packs in flight. After a fault the
+/// gateways may wait longer than that before they try again.
+fn let_packs_flow(unpacker: &Gateway) {
+    let (before, deadline) = (unpacked(unpacker, "packs"), Deadline::after(Duration::from_millis(500)));
+    while unpacked(unpacker, "packs") == before && !deadline.is_over() {
+        std::thread::sleep(Duration::from_millis(2));
+    }
 }
 
 /// About 95 bytes of JSON from one of 50 devices.
@@ -110,7 +153,8 @@ fn publication(n: u64, random: &mut Random) -> Message {
 /// Checks that `got` is `sent` at the central broker, after it has crossed the gateways `via`.
 fn assert_same(sent: &Message, got: Message, via: &[&str]) {
     assert!(got.expiry <= sent.expiry && got.expiry.is_some() == sent.expiry.is_some(), "{got:?}");
-    let mut expected = Message { topic: format!("sites/17/{}", sent.topic), ..sent.clone() };
+    let site = via[0].trim_start_matches("gateway-");
+    let mut expected = Message { topic: format!("sites/{site}/{}", sent.topic), ..sent.clone() };
     expected.user.extend(via.iter().map(|name| ("tidegate-via".into(), (*name).into())));
     assert_eq!(Message { id: 0, dup: false, expiry: sent.expiry, ..got }, expected);
 }
@@ -128,7 +172,10 @@ fn assert_arrive(reader: &mut Client, sent: &[Message], via: &[&str]) -> Vec<Mes
             packs.push(got);
             continue;
         }
-        let queue = &mut queues[usize::from(got.topic.starts_with("sites/17/alarms"))];
+        if got.topic.ends_with("/pack/receipt") {
+            continue;
+        }
+        let queue = &mut queues[usize::from(got.topic.contains("/alarms/"))];
         let next = queue.next().unwrap_or_else(|| panic!("one too many: {got:?}"));
         got.retain |= next.retain && !std::ptr::eq(next, last_retained[&next.topic]);
         assert_same(next, got, via);

@@ -6,16 +6,14 @@ use serde_json::{Value, json};
 use tidegate_model::pack;
 
 use super::*;
-use crate::harness::{PATIENCE, Page, pages};
-use crate::interop::tools::Tools;
-use crate::interop::upstream::Upstream;
+use crate::harness::{Page, pages};
 
 const GATEWAY: &str = include_str!("../../../../config/examples/packs/gateway.toml");
 const CENTRAL: &str = include_str!("../../../../config/examples/packs/central.toml");
 const BESIDE: &str = include_str!("../../../../config/examples/packs/beside.toml");
 const VECTOR: &[u8] = include_bytes!("../../../data/packs/messages.jsonl.gz");
 
-fn manual(name: &str) -> Page {
+pub(super) fn manual(name: &str) -> Page {
     pages().into_iter().find(|page| page.name == name).unwrap()
 }
 
@@ -75,16 +73,6 @@ fn a_tidegate_beside_mosquitto_unpacks_and_publishes_back() {
     unpacker.restart();
     while reader.message().unwrap().topic != "sites/17/sensors/late" {}
     await_drained(&gateway);
-}
-
-/// Publishes packs without messages until one is unpacked.
-fn await_subscription(unpacker: &Gateway, mosquitto: &Upstream) {
-    let mut client = Login::fresh(Version::V5, "probe").open(mosquitto.address()).unwrap();
-    let empty = Message::new("sites/0/pack", gzip(b"{\"pack\":1,\"queue\":\"probe\"}\n"), 1);
-    eventually("the unpacker's subscription", PATIENCE, || {
-        client.publish(&empty).unwrap();
-        (unpacked(unpacker, "packs") > 0).then_some(()).ok_or_else(String::new)
-    });
 }
 
 /// Topic, payload, id and time of each message, as the manual's reader has them.

@@ -7,8 +7,8 @@
 mod activemq;
 mod journey;
 mod mosquitto;
-mod nats;
-mod nats_reader;
+pub(super) mod nats;
+pub(super) mod nats_reader;
 mod own_words;
 mod rabbitmq;
 mod stomp_reader;
@@ -107,6 +107,11 @@ impl Peer {
 
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.place.port).into()
+    }
+
+    /// Where it speaks its own protocol, if that is NATS.
+    pub fn second_address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.place.second_port).into()
     }
 
     /// Starts it on what it has, and waits until it serves.

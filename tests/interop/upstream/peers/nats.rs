@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use super::{Kind, journey};
 
-pub(super) static NATS: Kind = Kind {
+pub static NATS: Kind = Kind {
     name: "nats-server",
     needs: &["/usr/sbin/nats-server"],
     files: &[("nats.conf", include_str!("nats.conf"))],
