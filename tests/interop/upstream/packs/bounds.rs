@@ -82,7 +82,9 @@ fn a_gateway_that_packs_a_backlog_needs_at_most_3_mib_more_for_ids_and_4_mib_for
     let Some(tools) = Tools::find() else { return };
     let (mosquitto, backlog) = (Upstream::start(&tools), parameter("PACK_BACKLOG").unwrap_or(10_000));
     let ids = "[[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\nid_property = 'id'";
-    let [plain, with_ids, packing] = ["", ids, "pack = { topic = 'sites/17/pack' }"].map(|more| {
+    // Nobody subscribes.
+    let pack = "pack = { topic = 'sites/17/pack' }\nsubscriber_wait = '0s'";
+    let [plain, with_ids, packing] = ["", ids, pack].map(|more| {
         let (uplink, mut random) =
             (Proxy::to(mosquitto.address()).unwrap(), Random::for_test("a packed backlog"));
         uplink.cut();
@@ -91,10 +93,7 @@ fn a_gateway_that_packs_a_backlog_needs_at_most_3_mib_more_for_ids_and_4_mib_for
         uplink.mend();
         await_drained(&gateway);
         let packs = gateway.status()["links"][0]["pack"]["packs"].as_u64();
-        assert!(
-            !more.starts_with("pack") || packs.is_some_and(|packs| packs < backlog / 20),
-            "{packs:?} packs"
-        );
+        assert!(more != pack || packs.is_some_and(|packs| packs < backlog / 20), "{packs:?} packs");
         gateway.peak_rss()
     });
     let kib = [plain, with_ids, packing].map(|bytes| bytes >> 10);

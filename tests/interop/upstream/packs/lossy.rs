@@ -104,8 +104,8 @@ fn through_a_mosquitto_that_stores_nothing_and_kills_of_all_three_each_message_c
     }
     let pictures = sent.iter().flatten().filter(|message| message.topic == "sensors/camera").count();
     println!(
-        "{} messages and {pictures} pictures once and in order; {} faults, {with_backlog} with a backlog; {} duplicates \
-         dropped",
+        "{} messages and {pictures} pictures once and in order; {} faults, {with_backlog} with a backlog; \
+         {} duplicates dropped",
         sent.iter().map(Vec::len).sum::<usize>() - pictures,
         faults.len(),
         duplicates + unpacked(&unpacker, "duplicates"),

@@ -105,7 +105,10 @@ fn the_time_since_a_pack_was_made_counts_towards_the_expiry_of_its_messages() {
     let unpacker = GatewayOptions::new().config(UNPACK).start();
     let mut reader = reader(unpacker.address());
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-    let line = |name: &str, expiry: u32, retain: bool| json!({ "topic": format!("sites/17/{name}"), "text": "21.5", "expiry": expiry, "retain": retain });
+    let line = |name: &str, expiry: u32, retain: bool| {
+        let topic = format!("sites/17/{name}");
+        json!({ "topic": topic, "text": "21.5", "expiry": expiry, "retain": retain })
+    };
     let head = |time: Option<u64>| json!({ "pack": 1, "queue": "datacenter", "time": time });
     send_pack(&unpacker, 17, &[head(None), line("unknown", 1000, true)]);
     send_pack(&unpacker, 17, &[head(Some(now + 600_000)), line("ahead", 1000, false)]);

@@ -23,7 +23,7 @@ fn numbered(numbers: std::ops::Range<u64>) -> impl Iterator<Item = Message> {
     numbers.map(|n| Message::new(if n % 20 == 0 { "alarms/a" } else { "sensors/a" }, n.to_string(), 1))
 }
 
-/// Waits until all bridges of the unpacker have forwarded everything. Returns how much that was since its start.
+/// Waits until the unpacker has forwarded everything. Returns how many messages since its start.
 fn await_forwarded(unpacker: &Gateway) -> u64 {
     eventually("empty queues", DRAIN_PATIENCE, || {
         let status = unpacker.status();
