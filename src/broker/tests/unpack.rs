@@ -186,7 +186,7 @@ fn a_resent_retained_value_comes_out_only_if_another_one_is_retained() {
     };
     let resent = |number: u64, payload| value(MessageId::RESENT_ABOVE + number, payload);
     let expiring = |number: u64| Item { expiry_secs: Some(60), ..resent(number, "on") };
-    let packs: [&[Item<'_>]; 7] = [
+    let packs: [&[Item<'_>]; 8] = [
         &[value(1, "on"), value(2, "on")],
         &[resent(1, "on"), value(3, "off")],
         // The same after a lost acknowledgement. The copy must not replace the newer value.
@@ -195,12 +195,14 @@ fn a_resent_retained_value_comes_out_only_if_another_one_is_retained() {
         &[expiring(3), expiring(4)],
         &[resent(5, "")],
         &[resent(6, "")],
+        // The gateway has had a newer value before it sent this copy.
+        &[Item { retain: false, ..resent(7, "off") }],
     ];
     for items in packs {
         assert_eq!(rig.send_pack(gateway, &pack_of(&head("dc"), items)), [ACCEPTED]);
     }
     assert_eq!(rig.drain(app), ["on", "on", "off", "on", "on", ""]);
-    assert_eq!(rig.unpacked().duplicates, 5);
+    assert_eq!(rig.unpacked().duplicates, 6);
 }
 
 #[test]

@@ -192,8 +192,9 @@ impl Unpack {
             if let Some(id) = *id {
                 self.seen.insert(arrival.message.topic(), &head.queue, id);
             }
+            // A resent value has lost its RETAIN flag if a newer one has replaced it on the gateway.
             if id.is_some_and(MessageId::is_resent)
-                && is_retained_already(dispatcher, message, arrival.now.wall)
+                && (!message.retain() || is_retained_already(dispatcher, message, arrival.now.wall))
             {
                 self.stats.duplicates += 1;
                 continue;
@@ -248,9 +249,8 @@ impl Meter {
 /// Whether this broker retains the same value, or none for a deletion. A gateway that is in doubt, as after a
 /// crash, resends its retained values under new ids, since a newer value may have replaced one that was seen.
 fn is_retained_already(dispatcher: &Dispatcher, message: &Message, now: Wall) -> bool {
-    let value = dispatcher.retained_values().get(message.topic()).filter(|_| message.retain());
-    let Some(value) = value else {
-        return message.retain() && message.payload().is_empty() && !dispatcher.retained_values().is_partial;
+    let Some(value) = dispatcher.retained_values().get(message.topic()) else {
+        return message.payload().is_empty() && !dispatcher.retained_values().is_partial;
     };
     let properties = |of: &Message| of.properties().map(Properties::of_publisher).unwrap_or_default();
     let lasts_as_long = match (value.due(&dispatcher.calendar), message.expires()) {
