@@ -48,7 +48,9 @@ fn through_a_mosquitto_that_stores_nothing_and_kills_of_all_three_each_message_c
     let mut mosquitto = Upstream::with(&tools, "persistence false\nmax_queued_messages 10\n");
     let config = format!("{UNPACK}{}", packs_from(mosquitto.address()));
     let mut unpacker = GatewayOptions::new().expect_error("client_id").config(&config).start();
-    let reader = |unpacker: &Gateway, site| reader_of(unpacker.address(), &format!("sites/{site}/#"));
+    let reader = |unpacker: &Gateway, site| {
+        reader_of(unpacker.address(), &format!("reader-{site}"), &format!("sites/{site}/#"))
+    };
     SITES.into_iter().for_each(|site| reader(&unpacker, site).disconnect().unwrap());
     let mut gateways = SITES.map(|site| {
         let pack = format!("pack = {{ topic = 'sites/{site}/pack', bytes_max = '8KiB', receipts = true }}");

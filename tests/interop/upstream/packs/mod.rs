@@ -62,12 +62,11 @@ fn publish(gateway: &Gateway, messages: impl IntoIterator<Item = Message>) {
 
 /// A persistent session with all topics of the sites.
 fn reader(broker: SocketAddr) -> Client {
-    reader_of(broker, "sites/#")
+    reader_of(broker, "reader", "sites/#")
 }
 
-fn reader_of(broker: SocketAddr, filter: &str) -> Client {
-    let mut client =
-        Login::persistent(Version::V5, &format!("reader of {filter}")).keep_alive(0).open(broker).unwrap();
+fn reader_of(broker: SocketAddr, id: &str, filter: &str) -> Client {
+    let mut client = Login::persistent(Version::V5, id).keep_alive(0).open(broker).unwrap();
     if !client.connack.session_present {
         let filter = Filter::new(filter, 1).retain_as_published();
         assert_eq!(client.subscribe_all(None, &[filter]).unwrap(), [1]);
