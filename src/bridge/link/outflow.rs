@@ -315,7 +315,7 @@ impl Link {
                 let tag = self.put_in_flight(&mut out, &State::Normal, now.mono);
                 self.window.fill_placeholder(tag, out.message.clone());
                 self.rate_limit.sent(now.mono);
-                self.packer.iter_mut().for_each(|packer| packer.sent(priority, tag, &pack));
+                self.packer.iter_mut().for_each(|packer| packer.sent(priority, tag, &pack, now.mono));
                 return Break(Some(out));
             }
             Some(Made::Plain(delivery)) => self.admit_plain(priority, delivery),

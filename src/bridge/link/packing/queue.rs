@@ -54,6 +54,7 @@ pub(super) struct SentPack {
     pub messages: usize,
     /// Bytes of the following message that are sent with it.
     pub offset: usize,
+    pub sent_at: Mono,
     /// With receipts: when its PUBACK came.
     pub accepted_at: Option<Mono>,
     /// By its PUBACK, or with receipts by the unpacker.

@@ -102,8 +102,8 @@ impl Receipts {
             let Some(place) = stream.place_of(receipt.number, queue.sent().len()) else { continue };
             let reason = match &receipt.outcome {
                 Outcome::Taken(rejected) if place == 0 => {
-                    let lag = queue.accepted_at().map_or(0, |at| now.millis_since(at));
-                    stream.take(lag, queue.sent().len(), now);
+                    let sent_at = queue.sent().next().map_or(now, |pack| pack.sent_at);
+                    stream.take(sent_at, queue.accepted_at().unwrap_or(now), queue.sent().len(), now);
                     confirmed = settle_oldest(priority, queue, rejected, outbox, now);
                     *wait = queue.accepted_at().map(|_| Wait { since: now, reason: None });
                     continue;

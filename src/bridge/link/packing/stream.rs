@@ -13,8 +13,8 @@ use tidegate_model::pack::Sequence;
 
 /// Most packs that wait for their receipts.
 const WINDOW_MAX: usize = 64;
-/// The window grows with a receipt that follows its PUBACK within this time, and shrinks with one that takes
-/// twice as long. In milliseconds.
+/// The window grows with a receipt that follows its PUBACK within a round trip and this time, and shrinks
+/// with one that takes twice this time. In milliseconds.
 const PROMPT_MILLIS: u64 = 500;
 /// The shortest wait for a receipt, in milliseconds.
 const TIMEOUT_MILLIS_MIN: u64 = 15_000;
@@ -119,14 +119,18 @@ impl Stream {
         usize::try_from(number.checked_sub(self.taken)?).ok().filter(|place| *place < in_flight)
     }
 
-    /// The oldest pack was taken, `lag_millis` after its PUBACK.
-    pub(super) fn take(&mut self, lag_millis: u64, in_flight: usize, now: Mono) {
+    /// The oldest pack was taken. Its PUBACK came at `accepted_at`.
+    pub(super) fn take(&mut self, sent_at: Mono, accepted_at: Mono, in_flight: usize, now: Mono) {
+        let lag_millis = now.millis_since(accepted_at);
+        // A broker that uses Nagle's algorithm, as Mosquitto does, holds a receipt until TCP has acknowledged
+        // the PUBACK. That round trip is no sign of a busy unpacker.
+        let late_millis = lag_millis.saturating_sub(accepted_at.millis_since(sent_at));
         (self.taken, self.progress_at, self.cut_at, self.stall) = (self.taken + 1, now, None, None);
         self.not_taken.take_if(|(number, _)| *number < self.taken);
         self.lag_millis = lag_millis.max(self.lag_millis - self.lag_millis / 8);
-        if lag_millis > 2 * PROMPT_MILLIS {
+        if late_millis > 2 * PROMPT_MILLIS {
             self.window = (self.window - 1).max(1);
-        } else if lag_millis <= PROMPT_MILLIS && 2 * in_flight >= self.window {
+        } else if late_millis <= PROMPT_MILLIS && 2 * in_flight >= self.window {
             self.credit += 1;
             if self.window < self.threshold || self.credit >= self.window {
                 (self.window, self.credit) = ((self.window + 1).min(WINDOW_MAX), 0);
@@ -198,5 +202,20 @@ impl Stream {
 
     fn cut(&mut self, at: Mono) {
         self.cut_at = Mono::earliest([self.cut_at, Some(at)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_window_grows_though_a_receipt_follows_its_puback_by_a_round_trip() {
+        for (round_trip, lag, window) in [(600, 650, 2), (50, 650, 1), (50, 100, 2)] {
+            let (mut stream, sent_at) = (Stream::new(1), Mono::default());
+            stream.send();
+            stream.take(sent_at, sent_at.plus_millis(round_trip), 1, sent_at.plus_millis(round_trip + lag));
+            assert_eq!(stream.window, window, "{round_trip} ms and {lag} ms");
+        }
     }
 }

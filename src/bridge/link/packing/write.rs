@@ -1,7 +1,7 @@
 //! Makes the pack or the piece whose turn has come.
 
 use tidegate_model::pack::{self, Head, Item, Writer};
-use tidegate_model::{Delivery, Message, MessageHead, Now, Priority, Qos, Wall};
+use tidegate_model::{Delivery, Message, MessageHead, Mono, Now, Priority, Qos, Wall};
 
 use super::queue::{Member, PackQueue, SentPack};
 use super::size::PackSize;
@@ -82,13 +82,14 @@ impl Packer {
     }
 
     /// `pack` is in flight with this tag.
-    pub(in crate::link) fn sent(&mut self, priority: Priority, tag: Tag, pack: &Pack) {
+    pub(in crate::link) fn sent(&mut self, priority: Priority, tag: Tag, pack: &Pack, now: Mono) {
         let (bytes, messages, offset) = (pack.bytes.len(), pack.messages, pack.offset);
         let sent = SentPack {
             tag,
             bytes,
             messages,
             offset,
+            sent_at: now,
             accepted_at: None,
             is_acknowledged: false,
             is_unrouted: false,
