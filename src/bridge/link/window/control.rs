@@ -72,10 +72,11 @@ impl Window {
         self.control.adaptive.as_mut().is_none_or(|window| window.allows(flight, bytes, is_urgent, now))
     }
 
-    /// The same for a pack of about `bytes`. Packs are large, so from the third one on they must fit whole.
+    /// The same for a pack of about `bytes`. Packs are large, so from the third one on half of it must
+    /// fit. If all of it had to, the window would stay too empty to grow while PUBACKs take two round trips.
     pub(crate) fn allows_pack(&mut self, bytes: usize, priority: Priority, now: Mono) -> bool {
         let (mut flight, is_urgent) = (self.flight(), priority == Priority::High);
-        flight.bytes += if flight.messages < 2 || is_urgent { 0 } else { bytes as u64 };
+        flight.bytes += if flight.messages < 2 || is_urgent { 0 } else { bytes as u64 / 2 };
         self.control
             .adaptive
             .as_mut()
