@@ -159,7 +159,8 @@ impl SettingsArgs {
             }
             file => load(file, environment, &overrides)?,
         };
-        loaded.settings.admin.arguments = self.arguments();
+        loaded.settings.admin.arguments =
+            lookup::access_arguments(environment).chain(self.arguments()).collect();
         let folder = &loaded.settings.data_dir;
         if let Some(place) = tidegate_store::volatile(folder) {
             let folder = folder.display();

@@ -18,6 +18,7 @@ use tidegate_settings::{Environment, SettingsError};
 
 use crate::SettingsArgs;
 use crate::output::complain;
+use crate::support::censor::is_secret;
 
 /// Where the package has its configuration.
 pub const CONFIGURATION: &str = "/etc/tidegate/tidegate.toml";
@@ -42,6 +43,14 @@ fn is_trusted(socket: &Path) -> bool {
     [socket, folder.as_path()]
         .iter()
         .all(|path| path.symlink_metadata().is_ok_and(|it| owners.contains(&it.uid())))
+}
+
+/// The variables that say who may do what, as flags. A secret stays out: flags reach command lines.
+pub(crate) fn access_arguments(environment: &Environment) -> impl Iterator<Item = OsString> {
+    environment.variables.iter().filter_map(|(name, value)| {
+        let key = name.strip_prefix("TIDEGATE__ACCESS__")?.to_ascii_lowercase().replace("__", ".");
+        (!is_secret(&key)).then(|| format!("--set=access.{key}={value}").into())
+    })
 }
 
 /// For a command that uses no configuration file.
@@ -72,10 +81,12 @@ impl SettingsArgs {
         self.look_up(&Environment::of_this_process(), or_installed && is_installed(), is_trusted)
     }
 
-    /// The admin socket of the gateway that is meant. The installed file may name another data folder.
+    /// The admin socket of the gateway that is meant. The installed file may name another data folder. It
+    /// is not asked if this user has a store of their own: a purge must not reach the wrong gateway.
     pub(crate) fn socket(&self) -> Result<PathBuf, SettingsError> {
-        let own = self.load()?.settings.admin.socket;
-        if !self.means_installed() || UnixStream::connect(&own).is_ok() {
+        let settings = self.load()?.settings;
+        let own = settings.admin.socket;
+        if !self.means_installed() || settings.store_path.exists() || UnixStream::connect(&own).is_ok() {
             return Ok(own);
         }
         match self.installed().load() {

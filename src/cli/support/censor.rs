@@ -34,7 +34,7 @@ impl Censor {
         let mut secrets = BTreeSet::new();
         for file in files.iter().map(AsRef::as_ref) {
             let text = read(file);
-            for (name, value) in assignments(&text) {
+            for (name, value) in assignments(&text).chain(mosquitto_passwords(&text)) {
                 if SECRET_FILES.iter().any(|end| name.ends_with(end)) {
                     let folder = file.parent().unwrap_or(Path::new(""));
                     secrets.extend(words(&read(&folder.join(value))));
@@ -75,7 +75,8 @@ impl Censor {
     }
 }
 
-fn is_secret(name: &str) -> bool {
+/// A key or variable of this name, in lower case, holds a secret.
+pub(crate) fn is_secret(name: &str) -> bool {
     !name.ends_with("_file") && SECRET_NAMES.iter().any(|part| name.contains(part))
 }
 
@@ -96,6 +97,14 @@ fn assignments(text: &str) -> impl Iterator<Item = (&str, &str)> {
         let value = rest[1..].split([quote, '\n']).next()?;
         before.get(start..).map(|name| (name, value))
     })
+}
+
+/// The passwords of bridges in a `mosquitto.conf`.
+fn mosquitto_passwords(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let options = text.lines().filter_map(|line| line.trim().split_once([' ', '\t']));
+    options
+        .filter(|(name, _)| matches!(*name, "password" | "remote_password"))
+        .map(|(name, value)| (name, value.trim()))
 }
 
 /// What stands in a file with secrets: passwords, `USER:HASH`, lines of a key.
@@ -134,6 +143,13 @@ fn without_logins(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_password_of_a_bridge_in_a_mosquitto_conf_is_hidden() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "connection up\r\n  remote_password two words\r\n").unwrap();
+        assert_eq!(Censor::new(&[file.path()], &BTreeMap::new()).clean("up: two words"), "up: ***");
+    }
 
     #[test]
     fn secrets_of_the_configuration_and_of_its_files_are_hidden_everywhere() {

@@ -7,7 +7,7 @@
 //! | `archive` | writes the `.tar.gz` |
 
 mod archive;
-mod censor;
+pub(crate) mod censor;
 mod gather;
 
 use std::ffi::OsString;

@@ -115,12 +115,14 @@ fn another_users_gateway_does_not_choose_what_is_run_or_written() {
 #[test]
 fn check_and_acl_explain_judge_what_the_gateway_runs_with() {
     let (options, folder) = Place::new().rules("allow all plant/#\n").options();
+    let options = options.variable("TIDEGATE__ACCESS__DENIED_WILL", "drop");
     let gateway = options.set("limits.receive_max=7").start_in(folder);
     let config = gateway.folder().join("tidegate.toml");
     let explained = paste(&gateway, "tidegate acl explain - plug write tele/plug");
     let which = format!("reading the running gateway's configuration, {}", config.display());
     assert!(explained.status.code() == Some(1) && said(&explained).contains(&which), "{}", said(&explained));
-    assert!(said(&paste(&gateway, "tidegate check")).contains("receive_max = 7"));
+    let checked = said(&paste(&gateway, "tidegate check"));
+    assert!(checked.contains("receive_max = 7") && checked.contains("denied_will = \"drop\""), "{checked}");
     fs::write(&config, "nonsense = 1\n").unwrap();
     assert_eq!(paste(&gateway, "tidegate check").status.code(), Some(2));
     assert!(paste(&gateway, "tidegate store stats").status.success(), "it reads no file");
@@ -138,11 +140,12 @@ fn without_a_gateway_on_the_default_folder_the_installed_configuration_counts() 
     let script = "mount --bind etc /etc; exec 2>&1
         for command in 'acl explain - c write a' 'acl explain - c write a --data-dir other' 'session list'; do
             $0 $command; echo \"exit $?\"
-        done";
+        done
+        mkdir -p other; touch other/tidegate.db; $0 session list || echo exit offline";
     apart.args(["sh", "-c", script]).arg(program()).env("STATE_DIRECTORY", folder.join("other"));
     let told = said(&apart.current_dir(folder).output().unwrap());
     let codes: Vec<_> = told.lines().filter_map(|line| line.strip_prefix("exit ")).collect();
-    assert_eq!(codes, ["1", "0", "0"], "{told}");
+    assert_eq!(codes, ["1", "0", "0", "offline"], "{told}");
     assert_eq!(told.matches("reading the installed configuration").count(), 2, "{told}");
 }
 
