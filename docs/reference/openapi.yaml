@@ -1173,17 +1173,19 @@ components:
         from: {"description": "The start of its validity.", "type": "integer"}
         until: {"description": "Its expiry.", "type": "integer"}
     Client:
-      description: "A client that has a session."
+      description: "A client that has a session, or had one lately."
       type: "object"
-      required: ["client", "connected", "address", "protocol", "user", "link", "away_since", "kept", "kept_s", "waiting", "waiting_bytes", "oldest_ms", "under_way", "subscriptions", "per_s", "bytes_per_s", "gets_per_s", "last_ms", "protocol_version", "listener", "tls", "keep_alive_ms", "connected_since", "publish_qos"]
+      required: ["client", "connected", "address", "protocol", "user", "link", "away_since", "disconnect_reason", "session_ended", "kept", "kept_s", "waiting", "waiting_bytes", "oldest_ms", "under_way", "subscriptions", "per_s", "bytes_per_s", "gets_per_s", "last_ms", "protocol_version", "listener", "tls", "keep_alive_ms", "connected_since", "publish_qos"]
       properties:
         client: {"description": "Client identifier.", "type": "string"}
         connected: {"description": "It has a connection.", "type": "boolean"}
-        address: {"description": "Where that comes from; `null`: this machine.", "type": ["string", "null"]}
+        address: {"description": "Where that comes from, or came from last; `null`: this machine, or not known.", "type": ["string", "null"]}
         protocol: {"description": "`MQTT` or `STOMP`; `null`: not connected, or a bridge of this gateway.", "type": ["string", "null"]}
         user: {"description": "User name; `null`: anonymous.", "type": ["string", "null"]}
         link: {"description": "A bridge of this gateway: its session cannot be ended.", "type": "boolean"}
         away_since: {"description": "When its connection ended, in milliseconds since 1970.", "type": ["integer", "null"]}
+        disconnect_reason: {"description": "Why it ended, as in `Connection`; `null`: it is connected, or that is not known.", "type": ["string", "null"]}
+        session_ended: {"description": "It has no session any more, and is only remembered.", "type": "boolean"}
         kept: {"description": "The session is stored and outlives its connection.", "type": "boolean"}
         kept_s: {"description": "Its expiry interval in seconds; `null`: it never expires.", "type": ["integer", "null"]}
         waiting: {"description": "Messages that wait for it, with those in flight.", "type": "integer"}
@@ -1204,15 +1206,29 @@ components:
     ClientDetails:
       description: "All that is known of one client."
       type: "object"
-      required: ["client", "subscriptions", "topics", "rules", "allowed_by_default", "refused", "will"]
+      required: ["client", "user", "connections", "user_clients", "user_clients_total", "subscriptions", "topics", "rules", "allowed_by_default", "refused", "will"]
       properties:
         client: {"description": "Its session, if it has one.", "anyOf": [{"$ref": "#/components/schemas/Client"}, {"type": "null"}]}
+        user: {"description": "Its user name, also after its session has ended; `null`: anonymous, or not known.", "type": ["string", "null"]}
+        connections: {"description": "Its last connections since the gateway started, the latest first.", "type": "array", "items": {"$ref": "#/components/schemas/Connection"}}
+        user_clients: {"description": "The other clients whose user has this name, the most recently active first; at most 20.", "type": "array", "items": {"$ref": "#/components/schemas/Client"}}
+        user_clients_total: {"description": "How many those are in all.", "type": "integer"}
         subscriptions: {"description": "What it subscribes to.", "type": "array", "items": {"$ref": "#/components/schemas/Subscription"}}
         topics: {"description": "What it has published to lately, the latest first.", "type": "array", "items": {"$ref": "#/components/schemas/SentTo"}}
         rules: {"description": "The ACL rules that apply to it, in order, with file and line; `null`: there is no ACL.", "type": ["array", "null"], "items": {"type": "string"}}
         allowed_by_default: {"description": "What holds where no rule decides.", "type": "boolean"}
         refused: {"description": "What it was refused.", "type": "array", "items": {"$ref": "#/components/schemas/Refused"}}
         will: {"description": "Its will, until that is published or cancelled.", "anyOf": [{"$ref": "#/components/schemas/WillView"}, {"type": "null"}]}
+    Connection:
+      description: "One connection of a client."
+      type: "object"
+      required: ["connected", "address", "disconnected", "reason", "text"]
+      properties:
+        connected: {"description": "When its login was accepted, in milliseconds since 1970.", "type": "integer"}
+        address: {"description": "Where it came from; `null`: this machine.", "type": ["string", "null"]}
+        disconnected: {"description": "When it ended. This and the next two are `null` while it is open.", "type": ["integer", "null"]}
+        reason: {"description": "`disconnect`, `connection_lost`, `keep_alive`, `taken_over`, `operator`, `login_ended`, `protocol`, `limit` or `closed`.", "type": ["string", "null"]}
+        text: {"description": "The reason in words.", "type": ["string", "null"]}
     Disk:
       description: "Space and writes of the store's disk."
       type: "object"
@@ -1223,6 +1239,15 @@ components:
         full_in_s: {"description": "Seconds until it is full at the current rate; `null`: it does not fill, or the rate is not known yet.", "type": ["integer", "null"]}
         written_day_bytes: {"description": "Bytes written in the last 24 hours, or since the start: what wears a card.", "type": "integer"}
         written_per_day_bytes: {"description": "Bytes that are written in a day at the rate of that time. `null`: not known yet.", "type": ["integer", "null"]}
+    FailingSite:
+      description: "See `UnpackStatus::failing`."
+      type: "object"
+      required: ["topic", "reason", "packs", "age_ms"]
+      properties:
+        topic: {"description": "Its pack topic.", "type": "string"}
+        reason: {"description": "Why its last pack was not taken in full.", "type": "string"}
+        packs: {"description": "Such packs in a row, repetitions included.", "type": "integer"}
+        age_ms: {"description": "Time since the first of them.", "type": "integer"}
     Flow:
       description: "What comes, goes and waits."
       type: "object"
@@ -1299,7 +1324,7 @@ components:
       properties:
         state: {"description": "The overall state.", "$ref": "#/components/schemas/HealthState"}
         headline: {"description": "In one sentence, without its full stop.", "type": "string"}
-        text: {"description": "What that means for the data.", "type": "string"}
+        text: {"description": "Its cause, and what that means for the data.", "type": "string"}
         problems: {"description": "What needs attention, the worst first.", "type": "array", "items": {"$ref": "#/components/schemas/Problem"}}
     History:
       description: "Equal steps of time, the oldest first; all lists have the same length."
@@ -1314,6 +1339,14 @@ components:
         up: {"description": "1: all bridges were connected; 0: one was offline.", "type": "array", "items": {"type": "integer"}}
         offline_s: {"description": "Seconds that a bridge was offline.", "type": "array", "items": {"type": "integer"}}
         known: {"description": "0: there is no record of the step, as when the gateway did not run.", "type": "array", "items": {"type": "integer"}}
+    InboundHeld:
+      description: "See `LinkProgress::inbound_held`."
+      type: "object"
+      required: ["topic", "age_ms", "messages"]
+      properties:
+        topic: {"description": "Its local topic.", "type": "string"}
+        age_ms: {"description": "Time since it first found no room.", "type": "integer"}
+        messages: {"description": "Inbound messages that wait in the bridge. More may wait at the central broker.", "type": "integer"}
     Job:
       description: "How the last job stands."
       type: "object"
@@ -1400,7 +1433,7 @@ components:
         addresses: {"description": "The first address, and then the standbys.", "type": "array", "items": {"type": "string"}}
         protocol: {"description": "`MQTT 5.0`, `MQTT 3.1.1`, `STOMP` or `NATS`.", "type": "string"}
         client_id: {"description": "Client identifier at the central broker.", "type": "string"}
-        user: {"description": "User name at the central broker.", "type": ["string", "null"]}
+        user: {"description": "User name at the central broker; `***` if it is the whole credential.", "type": ["string", "null"]}
         keep_alive_s: {"description": "Keep-alive interval in seconds.", "type": "integer"}
         outages: {"description": "The last ones, the latest first.", "type": "array", "items": {"$ref": "#/components/schemas/Outage"}}
         outages_total: {"description": "All of them, listed or not.", "type": "integer"}
@@ -1414,7 +1447,7 @@ components:
     LinkSnapshot:
       description: "One bridge to a central broker."
       type: "object"
-      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "pack", "counters"]
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "inbound_held", "pack", "counters"]
       properties:
         name: {"description": "From the configuration. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
         state: {"description": "Where it is on its way to the central broker.", "$ref": "#/components/schemas/LinkState"}
@@ -1450,6 +1483,7 @@ components:
         throttled_per_min: {"description": "The rate that the bridge has chosen because the central broker did not take more, in messages a minute.", "type": ["integer", "null"]}
         subscriber_wait_ms: {"description": "Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.", "type": ["integer", "null"]}
         no_subscribers: {"description": "Set if the last acknowledgement was PUBACK 0x10.", "anyOf": [{"$ref": "#/components/schemas/NoSubscribers"}, {"type": "null"}]}
+        inbound_held: {"description": "Set if a message of an `in` rule has found no room here for seconds.", "anyOf": [{"$ref": "#/components/schemas/InboundHeld"}, {"type": "null"}]}
         pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}
         counters: {"description": "All that the connection has counted since it was configured.", "$ref": "#/components/schemas/LinkCounters"}
     LinkStage:
@@ -1548,13 +1582,15 @@ components:
     PackStatus:
       description: "The packs of one connection."
       type: "object"
-      required: ["topic", "within_ms", "packs", "bytes_before", "bytes_after"]
+      required: ["topic", "within_ms", "packs", "bytes_before", "bytes_after", "no_subscriber_ms", "receipts"]
       properties:
         topic: {"description": "Their topic at the central broker.", "type": "string"}
         within_ms: {"description": "The longest time that a message waits for others.", "type": "integer"}
         packs: {"description": "Packs and pieces sent, repetitions included.", "type": "integer"}
         bytes_before: {"description": "Bytes of the topics and payloads of the messages in them.", "type": "integer"}
         bytes_after: {"description": "Bytes of their own topics and payloads.", "type": "integer"}
+        no_subscriber_ms: {"description": "Time since the last answer to a pack, if that was PUBACK 0x10: no unpacker subscribes.", "type": ["integer", "null"]}
+        receipts: {"description": "`null`: the bridge has no `receipts`.", "anyOf": [{"$ref": "#/components/schemas/ReceiptStatus"}, {"type": "null"}]}
     Peeked:
       description: "A message as a peek shows it."
       type: "object"
@@ -1570,7 +1606,7 @@ components:
     Problem:
       description: "Something that needs attention."
       type: "object"
-      required: ["code", "severity", "since", "subject", "count", "text", "hint", "action"]
+      required: ["code", "severity", "since", "subject", "count", "text", "hint", "action", "in_headline"]
       properties:
         code: {"description": "For programs, such as `link_away`; it never changes.", "type": "string"}
         severity: {"description": "How bad it is.", "$ref": "#/components/schemas/Severity"}
@@ -1580,6 +1616,7 @@ components:
         text: {"description": "What is wrong, as a sentence.", "type": "string"}
         hint: {"description": "What to do about it.", "type": "string"}
         action: {"description": "Where the web UI helps.", "anyOf": [{"$ref": "#/components/schemas/Action"}, {"type": "null"}]}
+        in_headline: {"description": "The headline and its text report this problem, so a reader needs only its hint.", "type": "boolean"}
     ProcessView:
       description: "Resources of the process."
       type: "object"
@@ -1645,10 +1682,18 @@ components:
         out_per_s: {"description": "Messages that are taken.", "type": ["number", "null"]}
         consumers: {"description": "Who takes from it now.", "type": "integer"}
         dropped: {"description": "Messages dropped because it was full, since the start.", "type": "integer"}
+    ReceiptStatus:
+      description: "What the unpacker has said."
+      type: "object"
+      required: ["heard_ms", "waiting_ms", "reason"]
+      properties:
+        heard_ms: {"description": "Time since the last receipt. `null`: none has come since the bridge started.", "type": ["integer", "null"]}
+        waiting_ms: {"description": "For so long the packs of a queue have reached the central broker, and none was taken.", "type": ["integer", "null"]}
+        reason: {"description": "Why the unpacker has not taken the last of them. `null`: it has not answered.", "type": ["string", "null"]}
     Refused:
       description: "A client that was rejected, limited or disconnected."
       type: "object"
-      required: ["cause", "client", "user", "address", "detail", "first", "last", "count", "text", "hint"]
+      required: ["cause", "client", "user", "address", "detail", "first", "last", "ended", "count", "text", "hint"]
       properties:
         cause: {"description": "Why, in one word.", "type": "string"}
         client: {"description": "Client identifier; empty: not known.", "type": "string"}
@@ -1657,6 +1702,7 @@ components:
         detail: {"description": "What was refused; empty if the cause is enough.", "type": "string"}
         first: {"description": "The first time, in milliseconds since 1970.", "type": "integer"}
         last: {"description": "When it last happened, in milliseconds since 1970.", "type": "integer"}
+        ended: {"description": "When a later login of the client was accepted, which ended this; `null`: none was.", "type": ["integer", "null"]}
         count: {"description": "How many times it happened.", "type": "integer"}
         text: {"description": "What happened: a sentence.", "type": "string"}
         hint: {"description": "What to do about it.", "type": "string"}
@@ -1680,6 +1726,21 @@ components:
       properties:
         messages: {"description": "Number of retained messages.", "type": "integer"}
         bytes: {"description": "Their sizes' sum in bytes.", "type": "integer"}
+    RetainedCount:
+      description: "How many retained messages a filter matches."
+      type: "object"
+      required: ["api", "count"]
+      properties:
+        api: {"description": "Version of the interface.", "type": "integer"}
+        count: {"description": "The number of messages.", "type": "integer"}
+    RetainedDeleted:
+      description: "The response to a request to delete the retained messages of a filter."
+      type: "object"
+      required: ["api", "deleted", "next"]
+      properties:
+        api: {"description": "Version of the interface.", "type": "integer"}
+        deleted: {"description": "Messages that this request has deleted.", "type": "integer"}
+        next: {"description": "The `?after=` of the request that deletes the next ones; `null`: there are no more.", "type": ["string", "null"]}
     RetainedMessage:
       description: "A retained message."
       type: "object"
@@ -1898,7 +1959,7 @@ components:
     UnpackStatus:
       description: "Counters since the start, and what waits now."
       type: "object"
-      required: ["packs", "pack_bytes", "messages", "message_bytes", "duplicates", "pieces", "dead_letters", "refused", "incomplete_messages", "incomplete_bytes", "incomplete_dropped", "topics"]
+      required: ["packs", "pack_bytes", "messages", "message_bytes", "duplicates", "pieces", "dead_letters", "refused", "receipts", "out_of_sequence", "rejected_messages", "dropped_packs", "not_retained", "failing_sites", "failing", "incomplete_messages", "incomplete_bytes", "incomplete_dropped", "topics"]
       properties:
         packs: {"description": "Packs that were acknowledged, pieces and dead letters included.", "type": "integer"}
         pack_bytes: {"description": "Their payloads in bytes.", "type": "integer"}
@@ -1908,6 +1969,13 @@ components:
         pieces: {"description": "Packs that were a piece of a large message.", "type": "integer"}
         dead_letters: {"description": "Packs that became dead letters.", "type": "integer"}
         refused: {"description": "Packs that were refused for lack of room.", "type": "integer"}
+        receipts: {"description": "Receipts that were sent.", "type": "integer"}
+        out_of_sequence: {"description": "Packs that were not taken because one before them in their stream was missing.", "type": "integer"}
+        rejected_messages: {"description": "Messages that were rejected and stay with their gateways.", "type": "integer"}
+        dropped_packs: {"description": "Packs from a bridge that were dropped for lack of room: damaged ones, and those under `receipts_only`.", "type": "integer"}
+        not_retained: {"description": "Retained values that came out and found no room among those of this broker.", "type": "integer"}
+        failing_sites: {"description": "Sites whose last pack was not taken in full, counted up to 1,000.", "type": "integer"}
+        failing: {"description": "Up to 20 of them, those that have failed longest.", "type": "array", "items": {"$ref": "#/components/schemas/FailingSite"}}
         incomplete_messages: {"description": "Large messages that wait for further pieces.", "type": "integer"}
         incomplete_bytes: {"description": "The bytes that have arrived of them.", "type": "integer"}
         incomplete_dropped: {"description": "Large messages whose pieces were dropped before the last one came.", "type": "integer"}
