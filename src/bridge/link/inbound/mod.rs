@@ -32,8 +32,8 @@ use pack_receipts::PackReceipts;
 use stall::Stall;
 
 /// First pause before a message that found no room is offered again, in milliseconds; doubles up to
-/// [`RETRY_MILLIS_MAX`].
-const RETRY_MILLIS_MIN: u64 = 250;
+/// [`RETRY_MILLIS_MAX`]. It is short: a pack may only have waited for a commit, with an alarm behind it.
+const RETRY_MILLIS_MIN: u64 = 20;
 /// Longest pause, in milliseconds.
 const RETRY_MILLIS_MAX: u64 = 10_000;
 /// Tags that name a message: all but 0.
