@@ -101,9 +101,9 @@ fn first(command: &str) -> String {
 
 fn stays_here(command: &str) -> bool {
     let first = first(command);
-    // These ask questions and write below /etc, ask a central broker, or need a disk that is lost. All have
-    // tests of their own.
-    let asks = command.contains("tidegate init") && !command.contains("--output");
+    // These ask questions, ask a central broker, or need a disk that is lost. All have tests of their own.
+    let asks =
+        (command.contains("tidegate init") && !command.contains("--output")) || command.contains("then asks");
     let others = ["tidegate fleet", "tidegate bridge test", "tidegate store forget", " --via "];
     if asks || others.iter().any(|other| command.contains(other)) {
         return false;
@@ -200,7 +200,7 @@ fn run(page: &Page, commands: &[String], folder: &Path, mut apart: Command) -> (
 
 #[test]
 fn every_command_of_the_manual_that_stays_on_this_machine_works() {
-    let mut seen = 0;
+    let (mut seen, mut failed) = (0, vec![]);
     let try_page = |page: &Page, commands: &[String]| {
         let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
         tools::apart().map(|apart| run(page, commands, folder.path(), apart))
@@ -213,8 +213,11 @@ fn every_command_of_the_manual_that_stays_on_this_machine_works() {
         }
         seen += commands.len();
         let Some((said, is_done)) = try_page(&page, &commands) else { return };
-        assert!(is_done, "{}:\n{said}", page.name);
+        if !is_done {
+            failed.push(format!("{}:\n{said}", page.name));
+        }
     }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
     assert!(seen >= 40, "only {seen} commands found: the pages are read in a wrong way");
     // A command that does not work is noticed.
     let page = Page { name: "bad.md".into(), text: "\n```sh\ntidegate queue delete nobodys\n```\n".into() };

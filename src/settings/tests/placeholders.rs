@@ -10,6 +10,7 @@ const SHARED: &str = "\
 [[listener]]\nurl = 'mqtts://127.0.0.1'\ncert_file = '/c/%h.pem'\nkey_file = '/c/%m.key'\n[store]\ndata_dir = '/data/%h'\n\
 [[queue_def]]\nname = 'q'\nbind = ['a/%h', 'b']\n\
 [[bridge]]\nname = 'up'\nurl = 'mqtt://127.0.0.1:2'\nclient_id = 'gw-%g'\nusername = '%h'\nstate_topic = 'up/%g'\n\
+password_command = ['true']\n\
 [[bridge.out]]\nfilter = '#'\nremote_prefix = 'sites/%g/'\n[[bridge.in]]\nfilter = 'all/%h/#'\n";
 
 #[test]

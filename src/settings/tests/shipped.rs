@@ -61,8 +61,10 @@ fn the_reference_changes_nothing_as_it_is_and_nothing_with_all_defaults_in_force
 fn the_defaults_that_the_reference_shows_inside_its_examples_are_the_built_in_ones() {
     let all = Case::new(&in_force(|line| line != Line::Prose)).settings();
     let examples = Case::new(&in_force(|line| {
+        // `[[unpack]]` changes the default of `connections_max`.
+        let kept = ["[", "url", "connections_max = 1"];
         matches!(line, Line::Example(_))
-            || matches!(line, Line::Default(text) if text.starts_with('[') || text.starts_with("url"))
+            || matches!(line, Line::Default(text) if kept.iter().any(|start| text.starts_with(start)))
     }));
     assert_eq!(all, examples.settings());
     assert_eq!(all.bridges.len(), 1);
