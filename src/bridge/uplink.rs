@@ -204,7 +204,7 @@ impl Uplink {
             self.session.take_output(out);
             self.link.handle_protocol_output(|| self.session.is_subscribe_due());
         }
-        if let Some(receipt) = self.link.poll_pack_receipt() {
+        if let Some(receipt) = self.link.poll_pack_receipt(now.mono) {
             if let Err(why) = self.session.send(&Order::Send(receipt), now.mono, out) {
                 self.link.handle_outcome(Outcome::Remark(format!("a receipt cannot be sent: {why}")), now);
             }

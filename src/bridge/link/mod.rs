@@ -208,7 +208,7 @@ impl Link {
         let is_up = self.connector.is_up();
         Mono::earliest([
             self.connector.next_deadline(),
-            self.inbound.retry_at(),
+            self.inbound.next_deadline(),
             self.answer_deadline().filter(|_| is_up),
             self.resume_at.filter(|_| is_up),
             self.packer.as_ref().and_then(|packer| packer.next_deadline()),
@@ -236,11 +236,16 @@ impl Link {
         self.outbox.poll_command()
     }
 
-    /// The next receipt for a pack that the link has brought. It goes before any order, and neither waits for
-    /// the link's own messages nor counts among them.
+    /// The next receipt for a pack that the link has brought. It goes before the link's own messages, and
+    /// shares only `rate_max` with them.
     #[inline]
-    pub(crate) fn poll_pack_receipt(&mut self) -> Option<OutMessage> {
-        if self.connector.is_up() { self.inbound.poll_pack_receipt() } else { None }
+    pub(crate) fn poll_pack_receipt(&mut self, now: Mono) -> Option<OutMessage> {
+        if !self.inbound.has_pack_receipt() || !self.connector.is_up() {
+            return None;
+        }
+        let receipt = self.inbound.poll_pack_receipt(self.rate_limit.wait(now), now)?;
+        self.rate_limit.sent(now);
+        Some(receipt)
     }
 
     /// The next thing to log.

@@ -237,7 +237,7 @@ impl Link {
         self.connector.close();
         self.qos0.connection_ended(&mut self.outbox);
         self.window.disconnected();
-        if self.inbound.connection_ended() {
+        if self.inbound.connection_ended(now.mono) {
             // What found no room comes first on the next connection too.
             self.outbox.push_link(LinkCommand::OfferAgain);
         }

@@ -170,10 +170,10 @@ impl Inbound {
 
     /// The connection is over: what the local broker was not offered yet comes again on the next one. `true`:
     /// there was some.
-    pub(crate) fn connection_ended(&mut self) -> bool {
+    pub(crate) fn connection_ended(&mut self, now: Mono) -> bool {
         self.connection += 1;
         self.receipts.clear();
-        self.pack_receipts = PackReceipts::default();
+        self.pack_receipts.connection_ended(now);
         self.retry_at = None;
         self.forgotten = false;
         let held: Vec<u64> =
@@ -236,10 +236,19 @@ impl Inbound {
         self.pack_receipts.push(receipt);
     }
 
-    /// The next receipt for a pack.
     #[inline]
-    pub(super) fn poll_pack_receipt(&mut self) -> Option<OutMessage> {
-        self.pack_receipts.poll(&self.rules)
+    pub(super) fn has_pack_receipt(&self) -> bool {
+        !self.pack_receipts.is_empty()
+    }
+
+    /// The next receipt for a pack, if it may leave now.
+    pub(super) fn poll_pack_receipt(&mut self, not_before: Option<Mono>, now: Mono) -> Option<OutMessage> {
+        self.pack_receipts.poll(&self.rules, not_before, now)
+    }
+
+    /// When [`handle_timeout`](Self::handle_timeout) has something to do.
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        Mono::earliest([self.retry_at(), self.pack_receipts.due_at()])
     }
 
     /// Messages that the local broker has not answered yet.
@@ -290,7 +299,7 @@ mod tests {
     fn a_late_answer_does_not_acknowledge_a_message_of_the_next_connection() {
         let mut inbound = Inbound::new(&[], 10, 1 << 20);
         let old = inbound.accept(Receipt(1), &message()).unwrap();
-        inbound.connection_ended();
+        inbound.connection_ended(Mono(0));
         let new = inbound.accept(Receipt(1), &message()).unwrap();
         assert_ne!(old, new);
         assert_eq!(inbound.answered(old, PublishOutcome::Accepted, Mono(0)), None);
@@ -332,7 +341,7 @@ mod tests {
         assert!(!inbound.wants_repetition());
         inbound.answered(tag, PublishOutcome::Accepted, at);
         assert!(inbound.wants_repetition() && !inbound.is_idle(), "two were forgotten");
-        inbound.connection_ended();
+        inbound.connection_ended(Mono(0));
         assert!(inbound.accept(Receipt(3), &message()).is_some());
     }
 

@@ -1,22 +1,41 @@
 //! The unpacker's receipts for the packs that this link has brought. They go back the way of their packs,
 //! need no `out` rule, and end with the connection.
 //!
+//! A central broker with a rate limit disconnects at the receipts for a backlog of packs, and the next
+//! connection brings the same packs. Nothing answers a receipt, so `rate` cannot find that limit. Here each
+//! short connection with a burst of receipts widens the gap between them, and time narrows it again.
+//!
 //! Bound: [`WAITING_BYTES_MAX`]. A receipt beyond it is dropped, and its gateway sends the pack again.
 
 use std::collections::VecDeque;
 
-use tidegate_model::{Message, pack};
+use tidegate_model::{Message, Mono, pack};
 
 use crate::config::rules::RuleSet;
 use crate::orders::{OutMessage, Stamps};
 
 const WAITING_BYTES_MAX: usize = 1 << 20;
+/// So many receipts are a burst, if the connection ends within so many milliseconds of the first.
+const BURST: u32 = 5;
+const BURST_MILLIS: u64 = 3_000;
+/// The gap after one burst, and the widest one, in milliseconds.
+const GAP_MILLIS_MIN: u64 = 16;
+const GAP_MILLIS_MAX: u64 = 256;
+/// The gap is halved after so many milliseconds.
+const NARROW_MILLIS: u64 = 10_000;
 
 /// Those that wait for the socket.
 #[derive(Debug, Default)]
 pub(super) struct PackReceipts {
     waiting: VecDeque<Message>,
     bytes: usize,
+    /// When the first one of this connection left, and how many have.
+    sent: Option<(Mono, u32)>,
+    gap_millis: u64,
+    gap_since: Mono,
+    next_at: Mono,
+    /// When the one that had to wait may leave.
+    due_at: Option<Mono>,
 }
 
 impl PackReceipts {
@@ -27,9 +46,48 @@ impl PackReceipts {
         }
     }
 
-    /// The next one, on the receipt topic of its pack at the central broker. `rules` are the `in` rules.
     #[inline]
-    pub(super) fn poll(&mut self, rules: &RuleSet) -> Option<OutMessage> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(super) fn due_at(&self) -> Option<Mono> {
+        self.due_at
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Mono) {
+        self.due_at.take_if(|at| *at <= now);
+    }
+
+    pub(super) fn connection_ended(&mut self, now: Mono) {
+        let (mut gap_millis, mut gap_since) = (self.gap_millis, self.gap_since);
+        if self
+            .sent
+            .is_some_and(|(first_at, count)| count >= BURST && now.millis_since(first_at) < BURST_MILLIS)
+        {
+            (gap_millis, gap_since) = ((4 * gap_millis).clamp(GAP_MILLIS_MIN, GAP_MILLIS_MAX), now);
+        }
+        *self = Self { gap_millis, gap_since, ..Self::default() };
+    }
+
+    /// The next one, on the receipt topic of its pack at the central broker. `rules` are the `in` rules. None
+    /// leaves before `not_before`.
+    pub(super) fn poll(
+        &mut self,
+        rules: &RuleSet,
+        not_before: Option<Mono>,
+        now: Mono,
+    ) -> Option<OutMessage> {
+        self.due_at = not_before.max(Some(self.next_at)).filter(|at| *at > now);
+        if self.due_at.is_some() {
+            return None;
+        }
+        let (_, count) = self.sent.get_or_insert((now, 0));
+        if *count > 0 && now.millis_since(self.gap_since) >= NARROW_MILLIS {
+            (self.gap_millis, self.gap_since) = (self.gap_millis / 2, now);
+        }
+        *count = count.saturating_add(1);
+        self.next_at = now.plus_millis(self.gap_millis);
         while let Some(message) = self.waiting.pop_front() {
             self.bytes -= message.memory();
             if let Some(topic) = remote_topic(rules, message.topic()) {
@@ -78,8 +136,26 @@ mod tests {
         let mut receipts = PackReceipts::default();
         let receipt = Message::new("sites/17/pack/receipt", &[0; 1024], MessageHead::default());
         (0..2000).for_each(|_| receipts.push(receipt.clone()));
-        let sent: Vec<_> = std::iter::from_fn(|| receipts.poll(&rules)).collect();
+        let sent: Vec<_> = std::iter::from_fn(|| receipts.poll(&rules, None, Mono(0))).collect();
         assert_eq!(sent[0].topic, "eu/17/pack/receipt");
         assert!((500..1024).contains(&sent.len()) && receipts.bytes == 0);
+    }
+
+    #[test]
+    fn receipts_slow_down_until_a_broker_that_disconnects_above_ten_a_second_takes_them() {
+        let rules = RuleSet::new(Direction::In, &[Rule { filter: "+/pack".into(), ..Rule::default() }]);
+        let (mut receipts, mut now) = (PackReceipts::default(), Mono(0));
+        let first_seconds = [(); 4].map(|()| {
+            (0..100)
+                .for_each(|_| receipts.push(Message::new("17/pack/receipt", b"", MessageHead::default())));
+            let (end, mut sent) = (now.plus_millis(1_000), 0);
+            while now < end && !receipts.is_empty() {
+                sent += u32::from(receipts.poll(&rules, None, now).is_some());
+                now = receipts.due_at().unwrap_or(now);
+            }
+            receipts.connection_ended(now);
+            sent
+        });
+        assert_eq!(first_seconds, [100, 63, 16, 4]);
     }
 }

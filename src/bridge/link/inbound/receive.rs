@@ -87,6 +87,7 @@ impl Inbound {
 
     /// Offers the held messages again, once their pause is over.
     pub(in crate::link) fn handle_timeout(&mut self, outbox: &mut Outbox, now: Mono) {
+        self.pack_receipts.handle_timeout(now);
         let held = self.retry(now);
         if !held.is_empty() {
             outbox.push_link(LinkCommand::OfferAgain);
