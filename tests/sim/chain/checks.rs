@@ -96,7 +96,7 @@ impl World {
             let rates = [bridge.rate_max, behaviour.and_then(|behaviour| behaviour.rate_max).map(u64::from)];
             let byte_rates = [Some(shape.bytes_per_second), bridge.bytes_per_second_max];
             let isolation =
-                if message.kind == Kind::Forbidden { 5 * SECOND + 10 * shape.rtt_micros } else { 0 };
+                if message.kind == Kind::Forbidden { 10 * SECOND + 20 * shape.rtt_micros } else { 0 };
             (isolation + pieces * shape.rtt_micros / if message.kind == Kind::Command { 1 } else { window })
                 + rates.into_iter().flatten().map(|rate| pieces * SECOND / rate).sum::<u64>()
                 + byte_rates.into_iter().flatten().map(|rate| bytes * SECOND / rate).sum::<u64>()
