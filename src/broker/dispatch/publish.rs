@@ -462,6 +462,7 @@ impl Dispatcher {
     }
 
     /// The message joins one queue's tail; a durable queue becomes one more target.
+    #[inline(always)]
     pub(super) fn append(
         &mut self,
         queue: QueueKey,

@@ -42,6 +42,7 @@ impl Queue {
     /// The journal hears that the message `seq` is done with; 0: it was handed out before the queue had a
     /// copy in the store. Returns whether the message has left the open batch, so that it is
     /// never written.
+    #[inline(always)]
     pub(crate) fn settle_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) -> bool {
         let Some(id) = self.id.filter(|_| seq > 0) else { return false };
         self.note_gone(seq);
