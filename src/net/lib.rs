@@ -15,5 +15,6 @@ pub mod origin;
 mod outbox;
 pub mod proxy_protocol;
 mod stomp;
+mod tcp_ack;
 mod traffic;
 pub mod websocket;

@@ -99,6 +99,10 @@ impl Stomp {
         self.socket.write_all(bytes.as_ref()).is_ok()
     }
 
+    pub fn use_nagle(&self) {
+        self.socket.set_nodelay(false).unwrap();
+    }
+
     pub fn shut_down(&self, how: Shutdown) {
         self.socket.shutdown(how).unwrap();
     }

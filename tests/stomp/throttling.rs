@@ -214,3 +214,22 @@ fn an_mqtt_publisher_to_a_queue_that_blocks_waits_in_every_version() {
         publisher.ping().unwrap();
     }
 }
+
+#[test]
+fn a_client_with_nagle_that_hears_itself_does_not_wait_for_a_delayed_tcp_acknowledgement() {
+    let gateway = Gateway::start();
+    let mut client = Stomp::open(stomp(&gateway));
+    client.use_nagle();
+    client.subscribe("1", "echo", "client-individual");
+    let mut round_trip = || {
+        let start = Instant::now();
+        client.send(send("echo", "x"));
+        let message = client.message();
+        client.send(format!("ACK\nid:{}\n\n\0", message.header("ack")));
+        start.elapsed()
+    };
+    let mut times: Vec<_> = (0..101).map(|_| round_trip()).collect();
+    times.sort();
+    // The delay is 40 ms at least.
+    assert!(times[50] < Duration::from_millis(30), "{:?}", times[50]);
+}

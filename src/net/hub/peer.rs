@@ -165,7 +165,11 @@ impl Peer {
     /// Whether TCP is to acknowledge the last read at once.
     #[inline]
     pub(super) fn take_tcp_ack(&self) -> bool {
-        matches!(self, Self::Mqtt(adapter) if adapter.take_tcp_ack())
+        match self {
+            Self::Mqtt(adapter) => adapter.tcp_ack.take(),
+            Self::Stomp(adapter) => adapter.tcp_ack.take(),
+            _ => false,
+        }
     }
 
     /// The socket took so many bytes.

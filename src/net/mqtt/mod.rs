@@ -8,18 +8,17 @@
 mod inbound;
 mod outbound;
 mod reason_texts;
-mod tcp_ack;
 mod violations;
 
 use bytes::Bytes;
 use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::{ClientCommand, Limits, Mono, Now, Qos, ReplyTag, SessionExpiry};
-use tidegate_mqtt::connection::{Received, Violation};
+use tidegate_mqtt::connection::{Event, Received, Violation};
 use tidegate_mqtt::{Connection, ConnectionLimits, DecodeError, DecodeLimits, ReasonCode};
 
 use crate::adapter::{Misbehavior, Step};
+use crate::tcp_ack::TcpAck;
 use crate::traffic::Traffic;
-use tcp_ack::TcpAck;
 
 /// User properties of one packet.
 const USER_PROPERTIES_MAX: u16 = 128;
@@ -48,7 +47,7 @@ pub(crate) struct Adapter {
     /// The client's mistake that ended the connection.
     misbehavior: Option<Box<Misbehavior>>,
     aliases: Charge,
-    tcp_ack: TcpAck,
+    pub(crate) tcp_ack: TcpAck,
 }
 
 impl Adapter {
@@ -99,7 +98,11 @@ impl Adapter {
             }
             Ok(Received::Event { consumed, event }) => {
                 traffic.packets_in += 1;
-                self.tcp_ack.note(&event);
+                match event {
+                    Event::Publish(_) => self.tcp_ack.published(),
+                    Event::Puback(_) | Event::Pubcomp(_) => self.tcp_ack.acknowledged(),
+                    _ => {}
+                }
                 self.event(event, consumed, shared, now, answers, traffic)
             }
             Ok(Received::Incomplete { needed }) => Step::Incomplete { need: needed },
@@ -146,12 +149,6 @@ impl Adapter {
     /// Takes the client's mistake, for the log of rejections.
     pub(crate) fn take_misbehavior(&mut self) -> Option<Box<Misbehavior>> {
         self.misbehavior.take()
-    }
-
-    /// Whether TCP is to acknowledge the last read at once; see [`tcp_ack`].
-    #[inline]
-    pub(crate) fn take_tcp_ack(&self) -> bool {
-        self.tcp_ack.take()
     }
 
     /// Notes the length of a partial packet.

@@ -37,6 +37,7 @@ use tidegate_stomp::{
 
 use crate::adapter::{Credentials, Misbehavior, Step};
 use crate::origin::Origin;
+use crate::tcp_ack::TcpAck;
 use crate::traffic::Traffic;
 use tables::LazyTables;
 
@@ -86,6 +87,7 @@ pub(crate) struct Adapter {
     /// The deadline is another one than before.
     deadline_moved: bool,
     has_disconnected: bool,
+    pub(crate) tcp_ack: TcpAck,
     /// The client's mistake that is not recorded yet.
     misbehavior: Option<Box<Misbehavior>>,
 }
@@ -172,6 +174,7 @@ impl Adapter {
             login: None,
             deadline_moved: false,
             has_disconnected: false,
+            tcp_ack: TcpAck::default(),
             misbehavior: None,
         }
     }

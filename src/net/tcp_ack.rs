@@ -1,12 +1,10 @@
 //! When TCP must acknowledge a client's bytes at once.
 //!
-//! Nothing answers a client's PUBACK or PUBCOMP, so TCP delays its own acknowledgement by 40 ms. A client
-//! with Nagle's algorithm holds its next PUBLISH back for that long. Only a client that both publishes and
-//! receives can be affected, so no other one costs a system call.
+//! Nothing answers a client's PUBACK, PUBCOMP or STOMP ACK, so TCP delays its own acknowledgement by 40 ms.
+//! A client with Nagle's algorithm holds its next message back for that long. Only a client that both
+//! publishes and receives can be affected, so no other one costs a system call.
 
 use std::cell::Cell;
-
-use tidegate_mqtt::connection::Event;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
@@ -24,12 +22,15 @@ pub(super) struct TcpAck(Cell<State>);
 
 impl TcpAck {
     #[inline]
-    pub(super) fn note(&mut self, event: &Event<'_>) {
-        let state = self.0.get_mut();
-        match event {
-            Event::Publish(_) => *state = State::HasPublished,
-            Event::Puback(_) | Event::Pubcomp(_) if *state == State::HasPublished => *state = State::Due,
-            _ => {}
+    pub(super) fn published(&self) {
+        self.0.set(State::HasPublished);
+    }
+
+    /// The client has acknowledged a delivery.
+    #[inline]
+    pub(super) fn acknowledged(&self) {
+        if self.0.get() == State::HasPublished {
+            self.0.set(State::Due);
         }
     }
 
