@@ -49,5 +49,5 @@ mod token;
 pub mod uplink;
 mod upstream;
 
-pub use redact::{secret_username, shown_username};
+pub use io::username::{secret_username, shown_username};
 pub use upstream::probe::{LoginProbe, ProbeResult};

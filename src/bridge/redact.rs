@@ -6,27 +6,28 @@ use crate::config::LinkConfig;
 use crate::orders::{Credentials, Outcome};
 
 /// Stands in for a secret.
-const HIDDEN: &str = "***";
+pub(crate) const HIDDEN: &str = "***";
 /// A shorter secret occurs in any text.
 const SECRET_BYTES_MIN: usize = 4;
 /// A quotation may be cut off. From this length on, the beginning of a secret is hidden too.
 const PREFIX_BYTES_MIN: usize = 8;
+/// So many letters and digits in a row are no name that a person has chosen.
+const RANDOM_BYTES_MIN: usize = 16;
 /// No more of a payload is compared. The text of a peer is cut off sooner.
 const PAYLOAD_BYTES_MAX: usize = 1 << 10;
 
-/// The user name, if it is the bridge's whole credential, as a ThingsBoard access token is.
-pub fn secret_username(config: &LinkConfig) -> Option<&str> {
-    let has_other = config.password.as_ref().is_some_and(|password| !password.0.is_empty())
-        || config.password_file.is_some()
-        || !config.password_command.is_empty()
-        || config.azure_key_file.is_some()
-        || config.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some());
-    config.username.as_deref().filter(|name| !has_other && !name.is_empty())
-}
-
-/// The user name as others may see it.
-pub fn shown_username(config: &LinkConfig) -> Option<&str> {
-    secret_username(config).map(|_| HIDDEN).or(config.username.as_deref())
+/// The user name, if it is a token, as with ThingsBoard: the bridge has no other credential, or the name is
+/// random and not part of the client ID. Services that take a token there ignore the password.
+pub(crate) fn token_username(config: &LinkConfig, has_password: bool) -> Option<&str> {
+    let name = config.username.as_deref().filter(|name| !name.is_empty())?;
+    let has_certificate = config.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some());
+    let is_random = |word: &str| {
+        word.len() >= RANDOM_BYTES_MIN
+            && word.contains(|c: char| c.is_ascii_digit())
+            && !config.client_id.contains(word)
+    };
+    let has_random_word = name.split(|c: char| !c.is_ascii_alphanumeric()).any(is_random);
+    (!(has_password || has_certificate) || (has_random_word && !config.generates_passwords())).then_some(name)
 }
 
 /// Texts that must not be shown.
@@ -51,7 +52,7 @@ impl Redactor {
     }
 
     pub(crate) fn of_login(config: &LinkConfig, login: &Credentials) -> Self {
-        Self::new(&[&login.password, secret_username(config).unwrap_or_default()])
+        Self::new(&[&login.password, token_username(config, !login.password.is_empty()).unwrap_or_default()])
     }
 
     pub(crate) fn of_payloads<'a>(payloads: impl Iterator<Item = &'a [u8]>) -> Self {
@@ -96,6 +97,20 @@ fn quoted_bytes(secret: &str, text: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_user_name_is_a_token_if_it_is_the_only_credential_or_random() {
+        for (name, has_password, is_token) in [
+            ("gateway-17", false, true),
+            ("gateway-17", true, false),
+            ("A1_TEST_k3PzQ8w0LmN5xYb7", true, true),
+            ("site-00a1b2c3d4e5f6a7", true, false),
+        ] {
+            let (username, client_id) = (Some(name.to_owned()), "00a1b2c3d4e5f6a7".to_owned());
+            let config = LinkConfig { username, client_id, ..LinkConfig::default() };
+            assert_eq!(token_username(&config, has_password).is_some(), is_token, "{name}");
+        }
+    }
 
     #[test]
     fn a_secret_is_hidden_whole_cut_off_and_with_other_spaces() {

@@ -41,6 +41,18 @@ fn files(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+fn a_token_as_user_name_needs_no_password_and_is_not_shown() {
+    let folder = tempfile::tempdir().unwrap();
+    let bridge = ["--upstream", "mqtt://127.0.0.1:2", "--upstream-user", "the-token", "--no-test"];
+    let done = init(folder.path(), &[&["--yes", "--name", "a"], &bridge[..]].concat(), "\n");
+    assert!(done.status.success() && said(&done).contains("taken for a token"), "{}", said(&done));
+    assert_eq!(files(folder.path()), ["passwords", "tidegate.toml"]);
+    let config = folder.path().join("tidegate.toml").display().to_string();
+    let shown = run_program(&["check", "--show", "--config", &config], folder.path());
+    assert!(shown.output.contains("username = \"***\""), "{}", shown.output);
+}
+
+#[test]
 fn five_answers_make_a_gateway_that_serves_and_forwards() {
     let folder = tempfile::tempdir().unwrap();
     let center = Gateway::start();
@@ -109,11 +121,6 @@ fn half_an_answer_leaves_no_file() {
             "write mqtts://127.0.0.1, and set them",
         ),
         (&["--yes", "--name", "a", "--upstream", "http://127.0.0.1"], "", "--upstream: "),
-        (
-            &["--yes", "--name", "a", "--upstream", "mqtt://127.0.0.1:2", "--upstream-user", "gw"],
-            "\n",
-            "is empty",
-        ),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let done = init(folder.path(), arguments, typed);
@@ -145,8 +152,7 @@ fn a_slip_at_the_terminal_costs_one_answer_and_not_all_of_them() {
         ("4. Central broker", &format!("mqtt://127.0.0.1:{}", free_port())),
         ("metered", ""),
         ("5. User name there", "gw"),
-        ("Password there", ""),
-        ("a password is needed", "hidden"),
+        ("Password there", "hidden"),
         ("Correct the address", "yes"),
         ("4. Central broker", &format!("mqtt://{}", center.address())),
     ] {

@@ -195,9 +195,11 @@ fn a_token_as_user_name_and_a_payload_that_a_central_broker_quotes_are_shown_now
         quoting_broker(|_, send| format!("no JSON: {}", send.split_once("\n\n").unwrap().1)),
         quoting_broker(|login, _| format!("not for {login}")),
     ];
+    let empty = tempfile::NamedTempFile::new().unwrap();
     let bridge = |(n, port): (usize, &u16)| {
+        let password = if n == 1 { String::new() } else { format!("password_file = {:?}", empty.path()) };
         format!(
-            "[[bridge]]\nname = 'b{n}'\nurl = 'stomp://127.0.0.1:{port}'\nclient_id = 'g{n}'\n\
+            "[[bridge]]\nname = 'b{n}'\nurl = 'stomp://127.0.0.1:{port}'\nclient_id = 'g{n}'\n{password}\n\
              username = '{TOKEN}'\nout = [{{ filter = 'up/#', remote_prefix = '/queue/' }}]\n"
         )
     };

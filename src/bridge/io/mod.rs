@@ -20,6 +20,7 @@ mod socket;
 mod tcp;
 mod tls;
 mod tunnel;
+pub(crate) mod username;
 mod verifier;
 mod websocket;
 mod websocket_handshake;

@@ -88,7 +88,8 @@ impl Files {
         let mut files = vec![file(CONFIG_NAME, self.config(answers))];
         files.extend(self.fixed.iter().cloned());
         if let Some(bridge) = &answers.bridge {
-            files.extend(bridge.login.as_ref().map(|(_, password)| file(SECRET, format!("{password}\n"))));
+            let login = bridge.login.as_ref().filter(|(_, password)| !password.is_empty());
+            files.extend(login.map(|(_, password)| file(SECRET, format!("{password}\n"))));
             files.extend(bridge.ca.clone().map(|pem| file(CENTRAL_CA, pem)));
         }
         files
@@ -145,8 +146,11 @@ fn bridge(bridge: &Bridge, name: Option<&str>) -> String {
     }
     text +=
         "# Unique at the central broker. %g is the gateway_id, or else the host name.\nclient_id = \"%g\"\n";
-    if let Some((user, _)) = &bridge.login {
-        text += &format!("username = {}\npassword_file = \"{SECRET}\"\n", quoted(user));
+    if let Some((user, password)) = &bridge.login {
+        text += &format!("username = {}\n", quoted(user));
+        if !password.is_empty() {
+            text += &format!("password_file = \"{SECRET}\"\n");
+        }
     }
     if bridge.is_metered {
         text += "# Messages leave in compressed packs. The central tidegate needs an [[unpack]].\n";

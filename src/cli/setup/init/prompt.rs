@@ -73,27 +73,20 @@ impl Prompt {
         bail!("{flag}: no good answer came; nothing was written")
     }
 
-    /// A password; the empty one is an answer where one can be made.
-    pub fn password(&self, question: &str, may_be_empty: bool) -> anyhow::Result<String> {
-        if self.yes && may_be_empty {
+    /// A password, which may be empty. A new one is typed twice, and `--yes` leaves it empty.
+    pub fn password(&self, question: &str, is_new: bool) -> anyhow::Result<String> {
+        if self.yes && is_new {
             return Ok(String::new());
         }
         if !io::stdin().is_terminal() {
-            let password = line("passwords are lines of standard input")?;
-            if password.is_empty() && !may_be_empty {
-                bail!("the password at the central broker is empty; nothing was written");
-            }
-            return Ok(password);
+            return line("passwords are lines of standard input");
         }
         for _ in 0..TRIES_MAX {
             let first = passwd::hidden(&format!("{question}: "))?;
-            match (first.is_empty(), may_be_empty) {
-                (false, true) if passwd::hidden("   The same again: ")? != first => {
-                    eprintln!("   the two passwords differ");
-                }
-                (true, false) => eprintln!("   a password is needed"),
-                _ => return Ok(first),
+            if first.is_empty() || !is_new || passwd::hidden("   The same again: ")? == first {
+                return Ok(first);
             }
+            eprintln!("   the two passwords differ");
         }
         bail!("no password came; nothing was written")
     }

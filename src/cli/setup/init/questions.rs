@@ -100,7 +100,11 @@ pub fn login(
     if is_none(&user) {
         return Ok(None);
     }
-    Ok(Some((user, prompt.password("   Password there", false)?)))
+    let password = prompt.password("   Password there", false)?;
+    if password.is_empty() {
+        eprintln!("   no password: the user name is taken for a token");
+    }
+    Ok(Some((user, password)))
 }
 
 /// The certificates of a file, and nothing else that it holds, in PEM form.
