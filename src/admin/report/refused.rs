@@ -20,7 +20,7 @@ pub struct Refused {
     pub first: u64,
     /// When it last happened, in milliseconds since 1970.
     pub last: u64,
-    /// When a later login of the client was accepted, which ended this; `None`: none was.
+    /// When it ended, by an accepted login or by a change of the ACL; `None`: it has not.
     pub ended: Option<u64>,
     /// How many times it happened.
     pub count: u64,

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use tidegate_access::Identity;
 use tidegate_access::policy::AccessRules;
+use tidegate_access::{Identity, Rights};
 use tidegate_model::refusals::Cause;
 use tidegate_model::{CloseReason, ConnId, Now};
 
@@ -56,13 +56,18 @@ impl Broker {
         sessions.by_conn().iter().map(|(conn, key)| (*conn, sessions[*key].identity()))
     }
 
-    /// The access rules that apply to a client, with their places, and whether everything else is allowed.
-    /// `None`: there are no rules.
-    pub fn rules_about(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
+    /// The rights of a client's session, or those that it would get. `None`: there are no rules.
+    pub fn rights_of(&self, client_id: &str, user: Option<&str>) -> Option<Rights> {
         let sessions = &self.dispatcher.sessions;
         let of_session = sessions.of_client(client_id).and_then(|key| sessions[key].rights().cloned());
         let identity = Identity { user: user.map(Arc::from), ..Identity::default() };
-        let rights = of_session.or_else(|| self.dispatcher.access().rights_of(&identity, client_id))?;
+        of_session.or_else(|| self.dispatcher.access().rights_of(&identity, client_id))
+    }
+
+    /// The access rules that apply to a client, with their places, and whether everything else is allowed.
+    /// `None`: there are no rules.
+    pub fn rules_about(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
+        let rights = self.rights_of(client_id, user)?;
         Some((rights.texts(), rights.default_allow()))
     }
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::report::table::bytes;
 use tidegate_admin::request::clients::{Client, ClientDetails, ClientEnvelope, ClientResponse, Connection};
+use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{duration, instant};
@@ -94,6 +95,9 @@ fn lately(refused: &[Refused], now: u64) -> String {
 pub(crate) fn entry(refused: &Refused, now: u64) -> String {
     let times = times(refused.count, refused.first, refused.last, now);
     let hint = match refused.ended {
+        Some(at) if refused.cause == Cause::PublishDenied.code() => {
+            format!("Resolved: the ACL was changed {} ago.", duration(now.saturating_sub(at)))
+        }
         Some(at) => format!("Resolved: it logged in {} ago.", duration(now.saturating_sub(at))),
         None => refused.hint.clone(),
     };

@@ -68,7 +68,7 @@ pub struct Entry {
     pub first: Wall,
     /// The last time.
     pub last: Wall,
-    /// When a login of the client was accepted after the last time.
+    /// When a login of the client was accepted after the last time, or a new ACL allowed what was denied.
     pub ended: Option<Wall>,
     /// How often.
     pub count: u64,
@@ -167,6 +167,16 @@ impl Refusals {
                 false => entry.client == client,
             };
             entry.ended = is_same.then_some(now.wall);
+        }
+    }
+
+    /// The ACL has changed: that ends the denied publishes whose topics `allows` now lets their client write.
+    pub fn note_new_acl(&mut self, allows: impl Fn(&Entry, &str) -> bool, now: Now) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.cause == Cause::PublishDenied) {
+            let is_allowed = |detail| entry.topic_in(detail).is_some_and(|topic| allows(entry, topic));
+            if entry.ended.is_none() && entry.details.iter().map(|detail| &**detail).all(is_allowed) {
+                entry.ended = Some(now.wall);
+            }
         }
     }
 
@@ -285,17 +295,21 @@ impl Entry {
             "user!" => text::word(&self.user, "USER", out),
             "login!" if self.user.is_empty() => out.push('-'),
             "login!" => text::word(&self.user, "USER", out),
-            "topic!" => text::word(self.denied_topic().unwrap_or_default(), "TOPIC", out),
+            "topic!" => text::word(
+                self.details.last().and_then(|last| self.topic_in(last)).unwrap_or_default(),
+                "TOPIC",
+                out,
+            ),
             "passwords!" => text::word(self.passwords.as_deref().unwrap_or_default(), "FILE", out),
             other => unreachable!("the table names {other}"),
         }
     }
 
-    /// The topic or filter that the ACL has denied last. Except for a will, one clause with the reason
-    /// follows it in the detail.
-    fn denied_topic(&self) -> Option<&str> {
-        let detail = self.details.last().filter(|detail| !detail.ends_with('…'))?;
+    /// The topic or filter that the ACL has denied. Except for a will, one clause with the reason follows it
+    /// in the detail.
+    fn topic_in<'a>(&self, detail: &'a str) -> Option<&'a str> {
         match detail.rsplit_once(", ") {
+            _ if detail.ends_with('…') => None,
             Some((topic, _)) if !matches!(self.cause, Cause::WillDenied | Cause::WillDropped) => Some(topic),
             _ => Some(detail),
         }

@@ -20,6 +20,7 @@ impl Hub {
         let (rules, invalid) = self.logins.set_access(access, clients);
         self.broker.set_access_and_end(rules, &invalid, now);
         self.finish_turn(now);
+        self.rejections.note_new_acl(&self.broker, now);
     }
 
     pub(super) fn log_in(

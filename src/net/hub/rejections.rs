@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tidegate_access::Denied;
 use tidegate_broker::Broker;
 use tidegate_model::Now;
-use tidegate_model::refusals::{Cause, Line, Refusals, Who};
+use tidegate_model::refusals::{Cause, Entry, Line, Refusals, Who};
 use tracing::info;
 
 use super::connections::Slot;
@@ -39,6 +39,15 @@ impl Rejections {
         let (client, user) = (broker.client_id(slot.id), broker.identity(slot.id).user);
         let who = Who { client: client.as_deref(), user: user.as_deref(), address: slot.address() };
         self.note(cause, who, detail, 1, now);
+    }
+
+    /// A new ACL ends the denials that it would not repeat.
+    pub(super) fn note_new_acl(&mut self, broker: &Broker, now: Now) {
+        let allows = |entry: &Entry, topic: &str| {
+            let user = Some(&*entry.user).filter(|user| !user.is_empty());
+            broker.rights_of(&entry.client, user).is_none_or(|rights| rights.write(topic).allowed)
+        };
+        self.0.note_new_acl(allows, now);
     }
 
     /// An accepted login ends the rejections that kept the client out.

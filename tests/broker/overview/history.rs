@@ -57,6 +57,21 @@ fn an_accepted_login_ends_a_rejection_though_the_device_disconnects_again() {
 }
 
 #[test]
+fn a_denied_publish_ends_with_the_reload_that_allows_it() {
+    let gateway = Place::new().users_stored_with(&["pump"], &[]).rules("allow all a user pump\n").start();
+    let mut pump = login("pump", "pump").open(gateway.address()).unwrap();
+    pump.publish(&Message::new("c", "x", 0)).unwrap();
+    pump.ping().unwrap();
+    for (topic, is_denied) in [("b", true), ("c", false)] {
+        std::fs::write(gateway.folder().join("acl"), format!("allow all {topic} user pump\n")).unwrap();
+        reload(&gateway);
+        let problems = overview(&gateway)["health"]["problems"].to_string();
+        assert_eq!(problems.contains("not_allowed"), is_denied, "{problems}");
+    }
+    assert!(why(&gateway, "pump").contains("Resolved: the ACL was changed"));
+}
+
+#[test]
 fn why_finds_a_device_by_its_user_and_still_knows_it_after_a_loss_of_power() {
     let place = Place::new().users_stored_with(&["pump-1"], &[]);
     let gateway = place.rules("allow all pump-1/# user pump-1\n").start();

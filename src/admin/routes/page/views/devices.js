@@ -76,7 +76,7 @@ export function rejections(all, now, isLinked, title = 'Rejected') {
     if (one.ended != null) {
       return h('li', {},
         h('span', { class: 'dot off' }),
-        h('div', {}, one.text, h('small', {}, `${times}${ago(now - one.last)}. It logged in ${ago(now - one.ended)}.`)));
+        h('div', {}, one.text, h('small', {}, `${times}${ago(now - one.last)}. Resolved ${ago(now - one.ended)}.`)));
     }
     return h('li', {},
       h('span', { class: 'dot warn' }),
