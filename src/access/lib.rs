@@ -93,6 +93,13 @@ pub enum Method {
     Scram,
 }
 
+impl Method {
+    /// Only a user of the password file can log in like that.
+    pub fn has_password(self) -> bool {
+        matches!(self, Self::Password | Self::Scram)
+    }
+}
+
 /// An authenticated client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {

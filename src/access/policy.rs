@@ -15,8 +15,11 @@ pub struct AccessRules {
     pub users: Option<Arc<Users>>,
     /// A session belongs to the user that made it.
     pub owned_sessions: bool,
-    /// No listener trusts user names or takes them from certificates, and the password file is neither empty
-    /// nor partly invalid. So a user without a token that is not in `users` has been deleted.
+    /// The password file is neither empty nor partly invalid. So a user who has logged in by password and is
+    /// not in `users` has been deleted.
+    pub lists_password_users: bool,
+    /// The same holds for every user without a token: no listener trusts user names or takes them from
+    /// certificates.
     pub lists_all_users: bool,
     /// A client whose will the rules deny is admitted without it.
     pub drops_denied_wills: bool,

@@ -267,6 +267,7 @@ impl Settings {
             rules: access.rules_after(had_rules)?,
             users: policy.users.clone(),
             owned_sessions: access.owned_sessions,
+            lists_password_users: is_complete,
             lists_all_users: is_complete && !self.has_unlisted_users(),
             drops_denied_wills: access.drops_denied_wills,
             response_information: access.response_information.as_deref().map(Arc::from),

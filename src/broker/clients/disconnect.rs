@@ -83,9 +83,7 @@ impl Broker {
             self.links.notes.remove_all(&session.client_id, &mut self.dispatcher.journal);
         }
         // From here on a restart knows nothing of the session. Its other rows may not fit into one record.
-        if session.number.is_some() {
-            self.dispatcher.journal.delete(Space::Session, session.client_id.as_bytes().into());
-        }
+        session.delete(&mut self.dispatcher.journal);
         for filter in session.subscriptions.keys() {
             self.links.demand.remove_subscription(session, filter);
             self.operate.sys.remove_subscription(filter);

@@ -110,9 +110,12 @@ impl Access {
     /// The user may still log in, as far as this gateway can tell. An anonymous client is no user.
     fn exists(&self, identity: &Identity) -> bool {
         let Some(user) = &identity.user else { return false };
-        !self.rules.lists_all_users
-            || identity.method == Method::Token
-            || self.rules.users.as_ref().is_some_and(|users| users.find(user).is_some())
+        let would_be_listed = match identity.method {
+            Method::Password | Method::Scram => self.rules.lists_password_users,
+            Method::Anonymous | Method::Certificate => self.rules.lists_all_users,
+            Method::Token => false,
+        };
+        !would_be_listed || self.rules.users.as_ref().is_some_and(|users| users.find(user).is_some())
     }
 
     /// Notes who the session's client is. `true`: its rights are to be [refreshed](Self::refresh).
@@ -201,11 +204,15 @@ mod tests {
 
     #[test]
     fn only_the_session_of_a_user_that_is_known_to_be_deleted_is_free() {
-        for (method, lists_all_users, is_free) in
-            [(Method::Password, true, true), (Method::Password, false, false), (Method::Token, true, false)]
-        {
-            let access =
-                Access::new(AccessRules { owned_sessions: true, lists_all_users, ..AccessRules::default() });
+        for (method, lists_password_users, lists_all_users, is_free) in [
+            (Method::Password, true, false, true),
+            (Method::Password, false, false, false),
+            (Method::Certificate, true, true, true),
+            (Method::Certificate, true, false, false),
+            (Method::Token, true, true, false),
+        ] {
+            let rules = AccessRules { lists_password_users, lists_all_users, ..AccessRules::default() };
+            let access = Access::new(AccessRules { owned_sessions: true, ..rules });
             let mut tables = Tables::new();
             let (key, _) = tables.add("device", Overflow::Reject, 0);
             access.log_in(&mut tables.sessions[key], Identity { method, ..user("ann") });

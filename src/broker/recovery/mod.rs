@@ -22,7 +22,7 @@ use crate::queue::group::Group;
 use crate::session::rows::{BadRow, decode_outbound, decode_subscription, split_key, tag_of};
 use crate::transactions::Transactions;
 use crate::unpack::Unpack;
-use owners::{QueueOwners, restore_outbound};
+use owners::{QueueOwners, restore_method, restore_outbound};
 
 /// Why a recovered state cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -136,6 +136,7 @@ impl Broker {
             Space::Decided => self.transactions.restore_decision(key, value)?,
             Space::Broker => {
                 self.links.notes.restore(key, value);
+                restore_method(&mut self.dispatcher, key, value);
                 self.wills.restore_owner(&mut self.dispatcher, key, value);
                 self.transactions.restore_owner(key, value);
                 self.links.sharding.restore(key, value);

@@ -13,9 +13,9 @@ use crate::dispatch::named::limits_of_queue;
 use crate::journal::Moment;
 use crate::queue::group::Group;
 use crate::queue::{Owner, Queue, QueueRef};
-use crate::session::Session;
 use crate::session::inflight::{Awaits, Slot};
 use crate::session::rows::{BadRow, SessionRow, decode_group, decode_named};
+use crate::session::{Session, owner_rows};
 
 /// The recovered queues while the rows are restored.
 pub(super) struct QueueOwners {
@@ -73,7 +73,7 @@ impl QueueOwners {
         self.sessions.insert(row.queue, key);
         dispatcher.sessions[key].restore_identity(row.owner, row.listener);
         if row.connected {
-            dispatcher.sessions[key].store(&mut dispatcher.journal);
+            dispatcher.sessions[key].store_row(&mut dispatcher.journal);
             dispatcher.journal.split_point();
         }
         Ok(())
@@ -122,6 +122,16 @@ impl QueueOwners {
         dispatcher.stats.restored += found.messages;
         let queue = Queue::recovered(owner, serial, &found, limits_of_queue(&dispatcher.limits, name));
         Ok(dispatcher.add_queue(name, queue))
+    }
+}
+
+/// Takes a row which says that a session's owner has logged in by password; ignores other rows.
+pub(super) fn restore_method(dispatcher: &mut Dispatcher, key: &[u8], value: &[u8]) {
+    let Some((client_id, user)) = owner_rows::read_password(key, value) else { return };
+    let session = dispatcher.sessions.of_client(client_id);
+    if !session.is_some_and(|session| dispatcher.sessions[session].restore_method(&user)) {
+        // An older program has ended the session, or has given it to another user.
+        dispatcher.journal.delete_leftover(Space::Broker, key.into());
     }
 }
 

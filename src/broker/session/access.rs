@@ -6,9 +6,11 @@ use smallvec::SmallVec;
 use tidegate_access::{Identity, Method, Rights, RuleSet};
 use tidegate_model::GroupKey;
 use tidegate_model::link::is_own_state;
+use tidegate_model::storage::Space;
 
-use super::Session;
 use super::rows::Owner;
+use super::{Session, owner_rows};
+use crate::journal::Journal;
 
 /// What a session knows about its client.
 #[derive(Clone, Debug)]
@@ -54,11 +56,29 @@ impl Session {
         Some(Owner { user: self.user()?.clone(), by_token: self.identity()?.method == Method::Token })
     }
 
+    /// Stores or deletes the row which says that its owner has logged in by password.
+    pub(super) fn store_method(&self, journal: &mut Journal) {
+        let Some(Identity { user: Some(user), method, .. }) = self.identity() else { return };
+        let key = owner_rows::password_key(&self.client_id);
+        if method.has_password() {
+            journal.put(Space::Broker, key, owner_rows::user_row(user));
+        } else {
+            journal.delete(Space::Broker, key);
+        }
+    }
+
+    /// Takes what [`store_method`](Self::store_method) has stored. `false`: its owner is another user now.
+    pub(crate) fn restore_method(&mut self, user: &Arc<str>) -> bool {
+        let access = self.access.as_mut().filter(|access| access.identity.user.as_ref() == Some(user));
+        access.map(|access| access.identity.method = Method::Password).is_some()
+    }
+
     /// It was found in the store, with this owner and the name of its client's last listener.
     pub(crate) fn restore_identity(&mut self, owner: Option<Owner>, listener: Option<Arc<str>>) {
         let (user, method) = match owner {
             Some(Owner { user, by_token: true }) => (Some(user), Method::Token),
-            Some(Owner { user, by_token: false }) => (Some(user), Method::Password),
+            // Its row does not tell a password from a certificate, whose user need not be listed anywhere.
+            Some(Owner { user, by_token: false }) => (Some(user), Method::Certificate),
             None if listener.is_some() => (None, Method::Anonymous),
             None => return,
         };
@@ -112,7 +132,7 @@ impl WillOwner {
     pub(crate) fn of(identity: &Identity) -> Self {
         let proof = match (&identity.rules, identity.method) {
             (Some(rules), _) => Proof::TokenRules(Some(Arc::clone(rules))),
-            (None, Method::Password | Method::Scram) => Proof::Password,
+            (None, method) if method.has_password() => Proof::Password,
             (None, _) => Proof::Other,
         };
         Self { user: identity.user.clone(), proof, listener: identity.listener.clone() }

@@ -218,8 +218,16 @@ impl Session {
         self.retained_jobs.push_back(job);
     }
 
-    /// Stores its row as it is now, if it is durable.
+    /// Stores it as it is now, if it is durable.
     pub(crate) fn store(&self, journal: &mut Journal) {
+        if self.is_durable() {
+            self.store_row(journal);
+            self.store_method(journal);
+        }
+    }
+
+    /// The same without how its owner has logged in, which a restored session learns later.
+    pub(crate) fn store_row(&self, journal: &mut Journal) {
         let Some(queue) = self.number else { return };
         let row = SessionRow {
             queue,
@@ -231,6 +239,16 @@ impl Session {
             listener: self.identity().and_then(|identity| identity.listener.clone()),
         };
         journal.put(Space::Session, self.client_id.as_bytes().into(), row.encode());
+    }
+
+    /// Deletes what [`store`](Self::store) has stored.
+    pub(crate) fn delete(&self, journal: &mut Journal) {
+        if self.is_durable() {
+            journal.delete(Space::Session, self.client_id.as_bytes().into());
+            if self.user().is_some() {
+                journal.delete(Space::Broker, owner_rows::password_key(&self.client_id));
+            }
+        }
     }
 
     /// Says who its client is and what it may do.

@@ -1,7 +1,8 @@
-//! How the owners of wills and prepared transactions are stored: in rows of the space `Broker`, which older
-//! programs ignore.
+//! How the owners of wills and prepared transactions are stored, and that a session's owner has a password:
+//! in rows of the space `Broker`, which older programs ignore.
 //!
 //! ```text
+//! by-password/ client identifier -> 1 | user name
 //! will-owner/ client identifier  -> 1 | proof u8 (0 other, 1 password, 2 token with rules) | user name
 //!                                or 2 | proof u8 | listener's name | NUL | user name (empty: anonymous)
 //! txn-owner/ number u32 BE       -> 1 | user name
@@ -16,8 +17,18 @@ use super::rows::take_listener;
 
 const VERSION: u8 = 1;
 const WITH_LISTENER: u8 = 2;
+const BY_PASSWORD: &[u8] = b"by-password/";
 const WILL: &[u8] = b"will-owner/";
 const TRANSACTION: &[u8] = b"txn-owner/";
+
+pub(crate) fn password_key(client_id: &str) -> Box<[u8]> {
+    [BY_PASSWORD, client_id.as_bytes()].concat().into()
+}
+
+/// The client identifier and the user. `None`: it is another kind of row.
+pub(crate) fn read_password<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a str, Arc<str>)> {
+    Some((std::str::from_utf8(key.strip_prefix(BY_PASSWORD)?).ok()?, read_user(value)?))
+}
 
 pub(crate) fn will_key(client_id: &str) -> Box<[u8]> {
     [WILL, client_id.as_bytes()].concat().into()
@@ -57,12 +68,16 @@ pub(crate) fn transaction_key(number: u32) -> Box<[u8]> {
     [TRANSACTION, &number.to_be_bytes()[..]].concat().into()
 }
 
-pub(crate) fn transaction_row(user: &str) -> Box<[u8]> {
+pub(crate) fn user_row(user: &str) -> Box<[u8]> {
     [&[VERSION][..], user.as_bytes()].concat().into()
 }
 
 /// The number of the transaction and its user. `None`: it is another kind of row.
 pub(crate) fn read_transaction(key: &[u8], value: &[u8]) -> Option<(u32, Arc<str>)> {
     let number = u32::from_be_bytes(key.strip_prefix(TRANSACTION)?.try_into().ok()?);
-    Some((number, std::str::from_utf8(value.strip_prefix(&[VERSION])?).ok()?.into()))
+    Some((number, read_user(value)?))
+}
+
+fn read_user(value: &[u8]) -> Option<Arc<str>> {
+    Some(std::str::from_utf8(value.strip_prefix(&[VERSION])?).ok()?.into())
 }

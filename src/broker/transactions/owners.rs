@@ -16,7 +16,7 @@ use tidegate_model::storage::Space;
 use super::Transactions;
 use super::prepared::{DECISIONS_MAX, Part};
 use crate::dispatch::Dispatcher;
-use crate::session::owner_rows::{read_transaction, transaction_key, transaction_row};
+use crate::session::owner_rows::{read_transaction, transaction_key, user_row};
 
 /// A client has decided a prepared transaction, or tried to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) struct Owners {
 impl Owners {
     pub(super) fn add(&mut self, dispatcher: &mut Dispatcher, number: u32, key: SessionKey) {
         let Some(user) = dispatcher.sessions[key].user().cloned() else { return };
-        dispatcher.journal.put(Space::Broker, transaction_key(number), transaction_row(&user));
+        dispatcher.journal.put(Space::Broker, transaction_key(number), user_row(&user));
         self.users.insert(number, user);
     }
 

@@ -4,7 +4,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::broker::access::Place;
+use crate::broker::access::{Place, passwd};
 use crate::harness::{
     Ca, Client, Far, Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Tunnel, Version, eventually,
     free_port, program,
@@ -25,12 +25,16 @@ const NAMES: [(&str, &str); 3] = [("cn", "device-7"), ("subject", "CN=device-7")
 
 impl Named {
     fn new() -> Self {
+        Self::at(Place::new())
+    }
+
+    fn at(place: Place) -> Self {
         let files = tempfile::tempdir().unwrap();
         let ca = Ca::new("tidegate test authority");
         ca.sign("server", files.path());
         ca.write(&files.path().join("ca.pem"));
         let at = |name: &str| files.path().join(name).display().to_string();
-        let mut place = Place::new().rules("allow all own/%u/#\nallow read all/# user *\n");
+        let mut place = place.rules("allow all own/%u/#\nallow read all/# user *\n");
         let ports = std::array::from_fn(|_| free_port());
         let mut listen = Vec::new();
         for ((kind, _), port) in NAMES.iter().zip(ports) {
@@ -104,6 +108,24 @@ fn a_session_of_a_certificate_keeps_its_owner_while_the_listener_waits_for_a_res
     assert_eq!(done.status.code(), Some(3), "{}", done.output);
     assert_eq!(session.ask(san.address()).unwrap().connack.reason, NOT_AUTHORIZED);
     first.ping().unwrap();
+}
+
+#[test]
+fn beside_certificates_the_session_of_a_deleted_password_user_is_free_also_after_restarts() {
+    let mut named = Named::at(Place::new().users_stored_with(&["old", "new"], &[]));
+    let login = |id: &str, user: &str| Login::persistent(Version::V5, id).user(user, user);
+    let _pump = login("pump", "old").open(named.gateway.address()).unwrap();
+    let tunnel = named.tunnel(0);
+    let _valve = Login::persistent(Version::V5, "valve").open(tunnel.address()).unwrap();
+    for is_deleted in [false, true] {
+        named.gateway.kill();
+        if is_deleted {
+            passwd(named.gateway.folder(), &["passwords", "-D", "old"], "");
+        }
+        named.gateway.restart();
+        assert_eq!(login("pump", "new").open(named.gateway.address()).is_ok(), is_deleted);
+        assert!(login("valve", "new").open(named.gateway.address()).is_err(), "a certificate has no list");
+    }
 }
 
 #[test]
