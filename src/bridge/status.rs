@@ -10,6 +10,7 @@ pub use tidegate_model::status::{LinkCounters, LinkSnapshot, LinkStage, LinkStat
 use tidegate_model::{Mono, Now, Wall};
 use tokio::sync::Notify;
 
+use crate::SharedAccount;
 use crate::config::LinkConfig;
 
 /// An upstream that still sends after so long does not do so because something has waited there.
@@ -30,6 +31,7 @@ pub struct LinkStatus {
     is_last: AtomicBool,
     /// `None`: nobody has asked yet.
     heard: Mutex<Option<Heard>>,
+    account: SharedAccount,
 }
 
 /// What those have seen who ask for a link's silence.
@@ -50,6 +52,17 @@ impl LinkStatus {
     pub fn new(name: &str) -> Self {
         let snapshot = LinkSnapshot { name: name.to_owned(), ..LinkSnapshot::default() };
         Self { inner: Mutex::new(snapshot), ..Self::default() }
+    }
+
+    /// The link is to count its bytes in this account.
+    #[must_use]
+    pub fn with_account(self, account: SharedAccount) -> Self {
+        Self { account, ..self }
+    }
+
+    /// The count and the budget of the link's bridge.
+    pub fn account(&self) -> &SharedAccount {
+        &self.account
     }
 
     /// Tells the link to try its upstream now, if it pauses.

@@ -5,9 +5,9 @@ use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::forward_to_deserialize_any;
 
 use crate::raw::{
-    Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawClock, RawDurability, RawFleet, RawIn, RawJwt,
-    RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore,
-    RawTopicRule, RawUnpack, RawUpstream,
+    Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawBudget, RawClock, RawDurability, RawFleet, RawIn,
+    RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule,
+    RawStore, RawTopicRule, RawUnpack, RawUpstream,
 };
 
 /// A table, or a list of tables.
@@ -44,6 +44,7 @@ pub fn section(path: &str) -> Option<Section> {
         "queue_def" => Section::List(fields_of::<RawQueueDef>()),
         "bridge" => Section::List(fields_of::<RawBridge>()),
         "bridge.pack" => Section::Table(fields_of::<RawPack>()),
+        "bridge.budget" => Section::Table(fields_of::<RawBudget>()),
         "bridge.upstream" => Section::List(fields_of::<RawUpstream>()),
         "bridge.out" => Section::List(fields_of::<RawOut>()),
         "bridge.in" => Section::List(fields_of::<RawIn>()),

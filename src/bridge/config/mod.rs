@@ -1,6 +1,7 @@
 //! The configuration of a bridge, as plain data, and its checks.
 
 pub mod address;
+pub mod budget;
 mod error;
 pub mod kind;
 pub mod pack;
@@ -133,6 +134,8 @@ pub struct LinkConfig {
     pub live_first: bool,
     /// Messages leave in packs; `None`: each as a PUBLISH of its own.
     pub pack: Option<pack::PackConfig>,
+    /// What the whole bridge may use in a month; `None`: any amount.
+    pub budget: Option<budget::BudgetConfig>,
     /// Topics that are forwarded.
     pub out: Vec<Rule>,
     /// Queues that no rule uses any more, and in which messages wait.
@@ -191,6 +194,7 @@ impl Default for LinkConfig {
             tls: None,
             live_first: false,
             pack: None,
+            budget: None,
             out: Vec::new(),
             leftover: Vec::new(),
             inbound: Vec::new(),

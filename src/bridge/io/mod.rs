@@ -144,7 +144,8 @@ impl LinkTask {
     pub(crate) fn new(config: LinkConfig, status: Arc<LinkStatus>, clock: LinkClock, lookup: Lookup) -> Self {
         // The standard library's hash keys are random: good enough for jitter.
         let seed = RandomState::new().build_hasher().finish();
-        let uplink = Uplink::new(config.clone(), seed);
+        let mut uplink = Uplink::new(config.clone(), seed);
+        uplink.link.share_account(status.account().clone());
         let config = Arc::new(config);
         Self {
             uplink,

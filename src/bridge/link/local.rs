@@ -1,6 +1,6 @@
 //! The attachment to the local broker: the link's sessions, their subscriptions, and their events.
 
-use tidegate_model::api::{Note, Refusal, SessionKind, SubscribeOutcome, Will};
+use tidegate_model::api::{Connected, Note, Refusal, SessionKind, SubscribeOutcome, Will};
 use tidegate_model::{
     ClientCommand, ClientEvent, CloseReason, ConnectRequest, LinkCommand, Message, MessageHead, Now,
     Priority, PublishOutcome, Qos, ReplyTag, SessionExpiry,
@@ -41,6 +41,7 @@ impl Link {
             self.forget_limits();
         }
         self.inbound.clear();
+        self.budget.detached();
         self.outbox.detached();
     }
 
@@ -52,7 +53,7 @@ impl Link {
         self.discount_unread(now.mono);
         let (config, outbox) = (&*self.config, &mut self.outbox);
         match event {
-            ClientEvent::Connected(connected) => self.on_session(priority, connected.subscribers_note, now),
+            ClientEvent::Connected(connected) => self.on_session(priority, *connected, now),
             ClientEvent::Deliver(delivery) => self.admit(priority, delivery, now),
             ClientEvent::Published { tag, outcome, .. } => {
                 if outcome == PublishOutcome::QuotaExceeded {
@@ -90,7 +91,7 @@ impl Link {
 
     /// The local broker has opened a session. That of normal priority starts the first attempt, unless rules
     /// with `on_demand` need their filters first.
-    fn on_session(&mut self, priority: Priority, subscribers_note: Box<[Box<str>]>, now: Now) {
+    fn on_session(&mut self, priority: Priority, connected: Connected, now: Now) {
         let (config, outbox) = (&*self.config, &mut self.outbox);
         let filters = config.local_subscriptions(priority);
         if !filters.is_empty() && !config.leftover.contains(&priority) {
@@ -100,7 +101,8 @@ impl Link {
             );
         }
         if priority == Priority::Normal {
-            self.subscribers.recall(subscribers_note, &config.broker_ids(), now);
+            self.budget.attached(connected.usage_note.as_deref(), now);
+            self.subscribers.recall(connected.subscribers_note, &config.broker_ids(), now);
             self.live_first.attached(config, outbox);
             publish_state(config, false, outbox, now);
             if !watch_demand(config, outbox) {

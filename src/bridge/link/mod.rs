@@ -24,6 +24,7 @@
 //! changes nothing. Each part names its bounds.
 
 mod answers;
+mod budget;
 mod connector;
 mod inbound;
 mod live_first;
@@ -53,6 +54,8 @@ use crate::config::LinkConfig;
 use crate::config::kind::Kind;
 use crate::orders::{Cause, Order, OutMessage, Outcome, Tag};
 use crate::status::{LinkSnapshot, LinkState};
+use budget::Budget;
+pub use budget::{SharedAccount, WireBytes};
 use connector::Connector;
 pub use connector::{Transport, backoff};
 use inbound::Inbound;
@@ -88,6 +91,7 @@ pub struct Link {
     // 2. Each of these may hold it back.
     connector: Connector,
     rate_limit: RateLimit,
+    budget: Budget,
     subscribers: Subscribers,
     subscribe_first: SubscribeFirst,
     rejections: Rejections,
@@ -118,6 +122,7 @@ impl Link {
             window: Window::new(&config),
             connector: Connector::new(&config, seed),
             rate_limit: RateLimit::new(config.rate_max, config.bytes_per_second_max),
+            budget: Budget::new(Arc::clone(&config)),
             subscribers: Subscribers::new(wait_millis),
             subscribe_first: SubscribeFirst::default(),
             rejections: Rejections::default(),
@@ -136,7 +141,25 @@ impl Link {
 
     /// Dates and ages follow this calendar from now on.
     pub fn set_calendar(&mut self, calendar: Arc<Calendar>) {
+        self.budget.set_calendar(Arc::clone(&calendar));
         self.mapper.set_calendar(calendar);
+    }
+
+    /// Before the link attaches: it counts its bytes in this account, together with the other links of its
+    /// bridge. Otherwise it has one of its own.
+    pub fn share_account(&mut self, account: SharedAccount) {
+        self.budget.share(account);
+    }
+
+    /// So many bytes have crossed the uplink since the last call. Call it when a connection or an attempt
+    /// ends, before a long wait, and every few kB of a backlog, but not for each message of a fast stream.
+    pub fn handle_wire_bytes(&mut self, bytes: WireBytes, now: Now) {
+        self.budget.count(bytes, !self.has_in_flight(), &mut self.outbox, now);
+        self.budget.refresh(self.connector.is_up(), now);
+        if self.budget.is_set() && self.window.unsettled() > self.window.in_flight() {
+            // The messages may have cost less than was estimated.
+            self.resume_at = Some(now.mono);
+        }
     }
 
     /// The central broker says something.
@@ -176,6 +199,7 @@ impl Link {
     /// again, and no rate is assumed.
     pub fn handle_retry(&mut self, now: Now) {
         self.subscribers.retry(now.mono);
+        self.budget.retry(self.connector.is_up(), now);
         self.packer.iter_mut().for_each(|packer| packer.retry(now.mono));
         self.forget_limits();
         if self.state() == LinkState::Backoff {
@@ -194,6 +218,7 @@ impl Link {
     pub fn handle_timeout(&mut self, now: Now) {
         self.discount_unread(now.mono);
         self.resume_at.take_if(|at| *at <= now.mono);
+        self.budget.refresh(self.connector.is_up(), now);
         self.packer.iter_mut().for_each(|packer| packer.handle_timeout(now.mono));
         if let Some(why) = self.connector.handle_timeout(&self.config, now.mono) {
             self.fail(Cause::LoginRefused, why, now);
@@ -211,6 +236,7 @@ impl Link {
             self.inbound.next_deadline(),
             self.answer_deadline().filter(|_| is_up),
             self.resume_at.filter(|_| is_up),
+            self.budget.next_deadline(),
             self.packer.as_ref().and_then(|packer| packer.next_deadline()),
         ])
     }
@@ -277,6 +303,7 @@ impl Link {
         snapshot.advance(now.mono);
         self.connector.report(&self.config, snapshot, now);
         self.outbox.report(snapshot);
+        self.budget.report(&mut snapshot.usage, now.mono);
         snapshot.unsettled = self.window.unsettled() as u64;
         snapshot.in_flight = self.window.in_flight() as u64;
         snapshot.is_taking_in = !self.inbound.is_idle();
@@ -320,6 +347,7 @@ impl Link {
             packer.recall_all(&mut self.window);
             packer.drop_unqueued(&mut self.outbox);
         }
+        self.budget.stop(self.connector.is_up(), &mut self.outbox, now);
         if self.state() != LinkState::Idle {
             local::publish_state(&self.config, false, &mut self.outbox, now);
         }

@@ -166,9 +166,12 @@ impl Link {
                 Ok((out, _)) if self.is_blocked_qos0(&out, retain, now.mono) => {
                     self.outbox.drop_qos0(priority, DropCause::Qos0Refused, &message);
                 }
+                Ok((out, _)) if !self.budget.allows_qos0(priority, wire_bytes(&out), now) => {
+                    self.outbox.drop_qos0(priority, DropCause::Qos0Offline, &message);
+                }
                 Ok((out, _)) => {
                     self.outbox.account(priority, None, Outflow::SentQos0, &message);
-                    self.hand_over(&message, &out, now.mono);
+                    self.hand_over(priority, &message, &out, now);
                     return Some(out);
                 }
                 Err(outflow) => self.outbox.account(priority, None, outflow, &message),
@@ -191,6 +194,10 @@ impl Link {
                     next.inspect_err(|at| self.resume_at = Some(*at)).ok()?
                 }
             };
+            let next = match next.is_some() && self.budget.is_set() {
+                true => self.within_budget(now),
+                false => next,
+            };
             let Some(entry) = next else {
                 if self.retry_held(now.mono) {
                     continue;
@@ -206,6 +213,27 @@ impl Link {
             };
             if let Break(out) = turn {
                 return out;
+            }
+        }
+    }
+
+    /// The entry that the window shows, or if the budget holds that, one of a higher priority.
+    #[inline(never)]
+    fn within_budget(&mut self, now: Now) -> Option<&Entry> {
+        let limits = self.pack_limits();
+        loop {
+            let entry = self.window.shown()?;
+            let priority = entry.priority();
+            let bytes = match self.packer.as_ref().filter(|_| entry.is_pack()) {
+                Some(packer) => packer.due_bytes(priority, limits, now.mono),
+                None => Some(entry.message().size().into()),
+            };
+            if bytes.is_none_or(|bytes| self.budget.allows(priority, bytes, now)) {
+                return self.window.shown();
+            }
+            // While the bridge waits for a subscriber, alarms have their own tries.
+            if self.subscribers.is_holding() || !self.window.show_above(priority) {
+                return None;
             }
         }
     }
@@ -248,7 +276,8 @@ impl Link {
 
     fn pack_limits(&self) -> Limits {
         let (window_bytes, hold) = (self.window.adaptive_bytes(), self.subscribe_first.hold());
-        Limits { window_bytes, bytes_per_second: self.config.bytes_per_second_max, hold }
+        let delay_millis = self.budget.pack_delay_millis();
+        Limits { window_bytes, bytes_per_second: self.config.bytes_per_second_max, hold, delay_millis }
     }
 }
 
@@ -283,7 +312,7 @@ impl Link {
                     self.outbox.counters.resent += u64::from(was_sent);
                     self.put_in_flight(&mut out, &state, now.mono);
                 }
-                self.hand_over(&message, &out, now.mono);
+                self.hand_over(place.0, &message, &out, now);
                 return Break(Some(out));
             }
             // The broker holds back what waits for a removed rule, unless an earlier release has removed it.
@@ -315,6 +344,7 @@ impl Link {
                 let tag = self.put_in_flight(&mut out, &State::Normal, now.mono);
                 self.window.fill_placeholder(tag, out.message.clone());
                 self.rate_limit.sent(now.mono);
+                self.budget.sent(priority, wire_bytes(&out), &mut self.outbox, now);
                 self.packer.iter_mut().for_each(|packer| packer.sent(priority, tag, &pack, now.mono));
                 return Break(Some(out));
             }
@@ -347,12 +377,13 @@ impl Link {
 
     /// `out`, which was made of `message`, goes to the protocol.
     #[inline]
-    fn hand_over(&mut self, message: &Message, out: &OutMessage, now: Mono) {
+    fn hand_over(&mut self, priority: Priority, message: &Message, out: &OutMessage, now: Now) {
         if out.tag.is_none() {
-            self.rejections.sent_qos0(&out.message, now);
+            self.rejections.sent_qos0(&out.message, now.mono);
         }
         self.retained.stage(message, out);
-        self.rate_limit.sent(now);
+        self.rate_limit.sent(now.mono);
+        self.budget.sent(priority, wire_bytes(out), &mut self.outbox, now);
         let counters = &mut self.outbox.counters;
         counters.sent += 1;
         counters.without_time += u64::from(out.stamps.lacks_time);

@@ -147,6 +147,10 @@ impl Broker {
                 true => self.links.notes.texts(Note::Subscribers, &session.client_id).into(),
                 false => Box::default(),
             },
+            usage_note: match session.kind.is_bridge() {
+                true => self.links.notes.texts(Note::Usage, &session.client_id).first().cloned(),
+                false => None,
+            },
         };
         if self.dispatcher.answer(key, after, ClientEvent::Connected(Box::new(connected))) {
             self.dispatcher.open(key, now);

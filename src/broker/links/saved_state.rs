@@ -3,7 +3,7 @@
 //! know nothing of such rows leave them as they are.
 //!
 //! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each bridge. They go with the
-//! bridge's session.
+//! bridge's session, but for [`Note::Usage`]: the carrier does not forget either.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::storage::Space;
 use tidegate_model::varint::{put_bytes, take_bytes};
 
+use crate::dispatch::placement::bridge_of;
 use crate::journal::Journal;
 use crate::session::Session;
 
@@ -27,8 +28,8 @@ type NoteKey = (Note, Box<str>);
 #[derive(Debug, Default)]
 pub struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
-const NOTES: [Note; 6] =
-    [Note::Asked, Note::Apart, Note::Known, Note::Removed, Note::Former, Note::Subscribers];
+const NOTES: [Note; 7] =
+    [Note::Asked, Note::Apart, Note::Known, Note::Removed, Note::Former, Note::Subscribers, Note::Usage];
 
 /// Begins the keys of the rows.
 fn prefix(note: Note) -> &'static str {
@@ -39,7 +40,13 @@ fn prefix(note: Note) -> &'static str {
         Note::Removed => "removed/",
         Note::Former => "former/",
         Note::Subscribers => "subscribers/",
+        Note::Usage => "usage/",
     }
+}
+
+/// The client identifier under which a link's note is kept.
+fn owner(about: Note, client_id: &str) -> &str {
+    if about == Note::Usage { bridge_of(client_id) } else { client_id }
 }
 
 impl LinkNotes {
@@ -54,7 +61,7 @@ impl LinkNotes {
     }
 
     pub(crate) fn texts(&self, about: Note, client_id: &str) -> &[Box<str>] {
-        self.0.get(&(about, client_id.into())).map_or(&[], |texts| texts)
+        self.0.get(&(about, owner(about, client_id).into())).map_or(&[], |texts| texts)
     }
 
     /// A session asks to replace a note. Only those of bridges may.
@@ -72,6 +79,7 @@ impl LinkNotes {
 
     /// Replaces a note. Without texts it is removed.
     fn set(&mut self, about: Note, client_id: &str, texts: Box<[Box<str>]>, journal: &mut Journal) {
+        let client_id = owner(about, client_id);
         let key = (about, client_id.into());
         let row = format!("{}{client_id}", prefix(about)).into_bytes().into();
         if texts.is_empty() {
@@ -95,7 +103,8 @@ impl LinkNotes {
 
     /// The bridge's session has ended.
     pub(crate) fn remove_all(&mut self, client_id: &str, journal: &mut Journal) {
-        NOTES.into_iter().for_each(|about| self.set(about, client_id, Box::default(), journal));
+        let own = NOTES.into_iter().filter(|about| *about != Note::Usage);
+        own.for_each(|about| self.set(about, client_id, Box::default(), journal));
     }
 
     /// Restores a row if it is one of these. One of a newer version is ignored.

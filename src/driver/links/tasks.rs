@@ -2,6 +2,7 @@
 //!
 //! [`Links`] is the broker's end, [`serve`] the other one.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tidegate_admin::fleet::Reporter;
 use tidegate_admin::fleet::notify::publish_reports;
 use tidegate_admin::report::bridge::LinkSetup;
 use tidegate_admin::request::Requester;
+use tidegate_bridge::SharedAccount;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
 use tidegate_bridge::io::{LinkClock, run_link};
@@ -73,10 +75,16 @@ impl Links {
     pub async fn start(&self, configs: Vec<LinkConfig>, names: &[String]) {
         configs.iter().for_each(|config| self.note_setup(config));
         self.setups().retain(|setup| names.contains(&setup.name));
+        let mut accounts: BTreeMap<String, SharedAccount> = self
+            .all()
+            .iter()
+            .map(|old| (old.snapshot().bridge().to_owned(), old.account().clone()))
+            .collect();
         let started: Vec<_> = configs
             .into_iter()
             .map(|config| {
-                let status = Arc::new(LinkStatus::new(&config.name));
+                let account = accounts.entry(config.bridge().to_owned()).or_default().clone();
+                let status = Arc::new(LinkStatus::new(&config.name).with_account(account));
                 (config, status)
             })
             .collect();

@@ -382,6 +382,8 @@ pub struct Connected {
     pub unreleased: Vec<ReplyTag>,
     /// For a link: its [`Note::Subscribers`].
     pub subscribers_note: Box<[Box<str>]>,
+    /// For a link: its [`Note::Usage`].
+    pub usage_note: Option<Box<str>>,
 }
 
 /// What the broker tells a client.

@@ -15,4 +15,6 @@ pub enum Note {
     Former,
     /// Which of its central brokers have had subscribers, and for which of them it waits.
     Subscribers,
+    /// The bytes that its bridge has used. All links of a bridge share this note, and it outlives them.
+    Usage,
 }

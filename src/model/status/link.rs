@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::ByCause;
+use super::{ByCause, DataUsage};
 use crate::time::Mono;
 
 /// One bridge to a central broker.
@@ -68,6 +68,8 @@ pub struct LinkSnapshot {
     /// Outages, refusals, and the message that it waits for.
     #[serde(flatten)]
     pub progress: LinkProgress,
+    /// What the bridge has sent and received as a carrier counts it, and its budget.
+    pub usage: DataUsage,
     /// All that the connection has counted since it was configured.
     #[serde(serialize_with = "LinkCounters::serialize_sorted")]
     pub counters: LinkCounters,
@@ -106,6 +108,7 @@ impl LinkSnapshot {
             return;
         }
         self.at = now;
+        self.usage.advance(millis);
         let progress = &mut self.progress;
         let (unrouted, routed) =
             progress.no_subscribers.as_mut().map(|last| (&mut last.age_ms, last.routed_ms.as_mut())).unzip();

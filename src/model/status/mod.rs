@@ -10,6 +10,7 @@ mod link;
 mod queue;
 mod store;
 mod unpack;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ pub use link::{
 pub use queue::{QueueStatus, QueueTotals, dropped_when_full};
 pub use store::{BacklogSnapshot, LossStatus, StoreCapacity, StoreStatus};
 pub use unpack::{FailingSite, UnpackStatus};
+pub use usage::{BudgetHold, BudgetStatus, DataUsage};
 
 /// Queues that a [`Status`] lists: those with the most bytes.
 pub const QUEUES_LISTED_MAX: usize = 1000;

@@ -36,6 +36,16 @@ pub fn duration(millis: u64) -> String {
     }
 }
 
+/// Bytes as carriers count them: `850 B`, `12 kB`, `4.2 MB`, `20 MB`, `1.5 GB`.
+pub fn volume(bytes: u64) -> String {
+    let units = [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000)];
+    let (unit, factor) = units.into_iter().find(|(_, factor)| bytes >= *factor).unwrap_or(("B", 1));
+    match (bytes / factor, bytes % factor * 10 / factor) {
+        (whole @ 0..100, tenths @ 1..) => format!("{whole}.{tenths} {unit}"),
+        (whole, _) => format!("{whole} {unit}"),
+    }
+}
+
 /// `2026-12-24 09:35:02 UTC` of milliseconds since 1970. Every time that a command shows is in UTC.
 pub fn instant(millis: u64) -> String {
     let text = rfc3339(Wall(millis)).replace('T', " ");

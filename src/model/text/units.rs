@@ -14,6 +14,10 @@ use serde::{Serialize, Serializer};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size(pub u64);
 
+/// Bytes as carriers count them, in powers of 1,000: `500kB`, `20MB`, `1.5GB`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Volume(pub u64);
+
 /// A duration in milliseconds: `250ms`, `10s`, `5m` or `5min`, `12h`, `90d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span(pub u64);
@@ -51,6 +55,8 @@ pub trait Unit: Copy + fmt::Display + FromStr<Err = UnitError> {
 
 const SIZE_UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+const VOLUME_UNITS: [(&str, u64); 5] =
+    [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000), ("B", 1)];
 const SPAN_UNITS: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
@@ -84,6 +90,16 @@ impl Unit for Size {
 
     fn suggestion(text: &str) -> Option<Self> {
         sum_of_parts(text, &FOREIGN_SIZE_UNITS).map(Self)
+    }
+}
+
+impl Unit for Volume {
+    const EXPECTED: &'static str = "an amount with its unit, such as \"500kB\", \"20MB\" or \"1.5GB\"";
+    const EXPECTED_OR_NONE: &'static str = Self::EXPECTED;
+    const NONE: &'static str = "unlimited";
+
+    fn from_number(_: u64) -> Option<Self> {
+        None
     }
 }
 
@@ -188,6 +204,33 @@ impl FromStr for Size {
         let (number, unit) = number_and_unit(text)?;
         scaled(number, if unit.is_empty() { "B" } else { unit }, &SIZE_UNITS, "B, KiB, MiB, GiB or TiB")
             .map(Self)
+    }
+}
+
+impl FromStr for Volume {
+    type Err = UnitError;
+
+    fn from_str(text: &str) -> Result<Self, UnitError> {
+        let [tera, giga, mega, kilo, _] = VOLUME_UNITS.map(|(_, factor)| factor);
+        let units: [(&[&str], u64); 5] =
+            [(&["tb"], tera), (&["gb"], giga), (&["mb"], mega), (&["kb"], kilo), (&["b"], 1)];
+        let binary = || text.parse().ok().filter(|_| text.ends_with("iB")).map(|Size(bytes)| bytes);
+        sum_of_parts(text, &units)
+            .or_else(binary)
+            .map(Self)
+            .ok_or(UnitError::Unit("kB, MB or GB, such as 20MB"))
+    }
+}
+
+impl fmt::Display for Volume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_scaled(f, self.0, &VOLUME_UNITS)
+    }
+}
+
+impl Serialize for Volume {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
@@ -312,7 +355,7 @@ macro_rules! serde_for {
         }
     )*};
 }
-serde_for!(Size, Span, Count);
+serde_for!(Size, Volume, Span, Count);
 
 impl<'de, T: Unit> Deserialize<'de> for Bound<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -117,6 +117,18 @@ pub fn parse_utc(text: &str) -> Option<Wall> {
     Some(Wall(u64::try_from(at.unix_timestamp()).ok()? * 1000))
 }
 
+/// The first 00:00 UTC at or after `date` that begins this day of a month, or the last day of a shorter month.
+pub fn next_day_of_month(date: Wall, day: u8) -> Wall {
+    const DAY_MILLIS: u64 = 86_400_000;
+    let is_it = |millis: &u64| {
+        let at = ::time::UtcDateTime::from_unix_timestamp_nanos(i128::from(*millis) * 1_000_000);
+        at.is_ok_and(|at| at.day() == day.min(at.month().length(at.year())))
+    };
+    let first = date.0.div_ceil(DAY_MILLIS);
+    let mut days = (first..first + 31).map(|day| day.saturating_mul(DAY_MILLIS));
+    Wall(days.find(is_it).unwrap_or(date.0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,6 +148,20 @@ mod tests {
             ["1969-12-31", "10000-01-01", "2100-02-29", "2026-01-01T6", "2026-01-01T0:0:0:0", "2026-+1-1"]
         {
             assert_eq!(parse_utc(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_day_that_a_month_lacks_is_its_last_one() {
+        for (from, day, next) in [
+            ("2027-01-31T00:01", 31, "2027-02-28"),
+            ("2028-02-01", 30, "2028-02-29"),
+            ("2027-02-28T00:01", 29, "2027-03-29"),
+            ("2027-04-01", 31, "2027-04-30"),
+            ("2027-12-01T00:01", 1, "2028-01-01"),
+            ("2027-12-01", 1, "2027-12-01"),
+        ] {
+            assert_eq!(Some(next_day_of_month(parse_utc(from).unwrap(), day)), parse_utc(next), "{from}");
         }
     }
 

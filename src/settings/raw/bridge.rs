@@ -3,10 +3,11 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use tidegate_bridge::config::budget::{BUDGET_BYTES, BudgetConfig};
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, Rule, WINDOW_MAX};
 use tidegate_model::pack::PACK_BYTES_MAX;
-use tidegate_model::text::units::{Bound, Count, Size, Span};
+use tidegate_model::text::units::{Bound, Count, Size, Span, Volume};
 
 use super::declare::{CENTURY_SECS, DAY_MILLIS, GIB, HOUR_MILLIS, KIB, MIB, Seconds, keys};
 use super::key_levels::RawKey;
@@ -67,6 +68,7 @@ keys! {
         pub state_at: String = "here".into(),
         pub live_first: bool => live_first,
         pub pack: Option<RawPack>,
+        pub budget: Option<RawBudget>,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub upstream: Vec<RawUpstream>,
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -83,6 +85,14 @@ keys! {
         pub within: Span => within_millis in 0..=HOUR_MILLIS,
         pub bytes_max: Size => bytes_max in KIB..=PACK_BYTES_MAX as u64,
         pub receipts: bool => receipts,
+    }
+}
+
+keys! {
+    /// `budget` of `[[bridge]]`
+    pub struct RawBudget for BudgetConfig {
+        pub bytes: Option<Volume> => bytes in BUDGET_BYTES,
+        pub renews: Count => renews in 1..=31,
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::text::units::{Bound, Count, Size, Span};
+use tidegate_model::text::units::{Bound, Count, Size, Span, Volume};
 
 /// Declares a section of the file. Unknown keys are refused, and each key has one of these forms:
 ///
@@ -96,7 +96,7 @@ macro_rules! numbers {
         }
     )*};
 }
-numbers!(Count, Size, Span);
+numbers!(Count, Size, Span, Volume);
 
 impl<V: TryFrom<u64> + Into<u64>> Number<V> for Seconds {
     fn of(value: V) -> Self {

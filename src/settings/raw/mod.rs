@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub use access::{RawAccess, RawAlgorithm, RawDefault, RawDeniedWill, RawJwt, RawSessions};
 pub use admin::{RawAdmin, RawClock, RawFleet, RawLog};
 pub(crate) use bridge::{BYTES_PER_SECOND, UPSTREAMS_MAX};
-pub use bridge::{RawBridge, RawIn, RawOut, RawPack, RawUpstream};
+pub use bridge::{RawBridge, RawBudget, RawIn, RawOut, RawPack, RawUpstream};
 pub(crate) use declare::DISK_BYTES_MAX;
 pub use declare::{MIB, Number, Seconds, Section};
 pub use key_levels::RawKey;

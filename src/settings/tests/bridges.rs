@@ -280,6 +280,35 @@ fn a_pack_that_cannot_work_is_refused_at_its_key() {
 }
 
 #[test]
+fn a_budget_is_read_as_carriers_count_and_is_printed_as_it_loads() {
+    for (written, bytes) in
+        [("20MB", 20_000_000), ("1.5 GB", 1_500_000_000), ("500kb", 500_000), ("1MiB", 1 << 20)]
+    {
+        let loaded =
+            Case::new(&packing("mqtt://h", &format!("budget = {{ bytes = '{written}' }}"))).load().unwrap();
+        assert_eq!(loaded.settings.bridges[0].budget.map(|it| (it.bytes, it.renews)), Some((bytes, 1)));
+        assert_eq!(Case::new(&effective_toml(&loaded).unwrap()).settings(), loaded.settings);
+    }
+}
+
+#[test]
+fn a_budget_that_cannot_be_meant_is_refused_at_its_key() {
+    for (budget, told) in [
+        ("{ renews = 3 }", "budget.bytes: is missing"),
+        ("{ bytes = 20 }", "such as \"500kB\", \"20MB\""),
+        ("{ bytes = '20' }", "such as \"500kB\", \"20MB\""),
+        ("{ bytes = '20kB' }", "budget.bytes: expected 100kB to 10TB, found 20kB"),
+        ("{ bytes = '20MB', renews = 32 }", "budget.renews: expected 1 to 31, found 32"),
+        ("{ bytes = '20MB', renews = 0 }", "budget.renews: expected 1 to 31"),
+        ("{ bytes = '20MB', renew = 2 }", "renews"),
+        ("'20MB'", "[bridge.budget]"),
+    ] {
+        let complaint = Case::new(&packing("mqtt://h", &format!("budget = {budget}"))).complaint();
+        assert!(complaint.contains(told), "{budget}: {complaint}");
+    }
+}
+
+#[test]
 fn a_pack_topic_beside_all_rules_gets_a_warning() {
     let loaded = Case::new(&packing("mqtt://h", "pack = { topic = 'site/17/pack' }")).load().unwrap();
     assert!(loaded.warnings.concat().contains("no out rule forwards to a topic below site/17/"));

@@ -52,6 +52,8 @@ const TRY_BYTES: usize = 512;
 /// The local broker hands a backlog out in bursts. Its messages wait so long for the rest of a burst, in
 /// milliseconds.
 const BURST_MILLIS: u64 = 50;
+/// The heads of its pieces and Base64 add at most this part to a message.
+const PIECES_OVERHEAD_PART: usize = 6;
 /// What a PUBLISH packet needs beside its topic, its path mark and its payload, in bytes.
 const HEADER_BYTES: usize = 32;
 
@@ -62,6 +64,8 @@ pub(super) struct Limits {
     pub window_bytes: Option<u64>,
     pub bytes_per_second: Option<u32>,
     pub hold: Hold,
+    /// A short budget has messages below high priority wait so much longer for others.
+    pub delay_millis: u64,
 }
 
 /// How a message leaves a link that sends packs.
@@ -187,18 +191,20 @@ impl Packer {
         let age = now.wall.millis_since(message.published());
         let least = if age > BURST_MILLIS { BURST_MILLIS } else { 0 };
         let millis = self.config.within_millis.saturating_sub(age).max(least);
-        let mut due = now.mono.plus_millis(if priority == Priority::High { 0 } else { millis });
+        let due = now.mono.plus_millis(if priority == Priority::High { 0 } else { millis });
+        let mut latest = Mono(u64::MAX);
         let expiring = message.expires().and_then(|_| mapper.map(&message, false, None, now.wall).ok());
         if let Some(secs) = expiring.and_then(|(out, _)| out.expiry_secs) {
             // Half of its life is left for the way. The seconds are rounded up.
-            due = due.min(now.mono.plus_millis((u64::from(secs.saturating_sub(1)) * 500).max(least)));
-            self.queues[priority as usize].hasten(due);
+            latest = now.mono.plus_millis((u64::from(secs.saturating_sub(1)) * 500).max(least));
+            self.queues[priority as usize].hasten(latest);
         }
         if let Some(receipts) = self.receipts.as_mut().filter(|_| priority == Priority::High) {
             receipts.stream_mut(priority).alarm(now.mono);
         }
         let is_qos0 = delivery.is_none() || qos == Qos::AtMostOnce;
-        let member = Member { delivery, id, message, retain, is_qos0, was_sent: false, due, whole: None };
+        let member =
+            Member { delivery, id, message, retain, is_qos0, was_sent: false, due, latest, whole: None };
         self.queues[priority as usize].push(member);
     }
 
@@ -235,7 +241,23 @@ impl Packer {
             return None;
         }
         let is_due = is_full || queue.offset() > 0 || !queue.is_unqueued_below(4);
-        Some(if is_due { queue.rest_until } else { queue.rest_until.max(next.due) })
+        let delay = if priority == Priority::High { 0 } else { limits.delay_millis };
+        let due = next.due.plus_millis(delay).min(next.latest);
+        Some(if is_due { queue.rest_until } else { queue.rest_until.max(due) })
+    }
+
+    /// The most bytes that the next pack of a priority has. `None`: it is not due. Without receipts the pieces
+    /// of a message must not pause for long, so the first one stands for all.
+    pub(super) fn due_bytes(&self, priority: Priority, limits: Limits, now: Mono) -> Option<u64> {
+        let queue = &self.queues[priority as usize];
+        let next = queue.unsent(0).filter(|_| self.is_due(priority, limits, now))?.message.size() as usize;
+        let most = self.size.bytes_max().min(2 * self.target(priority, limits));
+        let is_first_piece = next > most && queue.offset() == 0 && self.receipts.is_none();
+        Some(if is_first_piece {
+            next + next / PIECES_OVERHEAD_PART
+        } else {
+            most.min(queue.unsent_amount().1)
+        } as u64)
     }
 
     /// The size of a pack that suits the uplink, in bytes.

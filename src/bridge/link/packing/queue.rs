@@ -30,6 +30,8 @@ pub(super) struct Member {
     pub was_sent: bool,
     /// It waits for others until then.
     pub due: Mono,
+    /// And no longer than this, whatever the budget: it or a later one expires.
+    pub latest: Mono,
     /// Of a message in pieces: the message as its first piece had it, and the checksum of that payload.
     pub whole: Option<Box<(Message, u32)>>,
 }
@@ -170,10 +172,11 @@ impl PackQueue {
         self.members.range_mut(self.sent_members - messages..self.sent_members)
     }
 
-    /// The unsent messages leave no later than `due`.
-    pub(super) fn hasten(&mut self, due: Mono) {
-        let later = self.members.range_mut(self.sent_members..).rev().take_while(|member| member.due > due);
-        later.for_each(|member| member.due = due);
+    /// The unsent messages leave no later than `latest`.
+    pub(super) fn hasten(&mut self, latest: Mono) {
+        let later =
+            self.members.range_mut(self.sent_members..).rev().take_while(|member| member.latest > latest);
+        later.for_each(|member| member.latest = latest);
     }
 
     /// A pack waits for its receipt from now on. Returns its place; `None`: it was recalled or taken.

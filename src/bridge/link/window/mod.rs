@@ -173,11 +173,7 @@ impl Window {
     pub fn peek(&mut self) -> Option<&Entry> {
         self.pass_over();
         self.overtaker = self.find_overtaker();
-        let entry = match self.overtaker {
-            None => self.slot(self.next).or_else(|| self.fresh.next())?,
-            Some(Overtaker::Resent(position) | Overtaker::Chosen(position)) => self.slot(position)?,
-            Some(Overtaker::Fresh(priority)) => self.fresh.first_of(priority)?,
-        };
+        let entry = self.shown()?;
         let run = match (self.deferred.len(), self.quarantined) {
             (0, 0) => self.messages_max,
             (0, _) => (self.messages_max + u64::from(QUARANTINED_MAX)).min(SPREAD_MAX),
@@ -185,6 +181,23 @@ impl Window {
         };
         let is_near = self.overtaker.is_some() || self.next < self.stretched_to.max(self.base + run);
         (is_near && self.has_room_for(entry)).then_some(entry)
+    }
+
+    /// The delivery that was shown last.
+    #[inline]
+    pub(crate) fn shown(&self) -> Option<&Entry> {
+        match self.overtaker {
+            None => self.slot(self.next).or_else(|| self.fresh.next()),
+            Some(Overtaker::Resent(position) | Overtaker::Chosen(position)) => self.slot(position),
+            Some(Overtaker::Fresh(priority)) => self.fresh.first_of(priority),
+        }
+    }
+
+    /// The delivery that was shown has this priority, and must wait. Shows one of a higher priority instead.
+    /// `false`: none may be sent.
+    pub(crate) fn show_above(&mut self, priority: Priority) -> bool {
+        self.overtaker = self.first_above(priority);
+        self.shown().is_some_and(|entry| self.overtaker.is_some() && self.has_room_for(entry))
     }
 
     #[inline]
@@ -196,12 +209,18 @@ impl Window {
     /// The first delivery of the highest priority above that of the one which is to be resent next.
     fn find_overtaker(&self) -> Option<Overtaker> {
         let resent = self.slot(self.next).filter(|_| self.overtakes_left > 0)?;
-        let higher = Priority::ALL.into_iter().take(resent.priority as usize);
+        self.first_above(resent.priority)
+    }
+
+    fn first_above(&self, lower: Priority) -> Option<Overtaker> {
+        let higher = Priority::ALL.into_iter().take(lower as usize);
         higher.filter(|priority| self.waiting[*priority as usize] > 0).find_map(|priority| {
             let may_go = |entry: &Entry| entry.priority == priority && !self.must_wait(entry);
             let position = (self.next..self.end()).find(|position| self.slot(*position).is_some_and(may_go));
+            // The others leave tags for high priority.
+            let spread = if priority == Priority::High { SPREAD_MAX } else { SPREAD_MAX / 3 * 2 };
             let has_fresh =
-                self.end() < self.base + SPREAD_MAX && self.fresh.first_of(priority).is_some_and(may_go);
+                self.end() < self.base + spread && self.fresh.first_of(priority).is_some_and(may_go);
             position.map(Overtaker::Resent).or(has_fresh.then_some(Overtaker::Fresh(priority)))
         })
     }
@@ -231,7 +250,8 @@ impl Window {
             self.next += 1;
             return self.next - 1;
         };
-        self.overtakes_left -= u64::from(!matches!(overtaker, Overtaker::Chosen(_)));
+        let is_counted = !matches!(overtaker, Overtaker::Chosen(_));
+        self.overtakes_left = self.overtakes_left.saturating_sub(is_counted.into());
         match overtaker {
             Overtaker::Resent(position) | Overtaker::Chosen(position) => position,
             Overtaker::Fresh(priority) => {

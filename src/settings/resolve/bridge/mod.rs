@@ -9,6 +9,7 @@ mod upstreams;
 use std::path::{Path, PathBuf};
 
 use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::budget::BudgetConfig;
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::rules::Mistake;
 use tidegate_bridge::config::standbys::Standbys;
@@ -136,6 +137,13 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
     check.apply(at, raw, &mut link)?;
     if let Some(pack) = &raw.pack {
         check.apply(&key("pack"), pack, link.pack.insert(PackConfig::default()))?;
+    }
+    if let Some(budget) = &raw.budget {
+        if budget.bytes.is_none() {
+            let what = "is missing; write what the SIM has in a month, such as \"20MB\"";
+            return check.fail(&key("budget.bytes"), what);
+        }
+        check.apply(&key("budget"), budget, link.budget.insert(BudgetConfig::default()))?;
     }
     let out = raw.out.iter().enumerate().map(|(n, rule)| out_rule(rule, &key(&format!("out[{n}]")), check));
     link.out = kind::rules(kind, out.collect::<Result<_, _>>()?);

@@ -1,0 +1,62 @@
+//! The data budget of a bridge, and estimates of what a connection costs without any message. Sans-IO.
+//!
+//! All amounts are IP bytes in both directions, as a carrier counts them.
+
+use std::ops::RangeInclusive;
+
+use super::LinkConfig;
+
+/// The smallest and the largest budget.
+pub const BUDGET_BYTES: RangeInclusive<u64> = 100_000..=10_000_000_000_000;
+/// A PINGREQ and its PINGRESP over TLS, with TCP's acknowledgement.
+pub const PING_BYTES: u64 = 204;
+/// A connection: DNS, TCP, a full TLS handshake with a usual certificate chain, the login and the close.
+pub const CONNECTION_BYTES: u64 = 6_000;
+/// The part of a budget that is set aside for high priority, in percent.
+pub const HIGH_PERCENT: u64 = 10;
+/// The part that is set aside for errors of the estimates, in percent.
+pub const MARGIN_PERCENT: u64 = 1;
+/// A fleet report and the online state, with their acknowledgements.
+const REPORT_BYTES: u64 = 1_500;
+/// Connections in a day on a mobile uplink that works.
+const RECONNECTS_PER_DAY: u64 = 2;
+/// Further ones with a password that expires.
+const RENEWALS_PER_DAY: u64 = 2;
+const DAY_SECS: u64 = 86_400;
+
+/// What a bridge may send and receive in a month, over all its central brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BudgetConfig {
+    /// Within [`BUDGET_BYTES`].
+    pub bytes: u64,
+    /// The day of the month on which a period begins, at 00:00 UTC: 1 to 31. In a shorter month its last day.
+    pub renews: u8,
+}
+
+impl Default for BudgetConfig {
+    fn default() -> Self {
+        Self { bytes: 0, renews: 1 }
+    }
+}
+
+impl BudgetConfig {
+    /// What is set aside for high priority.
+    pub fn high_bytes(&self) -> u64 {
+        self.bytes / 100 * HIGH_PERCENT
+    }
+
+    /// What the fixed costs and the messages of normal and low priority share.
+    pub fn shared_bytes(&self) -> u64 {
+        self.bytes / 100 * (100 - HIGH_PERCENT - MARGIN_PERCENT)
+    }
+}
+
+/// What one link costs in a day without any message: a ping each `ping_secs`, fleet reports, usual
+/// reconnects and token renewals.
+pub fn fixed_bytes_per_day(config: &LinkConfig, ping_secs: u16) -> u64 {
+    let pings = DAY_SECS / u64::from(ping_secs.max(1));
+    let reporting = config.presence.as_ref().filter(|presence| presence.health.is_some());
+    let reports = reporting.map_or(0, |presence| DAY_SECS.div_ceil(presence.every.as_secs().max(1)));
+    let connections = RECONNECTS_PER_DAY + if config.generates_passwords() { RENEWALS_PER_DAY } else { 0 };
+    pings * PING_BYTES + reports * REPORT_BYTES + connections * CONNECTION_BYTES
+}

@@ -1,0 +1,75 @@
+//! When a period ends. Pure.
+//!
+//! A period has an age, which the [`Calendar`] measures and no jump of the date changes. It lasts at least as
+//! long as it was meant to when it began, and then until the day of the renewal by the clock as it is now. So
+//! a wrong date can only lengthen it, and one period after a correction the days are right again.
+
+use serde::{Deserialize, Serialize};
+use tidegate_model::time::next_day_of_month;
+use tidegate_model::{Calendar, Wall};
+
+pub(super) const DAY_MILLIS: u64 = 86_400_000;
+const LENGTH_MILLIS_MIN: u64 = 28 * DAY_MILLIS;
+/// The length without a set clock.
+pub(super) const MONTH_MILLIS: u64 = 31 * DAY_MILLIS;
+
+/// See the [module](self).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Period {
+    /// The day of the month.
+    renews: u8,
+    /// The instant of the timeline from which bytes were counted.
+    counted_from: u64,
+    /// The age at that instant.
+    head_millis: u64,
+    least_millis: u64,
+}
+
+impl Period {
+    /// The period that `now` lies in. Without a set clock it begins now.
+    pub(super) fn around(renews: u8, calendar: &Calendar, now: Wall) -> Self {
+        let date = calendar.date(now);
+        let first = next_day_of_month(Wall(date.0.saturating_sub(MONTH_MILLIS)), renews);
+        let second = next_day_of_month(Wall(first.0 + 1), renews);
+        let began = if second <= date { second } else { first };
+        Self::aged(renews, if calendar.is_set() { date.millis_since(began) } else { 0 }, calendar, now)
+    }
+
+    fn aged(renews: u8, head_millis: u64, calendar: &Calendar, now: Wall) -> Self {
+        let period = Self { renews, counted_from: now.0, head_millis, least_millis: LENGTH_MILLIS_MIN };
+        Self { least_millis: period.length_millis(calendar, now).min(MONTH_MILLIS), ..period }
+    }
+
+    /// The period that has followed. `None`: this one goes on.
+    pub(super) fn next(&self, calendar: &Calendar, now: Wall) -> Option<Self> {
+        Some(match self.age_millis(calendar, now).checked_sub(self.length_millis(calendar, now))? {
+            over @ 0..LENGTH_MILLIS_MIN => Self::aged(self.renews, over, calendar, now),
+            _ => Self::around(self.renews, calendar, now),
+        })
+    }
+
+    pub(super) fn renews(&self) -> u8 {
+        self.renews
+    }
+
+    pub(super) fn age_millis(&self, calendar: &Calendar, now: Wall) -> u64 {
+        self.head_millis.saturating_add(self.counted_millis(calendar, now))
+    }
+
+    /// For so long bytes have been counted in it.
+    pub(super) fn counted_millis(&self, calendar: &Calendar, now: Wall) -> u64 {
+        calendar.age_millis(Wall(self.counted_from), now)
+    }
+
+    pub(super) fn length_millis(&self, calendar: &Calendar, now: Wall) -> u64 {
+        if !calendar.is_set() {
+            return MONTH_MILLIS;
+        }
+        let began = Wall(calendar.date(now).0.saturating_sub(self.age_millis(calendar, now)));
+        // A day less, so that a small correction of the clock does not skip the end of February.
+        let ends =
+            next_day_of_month(Wall(began.0.saturating_add(LENGTH_MILLIS_MIN - DAY_MILLIS)), self.renews);
+        ends.millis_since(began).max(self.least_millis)
+    }
+}
