@@ -119,12 +119,12 @@ emulated_cpu_of() {
     esac
 }
 
-# Installs Debian packages: as root, or with sudo where somebody can answer it.
+# Installs Debian packages: as root, or with sudo if it needs no password or somebody can give one.
 install_packages() {
     has apt-get || die "these packages are missing, by the names that Debian gives them: $*"
     local admin=(env)
     if [ "$(id -u)" -ne 0 ]; then
-        if ! has sudo || [ ! -t 0 ]; then die "packages are missing; as root: apt-get install $*"; fi
+        if ! has sudo || ! { [ -t 0 ] || sudo -n true 2>/dev/null; }; then die "packages are missing; as root: apt-get install $*"; fi
         admin=(sudo env)
     fi
     say "installing packages: $*"
@@ -232,6 +232,13 @@ prepare() {
     need_rust
     need_zig
     mkdir -p "$CROSS_DIR"
+}
+
+# `write_notices FILE ARGUMENT...` of cross/notices, compressed.
+write_notices() {
+    local zig
+    zig="$("$TOOLS/bin/python" -c 'import ziglang; print(ziglang.__path__[0])')"
+    env -u RUSTC_BOOTSTRAP "$ROOT/cross/notices" --zig "$zig" "${@:2}" | gzip -9n >"$1"
 }
 
 # Where the program for a target lies, once it is built.

@@ -1,0 +1,27 @@
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: write
+  packages: write
+
+jobs:
+  release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      # A fixed compiler, so that anybody can make the same bytes again.
+      - run: rustup default 1.95.0
+      - run: cross/release
+      - run: buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
+      - run: cross/publish "ghcr.io/$GITHUB_REPOSITORY"
+        env:
+          GH_TOKEN: ${{ github.token }}

@@ -1,0 +1,24 @@
+name: tests
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      # Debian 12, where the peers come from. The compiler is fixed, because each new Clippy has new warnings.
+      image: rust:1.95-bookworm
+      # Tests make namespaces and mounts, and their ended processes must be reaped.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: .ci/run
