@@ -22,7 +22,7 @@ from messages import (
 )
 
 # The power is cut after a number of tidegate's PUBACKs between these.
-PUBACKS_MIN = 50
+PUBACKS_MIN = 100
 PUBACKS_MAX = 1000
 # Of each device, before a clean restart. They show that Mosquitto's persistence and bridge are set up right.
 CONTROL_MESSAGES = 10
@@ -73,8 +73,11 @@ def publish(guest: Guest, boot_number: int, count: int, accounts: Accounts) -> N
 
 
 def publish_until_cut(guest: Guest, boot_number: int, pubacks: int, accounts: Accounts) -> None:
-    """Cuts the power when tidegate has sent that many PUBACKs. Those that follow until then count too."""
-    guest.start(publish_command(boot_number, PUBACKS_MAX))
+    """Cuts the power when tidegate has sent that many PUBACKs. Those that follow until then count too.
+
+    Each device has that many messages, so tidegate's are still publishing. Mosquitto's may have finished.
+    """
+    guest.start(publish_command(boot_number, pubacks))
     for line in guest.lines(f"{pubacks} PUBACKs of tidegate"):
         if puback := parse_puback(line, boot_number):
             broker, message = puback
