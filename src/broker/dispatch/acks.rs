@@ -6,6 +6,7 @@ use tidegate_model::{ClientEvent, ConnId, Delivery, DeliveryId, Now, Outflow, Se
 
 use super::Dispatcher;
 use super::effects::Effect;
+use super::publish::Planned;
 use crate::journal::{AckPolicy, Moment, Place};
 use crate::session::inflight::{Awaits, Slot};
 
@@ -33,6 +34,13 @@ impl Dispatcher {
         session.waiting += 1;
         self.journal.wait(key, conn, after, event);
         false
+    }
+
+    /// The milliseconds in which the last of its queues is expected to settle a message that was offered.
+    #[inline(always)]
+    pub(super) fn longest_lag(&mut self, plan: &[Planned], now: Now) -> u16 {
+        let joined = plan.iter().filter(|planned| planned.joined());
+        joined.map(|planned| self.queues[planned.queue].expected_lag(now.wall)).fold(0, u16::max)
     }
 
     /// Sends the acknowledgement of a message when the open batch is durable, or when all its queues have
@@ -155,6 +163,9 @@ impl Dispatcher {
             }
         }
         let Some(slot) = session.end_delivery(id, &mut self.journal) else { return AckOutcome::Other };
+        if let Some(queue) = self.queues.current_mut(slot.queue) {
+            queue.lag.on_settle(slot.published, now.wall);
+        }
         let leaves_batch = self.settle_in_queue(&slot, outflow);
         self.groups.free_consumer(key, &slot, &self.queues);
         if leaves_batch {

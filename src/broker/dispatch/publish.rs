@@ -19,7 +19,7 @@ use tidegate_model::{
 use super::classes::Treatment;
 use super::space::{Claim, Displacing, NoSpace, Shortage};
 use super::{Dispatcher, keep_qos0};
-use crate::journal::{AckPolicy, Moment, Place};
+use crate::journal::{AckPolicy, LAG_MILLIS_MAX, Moment, Place, Stored};
 use crate::queue::Queue;
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
 use crate::router::{Decides, Grant, Route, Sink};
@@ -69,6 +69,8 @@ pub(crate) struct Distributed {
     stored: bool,
     /// That is one operation, at this place: its joining the queues.
     place: Option<Place>,
+    /// When its queues are expected to have settled it, if it may be held.
+    lag_millis: u16,
     /// What its publisher waits for, if anything is stored.
     ack_policy: AckPolicy,
     /// Its publisher's part is not written either, unless something else of it is.
@@ -78,7 +80,8 @@ pub(crate) struct Distributed {
 impl Distributed {
     /// Nobody gets it, or nothing was done.
     pub(crate) fn not_stored(outcome: PublishOutcome) -> Self {
-        Self { outcome, stored: false, place: None, ack_policy: AckPolicy::Sync, in_memory: false }
+        let (lag_millis, ack_policy) = (LAG_MILLIS_MAX, AckPolicy::Sync);
+        Self { outcome, stored: false, place: None, lag_millis, ack_policy, in_memory: false }
     }
 
     /// What became of it is in the open batch or an earlier one, and its publisher waits for all of that.
@@ -217,7 +220,9 @@ impl Dispatcher {
         let outcome = self.outcome_of(!plan.is_empty(), topic);
         let stored = place.is_some() || retained;
         let place = place.filter(|_| !retained);
-        Ok(Distributed { outcome, stored, place, ack_policy, in_memory: treatment.in_memory })
+        let may_be_held = place.is_some() && matches!(ack_policy, AckPolicy::Auto | AckPolicy::Held(_));
+        let lag_millis = if may_be_held { self.longest_lag(plan, now) } else { LAG_MILLIS_MAX };
+        Ok(Distributed { outcome, stored, place, lag_millis, ack_policy, in_memory: treatment.in_memory })
     }
 
     /// Who gets the message, and how. Changes nothing.
@@ -522,7 +527,8 @@ impl Dispatcher {
         }
         if done.stored {
             let publisher = (key, &mut self.sessions[key].hold_credit);
-            done.ack_policy = self.journal.policy_for(done.ack_policy, publisher, message.memory(), now.mono);
+            let stored = Stored { place: done.place, bytes: message.memory(), lag_millis: done.lag_millis };
+            done.ack_policy = self.journal.policy_for(done.ack_policy, publisher, stored, now.mono);
         }
         let mut is_early = false;
         if let AckPolicy::Relaxed(within_millis, since) = done.ack_policy {

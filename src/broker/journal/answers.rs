@@ -58,22 +58,35 @@ pub(crate) enum AckPolicy {
     Relaxed(u16, Mono),
 }
 
+/// A message that has joined the open batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stored {
+    /// Given if the message is the only operation that its acknowledgement waits for.
+    pub place: Option<Place>,
+    /// Its memory.
+    pub bytes: usize,
+    /// The longest [`Lag`](super::Lag) of its queues.
+    pub lag_millis: u16,
+}
+
 impl Journal {
-    /// The policy for a message of `session` that is to be stored and takes `bytes` of memory. Its topic asks
-    /// for `of_topic`. `credit` is the session's.
+    /// The policy for a message of `session`. Its topic asks for `of_topic`. `credit` is the session's.
     #[inline]
     pub(crate) fn policy_for(
         &mut self,
         of_topic: AckPolicy,
         (session, credit): (SessionKey, &mut Option<Box<HoldCredit>>),
-        bytes: usize,
+        stored: Stored,
         now: Mono,
     ) -> AckPolicy {
         match of_topic {
             AckPolicy::Relaxed(..) => {
-                self.fairness.throttle(session, bytes, now).map_or(of_topic, AckPolicy::Held)
+                self.fairness.throttle(session, stored.bytes, now).map_or(of_topic, AckPolicy::Held)
             }
-            AckPolicy::Held(_) | AckPolicy::Probe(_) => of_topic,
+            AckPolicy::Held(until) | AckPolicy::Probe(until) => {
+                self.forecast(stored, until, None, now);
+                of_topic
+            }
             AckPolicy::Sync => {
                 self.fairness.protect(session, now);
                 of_topic
@@ -81,8 +94,23 @@ impl Journal {
             AckPolicy::Auto => {
                 self.fairness.protect(session, now);
                 let credit = credit.get_or_insert_with(|| Box::new(HoldCredit::new(now)));
-                credit.on_publish(now, || self.free_commits.take(now))
+                let policy = credit.on_publish(now, || self.free_commits.take(now));
+                if let AckPolicy::Held(until) | AckPolicy::Probe(until) = policy {
+                    self.forecast(stored, until, credit.extend(stored.lag_millis, now), now);
+                }
+                policy
             }
+        }
+    }
+
+    /// Notes whether a message will be settled in time. It is held `until` then, or to its `extension`.
+    #[inline]
+    fn forecast(&mut self, stored: Stored, until: Mono, extension: Option<Mono>, now: Mono) {
+        let (Some(place), extensions) = (stored.place, &mut self.holds.extensions) else { return };
+        match extension {
+            Some(extension) => extensions.allow(place, extension, &self.batch),
+            None if until < now.plus_millis(stored.lag_millis.into()) => extensions.note_late(place),
+            None => {}
         }
     }
 

@@ -15,10 +15,14 @@
 //! A publisher that keeps sending gets full credit, without a write. Any other one pays for the probe, and is
 //! probed ever more rarely.
 //!
+//! A hold may be [extended](super::extensions) to [`AUTO_HOLD_EXTENDED_MILLIS_MAX`] for slow consumers. A
+//! second account decides that. It earns and pays in the same way, but saves up more, and gets nothing from
+//! a probe, which proves nothing about a longer hold.
+//!
 //! A few commits wear no card, so [`FreeCommits`] are made without a hold. A first try by hand is quick.
 
 use tidegate_model::Mono;
-use tidegate_model::limits::AUTO_HOLD_MILLIS_MAX;
+use tidegate_model::limits::{AUTO_HOLD_EXTENDED_MILLIS_MAX, AUTO_HOLD_MILLIS_MAX};
 
 use super::AckPolicy;
 
@@ -31,6 +35,14 @@ const TIMER_SLACK_MICROS: u64 = 2_000;
 const CREDIT_PERCENT: i64 = 30;
 /// A little more than one hold, so that a full hold does not shorten the next one.
 const CREDIT_MICROS_MAX: i64 = HOLD_MICROS_MAX + 50_000;
+/// The same two for an extended hold.
+const EXTENDED_MICROS_MAX: i64 = AUTO_HOLD_EXTENDED_MILLIS_MAX as i64 * 1000;
+const SAVINGS_MICROS_MAX: i64 = EXTENDED_MICROS_MAX + 50_000;
+/// An extended hold lasts up to so many times the consumers' lag. Brokers that use Nagle's algorithm answer
+/// after one round trip, and now and then after a little more than two.
+const LAG_FACTOR: i64 = 3;
+/// It must exceed the lag by so much to be worth a try.
+const LAG_MARGIN_MICROS: i64 = 20_000;
 /// A publisher that a probe blocks for no longer than this sends on regardless.
 const PROBE_BLOCKED_MICROS_MAX: i64 = HOLD_MICROS_MAX / 5;
 /// Time until a publisher's first probe. Each probe that blocks it multiplies the time, up to the maximum.
@@ -47,6 +59,8 @@ const FREE_COMMIT_MILLIS: u64 = 60_000;
 pub struct HoldCredit {
     /// Negative after a probe that blocked the publisher.
     micros: i64,
+    /// The account for extended holds.
+    savings_micros: i64,
     /// Its last message or acknowledgement.
     last_event: Mono,
     /// The longest interval between its messages since the last acknowledgement, in microseconds. `None`: it
@@ -54,6 +68,8 @@ pub struct HoldCredit {
     interval_micros: Option<u64>,
     /// When the hold of its last message ends. The time after that is the disk's.
     held_until: Mono,
+    /// The same with its extension.
+    extended_until: Mono,
     probe: Probe,
     probe_backoff_millis: u32,
     passed_last_probe: bool,
@@ -72,9 +88,11 @@ impl HoldCredit {
     pub fn new(now: Mono) -> Self {
         Self {
             micros: 0,
+            savings_micros: 0,
             last_event: now,
             interval_micros: None,
             held_until: Mono(0),
+            extended_until: Mono(0),
             probe: Probe::NotBefore(now.plus_millis(PROBE_BACKOFF_MILLIS_MIN.into())),
             probe_backoff_millis: PROBE_BACKOFF_MILLIS_MIN,
             passed_last_probe: false,
@@ -91,7 +109,9 @@ impl HoldCredit {
     pub(super) fn on_publish(&mut self, now: Mono, is_free: impl FnOnce() -> bool) -> AckPolicy {
         let pause = now.0.saturating_sub(std::mem::replace(&mut self.last_event, now).0);
         self.interval_micros = Some(self.interval_micros.map_or(0, |longest| longest.max(pause)));
-        self.micros = (self.micros + signed(pause) * CREDIT_PERCENT / 100).min(CREDIT_MICROS_MAX);
+        let earned = signed(pause) * CREDIT_PERCENT / 100;
+        self.micros = (self.micros + earned).min(CREDIT_MICROS_MAX);
+        self.savings_micros = (self.savings_micros + earned).min(SAVINGS_MICROS_MAX);
         let after = |micros: i64| Mono(now.0 + micros.unsigned_abs());
         let policy =
             match self.probe {
@@ -113,12 +133,27 @@ impl HoldCredit {
         policy
     }
 
+    /// Until when the hold of the last message may go on, if its consumers take `lag_millis` to settle it.
+    /// `None`: they need no more time, or more than the publisher has.
+    #[inline]
+    pub(super) fn extend(&mut self, lag_millis: u16, now: Mono) -> Option<Mono> {
+        let lag = i64::from(lag_millis) * 1000;
+        let micros = self.savings_micros.min(LAG_FACTOR * lag).min(EXTENDED_MICROS_MAX);
+        let until = (micros >= lag + LAG_MARGIN_MICROS).then(|| Mono(now.0 + micros.unsigned_abs()));
+        let until = until.filter(|until| *until > self.held_until)?;
+        self.extended_until = Mono(until.0 + TIMER_SLACK_MICROS);
+        Some(until)
+    }
+
     /// An acknowledgement leaves. The publisher pays for the time that it may have waited for it.
     #[inline]
     pub(crate) fn on_ack(&mut self, now: Mono) {
-        let silence = now.min(self.held_until).0.saturating_sub(self.last_event.0);
-        let blocked = signed(silence.saturating_sub(self.interval_micros.take().unwrap_or(0)));
+        let blocked_from = self.last_event.0 + self.interval_micros.take().unwrap_or(0);
+        let blocked_until = |end: Mono| signed(now.min(end).0.saturating_sub(blocked_from));
+        let blocked = blocked_until(self.held_until);
         self.micros = (self.micros - blocked).max(-CREDIT_MICROS_MAX);
+        let in_all = blocked.max(blocked_until(self.extended_until));
+        self.savings_micros = (self.savings_micros - in_all).max(-CREDIT_MICROS_MAX);
         self.last_event = now;
         if matches!(self.probe, Probe::RunsUntil(end) if end <= now) {
             self.end_probe(blocked, now);

@@ -4,6 +4,8 @@
 //! when that is cancelled. The batch is due at the first deadline that is left. So a flow that its consumers
 //! acknowledge in time is never written, although some of it is always in flight.
 //!
+//! A deadline that has come may be [extended](super::extensions) once, if nothing else needs the commit.
+//!
 //! Other operations do not hold a batch, but they may wait in one that is held:
 //!
 //! - A row or a message that nobody waits for goes with the next deadline, or after `store.linger` if that is
@@ -18,6 +20,7 @@ use std::collections::VecDeque;
 use tidegate_model::Mono;
 
 use super::batch::{OpenBatch, Place};
+use super::extensions::Extensions;
 
 /// How long a settlement waits in a held batch at most, in milliseconds.
 const SETTLEMENT_MILLIS_MAX: u64 = 60_000;
@@ -43,6 +46,9 @@ impl Deadline {
 pub(super) struct Holds {
     /// The first one first. Those that have ended leave when they reach the front.
     deadlines: VecDeque<Deadline>,
+    /// One of them cannot end.
+    has_fixed: bool,
+    pub(super) extensions: Extensions,
     /// When the deferred rows are due.
     deferred_until: Option<Mono>,
     /// Messages and rows without a deadline of their own.
@@ -72,6 +78,12 @@ impl Holds {
     #[inline]
     pub(super) fn add(&mut self, deadline: Deadline) {
         self.unheld = self.unheld.saturating_sub(1);
+        self.has_fixed |= deadline.place.is_none();
+        self.insert(deadline);
+    }
+
+    #[inline]
+    fn insert(&mut self, deadline: Deadline) {
         if self.deadlines.back().is_none_or(|last| last.write_by <= deadline.write_by) {
             return self.deadlines.push_back(deadline);
         }
@@ -109,19 +121,43 @@ impl Holds {
         Some(self.limit.map_or(until, |limit| limit.min(until)))
     }
 
-    /// Drops the first deadlines if they have ended, and starts the time of the operations that have none.
+    /// Drops the first deadlines if they have ended, extends those that have come, and starts the time of the
+    /// operations that have none.
     #[inline]
     pub(super) fn refresh(&mut self, batch: &OpenBatch, now: Mono) {
-        while self.deadlines.front().is_some_and(|first| first.has_ended(batch)) {
-            self.deadlines.pop_front();
+        while let Some(first) = self.deadlines.front() {
+            if first.has_ended(batch) {
+                self.deadlines.pop_front();
+            } else if now < first.write_by || !self.extend_first(batch, now) {
+                break;
+            }
         }
         if self.until().is_some() {
+            if self.extensions.is_extending(batch) && self.expects_commit(batch) {
+                self.end();
+            }
             let lingered = now.plus_millis(self.linger_millis.into());
             let unheld =
                 (self.unheld > 0).then(|| self.first().map_or(lingered, |first| first.max(lingered)));
             let settlements = self.has_settlements.then(|| now.plus_millis(SETTLEMENT_MILLIS_MAX));
             self.limit = Mono::earliest([self.limit, unheld, settlements]);
         }
+    }
+
+    /// The batch will be written, however long its messages are held.
+    fn expects_commit(&self, batch: &OpenBatch) -> bool {
+        self.unheld > 0 || self.has_fixed || self.extensions.has_late(batch)
+    }
+
+    /// Moves the first deadline to the end of its extension. `false`: it stays.
+    #[inline(never)]
+    fn extend_first(&mut self, batch: &OpenBatch, now: Mono) -> bool {
+        let place = self.deadlines.front().and_then(|first| first.place);
+        let place = place.filter(|_| !self.expects_commit(batch));
+        let Some(write_by) = place.and_then(|place| self.extensions.extend(place, now)) else { return false };
+        self.deadlines.pop_front();
+        self.insert(Deadline { write_by, place, durable_by: None });
+        true
     }
 
     /// The first time by which a message of the batch is promised to be durable.
@@ -140,6 +176,7 @@ impl Holds {
     pub(super) fn clear(&mut self) {
         self.deadlines.clear();
         (self.deferred_until, self.limit) = (None, None);
-        (self.unheld, self.has_settlements) = (0, false);
+        (self.unheld, self.has_settlements, self.has_fixed) = (0, false, false);
+        self.extensions.clear();
     }
 }

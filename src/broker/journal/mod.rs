@@ -16,6 +16,7 @@
 //! | `batch` | What is in the open batch? |
 //! | `holds` | When must it be written? |
 //! | `auto_hold` | How long may this publisher be held? |
+//! | `lag`, `extensions` | Would a longer hold save the commit? |
 //! | `relaxed`, `spilled`, `fairness` | Who is acknowledged before the commit? |
 //! | `answers`, `lines` | Which answer may leave? |
 //!
@@ -28,9 +29,11 @@
 mod answers;
 mod auto_hold;
 mod batch;
+mod extensions;
 mod fairness;
 pub(crate) mod fields;
 mod holds;
+mod lag;
 mod lines;
 mod marks;
 mod moment;
@@ -46,9 +49,10 @@ use tidegate_model::memory::further_ids_bytes;
 use tidegate_model::storage::{Batch, BatchId, Op, Space, Target, Targets};
 use tidegate_model::{ConnId, DeliveryOptions, Message, Mono, Now, QueueId, Seq};
 
-pub(crate) use answers::{ANSWER_BYTES, AckPolicy, Waiter};
+pub(crate) use answers::{ANSWER_BYTES, AckPolicy, Stored, Waiter};
 pub use auto_hold::HoldCredit;
 pub use batch::Place;
+pub(crate) use lag::{LAG_MILLIS_MAX, Lag};
 pub use marks::Marks;
 pub use moment::Moment;
 

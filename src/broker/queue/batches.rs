@@ -3,10 +3,10 @@
 //! Invariants: marks only rise. Bounds: a number or two of each kind, whatever the queue holds, and
 //! [`GONE_MAX`] for an operator's peek.
 
-use tidegate_model::Seq;
+use tidegate_model::{Seq, Wall};
 
 use super::Queue;
-use crate::journal::{Journal, Moment};
+use crate::journal::{Journal, LAG_MILLIS_MAX, Moment};
 
 /// Numbers left out of the store in one place behind messages that it has: each costs a little memory there.
 const LEFT_OUT_MAX: u64 = 4096;
@@ -37,6 +37,19 @@ impl Queue {
     /// The message was enqueued before the open batch.
     pub(crate) fn is_in_an_earlier_batch(&self, seq: Seq, journal: &Journal) -> bool {
         journal.is_in_an_earlier_batch(&self.marks, seq)
+    }
+
+    /// The milliseconds after which the store is expected not to need the message that has just been offered.
+    #[inline]
+    pub(crate) fn expected_lag(&mut self, now: Wall) -> u16 {
+        match self.id {
+            None => 0,
+            Some(_) if self.scratch => LAG_MILLIS_MAX,
+            Some(_) if self.messages == 0 => 0,
+            // Its consumer is offline.
+            Some(_) if self.unsettled == 0 => LAG_MILLIS_MAX,
+            Some(_) => self.lag.on_enqueue(self.messages == 1, now),
+        }
     }
 
     /// The journal hears that the message `seq` is done with; 0: it was handed out before the queue had a

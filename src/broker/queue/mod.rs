@@ -37,7 +37,7 @@ use tidegate_model::{
     SessionKey, Wall,
 };
 
-use crate::journal::{Marks, Moment};
+use crate::journal::{Lag, Marks, Moment};
 use ahead::Ahead;
 use counters::Counts;
 pub use counters::QueueCounters;
@@ -128,6 +128,8 @@ pub struct Queue {
     settled_bytes: u64,
     /// How its consumer keeps up.
     pub(crate) flow: Pace,
+    /// How soon it settles a message.
+    pub(crate) lag: Lag,
     /// Waiting messages below this place do not make room for those that find the disk full sooner.
     pub(crate) spares_below: Seq,
     load: Load,
@@ -165,6 +167,7 @@ impl Queue {
             unsettled: 0,
             settled_bytes: 0,
             flow: Pace::default(),
+            lag: Lag::default(),
             spares_below: 0,
             load: Load::Idle,
             ahead: None,

@@ -42,6 +42,8 @@ struct Site {
     habit: Habit,
     /// `None`: the consumer acknowledges nothing.
     round_trip_millis: Option<u64>,
+    /// Its acknowledgements come in bunches so far apart, as with Nagle's algorithm.
+    bunch_millis: u64,
     publishers: Vec<Publisher>,
     uplink: VecDeque<(u64, DeliveryId)>,
     card: VecDeque<(u64, Committed)>,
@@ -56,13 +58,15 @@ impl Site {
             world.command(CONSUMER, ClientCommand::Lost);
         }
         (0..publishers).for_each(|n| world.connect(ConnId(10 + n), SessionExpiry::WithConnection));
+        let spread = if let Habit::Every(millis, _) = habit { millis.max(1000) } else { 1000 };
         let publishers =
-            (0..publishers).map(|n| Publisher { next_at: n * 1000 / publishers, ..Publisher::default() });
+            (0..publishers).map(|n| Publisher { next_at: n * spread / publishers, ..Publisher::default() });
         let (uplink, card, outcome) = Default::default();
         Self {
             world,
             habit,
             round_trip_millis,
+            bunch_millis: 1,
             publishers: publishers.collect(),
             uplink,
             card,
@@ -103,11 +107,8 @@ impl Site {
             for _ in 0..count {
                 publisher.tag = publisher.tag.wrapping_add(1);
                 publisher.in_flight.push_back((publisher.tag, self.millis));
-                let message = Message::new(
-                    "a/b",
-                    b"1",
-                    MessageHead { qos: Qos::AtLeastOnce, ..MessageHead::default() },
-                );
+                let (qos, published) = (Qos::AtLeastOnce, self.world.now.wall);
+                let message = Message::new("a/b", b"1", MessageHead { qos, published, ..Default::default() });
                 self.world.command(
                     ConnId(n),
                     ClientCommand::Publish(PublishRequest { tag: ReplyTag(publisher.tag), message }),
@@ -119,7 +120,8 @@ impl Site {
     fn receive(&mut self, effect: Effect) {
         match effect {
             Effect::Client(_, ClientEvent::Deliver(Delivery { id: Some(id), .. })) => {
-                self.uplink.extend(self.round_trip_millis.map(|millis| (self.millis + millis, id)));
+                let at = |millis: u64| (self.millis + millis).next_multiple_of(self.bunch_millis);
+                self.uplink.extend(self.round_trip_millis.map(|millis| (at(millis), id)));
             }
             Effect::Client(conn, ClientEvent::Published { tag, .. }) => {
                 let publisher = &mut self.publishers[conn.0 as usize - 10];
@@ -191,6 +193,70 @@ fn a_publisher_that_waits_keeps_three_quarters_of_its_rate() {
             );
         }
     }
+}
+
+#[test]
+fn a_publisher_that_waits_keeps_three_quarters_of_its_rate_when_holds_are_extended() {
+    for (pause_millis, round_trip) in [(700, 300), (1000, 550), (1500, 550)] {
+        let habit = Habit::Waits { window: 1, pause_millis };
+        let [off, auto] = [Hold::OFF, Hold::Auto].map(|hold| {
+            let mut site = Site::new(hold, 1, habit, Some(round_trip));
+            site.run(RUN_MILLIS);
+            site.run(3 * RUN_MILLIS)
+        });
+        assert!(auto.acknowledged * 4 >= off.acknowledged * 3, "{habit:?}: {auto:?}, {off:?}");
+        assert!(pause_millis < 1500 || auto.slowest_millis == round_trip, "{habit:?}: {auto:?}");
+    }
+}
+
+/// Warmed up, with 50 devices that each send every so many milliseconds.
+fn devices(every_millis: u64, round_trip_millis: u64, bunch_millis: u64) -> Site {
+    let site = Site::new(Hold::Auto, 50, Habit::Every(every_millis, 1), Some(round_trip_millis));
+    let mut site = Site { bunch_millis, ..site };
+    site.run(2 * WARM_MILLIS);
+    site
+}
+
+#[test]
+fn the_hold_follows_a_slow_uplink_and_nothing_is_written() {
+    for (every, round_trip, bunch) in [(5000, 300, 1), (5000, 550, 1), (5000, 150, 190), (1000, 100, 180)] {
+        let outcome = devices(every, round_trip, bunch).run(RUN_MILLIS);
+        let is_followed = (251..=round_trip + bunch).contains(&outcome.slowest_millis);
+        assert!(outcome.commits <= 1 && is_followed, "{every}, {round_trip}: {outcome:?}");
+    }
+}
+
+#[test]
+fn no_hold_is_extended_for_an_uplink_that_is_too_slow_or_sends_packs() {
+    for (every, round_trip, bunch) in [(5000, 650, 1), (5000, 60, 5000)] {
+        let outcome = devices(every, round_trip, bunch).run(WARM_MILLIS);
+        assert!(outcome.slowest_millis <= 250 + COMMIT_MILLIS, "{every}, {round_trip}: {outcome:?}");
+    }
+}
+
+#[test]
+fn no_hold_is_extended_while_another_consumer_is_offline() {
+    let mut site = devices(5000, 300, 1);
+    let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
+    let filters = vec![SubscribeFilter { filter: "#".into(), options }];
+    site.world.connect(ConnId(3), SessionExpiry::Never);
+    site.world
+        .command(ConnId(3), ClientCommand::Subscribe { tag: ReplyTag(1), subscription_id: None, filters });
+    site.world.commit();
+    site.world.command(ConnId(3), ClientCommand::Lost);
+    site.run(300);
+    assert_eq!(site.run(WARM_MILLIS).slowest_millis, 250 + COMMIT_MILLIS);
+}
+
+#[test]
+fn extensions_end_when_the_uplink_falls_silent_and_resume_when_it_answers() {
+    let mut site = devices(5000, 300, 1);
+    site.round_trip_millis = Some(5000);
+    assert!((301..=600 + COMMIT_MILLIS).contains(&site.run(1500).slowest_millis));
+    assert_eq!(site.run(WARM_MILLIS).slowest_millis, 250 + COMMIT_MILLIS);
+    site.round_trip_millis = Some(300);
+    site.run(WARM_MILLIS);
+    assert_eq!(site.run(WARM_MILLIS).commits, 0);
 }
 
 #[test]

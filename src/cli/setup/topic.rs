@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use tidegate_model::limits::{AUTO_HOLD_MILLIS_MAX, WHOLE_DISK};
+use tidegate_model::limits::{AUTO_HOLD_EXTENDED_MILLIS_MAX, WHOLE_DISK};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::{Durability, Hold, Limits, TopicRule, topic};
 use tidegate_settings::SettingsError;
@@ -32,7 +32,8 @@ fn decision(limits: &Limits, topic: &str) -> String {
         None => match limits.hold {
             Hold::OFF => "sync: no rule matches".to_owned(),
             Hold::Auto => format!(
-                "sync, held for up to {AUTO_HOLD_MILLIS_MAX} ms by durability.hold = \"auto\": no rule matches"
+                "sync, held for up to {AUTO_HOLD_EXTENDED_MILLIS_MAX} ms by durability.hold = \"auto\": \
+                 no rule matches"
             ),
             Hold::Millis(millis) => format!("group within {millis} ms, by durability.hold: no rule matches"),
         },
@@ -73,7 +74,7 @@ mod tests {
         assert_eq!(decision(&limits, "a/c"), "relaxed within 1000 ms, by the rule for \"a/#\"");
         assert_eq!(
             decision(&limits, "b"),
-            "sync, held for up to 250 ms by durability.hold = \"auto\": no rule matches"
+            "sync, held for up to 600 ms by durability.hold = \"auto\": no rule matches"
         );
         limits.hold = Hold::OFF;
         assert_eq!(decision(&limits, "b"), "sync: no rule matches");

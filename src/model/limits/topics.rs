@@ -14,8 +14,10 @@ pub const KEEP_QOS0_WITHIN_MILLIS: u16 = 1_000;
 /// Bridges drop new QoS 0 messages once so many percent of the disk are in use.
 pub const KEEP_QOS0_DISK_PERCENT: u8 = 80;
 
-/// The longest hold of [`Hold::Auto`], in milliseconds.
+/// The longest usual hold of [`Hold::Auto`], in milliseconds.
 pub const AUTO_HOLD_MILLIS_MAX: u32 = 250;
+/// The same where the consumers are expected to acknowledge a little later.
+pub const AUTO_HOLD_EXTENDED_MILLIS_MAX: u32 = 600;
 /// With [`Hold::Auto`], a retained QoS 0 value that follows another one within this time is written within
 /// this time, in milliseconds.
 pub const RETAINED_DEFER_MILLIS: u64 = 10_000;
@@ -24,7 +26,7 @@ pub const RETAINED_DEFER_MILLIS: u64 = 10_000;
 /// acknowledge meanwhile is never written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// As long as it costs the publisher little, and at most for [`AUTO_HOLD_MILLIS_MAX`].
+    /// As long as it costs the publisher little, and at most for [`AUTO_HOLD_EXTENDED_MILLIS_MAX`].
     Auto,
     /// So many milliseconds.
     Millis(u32),

@@ -1,0 +1,78 @@
+//! How long a queue takes to settle a message. For a bridge that is the way to the central broker and back.
+//!
+//! The estimate is the recent peak, since one late message causes a commit. It falls once per round trip, not
+//! with each message: a pack or a backlog settles many at once, and the youngest of them says nothing about
+//! the next one.
+
+use tidegate_model::Wall;
+
+/// Any longer lag counts as this one, in milliseconds. No hold is that long.
+pub(crate) const LAG_MILLIS_MAX: u16 = 1_000;
+
+/// See the module's text.
+#[derive(Debug)]
+pub(crate) struct Lag {
+    peak_millis: u16,
+    /// When the peak last changed.
+    measured_at: Wall,
+    /// The last settlement, or the arrival of a message in the empty queue.
+    progress_at: Wall,
+}
+
+impl Default for Lag {
+    fn default() -> Self {
+        Self { peak_millis: LAG_MILLIS_MAX, measured_at: Wall(0), progress_at: Wall(0) }
+    }
+}
+
+impl Lag {
+    /// The consumer has settled a message.
+    #[inline]
+    pub(crate) fn on_settle(&mut self, published: Wall, now: Wall) {
+        let millis = millis_between(published, now);
+        if millis >= self.peak_millis || published >= self.measured_at {
+            (self.peak_millis, self.measured_at) = (millis.max(self.peak_millis - self.peak_millis / 8), now);
+        }
+        self.progress_at = now;
+    }
+
+    /// A message has joined the queue. Returns the milliseconds in which it is expected to be settled.
+    #[inline]
+    pub(crate) fn on_enqueue(&mut self, is_alone: bool, now: Wall) -> u16 {
+        if is_alone {
+            self.progress_at = now;
+        }
+        self.peak_millis.max(millis_between(self.progress_at, now))
+    }
+}
+
+#[inline]
+fn millis_between(earlier: Wall, later: Wall) -> u16 {
+    later.millis_since(earlier).min(LAG_MILLIS_MAX.into()) as u16
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A message each second up to the 20th, settled after 300 ms.
+    fn steady() -> Lag {
+        let mut lag = Lag::default();
+        (1..20).for_each(|second| lag.on_settle(Wall(second * 1000), Wall(second * 1000 + 300)));
+        lag
+    }
+
+    #[test]
+    fn the_silence_of_a_consumer_counts_only_while_it_has_messages() {
+        let mut lag = steady();
+        assert_eq!(lag.on_enqueue(true, Wall(60_000)), 300);
+        assert_eq!(lag.on_enqueue(false, Wall(60_700)), 700);
+    }
+
+    #[test]
+    fn the_youngest_messages_of_a_pack_do_not_lower_the_estimate() {
+        let mut lag = steady();
+        (20_000..30_000).step_by(10).for_each(|published| lag.on_settle(Wall(published), Wall(30_000)));
+        assert_eq!(lag.on_enqueue(true, Wall(30_010)), LAG_MILLIS_MAX);
+    }
+}
