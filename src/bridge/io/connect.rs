@@ -16,6 +16,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::error::{ConnectError, LookupError};
+use super::meter::Meter;
+use super::tcp::MeteredStream;
 use crate::config::LinkConfig;
 
 /// Addresses of one name that are tried.
@@ -106,11 +108,12 @@ fn start(lookup: &Lookup, host: &str, port: u16) -> Result<oneshot::Receiver<Ans
 pub async fn connect(
     found: Vec<SocketAddr>,
     config: &LinkConfig,
-) -> Result<(TcpStream, SocketAddr, Vec<SocketAddr>), ConnectError> {
+    meter: &Meter,
+) -> Result<(MeteredStream, SocketAddr, Vec<SocketAddr>), ConnectError> {
     let mut last = ConnectError::NoAddress;
     let mut targets = found.into_iter().take(SOCKET_ADDRESSES_MAX);
     while let Some(target) = targets.next() {
-        match connect_to(target, config).await {
+        match connect_to(target, config, meter).await {
             Ok(stream) => return Ok((stream, target, targets.collect())),
             Err(why) => last = why,
         }
@@ -122,14 +125,18 @@ pub async fn connect(
 ///
 /// # Errors
 /// The socket cannot be set up, or the peer does not accept within `connect_timeout`.
-pub(crate) async fn connect_to(target: SocketAddr, config: &LinkConfig) -> Result<TcpStream, ConnectError> {
+pub(crate) async fn connect_to(
+    target: SocketAddr,
+    config: &LinkConfig,
+    meter: &Meter,
+) -> Result<MeteredStream, ConnectError> {
     let limit = Duration::from_millis(config.connect_timeout_millis);
     let socket = socket_for(target, config)?;
-    let stream = timeout(limit, socket.connect(target))
+    let stream = timeout(limit, MeteredStream::connect(socket, target, meter))
         .await
         .map_err(|_| ConnectError::Timeout { address: target, millis: config.connect_timeout_millis })?
         .map_err(|e| ConnectError::Failed(target, e))?;
-    set_options(&stream, config).map_err(|e| ConnectError::SocketOptions(target, e))?;
+    set_options(stream.tcp(), config).map_err(|e| ConnectError::SocketOptions(target, e))?;
     Ok(stream)
 }
 

@@ -11,8 +11,8 @@ use tokio::sync::Mutex;
 use super::connect::{Lookup, Resolver, connect};
 use super::credentials::{Login, fetch};
 use super::error::DialError;
+use super::meter::Meter;
 use super::socket::Wire;
-use super::tcp::TcpHandle;
 use super::tls::TlsClient;
 use super::tunnel::{Step, Tunnel};
 use crate::config::LinkConfig;
@@ -38,12 +38,14 @@ pub(crate) struct Dialer {
     config: Arc<LinkConfig>,
     resolver: Arc<Mutex<Resolver>>,
     tls: Arc<TlsClient>,
+    meter: Meter,
 }
 
 impl Dialer {
-    /// For the addresses of this bridge.
-    pub(crate) fn new(config: Arc<LinkConfig>, lookup: Lookup) -> Self {
-        Self { config, resolver: Arc::new(Mutex::new(Resolver::new(lookup))), tls: Arc::default() }
+    /// For the addresses of this bridge. Its lookups and connections count in `meter`.
+    pub(crate) fn new(config: Arc<LinkConfig>, lookup: Lookup, meter: Meter) -> Self {
+        let resolver = Arc::new(Mutex::new(Resolver::new(meter.counting(lookup))));
+        Self { config, resolver, tls: Arc::default(), meter }
     }
 
     /// The bridge has other addresses. An attempt in progress is not affected.
@@ -86,12 +88,12 @@ impl Dialer {
 
     /// Opens the TCP connection.
     pub(crate) fn connect(&self, index: usize, found: Vec<SocketAddr>) -> Dialing {
-        let Self { config, resolver, tls } = self.clone();
+        let Self { config, resolver, tls, meter } = self.clone();
         Box::pin(async move {
-            match connect(found, &config).await {
+            match connect(found, &config, &meter).await {
                 Ok((stream, peer, rest)) => {
-                    let tcp = TcpHandle::of(&stream);
-                    let tunnel = Tunnel { config, index, resolver, tls, peer, rest, tcp, done: Step::Tcp };
+                    let (tcp, done) = (stream.handle(), Step::Tcp);
+                    let tunnel = Tunnel { config, index, resolver, tls, meter, peer, rest, tcp, done };
                     DialStep::Reached(Box::new(tunnel), Box::new(stream))
                 }
                 Err(error) => DialStep::Failed(at_proxy(&config, error.into())),

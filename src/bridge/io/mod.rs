@@ -12,10 +12,12 @@ pub mod diagnose;
 mod dial;
 mod error;
 mod logins;
+pub(crate) mod meter;
 mod nats_tls;
 pub mod port;
 mod ports;
 pub(crate) mod probe;
+mod sock_diag;
 mod socket;
 mod tcp;
 mod tls;
@@ -46,6 +48,7 @@ use connect::{Lookup, system_lookup};
 use credentials::CredentialsError;
 use dial::{DialStep, Dialer, Dialing, advance};
 use logins::Logins;
+use meter::{Meter, MeterReader};
 use port::PortRequests;
 use ports::Ports;
 use probe::{ProbeError, Prober, Probing};
@@ -124,6 +127,8 @@ pub(crate) struct LinkTask {
     config: Arc<LinkConfig>,
     uplink: Uplink,
     lookup: Lookup,
+    meter: Meter,
+    meter_reader: MeterReader,
     dialer: Dialer,
     logins: Logins,
     /// Probes home; `None` while a probe runs, and where there is no other address.
@@ -146,14 +151,16 @@ impl LinkTask {
         let seed = RandomState::new().build_hasher().finish();
         let mut uplink = Uplink::new(config.clone(), seed);
         uplink.link.share_account(status.account().clone());
-        let config = Arc::new(config);
+        let (config, meter) = (Arc::new(config), Meter::default());
         Self {
             uplink,
             logins: Logins::new(config.clone()),
-            dialer: Dialer::new(config.clone(), lookup.clone()),
+            dialer: Dialer::new(config.clone(), lookup.clone(), meter.clone()),
             prober: (config.addresses.len() > 1)
-                .then(|| Box::new(Prober::new(config.clone(), lookup.clone(), clock))),
+                .then(|| Box::new(Prober::new(config.clone(), lookup.clone(), meter.clone(), clock))),
             lookup,
+            meter_reader: MeterReader::new(meter.clone()),
+            meter,
             probing: None,
             closing: None,
             config,
@@ -236,7 +243,8 @@ impl LinkTask {
     /// Sets the timer to the link's next deadline. An earlier setting may stay: waking for nothing is
     /// harmless and rarer than deadlines that move.
     fn arm(&self, mut timer: Pin<&mut Sleep>, stop_by: Option<Instant>) {
-        let link = self.uplink.next_deadline().map(|at| self.clock.instant(at));
+        let link = Mono::earliest([self.uplink.next_deadline(), self.meter_reader.next_deadline()]);
+        let link = link.map(|at| self.clock.instant(at));
         let far = Instant::now() + Duration::from_secs(3600);
         let wanted = link.into_iter().chain(stop_by).fold(far, Instant::min).into();
         if timer.is_elapsed() || wanted < timer.deadline() {
@@ -288,7 +296,8 @@ impl LinkTask {
         self.dialer.relist(Arc::clone(&self.config));
         // Home is the same, so a running probe may go on.
         if self.prober.is_none() && self.probing.is_none() && self.config.addresses.len() > 1 {
-            let prober = Prober::new(Arc::clone(&self.config), self.lookup.clone(), self.clock);
+            let (lookup, meter) = (self.lookup.clone(), self.meter.clone());
+            let prober = Prober::new(Arc::clone(&self.config), lookup, meter, self.clock);
             self.prober = Some(Box::new(prober));
         }
     }
@@ -335,15 +344,18 @@ impl LinkTask {
             self.date_due = now.mono.plus_millis(READ_EVERY_MILLIS);
             self.uplink.link.set_calendar(system.calendar());
         }
-        self.change_connection();
+        self.change_connection(now);
         self.note_login();
+        if let Some(bytes) = self.meter_reader.poll(now.mono, || self.socket.as_ref()?.unacked_bytes()) {
+            self.uplink.link.handle_wire_bytes(bytes, now);
+        }
         if let Some(socket) = &mut self.socket {
             if self.uplink.wants_send_queue(now) {
                 self.uplink.handle_send_queue(socket.unacked_bytes(), now);
             }
             self.uplink.fill(&mut socket.output, now);
         }
-        self.change_connection();
+        self.change_connection(now);
         if let Some(how) = self.uplink.link.poll_probe(now) {
             // An earlier probe may go on. Its answer does as well.
             if let Some(prober) = self.prober.take() {
@@ -364,7 +376,7 @@ impl LinkTask {
         }
     }
 
-    fn change_connection(&mut self) {
+    fn change_connection(&mut self, now: Now) {
         while let Some(transport) = self.uplink.poll_transport() {
             self.logins.closed();
             match self.socket.take() {
@@ -378,6 +390,14 @@ impl LinkTask {
                 Transport::Close | Transport::Leave => None,
                 Transport::Connect(index) => Some(self.begin_attempt(index)),
             };
+            self.tell_wire_bytes(now);
+        }
+    }
+
+    /// Tells the link everything that is counted so far.
+    fn tell_wire_bytes(&mut self, now: Now) {
+        if let Some(bytes) = self.meter_reader.take() {
+            self.uplink.link.handle_wire_bytes(bytes, now);
         }
     }
 
@@ -391,7 +411,13 @@ impl LinkTask {
 
     /// Disconnects on both sides, within a bound.
     async fn disconnect(&mut self, ports: &mut Ports) {
-        self.uplink.link.finish_shutdown(self.status.ends_for_good(), self.clock.now());
+        let now = self.clock.now();
+        // A last reading, before the link stores its count.
+        if let Some(socket) = &self.socket {
+            socket.unacked_bytes();
+        }
+        self.tell_wire_bytes(now);
+        self.uplink.link.finish_shutdown(self.status.ends_for_good(), now);
         self.pump(ports);
         let flush = async {
             ports.commands.tell_all(|| self.uplink.link.poll_local()).await;

@@ -13,6 +13,7 @@ use super::connect::Lookup;
 use super::credentials::fetch;
 use super::dial::Dialer;
 use super::error::DialError;
+use super::meter::Meter;
 use super::socket::{Socket, Turn, Wire};
 use crate::config::LinkConfig;
 use crate::orders::Credentials;
@@ -50,9 +51,9 @@ pub(crate) struct Prober {
 
 impl Prober {
     /// For this bridge.
-    pub(crate) fn new(config: Arc<LinkConfig>, lookup: Lookup, clock: LinkClock) -> Self {
+    pub(crate) fn new(config: Arc<LinkConfig>, lookup: Lookup, meter: Meter, clock: LinkClock) -> Self {
         // Its own dialer: a lookup that hangs must not block the bridge itself.
-        let dialer = Dialer::new(config.clone(), lookup);
+        let dialer = Dialer::new(config.clone(), lookup, meter);
         Self { login_probe: LoginProbe::new(&config), dialer, config, clock }
     }
 

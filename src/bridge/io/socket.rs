@@ -66,6 +66,7 @@ impl Socket {
     }
 
     /// Bytes of the output that the peer's TCP has not acknowledged. `None`: the kernel does not tell.
+    /// The same reading corrects the meter.
     pub fn unacked_bytes(&self) -> Option<usize> {
         Some(self.tcp.unacked_bytes()? + self.output.len())
     }

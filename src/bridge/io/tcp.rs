@@ -1,111 +1,208 @@
-//! The TCP socket below a connection's TLS, WebSocket and proxy layers: its send queue, and its reset.
-//!
-//! The length of the send queue comes from sock_diag(7), as `ss` reads it. The ioctl for it would need
-//! `unsafe`, and `/proc/net/tcp` lists every connection of the machine for each reading.
+//! The TCP socket below a connection's TLS, WebSocket and proxy layers: its bytes on the uplink, its send
+//! queue, and its reset.
 
-use std::time::Duration;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
 use socket2::{SockRef, Socket};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpSocket, TcpStream};
 
-/// A second descriptor of a TCP socket. The connection stays open until both are dropped.
-#[derive(Debug, Default)]
-pub struct TcpHandle(Option<Socket>);
+use super::meter::{LOCAL_MAX, Meter, Tally};
+use super::sock_diag::{self, Reading};
 
-impl TcpHandle {
-    /// Without a free descriptor the handle knows nothing and does nothing.
-    pub fn of(stream: &TcpStream) -> Self {
-        Self(SockRef::from(stream).try_clone().ok())
+/// Reads of a new connection after each of which the kernel is asked. A peer that rejects a handshake or a
+/// login often resets the connection, and the kernel tells nothing about it afterwards.
+const CHECKED_READS: u8 = 8;
+
+/// A TCP connection whose bytes count in a [`Meter`].
+#[derive(Debug)]
+pub struct MeteredStream {
+    stream: TcpStream,
+    connection: Arc<Connection>,
+    checked_reads_left: u8,
+}
+
+impl MeteredStream {
+    /// Connects `socket` to `peer`. The attempt counts too if it fails, or if the future is dropped.
+    ///
+    /// # Errors
+    /// Those of connect(2).
+    pub async fn connect(socket: TcpSocket, peer: SocketAddr, meter: &Meter) -> io::Result<Self> {
+        let connection = Arc::new(Connection {
+            socket: SockRef::from(&socket).try_clone().ok(),
+            peer,
+            meter: meter.clone(),
+            state: Mutex::new(State { tally: Tally::new(peer.is_ipv4()), phase: Phase::Connecting }),
+            began: Instant::now(),
+        });
+        let result = socket.connect(peer).await;
+        connection.end_handshake(result.as_ref().err());
+        Ok(Self { stream: result?, connection, checked_reads_left: CHECKED_READS })
     }
 
+    /// For socket options.
+    pub fn tcp(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    /// A handle that stays usable when other layers own the stream.
+    pub fn handle(&self) -> TcpHandle {
+        TcpHandle(Some(Arc::clone(&self.connection)))
+    }
+
+    fn count_written(&self, bytes: usize) -> usize {
+        self.connection.change(|state| state.tally.handle_written(bytes));
+        bytes
+    }
+}
+
+impl AsyncRead for MeteredStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        self.connection.change(|state| state.tally.handle_read(buffer.filled().len() - before));
+        if self.checked_reads_left > 0 {
+            self.checked_reads_left -= 1;
+            self.connection.read_kernel();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for MeteredStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes).map_ok(|bytes| self.count_written(bytes))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices).map_ok(|bytes| self.count_written(bytes))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // Once the peer has closed too, the kernel tells nothing.
+        self.connection.read_kernel();
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+/// Refers to the socket of a [`MeteredStream`]. The connection stays open until both are dropped.
+#[derive(Debug, Default)]
+pub struct TcpHandle(Option<Arc<Connection>>);
+
+impl TcpHandle {
     /// Bytes that were written and that the peer has not acknowledged. `None`: the kernel does not tell.
+    /// The same reading corrects the meter.
     pub fn unacked_bytes(&self) -> Option<usize> {
-        send_queue(self.0.as_ref()?)
+        Some(self.0.as_ref()?.read_kernel()?.unacked_bytes)
     }
 
     /// Makes the close discard what the peer has not acknowledged, and send RST. After an ordinary close the
     /// kernel would go on sending it, in front of the next login.
     pub fn abort(&self) {
-        if let Some(socket) = self.0.as_ref().filter(|_| self.unacked_bytes() != Some(0)) {
-            // This fails only for a connection that is gone already.
-            drop(socket.set_linger(Some(Duration::ZERO)));
+        let Some(connection) = self.0.as_ref().filter(|_| self.unacked_bytes() != Some(0)) else { return };
+        // This fails only for a connection that is gone already.
+        if connection.socket.as_ref().is_some_and(|socket| socket.set_linger(Some(Duration::ZERO)).is_ok()) {
+            connection.change(|state| {
+                state.tally.handle_aborted();
+                state.phase = Phase::Counted;
+            });
         }
     }
 }
 
-#[cfg(not(target_os = "linux"))]
-fn send_queue(_: &Socket) -> Option<usize> {
-    None
+#[derive(Debug)]
+struct Connection {
+    /// A second descriptor, so that the last reading comes before the close. `None`: none was free, and the
+    /// count is an estimate.
+    socket: Option<Socket>,
+    peer: SocketAddr,
+    meter: Meter,
+    state: Mutex<State>,
+    began: Instant,
 }
 
-#[cfg(target_os = "linux")]
-use sock_diag::send_queue;
+#[derive(Debug)]
+struct State {
+    tally: Tally,
+    phase: Phase,
+}
 
-/// The layouts are those of `linux/netlink.h` and `linux/inet_diag.h`.
-#[cfg(target_os = "linux")]
-mod sock_diag {
-    use std::io::Read;
-    use std::net::{IpAddr, SocketAddr};
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Connecting,
+    Open,
+    /// The tally is final.
+    Counted,
+}
 
-    use bytes::BufMut;
-    use socket2::{Domain, Protocol, Socket, Type};
-
-    const AF_INET: u8 = 2;
-    const AF_INET6: u8 = 10;
-    const AF_NETLINK: i32 = 16;
-    const IPPROTO_TCP: u8 = 6;
-    const NETLINK_SOCK_DIAG: i32 = 4;
-    const SOCK_DIAG_BY_FAMILY: u16 = 20;
-    const NLM_F_REQUEST: u16 = 1;
-    /// `nlmsghdr` and `inet_diag_req_v2`.
-    const REQUEST_BYTES: u32 = 16 + 56;
-    /// Offset of `nlmsg_type` in the reply.
-    const TYPE_AT: usize = 4;
-    /// Offset of `idiag_wqueue` in the reply.
-    const WQUEUE_AT: usize = 16 + 60;
-
-    pub(crate) fn send_queue(tcp: &Socket) -> Option<usize> {
-        let (local, peer) = (tcp.local_addr().ok()?.as_socket()?, tcp.peer_addr().ok()?.as_socket()?);
-        let interface = if peer.is_ipv4() { tcp.device_index_v4() } else { tcp.device_index_v6() };
-        let interface = interface.ok().flatten().map_or(0, u32::from);
-        let (domain, protocol) = (Domain::from(AF_NETLINK), Protocol::from(NETLINK_SOCK_DIAG));
-        let mut netlink = Socket::new(domain, Type::DGRAM.nonblocking(), Some(protocol)).ok()?;
-        // The kernel queues its reply before this call returns.
-        netlink.send(&request(local, peer, interface)).ok()?;
-        let mut reply = [0; 256];
-        let length = netlink.read(&mut reply).ok()?;
-        let reply = &reply[..length];
-        let kind = u16::from_ne_bytes(*reply.get(TYPE_AT..)?.first_chunk()?);
-        let bytes = u32::from_ne_bytes(*reply.get(WQUEUE_AT..)?.first_chunk()?);
-        (kind == SOCK_DIAG_BY_FAMILY).then_some(bytes as usize)
-    }
-
-    /// Asks for the one socket with these ends.
-    fn request(local: SocketAddr, peer: SocketAddr, interface: u32) -> Vec<u8> {
-        let mut out = Vec::with_capacity(REQUEST_BYTES as usize);
-        out.put_u32_ne(REQUEST_BYTES);
-        out.put_u16_ne(SOCK_DIAG_BY_FAMILY);
-        out.put_u16_ne(NLM_F_REQUEST);
-        // Sequence number and port of the sender.
-        out.put_bytes(0, 8);
-        out.put_slice(&[if peer.is_ipv4() { AF_INET } else { AF_INET6 }, IPPROTO_TCP, 0, 0]);
-        // In any state.
-        out.put_u32_ne(u32::MAX);
-        out.put_u16(local.port());
-        out.put_u16(peer.port());
-        for end in [local, peer] {
-            match end.ip() {
-                IpAddr::V4(ip) => {
-                    out.put_slice(&ip.octets());
-                    out.put_bytes(0, 12);
-                }
-                IpAddr::V6(ip) => out.put_slice(&ip.octets()),
+impl Connection {
+    fn end_handshake(&self, error: Option<&io::Error>) {
+        let elapsed = self.began.elapsed();
+        self.change(|state| {
+            state.phase = if error.is_none() { Phase::Open } else { Phase::Counted };
+            match error.map(io::Error::kind) {
+                None => state.tally.handle_connected(elapsed),
+                // Without a route no SYN has left.
+                Some(kind) if kind != io::ErrorKind::ConnectionRefused && elapsed < LOCAL_MAX => {}
+                Some(_) => state.tally.handle_refused(elapsed),
             }
+        });
+    }
+
+    fn ask_kernel(&self) -> Option<Reading> {
+        sock_diag::read(self.socket.as_ref()?, self.peer)
+    }
+
+    /// Corrects the tally.
+    fn read_kernel(&self) -> Option<Reading> {
+        let reading = self.ask_kernel()?;
+        if let Some(counters) = &reading.counters {
+            self.change(|state| state.tally.handle_reading(counters));
         }
-        out.put_u32_ne(interface);
-        // INET_DIAG_NOCOOKIE.
-        out.put_bytes(0xff, 8);
-        out
+        Some(reading)
+    }
+
+    /// Enters in the meter what `change` does to the tally.
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = state.tally.total();
+        let result = change(&mut state);
+        self.meter.replace(before, state.tally.total());
+        result
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        match self.change(|state| state.phase) {
+            Phase::Connecting => {
+                let counters = self.ask_kernel().and_then(|reading| reading.counters);
+                self.change(|state| state.tally.handle_unanswered(self.began.elapsed(), counters.as_ref()));
+            }
+            Phase::Open => _ = self.read_kernel(),
+            Phase::Counted => {}
+        }
     }
 }
 
@@ -113,19 +210,34 @@ mod sock_diag {
 mod tests {
     use std::io::ErrorKind;
 
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
 
-    /// A connection whose peer has not read, with full buffers.
-    async fn stalled() -> (TcpStream, TcpStream, usize) {
+    async fn pair(meter: &Meter) -> (MeteredStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (far, _) = listener.accept().await.unwrap();
-        near.writable().await.unwrap();
-        let written = std::iter::from_fn(|| near.try_write(&[0; 1 << 16]).ok()).sum();
+        let (socket, peer) = (TcpSocket::new_v4().unwrap(), listener.local_addr().unwrap());
+        let near = MeteredStream::connect(socket, peer, meter).await.unwrap();
+        (near, listener.accept().await.unwrap().0)
+    }
+
+    /// A connection whose peer has not read, with full buffers.
+    async fn stalled() -> (MeteredStream, TcpStream, usize) {
+        let (near, far) = pair(&Meter::default()).await;
+        near.tcp().writable().await.unwrap();
+        let written = std::iter::from_fn(|| near.tcp().try_write(&[0; 1 << 16]).ok()).sum();
         (near, far, written)
+    }
+
+    /// 200 requests of 10 bytes, each with an answer of 30.
+    async fn converse(near: &mut MeteredStream, far: &mut TcpStream) {
+        for _ in 0..200 {
+            near.write_all(&[0; 10]).await.unwrap();
+            far.read_exact(&mut [0; 10]).await.unwrap();
+            far.write_all(&[0; 30]).await.unwrap();
+            near.read_exact(&mut [0; 30]).await.unwrap();
+        }
     }
 
     /// Emulators and minimal kernels lack sock_diag.
@@ -137,7 +249,7 @@ mod tests {
     #[tokio::test]
     async fn the_send_queue_holds_what_the_peer_has_not_taken() {
         let (near, mut far, written) = stalled().await;
-        let handle = TcpHandle::of(&near);
+        let handle = near.handle();
         let Some(unacked) = handle.unacked_bytes() else { return assert!(!has_sock_diag()) };
         assert!((1..=written).contains(&unacked), "{unacked} of {written}");
         far.read_exact(&mut vec![0; written]).await.unwrap();
@@ -147,11 +259,55 @@ mod tests {
     #[tokio::test]
     async fn an_aborted_connection_sends_nothing_more() {
         let (near, mut far, written) = stalled().await;
-        TcpHandle::of(&near).abort();
+        near.handle().abort();
         drop(near);
         let mut read = Vec::new();
         let end = far.read_to_end(&mut read).await;
         assert_eq!(end.unwrap_err().kind(), ErrorKind::ConnectionReset);
         assert!(read.len() < written);
+    }
+
+    /// `ss` reads the counters of the peer's socket, with its own knowledge of their layout.
+    #[tokio::test]
+    async fn the_count_is_what_the_peer_has_seen_with_the_headers_of_each_segment() {
+        let meter = Meter::default();
+        let (mut near, mut far) = pair(&meter).await;
+        converse(&mut near, &mut far).await;
+        if near.handle().unacked_bytes().is_none() {
+            return assert!(!has_sock_diag());
+        }
+        let (from, to) = (far.local_addr().unwrap(), far.peer_addr().unwrap());
+        let ends = ["-tin", "src", &from.to_string(), "dst", &to.to_string()];
+        let Ok(ss) = std::process::Command::new("ss").args(ends).output() else { return };
+        let words = String::from_utf8(ss.stdout).unwrap();
+        let header = if words.split_whitespace().any(|word| word == "ts") { 52 } else { 40 };
+        let sum = meter.sum();
+        for (counted, payload, key) in [(sum.sent, 2000, "segs_in:"), (sum.received, 6000, "segs_out:")] {
+            let segments = words.split_whitespace().find_map(|word| word.strip_prefix(key)).unwrap();
+            let seen = payload + segments.parse::<u64>().unwrap() * header;
+            assert!((seen..seen * 105 / 100).contains(&counted), "{counted} for {seen}: {words}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_is_reset_before_a_reading_counts_all_the_same() {
+        let meter = Meter::default();
+        let (mut near, mut far) = pair(&meter).await;
+        converse(&mut near, &mut far).await;
+        SockRef::from(&far).set_linger(Some(Duration::ZERO)).unwrap();
+        drop(far);
+        assert!(near.read(&mut [0]).await.is_err());
+        drop(near);
+        let sum = meter.sum();
+        assert!(sum.sent > 200 * (10 + 40) && sum.received > 200 * (30 + 40), "{sum:?}");
+    }
+
+    #[tokio::test]
+    async fn a_refused_attempt_counts_its_syn_and_the_answer() {
+        let (meter, closed) = (Meter::default(), TcpSocket::new_v4().unwrap());
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let socket = TcpSocket::new_v4().unwrap();
+        assert!(MeteredStream::connect(socket, closed.local_addr().unwrap(), &meter).await.is_err());
+        assert!(meter.sum().sent >= 60 && meter.sum().received >= 40, "{:?}", meter.sum());
     }
 }

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::connect::{Resolver, connect_to};
 use super::credentials::{CredentialsError, password};
 use super::error::DialError;
+use super::meter::Meter;
 use super::nats_tls;
 use super::socket::{Wire, unread};
 use super::tcp::TcpHandle;
@@ -44,6 +45,7 @@ pub struct Tunnel {
     /// For a proxy that looks no names up.
     pub resolver: Arc<Mutex<Resolver>>,
     pub tls: Arc<TlsClient>,
+    pub meter: Meter,
     /// Whom the TCP connection is to: the central broker or the proxy.
     pub peer: SocketAddr,
     /// Other addresses of the same name, which were not tried.
@@ -121,8 +123,8 @@ impl Tunnel {
         let found = self.resolver.lock().await.resolve(host, *port, limit).await;
         let found = found.map_err(|error| DialError::LookupForProxy { proxy: proxy.to_string(), error })?;
         let ip = found.first().map(|address| address.ip().to_string()).unwrap_or_default();
-        let stream = Box::new(connect_to(self.peer, &self.config).await?);
-        self.tcp = TcpHandle::of(&stream);
+        let stream = Box::new(connect_to(self.peer, &self.config, &self.meter).await?);
+        self.tcp = stream.handle();
         proxy_handshake(proxy, stream, &ip, *port, kind).await
     }
 }

@@ -19,6 +19,7 @@ use super::connect::system_lookup;
 use super::credentials::fetch;
 use super::dial::{DialStep, Dialer};
 use super::error::{ConnectError, DialError, LookupError};
+use super::meter::Meter;
 use super::probe::LOGINS_MAX;
 use super::socket::Wire;
 use super::tls::{Distrust, TlsClient};
@@ -164,7 +165,7 @@ impl Diagnosis {
     }
 
     async fn run_as(&self, login: &Credentials, report: Report<'_>) -> Result<(), Failure> {
-        let dialer = Dialer::new(Arc::clone(&self.config), system_lookup());
+        let dialer = Dialer::new(Arc::clone(&self.config), system_lookup(), Meter::default());
         let found = match dialer.resolve(self.index).await {
             DialStep::Resolved(_, found) => found,
             other => return Err(failed_at(Step::Dns, other)),

@@ -1,0 +1,217 @@
+//! Counts what the carrier counts for one bridge: the IP bytes of its connections, attempts, probes and name
+//! lookups, in both directions.
+//!
+//! Each connection keeps a [`Tally`] and enters its changes in the bridge's [`Meter`]. The [`MeterReader`]
+//! says when the kernel is asked, and what is new for the link. A reading may lower the sum; what the link
+//! was told too much is set against the next bytes.
+
+mod tally;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use tidegate_model::Mono;
+
+use super::connect::Lookup;
+use crate::WireBytes;
+pub use tally::Tally;
+
+/// What ends sooner than this has not crossed an uplink: a cache has answered, or there is no route.
+pub const LOCAL_MAX: Duration = Duration::from_millis(2);
+/// Time between two readings while bytes move, in milliseconds.
+const BUSY_READING_MILLIS: u64 = 1_000;
+/// The same on a silent connection, where the peer's TCP may still send keep-alives.
+const IDLE_READING_MILLIS: u64 = 60_000;
+/// New bytes that the link is told without waiting for a reading.
+const UNTOLD_BYTES_MAX: u64 = 2_000;
+/// A DNS message without its name: IPv6, UDP, header, question and EDNS.
+const DNS_MESSAGE_BYTES: u64 = 40 + 8 + 12 + 6 + 11;
+/// An address in a DNS answer.
+const DNS_ADDRESS_BYTES: u64 = 28;
+/// An alias in a DNS answer, or the SOA record of an empty one.
+const DNS_OTHER_BYTES: u64 = 80;
+/// A lookup asks for IPv4 and for IPv6 addresses.
+const DNS_QUERIES: u64 = 2;
+/// After so many seconds the system's resolver asks again.
+const DNS_RETRY_SECS: u64 = 5;
+
+/// The sum over everything that a bridge has sent and received. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Meter(Arc<Sum>);
+
+#[derive(Debug, Default)]
+struct Sum {
+    sent: AtomicU64,
+    received: AtomicU64,
+}
+
+impl Meter {
+    /// The sum now.
+    pub fn sum(&self) -> WireBytes {
+        WireBytes {
+            sent: self.0.sent.load(Ordering::Relaxed),
+            received: self.0.received.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Counts bytes that belong to no tally.
+    fn add(&self, bytes: WireBytes) {
+        self.replace(WireBytes::default(), bytes);
+    }
+
+    /// A part of the sum has changed, upward or downward.
+    pub fn replace(&self, old: WireBytes, new: WireBytes) {
+        self.0.sent.fetch_add(new.sent.wrapping_sub(old.sent), Ordering::Relaxed);
+        self.0.received.fetch_add(new.received.wrapping_sub(old.received), Ordering::Relaxed);
+    }
+
+    /// `lookup`, with an estimate of its DNS messages.
+    pub fn counting(&self, lookup: Lookup) -> Lookup {
+        let meter = self.clone();
+        Arc::new(move |host, port| {
+            let began = Instant::now();
+            let found = lookup(host, port);
+            meter.add(lookup_bytes(host, found.as_ref().map_or(0, Vec::len), began.elapsed()));
+            found
+        })
+    }
+}
+
+fn lookup_bytes(host: &str, addresses: usize, elapsed: Duration) -> WireBytes {
+    if elapsed < LOCAL_MAX {
+        return WireBytes::default();
+    }
+    let queries = DNS_QUERIES * (DNS_MESSAGE_BYTES + host.len() as u64);
+    WireBytes {
+        sent: queries * (1 + elapsed.as_secs() / DNS_RETRY_SECS),
+        received: queries + DNS_QUERIES * DNS_OTHER_BYTES + addresses as u64 * DNS_ADDRESS_BYTES,
+    }
+}
+
+/// Reads a [`Meter`] for the link. The driver calls [`poll`](Self::poll) in each turn, and has a turn at
+/// [`next_deadline`](Self::next_deadline).
+#[derive(Debug)]
+pub struct MeterReader {
+    meter: Meter,
+    told: WireBytes,
+    /// The sum at the last reading. `None`: it has changed since, or bytes were in flight.
+    settled: Option<WireBytes>,
+    due: Option<Mono>,
+}
+
+impl MeterReader {
+    /// For a meter that has counted nothing yet.
+    pub fn new(meter: Meter) -> Self {
+        Self { meter, told: WireBytes::default(), settled: Some(WireBytes::default()), due: None }
+    }
+
+    /// When the next reading is due.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        self.due
+    }
+
+    /// What is new, if it is much or a reading is due. `read_kernel` corrects the tally of the open
+    /// connection and returns its unacknowledged bytes; `None`: there is none, or the kernel does not tell.
+    #[inline]
+    pub fn poll(&mut self, now: Mono, read_kernel: impl FnOnce() -> Option<usize>) -> Option<WireBytes> {
+        let sum = self.meter.sum();
+        if self.settled.take_if(|settled| *settled != sum).is_some() {
+            self.due = Mono::earliest([self.due, Some(now.plus_millis(BUSY_READING_MILLIS))]);
+        }
+        if self.due.is_some_and(|due| due <= now) {
+            self.schedule(read_kernel(), now);
+            return self.take();
+        }
+        let new = self.untold(sum);
+        if new.total() < UNTOLD_BYTES_MAX { None } else { self.take() }
+    }
+
+    /// Everything that is new.
+    pub fn take(&mut self) -> Option<WireBytes> {
+        let new = self.untold(self.meter.sum());
+        self.told =
+            WireBytes { sent: self.told.sent + new.sent, received: self.told.received + new.received };
+        (new != WireBytes::default()).then_some(new)
+    }
+
+    /// The last reading of a busy time comes after a whole pause of silence, so that it finds the delayed
+    /// acknowledgements too.
+    fn schedule(&mut self, unacked_bytes: Option<usize>, now: Mono) {
+        let is_busy = self.settled.is_none() || unacked_bytes > Some(0);
+        self.settled = Some(self.meter.sum());
+        let pause = if is_busy { BUSY_READING_MILLIS } else { IDLE_READING_MILLIS };
+        self.due = unacked_bytes.map(|_| now.plus_millis(pause));
+    }
+
+    fn untold(&self, sum: WireBytes) -> WireBytes {
+        WireBytes {
+            sent: sum.sent.saturating_sub(self.told.sent),
+            received: sum.received.saturating_sub(self.told.received),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(sent: u64) -> WireBytes {
+        WireBytes { sent, received: 0 }
+    }
+
+    fn at(millis: u64) -> Mono {
+        Mono(0).plus_millis(millis)
+    }
+
+    #[test]
+    fn a_stream_is_told_in_steps_and_the_kernel_is_asked_once_a_second() {
+        let meter = Meter::default();
+        let mut reader = MeterReader::new(meter.clone());
+        let (mut told, mut readings) = (0, 0);
+        for millis in 0..10_500 {
+            meter.add(sent(100));
+            let read_kernel = || {
+                readings += 1;
+                Some(0)
+            };
+            told += reader.poll(at(millis), read_kernel).map_or(0, |new| new.sent);
+            assert!(meter.sum().sent - told < UNTOLD_BYTES_MAX);
+        }
+        assert_eq!(readings, 10);
+    }
+
+    #[test]
+    fn readings_go_on_while_bytes_are_in_flight_and_become_rare_in_silence() {
+        let meter = Meter::default();
+        let mut reader = MeterReader::new(meter.clone());
+        meter.add(sent(100));
+        assert_eq!(reader.poll(at(0), || unreachable!()), None);
+        assert_eq!(reader.poll(at(1000), || Some(48)), Some(sent(100)));
+        for (millis, unacked, next) in [(2000, Some(48), Some(3000)), (3000, Some(0), Some(63_000))] {
+            assert_eq!(reader.poll(at(millis), || unacked), None);
+            assert_eq!(reader.next_deadline(), next.map(at));
+        }
+        assert_eq!((reader.poll(at(63_000), || None), reader.next_deadline()), (None, None));
+    }
+
+    #[test]
+    fn what_was_told_too_much_is_set_against_the_next_bytes() {
+        let meter = Meter::default();
+        let mut reader = MeterReader::new(meter.clone());
+        meter.add(sent(500));
+        assert_eq!(reader.take(), Some(sent(500)));
+        meter.replace(sent(500), sent(400));
+        assert_eq!(reader.take(), None);
+        meter.add(sent(130));
+        assert_eq!(reader.take(), Some(sent(30)));
+    }
+
+    #[test]
+    fn a_lookup_counts_each_of_its_queries_unless_a_cache_has_answered() {
+        let bytes = |millis| lookup_bytes("mqtt.example.com", 1, Duration::from_millis(millis));
+        assert_eq!(bytes(0), WireBytes::default());
+        assert_eq!((bytes(60).sent, bytes(10_000).sent), (186, 3 * 186));
+        assert!(bytes(60).received > bytes(60).sent);
+    }
+}
