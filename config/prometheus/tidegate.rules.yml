@@ -44,6 +44,18 @@ groups:
         annotations:
           summary: "A message has waited more than 15 minutes for the bridge {{ $labels.bridge }} of {{ $labels.instance }}"
           description: "tidegate status says whether it is offline, stuck, rejected or too slow."
+      - alert: TidegateBudgetHolding
+        expr: tidegate_bridge_budget_held_seconds > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The data budget of {{ $labels.bridge }} of {{ $labels.instance }} has held messages back for {{ $value | humanizeDuration }}"
+          description: "They wait on its disk. tidegate status says what budget would do."
+      - alert: TidegateBudgetExceeded
+        expr: tidegate_bridge_data_period_bytes > tidegate_bridge_budget_bytes
+        labels: { severity: critical }
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} of {{ $labels.instance }} has used {{ $value | humanize }}B, more than its data budget"
+          description: "The carrier may cut the uplink. tidegate status names the cause."
       - alert: TidegateQueueBacklogOld
         expr: tidegate_queue_oldest_age_seconds{queue=~"[$]queue/.*", queue!="$queue/dead-letters"} > 3600
         labels: { severity: warning }
@@ -106,6 +118,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The backlog of {{ $labels.gateway }} was {{ $value | humanizeDuration }} old at its last report"
+      - alert: TidegateGatewayBudgetShort
+        expr: >-
+          tidegate_gateway_data_forecast_bytes > tidegate_gateway_budget_bytes
+          unless tidegate_gateway_data_period_bytes > tidegate_gateway_budget_bytes
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} of {{ $labels.gateway }} is going to exceed its data budget"
+      - alert: TidegateGatewayBudgetExceeded
+        expr: tidegate_gateway_data_period_bytes > tidegate_gateway_budget_bytes
+        labels: { severity: critical }
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} of {{ $labels.gateway }} has used {{ $value | humanize }}B, more than its data budget"
       - alert: TidegateGatewayDiskFullSoon
         expr: tidegate_gateway_disk_full_in_seconds < 7 * 86400
         for: 1h

@@ -16,6 +16,7 @@ mod removed_rules;
 mod renamed;
 mod retained;
 mod tokens;
+mod usage;
 
 use std::io::Write;
 

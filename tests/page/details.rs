@@ -18,7 +18,7 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
     let Some(program) = chromium() else { return };
     let config = format!(
         "[[bridge]]\nname = 'dc'\nurl = 'mqtt://127.0.0.1:{}'\nclient_id = 'gateway'\n\
-         [[bridge.out]]\nfilter = 'plant/#'\nremote_prefix = 'site/'\n",
+         budget = {{ bytes = '20MB' }}\n[[bridge.out]]\nfilter = 'plant/#'\nremote_prefix = 'site/'\n",
         free_port()
     );
     let gateway =
@@ -61,6 +61,9 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
 
     browser.value("location.hash = '#bridge/dc'");
     for text in ["1 message is queued", "site/plant/#", "ongoing", "Sent per day"] {
+        shows(&mut browser, text);
+    }
+    for text in ["This period", "Budget\n20 MB, ", "other programs"] {
         shows(&mut browser, text);
     }
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);

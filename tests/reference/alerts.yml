@@ -230,3 +230,29 @@ tests:
         eval_time: 75m
         exp_samples:
           - { labels: '{alertname="TidegateUnpackIdle"}', value: 1 }
+  - name: a bridge runs short of its data budget and then exceeds it; one without a budget raises nothing
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_bridge_budget_bytes{instance="a", bridge="dc"}', values: 5000x600 }
+      - { series: 'tidegate_bridge_budget_held_seconds{instance="a", bridge="dc"}', values: 0+60x600 }
+      - { series: 'tidegate_bridge_data_period_bytes{instance="a", bridge="dc"}', values: 0+10x600 }
+      - { series: 'tidegate_bridge_data_period_bytes{instance="a", bridge="lan"}', values: 9000x600 }
+      - { series: 'tidegate_gateway_budget_bytes{gateway="g", bridge="dc"}', values: 5000x600 }
+      - { series: 'tidegate_gateway_data_forecast_bytes{gateway="g", bridge="dc"}', values: 6000x600 }
+      - { series: 'tidegate_gateway_data_period_bytes{gateway="g", bridge="dc"}', values: 0+10x600 }
+      - { series: 'tidegate_gateway_data_period_bytes{gateway="g", bridge="lan"}', values: 9000x600 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 400m
+        exp_samples:
+          - { labels: '{alertname="TidegateBudgetHolding"}', value: 1 }
+          - { labels: '{alertname="TidegateGatewayBudgetShort"}', value: 1 }
+      - expr: *firing
+        eval_time: 550m
+        exp_samples:
+          - { labels: '{alertname="TidegateBudgetHolding"}', value: 1 }
+          - { labels: '{alertname="TidegateBudgetExceeded"}', value: 1 }
+          - { labels: '{alertname="TidegateGatewayBudgetExceeded"}', value: 1 }

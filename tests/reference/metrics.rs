@@ -19,8 +19,8 @@ pub(super) fn full_status() -> Status {
         "queues": [{ "name": "NAME", "oldest_age_ms": 1, "dropped": some }],
         "work": { "transactions": some },
         "store": { "syncs": some, "bytes_written": some, "backlogs": [{}] },
-        "bridges": [{ "ledger": { "dropped": some } }],
-        "links": [{ "name": "bridge/broker", "handovers": some, "counters": some }],
+        "bridges": [{ "name": "bridge", "ledger": { "dropped": some } }],
+        "links": [{ "name": "bridge/broker", "handovers": some, "counters": some, "usage": { "budget": {} } }],
         "upstreams": [{}],
         "unpack": {},
         "memory": { "tracked": some },
@@ -29,7 +29,10 @@ pub(super) fn full_status() -> Status {
 }
 
 fn full_fleet() -> FleetSnapshot {
-    let report = json!({ "v": 1, "problems": ["some"], "in": 1, "oldest_s": 1, "full_in_d": 1, "bridges": { "b": { "matched": 1 } } });
+    let report = json!({
+        "v": 1, "problems": ["some"], "in": 1, "oldest_s": 1, "full_in_d": 1,
+        "bridges": { "b": { "matched": 1 } }, "data_kb": { "b": { "budget": 1 } },
+    });
     let mut table = Table::default();
     table.receive("g/online", b"1", 0);
     table.receive("g/health", report.to_string().as_bytes(), 0);

@@ -13,7 +13,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use tidegate_model::SharedSort;
 
-use super::report::Report;
+use super::report::{DataKilobytes, Report};
 use super::table::{Gateway, GatewayState, Table};
 use crate::report::metrics::PREFIX;
 
@@ -32,6 +32,7 @@ type Family = (&'static str, Option<Unit>, &'static str, fn(&Gateway) -> Option<
 const SECONDS: Option<Unit> = Some(Unit::Seconds);
 const BYTES: Option<Unit> = Some(Unit::Bytes);
 const DAY_SECS: f64 = 86_400.0;
+const KILOBYTE: f64 = 1e3;
 const MEGABYTE: f64 = 1e6;
 
 #[rustfmt::skip]
@@ -56,6 +57,17 @@ const FAMILIES: &[Family] = &[
     ("gateway_written_last_day", BYTES, "Bytes written to the disk in the last 24 hours", |g| said(g, |r| real(r.written_mb_d) * MEGABYTE)),
     ("gateway_devices", None, "Devices that are connected", |g| said(g, |r| real(r.devices))),
     ("gateway_away_last_day", SECONDS, "Time in the last 24 hours in which the bridge was offline", |g| said(g, |r| real(r.away_s_d))),
+];
+
+/// One metric in bytes for each bridge of a gateway: name, help, and its value in kilobytes.
+type DataFamily = (&'static str, &'static str, fn(&DataKilobytes) -> Option<u64>);
+
+#[rustfmt::skip]
+const DATA_FAMILIES: &[DataFamily] = &[
+    ("gateway_data_today", "IP bytes of a bridge in both directions since 00:00 UTC; the traffic of other programs is not counted", |d| Some(d.today)),
+    ("gateway_data_period", "IP bytes of a bridge in this period: the month of its budget, or else the calendar month", |d| Some(d.period)),
+    ("gateway_data_forecast", "IP bytes of a bridge at the end of this period, if its traffic goes on as it has", |d| Some(d.forecast)),
+    ("gateway_budget", "The data budget of a bridge in this period, with what operators have granted; absent without a budget", |d| d.budget),
 ];
 
 fn said(gateway: &Gateway, value: fn(&Report) -> f64) -> Option<f64> {
@@ -102,6 +114,10 @@ impl Collector for FleetSnapshot {
         let terms = gateways.iter().flat_map(|(name, gateway)| ledgers(name, gateway)).collect();
         let help = "The ledger of each bridge since the gateway started; a term that is 0 is absent";
         encode(&mut encoder, ("gateway_ledger_messages", None, help), terms)?;
+        for (name, help, read) in DATA_FAMILIES {
+            let samples = gateways.iter().flat_map(|(gateway, known)| data(gateway, known, *read)).collect();
+            encode(&mut encoder, (name, BYTES.as_ref(), help), samples)?;
+        }
         let versions = gateways.iter().filter_map(|(name, gateway)| {
             let version = gateway.report.as_ref()?.version.clone();
             Some((vec![("gateway", (*name).to_owned()), ("version", version)], 1.0))
@@ -128,6 +144,14 @@ fn ledgers(name: &str, gateway: &Gateway) -> Vec<(Labels, f64)> {
         (vec![("gateway", name.to_owned()), ("bridge", bridge.clone()), ("term", term.clone())], real(*count))
     };
     terms.map(sample).collect()
+}
+
+/// One figure of the data usage of a gateway's bridges.
+fn data(name: &str, gateway: &Gateway, read: fn(&DataKilobytes) -> Option<u64>) -> Vec<(Labels, f64)> {
+    let sample = |(bridge, data): (&String, &DataKilobytes)| {
+        Some((vec![("gateway", name.to_owned()), ("bridge", bridge.clone())], real(read(data)?) * KILOBYTE))
+    };
+    gateway.report.iter().flat_map(|report| &report.data_kb).filter_map(sample).collect()
 }
 
 type Labels = Vec<(&'static str, String)>;
@@ -160,6 +184,7 @@ mod tests {
             problems: vec!["login_refused:a".into(), "login_refused:b".into()],
             full_in_d: Some(2),
             bridges: [("dc".to_owned(), [("matched".to_owned(), 7)].into())].into(),
+            data_kb: [("dc".to_owned(), DataKilobytes { period: 12, ..DataKilobytes::default() })].into(),
             version: "0.2.0".into(),
             ..Report::default()
         };
@@ -170,6 +195,7 @@ mod tests {
         for line in [
             "tidegate_fleet_connected 1.0",
             r#"tidegate_gateway_ledger_messages{gateway="g1",bridge="dc",term="matched"} 7.0"#,
+            r#"tidegate_gateway_data_period_bytes{gateway="g1",bridge="dc"} 12000.0"#,
             r#"tidegate_gateway_up{gateway="g1"} 1.0"#,
             r#"tidegate_gateway_disk_full_in_seconds{gateway="g1"} 172800.0"#,
             r#"tidegate_gateway_problem{gateway="g1",problem="login_refused"} 1.0"#,
@@ -180,6 +206,7 @@ mod tests {
         assert!(
             !text.contains("gateway_oldest_age_seconds{") && !text.lines().any(|l| l.starts_with("forged"))
         );
+        assert!(!text.contains("gateway_budget"));
         for (name, ..) in FAMILIES {
             assert!(!["_bytes", "_seconds", "_total"].iter().any(|end| name.ends_with(end)), "{name}");
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tidegate_model::status::DataUsage;
 
 use crate::report::overview::problems::DISK_FULL;
 
@@ -12,7 +13,7 @@ pub const VERSION: u32 = 1;
 pub(crate) const PROBLEMS_MAX: usize = 8;
 /// Bytes of one problem.
 pub(crate) const PROBLEM_BYTES_MAX: usize = 64;
-/// Ledgers of one report. Those of further bridges are added up under [`OTHER_BRIDGES`].
+/// Bridges of one report. The ledgers and the data of further ones are added up under [`OTHER_BRIDGES`].
 pub(crate) const LEDGERS_MAX: usize = 4;
 /// No bridge has this name.
 pub(crate) const OTHER_BRIDGES: &str = "*";
@@ -61,6 +62,37 @@ pub struct Report {
     pub devices: u64,
     /// Seconds that the bridge was offline in the last 24 hours.
     pub away_s_d: u64,
+    /// The data usage of each bridge, by its name.
+    pub data_kb: BTreeMap<String, DataKilobytes>,
+}
+
+/// IP bytes of a bridge in both directions, in units of 1,000. The traffic of other programs is not counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataKilobytes {
+    /// Since 00:00 UTC.
+    pub today: u64,
+    /// In the month of the budget, or else in the calendar month.
+    pub period: u64,
+    /// At the end of that month.
+    pub forecast: u64,
+    /// With its grants. Left out without a budget, and under `*`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub budget: Option<u64>,
+}
+
+impl DataKilobytes {
+    /// Adds the count of a bridge, but not its budget.
+    pub(crate) fn add(&mut self, usage: &DataUsage) {
+        self.today += kilobytes(usage.today_bytes);
+        self.period += kilobytes(usage.period_bytes);
+        self.forecast += kilobytes(usage.forecast_bytes);
+    }
+}
+
+/// Rounded up.
+pub(crate) fn kilobytes(bytes: u64) -> u64 {
+    bytes.div_ceil(1000)
 }
 
 impl Report {

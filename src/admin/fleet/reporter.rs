@@ -12,7 +12,10 @@ use std::time::Duration;
 use heapless::Deque;
 use tidegate_model::refusals::text::plain;
 
-use super::report::{DEGRADED, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION};
+use super::report::{
+    DEGRADED, DataKilobytes, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION,
+    kilobytes,
+};
 use crate::Overview;
 use crate::report::overview::{Problem, Severity};
 
@@ -133,6 +136,7 @@ impl Reporter {
             written_mb_d: disk.written_day_bytes / 1_000_000,
             devices: flow.devices,
             away_s_d: self.hours.iter().map(|(_, away)| away).sum::<u64>() / 1000,
+            data_kb: data(overview),
         }
     }
 }
@@ -149,8 +153,22 @@ fn ledgers(overview: &Overview) -> BTreeMap<String, BTreeMap<String, u64>> {
     ledgers
 }
 
+fn data(overview: &Overview) -> BTreeMap<String, DataKilobytes> {
+    let mut data: BTreeMap<String, DataKilobytes> = BTreeMap::new();
+    for (at, bridge) in overview.bridges.iter().enumerate() {
+        let Some(usage) = &bridge.usage else { continue };
+        let is_named = at < LEDGERS_MAX;
+        let sum = data.entry(if is_named { &bridge.name } else { OTHER_BRIDGES }.to_owned()).or_default();
+        sum.add(usage);
+        sum.budget = usage.budget.filter(|_| is_named).map(|budget| kilobytes(budget.total_bytes()));
+    }
+    data
+}
+
 #[cfg(test)]
 mod tests {
+    use tidegate_model::status::{BudgetStatus, DataUsage};
+
     use super::*;
     use crate::report::overview::{BridgeView, LinkView};
 
@@ -225,12 +243,20 @@ mod tests {
         let mut ledger = tidegate_model::status::Terms { matched: 1 << 32, ..Default::default() };
         ledger.dropped =
             tidegate_model::DropCause::ALL.map(|cause| (cause.code().to_owned(), 1 << 32)).into();
-        let bridge =
-            |n| BridgeView { name: format!("{n:064}"), ledger: ledger.clone(), ..BridgeView::default() };
+        let budget = Some(BudgetStatus { bytes: 5_000_000_000, ..BudgetStatus::default() });
+        let usage = Some(DataUsage { period_bytes: 4_000_000_000, budget, ..DataUsage::default() });
+        let bridge = |n| BridgeView {
+            name: format!("{n:064}"),
+            ledger: ledger.clone(),
+            usage,
+            ..BridgeView::default()
+        };
         overview.bridges = (0..16).map(bridge).collect();
         let report = reporter().sample(&overview).unwrap();
         assert!(report.to_json().len() < tidegate_bridge::presence::REPORT_BYTES_MAX);
         assert_eq!(report.bridges.values().map(|terms| terms["dropped_queue_full"]).sum::<u64>(), 16 << 32);
+        let data = |name: &str| (report.data_kb[name].period, report.data_kb[name].budget);
+        assert_eq!((data(&"0".repeat(64)), data("*")), ((4_000_000, Some(5_000_000)), (48_000_000, None)));
     }
 
     #[test]

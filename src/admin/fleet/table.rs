@@ -178,6 +178,8 @@ fn read(payload: &[u8]) -> Option<Report> {
         (shown(bridge), terms.iter().take(TERMS_MAX).map(|(term, count)| (shown(term), *count)).collect())
     });
     report.bridges = ledgers.collect();
+    let data = report.data_kb.iter().take(LEDGERS_MAX + 1).map(|(bridge, data)| (shown(bridge), *data));
+    report.data_kb = data.collect();
     report.version = plain(&report.version, VERSION_BYTES_MAX).into_string();
     report.state = if report.state == DEGRADED { DEGRADED } else { "ready" }.to_owned();
     Some(report)

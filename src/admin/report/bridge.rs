@@ -165,7 +165,7 @@ impl BridgeEnvelope {
             counters: link.counters.by_name(),
         };
         let bridge = BridgeDetails {
-            summary: BridgeView::new(bridge, watch),
+            summary: BridgeView::new(bridge, status, watch),
             dropped_topics: bridge.dropped_topics.clone(),
             // The central brokers of a bridge share its rules.
             rules: links().find_map(setup).map(|setup| setup.rules.clone()).unwrap_or_default(),

@@ -15,8 +15,8 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 use tidegate_model::status::{
-    BacklogSnapshot, BridgeStatus, ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity,
-    Terms, UnpackStatus, UpstreamsStatus,
+    BacklogSnapshot, BridgeStatus, ByCause, DataUsage, HealthState, LinkSnapshot, QueueStatus, Status,
+    StoreCapacity, Terms, UnpackStatus, UpstreamsStatus,
 };
 
 /// What every name starts with.
@@ -114,6 +114,14 @@ impl Samples {
     fn bridges(&mut self, status: &Status, read: fn(&BridgeStatus) -> u64) {
         for bridge in &status.bridges {
             self.with([("bridge", &bridge.name)], Value::Whole(read(bridge)));
+        }
+    }
+
+    fn usage(&mut self, status: &Status, read: fn(&DataUsage) -> Option<Value>) {
+        for bridge in &status.bridges {
+            if let Some(value) = super::usage::of_bridge(status, &bridge.name).as_ref().and_then(read) {
+                self.with([("bridge", &bridge.name)], value);
+            }
         }
     }
 
@@ -271,6 +279,13 @@ families! {
     "bridge_no_rule_messages" GAUGE None, "Waiting messages whose rule was removed", |s, out| out.bridges(s, |b| b.no_rule.as_ref().map_or(0, |left| left.messages));
     "bridge_retained_deletions_missed" COUNTER None, "Deletions of retained values that may never reach the central broker", |s, out| out.bridges(s, |b| b.retained_deletions_missed);
     "bridge_oldest_age" GAUGE SECONDS, "Age of the oldest message that the bridge has to send; 0 when there is none", bridge_ages;
+    "bridge_data_today" GAUGE BYTES, "IP bytes of the bridge in both directions since 00:00 UTC; the traffic of other programs is not counted", |s, out| out.usage(s, |u| Some(Value::Whole(u.today_bytes)));
+    "bridge_data_period" GAUGE BYTES, "IP bytes of the bridge in this period: the month of its budget, or else the calendar month", |s, out| out.usage(s, |u| Some(Value::Whole(u.period_bytes)));
+    "bridge_data_period_received" GAUGE BYTES, "The part of this period's IP bytes that came from the central broker", |s, out| out.usage(s, |u| Some(Value::Whole(u.period_received_bytes)));
+    "bridge_data_forecast" GAUGE BYTES, "IP bytes of the bridge at the end of this period, if its traffic goes on as it has", |s, out| out.usage(s, |u| Some(Value::Whole(u.forecast_bytes)));
+    "bridge_data_period_left" GAUGE SECONDS, "Time until this period ends", |s, out| out.usage(s, |u| Some(seconds(u.period_left_ms)));
+    "bridge_budget" GAUGE BYTES, "The data budget of this period, with what operators have granted; absent without a budget", |s, out| out.usage(s, |u| Some(Value::Whole(u.budget?.total_bytes())));
+    "bridge_budget_held" GAUGE SECONDS, "Time since messages have waited for the budget; 0 when none does", |s, out| out.usage(s, |u| Some(seconds(u.budget?.held.map_or(0, |held| held.age_ms))));
 
     "link_events" COUNTER None, "All counters of the connection to a central broker, by name", |s, out| out.links_by(s, "event", |l| l.counters.by_name());
     "link_up" GAUGE None, "1 when the central broker is connected", |s, out| out.links(s, |l| u64::from(l.connected_since.is_some()));

@@ -11,3 +11,4 @@ pub mod refused;
 pub mod sys_topics;
 pub mod table;
 mod unpack;
+mod usage;

@@ -35,6 +35,7 @@ pub fn figures(status: &Status) -> String {
     status.upstreams.iter().for_each(|sharing| upstreams(&mut out, sharing, now));
     status.bridges.iter().for_each(|bridge| ledger(&mut out, bridge));
     links(&mut out, &status.links, now);
+    status.bridges.iter().for_each(|bridge| usage(&mut out, status, &bridge.name));
     let unpacked = status.unpack.iter().flat_map(|unpack| {
         ["unpack"].into_iter().chain(std::iter::repeat("")).zip(super::unpack::lines(unpack))
     });
@@ -257,6 +258,13 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
         for remark in refused.chain(link.remarks.iter().cloned()) {
             line(out, "", &format!("- {}", printable(&remark, CAUSE_BYTES_MAX)));
         }
+    }
+}
+
+fn usage(out: &mut String, status: &Status, bridge: &str) {
+    let mut label = format!("data {}", printable(bridge, NAME_CHARS_MAX));
+    for text in super::usage::of_bridge(status, bridge).iter().flat_map(super::usage::lines) {
+        line(out, &std::mem::take(&mut label), &text);
     }
 }
 

@@ -23,7 +23,7 @@ mod watch;
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::status::{
-    BridgeStatus, HealthState, QueueStatus, Status, Terms, UnpackStatus, dropped_when_full,
+    BridgeStatus, DataUsage, HealthState, QueueStatus, Status, Terms, UnpackStatus, dropped_when_full,
 };
 
 pub use problems::{CertificateEnd, StalledSession, health, problems};
@@ -305,10 +305,12 @@ pub struct BridgeView {
     pub backlog_per_s: Option<f64>,
     /// When the backlog is sent if it goes on like this. `None`: it does not shrink.
     pub drain_s: Option<u64>,
+    /// What a carrier counts for it. `None`: it is no longer in the configuration.
+    pub usage: Option<DataUsage>,
 }
 
 impl BridgeView {
-    pub(crate) fn new(bridge: &BridgeStatus, watch: &Watch) -> Self {
+    pub(crate) fn new(bridge: &BridgeStatus, status: &Status, watch: &Watch) -> Self {
         let change = watch.trends.of(bridge).and_then(|trend| trend.change());
         Self {
             name: bridge.name.clone(),
@@ -316,6 +318,7 @@ impl BridgeView {
             oldest_ms: bridge.oldest_ms,
             backlog_per_s: change.map(|change| change.per_s()),
             drain_s: change.and_then(|change| change.drain_s()).filter(|_| bridge.backlog() > 0),
+            usage: super::usage::of_bridge(status, &bridge.name),
         }
     }
 }
@@ -437,7 +440,7 @@ impl Overview {
                 written_day_bytes: watch.written_of_day(status.store.bytes_written_total()),
                 written_per_day_bytes: watch.written_per_day(),
             },
-            bridges: status.bridges.iter().map(|bridge| BridgeView::new(bridge, watch)).collect(),
+            bridges: status.bridges.iter().map(|bridge| BridgeView::new(bridge, status, watch)).collect(),
             links: links.collect(),
             queues: queues.map(|queue| queue_view(queue, facts, watch)).collect(),
             queues_total: status.queues_total.count,

@@ -1,6 +1,7 @@
 // Numbers, sizes, durations and dates as text. Dates are in the browser's time zone.
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+const DATA_UNITS = ['B', 'kB', 'MB', 'GB', 'TB'];
 export const DAY_MS = 86_400_000;
 
 /** @param {number | null} value */
@@ -20,6 +21,13 @@ export function size(bytes) {
   let unit = 0;
   for (; bytes >= 1024 && unit < UNITS.length - 1; unit++) bytes /= 1024;
   return `${number(bytes)} ${UNITS[unit]}`;
+}
+
+/** In the decimal units that carriers use. @param {number} bytes */
+export function dataSize(bytes) {
+  let unit = 0;
+  for (; bytes >= 999.95 && unit < DATA_UNITS.length - 1; unit++) bytes /= 1000;
+  return `${bytes.toLocaleString('en', { maximumFractionDigits: 1 })} ${DATA_UNITS[unit]}`;
 }
 
 /** A line does not break between the two. @param {number} count @param {string} unit */

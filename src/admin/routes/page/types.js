@@ -92,7 +92,25 @@
  * @property {Record<string, number>} dropped
  */
 
-/** @typedef {{ name: string, ledger: Terms, oldest_ms: number | null, drain_s: number | null }} BridgeView */
+/**
+ * @typedef {object} DataUsage
+ * @property {number} today_bytes
+ * @property {number} period_bytes
+ * @property {number} period_received_bytes
+ * @property {number} forecast_bytes
+ * @property {number} period_left_ms
+ * @property {{ bytes: number, granted_bytes: number, pack_delay_ms: number,
+ *   held: { age_ms: number, only_low: boolean } | null } | null} budget
+ */
+
+/**
+ * @typedef {object} BridgeView
+ * @property {string} name
+ * @property {Terms} ledger
+ * @property {number | null} oldest_ms
+ * @property {number | null} drain_s
+ * @property {DataUsage | null} usage
+ */
 /** @typedef {BridgeView & { dropped_topics: Record<string, string>, rules: RuleView[], links: LinkDetails[] }} BridgeDetails */
 
 /**

@@ -1,14 +1,14 @@
-// One bridge: connections, outages, certificates, data volume, rules and ledger.
+// One bridge: connections, outages, certificates, data usage, rules and ledger.
 
 import { get, send } from '../api.js';
 import { h } from '../dom.js';
-import { DAY_MS, capitalized, counted, date, duration, number, packed, sentence, size, timestamp } from '../format.js';
+import { DAY_MS, capitalized, counted, dataSize, date, duration, number, packed, sentence, size, timestamp } from '../format.js';
 import { table } from '../list.js';
 import { link } from '../route.js';
 import { isOperator } from '../state.js';
 import { actions, button, columns, foldedList, hint, note, pill, properties, section, topicText } from '../widgets.js';
 
-/** @import { BridgeDetails, BridgeView, LinkDetails, LinkView, Overview, RuleView } from '../types.js' */
+/** @import { BridgeDetails, BridgeView, DataUsage, LinkDetails, LinkView, Overview, RuleView } from '../types.js' */
 
 /** Problems that are shown with their bridge. */
 export const LINK_PROBLEMS = ['link_away', 'link_login'];
@@ -43,8 +43,9 @@ export async function loadBridge({ name }) {
       [rules(bridge.rules), bridge.links.map((one) => [
         section('outages', titled('Outages since the start', one), outages(one)),
         section('connection', titled('Connection', one), connection(one, now))])],
-      [ledger(bridge, 'Ledger since the start', bridge.dropped_topics),
-        bridge.links.map((one) => section('volume', titled('Data volume', one), volume(one)))]),
+      [bridge.usage && section('usage', 'Data usage', usage(bridge.usage)),
+        ledger(bridge, 'Ledger since the start', bridge.dropped_topics),
+        bridge.links.map((one) => section('volume', titled('Message volume', one), volume(one)))]),
   ];
 }
 
@@ -152,6 +153,29 @@ function connection(one, now) {
     ...certificates,
     one.token_expires != null && ['Token', expiry(one.token_expires, now)],
   ]);
+}
+
+/** What the carrier counts. @param {DataUsage} data */
+function usage({ today_bytes: today, period_bytes: used, period_received_bytes: received, forecast_bytes: forecast,
+  period_left_ms: left, budget }) {
+  const total = budget ? budget.bytes + budget.granted_bytes : Infinity;
+  const detail = (/** @type {string} */ text, /** @type {string} */ more, style = '') =>
+    h('div', {}, h('span', { class: style }, text), h('small', {}, more));
+  return [
+    properties([
+      ['Today', detail(dataSize(today), 'Since 00:00 UTC')],
+      ['This period', detail(dataSize(used), `${dataSize(used - received)} sent, ${dataSize(received)} received`)],
+      ['Forecast', detail(dataSize(forecast), `The period ends in ${duration(left)}`, forecast > total ? 'warn' : '')],
+      budget && ['Budget', detail(
+        used > total ? `${dataSize(total)}, exceeded by ${dataSize(used - total)}` : `${dataSize(total)}, ${dataSize(total - used)} left`,
+        budget.granted_bytes ? `With ${dataSize(budget.granted_bytes)} granted for this period` : '', used > total ? 'bad' : '')],
+      budget && budget.pack_delay_ms > 0 && ['Packs', `Wait up to ${duration(budget.pack_delay_ms)} longer`],
+      budget && budget.held && ['Held back', h('span', { class: 'warn' },
+        `${budget.held.only_low ? 'Low' : 'Normal and low'} priority, for ${duration(budget.held.age_ms)}`)],
+    ]),
+    h('small', {}, 'As a carrier counts: both directions, with TCP/IP, TLS, pings and failed attempts. ',
+      'The traffic of other programs is not counted.'),
+  ];
 }
 
 /** @param {LinkDetails} one */
