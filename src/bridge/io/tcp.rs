@@ -68,7 +68,11 @@ impl AsyncRead for MeteredStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        let result = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset) {
+            self.connection.change(|state| state.tally.handle_reset());
+        }
+        result?;
         self.connection.change(|state| state.tally.handle_read(buffer.filled().len() - before));
         if self.checked_reads_left > 0 {
             self.checked_reads_left -= 1;
@@ -277,7 +281,7 @@ mod tests {
             return assert!(!has_sock_diag());
         }
         let (from, to) = (far.local_addr().unwrap(), far.peer_addr().unwrap());
-        let ends = ["-tin", "src", &from.to_string(), "dst", &to.to_string()];
+        let ends = ["-tino", "src", &from.to_string(), "dst", &to.to_string()];
         let Ok(ss) = std::process::Command::new("ss").args(ends).output() else { return };
         let words = String::from_utf8(ss.stdout).unwrap();
         let header = if words.split_whitespace().any(|word| word == "ts") { 52 } else { 40 };

@@ -124,7 +124,12 @@ impl Tally {
         self.close_segments = CLOSE_SEGMENTS - u64::from(counters.is_closed_by_peer);
     }
 
-    /// The connection is reset, and the kernel discards what it has not sent.
+    /// The peer has reset the connection. Its reset, and an acknowledgement of ours, replace the close.
+    pub fn handle_reset(&mut self) {
+        self.close_segments = self.close_segments.min(1);
+    }
+
+    /// We reset the connection, and the kernel discards what it has not sent.
     pub fn handle_aborted(&mut self) {
         self.counters.unsent_bytes = 0;
     }
@@ -149,8 +154,10 @@ fn syns_within(elapsed: Duration) -> u64 {
 
 /// The bytes that were sent down in addition to those that have `arrived`. A retransmission shows a loss on
 /// the way up, or on the way down if the peer had the segment already; the higher of the two rates counts.
+/// One duplicate shows nothing: TCP sends it as a probe when an acknowledgement is late.
 fn lost_of(arrived: u64, counters: &TcpCounters) -> u64 {
-    let lost = counters.duplicates.max(counters.retransmitted.saturating_sub(counters.duplicates));
+    let lost =
+        counters.retransmitted.saturating_sub(counters.duplicates).max(counters.duplicates.saturating_sub(1));
     let delivered = counters.data_segments_out.saturating_sub(lost).max(lost * ARRIVED_PER_LOST_MIN).max(1);
     (u128::from(arrived) * u128::from(lost) / u128::from(delivered)) as u64
 }
@@ -206,6 +213,7 @@ mod tests {
         let download = TcpCounters { received_bytes: 9_000_000, ..PINGS };
         let megabytes = |retransmitted| total(true, TcpCounters { retransmitted, ..download }).1 / 1_000_000;
         assert_eq!((megabytes(0), megabytes(10), megabytes(99)), (9, 10, 11));
+        assert!(total(true, TcpCounters { retransmitted: 1, duplicates: 1, ..download }).1 < 9_010_000);
     }
 
     #[test]
