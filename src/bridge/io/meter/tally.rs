@@ -42,8 +42,10 @@ pub struct Tally {
     /// What has crossed the uplink: read from the kernel, and estimated since.
     crossed: WireBytes,
     close_segments: u64,
-    /// The last reading, with counts of segments that do not wrap around. Its unread bytes shrink as they are
-    /// read.
+    /// These show that the uplink was down, not how much it loses.
+    repeated_syns: u64,
+    /// The last reading, without `repeated_syns`, and with counts of segments that do not wrap around. Its
+    /// unread bytes shrink as they are read.
     counters: TcpCounters,
 }
 
@@ -56,6 +58,7 @@ impl Tally {
             header_bytes: ip_header_bytes + TCP_HEADER_BYTES + TIMESTAMP_BYTES,
             crossed: WireBytes::default(),
             close_segments: 0,
+            repeated_syns: 0,
             counters: TcpCounters::default(),
         }
     }
@@ -73,7 +76,7 @@ impl Tally {
     pub fn handle_connected(&mut self, elapsed: Duration) {
         let sent = syns_within(elapsed) * self.syn_bytes() + self.header_bytes;
         self.crossed = WireBytes { sent, received: self.syn_bytes() };
-        self.close_segments = CLOSE_SEGMENTS;
+        (self.close_segments, self.repeated_syns) = (CLOSE_SEGMENTS, syns_within(elapsed) - 1);
     }
 
     /// A reset or an ICMP error has ended the handshake after this time.
@@ -111,6 +114,7 @@ impl Tally {
             segments_out: unwrapped(self.counters.segments_out, counters.segments_out),
             segments_in: unwrapped(self.counters.segments_in, counters.segments_in),
             data_segments_out: unwrapped(self.counters.data_segments_out, counters.data_segments_out),
+            retransmitted: counters.retransmitted.saturating_sub(self.repeated_syns),
             ..*counters
         };
         let counters = &self.counters;
@@ -214,6 +218,14 @@ mod tests {
         let megabytes = |retransmitted| total(true, TcpCounters { retransmitted, ..download }).1 / 1_000_000;
         assert_eq!((megabytes(0), megabytes(10), megabytes(99)), (9, 10, 11));
         assert!(total(true, TcpCounters { retransmitted: 1, duplicates: 1, ..download }).1 < 9_010_000);
+    }
+
+    #[test]
+    fn syns_that_were_repeated_are_no_sign_of_loss() {
+        let mut tally = Tally::new(true);
+        tally.handle_connected(Duration::from_millis(3500));
+        tally.handle_reading(&TcpCounters { retransmitted: 3, ..PINGS });
+        assert_eq!(tally.total().received, total(true, PINGS).1);
     }
 
     #[test]
