@@ -25,6 +25,7 @@ fn existing() -> BTreeSet<String> {
     status.queues.push(queue);
     status.unpack = Some(Default::default());
     status.links.push(LinkSnapshot::default());
+    status.links[0].usage.budget = Some(Default::default());
     status.bridges.push(BridgeStatus::default());
     status.bridges[0].ledger.dropped = some("queue_full");
     (status.traffic.dropped, status.traffic.denied) = (some("expired"), some("login"));
@@ -32,8 +33,9 @@ fn existing() -> BTreeSet<String> {
     (status.store.syncs, status.store.bytes_written) = (some("ring"), some("ring"));
     (status.work.transactions, status.memory.tracked) = (some("committed"), some("ring"));
     let problems = vec!["disk_full".to_owned()];
-    let report =
+    let mut report =
         Report { problems, r#in: Some(1.0), oldest_s: Some(1), full_in_d: Some(1), ..Report::default() };
+    report.data_kb.entry("dc".to_owned()).or_default().budget = Some(1);
     let mut table = Table::default();
     table.receive("g/online", b"1", 0);
     table.receive("g/health", &report.to_json(), 0);

@@ -429,6 +429,8 @@ mod tests {
             LinkSnapshot { name: "dc".into(), connected_since: Some(1), handovers, ..Default::default() };
         status.links.push(link);
         status.links[0].counters.stray_acks = 1;
+        status.links[0].usage.budget = Some(Default::default());
+        status.links[0].usage.period_bytes = 6;
         status.traffic.events.insert("wills".into(), 1);
         let ledger =
             Terms { matched: 8, dropped: [("qos0_offline".to_owned(), 3)].into(), ..Terms::default() };
@@ -460,6 +462,7 @@ mod tests {
             r#"tidegate_queue_oldest_age_seconds{queue="q0"} 0.25"#,
             r#"tidegate_bridge_in_messages_total{bridge="dc",term="matched"} 8"#,
             r#"tidegate_bridge_dropped_messages_total{bridge="dc",cause="qos0_offline"} 3"#,
+            r#"tidegate_bridge_data_period_bytes{bridge="dc"} 6"#,
             r#"tidegate_link_up{link="dc"} 1"#,
             r#"tidegate_link_acked_messages_total{link="two",upstream="a"} 7"#,
             r#"tidegate_upstreams_pause_seconds_total{link="two"} 0.5"#,
