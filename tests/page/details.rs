@@ -66,6 +66,7 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
     for text in ["This period", "Budget\n20 MB, ", "other programs"] {
         shows(&mut browser, text);
     }
+    show(&mut browser, "bridge");
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
 }
 
