@@ -13,7 +13,7 @@ use tidegate_mqtt::ReasonCode;
 
 use crate::harness::{
     Client, Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, Will, eventually,
-    for_all_versions, for_both_versions,
+    for_all_versions, for_both_versions, needs,
 };
 
 /// Made by mosquitto_passwd 2.0.11 in its two ways: the password is "secret".
@@ -526,16 +526,9 @@ fn a_configuration_with_bad_files_does_not_start_and_check_says_so_before() {
     }
 }
 
-/// A program of Mosquitto, if this machine has it.
+/// A program of Mosquitto.
 fn mosquitto(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file());
-    let required = std::env::var_os("CI").is_some() && std::env::var_os("TIDEGATE_ALLOW_SKIP").is_none();
-    assert!(found.is_some() || !required, "{name} is missing; see tests/README.md");
-    if found.is_none() {
-        eprintln!("SKIPPED, NOTHING WAS TESTED: {name} is missing; see tests/README.md");
-    }
-    found
+    needs::mosquitto(|| needs::program(name))
 }
 
 #[test]

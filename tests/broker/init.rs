@@ -325,7 +325,7 @@ fn a_second_run_keeps_the_ca_that_devices_trust() {
         (mode("devices-ca.pem"), mode("devices-ca.key"), mode("server.key") & 0o007),
         (0o644, 0o600, 0)
     );
-    let Some([openssl, _]) = crate::interop::tools::openssl_and_curl() else { return };
+    let Some(openssl) = crate::interop::tools::openssl() else { return };
     let verifies = |address: &str| {
         let mut verify = Command::new(&openssl);
         verify.args(["verify", "-x509_strict", "-purpose", "sslserver", "-CAfile", "devices-ca.pem"]);

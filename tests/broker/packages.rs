@@ -8,7 +8,9 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::harness::{Client, Disk, Login, Message, PATIENCE, Version, eventually, free_port, program};
+use crate::harness::{
+    Client, Disk, Login, Message, PATIENCE, Version, eventually, free_port, needs, program,
+};
 
 /// A file of the repository, with the folders `moved` below `root`.
 fn shipped(name: &str, root: &Path, moved: &[&str]) -> String {
@@ -29,10 +31,7 @@ impl Drop for App {
 /// Lays the Home Assistant app below `root`, with its Supervisor at `supervisor`. Returns what starts it and
 /// logs in. `None`: a tool of the base image is missing.
 fn install_app(root: &Path, supervisor: &str) -> Option<impl Fn() -> (App, Client) + use<>> {
-    if ["jq", "curl"].iter().any(|tool| Command::new(tool).arg("--version").output().is_err()) {
-        eprintln!("there is no jq or no curl: nothing is tested");
-        return None;
-    }
+    needs::peer(|| needs::program("jq").and(needs::program("curl")))?;
     let (root, address) = (root.to_owned(), format!("127.0.0.1:{}", free_port()));
     ["data", "bin", "etc/tidegate"].iter().for_each(|part| fs::create_dir_all(root.join(part)).unwrap());
     let moved =

@@ -8,6 +8,8 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+use super::needs;
+
 /// A mounted ext4; unmounted when it goes away. Keep it longer than what works on it.
 #[derive(Debug)]
 pub struct Disk {
@@ -71,6 +73,7 @@ impl Disk {
     /// As [`mount`](Self::mount), with btrfs: it writes changed blocks to new places, unless a file says
     /// otherwise.
     pub fn btrfs(mebibytes: u64) -> Option<Self> {
+        needs::peer(|| needs::program("mkfs.btrfs"))?;
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (image, at) = (folder.path().join("disk.img"), folder.path().join("disk"));
         let disk = mount_made(&["mkfs.btrfs", "-q", "--mixed"], &image, at, mebibytes);
@@ -97,9 +100,7 @@ impl Disk {
 
     fn or_say(disk: Option<Self>) -> Option<Self> {
         if disk.is_none() {
-            eprintln!(
-                "SKIPPED: no loop device can be mounted here (it takes root, mkfs.ext4 or mkfs.btrfs, and loop devices)"
-            );
+            needs::skip("no file system can be mounted here (it takes root, mkfs.ext4 and loop devices)");
         }
         disk
     }

@@ -209,6 +209,7 @@ impl Gateway {
     /// The command that starts a gateway in `folder` on these ports; its output is appended to the log.
     fn command(&self, port: u16, stomp_port: u16, log: &Path) -> Command {
         let output = OpenOptions::new().create(true).append(true).open(log).expect("a log file");
+        super::needs::descriptors();
         let mut command = Command::new(self.options.program.clone().unwrap_or_else(program));
         command.arg("run").arg("--data-dir").arg(self.folder().join("data"));
         command.arg("--listen").arg(format!("mqtt://127.0.0.1:{port}"));

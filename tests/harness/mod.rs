@@ -13,6 +13,7 @@ mod disk;
 mod gateway;
 mod ledger;
 mod login;
+pub mod needs;
 mod packet;
 mod pages;
 mod pki;

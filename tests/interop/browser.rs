@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::harness::{Client, Login, Message, PATIENCE, Version};
-use crate::interop::tools::{Tools, bundle, chromium};
+use crate::interop::tools::{Clients, bundle, chromium};
 use crate::interop::transports::Webbed;
 
 /// Messages in each direction.
@@ -95,9 +95,9 @@ fn talk(other: &mut Client) {
 }
 
 fn page_echoes(page: &str, package: &str, file: &str, url: impl Fn(&Webbed) -> String) {
-    let (Some(tools), Some(browser)) = (Tools::find(), chromium()) else { return };
+    let (Some(clients), Some(browser)) = (Clients::find(), chromium()) else { return };
     let webbed = Webbed::start();
-    let library = bundle(&tools.node, package, file);
+    let library = bundle(&clients.node, package, file);
     let page = page.replace("ADDRESS", &url(&webbed));
     let mut other = Login::fresh(Version::V5, "other").open(webbed.gateway.address()).unwrap();
     other.subscribe("from/page", 2).unwrap();

@@ -12,7 +12,7 @@ use crate::harness::{
     run_program,
 };
 use crate::interop::device::Device;
-use crate::interop::tools::{self, Tools};
+use crate::interop::tools::{self, Clients};
 
 /// Ended with the test.
 struct Process(Child);
@@ -161,11 +161,11 @@ fn two_node_red_nodes_with_overlapping_topics_get_each_message() {
 #[test]
 fn a_burst_of_mqtt_js_beyond_the_receive_maximum_keeps_its_connection() {
     const BURST: u64 = 3000;
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     let gateway = Gateway::start();
     let reader = Login::persistent(Version::V5, "reader");
     reader.open(gateway.address()).unwrap().subscribe("burst", 1).unwrap();
-    let mut device = Device::mqtt_js(&tools, gateway.address(), "burst", 1);
+    let mut device = Device::mqtt_js(&clients, gateway.address(), "burst", 1);
     // Without a connection it would queue the burst, and send it one by one.
     for total in [1, BURST] {
         device.allow(total);
@@ -196,10 +196,11 @@ fn serves_mbedtls(device: &Path, files: &Path, ca: &str, record_bytes: &str) {
 #[test]
 fn mbedtls_with_small_records_takes_an_rsa_certificate() {
     let folder = tempfile::tempdir().unwrap();
+    let Some(openssl) = tools::openssl() else { return };
     let Some(device) = tools::with_mbedtls(&source("device_mbedtls.c"), folder.path()) else { return };
     let request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=127.0.0.1 -keyout server.key -out server.pem \
                    -addext subjectAltName=DNS:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
-    let made = Command::new("openssl").args(request.split(' ')).current_dir(&folder).output().unwrap();
+    let made = Command::new(openssl).args(request.split(' ')).current_dir(&folder).output().unwrap();
     assert!(made.status.success(), "{made:?}");
     for record_bytes in ["512", "1024"] {
         serves_mbedtls(&device, folder.path(), "server.pem", record_bytes);

@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::harness::{Deadline, PATIENCE};
-use crate::interop::tools::Tools;
+use crate::interop::tools::{Clients, Tools};
 
 /// Messages that `mosquitto_pub` is given at a time.
 const BATCH: u64 = 25;
@@ -49,20 +49,20 @@ fn script(name: &str) -> PathBuf {
 
 impl Device {
     /// paho-mqtt for Python, MQTT 3.1.1.
-    pub fn paho(tools: &Tools, broker: SocketAddr, topic: &str, qos: u8) -> Self {
-        let mut command = Command::new(&tools.python);
+    pub fn paho(clients: &Clients, broker: SocketAddr, topic: &str, qos: u8) -> Self {
+        let mut command = Command::new(&clients.python);
         command.arg("-u").arg(script("device_paho.py"));
         Self::script(command, &broker.port().to_string(), topic, qos)
     }
 
     /// MQTT.js, MQTT 5.0.
-    pub fn mqtt_js(tools: &Tools, broker: SocketAddr, topic: &str, qos: u8) -> Self {
-        Self::mqtt_js_at(tools, &format!("mqtt://{broker}"), None, topic, qos)
+    pub fn mqtt_js(clients: &Clients, broker: SocketAddr, topic: &str, qos: u8) -> Self {
+        Self::mqtt_js_at(clients, &format!("mqtt://{broker}"), None, topic, qos)
     }
 
     /// The same over any transport that its URL names. `ca`: whose certificates it trusts.
-    pub fn mqtt_js_at(tools: &Tools, url: &str, ca: Option<&Path>, topic: &str, qos: u8) -> Self {
-        let mut command = Command::new(&tools.node);
+    pub fn mqtt_js_at(clients: &Clients, url: &str, ca: Option<&Path>, topic: &str, qos: u8) -> Self {
+        let mut command = Command::new(&clients.node);
         command.arg(script("device_mqttjs.js"));
         if let Some(file) = ca {
             command.env("NODE_EXTRA_CA_CERTS", file);

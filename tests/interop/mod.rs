@@ -1,8 +1,7 @@
 //! The gateway between real client libraries and a real central broker.
 //!
-//! Needs `mosquitto` and `mosquitto_pub`, a Python with `paho-mqtt` and `stomp.py` (`TIDEGATE_PYTHON`, else
-//! `python3`), and `node` with the packages `mqtt`, `stompit` and `@stomp/stompjs` (`NODE_PATH`). Where one
-//! is missing the test says so and does not run; in CI (`CI` is set) it fails unless `TIDEGATE_ALLOW_SKIP=1`.
+//! Needs Mosquitto, a Python with `paho-mqtt` and `stomp.py` (`TIDEGATE_PYTHON`, else `python3`), and `node`
+//! with the packages `mqtt`, `stompit` and `@stomp/stompjs` (`NODE_PATH`).
 //! `TIDEGATE_INTEROP_MESSAGES` sets the number of messages of a run.
 
 mod browser;
@@ -24,7 +23,7 @@ mod upstream;
 use crate::harness::{Gateway, GatewayOptions, PATIENCE, Proxy, Random, eventually};
 use device::Device;
 use reader::Reader;
-use tools::Tools;
+use tools::{Clients, Tools};
 use upstream::Upstream;
 
 /// Messages of a run that does not say otherwise, over all devices.
@@ -101,16 +100,17 @@ fn bridged(upstream: &Proxy, protocol: u8) -> Gateway {
 }
 
 /// Three outages of the upstream, three kills of the gateway, three kinds of devices.
-fn nothing_is_lost_on_the_way_to_the_central_broker(tools: &Tools, protocol: u8) {
-    let mut central = Upstream::start(tools);
+fn nothing_is_lost_on_the_way_to_the_central_broker(protocol: u8) {
+    let (Some(tools), Some(clients)) = (Tools::find(), Clients::find()) else { return };
+    let mut central = Upstream::start(&tools);
     let network = Proxy::to(central.address()).unwrap();
     let mut gateway = bridged(&network, protocol);
     let reader = Reader::start(central.address(), "plant/#", 1);
     let random = Random::for_test("interop");
     let devices = vec![
-        Device::mosquitto_pub(tools, gateway.address(), "plant/hall/mosquitto"),
-        Device::paho(tools, gateway.address(), "plant/hall/paho", 1),
-        Device::mqtt_js(tools, gateway.address(), "plant/hall/node", 1),
+        Device::mosquitto_pub(&tools, gateway.address(), "plant/hall/mosquitto"),
+        Device::paho(&clients, gateway.address(), "plant/hall/paho", 1),
+        Device::mqtt_js(&clients, gateway.address(), "plant/hall/node", 1),
     ];
     let mut fleet = Fleet::new(devices, random);
 
@@ -154,26 +154,22 @@ fn nothing_is_lost_on_the_way_to_the_central_broker(tools: &Tools, protocol: u8)
 
 #[test]
 fn nothing_is_lost_on_the_way_to_the_central_broker_over_mqtt_3_1_1() {
-    if let Some(tools) = Tools::find() {
-        nothing_is_lost_on_the_way_to_the_central_broker(&tools, 4);
-    }
+    nothing_is_lost_on_the_way_to_the_central_broker(4);
 }
 
 #[test]
 fn nothing_is_lost_on_the_way_to_the_central_broker_over_mqtt_5() {
-    if let Some(tools) = Tools::find() {
-        nothing_is_lost_on_the_way_to_the_central_broker(&tools, 5);
-    }
+    nothing_is_lost_on_the_way_to_the_central_broker(5);
 }
 
 #[test]
 fn level_2_between_real_clients_and_the_gateway_is_exactly_once_through_kills() {
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     let mut gateway = Gateway::start();
     let reader = Reader::start(gateway.address(), "exact/#", 2);
     let devices = vec![
-        Device::paho(&tools, gateway.address(), "exact/paho", 2),
-        Device::mqtt_js(&tools, gateway.address(), "exact/node", 2),
+        Device::paho(&clients, gateway.address(), "exact/paho", 2),
+        Device::mqtt_js(&clients, gateway.address(), "exact/node", 2),
     ];
     let mut fleet = Fleet::new(devices, Random::for_test("interop at level 2"));
     fleet.step();

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::harness::{Ca, Deadline, Gateway, GatewayOptions, PATIENCE, free_port, run_program};
-use crate::interop::tools::{Tools, openssl_and_curl};
+use crate::interop::tools::{Clients, Tools, openssl_and_curl};
 
 /// A gateway with passwords, rules and listeners of all kinds.
 struct World {
@@ -126,7 +126,7 @@ fn clients_of_mosquitto_are_told_from_each_other_by_what_is_wrong() {
 
 #[test]
 fn openssl_and_curl_are_told_what_is_wrong() {
-    let (Some(_), Some([openssl, curl])) = (Tools::find(), openssl_and_curl()) else { return };
+    let Some([openssl, curl]) = openssl_and_curl() else { return };
     let world = World::start();
     let foreign = Ca::new("somebody else").sign("intruder", world.files.path());
     let (cert, key) = (foreign.0.display().to_string(), foreign.1.display().to_string());
@@ -144,7 +144,7 @@ fn openssl_and_curl_are_told_what_is_wrong() {
 
 #[test]
 fn paho_and_mqtt_js_are_told_what_is_wrong() {
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     let world = World::start();
     let port = world.gateway.address().port();
     let paho = |name: &str, keep_alive: u32, then: &str| {
@@ -157,7 +157,7 @@ fn paho_and_mqtt_js_are_told_what_is_wrong() {
              t = time.time() + 3\n\
              while time.time() < t and c.loop(0.1) == 0: pass\n"
         );
-        world.run(Path::new(&tools.python), &["-c", &script]);
+        world.run(Path::new(&clients.python), &["-c", &script]);
     };
     paho("meter-1", 60, "c.on_connect = lambda c, *a: c.publish('office/1', 'x', 1)");
     world.await_line(&["meter-1 at 127.0.0.1 may not publish to office/1"]);
@@ -172,7 +172,7 @@ fn paho_and_mqtt_js_are_told_what_is_wrong() {
             "const c = require('mqtt').connect('{url}', {{username: 'ann', password: 'secret', reconnectPeriod: 0, {more}}});\
              c.on('error', () => {{}}); setTimeout(() => process.exit(0), 3000)"
         );
-        world.run(&tools.node, &["-e", &script]);
+        world.run(&clients.node, &["-e", &script]);
     };
     js(&format!("ws://127.0.0.1:{}/wrong", world.ws), "clientId: 'panel-1'");
     world.await_line(&["requests the WebSocket path /wrong", "serves /mqtt"]);

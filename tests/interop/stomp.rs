@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 
 use crate::harness::Gateway;
-use crate::interop::tools::Tools;
+use crate::interop::tools::Clients;
 
 fn run(program: impl AsRef<OsStr>, script: &str, arguments: &[&str]) {
     let gateway = Gateway::start();
@@ -18,14 +18,14 @@ fn run(program: impl AsRef<OsStr>, script: &str, arguments: &[&str]) {
 
 #[test]
 fn stomp_py_produces_consumes_returns_and_commits_in_each_version() {
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     for version in ["1.0", "1.1", "1.2"] {
-        run(&tools.python, "client_stomp_py.py", &[version]);
+        run(&clients.python, "client_stomp_py.py", &[version]);
     }
 }
 
 #[test]
 fn stompit_produces_consumes_returns_and_commits() {
-    let Some(tools) = Tools::find() else { return };
-    run(&tools.node, "client_stompit.js", &[]);
+    let Some(clients) = Clients::find() else { return };
+    run(&clients.node, "client_stompit.js", &[]);
 }

@@ -4,7 +4,7 @@ use crate::harness::{Ca, Gateway, GatewayOptions, Random, free_port};
 use crate::interop::Fleet;
 use crate::interop::device::Device;
 use crate::interop::reader::Reader;
-use crate::interop::tools::Tools;
+use crate::interop::tools::Clients;
 
 /// A gateway with a WebSocket listener and one in TLS.
 pub struct Webbed {
@@ -35,14 +35,14 @@ impl Webbed {
 
 #[test]
 fn mqtt_js_over_websockets_is_exactly_once_through_kills() {
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     let mut webbed = Webbed::start();
     let ca = webbed.files.path().join("ca.pem");
     let gateway = &mut webbed.gateway;
     let reader = Reader::start(gateway.address(), "web/#", 2);
     let devices = vec![
-        Device::mqtt_js_at(&tools, &webbed.ws, None, "web/ws", 2),
-        Device::mqtt_js_at(&tools, &webbed.wss, Some(&ca), "web/wss", 2),
+        Device::mqtt_js_at(&clients, &webbed.ws, None, "web/ws", 2),
+        Device::mqtt_js_at(&clients, &webbed.wss, Some(&ca), "web/wss", 2),
     ];
     let mut fleet = Fleet::new(devices, Random::for_test("interop over WebSockets"));
     fleet.step();

@@ -87,7 +87,7 @@ fn addresses_are_dns_names_too_and_earlier_names_stay_unless_they_are_dropped() 
 
 #[test]
 fn a_new_address_takes_one_command_that_changes_one_file() {
-    let Some(_) = tools::openssl_and_curl() else { return };
+    let Some(_) = tools::openssl() else { return };
     let (gateway, port) = serving(initialized(), SERVER_KEYS);
     let folder = gateway.folder();
     let others = ["devices-ca.pem", "devices-ca.key", "server.key", "passwords", "acl", "tidegate.toml"];
@@ -127,7 +127,7 @@ fn a_device_logs_in_with_its_certificate_and_gets_its_own_topics() {
 
 #[test]
 fn the_manuals_commands_serve_firmware_that_knows_only_rsa() {
-    let Some(_) = tools::openssl_and_curl() else { return };
+    let Some(_) = tools::openssl() else { return };
     let folder = initialized();
     let page = pages().into_iter().find(|page| page.name == "docs/routine.md").unwrap();
     let commands = page.blocks().find(|block| block.text.contains("RSA")).unwrap().text;

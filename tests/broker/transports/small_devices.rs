@@ -9,6 +9,7 @@ use rustix::process::{Signal, kill_process};
 
 use super::World;
 use crate::harness::{Login, Message, PATIENCE, Version, Will};
+use crate::interop::tools;
 
 /// What a record adds to its content with AES-GCM in TLS 1.2; TLS 1.3 adds less.
 const RECORD_OVERHEAD_BYTES: usize = 24;
@@ -34,6 +35,7 @@ impl Drop for Device {
 
 #[test]
 fn no_record_after_the_handshake_is_longer_than_the_hello_asks_for() {
+    let Some(_) = tools::openssl() else { return };
     let world = World::new();
     let mut home = Login::fresh(Version::V311, "home").open(world.gateway.address()).unwrap();
     home.publish(&Message::retained("a", [b'x'; 10_000], 1)).unwrap();
@@ -67,6 +69,7 @@ fn no_record_after_the_handshake_is_longer_than_the_hello_asks_for() {
 
 #[test]
 fn a_refused_handshake_names_its_true_cause() {
+    let Some(_) = tools::openssl() else { return };
     // The listener's key is of P-256.
     let world = World::new();
     for (options, cause) in [

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{World, begin};
 use crate::harness::{GatewayOptions, run_program};
-use crate::interop::tools::{Tools, openssl_and_curl};
+use crate::interop::tools::{Clients, Tools, openssl};
 
 /// An MQTT.js client that proves with SCRAM-SHA-256 that it knows a password: node -e SCRIPT PORT PASSWORD.
 /// Ends well if it is let in.
@@ -39,11 +39,11 @@ for (let i = 0; i < 200; i++) {
 
 #[test]
 fn clients_with_extended_authentication_are_told_what_is_wrong() {
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     let world = World::start();
     let port = world.gateway.address().port().to_string();
-    assert!(world.run(&tools.node, &["-e", SCRAM, &port, "secret"]), "{}", world.gateway.log());
-    assert!(!world.run(&tools.node, &["-e", SCRAM, &port, "wrong"]));
+    assert!(world.run(&clients.node, &["-e", SCRAM, &port, "secret"]), "{}", world.gateway.log());
+    assert!(!world.run(&clients.node, &["-e", SCRAM, &port, "wrong"]));
     world.await_line(&[
         "boiler-1 at 127.0.0.1",
         "is rejected",
@@ -60,17 +60,17 @@ fn clients_with_extended_authentication_are_told_what_is_wrong() {
          c.connect('127.0.0.1', {port}, properties=p)\n\
          c.loop_forever()\n"
     );
-    world.run(Path::new(&tools.python), &["-c", &script]);
+    world.run(Path::new(&clients.python), &["-c", &script]);
     world.await_line(&["boiler-2 at 127.0.0.1", "requests an unsupported authentication method"]);
     world.await_line(&["boiler-2", "a user name and password, or for SCRAM-SHA-256"]);
 }
 
 #[test]
 fn a_crowd_whose_passwords_wait_to_be_checked_is_told_to_come_back_later() {
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     let world = World::with(GatewayOptions::new().set("access.failures_per_minute=0"));
     let port = world.gateway.address().port().to_string();
-    let mut crowd = begin(&tools.node, &["-e", CROWD, &port]);
+    let mut crowd = begin(&clients.node, &["-e", CROWD, &port]);
     world.await_line(&[
         "crowd-",
         "rejected for now",
@@ -106,7 +106,7 @@ fn a_device_whose_user_is_deleted_is_told_that_its_login_has_ended() {
 
 #[test]
 fn devices_whose_certificate_is_out_of_date_are_told_so() {
-    let (Some(tools), Some([openssl, _])) = (Tools::find(), openssl_and_curl()) else { return };
+    let (Some(tools), Some(openssl)) = (Tools::find(), openssl()) else { return };
     let world = World::start();
     let old = world.ca.sign_for_years("old", 2020..2021, world.files.path());
     let early = world.ca.sign_for_years("early", 3000..3001, world.files.path());

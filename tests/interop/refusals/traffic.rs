@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::{World, begin};
 use crate::harness::{GatewayOptions, PATIENCE, Proxy, eventually};
-use crate::interop::tools::Tools;
+use crate::interop::tools::{Clients, Tools};
 
 #[test]
 fn clients_of_stomp_are_told_which_frame_was_wrong() {
-    let Some(tools) = Tools::find() else { return };
+    let Some(clients) = Clients::find() else { return };
     let world = World::start();
     let port = world.gateway.stomp_address().port();
     let script = format!(
@@ -19,7 +19,7 @@ fn clients_of_stomp_are_told_which_frame_was_wrong() {
          c.subscribe('/exchange/plant/jobs', id='1')\n\
          time.sleep(1)\n"
     );
-    world.run(Path::new(&tools.python), &["-c", &script]);
+    world.run(Path::new(&clients.python), &["-c", &script]);
     let parts = [
         "The user ann at 127.0.0.1 is disconnected",
         "/exchange/plant/jobs: unknown destination",
@@ -34,7 +34,7 @@ fn clients_of_stomp_are_told_which_frame_was_wrong() {
          client.activate()",
         world.ws
     );
-    world.run(&tools.node, &["-e", &script]);
+    world.run(&clients.node, &["-e", &script]);
     world.await_line(&[
         "is disconnected",
         "plant/7: unknown destination: it begins with /topic/",

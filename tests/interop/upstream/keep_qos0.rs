@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::Upstream;
 use super::spare::from_environment;
 use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Proxy, Random, Version};
-use crate::interop::tools::{self, Tools};
+use crate::interop::tools::{self, Clients, Tools};
 
 /// What a kill may take of QoS 0.
 const LAST_SECOND: Duration = Duration::from_secs(1);
@@ -172,8 +172,8 @@ fn a_kill_takes_only_qos_0_of_the_last_second() {
 struct Script(Child);
 
 impl Script {
-    fn start(tools: &Tools, arguments: &[&str]) -> Self {
-        let mut command = Command::new(&tools.python);
+    fn start(clients: &Clients, arguments: &[&str]) -> Self {
+        let mut command = Command::new(&clients.python);
         command
             .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/sparkplug_node.py"))
             .args(arguments);
@@ -196,7 +196,8 @@ impl Drop for Script {
 fn a_sparkplug_node_that_restarts_in_an_outage_has_no_gap_in_its_sequence() {
     // More than the 256 after which `seq` begins again.
     const VALUES: usize = 300;
-    let Some(tools) = Tools::find().filter(tools::has_sparkplug) else { return };
+    let Some(clients) = Clients::find().filter(tools::has_sparkplug) else { return };
+    let Some(tools) = Tools::find() else { return };
     let mut site = Site::start(&tools, "spBv1.0/#");
     let mut local = Login::fresh(Version::V5, "local").open(site.gateway.address()).unwrap();
     local.subscribe("spBv1.0/#", 0).unwrap();
@@ -204,7 +205,7 @@ fn a_sparkplug_node_that_restarts_in_an_outage_has_no_gap_in_its_sequence() {
     site.uplink.cut();
     site.await_bridge(false);
     for life in 0..2 {
-        let mut node = Script::start(&tools, &["node", &port, &VALUES.to_string()]);
+        let mut node = Script::start(&clients, &["node", &port, &VALUES.to_string()]);
         (0..=VALUES).for_each(|at| {
             local.message().unwrap();
             // The rest of its second life is published while the backlog leaves.
@@ -216,7 +217,7 @@ fn a_sparkplug_node_that_restarts_in_an_outage_has_no_gap_in_its_sequence() {
         drop(node);
         assert!(local.message().unwrap().topic.contains("NDEATH"));
     }
-    let mut decoder = Script::start(&tools, &["read"]);
+    let mut decoder = Script::start(&clients, &["read"]);
     let mut input = decoder.0.stdin.take().unwrap();
     for _ in 0..2 * (VALUES + 2) {
         let message = site.reader.message().unwrap();

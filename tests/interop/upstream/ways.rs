@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::harness::{
-    Ca, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually, free_port,
+    Ca, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually, free_port, needs,
 };
 use crate::interop::tools::mosquitto;
 
@@ -19,16 +19,10 @@ use crate::interop::tools::mosquitto;
 const MESSAGES: u64 = 300;
 const PASSWORD: &str = "s3cret";
 
-/// Mosquitto and a proxy. A missing one fails the test in CI, and is said loudly elsewhere.
+/// Mosquitto and a proxy.
 fn found(proxy: &str) -> Option<(PathBuf, PathBuf)> {
     let [mosquitto, _] = mosquitto()?;
-    if !Path::new(proxy).exists() {
-        let allowed = std::env::var_os("TIDEGATE_ALLOW_SKIP").is_some_and(|value| value == "1");
-        assert!(allowed || std::env::var_os("CI").is_none(), "{proxy} is missing; see tests/README.md");
-        eprintln!("SKIPPED, NOTHING WAS TESTED: {proxy} is missing; see tests/README.md");
-        return None;
-    }
-    Some((mosquitto, proxy.into()))
+    Some((mosquitto, needs::peer(|| needs::program(proxy))?))
 }
 
 /// A program on the way, which ends with the test.

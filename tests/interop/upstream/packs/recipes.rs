@@ -7,6 +7,7 @@ use tidegate_model::pack;
 
 use super::*;
 use crate::harness::{Page, pages};
+use crate::interop::tools::Clients;
 
 const GATEWAY: &str = include_str!("../../../../config/examples/packs/gateway.toml");
 const CENTRAL: &str = include_str!("../../../../config/examples/packs/central.toml");
@@ -76,13 +77,13 @@ fn a_tidegate_beside_mosquitto_unpacks_and_publishes_back() {
 }
 
 /// Topic, payload, id and time of each message, as the manual's reader has them.
-fn read_with_python(tools: &Tools, pack: &[u8]) -> Vec<Value> {
+fn read_with_python(clients: &Clients, pack: &[u8]) -> Vec<Value> {
     const PRINT: &str = "import sys\nprint(json.dumps([[m['topic'], list(m['payload']), m['id'], m['time']] \
         for m in messages(open(sys.argv[1], 'rb').read())]))";
     let (manual, file) = (manual("docs/packs.md"), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, pack).unwrap();
     let script = manual.blocks().find(|block| block.language == "python").unwrap().text;
-    let output = Command::new(&tools.python)
+    let output = Command::new(&clients.python)
         .arg("-c")
         .arg(format!("{script}\n{PRINT}"))
         .arg(file.path())
@@ -94,7 +95,7 @@ fn read_with_python(tools: &Tools, pack: &[u8]) -> Vec<Value> {
 
 #[test]
 fn the_reader_of_the_manual_reads_what_the_unpacker_reads() {
-    let Some(tools) = Tools::find() else { return };
+    let (Some(tools), Some(clients)) = (Tools::find(), Clients::find()) else { return };
     let (mosquitto, mut random) = (Upstream::start(&tools), Random::for_test("reader of packs"));
     let (mut reader, gateway) = (reader(mosquitto.address()), start(GATEWAY, mosquitto.address()));
     let sent = (0..100).map(|n| publication(n, &mut random)).filter(|m| m.topic.starts_with("sensors"));
@@ -107,6 +108,6 @@ fn the_reader_of_the_manual_reads_what_the_unpacker_reads() {
         };
         let expected: Vec<_> = pack::read(&bytes).unwrap().entries.into_iter().map(row).collect();
         assert!(expected[0][2].is_string(), "the first message has no id");
-        assert_eq!(read_with_python(&tools, &bytes), expected);
+        assert_eq!(read_with_python(&clients, &bytes), expected);
     }
 }

@@ -4,6 +4,7 @@ use std::process::{Child, Command};
 
 use super::recipes::manual;
 use super::*;
+use crate::interop::tools::Clients;
 use crate::interop::upstream::peers::nats::NATS;
 use crate::interop::upstream::peers::{Peer, nats_reader};
 
@@ -97,12 +98,12 @@ fn the_database_of_the_manual_has_each_message_of_two_unpackers_once() {
     const COUNT: &str = "import sqlite3\nprint(*sqlite3.connect('messages.db').execute(\
         \"SELECT count(*), count(DISTINCT payload), count(time) FROM messages WHERE topic LIKE 'sites/17/%'\"\
         ).fetchone())";
-    let Some(tools) = Tools::find() else { return };
+    let (Some(tools), Some(clients)) = (Tools::find(), Clients::find()) else { return };
     let (mosquitto, folder, page) =
         (Upstream::start(&tools), tempfile::tempdir().unwrap(), manual("docs/unpacker.md"));
     let block = |part: &str| page.blocks().find(|block| block.text.contains(part)).unwrap().text;
     let python = |script: &str| {
-        let mut command = Command::new(&tools.python);
+        let mut command = Command::new(&clients.python);
         command.arg("-c").arg(script).current_dir(&folder);
         command
     };

@@ -22,7 +22,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::harness::{Ca, Login, Version, eventually, free_port};
+use crate::harness::{Ca, Login, Version, eventually, free_port, needs};
 
 /// How long a broker may take to start. RabbitMQ needs 20 s of processor time for it, and on a busy
 /// machine gets a tenth of a core.
@@ -87,9 +87,7 @@ pub struct Peer {
 impl Peer {
     /// `None`, said loudly, when it is not installed and that is allowed.
     pub fn start(kind: &'static Kind) -> Option<Self> {
-        if !is_installed(kind) {
-            return None;
-        }
+        installed(kind)?;
         let folder = tempfile::Builder::new().prefix("tidegate-peer-").tempdir().unwrap();
         let [port, second_port, third_port, own_port] = std::array::from_fn(|_| free_port());
         let place = Place { folder, port, second_port, third_port, own_port };
@@ -166,15 +164,12 @@ impl Drop for Peer {
     }
 }
 
-/// A missing broker fails the test in CI, and is said loudly elsewhere.
-fn is_installed(kind: &Kind) -> bool {
-    let is_there = kind.needs.iter().all(|file| Path::new(file).exists());
-    if !is_there {
-        let allowed = std::env::var_os("TIDEGATE_ALLOW_SKIP").is_some_and(|value| value == "1");
-        assert!(allowed || std::env::var_os("CI").is_none(), "{} is missing; see tests/README.md", kind.name);
-        eprintln!("SKIPPED, NOTHING WAS TESTED: {} is missing; see tests/README.md", kind.name);
-    }
-    is_there
+fn installed(kind: &Kind) -> Option<()> {
+    let look = || match kind.needs.iter().all(|file| Path::new(file).exists()) {
+        true => Ok(()),
+        false => Err(format!("{} is missing", kind.name)),
+    };
+    if kind.name == "Mosquitto" { needs::mosquitto(look) } else { needs::peer(look) }
 }
 
 fn last_lines(file: &Path, count: usize) -> String {

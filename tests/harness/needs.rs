@@ -1,0 +1,66 @@
+//! What a test needs beyond Rust and the base system, and what happens without it.
+//!
+//! A test whose tool is missing says so and returns. With `CI` set it fails, unless `TIDEGATE_ALLOW_SKIP=1`.
+//!
+//! With `TIDEGATE_LEFT_OUT=FILE`, a test that needs more than Mosquitto returns whatever is installed, and
+//! adds its name to the file. `tests/run` sets that, and `tests/run rest` runs the tests in the file.
+
+use std::env;
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::path::PathBuf;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+const LEFT_OUT: &str = "TIDEGATE_LEFT_OUT";
+/// Open files of a test that holds thousands of connections. The usual limit is 1,024.
+const DESCRIPTORS: u64 = 16_384;
+
+/// What `look` finds, which is more than Mosquitto. Its error says what is missing. `None`: the test returns.
+pub fn peer<T>(look: impl FnOnce() -> Result<T, String>) -> Option<T> {
+    if env::var_os(LEFT_OUT).is_some() {
+        skip("it needs more than Mosquitto");
+        return None;
+    }
+    mosquitto(look)
+}
+
+/// As [`peer`], for Mosquitto's broker and clients.
+pub fn mosquitto<T>(look: impl FnOnce() -> Result<T, String>) -> Option<T> {
+    let allowed = env::var_os("CI").is_none() || env::var("TIDEGATE_ALLOW_SKIP").is_ok_and(|is| is == "1");
+    let found = look().inspect_err(|missing| {
+        assert!(allowed, "{missing}; see tests/README.md");
+        skip(missing);
+    });
+    found.ok()
+}
+
+/// The program of that name, or with that absolute path.
+pub fn program(name: &str) -> Result<PathBuf, String> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let folders = env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
+    let mut candidates = folders.map(|folder| folder.join(name));
+    candidates.find(|candidate| candidate.is_file()).ok_or_else(|| format!("{name} is missing"))
+}
+
+/// Says that the test does not run, and leaves it to `tests/run rest`. Call it on the test's own thread.
+pub fn skip(reason: &str) {
+    eprintln!("SKIPPED, NOTHING WAS TESTED: {reason}; see tests/README.md");
+    if let Some(list) = env::var_os(LEFT_OUT) {
+        let thread = std::thread::current();
+        let test = thread.name().expect("a test's own thread has its name");
+        let mut list = OpenOptions::new().create(true).append(true).open(list).expect("the list opens");
+        // One write, so that the lines of two tests do not mix.
+        list.write_all(format!("{test}\n").as_bytes()).expect("the list is written");
+    }
+}
+
+/// Lets this process hold thousands of connections.
+pub fn descriptors() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.map_or(DESCRIPTORS, |maximum| maximum.min(DESCRIPTORS));
+    if current.is_some_and(|current| current < wanted) {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })
+            .expect("within the hard limit");
+    }
+}
