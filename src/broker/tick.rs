@@ -55,6 +55,7 @@ impl Broker {
                     self.links.count_unmatched(&mut self.dispatcher, &mut self.operate.reader, queue, now)
                 }
                 Some(Timer::Pieces) => self.unpack.timer_expired(&mut self.dispatcher, now.mono),
+                Some(Timer::LastPacks) => self.unpack.answer_last_packs(&mut self.dispatcher, now),
                 None => break,
             }
             self.dispatcher.journal.split_point();

@@ -156,8 +156,7 @@ impl Pending {
     /// Fails before the batch is written if a limit has left something out, unless the user accepts that.
     fn check_limits(&self) -> Result<(), RunError> {
         let consent = PathBuf::from(format!("{}.skip", self.path.display()));
-        // A reason that a setting can mend names the section.
-        match self.takeover.progress().left_out().find(|why| why.contains("limits")) {
+        match self.takeover.progress().left_out_by_limit() {
             Some(why) if !consent.exists() => {
                 Err(RunError::MosquittoDb(self.path.clone(), TakeoverError::Limit(why, consent)))
             }

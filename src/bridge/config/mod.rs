@@ -136,6 +136,8 @@ pub struct LinkConfig {
     pub pack: Option<pack::PackConfig>,
     /// What the whole bridge may use in a month; `None`: any amount.
     pub budget: Option<budget::BudgetConfig>,
+    /// The pack topic of an earlier run, whose unpacker has not confirmed the last pack.
+    pub ended_pack: Option<String>,
     /// Topics that are forwarded.
     pub out: Vec<Rule>,
     /// Queues that no rule uses any more, and in which messages wait.
@@ -199,6 +201,7 @@ impl Default for LinkConfig {
             leftover: Vec::new(),
             inbound: Vec::new(),
             asked_before: Vec::new(),
+            ended_pack: None,
             upstream: None,
             noted: None,
         }

@@ -49,7 +49,8 @@ impl PackConfig {
 impl LinkConfig {
     /// Where the unpacker answers, if the link waits for receipts.
     pub fn receipt_topic(&self) -> Option<String> {
-        self.pack.as_ref().filter(|pack| pack.receipts).map(|config| pack::receipt_topic(&config.topic))
+        let topic = self.pack.as_ref().filter(|pack| pack.receipts).map(|config| &config.topic);
+        topic.or(self.ended_pack.as_ref()).map(|topic| pack::receipt_topic(topic))
     }
 
     /// The parent of the pack topic, if no `out` rule forwards anything below it.

@@ -18,6 +18,11 @@ impl LinkConfig {
         self.kind == Kind::Mqtt && rule.retain && rule.remote_topic.is_none()
     }
 
+    /// The central broker is to retain any of this broker's values.
+    pub fn syncs_any_retained(&self) -> bool {
+        self.out.iter().any(|rule| self.syncs_retained(rule))
+    }
+
     /// What the bridge's session for a priority subscribes to here. A new filter brings the retained values
     /// along, unless they are kept equal anyway.
     pub fn local_subscriptions(&self, priority: Priority) -> Vec<SubscribeFilter> {
@@ -53,7 +58,7 @@ pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
     let mut bridges: Vec<RetainedBridge> = Vec::new();
     for first in links.iter().filter(|link| !link.is_over()) {
         let is_known = bridges.iter().any(|bridge| *bridge.name == *first.bridge());
-        if is_known || !first.out.iter().any(|rule| first.syncs_retained(rule)) {
+        if is_known || !first.syncs_any_retained() {
             continue;
         }
         let of_bridge =
@@ -62,6 +67,7 @@ pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
                 home: link.central_id(0),
                 is_over: link.is_over(),
                 pack_within_millis: link.pack.as_ref().map(|pack| pack.within_millis),
+                awaits_unpacker: link.ended_pack.is_some(),
             });
         bridges.push(RetainedBridge {
             name: first.bridge().into(),

@@ -1,6 +1,6 @@
 //! The way back: the central broker's answer settles a delivery, and a missing one ends the connection.
 
-use tidegate_model::api::RetainedReport;
+use tidegate_model::api::{Note, RetainedReport};
 use tidegate_model::{ClientCommand, DropCause, LinkCommand, Mono, Now, Priority};
 
 use super::rejections::{Action, SOON_MILLIS};
@@ -25,7 +25,8 @@ impl Link {
         if !self.answered(tag, now) {
             return;
         }
-        if !is_unrouted {
+        // The unpacker that gets a last pack is no subscriber of the messages.
+        if !is_unrouted && !self.packer.as_ref().is_some_and(|packer| packer.is_last(tag, &self.window)) {
             self.subscribers.routed(now.mono);
         }
         let Some(entry) = self.window.settle(tag) else { return };
@@ -88,6 +89,10 @@ impl Link {
         let confirmed = packer.receipt(payload, &mut self.outbox, now.mono);
         for message in confirmed.retained.into_iter().filter(|message| self.mapper.keeps_retain(message)) {
             self.retained.report(RetainedReport::Unpacked(message), &mut self.outbox);
+        }
+        if confirmed.is_last {
+            self.retained.report(RetainedReport::PacksEnded, &mut self.outbox);
+            self.outbox.push_link(LinkCommand::Remember { about: Note::Packs, texts: Box::default() });
         }
         for (priority, delivery, message, why) in confirmed.rejected {
             match delivery {

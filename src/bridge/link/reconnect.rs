@@ -52,7 +52,7 @@ impl Link {
     /// Returns the session to ask for. The login waits in the protocol's output until the local broker has
     /// stored that it was tried.
     pub(crate) fn begin_login(&mut self) -> SessionTerms {
-        if self.config.out.iter().any(|rule| self.config.syncs_retained(rule)) {
+        if self.config.syncs_any_retained() {
             self.retained.report(RetainedReport::LoginStarted { standby: self.standby() }, &mut self.outbox);
             self.outbox.sync();
         }
@@ -103,7 +103,8 @@ impl Link {
         let up = RetainedReport::Up { standby: self.standby(), retains: self.mapper.retains() };
         self.retained.report(up, &mut self.outbox);
         self.live_first.up(&self.config, self.backlog(), &mut self.outbox);
-        self.packer.iter_mut().for_each(|packer| packer.grow_prefetch());
+        let is_at_home = self.standby().is_none();
+        self.packer.iter_mut().for_each(|packer| packer.up(is_at_home));
         publish_state(&self.config, true, &mut self.outbox, now);
     }
 

@@ -74,6 +74,7 @@ use paging::loads::Loads;
 use placement::Placements;
 use publish::Planned;
 use qos0_order::PendingQos0;
+pub(crate) use retained_sync::Handover;
 use retained_sync::RetainedSync;
 use retained_values::RetainedValues;
 use space::Disk;

@@ -25,6 +25,8 @@ pub(crate) enum Timer {
     CountUnmatched(QueueRef),
     /// Large messages whose pieces have stopped coming are dropped.
     Pieces,
+    /// The last packs of gateways may be due for their receipts.
+    LastPacks,
 }
 
 /// Whoever sets a timer remembers its time, to cancel it.

@@ -8,6 +8,7 @@ use tidegate_model::status::{BridgeStatus, LinkSnapshot, UpstreamsStatus};
 use tidegate_model::{ConnId, DeliveryOptions, DropCause, Message, Now, Outflow, Wall};
 
 use super::Links;
+use crate::dispatch::placement::bridge_name;
 use crate::{Broker, SessionStatus};
 
 impl Broker {
@@ -36,6 +37,7 @@ impl Broker {
             no_rule: self.links.unmatched(&ledger.bridge, tables),
             oldest_ms: ledger.waiting_since.map(|since| self.calendar().age_millis(since, now)),
             retained_deletions_missed: dispatcher.retained_sync().deletions_missed(&ledger.bridge),
+            awaits_unpacker: dispatcher.retained_sync().awaits_unpacker(&ledger.bridge),
             ..BridgeStatus::new(&ledger)
         })
     }
@@ -82,9 +84,15 @@ impl Broker {
     }
 
     /// Has the bridge with this name, or each one, send all its retained values again, behind its backlog.
-    /// Returns the names of those that forward retained values.
+    /// It waits for no unpacker any longer. Returns the names of those that forward retained values.
     pub fn resend_retained(&mut self, name: Option<&str>, now: Now) -> Vec<String> {
-        self.dispatcher.with_retained_sync(now, |sync, cx| sync.sweep(name, cx))
+        let sync = self.dispatcher.retained_sync();
+        let is_ended = |of: &str| name.is_none_or(|name| name == of) && sync.awaits_unpacker(of);
+        let links = self.links.notes.all(Note::Packs).map(|(link, _)| link.to_owned());
+        let ended: Vec<String> = links.filter(|link| bridge_name(link).is_some_and(is_ended)).collect();
+        let names = self.dispatcher.with_retained_sync(now, |sync, cx| sync.sweep(name, cx));
+        ended.iter().for_each(|link| self.renew_link_note(Note::Packs, link, &[]));
+        names
     }
 
     /// Gives a bridge the answer to a [remote request](super::remote_requests). It is lost if the central

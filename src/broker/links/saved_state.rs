@@ -28,8 +28,16 @@ type NoteKey = (Note, Box<str>);
 #[derive(Debug, Default)]
 pub struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
-const NOTES: [Note; 7] =
-    [Note::Asked, Note::Apart, Note::Known, Note::Removed, Note::Former, Note::Subscribers, Note::Usage];
+const NOTES: [Note; 8] = [
+    Note::Asked,
+    Note::Apart,
+    Note::Known,
+    Note::Removed,
+    Note::Former,
+    Note::Subscribers,
+    Note::Usage,
+    Note::Packs,
+];
 
 /// Begins the keys of the rows.
 fn prefix(note: Note) -> &'static str {
@@ -41,6 +49,7 @@ fn prefix(note: Note) -> &'static str {
         Note::Former => "former/",
         Note::Subscribers => "subscribers/",
         Note::Usage => "usage/",
+        Note::Packs => "packs/",
     }
 }
 

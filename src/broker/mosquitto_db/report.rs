@@ -82,8 +82,17 @@ impl Progress {
 
     /// A sentence for each reason why something was left out.
     pub fn left_out(&self) -> impl Iterator<Item = String> {
-        let counted = self.left_out.into_iter().zip(LEFT_OUT).filter(|(count, _)| *count > 0);
-        counted.map(|(count, why)| format!("{count} {why}"))
+        (0..LEFT_OUT.len()).filter_map(|reason| self.sentence(reason))
+    }
+
+    /// The first of those whose reason a higher limit would remove.
+    pub fn left_out_by_limit(&self) -> Option<String> {
+        [LeftOut::TooLarge, LeftOut::Limit].into_iter().find_map(|reason| self.sentence(reason as usize))
+    }
+
+    fn sentence(&self, reason: usize) -> Option<String> {
+        let count = self.left_out[reason];
+        (count > 0).then(|| format!("{count} {}", LEFT_OUT[reason]))
     }
 
     pub(super) fn encode(&self) -> Box<[u8]> {

@@ -257,5 +257,6 @@ fn is_retained_already(dispatcher: &Dispatcher, message: &Message, now: Wall) ->
         (Some(own), Some(resent)) => own > now && resent.millis_since(own) <= EXPIRY_SLACK_MILLIS,
         (own, resent) => own == resent,
     };
-    lasts_as_long && value.payload() == message.payload() && properties(value) == properties(message)
+    let is_same = value.payload() == message.payload() && properties(value) == properties(message);
+    lasts_as_long && is_same && !dispatcher.retained_sync().is_inbound(message.topic())
 }

@@ -19,6 +19,7 @@
 //! | `contents` | which of them are new, and their commit |
 //! | `pieces` | large messages that are incomplete |
 //! | `receipts`, `streams` | packs that ask for a receipt, and their order |
+//! | `last_packs` | the receipt for a gateway that has stopped packing |
 //! | `order` | without receipts, no pack overtakes one that was refused |
 //! | `dead` | packs as dead letters, and their retry |
 //! | `failing` | the sites whose packs are not taken |
@@ -31,6 +32,7 @@
 mod contents;
 mod dead;
 mod failing;
+mod last_packs;
 mod order;
 mod pieces;
 mod receipts;
@@ -50,6 +52,7 @@ use tidegate_model::{Limits, Message, Mono, Now, Page, PublishOutcome, Qos, Queu
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;
 use failing::Failing;
+use last_packs::LastPacks;
 use order::{Barriers, Cursors, Place};
 use pieces::Pieces;
 use rights::Rejections;
@@ -70,6 +73,7 @@ pub(crate) struct Unpack {
     barriers: Barriers,
     cursors: Cursors,
     streams: Streams,
+    last_packs: LastPacks,
     failing: Failing,
     stats: UnpackStatus,
 }
@@ -121,6 +125,7 @@ impl Unpack {
             barriers: Barriers::default(),
             cursors: Cursors::default(),
             streams: Streams::default(),
+            last_packs: LastPacks::default(),
             failing: Failing::default(),
             stats: UnpackStatus::default(),
         }
@@ -168,10 +173,15 @@ impl Unpack {
         self.pieces.expire(dispatcher, now);
     }
 
+    /// [`Timer::LastPacks`](crate::dispatch::Timer::LastPacks) has expired.
+    pub(crate) fn answer_last_packs(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+        self.last_packs.answer(dispatcher, now);
+    }
+
     /// The number of timers that it has set.
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn timers(&self) -> usize {
-        self.pieces.has_timer().into()
+        usize::from(self.pieces.has_timer()) + usize::from(self.last_packs.has_timer())
     }
 
     /// The number of queues that it has in the store.
@@ -322,6 +332,7 @@ impl Unpack {
         if self.unsynced.is_full(&dispatcher.limits) {
             return Err(Setback::Busy);
         }
+        self.last_packs.remove(arrival.message.topic());
         let Pack { head, mut entries, piece, .. } = pack;
         let Some((piece, entry)) = piece.and_then(|piece| Some((piece, entries.pop()?))) else {
             return self.publish_entries(dispatcher, arrival, &head, entries);

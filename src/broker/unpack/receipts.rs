@@ -4,7 +4,7 @@
 //! A receipt has QoS 0, joins no queue, and leaves when all that came out of its pack is durable.
 
 use tidegate_model::pack::{self, Outcome, Pack, Receipt, Sequence};
-use tidegate_model::{ClientEvent, Message, MessageHead, PublishOutcome, Qos};
+use tidegate_model::{ClientEvent, Message, MessageHead, PublishOutcome, Qos, Wall};
 
 use super::streams::Turn;
 use super::{Arrival, Setback, Unacknowledged, Unpack};
@@ -21,6 +21,12 @@ impl Unpack {
         pack: Pack,
         sequence: Sequence,
     ) -> Result<(), Unacknowledged> {
+        // A client's plain messages follow its packs in any case.
+        if let Some(bridge) = arrival.bridge(dispatcher).filter(|_| sequence.last && pack.entries.is_empty())
+        {
+            self.last_packs.add(dispatcher, (arrival.message.topic(), sequence), bridge, arrival.now.mono);
+            return Ok(());
+        }
         let outcome = match self.streams.turn(arrival.message.topic(), sequence) {
             Turn::Repeated => {
                 self.stats.duplicates += pack.entries.len() as u64;
@@ -74,8 +80,7 @@ impl Unpack {
 /// Through the bridge that has brought the pack, whatever its `out` rules are. For a client's pack: to the
 /// clients that subscribe to the receipt topic.
 fn send(dispatcher: &mut Dispatcher, arrival: &Arrival<'_>, receipt: &Receipt) {
-    let head = MessageHead { qos: Qos::AtMostOnce, published: arrival.now.wall, ..MessageHead::default() };
-    let message = Message::new(&pack::receipt_topic(arrival.message.topic()), &receipt.encode(), head);
+    let message = message_of(arrival.message.topic(), receipt, arrival.now.wall);
     if let Some(bridge) = arrival.bridge(dispatcher) {
         dispatcher.answer(bridge, dispatcher.journal.all(), ClientEvent::PackReceipt(message));
         return;
@@ -88,4 +93,9 @@ fn send(dispatcher: &mut Dispatcher, arrival: &Arrival<'_>, receipt: &Receipt) {
     let routes: Vec<Route> = routes.iter().filter(is_client).cloned().collect();
     dispatcher.atomically(|dispatcher| dispatcher.pass_on(&routes, &message, None));
     dispatcher.note_commit(None);
+}
+
+pub(super) fn message_of(pack_topic: &str, receipt: &Receipt, now: Wall) -> Message {
+    let head = MessageHead { qos: Qos::AtMostOnce, published: now, ..MessageHead::default() };
+    Message::new(&pack::receipt_topic(pack_topic), &receipt.encode(), head)
 }

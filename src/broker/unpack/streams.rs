@@ -41,7 +41,7 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    pub(super) fn turn(&self, topic: &str, Sequence { stream, number, first }: Sequence) -> Turn {
+    pub(super) fn turn(&self, topic: &str, Sequence { stream, number, first, .. }: Sequence) -> Turn {
         match self.last.get(&(digest(topic), stream)) {
             Some(last) if number <= last.number => Turn::Repeated,
             Some(last) if number - 1 == last.number => Turn::Next,
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     fn at(stream: u64, number: u64) -> Sequence {
-        Sequence { stream, number, first: false }
+        Sequence { stream, number, first: false, last: false }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The links of the configuration: what they want of the broker before they are started, and how they change
 //! while it runs.
 
+mod ended_pack;
 mod former_filters;
 mod running;
 pub mod tasks;
@@ -48,6 +49,7 @@ pub fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now) -> Ve
     let mut waiting = Vec::new();
     let abandoned = broker.prepare_links(&wanted, now);
     for link in links.iter_mut() {
+        link.ended_pack = ended_pack::topic(broker, link);
         link.asked_before = former_filters::at_main_address(broker, link);
         broker.renew_link_note(Note::Known, &link.session_id(), &link.known_as());
     }
@@ -127,7 +129,13 @@ fn configured(running: &[LinkConfig]) -> Vec<LinkConfig> {
 
 /// What was left over when a link was started is no part of the configuration.
 fn as_configured(running: &LinkConfig) -> LinkConfig {
-    LinkConfig { leftover: Vec::new(), asked_before: Vec::new(), noted: None, ..running.clone() }
+    LinkConfig {
+        leftover: Vec::new(),
+        asked_before: Vec::new(),
+        noted: None,
+        ended_pack: None,
+        ..running.clone()
+    }
 }
 
 /// The link's own session comes first.

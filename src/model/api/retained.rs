@@ -40,6 +40,8 @@ pub enum RetainedReport {
     Packed(Message),
     /// An unpacker has taken such a message.
     Unpacked(Message),
+    /// The last pack has its receipt: the unpacker publishes no retained value of this link any more.
+    PacksEnded,
     /// The connection has ended.
     Down,
 }

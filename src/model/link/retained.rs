@@ -33,4 +33,6 @@ pub struct RetainedLink {
     pub is_over: bool,
     /// How long a message may wait for a pack, in milliseconds. `None`: it sends no packs.
     pub pack_within_millis: Option<u64>,
+    /// It has stopped packing, and its last pack has no receipt yet.
+    pub awaits_unpacker: bool,
 }

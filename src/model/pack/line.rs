@@ -26,6 +26,8 @@ pub(super) struct HeadLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) first: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) time: Option<u64>,
 }
 

@@ -21,6 +21,9 @@ pub struct Sequence {
     pub number: u64,
     /// No earlier pack was unconfirmed when this one left, so it need not follow another.
     pub first: bool,
+    /// The gateway has stopped packing, and this pack is empty. Its receipt says that no retained value of an
+    /// earlier pack will be published any more.
+    pub last: bool,
 }
 
 /// What the unpacker says about one pack. It says nothing about the packs before.

@@ -68,6 +68,7 @@ impl Writer {
             stream: head.sequence.map(|sequence| sequence.stream),
             number: head.sequence.map(|sequence| sequence.number),
             first: head.sequence.and_then(|sequence| sequence.first.then_some(true)),
+            last: head.sequence.and_then(|sequence| sequence.last.then_some(true)),
             time: head.time.map(|time| time.0),
         });
         writer

@@ -34,6 +34,8 @@ pub struct BridgeStatus {
     pub oldest_ms: Option<u64>,
     /// Deletions of retained messages that may never reach the central broker.
     pub retained_deletions_missed: u64,
+    /// Packing was turned off, and the unpacker has not confirmed that it has sent all its retained values.
+    pub awaits_unpacker: bool,
 }
 
 /// See [`BridgeStatus::no_rule`].

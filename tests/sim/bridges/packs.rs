@@ -150,15 +150,3 @@ fn a_devices_message_is_never_forwarded_to_the_receipt_topic() {
     assert_eq!(world.arrivals("a"), [""; 0]);
     assert_eq!(status(&world).ledger.dead_letters, 1);
 }
-
-#[test]
-fn retained_values_are_sent_again_an_hour_after_packing_is_turned_off() {
-    let mut world = site("a", &packing());
-    world.retain("s/1", "one", QOS1);
-    assert_eq!(world.arrivals("a"), ["s/1=one!"]);
-    world.reload(links("a", &LinkConfig { pack: None, ..packing() }));
-    for (minutes, resent) in [(55, 0), (10, 1), (130, 1)] {
-        world.run(minutes * MINUTE);
-        assert_eq!(status(&world).ledger.retained_resent, resent);
-    }
-}

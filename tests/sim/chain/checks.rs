@@ -129,7 +129,11 @@ impl World {
             let waiting = statuses.into_iter().find(|status| waiting_in(status) > may_wait);
             let may_come = self.net.now < since + HOUR_AND_MORE
                 && self.model.owed().any(|(_, message)| self.waits_for_failback(message));
-            if waiting.is_some() || may_come || !self.clients.values().all(Client::is_idle) {
+            if waiting.is_some()
+                || may_come
+                || self.awaits_unpacker()
+                || !self.clients.values().all(Client::is_idle)
+            {
                 busy_at = self.net.now;
             }
             busy_at =
@@ -139,6 +143,16 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// A gateway's status says that old retained values may still come out of the unpacker.
+    pub fn awaits_unpacker(&self) -> bool {
+        let statuses = self.gateways.iter().filter_map(|one| Some(one.process.as_ref()?.overview(&self.net)));
+        statuses.flat_map(|status| status.health.problems).any(|problem| problem.code == "awaits_unpacker")
+    }
+
+    pub fn waiting_at(&self, gateway: usize) -> u64 {
+        waiting_in(&self.gateways[gateway].process.as_ref().unwrap().overview(&self.net))
     }
 
     /// Each acknowledged message has arrived, is a dead letter, or is counted in a ledger.
@@ -203,13 +217,21 @@ impl World {
         if self.setup.protocol() != Protocol::Mqtt || self.compare_retained()?.is_none() {
             return Ok(());
         }
+        // packs.md: receipts leave no old value. forwarding.md: a lost session may take an hour.
+        if self.setup.receipts
+            && self.setup.unpacker.is_some()
+            && self.forgot_at.is_none()
+            && self.setup.behaviour.is_none_or(|it| it.keeps_sessions)
+        {
+            return self.compare_retained()?.map_or(Ok(()), Err);
+        }
         self.tally.count("retained values compared again after an hour", 1);
         self.run(HOUR_AND_MORE)?;
         self.compare_retained()?.map_or(Ok(()), Err)
     }
 
     /// Describes a difference between the retained values, if there is one.
-    fn compare_retained(&mut self) -> Result<Option<String>, String> {
+    pub fn compare_retained(&mut self) -> Result<Option<String>, String> {
         for index in 0..self.sites.len() {
             let here = self.retained_at(self.setup.sites[index].host, "state/#")?;
             for variant in 0..4 {

@@ -7,6 +7,7 @@
 mod checks;
 mod faults;
 mod model;
+mod pack_off;
 mod setup;
 mod world;
 

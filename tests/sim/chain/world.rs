@@ -90,6 +90,10 @@ impl World {
     pub fn new(seed: u64) -> Self {
         let (mut random, mut later) = (Random(seed), Random(seed ^ (16 << 32)));
         let setup = Setup::draw(&mut random, &mut later);
+        Self::with(setup, random, later)
+    }
+
+    pub fn with(setup: Setup, random: Random, later: Random) -> Self {
         let mut world = Self {
             setup: setup.clone(),
             random,

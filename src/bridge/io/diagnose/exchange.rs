@@ -39,7 +39,7 @@ pub struct Connection {
 
 impl<'a> Exchange<'a> {
     pub(crate) fn new(config: &'a LinkConfig, client_id: ClientId) -> Self {
-        let sequence = Sequence { stream: date().0, number: 0, first: true };
+        let sequence = Sequence { stream: date().0, number: 0, first: true, last: false };
         Self {
             config,
             client_id,

@@ -6,6 +6,7 @@
 use tidegate_model::pack::Receipt;
 use tidegate_model::{DropCause, Mono, Outflow, Priority};
 
+use super::last::LastPack;
 use super::{Confirmed, Packer};
 use crate::link::outbox::Outbox;
 use crate::link::window::{Entry, Window};
@@ -87,7 +88,11 @@ impl Packer {
             return Confirmed::default();
         };
         self.unrouted = None;
-        receipts.receive(receipt, &mut self.queues, outbox, now)
+        let mut confirmed = receipts.receive(receipt, &mut self.queues, outbox, now);
+        if confirmed.is_taken && self.last.is_some() {
+            (self.last, confirmed.is_last) = (Some(LastPack::Confirmed), true);
+        }
+        confirmed
     }
 
     /// An operator wants the next tries now.

@@ -8,12 +8,14 @@
 //! A pack is never resent as it was: when it is refused or its connection ends, its messages are packed anew
 //! (`answers`), and the unpacker drops repeats by their ids. The central broker does not see these messages,
 //! so nothing that it does to a pack makes them dead letters. With `receipts` the unpacker answers each
-//! pack, and may reject messages; each priority then sends a `stream`.
+//! pack, and may reject messages; each priority then sends a `stream`, and a `last` pack follows when
+//! packing is turned off.
 //!
 //! Bounds: for each priority [`HELD_MESSAGES_MAX`] deliveries, and the QoS 0 messages that
 //! [`QOS0_MESSAGES_MAX`](crate::config::pack::QOS0_MESSAGES_MAX) allows.
 
 mod answers;
+mod last;
 mod queue;
 mod receipts;
 mod size;
@@ -33,6 +35,7 @@ use crate::config::LinkConfig;
 use crate::config::pack::{HELD_MESSAGES_MAX, PackConfig};
 use crate::status::LinkSnapshot;
 use answers::Unrouted;
+use last::LastPack;
 use queue::{Member, PackQueue};
 pub(super) use receipts::Confirmed;
 use receipts::Receipts;
@@ -103,6 +106,8 @@ pub(super) struct Packer {
     keeps_sessions: bool,
     /// `None`: the PUBACK settles a pack.
     receipts: Option<Box<Receipts>>,
+    /// `None`: `pack` is on.
+    last: Option<LastPack>,
     unrouted: Option<Unrouted>,
     subscriber_wait_millis: u64,
 }
@@ -110,11 +115,17 @@ pub(super) struct Packer {
 impl Packer {
     /// `None`: the link sends no packs. `seed` is random, and another one at each start.
     pub(super) fn new(link: &LinkConfig, seed: u64) -> Option<Box<Self>> {
-        let config = link.pack.clone()?;
+        match link.pack.clone() {
+            Some(config) => Some(Self::with_config(link, config, seed)),
+            None => Self::for_last_pack(link, seed),
+        }
+    }
+
+    fn with_config(link: &LinkConfig, config: PackConfig, seed: u64) -> Box<Self> {
         let header = HEADER_BYTES + config.topic.len() + link.via_id().len();
         let bytes_max =
             (link.packet_bytes_max as usize).saturating_sub(header).min(config.bytes_max as usize);
-        Some(Box::new(Self {
+        Box::new(Self {
             receipts: config.receipts.then(|| Box::new(Receipts::new(&config.topic, seed))),
             config,
             name: link.name.clone(),
@@ -127,9 +138,10 @@ impl Packer {
             wake_at: None,
             unwritten: None,
             keeps_sessions: false,
+            last: None,
             unrouted: None,
             subscriber_wait_millis: link.subscriber_wait_millis,
-        }))
+        })
     }
 
     pub(super) fn topic(&self) -> &str {
@@ -146,10 +158,14 @@ impl Packer {
 
     /// Stopping now would repeat packs that an unpacker is about to confirm.
     pub(super) fn expects_receipts(&self) -> bool {
-        self.receipts.as_ref().is_some_and(|receipts| receipts.are_expected(&self.queues))
+        self.last.is_none()
+            && self.receipts.as_ref().is_some_and(|receipts| receipts.are_expected(&self.queues))
     }
 
     pub(super) fn route(&self, message: &Message, mapper: &Mapper) -> Route {
+        if self.last.is_some() {
+            return Route::Plain;
+        }
         match mapper.route(message) {
             Some((topic, _)) if topic == self.config.topic || self.is_receipt_topic(&topic) => {
                 Route::Forbidden
@@ -227,6 +243,9 @@ impl Packer {
     /// When the next pack of a priority may leave; `None`: there is none, or it waits for an answer or for a
     /// SUBSCRIBE.
     fn next_due(&self, priority: Priority, limits: Limits) -> Option<Mono> {
+        if self.last.is_some() {
+            return self.last_due(priority);
+        }
         let queue = &self.queues[priority as usize];
         let next = queue.unsent(0).filter(|next| !limits.hold.covers(&next.message))?;
         let (messages, bytes) = queue.unsent_amount();
@@ -275,7 +294,10 @@ impl Packer {
     }
 
     /// The local broker is to hand out twice what is in flight, and more for the next packs.
-    pub(super) fn grow_prefetch(&mut self) {
+    fn grow_prefetch(&mut self) {
+        if self.last.is_some() {
+            return;
+        }
         let sent = self.queues.iter().map(PackQueue::sent_members).max().unwrap_or(0);
         let needed = (2 * (sent + PACK_MESSAGES_MAX)).next_power_of_two().min(HELD_MESSAGES_MAX.into());
         self.prefetch = self.prefetch.max(needed as u16);
@@ -322,6 +344,9 @@ impl Packer {
         let packs = window.packs_in_flight();
         snapshot.unsettled = (window.unsettled() + self.held()).saturating_sub(packs + placeholders) as u64;
         snapshot.in_flight = (window.in_flight() + sent - packs) as u64;
+        if self.last.is_some() {
+            return;
+        }
         let pack = snapshot.progress.pack.get_or_insert_with(|| PackStatus {
             topic: self.config.topic.clone(),
             within_ms: self.config.within_millis,

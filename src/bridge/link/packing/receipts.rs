@@ -25,6 +25,10 @@ pub(in crate::link) struct Confirmed {
     pub retained: Vec<Message>,
     /// Messages that it rejects for good, each with the reason.
     pub rejected: Vec<(Priority, Option<DeliveryId>, Message, String)>,
+    /// A pack was taken.
+    pub(super) is_taken: bool,
+    /// It was the last one of a link that has stopped packing.
+    pub is_last: bool,
 }
 
 /// The streams of one link, and what its unpackers have said.
@@ -188,7 +192,7 @@ fn settle_oldest(
     outbox: &mut Outbox,
     now: Mono,
 ) -> Confirmed {
-    let mut confirmed = Confirmed::default();
+    let mut confirmed = Confirmed { is_taken: true, ..Confirmed::default() };
     let Some(&oldest) = queue.sent().next() else { return confirmed };
     let mut reasons = vec![None; oldest.messages.max(1)];
     for Rejected { messages, reason } in rejected {

@@ -102,7 +102,7 @@ impl Stream {
             let (lag_millis, stall, threshold) = (self.lag_millis, self.stall, (self.window / 2).max(2));
             *self = Self { lag_millis, stall, threshold, ..self.successor() };
         }
-        Sequence { stream: self.random & NAME_MASK, number: self.sent, first: in_flight == 0 }
+        Sequence { stream: self.random & NAME_MASK, number: self.sent, first: in_flight == 0, last: false }
     }
 
     /// The pack at [`next`](Self::next) has left.

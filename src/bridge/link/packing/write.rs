@@ -1,6 +1,6 @@
 //! Makes the pack or the piece whose turn has come.
 
-use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::pack::{self, Head, Item, Sequence, Writer};
 use tidegate_model::{Delivery, Message, MessageHead, Mono, Now, Priority, Qos, Wall};
 
 use super::queue::{Member, PackQueue, SentPack};
@@ -62,7 +62,12 @@ impl Packer {
         }
         let mut unsent = Unsent { queue, priority, hold: limits.hold, mapper, outbox, now: now.wall };
         let (via, time) = (self.via.clone(), unsent.date_for_expiry());
+        let sequence = sequence.map(|sequence| Sequence { last: self.last.is_some(), ..sequence });
         let head = Head { queue: priority.queue_of(&self.name), via, sequence, time };
+        if self.last.is_some() {
+            let bytes = Writer::new(&head).finish_whole();
+            return Some(Made::Pack(Pack { bytes, messages: 0, offset: 0, plain_bytes: 0 }));
+        }
         let pack = unsent.pack(&head, &mut self.size, target);
         pack.map(Made::Pack).or_else(|| unsent.piece(&head, target, self.size.bytes_max()))
     }

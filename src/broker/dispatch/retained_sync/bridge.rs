@@ -53,8 +53,6 @@ pub(super) struct Link {
     pub(super) is_over: bool,
     /// How long a message may wait for a pack, in milliseconds. `None`: it sends no packs.
     pub(super) pack_within_millis: Option<u64>,
-    /// It sends packs, or once did.
-    pub(super) has_packed: bool,
     pub(super) home: Target,
     /// Where the link was connected last, if not at home.
     pub(super) standby: Option<Target>,
@@ -80,9 +78,6 @@ pub(super) struct Target {
     pub(super) sweep_due: Option<Wall>,
     /// Only the login in progress has set `sweep_due`, so its answer clears it.
     pub(super) awaits_answer: bool,
-    /// The link packs no more. An unpacker beside the broker still has old values, and sends them when the
-    /// broker has lost its sessions. So a second sweep follows the one for a lost session.
-    pub(super) has_outdated_unpacker: bool,
 }
 
 /// The progress of sending all values. A restart begins it anew.
@@ -142,7 +137,7 @@ impl Target {
     pub(super) fn login(&mut self, is_resumed: bool, now: Wall) {
         self.end_login();
         self.resumes |= is_resumed;
-        self.is_deferred |= !is_resumed && (self.has_outdated_unpacker || !self.awaits_everything());
+        self.is_deferred |= !is_resumed && !self.awaits_everything();
         self.start_deferred(now);
     }
 
@@ -155,45 +150,20 @@ impl Target {
         if let Some(passed) = passed.filter(|passed| *passed < SWEEP_PAUSE_MILLIS) {
             return Some(SWEEP_PAUSE_MILLIS - passed);
         }
-        let is_repeated = self.is_deferred && self.has_outdated_unpacker;
         (self.sweep, self.is_deferred, self.swept_at) = (Some(Sweep::default()), false, Some(now));
         self.sweep_due = None;
-        is_repeated.then(|| self.sweep_later(now))
-    }
-
-    /// Plans a sweep for when an unpacker has sent all that it has. Returns the milliseconds until then.
-    fn sweep_later(&mut self, now: Wall) -> u64 {
-        (self.sweep_due, self.awaits_answer) = (Some(now.plus_secs(SWEEP_PAUSE_MILLIS / 1000)), false);
-        SWEEP_PAUSE_MILLIS
+        None
     }
 }
 
 impl Link {
     pub(super) fn new(client_id: Box<str>, home: Target) -> Self {
-        Self {
-            client_id,
-            is_over: false,
-            pack_within_millis: None,
-            has_packed: false,
-            home,
-            standby: None,
-            connection: None,
-        }
+        Self { client_id, is_over: false, pack_within_millis: None, home, standby: None, connection: None }
     }
 
     /// The sweep has dealt with all topics up to this one.
     pub(super) fn advance_sweep(&mut self, topic: &str) {
         self.target_mut().sweep.iter_mut().for_each(|sweep| sweep.after = Some(topic.into()));
-    }
-
-    /// Values in packs that are still on their way may replace those that are sent plain from now on.
-    pub(super) fn set_packs(&mut self, within_millis: Option<u64>, now: Wall) {
-        let (packs, was_outdated) = (within_millis.is_some(), self.home.has_outdated_unpacker);
-        (self.pack_within_millis, self.has_packed) = (within_millis, self.has_packed || packs);
-        self.home.has_outdated_unpacker = self.has_packed && !packs;
-        if self.home.has_outdated_unpacker && !was_outdated {
-            self.home.sweep_later(now);
-        }
     }
 
     pub(super) fn packs(&self) -> bool {

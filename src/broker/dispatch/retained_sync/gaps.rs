@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use tidegate_model::storage::Space;
@@ -116,6 +117,17 @@ impl Gaps {
     /// The known central brokers, and whether each may hold values of topics that go elsewhere now.
     pub(super) fn centrals(&self) -> impl Iterator<Item = (CentralId, bool)> {
         self.centrals.iter().map(|(id, central)| (*id, central.has_strays))
+    }
+
+    pub(super) fn has_central(&self, id: CentralId) -> bool {
+        self.centrals.contains_key(&id)
+    }
+
+    /// The topics of a central broker's gaps that begin with `prefix`.
+    pub(super) fn below<'a>(&'a self, central: CentralId, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let gaps = self.centrals.get(&central).into_iter().flat_map(move |at| at.gaps.range::<str, _>(from));
+        gaps.map(|(topic, _)| &**topic).take_while(move |topic| topic.starts_with(prefix))
     }
 
     pub(super) fn add_central(&mut self, id: CentralId, has_strays: bool) {

@@ -13,6 +13,7 @@
 //! 4. A central broker that may lack anything gets a *sweep* of all values: it is new, it has lost the
 //!    session or may have, there are too many gaps, or an operator asks for it.
 //! 5. No change leaves that a crash could take without a trace (`write_ahead`).
+//! 6. After `pack` is turned off, all is resent once the unpacker has sent what it had (`unpacker`).
 //!
 //! [`RetainedSync`] is told of changes and of the links' reports, and asked for the values to resend. It
 //! writes its rows to the journal and changes nothing else.
@@ -33,6 +34,7 @@ mod resend;
 mod rows;
 #[cfg(test)]
 mod tests;
+mod unpacker;
 mod write_ahead;
 
 use tidegate_model::link::placement::fnv;
@@ -50,6 +52,7 @@ use crate::session::Session;
 use bridge::Bridge;
 use gaps::Change;
 pub(super) use resend::Slice;
+pub(crate) use unpacker::Handover;
 pub(super) use write_ahead::Deferral;
 use write_ahead::WriteAhead;
 
@@ -101,14 +104,16 @@ impl RetainedSync {
         self.bridges.iter().find(|bridge| *bridge.name == *name).map_or(0, |bridge| bridge.deletions_missed)
     }
 
-    /// Has the bridge with this name, or each one, send all its values again. Returns the names of those that
-    /// forward any.
+    /// Has the bridge with this name, or each one, send all its values again, without waiting for an unpacker
+    /// any longer. Returns the names of those that forward any.
     pub(crate) fn sweep(&mut self, name: Option<&str>, cx: &mut Context<'_>) -> Vec<String> {
         self.wake_at(cx.now.mono);
         let named = self.bridges.iter_mut().filter(|bridge| name.is_none_or(|name| *bridge.name == *name));
-        named
-            .filter_map(|bridge| bridge.sweep_everywhere(cx.journal).then(|| bridge.name.to_string()))
-            .collect()
+        let sweep = |bridge: &mut Bridge| {
+            (0..bridge.links.len()).for_each(|link| bridge.resend_after_unpacker(link, cx));
+            bridge.sweep_everywhere(cx.journal).then(|| bridge.name.to_string())
+        };
+        named.filter_map(sweep).collect()
     }
 
     /// Another list of central brokers shares the topics of a bridge from now on.
@@ -161,6 +166,7 @@ impl RetainedSync {
     /// not expire.
     pub(super) fn note_expiry(&mut self, topic: &str, cx: &mut Context<'_>) {
         for bridge in &mut self.bridges {
+            bridge.note_expiry_for_unpackers(topic, cx);
             bridge.set_inbound(topic, false, cx);
             bridge.known.remove(&fnv(topic.as_bytes()));
             bridge.gaps.turn_into_deletion(topic, cx.journal);

@@ -117,10 +117,11 @@ impl Bridge {
             }
         }
         let mut old = std::mem::take(&mut self.links);
+        let awaiting: Vec<bool> = wanted.iter().map(|new| new.awaits_unpacker).collect();
         for new in wanted {
             self.gaps.add_central(new.home, false);
             let before = old.iter().position(|old| old.client_id == new.client_id).map(|at| old.remove(at));
-            let mut link = match before {
+            let link = match before {
                 Some(before) if is_same(&before, &new) => before,
                 before => {
                     if let Some(before) = before.filter(|_| !new.is_over) {
@@ -130,8 +131,16 @@ impl Bridge {
                     Link::new(new.client_id, Target::new(new.home))
                 }
             };
-            link.set_packs(new.pack_within_millis, cx.now.wall);
-            self.links.push(Link { is_over: new.is_over, ..link });
+            self.links.push(Link {
+                is_over: new.is_over,
+                pack_within_millis: new.pack_within_millis,
+                ..link
+            });
+        }
+        old.iter().for_each(|gone| self.gaps.remove_central(gone.unpacker(), cx.journal));
+        for (link, awaits_unpacker) in awaiting.into_iter().enumerate() {
+            // If it packs again, the present values follow the old ones through the unpacker.
+            if awaits_unpacker { self.await_unpacker(link, cx) } else { self.resend_after_unpacker(link, cx) }
         }
         self.forget_unused_centrals(cx.journal);
     }
@@ -162,7 +171,7 @@ impl Bridge {
         });
     }
 
-    fn copy_deletions(&mut self, from: CentralId, to: CentralId, journal: &mut Journal) {
+    pub(super) fn copy_deletions(&mut self, from: CentralId, to: CentralId, journal: &mut Journal) {
         let deletions = self.gaps.iter().filter(|(central, _, gap)| *central == from && gap.is_deletion());
         for topic in deletions.map(|(_, topic, _)| topic.clone()).collect::<Vec<_>>() {
             journal.split_point();
@@ -172,8 +181,8 @@ impl Bridge {
 
     /// A central broker that no link uses any more keeps its values, and may be used again.
     fn forget_unused_centrals(&mut self, journal: &mut Journal) {
-        let in_use: BTreeSet<CentralId> =
-            self.links.iter().flat_map(Link::targets).map(|target| target.central).collect();
+        let targets = self.links.iter().flat_map(Link::targets).map(|target| target.central);
+        let in_use: BTreeSet<CentralId> = targets.chain(self.links.iter().map(Link::unpacker)).collect();
         let unused = self.gaps.centrals().map(|(id, _)| id).filter(|id| !in_use.contains(id));
         for (count, central) in unused.collect::<Vec<_>>().into_iter().enumerate() {
             if count < UNUSED_CENTRALS_MAX {

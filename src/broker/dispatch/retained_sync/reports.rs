@@ -81,6 +81,7 @@ impl RetainedSync {
                     bridge.confirm(link, &sent, cx);
                 }
             }
+            RetainedReport::PacksEnded => bridge.resend_after_unpacker(link, cx),
             RetainedReport::Down => bridge.on_down(link, cx),
         }
     }

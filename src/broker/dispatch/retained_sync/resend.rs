@@ -64,7 +64,7 @@ impl Schedule {
 
 /// Where a queue of a link ended when the last slice was queued.
 #[derive(Debug)]
-struct Tail {
+pub(super) struct Tail {
     session: SessionKey,
     queue: QueueRef,
     seq: Seq,
@@ -72,7 +72,7 @@ struct Tail {
 
 impl Tail {
     /// The ends of those queues of the link in which messages wait.
-    fn all_of(link: &str, tables: SessionQueues<'_>) -> Vec<Self> {
+    pub(super) fn all_of(link: &str, tables: SessionQueues<'_>) -> Vec<Self> {
         let mut tails = Vec::new();
         for session in tables.sessions.all_of_link(link) {
             let keys = tables.session(session).queues(tables.groups);
@@ -88,7 +88,7 @@ impl Tail {
     }
 
     /// Nothing before it waits or is in flight. What was set aside does not count.
-    fn is_reached(&self, tables: SessionQueues<'_>) -> bool {
+    pub(super) fn is_reached(&self, tables: SessionQueues<'_>) -> bool {
         let queue = tables.queues.current(self.queue);
         let (Some(queue), Some(session)) = (queue, tables.sessions.get(self.session)) else { return true };
         !queue.waits_before(self.seq)

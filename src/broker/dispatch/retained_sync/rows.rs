@@ -3,7 +3,6 @@
 //!
 //! ```text
 //! retained/b/<bridge>                            version | rules | list in force | central brokers | links | doubts
-//!                                                | packs
 //! retained/g/<bridge> 0 <central u64> <topic>    version | is a deletion | queue (0: none)
 //! retained/i/<bridge> 0 <topic>                  version; the value came in over the bridge
 //! retained/marker                                version; changes may have left before they were stored
@@ -66,10 +65,6 @@ pub(super) fn encode_bridge(bridge: &Bridge) -> Box<[u8]> {
     for target in bridge.links.iter().flat_map(Link::targets) {
         put_list(&mut out, target.sweep_due.as_slice(), |out, at| put_varint(out, at.0));
     }
-    if bridge.links.iter().any(|link| link.has_packed) {
-        let state = |link: &Link| u8::from(link.has_packed) + u8::from(link.home.has_outdated_unpacker);
-        out.extend(bridge.links.iter().map(state));
-    }
     out.into()
 }
 
@@ -115,10 +110,6 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
     // The rows of older programs end here.
     for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
         target.sweep_due = take_list(input, take_varint).and_then(|mut at| at.pop()).map(Wall);
-    }
-    for link in &mut bridge.links {
-        let state = take_varint(input).unwrap_or(0);
-        (link.has_packed, link.home.has_outdated_unpacker) = (state > 0, state > 1);
     }
     (bridge.rules, bridge.list) = (rules, list);
     centrals.into_iter().for_each(|(central, has_strays)| bridge.gaps.add_central(central, has_strays));

@@ -50,6 +50,7 @@ impl Rig {
                 home: 1,
                 is_over: false,
                 pack_within_millis: None,
+                awaits_unpacker: false,
             }],
         };
         self.call(|sync, cx| sync.configure(vec![bridge], cx));

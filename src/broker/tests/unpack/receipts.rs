@@ -11,7 +11,7 @@ fn taken() -> Outcome {
 }
 
 fn head_at(stream: u64, number: u64, first: bool) -> Head {
-    Head { sequence: Some(Sequence { stream, number, first }), ..head("dc") }
+    Head { sequence: Some(Sequence { stream, number, first, last: false }), ..head("dc") }
 }
 
 /// One message, whose payload is its id.

@@ -49,7 +49,7 @@ fn a_malformed_receipt_is_none_and_a_reason_is_made_plain() {
 #[test]
 fn the_head_keeps_its_sequence_and_time() {
     for first in [false, true] {
-        let sequence = Some(Sequence { stream: 1 << 52, number: 0, first });
+        let sequence = Some(Sequence { stream: 1 << 52, number: 0, first, last: first });
         let head = Head { sequence, time: Some(Wall(5)), ..Head::default() };
         let mut writer = Writer::new(&head);
         writer.push(&Item { topic: "a/b", ..Item::default() }).expect("it fits");

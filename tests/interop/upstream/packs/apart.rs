@@ -14,7 +14,7 @@ const SMALL_QUEUE: &str = "[[queue_rule]]\nclient = 'full'\nmessages_max = 1\nov
 
 /// A pack of a site with one message. With a `stream` it asks for a receipt.
 fn pack_of(site: u32, number: u64, stream: Option<u64>, item: Item<'_>) -> Message {
-    let sequence = stream.map(|stream| Sequence { stream, number: 0, first: true });
+    let sequence = stream.map(|stream| Sequence { stream, number: 0, first: true, last: false });
     let mut writer = Writer::new(&Head { queue: "dc".into(), sequence, ..Head::default() });
     let (topic, id) = (format!("sites/{site}/{}", item.topic), Some(MessageId { run: 1, number }));
     writer.push(&Item { topic: &topic, id, qos: tidegate_model::Qos::AtLeastOnce, ..item }).unwrap();

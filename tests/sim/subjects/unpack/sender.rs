@@ -174,7 +174,7 @@ impl Sender {
 
     fn next_pack(&mut self, random: &mut Random, now: Now) -> ClientCommand {
         let (stream, number) = (self.unconfirmed.0, self.unconfirmed.1 + self.in_flight.len() as u64);
-        let sequence = Sequence { stream, number, first: self.in_flight.is_empty() };
+        let sequence = Sequence { stream, number, first: self.in_flight.is_empty(), last: false };
         let sequence = (self.site == RECEIPTS_SITE).then_some(sequence);
         let head = Head {
             queue: "dc".into(),

@@ -31,6 +31,7 @@ pub(super) enum BridgeFault<'a> {
     /// Rejected messages stay in the bridge's queue.
     DeadLettersFull(&'a LastRefusal),
     DeletionsMissed,
+    AwaitsUnpacker,
     /// As its mosquitto.conf says, it does not queue all messages.
     Lossy,
     Growing(Change),
@@ -62,6 +63,7 @@ pub(super) fn find<'a>(
         bridge.no_rule.as_ref().filter(|left| left.messages > 0).map(BridgeFault::RuleRemoved),
         dead_letters_full(bridge, status),
         (bridge.retained_deletions_missed > 0).then_some(BridgeFault::DeletionsMissed),
+        bridge.awaits_unpacker.then_some(BridgeFault::AwaitsUnpacker),
         facts.lossy_bridges.contains(&bridge.name).then_some(BridgeFault::Lossy),
         growing(bridge, status, watch),
         nothing_matches(bridge, status, facts, watch),
@@ -180,6 +182,12 @@ impl BridgeFault<'_> {
                     .cause(format!("{} could not be recorded for it.", counted(count, "deletion", "deletions")))
                     .remedy("Compare the retained topics of both brokers, and delete the stale ones at the central broker.")
                     .count(count)
+            }
+            Self::AwaitsUnpacker => {
+                let headline = format!("{shown} may get old retained values from the unpacker");
+                Diagnosis::new("awaits_unpacker", Warn, Unreliable, headline)
+                    .cause("Packing is off. Retained values are resent when the unpacker has sent its own.")
+                    .remedy("Start the unpacker. If it is gone for good, run: tidegate retained resend")
             }
             Self::Lossy => {
                 let headline = format!("The bridge {shown} drops messages in an outage");

@@ -1,0 +1,54 @@
+//! After `pack` is turned off, all messages leave plain, and the packer stays only to send an empty last pack
+//! until that has its receipt. Then the unpacker has no retained value left that could replace a newer one.
+//!
+//! It is sent, recalled and retried like any pack with receipts.
+
+use tidegate_model::{Mono, Priority};
+
+use super::Packer;
+use super::stream::TIMEOUT_MILLIS_MAX;
+use crate::config::LinkConfig;
+use crate::config::pack::PackConfig;
+use crate::link::window::Window;
+use crate::orders::Tag;
+
+/// Where the last pack stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LastPack {
+    Due,
+    /// The link is at a standby, which is not the unpacker's broker.
+    Elsewhere,
+    Confirmed,
+}
+
+impl Packer {
+    /// `None`: the link owes no last pack.
+    pub(super) fn for_last_pack(link: &LinkConfig, seed: u64) -> Option<Box<Self>> {
+        let config = PackConfig { topic: link.ended_pack.clone()?, receipts: true, ..PackConfig::default() };
+        let mut packer = Self::with_config(link, config, seed);
+        packer.last = Some(LastPack::Due);
+        // The pack topic may be forbidden by now, and each try may cost the connection.
+        packer.backoff_millis.1 = TIMEOUT_MILLIS_MAX;
+        Some(packer)
+    }
+
+    /// Messages flow.
+    pub(in crate::link) fn up(&mut self, is_at_home: bool) {
+        if let Some(last) = self.last.as_mut().filter(|last| **last != LastPack::Confirmed) {
+            *last = if is_at_home { LastPack::Due } else { LastPack::Elsewhere };
+        }
+        self.grow_prefetch();
+    }
+
+    /// The message in flight with this tag is the last pack.
+    pub(in crate::link) fn is_last(&self, tag: Tag, window: &Window) -> bool {
+        self.last.is_some() && window.is_pack(tag)
+    }
+
+    /// When the last pack may leave.
+    pub(super) fn last_due(&self, priority: Priority) -> Option<Mono> {
+        let queue = &self.queues[priority as usize];
+        let is_due = self.last == Some(LastPack::Due) && priority == Priority::Normal;
+        (is_due && queue.sent().len() == 0).then_some(queue.rest_until)
+    }
+}

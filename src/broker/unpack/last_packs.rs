@@ -1,0 +1,89 @@
+//! The last packs of gateways that have stopped packing. Their receipts say that no retained value of earlier
+//! packs will be published to the broker in the middle any more.
+//!
+//! Nothing of this is stored: a gateway repeats its last pack until it has the receipt.
+//!
+//! Bound: one pack for each pack topic, and [`STREAMS_MAX`] in all.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tidegate_model::limits::unpack::STREAMS_MAX;
+use tidegate_model::pack::{self, Outcome, Receipt, Sequence};
+use tidegate_model::{ClientEvent, Mono, Now, SessionKey};
+
+use super::receipts::message_of;
+use crate::dispatch::{Dispatcher, Handover, Timer};
+
+/// Time between two checks, in milliseconds.
+const CHECK_MILLIS: u64 = 500;
+
+/// Those that wait for their receipts, by pack topic.
+#[derive(Debug, Default)]
+pub(super) struct LastPacks {
+    waiting: BTreeMap<Box<str>, Waiting>,
+    /// [`Timer::LastPacks`] is set.
+    has_timer: bool,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    sequence: Sequence,
+    /// The client identifier of the bridge that has brought it.
+    bridge: Arc<str>,
+    handover: Handover,
+}
+
+impl LastPacks {
+    /// A bridge has brought a last pack. One that is repeated takes the place of the one before.
+    pub(super) fn add(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        (topic, sequence): (&str, Sequence),
+        bridge: SessionKey,
+        now: Mono,
+    ) {
+        let bridge = dispatcher.sessions[bridge].client_id.clone();
+        let before = self.waiting.remove(topic).filter(|before| before.bridge == bridge);
+        if self.waiting.len() < STREAMS_MAX {
+            let handover = before.map(|before| before.handover).unwrap_or_default();
+            self.waiting.insert(topic.into(), Waiting { sequence, bridge, handover });
+            self.set_timer(dispatcher, now);
+        }
+    }
+
+    /// Another pack has followed, so the gateway packs again.
+    pub(super) fn remove(&mut self, topic: &str) {
+        self.waiting.remove(topic);
+    }
+
+    /// [`Timer::LastPacks`] has expired: sends the receipts that are due.
+    pub(super) fn answer(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+        self.waiting.retain(|topic, Waiting { sequence, bridge, handover }| {
+            let Some(site @ (key, _)) = dispatcher.sessions.of_client(bridge).zip(pack::parent(topic)) else {
+                return false;
+            };
+            if !dispatcher.with_retained_sync(now, |sync, cx| sync.hand_over(handover, site, cx)) {
+                return true;
+            }
+            let receipt = message_of(topic, &Receipt::new(*sequence, Outcome::Taken(Vec::new())), now.wall);
+            if !dispatcher.answer(key, dispatcher.journal.all(), ClientEvent::PackReceipt(receipt)) {
+                dispatcher.journal.make_urgent();
+            }
+            false
+        });
+        self.has_timer = false;
+        self.set_timer(dispatcher, now.mono);
+    }
+
+    #[cfg(any(test, feature = "simulation"))]
+    pub(super) fn has_timer(&self) -> bool {
+        self.has_timer
+    }
+
+    fn set_timer(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
+        if !self.waiting.is_empty() && !std::mem::replace(&mut self.has_timer, true) {
+            dispatcher.timers.set(now.plus_millis(CHECK_MILLIS), Timer::LastPacks);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! `pack` is turned off while old retained values are still on their way through an unpacker beside the
+//! central broker.
+
+use super::model::Kind;
+use super::setup::{Bridge, Brokers, Setup, SiteSetup, Unpacker};
+use super::world::World;
+use crate::kit::gateway::{self, Clock, End};
+use crate::kit::net::LTE;
+use crate::kit::scripted::Behaviour;
+use crate::kit::{Random, SECOND};
+
+const GATEWAY: usize = 0;
+const UNPACKER: usize = 1;
+const HOUR: u64 = 3_600 * SECOND;
+
+/// One site that packs with receipts, and has three retained values at the central broker.
+fn world(behaviour: Behaviour) -> World {
+    let site = SiteSetup {
+        host: "gateway-0",
+        shape: LTE,
+        clock: Clock::Battery,
+        keep_qos0: true,
+        subscriber_wait: None,
+        overflow: None,
+        has_small_inbox: false,
+        on_demand: false,
+    };
+    let (behaviour, unpacker) = (Some(behaviour), Some(Unpacker::Beside));
+    let setup = Setup { behaviour, brokers: vec!["a"], unpacker, sites: vec![site], receipts: true };
+    let mut world = World::with(setup, Random(1), Random(2));
+    world.set_pack(true);
+    world.warm_up().unwrap();
+    world.set_states(3);
+    world
+}
+
+impl World {
+    fn wait(&mut self, micros: u64) {
+        self.run(micros).unwrap();
+    }
+
+    fn set_pack(&mut self, is_on: bool) {
+        let bridge = Bridge {
+            brokers: Brokers::One,
+            pack: is_on.then_some((0, 32_768)),
+            priorities: false,
+            live_first: false,
+            window: None,
+            rate_max: None,
+            bytes_per_second_max: None,
+            keys: Vec::new(),
+            rule_keys: Vec::new(),
+        };
+        self.gateways[GATEWAY].reload(gateway::load(&self.setup.gateway_config(0, &bridge)));
+        self.sites[0].bridge = bridge;
+        // packs.md: plain messages may overtake a pack.
+        self.model.sent(0).for_each(|message| (message.excuses.order, message.excuses.repeat) = (true, true));
+        self.wait(5 * SECOND);
+    }
+
+    fn set_states(&mut self, topics: u64) {
+        for variant in 0..topics {
+            self.publish(0, Kind::State, variant);
+        }
+        self.wait(3 * SECOND);
+    }
+
+    /// Of three values the first is replaced, the second is deleted, and the third stays.
+    fn turn_pack_off_and_change_values(&mut self) {
+        self.set_pack(false);
+        self.publish(0, Kind::Deletion, 1);
+        self.set_states(1);
+    }
+
+    fn stop(&mut self, index: usize, how: End, micros: u64) {
+        self.gateways[index].end(how, micros, &self.net);
+        self.wait(5 * SECOND);
+    }
+
+    fn assert_newest_values_stand(&mut self) {
+        assert_eq!(self.compare_retained(), Ok(None));
+        assert!(!self.awaits_unpacker() && self.model.may_differ.is_empty());
+    }
+}
+
+#[test]
+fn a_pack_that_has_waited_a_day_at_the_broker_does_not_win_though_the_gateway_has_restarted() {
+    let mut world = world(Behaviour::default());
+    world.stop(UNPACKER, End::Kill, 24 * HOUR);
+    world.set_states(3);
+    world.turn_pack_off_and_change_values();
+    world.stop(GATEWAY, End::Kill, SECOND);
+    world.wait(23 * HOUR);
+    assert!(world.awaits_unpacker());
+    world.wait(HOUR + 20 * SECOND);
+    world.assert_newest_values_stand();
+}
+
+#[test]
+fn a_value_that_has_waited_in_the_queue_of_the_unpacker_does_not_win() {
+    let mut world = world(Behaviour::default());
+    let slow = Setup::unpacker_config(Unpacker::Beside).replace("client_id", "rate_max = 2\nclient_id");
+    world.gateways[UNPACKER].reload(gateway::load(&slow));
+    world.wait(10 * SECOND);
+    for variant in 0..200 {
+        world.publish(0, Kind::Reading, variant);
+    }
+    world.set_states(3);
+    world.wait(10 * SECOND);
+    assert_eq!(world.waiting_at(GATEWAY), 0, "all has its receipt");
+    world.stop(UNPACKER, End::Orderly, 2 * HOUR);
+    world.turn_pack_off_and_change_values();
+    world.stop(GATEWAY, End::Orderly, SECOND);
+    world.wait(2 * HOUR);
+    assert!(world.awaits_unpacker() && world.waiting_at(UNPACKER) > 50);
+    world.wait(120 * SECOND);
+    world.assert_newest_values_stand();
+}
+
+#[test]
+fn an_unpacker_that_has_lost_its_session_resends_no_old_value() {
+    let mut world = world(Behaviour::default());
+    world.turn_pack_off_and_change_values();
+    world.stop(UNPACKER, End::Kill, 2 * HOUR);
+    world.scripted[0].restart(SECOND, true, &mut world.net);
+    world.wait(2 * HOUR + 30 * SECOND);
+    world.assert_newest_values_stand();
+
+    // The unpacker still retains the third value, and must not take it for a duplicate.
+    world.set_pack(true);
+    world.scripted[0].restart(SECOND, true, &mut world.net);
+    world.wait(HOUR + 100 * SECOND);
+    world.assert_newest_values_stand();
+}
+
+#[test]
+fn an_old_pack_does_not_win_if_pack_is_turned_on_again_before_the_unpacker_is_back() {
+    let mut world = world(Behaviour::default());
+    world.stop(UNPACKER, End::Kill, 600 * SECOND);
+    world.set_states(3);
+    world.turn_pack_off_and_change_values();
+    world.set_pack(true);
+    world.wait(660 * SECOND);
+    world.assert_newest_values_stand();
+}
