@@ -292,7 +292,7 @@ fn no_test_connects_nowhere_and_a_metered_uplink_gets_packs() {
     assert!(said(&done).contains("  [[unpack]]\n  filter = \"+/pack\"\n"), "{}", said(&done));
     let config = folder.path().join("tidegate.toml").display().to_string();
     let checked = run_program(&["check", "--config", &config], folder.path()).output;
-    assert!(checked.contains("topic = \"a/pack\"") && checked.contains("within = \"10s\""), "{checked}");
+    assert!(checked.contains("topic = \"a/pack\"") && checked.contains("within = \"5m\""), "{checked}");
 }
 
 #[test]

@@ -165,6 +165,7 @@ fn look(
     listeners(settings, unit, &mut found);
     page(settings, &mut found);
     bridges(settings, &mut found);
+    budgets(settings, &mut found);
     backlogs(settings, unit, &mut found);
     let folder = std::path::absolute(&settings.data_dir).unwrap_or_else(|_| settings.data_dir.clone());
     found
@@ -277,6 +278,19 @@ fn backlogs(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
             None
         };
         found.warnings.extend(doubt.map(|what| format!("backlog \"{}\": {what}", file.name)));
+    }
+}
+
+/// Says what each data budget carries.
+fn budgets(settings: &Settings, found: &mut Findings) {
+    for estimate in super::budget::estimates(&settings.bridges) {
+        match estimate {
+            Ok(sentence) => {
+                found.text += &format!("\n# Budget of {sentence}.\n");
+                found.summary += &format!("budget    {sentence}\n");
+            }
+            Err(warning) => found.warnings.push(warning),
+        }
     }
 }
 

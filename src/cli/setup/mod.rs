@@ -2,6 +2,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod bridge;
+mod budget;
 pub(crate) mod cert;
 pub(crate) mod check;
 pub(crate) mod init;

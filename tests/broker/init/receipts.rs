@@ -78,3 +78,32 @@ fn a_metered_uplink_gets_receipts_if_its_test_gets_one_or_a_flag_says_so() {
     let _unpacker = unpacker(&central);
     assert!(has_receipts(&[]));
 }
+
+#[test]
+fn a_budget_sets_the_wait_for_packs_and_check_says_what_it_carries() {
+    let made = |more: &[&str]| {
+        let folder = tempfile::tempdir().unwrap();
+        let flags = ["--yes", "--name", "a", "--upstream", "mqtt://127.0.0.1:1", "--no-test"];
+        let done = init(folder.path(), &[&flags[..], more].concat(), "");
+        let config = folder.path().join("tidegate.toml").display().to_string();
+        let checked = run_program(&["check", "--config", &config], folder.path()).output;
+        format!("{}\n{checked}", said(&done))
+    };
+    for (flags, parts) in [
+        (
+            &["--budget", "5", "--receipts"][..],
+            &["wait up to 20 min", "\"5MB\"", "renews = 1", "\"high\""][..],
+        ),
+        (
+            &["--budget", "500MB", "--renews", "17"],
+            &["within = \"10s\"", "renews = 17", "# Budget of bridge"],
+        ),
+        (&["--budget", "0.2"], &["warning", "raise budget.bytes, keep_alive"]),
+        (&["--metered"], &["wait up to 5 min", "alarms/#"]),
+        (&["--budget", "lots"], &["--budget: write the MB a month"]),
+        (&["--budget", "5", "--renews", "32"], &["--renews: write a day of the month"]),
+    ] {
+        let said = made(flags);
+        assert!(parts.iter().all(|part| said.contains(part)), "{flags:?}: {said}");
+    }
+}

@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use tidegate_model::text::units::{Span, Volume};
 use toml_edit::Value;
 
 use super::pki::{self, SERVER, SERVER_KEY};
 use super::questions::{Answers, Bridge, Devices};
 use crate::import::{CONFIG_NAME, Import, OutFile};
-use crate::setup::passwd;
+use crate::setup::{budget, passwd};
 
 /// Users and passwords of devices.
 pub const PASSWORDS: &str = "passwords";
@@ -44,6 +45,11 @@ allow all %u/# user *
 
 # A user that reads the messages of all devices:
 #allow read # user dashboard
+";
+
+const RARE_PINGS: &str = "\
+# Fewer pings. Keep it below the timeout of the NAT on the way.
+keep_alive = \"110s\"
 ";
 
 const OUT_RULE: &str = "
@@ -98,7 +104,7 @@ impl Files {
     fn config(&self, answers: &Answers) -> String {
         let devices = answers.devices.as_ref().map(devices).unwrap_or_default();
         let name = (answers.name != "%h").then(|| quoted(&answers.name));
-        let bridge = answers.bridge.as_ref().map(|it| bridge(it, name.as_deref()));
+        let bridge = answers.bridge.as_ref().map(|it| bridge(it, name.as_deref(), alarm_filter(answers)));
         match &self.imported {
             Some(imported) => with_web_ui(imported) + &devices + &bridge.unwrap_or_default(),
             None => {
@@ -134,7 +140,7 @@ fn devices(devices: &Devices) -> String {
 }
 
 /// `name` is quoted; `None`: the host name.
-fn bridge(bridge: &Bridge, name: Option<&str>) -> String {
+fn bridge(bridge: &Bridge, name: Option<&str>, alarms: &str) -> String {
     let mut text =
         "\n# The bridge to the central broker. What cannot be sent waits on the disk.\n".to_owned();
     text += &format!("[[bridge]]\nname = \"datacenter\"\nurl = {}\n", quoted(&bridge.url));
@@ -153,11 +159,37 @@ fn bridge(bridge: &Bridge, name: Option<&str>) -> String {
         }
     }
     if bridge.is_metered {
-        text += "# Messages leave in compressed packs. The central tidegate needs an [[unpack]].\n";
-        let receipts = if bridge.has_receipts { ", receipts = true" } else { "" };
-        text += &format!("pack = {{ topic = \"%g/pack\", within = \"10s\"{receipts} }}\n");
+        text += &metered(bridge, alarms);
     }
     text + OUT_RULE
+}
+
+/// The last keys of a metered bridge, and its rule for alarms.
+fn metered(bridge: &Bridge, alarms: &str) -> String {
+    let limit = match bridge.budget {
+        Some(budget) => format!(
+            "# What the bridge may use in a month, and the day on which that renews.\n\
+             budget = {{ bytes = \"{}\", renews = {} }}\n",
+            Volume(budget.bytes),
+            budget.renews
+        ),
+        None => RARE_PINGS.to_owned(),
+    };
+    let within = Span(budget::within_millis(bridge.budget.as_ref()));
+    let receipts = if bridge.has_receipts { ", receipts = true" } else { "" };
+    format!(
+        "{limit}# Messages leave in compressed packs. The central tidegate needs an [[unpack]].\n\
+         # A message waits up to `within` for others. A shorter time costs more.\n\
+         pack = {{ topic = \"%g/pack\", within = \"{within}\"{receipts} }}\n\n\
+         # Alarms leave at once. Write the filter of yours here.\n\
+         [[bridge.out]]\nfilter = \"{alarms}\"\nremote_prefix = \"%g/\"\n\
+         priority = \"high\"\nkeep_qos0 = true\n"
+    )
+}
+
+/// The topics of high priority on a metered uplink. With the ACL each device has only those below its name.
+pub(super) fn alarm_filter(answers: &Answers) -> &'static str {
+    if answers.devices.as_ref().is_some_and(|devices| devices.has_acl) { "+/alarms/#" } else { "alarms/#" }
 }
 
 /// Follows the keys of `[admin]`.

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use toml_edit::DocumentMut;
 
 use super::cert::pki;
@@ -42,6 +42,7 @@ const SYSTEM_FOLDER: &str = "/etc/tidegate";
 
 /// The answers, for scripts.
 #[derive(Clone, Debug, Args)]
+#[command(group = ArgGroup::new("packs").args(["metered", "budget"]).multiple(true))]
 #[command(after_help = "\
 Passwords are asked for, or are lines of standard input: devices, then bridge.
 Exit codes: 0 written, 3 written but test or import failed, else not written.")]
@@ -73,11 +74,17 @@ pub struct InitArgs {
     /// Its CA certificate (PEM), if the CA is private.
     #[arg(long, value_name = "FILE")]
     upstream_ca: Option<PathBuf>,
-    /// Sends messages in compressed packs.
+    /// Sends compressed packs; --receipts adds receipts.
     #[arg(long)]
     metered: bool,
+    /// Metered, with MB a month from day 1 or --renews.
+    #[arg(long, value_name = "MB")]
+    budget: Option<String>,
+    /// Day of the month on which it renews; default: 1.
+    #[arg(long, value_name = "DAY", requires = "budget", hide = true)]
+    renews: Option<String>,
     /// Uses receipts even if the test gets none.
-    #[arg(long, requires = "metered")]
+    #[arg(long, requires = "packs", hide = true)]
     receipts: bool,
     /// Does not connect to the central broker.
     #[arg(long)]

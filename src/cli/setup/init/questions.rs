@@ -8,9 +8,11 @@ use std::path::Path;
 use anyhow::{anyhow, bail};
 use tidegate_access::users::check_name;
 use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::budget::{BUDGET_BYTES, BudgetConfig};
 use tidegate_bridge::config::kind::Kind;
 use tidegate_bridge::io::diagnose::Certificate;
 use tidegate_files::certificates::certificates;
+use tidegate_model::text::units::Volume;
 use tidegate_model::text::url::split_scheme;
 use tidegate_settings::{Environment, Overrides, load};
 use toml_edit::DocumentMut;
@@ -54,6 +56,7 @@ pub struct Bridge {
     pub ca: Option<String>,
     pub is_metered: bool,
     pub has_receipts: bool,
+    pub budget: Option<BudgetConfig>,
 }
 
 /// Asks for what the flags and the `known` configuration leave open.
@@ -171,9 +174,37 @@ fn bridge(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Option<Bridge>> {
     let is_mqtt = Kind::of(&url) == Kind::Mqtt;
     let offers_packs = is_mqtt && args.upstream.is_none() && prompt.is_interactive();
     let question = "   Is the uplink metered? Messages then leave in compressed packs";
-    let is_metered = is_mqtt && (args.metered || (offers_packs && prompt.confirm(question, false)?));
+    let is_given = args.metered || args.budget.is_some();
+    let is_metered = is_mqtt && (is_given || (offers_packs && prompt.confirm(question, false)?));
+    let budget = if is_metered { budget(args, prompt, offers_packs)? } else { None };
     let login = login(prompt, args.upstream_user.as_deref(), "none")?;
-    Ok(Some(Bridge { url, login, ca, is_metered, has_receipts: args.receipts }))
+    Ok(Some(Bridge { url, login, ca, is_metered, has_receipts: args.receipts, budget }))
+}
+
+/// `may_ask`: what the flags leave open is asked for.
+fn budget(args: &InitArgs, prompt: &Prompt, may_ask: bool) -> anyhow::Result<Option<BudgetConfig>> {
+    let given = args.budget.as_deref().or((!may_ask).then_some("none"));
+    let check = |text: &str| if is_none(text) { Ok(()) } else { budget_bytes(text).map(drop) };
+    let amount = prompt.text("   MB a month that it may use", "--budget", given, "none", &check)?;
+    if is_none(&amount) {
+        return Ok(None);
+    }
+    let day = |text: &str| {
+        let day = text.parse::<u8>().ok().filter(|day| (1..=31).contains(day));
+        day.ok_or_else(|| anyhow!("write a day of the month, 1 to 31"))
+    };
+    let given = args.renews.as_deref().or((!may_ask).then_some("1"));
+    let question = "   Day of the month on which they renew";
+    let renews = prompt.text(question, "--renews", given, "1", &|text| day(text).map(drop))?;
+    Ok(Some(BudgetConfig { bytes: budget_bytes(&amount)?, renews: day(&renews)? }))
+}
+
+/// A number without a unit is in MB.
+fn budget_bytes(text: &str) -> anyhow::Result<u64> {
+    let volume = text.parse::<Volume>().or_else(|_| format!("{text}MB").parse());
+    let bytes = volume.ok().map(|Volume(bytes)| bytes).filter(|bytes| BUDGET_BYTES.contains(bytes));
+    let [least, most] = [BUDGET_BYTES.start(), BUDGET_BYTES.end()].map(|bytes| Volume(*bytes));
+    bytes.ok_or_else(|| anyhow!("write the MB a month, such as 20, 20MB or 1.5GB, from {least} to {most}"))
 }
 
 /// A flag that had no effect is a mistake, since its user relies on it.
@@ -184,6 +215,10 @@ fn refuse_unused_flags(args: &InitArgs, answers: &Answers) -> anyhow::Result<()>
         (
             args.upstream_ca.is_some() && !bridge.is_some_and(|it| has_tls(&it.url)),
             "--upstream-ca needs an --upstream with TLS, such as mqtts://HOST",
+        ),
+        (
+            args.budget.is_some() && !bridge.is_some_and(|it| it.is_metered),
+            "--budget needs an MQTT --upstream; for another bridge, write `budget` into its [[bridge]]",
         ),
         (args.devices.is_some() && !has_devices, "--devices: the imported listeners keep their users"),
         (args.tls_names.is_some() && !has_devices, "--tls-names: the imported listeners stay as they are"),

@@ -6,12 +6,15 @@ use std::path::Path;
 
 use tidegate_admin::client;
 use tidegate_model::refusals::text::word;
+use tidegate_model::text::units::duration;
 use tidegate_settings::{Listener, Settings, Transport};
 
+use super::files::alarm_filter;
 use super::pki;
 use super::questions::{Answers, Devices};
 use super::trial::Verdict;
 use crate::import::{CONFIG_NAME, OutFile};
+use crate::setup::budget;
 use crate::text::wrapped;
 
 /// Now and after each start of the machine. The service may run already, with another configuration.
@@ -43,7 +46,16 @@ impl Summary<'_> {
         if let Some(devices) = &self.answers.devices {
             text += &self.for_devices(devices);
         }
-        if self.answers.bridge.as_ref().is_some_and(|bridge| bridge.is_metered) {
+        if let Some(bridge) = self.answers.bridge.as_ref().filter(|bridge| bridge.is_metered) {
+            let within = duration(budget::within_millis(bridge.budget.as_ref()));
+            let longer = if bridge.budget.is_some() { ", and longer if the budget is short" } else { "" };
+            let alarms = alarm_filter(self.answers);
+            let waits =
+                format!("Messages wait up to {within} for a pack{longer}. Those on {alarms} leave at once.");
+            text += &wrapped(&waits, 0);
+            for Ok(sentence) | Err(sentence) in budget::estimates(&self.settings.bridges) {
+                text += &wrapped(&format!("Budget of {sentence}."), 0);
+            }
             text += "Messages leave in packs. A central tidegate must unpack them:\n";
             text += &format!("  [[unpack]]\n  filter = \"{}\"\n", self.pack_filter());
         }
