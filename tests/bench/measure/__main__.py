@@ -1,0 +1,89 @@
+"""Measures the tables one after the other, and writes the pages once it has them all."""
+
+import argparse
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from . import page
+from .central import make_certificates
+from .record import Record
+from .system import SCRATCH, NotMeasured, run
+from .table import ROOT, Bench, Table
+from .tables import card, drain, memory, power_cut, speed, traffic
+
+# In the order of measuring: those that count come before those that take times.
+TABLES: dict[str, Callable[[Bench], Table]] = {
+    "card": card.measure,
+    "power-cut": power_cut.measure,
+    "memory": memory.measure,
+    "drain": drain.measure,
+    "speed": speed.measure,
+    "traffic": traffic.measure,
+}
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="tests/bench/report")
+    for path in ("--program", "--load", "--folder"):
+        parser.add_argument(
+            path, type=lambda text: Path(text).resolve(), required=True, help=argparse.SUPPRESS
+        )
+    parser.add_argument("--quick", action="store_true")
+    parser.add_argument("tables", nargs="*", metavar="TABLE")
+    options = parser.parse_args()
+    if unknown := set(options.tables) - set(TABLES):
+        parser.error(f"there is no table {', '.join(sorted(unknown))}; there are {', '.join(TABLES)}")
+    return options
+
+
+def measure(bench: Bench, names: list[str], record: Record, saved: Path) -> None:
+    """A table that fails does not stop the others."""
+    begun = time.monotonic()
+    steps: dict[str, Callable[[], Table]] = {
+        name: partial(TABLES[name], bench) for name in TABLES if name in names
+    }
+    if "traffic" in steps:
+        # It runs beside the others. Only its idle gateways are left when times are taken.
+        steps["traffic"] = traffic.start(bench)
+    for name, step in steps.items():
+        try:
+            record.tables[name] = step()
+        except NotMeasured as error:
+            print(f"\n== {name} FAILED\n{error}", file=sys.stderr, flush=True)
+            continue
+        record.save(saved)
+        print(
+            f"\n== {name}, after {time.monotonic() - begun:.0f} s\n{record.tables[name].markdown}", flush=True
+        )
+
+
+def report(bench: Bench, again: list[str]) -> None:
+    page.check_markers(list(TABLES))
+    saved = bench.folder / "report.json"
+    record = Record.resume(saved, bench.program, again) if again else Record.begin(bench.program)
+    bench.folder.mkdir(parents=True, exist_ok=True)
+    record.save(saved)
+    run("mount", "-t", "tmpfs", "tmpfs", SCRATCH)
+    run("ip", "link", "set", "lo", "up")
+    make_certificates()
+    measure(bench, again or list(TABLES), record, saved)
+    if missing := [name for name in TABLES if name not in record.tables]:
+        command = " ".join(["tests/bench/report", *["--quick"] * bench.quick, *missing])
+        raise NotMeasured(f"no page is written, because tables are missing. To measure them again: {command}")
+    page.write(record.tables, record.conditions(bench.program), bench.folder if bench.quick else ROOT)
+
+
+def main() -> None:
+    options = parse()
+    folder = options.folder / "quick" if options.quick else options.folder
+    try:
+        report(Bench(options.program, options.load, folder, options.quick), options.tables)
+    except NotMeasured as error:
+        sys.exit(f"tests/bench/report: {error}")
+
+
+if __name__ == "__main__":
+    main()

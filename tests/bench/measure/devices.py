@@ -1,0 +1,132 @@
+"""Devices that publish to the gateway with MQTT 3.1.1."""
+
+import itertools
+import random
+import socket
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from .readings import Reading
+from .system import WAIT_MAX, NotMeasured
+
+PORT = 1883
+USER = "device"
+PASSWORD = "only-for-measurements"
+CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 0x10, 0x20, 0x30, 0x40, 0x50, 0x62, 0x70
+# Messages in flight of `Client.flood`. Their PUBACKs fit a socket's buffer.
+FLOOD_WINDOW = 10_000
+
+
+class Publishing(NamedTuple):
+    """How a device publishes."""
+
+    qos: int = 1
+    retain: bool = False
+    persistent: bool = False
+    per_second: float = 1
+
+
+class Client:
+    """One connection. A lost one raises `OSError`."""
+
+    def __init__(self, client_id: str, how: Publishing) -> None:
+        self._how = how
+        self._ids = (number.to_bytes(2, "big") for number in itertools.cycle(range(1, 1 << 16)))
+        self._socket = socket.create_connection(("127.0.0.1", PORT), WAIT_MAX)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._input = self._socket.makefile("rb")
+        # Protocol level 4; a user, a password and perhaps a clean session; no keep-alive.
+        header = _string("MQTT") + bytes([4, 0xC0 if how.persistent else 0xC2, 0, 0])
+        self._socket.sendall(_packet(CONNECT, header + b"".join(map(_string, (client_id, USER, PASSWORD)))))
+        if self._expect(CONNACK)[1] != 0:
+            raise NotMeasured(f"the gateway rejected the login of {client_id}")
+
+    def publish(self, reading: Reading) -> None:
+        """Returns when the message is acknowledged."""
+        self._socket.sendall(self._encode(reading))
+        if self._how.qos == 1:
+            self._expect(PUBACK)
+        elif self._how.qos == 2:
+            self._socket.sendall(_packet(PUBREL, self._expect(PUBREC)))
+            self._expect(PUBCOMP)
+
+    def flood(self, readings: Iterable[Reading]) -> None:
+        """Publishes with QoS 1 at full speed, and returns when all are acknowledged."""
+        packets = map(self._encode, readings)
+        while window := list(itertools.islice(packets, FLOOD_WINDOW)):
+            self._socket.sendall(b"".join(window))
+            self.await_pubacks(len(window))
+
+    def send(self, reading: Reading) -> None:
+        """Does not wait for the acknowledgement."""
+        self._socket.sendall(self._encode(reading))
+
+    def await_pubacks(self, count: int) -> None:
+        for _ in range(count):
+            self._expect(PUBACK)
+
+    def _encode(self, reading: Reading) -> bytes:
+        packet_id = next(self._ids) if self._how.qos else b""
+        flags = self._how.qos << 1 | self._how.retain
+        return _packet(PUBLISH | flags, _string(reading.topic) + packet_id + reading.payload.encode())
+
+    def _expect(self, kind: int) -> bytes:
+        """All packets that a publisher gets have a body of two bytes."""
+        packet = self._input.read(4)
+        if len(packet) < 4:
+            raise ConnectionError("the gateway closed the connection")
+        if packet[0] != kind:
+            raise NotMeasured(f"the gateway sent {packet.hex()} in place of a packet {kind:#x}")
+        return packet[2:]
+
+
+class Acknowledged(NamedTuple):
+    reading: Reading
+    sent_at: float
+    seconds: float
+
+
+class Devices:
+    """A connection for each sensor. Each publishes at its pace, and waits for each acknowledgement."""
+
+    def __init__(self, sensors: list[Iterator[Reading]], how: Publishing) -> None:
+        self.acknowledged: list[Acknowledged] = []
+        self.errors: list[Exception] = []
+        self._pause_seconds = 1 / how.per_second
+        self._stopping = threading.Event()
+        clients = [Client(f"device-{number}", how) for number in range(len(sensors))]
+        self._threads = [
+            threading.Thread(target=self._publish, args=device, daemon=True)
+            for device in zip(clients, sensors)
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    def stop(self) -> None:
+        self._stopping.set()
+        for thread in self._threads:
+            thread.join()
+
+    def _publish(self, client: Client, sensor: Iterator[Reading]) -> None:
+        due = time.monotonic() + random.uniform(0, self._pause_seconds)
+        while not self._stopping.wait(due - time.monotonic()):
+            reading, sent_at = next(sensor), time.monotonic()
+            try:
+                client.publish(reading)
+            except (OSError, NotMeasured) as error:
+                self.errors.append(error)
+                return
+            self.acknowledged.append(Acknowledged(reading, sent_at, time.monotonic() - sent_at))
+            due += random.uniform(0.95, 1.05) * self._pause_seconds
+
+
+def _string(text: str) -> bytes:
+    return len(text).to_bytes(2, "big") + text.encode("ascii")
+
+
+def _packet(first_byte: int, body: bytes) -> bytes:
+    """For a body below 16 KiB."""
+    high, low = divmod(len(body), 128)
+    return bytes([first_byte, low | 0x80, high] if high else [first_byte, low]) + body

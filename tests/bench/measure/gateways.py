@@ -1,0 +1,84 @@
+"""The brokers under test, each configured to forward every topic to the central broker over TLS."""
+
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+from .devices import PASSWORD, PORT, USER
+from .system import NotMeasured, run
+from .uplink import CENTRAL_ADDRESS
+
+NAME = "gateway-17"
+# A longer `pack.within` is cut to this, and the readings come faster by the same factor.
+WITHIN_SECONDS_MAX = 10
+SECONDS_OF = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
+WITHIN = re.compile(r'^([^#\n]*\bwithin = ")((?:\d+(?:ms|s|m|h|d))+)"', re.MULTILINE)
+
+
+class Configured(NamedTuple):
+    command: list[str | Path]
+    # `pack.within` as `init` wrote it.
+    within_seconds: float = 0
+
+    @property
+    def speedup(self) -> float:
+        return max(1, self.within_seconds / WITHIN_SECONDS_MAX)
+
+
+class Mosquitto(NamedTuple):
+    """With persistence, and without the default limit of 1,000 queued messages."""
+
+    more: str = ""
+
+    def configure(self, folder: Path, data: Path, ca: Path) -> Configured:
+        config = folder / "mosquitto.conf"
+        config.write_text(f"""
+user root
+persistence true
+persistence_location {data}/
+max_queued_messages 0
+{self.more}
+listener {PORT} 127.0.0.1
+allow_anonymous true
+
+connection central
+address {CENTRAL_ADDRESS}:8883
+remote_clientid {NAME}
+bridge_cafile {ca}
+restart_timeout 2
+topic # out 1 "" {NAME}/
+""")
+        return Configured(["mosquitto", "-c", config])
+
+
+class Tidegate(NamedTuple):
+    """With the file that `tidegate init` writes."""
+
+    program: Path
+    metered: bool = False
+
+    def configure(self, folder: Path, data: Path, ca: Path) -> Configured:
+        # `init` turns receipts on when its test finds an unpacker.
+        packs = ["--metered", "--receipts"] if self.metered else []
+        local = [f"--name={NAME}", f"--user={USER}", f"--listen=mqtt://127.0.0.1:{PORT}"]
+        central = [f"--upstream=mqtts://{CENTRAL_ADDRESS}", f"--upstream-ca={ca}", "--no-test"]
+        run(self.program, "init", "--output", folder, "--yes", *local, *central, *packs)
+        run(self.program, "passwd", folder / "passwords", USER, stdin=f"{PASSWORD}\n")
+        config = folder / "tidegate.toml"
+        command: list[str | Path] = [self.program, "run", "--config", config, "--data-dir", data / "tidegate"]
+        return Configured(command, _cut_within(config) if self.metered else 0)
+
+
+Gateway = Mosquitto | Tidegate
+
+
+def _cut_within(config: Path) -> float:
+    """Returns the seconds that the file had."""
+    text = config.read_text()
+    found = WITHIN.search(text)
+    if not found:
+        raise NotMeasured(f"`init --metered` wrote no duration for `pack.within`:\n{text}")
+    seconds = sum(int(count) * SECONDS_OF[unit] for count, unit in re.findall(r"(\d+)(\D+)", found[2]))
+    if seconds > WITHIN_SECONDS_MAX:
+        config.write_text(text.replace(found[0], f'{found[1]}{WITHIN_SECONDS_MAX}s"'))
+    return seconds

@@ -1,0 +1,38 @@
+"""Writes tables between the markers of a page: `<!-- measured: NAME -->` and `<!-- end -->`."""
+
+import re
+from pathlib import Path
+
+from .system import NotMeasured
+from .table import ROOT, Table, markdown
+
+MEASUREMENTS = "docs/measurements.md"
+README = "README.md"
+HEADLINES = ("power-cut", "memory", "traffic")
+
+
+def write(tables: dict[str, Table], conditions: str, folder: Path) -> None:
+    """Writes both pages below `folder`, which may be the repository."""
+    parts = {"conditions": conditions} | {name: table.markdown for name, table in tables.items()}
+    headlines = markdown(["", "tidegate", "Mosquitto"], [tables[name].headline for name in HEADLINES])
+    texts = {MEASUREMENTS: _filled(MEASUREMENTS, parts), README: _filled(README, {"headlines": headlines})}
+    for page, text in texts.items():
+        (folder / page).parent.mkdir(parents=True, exist_ok=True)
+        (folder / page).write_text(text, encoding="utf-8")
+        print(f"wrote {folder / page}")
+
+
+def check_markers(tables: list[str]) -> None:
+    _filled(MEASUREMENTS, dict.fromkeys(["conditions", *tables], ""))
+    _filled(README, {"headlines": ""})
+
+
+def _filled(page: str, parts: dict[str, str]) -> str:
+    text = (ROOT / page).read_text(encoding="utf-8")
+    for name, part in parts.items():
+        begin, end = f"<!-- measured: {name} -->", "<!-- end -->"
+        old = re.search(f"{begin}.*?{end}", text, re.DOTALL)
+        if not old:
+            raise NotMeasured(f"{page} lacks the lines `{begin}` and `{end}`")
+        text = text.replace(old[0], f"{begin}\n\n{part}\n\n{end}")
+    return text

@@ -1,0 +1,48 @@
+"""Rates and CPU time on loopback, from rows of `tests/bench/run`."""
+
+import json
+import statistics
+import subprocess
+import sys
+from typing import Any
+
+from ..system import NotMeasured
+from ..table import ROOT, Bench, Table, figure, markdown
+
+# By their names in `tests/bench/run`.
+ROWS = {
+    "a": "QoS 0, 4 publishers",
+    "b": "QoS 1, 4 publishers with 50 in flight each",
+    "bp": "the same to a persistent session, synced",
+    "dp": "QoS 2 to a persistent session, 20 in flight, synced",
+    "m16k": "QoS 1, 16 KiB, 2 publishers with 20 in flight each",
+    "wp1": "1 publisher that waits for each PUBACK, to a persistent session, synced",
+}
+BROKERS = {"tidegate": "tidegate", "mosquitto": "Mosquitto", "flashmq": "FlashMQ"}
+
+
+def measure(bench: Bench) -> Table:
+    output = bench.folder / "speed.json"
+    size = ["--quick", "--runs", "1"] if bench.quick else ["--runs", "3"]
+    command = [sys.executable, str(ROOT / "tests/bench/run"), *size, "--rows", ",".join(ROWS)]
+    command += [f"--bin={bench.program}", f"--load={bench.load_generator}"]
+    command += [f"--dir={bench.folder / 'data'}", f"--json={output}"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise NotMeasured(f"tests/bench/run failed:\n{done.stderr}")
+    results = json.loads(output.read_text())["results"]
+    brokers = [name for name in BROKERS if name in results["a"]]
+    rows = [
+        [title, *(_cell(f"{name}, {title}", [steps[0] for steps in results[row][name]]) for name in brokers)]
+        for row, title in ROWS.items()
+    ]
+    return Table(markdown(["load", *(BROKERS[name] for name in brokers)], rows))
+
+
+def _cell(what: str, runs: list[dict[str, Any]]) -> str:
+    if wrong := [fault for run in runs for fault in run["wrong"]]:
+        raise NotMeasured(f"{what}: {'; '.join(wrong)}")
+    rate, cpu = (
+        statistics.median(run[key] for run in runs) for key in ("deliveries_per_s", "cpu_us_per_message")
+    )
+    return f"{figure(rate)}; {figure(cpu)} µs"
