@@ -13,6 +13,7 @@
 //! | [`orders`] | what the state machine and a protocol tell each other |
 //! | `upstream` | the protocols: orders to bytes, bytes to outcomes |
 //! | [`uplink`] | the state machine joined with its protocol |
+//! | `ping_search` | how long an idle connection may be silent |
 //! | [`presence`] | what the central broker is told about this gateway |
 //! | [`status`] | what other threads see of a link |
 //! | [`io`] | sockets, TLS, timers, and the port to the local broker |
@@ -38,6 +39,7 @@ pub mod config;
 pub mod io;
 pub mod link;
 pub mod orders;
+mod ping_search;
 pub mod presence;
 pub mod proxy;
 mod redact;

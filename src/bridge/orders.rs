@@ -136,7 +136,11 @@ pub enum Refused {
 /// Why a connection is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The upstream refused the login, or did not answer it.
+    /// No connection came about.
+    Unreachable,
+    /// The upstream did not answer the login, or cannot serve the link now.
+    Unavailable,
+    /// One side does not accept the other's password, certificate or client identifier.
     LoginRefused,
     /// The login was refused as it was. Another way to log in is worth a try at the same address.
     OtherLogin,

@@ -21,11 +21,13 @@ const DRAIN_MAX: Duration = Duration::from_secs(3600);
 pub struct LinkStatus {
     inner: Mutex<LinkSnapshot>,
     retry: Notify,
+    /// The configuration was read again, and the link has not heard of it.
+    is_reloaded: AtomicBool,
     /// The newest report for the upstream, until the link has taken it.
     report: Mutex<Option<Bytes>>,
     /// What the link is to become, until it has taken it.
     wanted: Mutex<Option<Box<LinkConfig>>>,
-    /// There is one of the two.
+    /// There is one of these.
     news: Notify,
     /// The upstream will not see the link again.
     is_last: AtomicBool,
@@ -75,6 +77,17 @@ impl LinkStatus {
         self.retry.notified().await;
     }
 
+    /// Tells the link that the configuration was read again, which ends its pause.
+    pub fn note_reload(&self) {
+        self.is_reloaded.store(true, Ordering::Relaxed);
+        self.news.notify_one();
+    }
+
+    /// Whether [`note_reload`](Self::note_reload) was called, once.
+    pub(crate) fn take_reload(&self) -> bool {
+        self.is_reloaded.swap(false, Ordering::Relaxed)
+    }
+
     /// Gives the link a report of the gateway's health for its upstream, in place of one that it has not
     /// taken yet.
     pub fn report(&self, report: Bytes) {
@@ -118,8 +131,7 @@ impl LinkStatus {
         if since(known.connected) >= DRAIN_MAX { since(known.connected) } else { since(known.since) }
     }
 
-    /// Ends when [`take_report`](Self::take_report) or [`take_wanted`](Self::take_wanted) gives something
-    /// new.
+    /// Ends when one of the methods `take_*` gives something new.
     pub(crate) async fn has_news(&self) {
         self.news.notified().await;
     }

@@ -10,8 +10,9 @@ use tidegate_model::{ClientEvent, Mono, Now, Priority};
 
 use crate::config::kind::Kind;
 use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
-use crate::link::{AHEAD_BYTES_MIN, Detached, Link, Transport};
+use crate::link::{AHEAD_BYTES_MIN, Detached, Link, TcpProgress, Transport};
 use crate::orders::{Cause, Credentials, Order, Outcome};
+use crate::ping_search::PingSearch;
 use crate::redact::Redactor;
 use crate::status::LinkState;
 use crate::upstream::{self, Conversation};
@@ -25,6 +26,8 @@ pub struct Uplink {
     /// The link machine. Its `handle_outcome` and `poll_send` belong to this type.
     pub link: Link,
     session: Box<dyn Conversation>,
+    /// `None`: `keep_alive` is a fixed time.
+    ping_search: Option<PingSearch>,
     redactor: Redactor,
     /// The rest of a large message, which waits until the peer's TCP has acknowledged more.
     held: BytesMut,
@@ -34,7 +37,14 @@ impl Uplink {
     /// A link that is not attached yet. `seed` feeds the jitter of its pauses.
     pub fn new(config: LinkConfig, seed: u64) -> Self {
         let session = upstream::begin(&config);
-        Self { session, redactor: Redactor::default(), held: BytesMut::new(), link: Link::new(config, seed) }
+        let ping_search = config.is_keep_alive_auto.then(|| PingSearch::new(&config.noted_pings));
+        Self {
+            session,
+            ping_search,
+            redactor: Redactor::default(),
+            held: BytesMut::new(),
+            link: Link::new(config, seed),
+        }
     }
 
     /// An event of the local broker for one of the link's sessions.
@@ -78,8 +88,9 @@ impl Uplink {
         self.link.handle_connected(now);
         self.redactor = Redactor::of_login(self.link.config(), &login);
         self.session.set_session_terms(self.link.begin_login(), now.mono);
+        self.session.set_single_login(self.link.is_single_login(now));
         if let Err(error) = self.session.open(self.link.address(), login, now.mono) {
-            self.link.handle_outcome(Outcome::over(Cause::LoginRefused, error.to_string()), now);
+            self.link.handle_outcome(Outcome::over(Cause::Unavailable, error.to_string()), now);
         }
     }
 
@@ -96,7 +107,10 @@ impl Uplink {
             }
             let is_welcome = matches!(outcome, Outcome::Welcome(_));
             if has_come
-                && matches!(outcome, Outcome::Over { cause: Cause::LoginRefused | Cause::OtherLogin, .. })
+                && matches!(
+                    outcome,
+                    Outcome::Over { cause: Cause::LoginRefused | Cause::Unavailable | Cause::OtherLogin, .. }
+                )
             {
                 self.link.handle_login_refused();
             }
@@ -110,6 +124,25 @@ impl Uplink {
         if has_come && self.session.is_half_way(input) {
             self.link.handle_half_packet(now);
         }
+        if self.ping_search.is_some() {
+            self.follow_silences(has_come, now.mono);
+        }
+    }
+
+    /// Tells the search for the interval of pings what has become of the connection.
+    #[inline(never)]
+    fn follow_silences(&mut self, has_heard: bool, now: Mono) {
+        let Some(search) = &mut self.ping_search else { return };
+        match self.link.state() {
+            LinkState::Up if has_heard => search.heard(now),
+            LinkState::Backoff => search.lost(now),
+            _ => return,
+        }
+        if let Some(note) = search.take_note() {
+            self.link.remember_pings(note);
+        }
+        let millis = search.expected_millis().min(self.session.ping_millis().unwrap_or(u64::MAX));
+        self.link.set_ping_secs(u16::try_from(millis / 1000).unwrap_or(u16::MAX));
     }
 
     /// Hides the refused payload, or all that are unsettled. No text of an MQTT broker is about a message.
@@ -138,11 +171,32 @@ impl Uplink {
         self.session.handle_timeout(now.mono);
         self.handle_input(&mut BytesMut::new(), now);
         self.link.handle_timeout(now);
+        self.follow_silences(false, now.mono);
+        if self.ping_due().is_some_and(|at| at <= now.mono) {
+            self.session.ping(now.mono);
+            self.note_sent(now.mono);
+        }
+    }
+
+    fn ping_due(&self) -> Option<Mono> {
+        self.ping_search.as_ref()?.ping_due()
+    }
+
+    #[inline]
+    fn note_sent(&mut self, now: Mono) {
+        if let Some(search) = &mut self.ping_search {
+            search.sent(now);
+        }
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.
     pub fn next_deadline(&self) -> Option<Mono> {
-        Mono::earliest([self.link.next_deadline(), self.link.send_queue_due(), self.session.next_deadline()])
+        Mono::earliest([
+            self.link.next_deadline(),
+            self.link.send_queue_due(),
+            self.session.next_deadline(),
+            self.ping_due(),
+        ])
     }
 
     /// It is time for [`handle_send_queue`](Self::handle_send_queue).
@@ -156,6 +210,14 @@ impl Uplink {
         let unacked = unacked.map(|bytes| bytes + self.held.len());
         if self.link.handle_send_queue(unacked, now.mono) && unacked > Some(BUSY_BYTES) {
             self.session.excuse(now.mono);
+            self.note_sent(now.mono);
+        }
+    }
+
+    /// The kernel's counters, if it has told them with the send queue.
+    pub fn handle_tcp_progress(&mut self, tcp: TcpProgress, now: Now) {
+        if self.link.handle_tcp_progress(tcp, now.mono) {
+            self.session.excuse(now.mono);
         }
     }
 
@@ -168,6 +230,7 @@ impl Uplink {
     pub fn poll_transport(&mut self) -> Option<Transport> {
         let transport = self.link.poll_transport()?;
         self.session.close();
+        self.ping_search.iter_mut().for_each(PingSearch::closed);
         self.held = BytesMut::new();
         Some(transport)
     }
@@ -179,6 +242,7 @@ impl Uplink {
 
     /// Fills the write buffer up to its bound.
     pub fn fill(&mut self, out: &mut BytesMut, now: Now) {
+        let waiting = out.len();
         if !self.held.is_empty() {
             let bytes = self.link.release_bytes(self.held.len(), now.mono);
             out.extend_from_slice(&self.held[..bytes]);
@@ -195,6 +259,9 @@ impl Uplink {
                 self.held.extend_from_slice(&out[end..]);
                 out.truncate(end);
             }
+        }
+        if out.len() > waiting {
+            self.note_sent(now.mono);
         }
     }
 

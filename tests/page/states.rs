@@ -69,6 +69,7 @@ fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {
         true => (link.last_error, link.stage) = (Some("no route to host".into()), Some(LinkStage::Connect)),
         false => link.connected_since = Some(START),
     }
+    link.failed_stage = link.stage;
     link.next_attempt = is_away.then_some(START + minute * MINUTE + 34_000);
     status.bridges.push(bridge(&link, state));
     status.links.push(link);

@@ -59,6 +59,10 @@ const CHANGED_DEFAULTS: &[(&str, &str)] = &[
         "bridge.window",
         "it follows the uplink, and leaves 100 only where that wasted the uplink or delayed alarms",
     ),
+    (
+        "bridge.backoff_max",
+        "it is longer only while a login is rejected, and a reload or a new credential file ends that pause",
+    ),
     ("access.hash_memory_max", "a larger bound refuses nobody who was let in before"),
     (
         "durability.hold",

@@ -83,6 +83,11 @@ pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
         let what = format!("{name} has no retained messages: write state_at = \"here\"");
         return Err(Mistake::at("state_at", what));
     }
+    if kind == Kind::Stomp && config.is_keep_alive_auto {
+        let what = "STOMP does not answer heart-beats, so the interval cannot be found by trying: write a \
+                    duration below the timeout of the NAT on the way, such as \"4m\"";
+        return Err(Mistake::at("keep_alive", what));
+    }
     for (i, rule) in config.out.iter().enumerate() {
         if rule.topic_property.is_some() {
             let what =
@@ -179,6 +184,8 @@ mod tests {
         assert_eq!(crate::config::rules::check(&coming).unwrap_err().key.as_deref(), Some("in[0]"));
         let told = LinkConfig { presence: Some(Presence::default()), ..config(Kind::Nats, prefix("")) };
         assert_eq!(crate::config::rules::check(&told).unwrap_err().key.as_deref(), Some("state_at"));
+        let auto = LinkConfig { is_keep_alive_auto: true, ..config(Kind::Stomp, prefix("/queue/")) };
+        assert_eq!(crate::config::rules::check(&auto).unwrap_err().key.as_deref(), Some("keep_alive"));
     }
 
     #[test]

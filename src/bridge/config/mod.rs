@@ -31,6 +31,8 @@ pub const WRITE_BUFFER_BYTES_HIGH: usize = 64 << 10;
 pub const WINDOW_MAX: u16 = 16_384;
 /// Most messages in flight when the window follows the uplink.
 pub(crate) const ADAPTIVE_WINDOW_MAX: u16 = 1_024;
+/// The keep-alive of a login with `keep_alive = "auto"`, in seconds: the most that AWS and Azure accept.
+pub const AUTO_KEEP_ALIVE_SECS: u16 = 1_160;
 /// Upstream addresses of one link.
 pub const ADDRESSES_MAX: usize = 16;
 /// Topic rules of one link and direction.
@@ -80,6 +82,8 @@ pub struct LinkConfig {
     pub azure_key_file: Option<PathBuf>,
     /// Keep-alive interval in seconds, at least 1.
     pub keep_alive_secs: u16,
+    /// `keep_alive = "auto"`: further pings are as rare as the way to the central broker allows.
+    pub is_keep_alive_auto: bool,
     /// Messages in flight to the central broker, 1 to [`WINDOW_MAX`]; also what is held in memory while the
     /// upstream is offline.
     pub window: u16,
@@ -111,6 +115,8 @@ pub struct LinkConfig {
     pub backoff_min_millis: u64,
     /// Longest pause, in milliseconds.
     pub backoff_max_millis: u64,
+    /// Longest pause after a rejection that lasts, in milliseconds.
+    pub rejected_backoff_millis: u64,
     /// A connection that lives this long resets the pauses, in milliseconds.
     pub stable_after_millis: u64,
     /// Home must fail for so long before a standby is used, in milliseconds.
@@ -150,6 +156,8 @@ pub struct LinkConfig {
     pub upstream: Option<Upstream>,
     /// What an earlier run of the bridge has noted.
     pub noted: Option<String>,
+    /// What an earlier run has found out about the interval of pings.
+    pub noted_pings: Vec<String>,
 }
 
 impl Default for LinkConfig {
@@ -173,6 +181,7 @@ impl Default for LinkConfig {
             password_command: Vec::new(),
             azure_key_file: None,
             keep_alive_secs: 60,
+            is_keep_alive_auto: false,
             window: 100,
             adaptive_window: false,
             inflight_bytes_max: 1 << 20,
@@ -185,6 +194,7 @@ impl Default for LinkConfig {
             subscriber_wait_millis: 600_000,
             backoff_min_millis: 1_000,
             backoff_max_millis: 60_000,
+            rejected_backoff_millis: 900_000,
             stable_after_millis: 20_000,
             down_after_millis: 30_000,
             back_after_millis: 60_000,
@@ -204,6 +214,7 @@ impl Default for LinkConfig {
             ended_pack: None,
             upstream: None,
             noted: None,
+            noted_pings: Vec::new(),
         }
     }
 }

@@ -7,8 +7,9 @@ use thiserror::Error;
 use tidegate_model::text::units::duration;
 
 use super::credentials::CredentialsError;
-use super::tls::TlsError;
+use super::tls::{TlsError, is_rejection};
 use super::websocket_handshake::WebSocketError;
+use crate::orders::Cause;
 use crate::proxy::ProxyError;
 
 /// A connection attempt has failed. `proxy` is the proxy's URL.
@@ -45,6 +46,23 @@ pub enum DialError {
     LookupForProxy { proxy: String, error: LookupError },
     #[error("{step}: {host} did not answer within {}", duration(*.millis))]
     HandshakeTimeout { step: &'static str, host: String, millis: u64 },
+}
+
+impl DialError {
+    /// What it means for the pause before the next attempt.
+    pub(crate) fn cause(&self) -> Cause {
+        match self {
+            Self::Tls(error) if error.is_rejection() => Cause::LoginRefused,
+            Self::WebSocket(WebSocketError::ConnectionLost(error)) if is_rejection(error) => {
+                Cause::LoginRefused
+            }
+            Self::WebSocket(WebSocketError::Status(status)) if matches!(status.as_u16(), 401 | 403) => {
+                Cause::LoginRefused
+            }
+            Self::WebSocket(_) => Cause::Unavailable,
+            _ => Cause::Unreachable,
+        }
+    }
 }
 
 /// A host name was not resolved.

@@ -7,6 +7,7 @@
 
 mod command;
 pub(crate) mod connect;
+mod credential_watch;
 mod credentials;
 pub mod diagnose;
 mod dial;
@@ -45,6 +46,7 @@ use crate::orders::Outcome;
 use crate::status::{LinkStage, LinkState, LinkStatus};
 use crate::uplink::Uplink;
 use connect::{Lookup, system_lookup};
+use credential_watch::CredentialWatch;
 use credentials::CredentialsError;
 use dial::{DialStep, Dialer, Dialing, advance};
 use logins::Logins;
@@ -119,6 +121,7 @@ enum Wake {
     Socket(Turn),
     Timer,
     Retry,
+    NewCredentials,
     News,
     Shutdown,
 }
@@ -131,6 +134,7 @@ pub(crate) struct LinkTask {
     meter_reader: MeterReader,
     dialer: Dialer,
     logins: Logins,
+    credential_watch: CredentialWatch,
     /// Probes home; `None` while a probe runs, and where there is no other address.
     prober: Option<Box<Prober>>,
     probing: Option<Probing>,
@@ -155,6 +159,7 @@ impl LinkTask {
         Self {
             uplink,
             logins: Logins::new(config.clone()),
+            credential_watch: CredentialWatch::new(&config),
             dialer: Dialer::new(config.clone(), lookup.clone(), meter.clone()),
             prober: (config.addresses.len() > 1)
                 .then(|| Box::new(Prober::new(config.clone(), lookup.clone(), meter.clone(), clock))),
@@ -225,6 +230,7 @@ impl LinkTask {
         may_stop: bool,
     ) -> Wake {
         let wants_read = self.uplink.wants_read();
+        let is_pausing = self.uplink.link.state() == LinkState::Backoff;
         tokio::select! {
             () = ports.commands.room() => Wake::Room,
             (priority, count) = ports.events.receive(&mut self.events, EVENTS_PER_TURN) => Wake::Events(priority, count),
@@ -235,6 +241,7 @@ impl LinkTask {
             turn = socket_turn(&mut self.socket, wants_read) => Wake::Socket(turn),
             () = timer => Wake::Timer,
             () = self.status.retry_asked() => Wake::Retry,
+            () = self.credential_watch.changed(), if is_pausing => Wake::NewCredentials,
             () = self.status.has_news() => Wake::News,
             () = stop_asked(shutdown), if may_stop => Wake::Shutdown,
         }
@@ -267,7 +274,12 @@ impl LinkTask {
                     self.uplink.link.handle_home_forgot();
                 }
                 (self.probing, self.prober) = (None, Some(prober));
-                self.uplink.link.handle_probe(seen.err().map(|error| error.to_string()), now);
+                match seen {
+                    Err(error) if error.is_rejection() => {
+                        self.uplink.link.handle_probe_rejected(error.to_string(), now)
+                    }
+                    seen => self.uplink.link.handle_probe(seen.err().map(|error| error.to_string()), now),
+                }
             }
             Wake::Renewed(Ok(())) => self.uplink.link.begin_renewal(),
             Wake::Renewed(Err(error)) => {
@@ -277,12 +289,16 @@ impl LinkTask {
             Wake::Closed => self.closing = None,
             Wake::Socket(Turn::Read) => self.on_input(now),
             Wake::Socket(Turn::Written) | Wake::Room | Wake::Shutdown => {}
-            Wake::Socket(Turn::Lost(why)) => self.uplink.handle_lost(why, now),
+            Wake::Socket(Turn::Lost(why)) => self.on_lost(why, now),
             Wake::Timer => self.uplink.handle_timeout(now),
             Wake::Retry => self.uplink.link.handle_retry(now),
+            Wake::NewCredentials => self.uplink.link.handle_new_credentials(now),
             Wake::News => {
                 self.uplink.handle_report(self.status.take_report());
                 self.relist(now);
+                if self.status.take_reload() {
+                    self.uplink.link.handle_reload(now);
+                }
             }
         }
         Ok(())
@@ -323,11 +339,21 @@ impl LinkTask {
                 }
                 None => {
                     let socket = self.socket.insert(Box::new(Socket::over(way.tcp, stream)));
-                    self.uplink.handle_send_queue(socket.unacked_bytes(), now);
+                    sample(socket, &mut self.uplink, now);
                     self.uplink.handle_connected(self.logins.take_credentials(), now);
                 }
             },
-            DialStep::Failed(why) => self.uplink.link.handle_unreachable(why.to_string(), now),
+            DialStep::Failed(why) => {
+                self.uplink.link.handle_outcome(Outcome::over(why.cause(), why.to_string()), now)
+            }
+        }
+    }
+
+    fn on_lost(&mut self, why: String, now: Now) {
+        let is_rejected = self.socket.as_ref().is_some_and(|socket| socket.is_rejected());
+        match is_rejected && self.uplink.link.state() == LinkState::Handshake {
+            true => self.uplink.link.handle_certificate_rejected(why, now),
+            false => self.uplink.handle_lost(why, now),
         }
     }
 
@@ -351,7 +377,7 @@ impl LinkTask {
         }
         if let Some(socket) = &mut self.socket {
             if self.uplink.wants_send_queue(now) {
-                self.uplink.handle_send_queue(socket.unacked_bytes(), now);
+                sample(socket, &mut self.uplink, now);
             }
             self.uplink.fill(&mut socket.output, now);
         }
@@ -403,6 +429,7 @@ impl LinkTask {
 
     fn begin_attempt(&mut self, index: usize) -> Dialing {
         self.uplink.link.handle_stage(LinkStage::Credentials);
+        self.credential_watch.note();
         match self.logins.take_renewed() {
             Some(login) => Box::pin(std::future::ready(DialStep::Credentials(index, login))),
             None => self.dialer.credentials(index),
@@ -514,6 +541,19 @@ impl LinkTask {
             }
             Notice::Loop { topic } => debug!(link, topic, "a message came back and is dropped"),
         }
+    }
+}
+
+/// Tells the link what the kernel knows about its connection.
+fn sample(socket: &Socket, uplink: &mut Uplink, now: Now) {
+    let reading = socket.reading();
+    uplink.handle_send_queue(reading.map(|reading| reading.unacked_bytes), now);
+    if let Some(progress) = reading.and_then(|reading| reading.progress) {
+        uplink.handle_tcp_progress(progress, now);
+    }
+    // The kernel must not give up before the link does.
+    if let Some(millis) = uplink.link.lossy_silence_millis() {
+        socket.set_user_timeout(Duration::from_millis(2 * millis));
     }
 }
 

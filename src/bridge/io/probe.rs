@@ -16,7 +16,7 @@ use super::error::DialError;
 use super::meter::Meter;
 use super::socket::{Socket, Turn, Wire};
 use crate::config::LinkConfig;
-use crate::orders::Credentials;
+use crate::orders::{Cause, Credentials};
 use crate::redact::Redactor;
 use crate::targets::ProbeDepth;
 use crate::upstream::probe::{LoginProbe, ProbeResult};
@@ -34,8 +34,19 @@ pub(crate) enum ProbeError {
     /// With the reason that the protocol gives.
     #[error("{0}")]
     LoginRefused(String),
+    /// The same, where the password, the client ID or the client certificate is the reason.
+    #[error("{0}")]
+    Rejected(String),
     #[error("no login mode is accepted")]
     NoLoginMode,
+}
+
+impl ProbeError {
+    /// One side does not accept the other's password, certificate or client ID.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Rejected(_))
+            || matches!(self, Self::Dial(error) if error.cause() == Cause::LoginRefused)
+    }
 }
 
 /// A probe in progress. It returns the prober with the result.
@@ -83,17 +94,28 @@ impl Prober {
             let login = fetch(&self.config).await.map_err(DialError::from)?.credentials;
             let stream = self.dialer.reach(0).await?;
             let redactor = Redactor::of_login(&self.config, &login);
-            let result = timeout(Duration::from_millis(millis), self.log_in(stream, login)).await;
+            let mut is_rejected = false;
+            let result =
+                timeout(Duration::from_millis(millis), self.log_in(stream, login, &mut is_rejected)).await;
             match result.map_err(|_| ProbeError::LoginTimeout(millis))? {
                 ProbeResult::Accepted => return Ok(()),
                 ProbeResult::TryAgain => {}
+                ProbeResult::Refused(why) if is_rejected || self.login_probe.is_rejected() => {
+                    return Err(ProbeError::Rejected(redactor.text(&why)));
+                }
                 ProbeResult::Refused(why) => return Err(ProbeError::LoginRefused(redactor.text(&why))),
             }
         }
         Err(ProbeError::NoLoginMode)
     }
 
-    async fn log_in(&mut self, stream: Box<dyn Wire>, login: Credentials) -> ProbeResult {
+    /// `is_rejected` is set if TLS rejects the client certificate.
+    async fn log_in(
+        &mut self,
+        stream: Box<dyn Wire>,
+        login: Credentials,
+        is_rejected: &mut bool,
+    ) -> ProbeResult {
         let Self { login_probe, clock, .. } = self;
         let now = || clock.now().mono;
         let mut socket = Socket::new(stream);
@@ -107,7 +129,8 @@ impl Prober {
                 return answer;
             }
             if let Turn::Lost(why) = socket.turn(true).await {
-                return login_probe.lost(why, now());
+                *is_rejected = socket.is_rejected();
+                return if *is_rejected { ProbeResult::Refused(why) } else { login_probe.lost(why, now()) };
             }
         }
     }

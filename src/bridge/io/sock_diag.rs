@@ -11,6 +11,8 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::BufMut;
 use socket2::Socket;
 
+use crate::link::TcpProgress;
+
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
@@ -38,6 +40,8 @@ mod info_at {
     pub const STATE: usize = 0;
     pub const OPTIONS: usize = 5;
     pub const SND_MSS: usize = 16;
+    pub const RTT: usize = 68;
+    pub const RTTVAR: usize = 72;
     pub const TOTAL_RETRANS: usize = 100;
     pub const BYTES_ACKED: usize = 120;
     pub const BYTES_RECEIVED: usize = 128;
@@ -47,6 +51,8 @@ mod info_at {
     /// Since Linux 4.6.
     pub const NOTSENT_BYTES: usize = 144;
     pub const DATA_SEGS_OUT: usize = 156;
+    /// Since Linux 4.18.
+    pub const DELIVERED: usize = 192;
     /// Since Linux 4.19.
     pub const BYTES_SENT: usize = 200;
     pub const DSACK_DUPS: usize = 216;
@@ -89,6 +95,8 @@ pub struct Reading {
     pub unacked_bytes: usize,
     /// `None`: the kernel is too old, or has kept only the socket's addresses.
     pub counters: Option<TcpCounters>,
+    /// `None` likewise.
+    pub progress: Option<TcpProgress>,
 }
 
 /// Asks about the socket that is connected, or connecting, to `peer`. `None`: the kernel does not tell.
@@ -157,7 +165,17 @@ fn parse(reply: &[u8]) -> Option<Reading> {
     let (unread, unacked) = (u32_at(reply, reply_at::RQUEUE)?, u32_at(reply, reply_at::WQUEUE)?);
     let info = attribute(reply.get(reply_at::ATTRIBUTES..)?, INET_DIAG_INFO);
     let counters = info.and_then(|info| counters(info, unread, unacked));
-    Some(Reading { unacked_bytes: unacked as usize, counters })
+    Some(Reading { unacked_bytes: unacked as usize, counters, progress: info.and_then(progress) })
+}
+
+fn progress(info: &[u8]) -> Option<TcpProgress> {
+    let segments = u32_at(info, info_at::DELIVERED).unwrap_or(0);
+    Some(TcpProgress {
+        delivered: u64_at(info, info_at::BYTES_ACKED)?.wrapping_add(segments),
+        retransmitted: u32_at(info, info_at::TOTAL_RETRANS)?,
+        // RFC 6298, from microseconds.
+        timeout_millis: (u32_at(info, info_at::RTT)? + 4 * u32_at(info, info_at::RTTVAR)?) / 1000,
+    })
 }
 
 /// The payload of the attribute with this type, as far as it has fitted into the reply.
@@ -236,6 +254,6 @@ mod tests {
         let sent = |info_bytes| parse(&reply(info_bytes)).unwrap().counters.map(|it| it.sent_bytes);
         assert_eq!(sent(280), Some(10_800));
         assert_eq!((sent(192), sent(144)), (Some(10_500 + 2 * 1448), Some(10_500 + 2 * 1448)));
-        assert_eq!(parse(&reply(104)), Some(Reading { unacked_bytes: 500, counters: None }));
+        assert_eq!(parse(&reply(104)), Some(Reading { unacked_bytes: 500, counters: None, progress: None }));
     }
 }

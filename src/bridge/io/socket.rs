@@ -12,7 +12,9 @@ use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 use tokio::time::timeout;
 
+use super::sock_diag::Reading;
 use super::tcp::TcpHandle;
+use super::tls::is_rejection;
 
 /// Bytes that one read takes.
 pub const READ_BYTES: usize = 16 << 10;
@@ -51,7 +53,9 @@ pub struct Socket {
     pub input: BytesMut,
     /// Bytes to be written.
     pub output: BytesMut,
-    unflushed: bool,
+    /// Bytes that were written since the last complete flush. TLS may still hold them.
+    unflushed: usize,
+    is_rejected: bool,
 }
 
 impl Socket {
@@ -62,13 +66,36 @@ impl Socket {
 
     /// The same, with the TCP socket that carries `stream`.
     pub fn over(tcp: TcpHandle, stream: Box<dyn Wire>) -> Self {
-        Self { stream, tcp, input: BytesMut::new(), output: BytesMut::new(), unflushed: false }
+        Self {
+            stream,
+            tcp,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            unflushed: 0,
+            is_rejected: false,
+        }
     }
 
     /// Bytes of the output that the peer's TCP has not acknowledged. `None`: the kernel does not tell.
     /// The same reading corrects the meter.
     pub fn unacked_bytes(&self) -> Option<usize> {
-        Some(self.tcp.unacked_bytes()? + self.output.len())
+        Some(self.reading()?.unacked_bytes)
+    }
+
+    /// The kernel's answer, in which the bytes that it has not got yet count as unacknowledged too.
+    pub fn reading(&self) -> Option<Reading> {
+        let reading = self.tcp.reading()?;
+        Some(Reading { unacked_bytes: reading.unacked_bytes + self.unflushed + self.output.len(), ..reading })
+    }
+
+    /// See [`TcpHandle::set_user_timeout`].
+    pub fn set_user_timeout(&self, timeout: Duration) {
+        self.tcp.set_user_timeout(timeout);
+    }
+
+    /// The connection has ended with a TLS alert that rejects this client.
+    pub fn is_rejected(&self) -> bool {
+        self.is_rejected
     }
 
     /// Aborts the connection: what has not arrived is not sent any more.
@@ -81,12 +108,15 @@ impl Socket {
     pub async fn turn(&mut self, want_read: bool) -> Turn {
         let Self { stream, input, output, unflushed, .. } = self;
         let turn = poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await;
-        turn.unwrap_or_else(|error| Turn::Lost(format!("the connection broke: {error}")))
+        turn.unwrap_or_else(|error| {
+            self.is_rejected = is_rejection(&error);
+            Turn::Lost(format!("the connection broke: {error}"))
+        })
     }
 
     /// Writes all output. `false`: the connection has ended before.
     pub async fn flush(&mut self) -> bool {
-        while !self.output.is_empty() || self.unflushed {
+        while !self.output.is_empty() || self.unflushed > 0 {
             if let Turn::Lost(_) = self.turn(false).await {
                 return false;
             }
@@ -110,7 +140,7 @@ fn poll_turn(
     stream: &mut dyn Wire,
     input: &mut BytesMut,
     output: &mut BytesMut,
-    unflushed: &mut bool,
+    unflushed: &mut usize,
     want_read: bool,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<Turn>> {
@@ -129,27 +159,29 @@ fn poll_turn(
 }
 
 /// Writes as much as the socket takes. A TLS session holds bytes of its own, which a flush hands on.
+/// It gets no more before that, so that few bytes are hidden from the send queue.
 fn poll_write(
     stream: &mut dyn Wire,
     output: &mut BytesMut,
-    unflushed: &mut bool,
+    unflushed: &mut usize,
     cx: &mut Context<'_>,
 ) -> io::Result<bool> {
     let mut wrote = false;
-    while !output.is_empty() {
+    loop {
+        if *unflushed > 0 {
+            let Poll::Ready(done) = pin!(stream.flush()).poll(cx) else { return Ok(wrote) };
+            done?;
+            (*unflushed, wrote) = (0, true);
+        }
+        if output.is_empty() {
+            return Ok(wrote);
+        }
         match pin!(stream.write(output)).poll(cx) {
             Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-            Poll::Ready(Ok(n)) => output.advance(n),
+            Poll::Ready(Ok(n)) => (*unflushed, wrote) = (n, true),
             Poll::Ready(Err(e)) => return Err(e),
             Poll::Pending => return Ok(wrote),
         }
-        wrote = true;
-        *unflushed = true;
+        output.advance(*unflushed);
     }
-    if *unflushed && let Poll::Ready(done) = pin!(stream.flush()).poll(cx) {
-        done?;
-        *unflushed = false;
-        wrote = true;
-    }
-    Ok(wrote)
 }

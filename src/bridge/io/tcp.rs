@@ -118,7 +118,21 @@ impl TcpHandle {
     /// Bytes that were written and that the peer has not acknowledged. `None`: the kernel does not tell.
     /// The same reading corrects the meter.
     pub fn unacked_bytes(&self) -> Option<usize> {
-        Some(self.0.as_ref()?.read_kernel()?.unacked_bytes)
+        Some(self.reading()?.unacked_bytes)
+    }
+
+    /// The whole reading behind [`unacked_bytes`](Self::unacked_bytes).
+    pub fn reading(&self) -> Option<Reading> {
+        self.0.as_ref()?.read_kernel()
+    }
+
+    /// The kernel gives the connection up only when sent bytes stay unacknowledged for so long.
+    pub fn set_user_timeout(&self, timeout: Duration) {
+        #[cfg(target_os = "linux")]
+        if let Some(socket) = self.0.as_ref().and_then(|connection| connection.socket.as_ref()) {
+            // This fails only for a connection that is gone already.
+            drop(socket.set_tcp_user_timeout(Some(timeout)));
+        }
     }
 
     /// Makes the close discard what the peer has not acknowledged, and send RST. After an ordinary close the

@@ -55,6 +55,11 @@ pub(crate) enum Distrust {
 }
 
 impl TlsError {
+    /// See [`is_rejection`].
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Handshake { error, .. } if is_rejection(error))
+    }
+
     /// `None`: no entry in `ca_file` would help.
     pub(crate) fn distrust(&self) -> Option<Distrust> {
         match self {
@@ -207,6 +212,18 @@ fn system_roots(certificates: Vec<CertificateDer<'static>>) -> Result<RootCertSt
 const PIN_IT: &str = ": the central broker's certificate is X.509 version 1, has no subjectAltName, or is a \
                         CA's own. Replace it there, or pin it by adding it to `ca_file`: openssl s_client \
                         -connect HOST:PORT </dev/null | openssl x509 >> CAFILE";
+
+/// One side does not accept the other's certificate, or what its handshake offers.
+pub(crate) fn is_rejection(error: &std::io::Error) -> bool {
+    use rustls::AlertDescription::{BadRecordMac, CloseNotify, InternalError, UserCanceled};
+    match cause(error) {
+        Some(rustls::Error::InvalidCertificate(_)) => true,
+        Some(rustls::Error::AlertReceived(alert)) => {
+            !matches!(alert, BadRecordMac | CloseNotify | InternalError | UserCanceled)
+        }
+        _ => false,
+    }
+}
 
 fn cause(error: &std::io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()

@@ -5,6 +5,7 @@ use tidegate_model::{ClientCommand, DropCause, LinkCommand, Mono, Now, Priority}
 
 use super::rejections::{Action, SOON_MILLIS};
 use super::subscribers::Unrouted;
+use super::timeouts::TcpProgress;
 use super::window::Entry;
 use super::{Link, Notice};
 use crate::orders::{Cause, Refused, Tag};
@@ -232,5 +233,15 @@ impl Link {
     /// Returns whether it has taken any since the last call.
     pub fn handle_send_queue(&mut self, unacked: Option<usize>, now: Mono) -> bool {
         self.acks.sample(unacked, &self.window, now)
+    }
+
+    /// The kernel's counters at the same time. `true`: the answer to a ping cannot be expected yet.
+    pub(crate) fn handle_tcp_progress(&mut self, tcp: TcpProgress, now: Mono) -> bool {
+        self.acks.sample_tcp(tcp, &self.window, now)
+    }
+
+    /// On a lossy uplink: for so long the link waits for progress, in place of `ack_timeout`.
+    pub(crate) fn lossy_silence_millis(&self) -> Option<u64> {
+        self.acks.lossy_silence_millis()
     }
 }

@@ -52,7 +52,7 @@ use tidegate_model::{Calendar, ClientCommand, LinkCommand, Mono, Now, Priority};
 
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;
-use crate::orders::{Cause, Order, OutMessage, Outcome, Tag};
+use crate::orders::{Order, OutMessage, Outcome, Tag};
 use crate::status::{LinkSnapshot, LinkState};
 use budget::Budget;
 pub use budget::{SharedAccount, WireBytes};
@@ -74,6 +74,7 @@ use subscribe_first::SubscribeFirst;
 use subscribers::Subscribers;
 pub(crate) use timeouts::AHEAD_BYTES_MIN;
 use timeouts::AckTimer;
+pub use timeouts::TcpProgress;
 use window::Window;
 
 /// One link. It keeps only the order in which its parts are asked, and its fields stand in that order for a
@@ -202,9 +203,7 @@ impl Link {
         self.budget.retry(self.connector.is_up(), now);
         self.packer.iter_mut().for_each(|packer| packer.retry(now.mono));
         self.forget_limits();
-        if self.state() == LinkState::Backoff {
-            self.connector.start_attempt(now.mono);
-        }
+        self.connector.end_pause(true, now.mono);
     }
 
     /// The central brokers may accept other topics and another rate now.
@@ -220,8 +219,8 @@ impl Link {
         self.resume_at.take_if(|at| *at <= now.mono);
         self.budget.refresh(self.connector.is_up(), now);
         self.packer.iter_mut().for_each(|packer| packer.handle_timeout(now.mono));
-        if let Some(why) = self.connector.handle_timeout(&self.config, now.mono) {
-            self.fail(Cause::LoginRefused, why, now);
+        if let Some((cause, why)) = self.connector.handle_timeout(&self.config, now.mono) {
+            self.fail(cause, why, now);
         } else if self.connector.is_up() && self.has_in_flight() {
             self.check_answers(now);
         }

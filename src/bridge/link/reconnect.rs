@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::RetainedReport;
+use tidegate_model::api::{Note, RetainedReport};
 use tidegate_model::{LinkCommand, Now, Priority};
 
 use super::Link;
@@ -35,7 +35,41 @@ impl Link {
 
     /// No connection could be opened.
     pub fn handle_unreachable(&mut self, why: String, now: Now) {
+        self.fail(Cause::Unreachable, why, now);
+    }
+
+    /// The central broker has sent a TLS alert in place of the answer to the login.
+    pub(crate) fn handle_certificate_rejected(&mut self, why: String, now: Now) {
+        self.connector.advance(LinkStage::Tls);
+        self.handle_login_refused();
         self.fail(Cause::LoginRefused, why, now);
+    }
+
+    /// The configuration was read again: a pause ends.
+    pub fn handle_reload(&mut self, now: Now) {
+        self.connector.end_pause(true, now.mono);
+    }
+
+    /// A credential file or the date has changed: a pause ends, for one connection.
+    pub fn handle_new_credentials(&mut self, now: Now) {
+        self.connector.end_pause(false, now.mono);
+    }
+
+    /// If the next login is rejected, none in another mode is to follow.
+    pub(crate) fn is_single_login(&self, now: Now) -> bool {
+        self.connector.is_single_login(now.mono)
+    }
+
+    /// Has the local broker store what is known about the interval of pings.
+    pub(crate) fn remember_pings(&mut self, texts: Box<[Box<str>]>) {
+        self.outbox.push_link(LinkCommand::Remember { about: Note::Pings, texts });
+    }
+
+    /// An idle connection has a ping each `secs`, as far as is known.
+    pub(crate) fn set_ping_secs(&mut self, secs: u16) {
+        if self.connector.set_ping_secs(secs) {
+            self.budget.set_ping_secs(secs);
+        }
     }
 
     /// The connection is open, TLS included. The protocol logs in now.
@@ -136,7 +170,20 @@ impl Link {
 
     /// A probe of home has ended, with an error if home does not work yet.
     pub fn handle_probe(&mut self, error: Option<String>, now: Now) {
-        self.connector.probed(error, now.mono);
+        self.connector.probed(
+            error.map(|why| (Cause::Unreachable, why)),
+            self.budget.attempt_pause_millis_min(),
+            now.mono,
+        );
+    }
+
+    /// A probe has ended because one side does not accept the other's password, certificate or client ID.
+    pub fn handle_probe_rejected(&mut self, why: String, now: Now) {
+        self.connector.probed(
+            Some((Cause::LoginRefused, why)),
+            self.budget.attempt_pause_millis_min(),
+            now.mono,
+        );
     }
 
     /// A probe has logged in at home, and found no session.
@@ -195,7 +242,12 @@ impl Link {
             has_answers: self.acks.answers() > 0,
             accepts_nothing: self.rejections.accepts_nothing(),
         };
-        let ending = self.connector.ending(&self.config, cause, traffic, now.mono);
+        let ending = self.connector.ending(
+            &self.config,
+            (cause, traffic),
+            self.budget.attempt_pause_millis_min(),
+            now.mono,
+        );
         self.find_cause(cause, &why, now);
         self.close_connection(now);
         self.packer.iter_mut().for_each(|packer| packer.drop_unqueued(&mut self.outbox));

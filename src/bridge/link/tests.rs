@@ -9,7 +9,7 @@ use tidegate_model::{
 use super::*;
 use crate::config::Rule;
 use crate::config::address::Address;
-use crate::orders::{InMessage, OutMessage, Receipt, Tag, Terms};
+use crate::orders::{Cause, InMessage, OutMessage, Receipt, Tag, Terms};
 use crate::status::LinkStage;
 use crate::targets::ProbeDepth;
 

@@ -317,6 +317,20 @@ impl Home {
         }
     }
 
+    /// No regular probe begins before `at`.
+    pub(crate) fn postpone_probe(&mut self, at: Mono) {
+        if let Stage::Standby(watch) = &mut self.stage {
+            watch.postpone(at);
+        }
+    }
+
+    /// Takes [`postpone_probe`](Self::postpone_probe) back.
+    pub(crate) fn hasten_probe(&mut self, now: Mono) {
+        if let Stage::Standby(watch) = &mut self.stage {
+            watch.hasten(now);
+        }
+    }
+
     /// Home has answered for long enough: nothing new is sent.
     pub(crate) fn is_returning(&self) -> bool {
         matches!(&self.stage, Stage::Standby(watch) if watch.is_returning())

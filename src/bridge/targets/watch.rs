@@ -150,6 +150,14 @@ impl Watch {
         false
     }
 
+    pub(crate) fn postpone(&mut self, at: Mono) {
+        self.probe_at = self.probe_at.max(at);
+    }
+
+    pub(crate) fn hasten(&mut self, now: Mono) {
+        self.probe_at = self.probe_at.min(now.plus_millis(self.pause_millis));
+    }
+
     /// The next step of the return. `is_known`: it is known whether the addresses are one cluster.
     pub fn part(&mut self, is_idle: bool, is_known: bool, now: Mono) -> Parting {
         let leave_by = *self.leave_by.get_or_insert(now.plus_millis(PARTING_MILLIS_MAX));

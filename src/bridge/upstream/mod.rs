@@ -42,6 +42,9 @@ pub trait Conversation: Debug + Send {
     /// The session to ask for at the next login, if the protocol has sessions.
     fn set_session_terms(&mut self, _terms: SessionTerms, _now: Mono) {}
 
+    /// Whether a rejection of the next login is final, without a try in another login mode.
+    fn set_single_login(&mut self, _is_single: bool) {}
+
     /// The bridge has closed the connection.
     fn close(&mut self);
 
@@ -72,6 +75,12 @@ pub trait Conversation: Debug + Send {
 
     /// A deadline may have passed.
     fn handle_timeout(&mut self, now: Mono);
+
+    /// Sends a ping now, whose answer is awaited like that of the protocol's own ones.
+    fn ping(&mut self, now: Mono);
+
+    /// The time between the protocol's own pings on an idle connection, in milliseconds. `None`: no pings.
+    fn ping_millis(&self) -> Option<u64>;
 
     /// The central broker's silence does not count against it: its answers may lie unread.
     fn excuse(&mut self, now: Mono);

@@ -27,6 +27,7 @@ pub enum ProbeResult {
 pub struct LoginProbe {
     session: Box<dyn Conversation>,
     found_no_session: bool,
+    is_rejected: bool,
 }
 
 impl LoginProbe {
@@ -34,7 +35,7 @@ impl LoginProbe {
     pub fn new(config: &LinkConfig) -> Self {
         // What waits at the central broker stays there.
         let config = LinkConfig { presence: None, inbound_window: 1, ..config.clone() };
-        Self { session: upstream::begin(&config), found_no_session: false }
+        Self { session: upstream::begin(&config), found_no_session: false, is_rejected: false }
     }
 
     /// A login since the last call has found no session. It has made one, so the bridge itself will not
@@ -43,11 +44,17 @@ impl LoginProbe {
         std::mem::take(&mut self.found_no_session)
     }
 
+    /// The last [`ProbeResult::Refused`] was about the password or the client ID.
+    pub(crate) fn is_rejected(&self) -> bool {
+        self.is_rejected
+    }
+
     /// A connection is open: logs in.
     ///
     /// # Errors
     /// The login cannot be encoded.
     pub fn open(&mut self, login: Credentials, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
+        self.is_rejected = false;
         self.session.open(0, login, now)?;
         self.session.take_output(out);
         Ok(())
@@ -73,7 +80,10 @@ impl LoginProbe {
                     });
                 }
                 Outcome::Over { cause: Cause::OtherLogin, .. } => return Some(ProbeResult::TryAgain),
-                Outcome::Over { why, .. } => return Some(ProbeResult::Refused(why)),
+                Outcome::Over { cause, why } => {
+                    self.is_rejected = cause == Cause::LoginRefused;
+                    return Some(ProbeResult::Refused(why));
+                }
                 _ => {}
             }
         }

@@ -25,6 +25,9 @@ const SHOWN_CHARS_MAX: usize = 200;
 /// able to set those.
 pub(crate) const USER_PROPERTY: &str = "user-property-";
 
+/// Words of an error that rejects the credentials, in lower case. Neither protocol has codes.
+const REJECTION_WORDS: [&str; 6] = ["auth", "access", "user", "password", "credential", "security"];
+
 /// Time between two calls of [`Dialect::check_unacknowledged`].
 const CHECK_MILLIS: u64 = 1_000;
 
@@ -115,6 +118,8 @@ pub struct Session<D> {
     sent_at: Mono,
     received_at: Mono,
     heartbeat_at: Mono,
+    /// A heartbeat ahead of its time waits for its answer since then.
+    ping_at: Option<Mono>,
     check_at: Option<Mono>,
 }
 
@@ -130,6 +135,7 @@ impl<D: Dialect> Session<D> {
             sent_at: Mono::default(),
             received_at: Mono::default(),
             heartbeat_at: Mono::default(),
+            ping_at: None,
             check_at: None,
         }
     }
@@ -153,7 +159,11 @@ impl<D: Dialect> Session<D> {
             Received::Outcome(Outcome::Over { cause, why })
                 if self.stage == Stage::Login && cause != Cause::Unrelated =>
             {
-                self.end(Cause::LoginRefused, format!("the central broker rejected the login: {why}"));
+                let text = why.to_ascii_lowercase();
+                let lasts =
+                    cause == Cause::LoginRefused || REJECTION_WORDS.iter().any(|word| text.contains(word));
+                let cause = if lasts { Cause::LoginRefused } else { Cause::Unavailable };
+                self.end(cause, format!("the central broker rejected the login: {why}"));
             }
             Received::Outcome(Outcome::Over { cause, why }) => self.end(cause, why),
             Received::Outcome(outcome) => self.outcomes.push_back(outcome),
@@ -173,7 +183,10 @@ impl<D: Dialect> Session<D> {
     }
 
     fn silence_deadline(&self) -> Option<Mono> {
-        self.heartbeats.silence_max.map(|millis| self.received_at.plus_millis(millis))
+        let millis = self.heartbeats.silence_max?;
+        let answer_millis = millis.saturating_sub(self.heartbeats.every.unwrap_or(0));
+        let answer_by = self.ping_at.map(|at| at.plus_millis(answer_millis));
+        Mono::earliest([Some(self.received_at.plus_millis(millis)), answer_by])
     }
 }
 
@@ -191,7 +204,7 @@ impl<D: Dialect> Conversation for Session<D> {
         self.outcomes.clear();
         self.output.clear();
         self.heartbeats = Heartbeats::default();
-        self.check_at = None;
+        (self.check_at, self.ping_at) = (None, None);
     }
 
     fn take_output(&mut self, out: &mut BytesMut) {
@@ -213,7 +226,7 @@ impl<D: Dialect> Conversation for Session<D> {
     }
 
     fn heard(&mut self, now: Mono) {
-        self.received_at = now;
+        (self.received_at, self.ping_at) = (now, None);
     }
 
     fn is_half_way(&self, input: &BytesMut) -> bool {
@@ -242,7 +255,7 @@ impl<D: Dialect> Conversation for Session<D> {
     fn lost(&mut self, why: String, _now: Mono) {
         match self.stage {
             Stage::Closed => {}
-            Stage::Login => self.end(Cause::LoginRefused, format!("{why}, instead of answering the login")),
+            Stage::Login => self.end(Cause::Unavailable, format!("{why}, instead of answering the login")),
             Stage::Open => self.end(Cause::Closed, why),
         }
     }
@@ -263,8 +276,18 @@ impl<D: Dialect> Conversation for Session<D> {
         }
     }
 
+    fn ping(&mut self, now: Mono) {
+        self.dialect.heartbeat(&mut self.output);
+        (self.sent_at, self.heartbeat_at) = (now, now);
+        self.ping_at.get_or_insert(now);
+    }
+
+    fn ping_millis(&self) -> Option<u64> {
+        self.heartbeats.every
+    }
+
     fn excuse(&mut self, now: Mono) {
-        self.received_at = now;
+        (self.received_at, self.ping_at) = (now, self.ping_at.map(|_| now));
     }
 
     fn relist(&mut self, new: &LinkConfig, _places: &AddressMap) {

@@ -28,12 +28,13 @@ type NoteKey = (Note, Box<str>);
 #[derive(Debug, Default)]
 pub struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
-const NOTES: [Note; 8] = [
+const NOTES: [Note; 9] = [
     Note::Asked,
     Note::Apart,
     Note::Known,
     Note::Removed,
     Note::Former,
+    Note::Pings,
     Note::Subscribers,
     Note::Usage,
     Note::Packs,
@@ -47,6 +48,7 @@ fn prefix(note: Note) -> &'static str {
         Note::Known => "known/",
         Note::Removed => "removed/",
         Note::Former => "former/",
+        Note::Pings => "pings/",
         Note::Subscribers => "subscribers/",
         Note::Usage => "usage/",
         Note::Packs => "packs/",

@@ -181,6 +181,9 @@ fn shown(loaded: &Loaded, parts: &[(String, u64)]) -> Result<String, SettingsErr
     text +=
         &effective_toml(loaded).map_err(|error| SettingsError::whole(format!("cannot be shown: {error}")))?;
     text += &super::bridge::table(&loaded.settings.bridges);
+    text.extend(
+        super::bridge::late_wills(&loaded.settings.bridges).iter().map(|note| format!("\n# Note: {note}.\n")),
+    );
     let machine = loaded.memory_bytes.map(|bytes| format!(" (the broker may use {} MiB here)", bytes >> 20));
     text += &format!("\n# The most memory that these limits allow{}:\n", machine.unwrap_or_default());
     for line in memory_table(parts).lines() {
@@ -197,7 +200,9 @@ fn summary(loaded: &Loaded, parts: &[(String, u64)]) -> String {
     let memory =
         format!("memory    at most {} MiB; --show lists its parts and all keys\n", memory_sum(parts) >> 20);
     let data = format!("data      {}\n", settings.data_dir.display());
-    listeners.chain(settings.bridges.iter().map(bridge)).chain([data, memory]).collect()
+    let wills =
+        super::bridge::late_wills(&settings.bridges).into_iter().map(|note| format!("note      {note}\n"));
+    listeners.chain(settings.bridges.iter().map(bridge)).chain(wills).chain([data, memory]).collect()
 }
 
 fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {

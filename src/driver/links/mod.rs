@@ -45,6 +45,7 @@ pub fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now) -> Ve
     let wanted: Vec<LinkSession> = links.iter().flat_map(sessions).collect();
     for link in links.iter_mut() {
         link.noted = broker.links().notes().of(Note::Apart, &link.session_id()).pop();
+        link.noted_pings = broker.links().notes().of(Note::Pings, &link.session_id());
     }
     let mut waiting = Vec::new();
     let abandoned = broker.prepare_links(&wanted, now);
@@ -134,6 +135,7 @@ fn as_configured(running: &LinkConfig) -> LinkConfig {
         asked_before: Vec::new(),
         noted: None,
         ended_pack: None,
+        noted_pings: Vec::new(),
         ..running.clone()
     }
 }

@@ -52,6 +52,11 @@ impl RunningLinks {
         }
     }
 
+    /// The files were read again, so the links that pause try at once.
+    pub fn end_pauses(&self) {
+        self.links.all().iter().for_each(|link| link.note_reload());
+    }
+
     /// Puts another list of links into force. Those that stay as they are notice nothing. Returns what has
     /// changed, and what waits for links that are gone. The hub's output must be flushed afterwards.
     pub async fn change(

@@ -155,6 +155,7 @@ impl Reloader {
         (report.bridges, report.waiting) =
             self.links.change(&reactor.hub, || reactor.now(), &settings.bridges).await;
         reactor.flush.wake();
+        self.links.end_pauses();
         self.link_files.note(&settings.bridges);
         self.reporter.note_reload(settings);
         report.unmatched = unmatched::counted(reactor).await;

@@ -13,6 +13,8 @@ pub enum Note {
     Removed,
     /// Its main address, then the filters that former main addresses may still have.
     Former,
+    /// The longest safe interval of pings, and the shortest one that has failed.
+    Pings,
     /// Which of its central brokers have had subscribers, and for which of them it waits.
     Subscribers,
     /// The bytes that its bridge has used. All links of a bridge share this note, and it outlives them.

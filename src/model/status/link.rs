@@ -34,6 +34,13 @@ pub struct LinkSnapshot {
     /// The step at which an attempt is or has failed. `None`: messages flow, or a connection ended that had
     /// worked.
     pub stage: Option<LinkStage>,
+    /// The step at which the last attempt has failed. It stays while the next one is in progress.
+    pub failed_stage: Option<LinkStage>,
+    /// In that attempt one side did not accept the other's password, certificate or client ID.
+    pub rejected: bool,
+    /// With `keep_alive = "auto"`: the interval of pings on an idle connection, in seconds, as far as it is
+    /// found.
+    pub ping_interval_s: Option<u16>,
     /// When the next attempt starts, in milliseconds since the Unix epoch; `None` when no pause is on.
     pub next_attempt: Option<u64>,
     /// Filters of `in` rules that the central broker rejects.

@@ -371,7 +371,7 @@ impl<'de, T: Unit> Deserialize<'de> for Bound<T> {
 impl<'de> Deserialize<'de> for SpanOrAuto {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(Reader {
-            expected: "a duration with its unit, such as \"250ms\" or \"0ms\", or \"auto\"",
+            expected: "a duration with its unit, such as \"250ms\" or \"60s\", or \"auto\"",
             from_text: |text| match text.trim() {
                 "auto" => Some(Self(None)),
                 text => text.parse().ok().map(|span| Self(Some(span))),

@@ -7,7 +7,7 @@ use tidegate_bridge::config::budget::{BUDGET_BYTES, BudgetConfig};
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, Rule, WINDOW_MAX};
 use tidegate_model::pack::PACK_BYTES_MAX;
-use tidegate_model::text::units::{Bound, Count, Size, Span, Volume};
+use tidegate_model::text::units::{Bound, Count, Size, Span, SpanOrAuto, Volume};
 
 use super::declare::{CENTURY_SECS, DAY_MILLIS, GIB, HOUR_MILLIS, KIB, MIB, Seconds, keys};
 use super::key_levels::RawKey;
@@ -41,7 +41,7 @@ keys! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub password_command: Vec<String> => password_command,
         pub azure_key_file: Option<PathBuf> => azure_key_file,
-        pub keep_alive: Seconds => keep_alive_secs in 1..=65_535,
+        pub keep_alive: Option<SpanOrAuto> => keep_alive_secs in 1..=65_535,
         pub window: Option<Count> => window in 1..=WINDOW_MAX.into(),
         pub inflight_bytes_max: Size => inflight_bytes_max in KIB..=256 * MIB,
         pub rate_max: Bound<Count> => rate_max in 1..=1_000_000,
@@ -57,7 +57,7 @@ keys! {
         pub ack_timeout: Span => ack_timeout_millis in 1000..=HOUR_MILLIS,
         pub subscriber_wait: Span => subscriber_wait_millis in 0..=DAY_MILLIS,
         pub backoff_min: Span => backoff_min_millis in 50..=HOUR_MILLIS,
-        pub backoff_max: Span => backoff_max_millis in 50..=DAY_MILLIS,
+        pub backoff_max: Option<Span> => backoff_max_millis in 50..=DAY_MILLIS,
         pub stable_after: Span => stable_after_millis in 100..=DAY_MILLIS,
         pub down_after: Span => down_after_millis in 0..=DAY_MILLIS,
         pub back_after: Span => back_after_millis in 0..=DAY_MILLIS,

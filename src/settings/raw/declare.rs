@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::text::units::{Bound, Count, Size, Span, Volume};
+use tidegate_model::text::units::{Bound, Count, Size, Span, SpanOrAuto, Volume};
 
 /// Declares a section of the file. Unknown keys are refused, and each key has one of these forms:
 ///
@@ -119,6 +119,17 @@ impl<V: TryFrom<u64> + Into<u64> + Default> Number<Option<V>> for Seconds<Bound<
 
     fn set(self, field: &mut Option<V>, range: RangeInclusive<u64>) -> Result<(), String> {
         Bound(self.0.0.map(Seconds)).set(field, range)
+    }
+}
+
+/// Whole seconds. "auto" leaves the field as it is.
+impl<V: TryFrom<u64> + Into<u64>> Number<V> for SpanOrAuto {
+    fn of(value: V) -> Self {
+        Self(Some(<Seconds>::of(value).0))
+    }
+
+    fn set(self, field: &mut V, range: RangeInclusive<u64>) -> Result<(), String> {
+        self.0.map(Seconds).set(field, range)
     }
 }
 

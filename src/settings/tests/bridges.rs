@@ -15,6 +15,29 @@ const BRIDGE: &str = "[[bridge]]\nname = 'up'\nurl = 'mqtt://127.0.0.1:2'\nclien
 const OUT: &str = "[[bridge.out]]\nfilter = '#'\n";
 
 #[test]
+fn a_budget_makes_the_keep_alive_auto_unless_it_is_set_or_the_bridge_speaks_stomp() {
+    let budget = "budget = { bytes = '20MB' }\n";
+    let stomp = BRIDGE.replace("mqtt:", "stomp:");
+    for (text, expected) in [
+        (format!("{BRIDGE}keep_alive = 'auto'\n{OUT}"), (true, 1160)),
+        (format!("{BRIDGE}{budget}{OUT}"), (true, 1160)),
+        (format!("{BRIDGE}{budget}keep_alive = '60s'\n{OUT}"), (false, 60)),
+        (format!("{stomp}{budget}{OUT}remote_prefix = '/queue/'"), (false, 60)),
+    ] {
+        let link = &Case::new(&text).settings().bridges[0];
+        assert_eq!((link.is_keep_alive_auto, link.keep_alive_secs), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_backoff_max_that_is_set_holds_after_a_rejection_too() {
+    for (key, millis) in [("", 900_000), ("backoff_max = '60s'\n", 60_000)] {
+        let link = &Case::new(&format!("{BRIDGE}{key}{OUT}")).settings().bridges[0];
+        assert_eq!((link.backoff_max_millis, link.rejected_backoff_millis), (60_000, millis));
+    }
+}
+
+#[test]
 fn a_bridge_is_its_defaults_and_what_is_said() {
     let text = "protocol = 4\nkeep_alive = '10s'\nwindow = 7\nca_file = 'ca.pem'\nack_timeout = '5s'\n[[bridge.out]]\n\
                 filter = 'a/#'\nremote_prefix = 'x/'\nqos = 0\n[[bridge.in]]\nfilter = 'c'\nlocal_prefix = 'y/'\nretain = false\non_demand = true";

@@ -24,6 +24,8 @@ const LIST_CHANGE: u64 = 180 * SECOND;
 const QUIET: u64 = 60 * SECOND;
 /// packs.md: the pause between two tries is at most as long as the unpacker has been silent.
 const RECEIPT_PAUSE: u64 = 330 * SECOND;
+/// uplinks.md: the search for the interval of pings ends within this time.
+const PING_SEARCH: u64 = 1_800 * SECOND;
 const COMMANDS: u64 = 50;
 const DRAIN_MAX: u64 = 7_200 * SECOND;
 /// Some retained values are resent only after an hour, and a failback can take as long.
@@ -67,7 +69,7 @@ impl World {
         self.come_to_rest()?;
         // forwarding.md: a message that was rejected may be in quarantine for a while.
         let arrivals = self.model.messages.iter().filter(|message| !message.was_rejected);
-        let arrivals = arrivals.filter(|message| !self.waits_for_failback(message));
+        let arrivals = arrivals.filter(|message| !self.may_wait_long(message));
         match arrivals.max_by_key(|message| message.arrived_at) {
             Some(last @ Message { arrived_at: Some(at), .. }) if *at > healthy_at + allowed => {
                 let (took, allowed) = ((at - healthy_at) / SECOND, allowed / SECOND);
@@ -78,8 +80,33 @@ impl World {
     }
 
     /// several-brokers.md: commands wait at the primary until the bridge fails back, which may take an hour.
-    fn waits_for_failback(&self, message: &Message) -> bool {
-        message.kind == Kind::Command && self.setup.brokers.len() > 1
+    /// uplinks.md: behind a NAT they may wait for the next ping.
+    fn may_wait_long(&self, message: &Message) -> bool {
+        message.kind == Kind::Command
+            && (self.setup.brokers.len() > 1 || self.setup.sites[message.site].nat.is_some())
+    }
+
+    /// Behind a NAT, an idle bridge finds an interval of pings that keeps its connection. An alarm follows.
+    pub fn check_nats(&mut self) -> Verdict {
+        let nats: Vec<_> =
+            self.setup.sites.iter().enumerate().filter_map(|(at, site)| Some((at, site.nat?))).collect();
+        if nats.is_empty() {
+            return Ok(());
+        }
+        self.run(PING_SEARCH)?;
+        for (site, nat) in nats {
+            for link in &self.gateways[site].process.as_ref().unwrap().links {
+                let secs = link.status.snapshot().ping_interval_s.map_or(0, u64::from);
+                if !(1..=nat).contains(&secs) {
+                    return Err(format!(
+                        "pings: site {site} sends one each {secs} s behind a NAT of {nat} s"
+                    ));
+                }
+            }
+            self.tally.count("NAT: interval found", 1);
+            self.publish(site, Kind::Alarm, 0);
+        }
+        self.come_to_rest()
     }
 
     /// The time that the backlog takes if the delays of all limits on its way add up.
@@ -128,7 +155,7 @@ impl World {
                     as u64;
             let waiting = statuses.into_iter().find(|status| waiting_in(status) > may_wait);
             let may_come = self.net.now < since + HOUR_AND_MORE
-                && self.model.owed().any(|(_, message)| self.waits_for_failback(message));
+                && self.model.owed().any(|(_, message)| self.may_wait_long(message));
             if waiting.is_some()
                 || may_come
                 || self.awaits_unpacker()

@@ -57,6 +57,7 @@ impl World {
         self.scripted.iter_mut().for_each(|broker| broker.loses_packs = None);
         trace(self.net.now, "world", format_args!("all is healthy"));
         self.check_drain()?;
+        self.check_nats()?;
         self.send_many_commands()?;
         self.check_losses()?;
         self.check_unpacker()?;
@@ -118,6 +119,7 @@ fn every_acknowledged_message_goes_the_whole_way() {
         "unpacker: beside",
         "unpacker: central",
         "packs with receipts lost",
+        "NAT: interval found",
         "sharding",
         "failover",
     ]);

@@ -16,6 +16,7 @@ const HOUR: u64 = 3_600 * SECOND;
 /// One site that packs with receipts, and has three retained values at the central broker.
 fn world(behaviour: Behaviour) -> World {
     let site = SiteSetup {
+        nat: None,
         host: "gateway-0",
         shape: LTE,
         clock: Clock::Battery,

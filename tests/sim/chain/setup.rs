@@ -40,6 +40,8 @@ pub struct SiteSetup {
     /// The queue of the device that gets commands holds only a few.
     pub has_small_inbox: bool,
     pub on_demand: bool,
+    /// The timeout of a NAT on its uplink, in seconds. Its bridge has `keep_alive = "auto"`.
+    pub nat: Option<u64>,
 }
 
 /// How a bridge uses the central brokers.
@@ -104,6 +106,12 @@ impl Setup {
         }
     }
 
+    pub fn draw_nats(&mut self, random: &mut Random) {
+        if self.protocol() != Protocol::Stomp {
+            self.sites.iter_mut().for_each(|site| site.nat = maybe(random, 5, &[40, 120, 300]));
+        }
+    }
+
     /// What the gateways connect to first.
     pub fn first_hop(&self) -> Host {
         if self.unpacker == Some(Unpacker::Central) { "unpacker" } else { "a" }
@@ -147,7 +155,9 @@ impl Setup {
         site.has_small_inbox.then(|| bound("actuator", 5, "reject"));
         lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
         lines.push(self.addresses(bridge.brokers));
-        lines.extend(bridge.keys.iter().map(|key| (*key).to_owned()));
+        let keys = bridge.keys.iter().filter(|key| site.nat.is_none() || !key.starts_with("keep_alive"));
+        lines.extend(keys.map(|key| (*key).to_owned()));
+        lines.extend(site.nat.map(|_| "keep_alive = \"auto\"".to_owned()));
         // The inbound window is larger than the small queue, and smaller than the central broker's window.
         let has_window = bridge.keys.iter().any(|key| key.starts_with("inbound_window"));
         if site.has_small_inbox && !has_window && self.protocol() == Protocol::Mqtt {
@@ -237,6 +247,7 @@ impl Setup {
             ("bounded queue", site.overflow.is_some()),
             ("small queue for commands", site.has_small_inbox),
             ("on_demand", site.on_demand),
+            ("NAT", site.nat.is_some()),
             ("failover", bridge.brokers == Brokers::Failover),
             ("sharding", matches!(bridge.brokers, Brokers::Sharded(_))),
             ("pack", bridge.pack.is_some()),
@@ -263,6 +274,7 @@ impl SiteSetup {
             overflow: maybe(random, 6, &["drop-head", "drop-tail", "reject"]),
             has_small_inbox: random.chance(2),
             on_demand: random.chance(5),
+            nat: None,
         }
     }
 

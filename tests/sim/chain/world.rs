@@ -89,7 +89,8 @@ pub struct World {
 impl World {
     pub fn new(seed: u64) -> Self {
         let (mut random, mut later) = (Random(seed), Random(seed ^ (16 << 32)));
-        let setup = Setup::draw(&mut random, &mut later);
+        let mut setup = Setup::draw(&mut random, &mut later);
+        setup.draw_nats(&mut Random(seed ^ (19 << 32)));
         Self::with(setup, random, later)
     }
 
@@ -136,6 +137,7 @@ impl World {
         let (site, bridge) = (self.setup.sites[index].clone(), self.setup.draw_bridge(&mut self.random));
         self.setup.features(&site, &bridge).into_iter().for_each(|feature| self.tally.count(feature, 1));
         self.net.add_uplink(site.host, site.shape);
+        site.nat.into_iter().for_each(|secs| self.net.add_nat(site.host, secs * SECOND));
         self.add_gateway(site.host, &self.setup.gateway_config(index, &bridge), site.clock);
         let local = |id| Client::new(id, site.host, site.host, 5);
         self.clients.insert(Role::Device(index), local("device"));

@@ -84,6 +84,8 @@ struct Connection {
 struct Uplink {
     shape: Shape,
     black_hole_until: u64,
+    /// A NAT forgets a connection that is silent for longer.
+    nat_micros: u64,
 }
 
 /// All connections, and the time.
@@ -106,7 +108,12 @@ pub struct Net {
 impl Net {
     /// From now on, connections from `host` to others cross an uplink.
     pub fn add_uplink(&mut self, host: Host, shape: Shape) {
-        self.uplinks.insert(host, Uplink { shape, black_hole_until: 0 });
+        self.uplinks.insert(host, Uplink { shape, black_hole_until: 0, nat_micros: NEVER });
+    }
+
+    /// A NAT on the uplink of `host` forgets connections that are silent for longer than `micros`.
+    pub fn add_nat(&mut self, host: Host, micros: u64) {
+        self.uplinks.get_mut(host).unwrap().nat_micros = micros;
     }
 
     pub fn listen(&mut self, host: Host) {
@@ -171,6 +178,14 @@ impl Net {
     pub fn write(&mut self, socket: Socket, bytes: &[u8]) {
         self.record(socket, true, bytes);
         let connection = self.connections.get_mut(&socket.connection).unwrap();
+        if !bytes.is_empty() {
+            let carried_at =
+                connection.pipes.iter().map(|pipe| pipe.free_at).fold(connection.open_at, u64::max);
+            let silence = self.now.saturating_sub(carried_at);
+            if connection.uplink.is_some_and(|host| silence > self.uplinks[host].nat_micros) {
+                connection.stalled_until = connection.stalled_until.max(self.now + NEVER);
+            }
+        }
         let (Shape { rtt_micros, bytes_per_second, .. }, peer) = (connection.shape, 1 - socket.side);
         let pipe = &mut connection.pipes[peer];
         let start = self.now.max(connection.stalled_until).max(connection.open_at);

@@ -48,7 +48,7 @@ fn outage(minutes: u64) -> (Status, Watch) {
             let away = minute - 3;
             let link = &mut status.links[0];
             (link.connected_since, link.last_error) = (None, Some("no route to host".into()));
-            (status.store.used_bytes, link.stage) = (away << 20, Some(LinkStage::Connect));
+            (status.store.used_bytes, link.failed_stage) = (away << 20, Some(LinkStage::Connect));
             wait(&mut status, away * 60, away * MINUTE);
         }
         watch.note_minute(&status);
@@ -187,7 +187,8 @@ fn a_link_that_a_reload_has_added_is_away_since_then() {
 #[test]
 fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
     let (mut status, mut watch) = outage(20);
-    status.links[0].stage = Some(LinkStage::Login);
+    (status.links[0].failed_stage, status.links[0].rejected) = (Some(LinkStage::Login), true);
+    status.links[0].next_attempt = Some(status.now() + 720_000);
     status.links[0].last_error =
         Some("the upstream refused the connection: bad user name or password".into());
     let found = problems(&status, &facts(), &mut watch);
@@ -201,6 +202,27 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
         "{health:?}"
     );
     assert!(login.hint.contains("password_file") && !found.iter().any(|problem| problem.code == "link_away"));
+    assert!(
+        login.hint.ends_with("The next attempt is in 12 min. To try now: tidegate queue retry dc"),
+        "{login:?}"
+    );
+}
+
+#[test]
+fn the_problem_of_an_outage_follows_the_last_failure_and_not_the_attempt_in_progress() {
+    for (rejected, code, start) in [
+        (true, "link_login", "dc has rejected the login for"),
+        (false, "link_away", "No connection to dc for"),
+    ] {
+        for stage in [LinkStage::Credentials, LinkStage::Connect, LinkStage::Login] {
+            let (mut status, mut watch) = outage(20);
+            let link = &mut status.links[0];
+            (link.stage, link.failed_stage, link.rejected) = (Some(stage), Some(LinkStage::Login), rejected);
+            let found = problems(&status, &facts(), &mut watch);
+            let outage = found.iter().find(|problem| problem.is_outage_of("dc")).unwrap();
+            assert!(outage.code == code && outage.text.starts_with(start), "{stage:?}: {outage:?}");
+        }
+    }
 }
 
 #[test]

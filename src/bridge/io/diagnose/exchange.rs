@@ -86,7 +86,9 @@ impl<'a> Exchange<'a> {
         match answer.map_err(|_| failure(Fault::Offline, no_answer(millis)))? {
             None => Ok(Some(connection)),
             Some((Cause::OtherLogin, _)) => Ok(None),
-            Some((Cause::LoginRefused, why)) if !connection.is_lost => Err(failure(Fault::Rejected, why)),
+            Some((Cause::LoginRefused | Cause::Unavailable, why)) if !connection.is_lost => {
+                Err(failure(Fault::Rejected, why))
+            }
             Some((_, why)) => Err(failure(Fault::Other, why)),
         }
     }

@@ -123,7 +123,6 @@ impl Budget {
     }
 
     /// The shortest pause between rejected attempts that the budget can pay. 0 without a budget.
-    #[allow(dead_code)]
     pub(super) fn attempt_pause_millis_min(&self) -> u64 {
         self.account.lock().attempt_pause_millis_min()
     }

@@ -4,6 +4,7 @@ use tidegate_model::Mono;
 
 use super::Connector;
 use super::backoff::Ended;
+use super::failed_logins::Failure;
 use crate::config::LinkConfig;
 use crate::link::outbox::{Notice, Outbox};
 use crate::orders::Cause;
@@ -32,17 +33,22 @@ pub(in crate::link) struct Ending {
     cause: Cause,
     ended: Ended,
     end: End,
+    /// `None`: the connection has worked.
+    failure: Option<Failure>,
     /// `backoff_min`, in milliseconds.
     shortest: u64,
+    /// The pause that the budget needs for each connection, in milliseconds; 0 without a budget.
+    budget_millis: u64,
+    addresses: usize,
 }
 
 impl Connector {
-    /// Classifies a failure, before the connection is closed.
+    /// Classifies a failure, before the connection is closed. `budget_millis` is as in [`Ending`].
     pub(in crate::link) fn ending(
         &mut self,
         config: &LinkConfig,
-        cause: Cause,
-        traffic: Traffic,
+        (cause, traffic): (Cause, Traffic),
+        budget_millis: u64,
         now: Mono,
     ) -> Ending {
         let ended = self.ended(cause, traffic, !config.password_command.is_empty(), now);
@@ -57,7 +63,18 @@ impl Connector {
             }
             _ => End::Useless,
         };
-        Ending { cause, ended, end, shortest: config.backoff_min_millis }
+        let life_millis = self.accepted_at.map_or(0, |at| now.millis_since(at));
+        // Without TLS a connection costs little more than one that is refused.
+        let is_costly = budget_millis > 0 || config.addresses.get(self.address).is_some_and(|it| it.tls);
+        let failure = match cause {
+            _ if end == End::Worked || life_millis >= config.rejected_backoff_millis => None,
+            Cause::LoginRefused => Some(Failure::Rejected),
+            Cause::OtherLogin => Some(Failure::OtherLogin),
+            _ if is_costly && cause != Cause::Unreachable => Some(Failure::Unexplained),
+            _ => Some(Failure::Unreachable),
+        };
+        let (shortest, addresses) = (config.backoff_min_millis, config.addresses.len());
+        Ending { cause, ended, end, failure, shortest, budget_millis, addresses }
     }
 
     /// `has_token`: the password comes from a command, so it may expire.
@@ -94,21 +111,30 @@ impl Connector {
     ) {
         outbox.counters.failures += 1;
         let had_alarm = self.backoff.alarm();
+        match ending.failure {
+            Some(failure) => self.failed_logins.failed(self.address, failure, ending.budget_millis, now),
+            None => self.failed_logins.worked(self.address),
+        }
         let pause_millis = self.next_address(ending, accepts_nothing, now);
         if self.backoff.alarm() && !had_alarm {
             outbox.notice(Notice::Alarm);
         }
         let repeated = self.errors.insert(self.address, why.clone()).as_ref() == Some(&why);
-        self.last_error = Some(why.clone());
-        outbox.notice(Notice::Down { why, pause_millis, repeated });
         // The login itself has worked: something else is missing, such as a stream.
         self.stage.take_if(|stage| ending.cause == Cause::Unrelated && *stage == LinkStage::Login);
+        // The attempt goes on in another login mode. The status keeps the result of the last one meanwhile.
+        let goes_on = ending.cause == Cause::OtherLogin && self.stage == Some(LinkStage::Login);
+        if !goes_on || self.failed_stage != self.stage {
+            (self.failed_stage, self.is_rejected) = (self.stage, ending.cause == Cause::LoginRefused);
+            self.last_error = Some(why.clone());
+        }
+        outbox.notice(Notice::Down { why, pause_millis, repeated });
         (self.state, self.deadline) = (LinkState::Backoff, Some(now.plus_millis(pause_millis)));
     }
 
     /// Chooses the next address, and returns the pause before it in milliseconds.
     fn next_address(&mut self, ending: Ending, accepts_nothing: bool, now: Mono) -> u64 {
-        let Ending { cause, ended, end, shortest } = ending;
+        let Ending { cause, ended, end, shortest, addresses, .. } = ending;
         if cause == Cause::OtherLogin {
             return shortest;
         }
@@ -117,8 +143,8 @@ impl Connector {
         }
         let may_hurry = !accepts_nothing && !self.backoff.alarm();
         let pause = match (self.home.ended(end, now), ended) {
-            (Next::Other, _) => return 0,
-            (Next::Home, _) => return self.backoff.pause(ended),
+            (Next::Other, _) => 0,
+            (Next::Home, _) => self.backoff.pause(ended),
             // The central broker works, and the next connection tells more about why this one ended.
             // Connections start at least the shortest pause apart: some brokers count them.
             (Next::Again, Ended::Busy(millis)) if may_hurry && millis < self.backoff.stable_millis() => {
@@ -129,6 +155,24 @@ impl Connector {
             }
             (Next::Again, _) => self.backoff.pause(ended),
         };
+        let pause = self.skip_paused(pause, addresses, now);
         self.home.failover_at(now).map_or(pause, |until| pause.min(until.millis_since(now).max(shortest)))
+    }
+
+    /// Passes over addresses that have a longer pause of their own than `pause`, if another one is due
+    /// sooner. Returns the pause before the address that is left.
+    fn skip_paused(&mut self, mut pause: u64, addresses: usize, now: Mono) -> u64 {
+        let soonest = (0..addresses).map(|address| self.failed_logins.pause_millis(address, now)).min();
+        for _ in 0..addresses {
+            if self.failed_logins.pause_millis(self.home.address(), now) <= pause.max(soonest.unwrap_or(0)) {
+                break;
+            }
+            match self.home.ended(End::Unreached, now) {
+                Next::Other => {}
+                Next::Home => pause = pause.max(self.backoff.pause(Ended::Refused)),
+                Next::Again => break,
+            }
+        }
+        pause.max(self.failed_logins.pause_millis(self.home.address(), now))
     }
 }

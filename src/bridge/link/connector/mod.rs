@@ -6,6 +6,7 @@
 //!            +------------------- Backoff <-----------------------+
 //! ```
 //! [`Home`] chooses the address and [`Backoff`] the pause; `ending` tells both what a failure means.
+//! [`FailedLogins`] makes the pauses long where each attempt costs a handshake.
 //!
 //! A connection that works is replaced too: to return home, to log in with a newer token, or to make the
 //! central broker resend messages that found no room here. The link sends nothing new then until all in
@@ -13,6 +14,7 @@
 
 pub mod backoff;
 mod ending;
+mod failed_logins;
 #[cfg(test)]
 mod tests;
 
@@ -25,11 +27,12 @@ use tidegate_model::{LinkCommand, Mono, Now};
 use super::outbox::{Notice, Outbox};
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;
-use crate::orders::{Memory, Order, SessionTerms};
+use crate::orders::{Cause, Memory, Order, SessionTerms};
 use crate::status::{LinkSnapshot, LinkStage, LinkState, wall_at};
 use crate::targets::{AddressMap, GONE, Home, Parting, ProbeDepth};
 use backoff::Backoff;
 pub(super) use ending::Traffic;
+use failed_logins::{FailedLogins, Failure};
 
 /// What to do with the connection to the central broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +55,7 @@ pub(super) struct Connector {
     deadline: Option<Mono>,
     home: Home,
     backoff: Backoff,
+    failed_logins: FailedLogins,
     /// The address of the last attempt.
     address: usize,
     address_since: Option<Mono>,
@@ -72,6 +76,12 @@ pub(super) struct Connector {
     /// Why each address has failed last.
     errors: BTreeMap<usize, String>,
     last_error: Option<String>,
+    /// Where the last attempt has failed, until messages flow.
+    failed_stage: Option<LinkStage>,
+    /// It has failed with [`Cause::LoginRefused`].
+    is_rejected: bool,
+    /// The interval that `keep_alive = "auto"` has found.
+    ping_secs: Option<u16>,
 }
 
 impl Connector {
@@ -84,6 +94,7 @@ impl Connector {
             deadline: None,
             home: Home::new(config),
             backoff: Backoff::new(min, max, config.stable_after_millis, seed),
+            failed_logins: FailedLogins::new(config, seed),
             address: 0,
             address_since: None,
             last_login: 0,
@@ -96,6 +107,9 @@ impl Connector {
             last_order: None,
             errors: BTreeMap::new(),
             last_error: None,
+            failed_stage: None,
+            is_rejected: false,
+            ping_secs: None,
         }
     }
 
@@ -142,12 +156,33 @@ impl Connector {
         self.transport = Some(Transport::Connect(self.address));
     }
 
+    /// What has failed may work now: a pause ends, and so does the wait for the next probe of home.
+    /// `in_all_modes`: a rejected login may be followed by others.
+    pub(super) fn end_pause(&mut self, in_all_modes: bool, now: Mono) {
+        self.failed_logins.end_pauses(in_all_modes, now);
+        self.home.hasten_probe(now);
+        if self.state == LinkState::Backoff {
+            self.start_attempt(now);
+        }
+    }
+
+    /// For the status. `true`: it is another interval than before.
+    pub(super) fn set_ping_secs(&mut self, secs: u16) -> bool {
+        self.ping_secs.replace(secs) != Some(secs)
+    }
+
+    /// If this login is rejected, none in another mode is to follow.
+    pub(super) fn is_single_login(&self, now: Mono) -> bool {
+        self.failed_logins.is_single_login(self.address, now)
+    }
+
     /// The attempt has reached a stage before the login.
     pub(super) fn advance(&mut self, stage: LinkStage) {
         self.state = match (self.state, stage) {
             (LinkState::Resolving, LinkStage::Credentials | LinkStage::Lookup) => LinkState::Resolving,
             (LinkState::Resolving | LinkState::Connecting, LinkStage::Connect)
-            | (LinkState::Connecting, LinkStage::Tls) => LinkState::Connecting,
+            // TLS 1.3 rejects a client certificate only after the handshake.
+            | (LinkState::Connecting | LinkState::Handshake, LinkStage::Tls) => LinkState::Connecting,
             _ => return,
         };
         self.stage = Some(stage);
@@ -166,6 +201,7 @@ impl Connector {
     /// The central broker has accepted the login. Returns the address that accepted the one before; `None`:
     /// this connection is not used, and another attempt is due.
     pub(super) fn login_accepted(&mut self, memory: Memory, now: Mono) -> Option<usize> {
+        self.failed_logins.accepted(self.address, now);
         if !self.home.arrived(memory, now) {
             return None;
         }
@@ -177,6 +213,7 @@ impl Connector {
     /// Messages may flow.
     pub(super) fn up(&mut self, outbox: &mut Outbox, now: Mono) {
         (self.state, self.stage) = (LinkState::Up, None);
+        (self.failed_stage, self.is_rejected) = (None, false);
         if self.home.begin_use(now) {
             match self.address {
                 0 => outbox.counters.returns += 1,
@@ -215,18 +252,21 @@ impl Connector {
     }
 
     /// Returns why the attempt has failed, if its time is over.
-    pub(super) fn handle_timeout(&mut self, config: &LinkConfig, now: Mono) -> Option<String> {
+    pub(super) fn handle_timeout(&mut self, config: &LinkConfig, now: Mono) -> Option<(Cause, String)> {
         if self.stable_at().is_some_and(|at| at <= now) {
             self.backoff.reset();
         }
         self.deadline.filter(|at| *at <= now)?;
         match self.state {
             LinkState::Resolving | LinkState::Connecting => {
-                Some("no answer yet, so another address is tried".to_owned())
+                Some((Cause::Unreachable, "no answer yet, so another address is tried".to_owned()))
             }
             LinkState::Handshake => {
                 let waited = duration(config.connect_timeout_millis);
-                Some(format!("the central broker did not answer the login within {waited}"))
+                Some((
+                    Cause::Unavailable,
+                    format!("the central broker did not answer the login within {waited}"),
+                ))
             }
             LinkState::Backoff => {
                 self.start_attempt(now);
@@ -264,6 +304,7 @@ impl Connector {
     /// use no more, and a new attempt is due.
     pub(super) fn relist(&mut self, new: &LinkConfig, places: &AddressMap) -> bool {
         self.errors = places.moved(std::mem::take(&mut self.errors));
+        self.failed_logins.relist(places);
         self.last_login = places.now(self.last_login).unwrap_or(GONE);
         let is_listed = self.home.relist(new, places);
         let is_moved = self.address != self.home.address();
@@ -278,10 +319,17 @@ impl Connector {
         if self.is_up() { self.home.poll_probe(now) } else { None }
     }
 
-    /// A probe of home has ended, with an error if home does not work yet.
-    pub(super) fn probed(&mut self, error: Option<String>, now: Mono) {
+    /// A probe of home has ended, with an error if home does not work yet. It costs as much as an attempt, so
+    /// the next one waits as long. `budget_millis`: the pause that the budget needs, or 0.
+    pub(super) fn probed(&mut self, error: Option<(Cause, String)>, budget_millis: u64, now: Mono) {
         self.home.probed(error.is_none(), now);
-        self.errors.extend(error.map(|why| (0, why)));
+        if let Some((cause, why)) = error {
+            let failure = if cause == Cause::LoginRefused { Failure::Rejected } else { Failure::Unreachable };
+            self.failed_logins.failed(0, failure, budget_millis, now);
+            self.errors.insert(0, why);
+        }
+        let millis = self.failed_logins.lasting_pause_millis(0).unwrap_or(0).max(budget_millis);
+        self.home.postpone_probe(now.plus_millis(millis));
     }
 
     /// The central broker has answered [`Order::Probe`]. `is_drained`: no inbound message is open.
@@ -309,6 +357,7 @@ impl Connector {
     pub(super) fn renew(&mut self) -> Order {
         // The connection has lasted as long as it could, even if that is less than `stable_after`.
         self.backoff.reset();
+        self.failed_logins.worked(self.address);
         self.is_leaving = true;
         Order::Goodbye
     }
@@ -357,6 +406,8 @@ impl Connector {
             snapshot.connected_since = date(up);
         }
         (snapshot.state, snapshot.stage, snapshot.alarm) = (self.state, self.stage, self.backoff.alarm());
+        (snapshot.failed_stage, snapshot.rejected) = (self.failed_stage, self.is_rejected);
+        snapshot.ping_interval_s = self.ping_secs;
         snapshot.next_attempt = date(self.deadline.filter(|_| self.state == LinkState::Backoff));
     }
 }

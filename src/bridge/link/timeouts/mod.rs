@@ -2,13 +2,14 @@
 //!
 //! `ack_timeout` counts from the last progress: an acknowledgement, or bytes of the oldest message in flight
 //! that the peer's TCP has taken. Bytes behind that message do not count, or live traffic would hide a broker
-//! that reads and never acknowledges.
+//! that reads and never acknowledges. On a lossy uplink the time is longer; see [`loss`].
 //!
 //! A rate limit of the central broker is found with a probe. When acknowledgements that were quick stop, the
 //! bridge sends PINGREQ. The answer proves that the broker has read everything before it. Acknowledgements
 //! that do not follow within a second never will: the bridge resends those messages, and more slowly. Without
 //! an answer the uplink is slow or down, and only `ack_timeout` counts.
 
+mod loss;
 mod send_queue;
 
 use tidegate_model::Mono;
@@ -16,6 +17,8 @@ use tidegate_model::text::units::duration;
 
 use super::window::{Entry, Window};
 use crate::orders::Tag;
+use loss::Loss;
+pub use loss::TcpProgress;
 pub(crate) use send_queue::AHEAD_BYTES_MIN;
 use send_queue::SendQueue;
 
@@ -79,6 +82,7 @@ pub(super) struct AckTimer {
     /// The longest time that an answer has taken lately.
     slowest_micros: u64,
     average_micros: u64,
+    loss: Loss,
     connection: Connection,
 }
 
@@ -97,6 +101,7 @@ impl AckTimer {
 
     pub(super) fn connection_ended(&mut self) {
         self.connection = Connection::default();
+        self.loss.connection_ended();
     }
 
     /// The wait for an acknowledgement begins now.
@@ -144,13 +149,18 @@ impl AckTimer {
 
     #[inline]
     pub(super) fn deadline(&self) -> Mono {
-        self.connection.progress_at.plus_millis(self.timeout_millis)
+        self.connection.progress_at.plus_millis(self.wait_millis())
+    }
+
+    #[inline]
+    fn wait_millis(&self) -> u64 {
+        self.timeout_millis.max(self.loss.silence_millis())
     }
 
     /// The [`deadline`](Self::deadline) has passed with so many bytes in flight. Returns why the connection
     /// ends.
     pub(super) fn expire(&mut self, in_flight_bytes: u64) -> String {
-        let millis = self.timeout_millis;
+        let (millis, waited) = (self.timeout_millis, self.wait_millis());
         if self.connection.answers == 0 {
             // A broker that is merely slower than the timeout must get through some day, and so must a large
             // message on the slowest uplink.
@@ -158,7 +168,7 @@ impl AckTimer {
             let most = most.max(in_flight_bytes / SLOWEST_BYTES_PER_MILLI);
             self.timeout_millis = millis.saturating_mul(2).min(most);
         }
-        format!("the central broker acknowledged nothing for {}", duration(millis))
+        format!("the central broker acknowledged nothing for {}", duration(waited))
     }
 
     /// When answers are overdue, measured by those that came before on this connection. `is_limited`: the
@@ -239,6 +249,26 @@ impl AckTimer {
             self.connection.crossing = (is_far && age > HEADER_MICROS + 3 * rtt).then_some(tag);
         }
         acked > before
+    }
+
+    /// The kernel's counters, read with the last [`sample`](Self::sample). They show progress that the send
+    /// queue hides: behind a lost segment, and while TLS holds bytes back. `true`: TCP is recovering from a
+    /// loss, so the answer to a ping cannot be expected yet.
+    pub(super) fn sample_tcp(&mut self, tcp: TcpProgress, window: &Window, now: Mono) -> bool {
+        let Connection { send_queue, progress_at, transmitted_at, .. } = &mut self.connection;
+        let delivered_since = self.loss.sample(tcp, send_queue.is_waiting(), self.configured_millis, now);
+        let oldest = window.oldest().and_then(|(tag, _)| window.sent(tag));
+        if delivered_since >= Some(*progress_at)
+            && oldest.is_some_and(|it| send_queue.acked() < it.stream_end())
+        {
+            (*progress_at, *transmitted_at) = (now, Some(now));
+        }
+        self.loss.may_stall_for(self.configured_millis, now)
+    }
+
+    /// For so long a living connection may show no progress, if that is longer than `ack_timeout`.
+    pub(super) fn lossy_silence_millis(&self) -> Option<u64> {
+        Some(self.loss.silence_millis()).filter(|millis| *millis > self.configured_millis)
     }
 
     /// See [`SendQueue::release`].

@@ -51,6 +51,11 @@ impl SendQueue {
         self.acked
     }
 
+    /// The peer lacks bytes that were written.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.written > self.acked
+    }
+
     /// The round-trip time of the login.
     pub(crate) fn rtt_micros(&self) -> u64 {
         self.rtt_micros
@@ -94,7 +99,7 @@ impl SendQueue {
     /// When the next sample is wanted: `every_micros` after the last sign of progress, and sooner while bytes
     /// are held back.
     pub(crate) fn sample_due(&self, progress_at: Mono, every_micros: u64) -> Option<Mono> {
-        let sampled_at = self.sampled_at.filter(|_| self.written > self.acked)?;
+        let sampled_at = self.sampled_at.filter(|_| self.is_waiting())?;
         Some(match self.held_since {
             None => Mono(sampled_at.max(progress_at).0 + every_micros),
             Some(since) if sampled_at < since => since,

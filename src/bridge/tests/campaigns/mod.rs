@@ -3,6 +3,7 @@
 //! `tests/run campaign bridge-faults`.
 
 mod cloud;
+mod costs;
 mod evidence;
 mod inbound;
 mod limits;

@@ -2,6 +2,7 @@
 //! on the way to a central broker.
 
 mod proxy;
+mod rejected;
 mod tunnel;
 
 use std::path::PathBuf;

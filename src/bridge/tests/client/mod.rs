@@ -47,6 +47,7 @@ fn config(protocol: Protocol, port: u16) -> LinkConfig {
         ack_timeout_millis: 400,
         backoff_min_millis: 5,
         backoff_max_millis: 40,
+        rejected_backoff_millis: 40,
         stable_after_millis: 150,
         out: vec![Rule { local_prefix: "out/".into(), remote_prefix: "up/".into(), ..Rule::default() }],
         ..LinkConfig::default()

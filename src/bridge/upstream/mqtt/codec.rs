@@ -529,6 +529,8 @@ fn connack_refused(code: u8, reason_string: Option<String>) -> ConnAck {
         not_authorized: matches!(code, 0x05 | 0x87),
         // Nothing else in a login has a topic, RETAIN or a quality of service.
         will: matches!(code, 0x90 | 0x9a | 0x9b),
+        identifier: matches!(code, 0x02 | 0x85),
+        is_temporary: matches!(code, 0x03 | 0x80 | 0x83 | 0x88 | 0x89 | 0x97 | 0x9c | 0x9f),
         why: format!("{what} (0x{code:02x}{reason_string})"),
     };
     ConnAck { refused: Some(refused), ..ConnAck::default() }

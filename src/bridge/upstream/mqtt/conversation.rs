@@ -19,6 +19,9 @@ impl Conversation for Session {
     fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
         self.close();
         self.address = address;
+        if self.is_single_login {
+            self.login_fallback.return_to_accepted(address);
+        }
         self.login_mode = self.login_fallback.choose(address, now);
         self.codec = Codec::new(&self.config, self.login_mode.protocol);
         let config = self.config_here();
@@ -34,6 +37,10 @@ impl Conversation for Session {
             self.want_filters(now);
         }
         self.session_terms = terms;
+    }
+
+    fn set_single_login(&mut self, is_single: bool) {
+        self.is_single_login = is_single;
     }
 
     fn close(&mut self) {
@@ -106,9 +113,9 @@ impl Conversation for Session {
         match self.stage {
             Stage::Closed => {}
             Stage::Login => {
-                let cause = match self.login_fallback.refused(self.address, Refusal::Silent, now) {
+                let cause = match self.has_other_login(Refusal::Silent, now) {
                     true => Cause::OtherLogin,
-                    false => Cause::LoginRefused,
+                    false => Cause::Unavailable,
                 };
                 self.end(cause, format!("{why}, instead of answering CONNECT"));
             }
@@ -145,11 +152,21 @@ impl Conversation for Session {
                 self.end(Cause::Silent, why);
             }
         } else if self.ping_due() <= now {
+            self.ping(now);
+        }
+    }
+
+    fn ping(&mut self, now: Mono) {
+        if self.keep_alive.ping_at.is_none() {
             self.keep_alive.ping_at = Some(now);
             self.keep_alive.sent_at = now;
             self.keep_alive.pongs += 1;
             self.codec.ping(&mut self.output);
         }
+    }
+
+    fn ping_millis(&self) -> Option<u64> {
+        self.is_logged_in().then(|| self.keep_alive.ping_millis())
     }
 
     fn excuse(&mut self, now: Mono) {

@@ -10,6 +10,8 @@
 //! bridge that only drains such a session never tries it.
 //!
 //! A fallback is kept for [`RETRY_MILLIS`]. The first login after that tries the configured mode again.
+//!
+//! While a rejection lasts, the link asks for single logins. They use the mode that was accepted last.
 
 use tidegate_model::Mono;
 
@@ -102,6 +104,8 @@ struct AddressState {
     login_mode: LoginMode,
     /// The central broker has accepted a login of this login mode.
     is_proven: bool,
+    /// The mode of the last login that it has accepted.
+    accepted: Option<LoginMode>,
     /// The wanted login mode was only ever refused without an answer.
     by_silence: bool,
     /// This login mode has worked after a silent refusal of the wanted one, which is tried once more.
@@ -119,6 +123,7 @@ impl AddressState {
         Self {
             login_mode: wanted,
             is_proven: false,
+            accepted: None,
             by_silence: false,
             fallback: None,
             since,
@@ -205,7 +210,7 @@ impl LoginFallback {
         if !known.is_proven {
             known.since = now;
         }
-        known.is_proven = true;
+        (known.is_proven, known.accepted) = (true, Some(known.login_mode));
         known.by_silence = false;
         known.fallback = None;
         true
@@ -256,6 +261,24 @@ impl LoginFallback {
             known.fallback = None;
         }
         next.is_some()
+    }
+
+    /// The next login at this address is a single one.
+    pub(crate) fn return_to_accepted(&mut self, address: usize) {
+        let known = &mut self.known[address];
+        known.login_mode = known.accepted.unwrap_or(known.login_mode);
+    }
+
+    /// As [`refused`](Self::refused), for a single login. Only a central broker that does not understand it
+    /// gets another one.
+    pub(crate) fn refused_single(&mut self, address: usize, how: Refusal, now: Mono) -> bool {
+        let known = &mut self.known[address];
+        if matches!(how, Refusal::Version | Refusal::Silent) {
+            known.accepted = None;
+            return self.refused(address, how, now);
+        }
+        known.rounds.refused(now);
+        false
     }
 
     /// The connection ended before the central broker had answered for what it was told about the gateway.

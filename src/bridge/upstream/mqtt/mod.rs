@@ -51,6 +51,9 @@ use packets::{ConnAck, Incoming, LoginRefused, disconnection, reason_text, refus
 /// Packet identifiers of messages; those above are for SUBSCRIBE.
 const MESSAGE_IDS: u64 = 65_000;
 
+/// With `keep_alive = "auto"`: what is asked for in turn while the login is rejected, in seconds.
+const SHORTER_KEEP_ALIVES_SECS: [u16; 4] = [600, 300, 120, 60];
+
 /// Why a filter is left out.
 const CLOSES_CONNECTION: &str = "the central broker closes the connection at this message";
 
@@ -77,6 +80,10 @@ pub struct Session {
     codec: Codec,
     login_fallback: LoginFallback,
     login_mode: LoginMode,
+    /// A rejection of this login is not followed by another one.
+    is_single_login: bool,
+    /// The keep-alive in CONNECT.
+    asked_keep_alive_secs: u16,
     demand: Demand,
     filters: Filters,
     /// Those of the session at home while the bridge is elsewhere, or the other way round.
@@ -123,6 +130,12 @@ struct KeepAlive {
     pongs: u32,
 }
 
+impl KeepAlive {
+    fn ping_millis(&self) -> u64 {
+        self.keep_alive_millis / 4 * 3
+    }
+}
+
 impl Session {
     /// For a bridge that has not connected yet.
     pub fn new(config: LinkConfig) -> Self {
@@ -151,6 +164,8 @@ impl Session {
             codec: Codec::new(&config, config.protocol),
             login_fallback,
             login_mode: wanted,
+            is_single_login: false,
+            asked_keep_alive_secs: config.keep_alive_secs,
             filters,
             other_session_filters: Filters::new(&[], &[]),
             session_terms: SessionTerms::Long,
@@ -216,7 +231,7 @@ impl Session {
         }
         if ack.qos_max == Some(0) && !self.config.out.is_empty() {
             let why = "the central broker supports only QoS 0, which would lose messages".to_owned();
-            return self.end(Cause::LoginRefused, why);
+            return self.end(Cause::Unavailable, why);
         }
         let is_resumed = self.renewed_at.take_if(|at| *at == self.address).is_none() && ack.session_present;
         if !self.login_fallback.accepted(self.address, now) {
@@ -229,7 +244,7 @@ impl Session {
         }
         // A server keep-alive of 0 switches off the server's check, not ours.
         let server = ack.keep_alive_secs.filter(|secs| *secs > 0).unwrap_or(u16::MAX);
-        self.keep_alive.keep_alive_millis = u64::from(server.min(self.config.keep_alive_secs)) * 1000;
+        self.keep_alive.keep_alive_millis = u64::from(server.min(self.asked_keep_alive_secs)) * 1000;
         self.packet_bytes_max = ack.packet_bytes_max.unwrap_or(u32::MAX).min(self.config.packet_bytes_max);
         let memory = match (self.login_mode.keeps_session, is_resumed) {
             (false, _) => Memory::Unwanted,
@@ -266,8 +281,27 @@ impl Session {
             _ => Refusal::Other,
         };
         let why = format!("the central broker rejected the login: {}", refused.why);
-        let has_other = self.login_fallback.refused(self.address, how, now);
-        self.end(if has_other { Cause::OtherLogin } else { Cause::LoginRefused }, why);
+        let has_other = refused.identifier && self.shorten_keep_alive() || self.has_other_login(how, now);
+        let cause = if refused.is_temporary { Cause::Unavailable } else { Cause::LoginRefused };
+        self.end(if has_other { Cause::OtherLogin } else { cause }, why);
+    }
+
+    /// The login has failed like this. `true`: another login mode is to be tried at once.
+    fn has_other_login(&mut self, how: Refusal, now: Mono) -> bool {
+        match self.is_single_login {
+            true => self.login_fallback.refused_single(self.address, how, now),
+            false => self.login_fallback.refused(self.address, how, now),
+        }
+    }
+
+    /// MQTT 3.1.1 has no reason code for a keep-alive that is too long. `true`: a shorter one is to be tried.
+    fn shorten_keep_alive(&mut self) -> bool {
+        if !self.config.is_keep_alive_auto || self.is_single_login {
+            return false;
+        }
+        let shorter = SHORTER_KEEP_ALIVES_SECS.into_iter().find(|secs| *secs < self.asked_keep_alive_secs);
+        self.asked_keep_alive_secs = shorter.unwrap_or(self.config.keep_alive_secs);
+        shorter.is_some()
     }
 
     /// Asks for the next filters, or says that all are answered.
@@ -368,7 +402,7 @@ impl Session {
     /// satisfies the central broker's keep-alive, and the answer shows that it is still there.
     fn ping_due(&self) -> Mono {
         let since = self.keep_alive.sent_at.min(self.keep_alive.received_at);
-        since.plus_millis(self.keep_alive.keep_alive_millis / 4 * 3)
+        since.plus_millis(self.keep_alive.ping_millis())
     }
 }
 

@@ -41,6 +41,10 @@ pub struct LoginRefused {
     pub not_authorized: bool,
     /// It does not take the will.
     pub will: bool,
+    /// It does not accept the client identifier. Mosquitto says that of a long keep-alive too.
+    pub identifier: bool,
+    /// It is busy or not available, or names no reason.
+    pub is_temporary: bool,
     /// For display.
     pub why: String,
 }

@@ -72,7 +72,7 @@ impl Session {
         ))
     }
 
-    /// The configuration, with the session expiry that this address is asked for.
+    /// The configuration, with the session expiry and the keep-alive that this address is asked for.
     pub(super) fn config_here(&self) -> LinkConfig {
         let most = match (self.session_terms, self.login_mode.protocol) {
             (SessionTerms::Long, _) => u32::MAX,
@@ -81,7 +81,7 @@ impl Session {
             (_, Protocol::V5) => STANDBY_EXPIRY_SECS_MAX,
         };
         let session_expiry_secs = self.config.session_expiry_secs.min(most);
-        LinkConfig { session_expiry_secs, ..self.config.clone() }
+        LinkConfig { session_expiry_secs, keep_alive_secs: self.asked_keep_alive_secs, ..self.config.clone() }
     }
 
     /// The bridge goes to another address, or ends for good. `forget`: the session ends. In MQTT 3.1.1 the

@@ -76,6 +76,22 @@ fn sentence(destination: &Destination) -> String {
     }
 }
 
+/// One sentence for each bridge with `keep_alive = "auto"`, for `tidegate check`.
+pub fn late_wills(links: &[LinkConfig]) -> Vec<String> {
+    let sentence = |link: &LinkConfig| {
+        // [MQTT-3.1.2-22]: one and a half times the keep-alive.
+        let (bridge, minutes) = (link.bridge(), (u64::from(link.keep_alive_secs) * 3).div_ceil(120));
+        format!(
+            "with keep_alive = \"auto\", the central broker of {bridge} notices a dead gateway and \
+             publishes its will up to {minutes} min later"
+        )
+    };
+    let mut sentences: Vec<String> =
+        links.iter().filter(|link| link.is_keep_alive_auto).map(sentence).collect();
+    sentences.dedup();
+    sentences
+}
+
 /// Who gets which part of the topics, as comments for `tidegate check`.
 pub fn table(links: &[LinkConfig]) -> String {
     let mut out = String::new();
@@ -98,6 +114,14 @@ pub fn table(links: &[LinkConfig]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_rare_pings_make_the_will_late() {
+        let fixed = LinkConfig { name: "dc".into(), ..LinkConfig::default() };
+        let auto = LinkConfig { is_keep_alive_auto: true, keep_alive_secs: 1_160, ..fixed.clone() };
+        let said = late_wills(&[fixed, auto.clone(), auto]);
+        assert!(matches!(&said[..], [one] if one.ends_with("its will up to 29 min later")), "{said:?}");
+    }
 
     #[test]
     fn the_answer_is_a_sentence_for_each_bridge() {

@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::budget::BudgetConfig;
+use tidegate_bridge::config::kind::Kind;
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::rules::Mistake;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::template::Template;
 use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig};
-use tidegate_model::text::units::{Count, Size};
+use tidegate_model::text::units::{Count, Size, Span, SpanOrAuto};
 use tidegate_model::{Limits, Priority, Qos, pack, topic};
 
 use super::{Check, fleet};
@@ -50,6 +51,7 @@ pub fn bridges(
         let at = format!("bridge[{index}]");
         bridge.gateway_id = bridge.gateway_id.take().or_else(|| gateway.clone());
         bridge.packet_max = bridge.packet_max.or(Some(Size(around.limits.packet_bytes_max.into())));
+        bridge.keep_alive = bridge.keep_alive.or(Some(default_keep_alive(bridge)));
         absolute_paths(bridge, &at, around.check);
         let mut own = upstreams::links(bridge, &at, around.check)?;
         for rule in own.iter_mut().flat_map(|link| &mut link.out) {
@@ -73,6 +75,15 @@ pub fn bridges(
         links.extend(own);
     }
     Ok(links)
+}
+
+/// "auto" under a budget, where the protocol allows it.
+fn default_keep_alive(bridge: &RawBridge) -> SpanOrAuto {
+    let of_upstreams = bridge.upstream.iter().flat_map(|upstream| upstream.url.iter().chain(&upstream.urls));
+    let is_stomp =
+        bridge.url.iter().chain(&bridge.urls).chain(of_upstreams).any(|url| Kind::of(url) == Kind::Stomp);
+    let fixed = Span(u64::from(LinkConfig::default().keep_alive_secs) * 1000);
+    SpanOrAuto((bridge.budget.is_none() || is_stomp).then_some(fixed))
 }
 
 /// Messages that come out of packs may match the rule.
@@ -135,6 +146,12 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
         ..LinkConfig::default()
     };
     check.apply(at, raw, &mut link)?;
+    if raw.keep_alive == Some(SpanOrAuto(None)) {
+        (link.is_keep_alive_auto, link.keep_alive_secs) = (true, config::AUTO_KEEP_ALIVE_SECS);
+    }
+    if raw.backoff_max.is_some() {
+        link.rejected_backoff_millis = link.backoff_max_millis;
+    }
     if let Some(pack) = &raw.pack {
         check.apply(&key("pack"), pack, link.pack.insert(PackConfig::default()))?;
     }

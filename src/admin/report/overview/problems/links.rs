@@ -15,6 +15,8 @@ use crate::report::overview::{Facts, Watch};
 pub(crate) const LATE_MILLIS: u64 = 10_000;
 /// A rejection is reported for this long, even if other messages are acknowledged.
 const REJECTION_MILLIS: u64 = 600_000;
+/// A longer pause before the next attempt is named in the remedy.
+const SHORT_PAUSE_MILLIS: u64 = 60_000;
 /// Acknowledgements without a subscriber are reported for this long after the last one.
 const NO_SUBSCRIBERS_MILLIS: u64 = 3_600_000;
 
@@ -186,14 +188,16 @@ impl LinkFault<'_> {
         match *self {
             Self::Offline { millis, at_least } => {
                 let time = format!("{}{}", if at_least { "at least " } else { "" }, span(millis / 1000));
-                let (code, what) = match link.stage {
+                let (code, what) = match link.failed_stage {
                     Some(LinkStage::Credentials) => (LINK_LOGIN, format!("No password for {shown}")),
-                    Some(LinkStage::Login) => (LINK_LOGIN, format!("{shown} has rejected the login")),
+                    Some(LinkStage::Login) if link.rejected => {
+                        (LINK_LOGIN, format!("{shown} has rejected the login"))
+                    }
                     _ => (LINK_AWAY, format!("No connection to {shown}")),
                 };
                 Diagnosis::new(code, Warn, Offline, format!("No connection to {shown} for {time}"))
                     .text(format!("{what} for {time}{}.", why(&link.last_error)))
-                    .remedy(offline_remedy(link.stage))
+                    .remedy(join([offline_remedy(link), &next_attempt(link, now)]))
                     .count(link.queue_messages)
                     .since(now.saturating_sub(millis))
             }
@@ -331,8 +335,18 @@ pub(super) fn last_rejection(last: &LastRefusal) -> String {
     format!("The last one was on {on}, {ago} ago: {}.", cause(&last.reason))
 }
 
-fn offline_remedy(stage: Option<LinkStage>) -> &'static str {
-    match stage {
+/// When the pause ends, and how to end it, if it may be long.
+fn next_attempt(link: &LinkSnapshot, now: u64) -> String {
+    let millis = link.next_attempt.map_or(0, |at| at.saturating_sub(now));
+    if !link.rejected && millis <= SHORT_PAUSE_MILLIS {
+        return String::new();
+    }
+    let (time, bridge) = (span(millis.div_ceil(1000)), argument(link.bridge(), "BRIDGE"));
+    format!("The next attempt is in {time}. To try now: tidegate queue retry {bridge}")
+}
+
+fn offline_remedy(link: &LinkSnapshot) -> &'static str {
+    match link.failed_stage {
         Some(LinkStage::Credentials) => {
             "Check password_file, azure_key_file or password_command as the service's user. The bridge reads it again at each attempt."
         }
@@ -343,10 +357,13 @@ fn offline_remedy(stage: Option<LinkStage>) -> &'static str {
             "Check that the central broker is running, the port is correct, and no firewall blocks it."
         }
         Some(LinkStage::Tls) => {
-            "Check the host name against the central broker's certificate, then ca_file and the clock: date"
+            "Check the host name against the central broker's certificate, then ca_file, cert_file and the clock."
+        }
+        Some(LinkStage::Login) if link.rejected => {
+            "Check client_id, the user name and the password, here and at the central broker. A changed password_file is tried at once."
         }
         Some(LinkStage::Login) => {
-            "Check client_id, the user name and the password, here and at the central broker. password_file is read again at each attempt."
+            "Check that the central broker is running behind its proxy or load balancer, and that its policy allows this client."
         }
         Some(LinkStage::Subscribe) => {
             "The central broker accepts the login but does not acknowledge the subscriptions. Check its log."

@@ -1,0 +1,89 @@
+//! Notices during a pause that the next attempt would differ from the last: a credential file has changed, or
+//! the clock was set. It reads no file and sends nothing.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use tidegate_files::system_clock::date;
+use tidegate_model::Wall;
+use tokio::time::sleep_until;
+
+use crate::config::LinkConfig;
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A date that is further from the expected one was set, in milliseconds.
+const JUMP_MILLIS_MIN: u64 = 5_000;
+
+/// Inode, length, and the time of the last change, which a new owner or mode moves too. `None`: not there.
+type FileState = Option<(u64, u64, i64, i64)>;
+
+/// A driver calls [`note`](Self::note) before an attempt reads the files.
+#[derive(Debug)]
+pub(crate) struct CredentialWatch {
+    files: Vec<(PathBuf, FileState)>,
+    /// When the date was read last, and what it was.
+    checked: (Instant, Wall),
+}
+
+impl CredentialWatch {
+    pub(crate) fn new(config: &LinkConfig) -> Self {
+        let tls = config.tls.iter().flat_map(|tls| [&tls.ca_file, &tls.cert_file, &tls.key_file]);
+        let proxy = config.proxy.iter().map(|proxy| &proxy.password_file);
+        let paths = [&config.password_file, &config.azure_key_file].into_iter().chain(tls).chain(proxy);
+        Self {
+            files: paths.flatten().map(|path| (path.clone(), None)).collect(),
+            checked: (Instant::now(), date()),
+        }
+    }
+
+    /// Notes the files and the date as they are. `true`: they were different at the last call.
+    pub(crate) fn note(&mut self) -> bool {
+        self.note_at(Instant::now(), date())
+    }
+
+    /// Completes when something has changed. Cancel-safe.
+    pub(crate) async fn changed(&mut self) {
+        loop {
+            sleep_until((self.checked.0 + CHECK_EVERY).into()).await;
+            if self.note() {
+                return;
+            }
+        }
+    }
+
+    fn note_at(&mut self, now: Instant, date: Wall) -> bool {
+        let (then, before) = std::mem::replace(&mut self.checked, (now, date));
+        let expected = before.0.saturating_add(now.duration_since(then).as_millis() as u64);
+        let mut has_changed = expected.abs_diff(date.0) >= JUMP_MILLIS_MIN;
+        for (path, known) in &mut self.files {
+            let state = path.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
+            has_changed |= std::mem::replace(known, state) != state;
+        }
+        has_changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::TlsConfig;
+
+    #[test]
+    fn each_credential_file_and_a_clock_that_is_set_are_noticed_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let names = ["password", "azure", "ca", "cert", "key"];
+        let [password_file, azure_key_file, ca_file, cert_file, key_file] =
+            names.map(|name| Some(folder.path().join(name)));
+        let tls = Some(TlsConfig { ca_file, cert_file, key_file, ..TlsConfig::default() });
+        let config = LinkConfig { password_file, azure_key_file, tls, ..LinkConfig::default() };
+        let (mut watch, start) = (CredentialWatch::new(&config), Instant::now());
+        let mut note = |secs, date| watch.note_at(start + Duration::from_secs(secs), Wall(date));
+        note(0, 0);
+        for (name, content) in names.into_iter().flat_map(|name| [(name, "old"), (name, "longer")]) {
+            std::fs::write(folder.path().join(name), content).unwrap();
+            assert_eq!([note(0, 0), note(0, 0)], [true, false], "{name}");
+        }
+        assert_eq!([note(60, 60_100), note(61, 1 << 40), note(62, (1 << 40) + 1_000)], [false, true, false]);
+    }
+}

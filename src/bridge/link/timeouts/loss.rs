@@ -1,0 +1,76 @@
+//! Tells a lossy uplink from a black hole, by the kernel's counters. Pure.
+//!
+//! TCP doubles its pause with each retransmission that is lost, so a living connection with a long round trip
+//! can be silent for longer than `ack_timeout`. It gets that time only if TCP has lately recovered from
+//! a loss.
+
+use tidegate_model::Mono;
+
+/// An uplink counts as lossy for so long after a recovery.
+const LOSSY_MILLIS: u64 = 600_000;
+/// Four transmissions in a row take so many retransmission timeouts, and the answer to a fifth one more.
+const TIMEOUTS: u64 = 1 + 2 + 4 + 8 + 1;
+/// The longest silence, as a multiple of `ack_timeout`.
+const FACTOR_MAX: u64 = 4;
+
+/// What the kernel knows about a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TcpProgress {
+    /// Changes whenever the peer acknowledges new bytes, selectively too.
+    pub delivered: u64,
+    /// Segments that were sent again.
+    pub retransmitted: u64,
+    /// The retransmission timeout without its backoff.
+    pub timeout_millis: u64,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Loss {
+    /// The last sample of this connection.
+    last: Option<(Mono, TcpProgress)>,
+    /// A segment was sent again, and nothing was delivered since.
+    is_recovering: bool,
+    /// Since when bytes wait and none is delivered.
+    stalled_at: Option<Mono>,
+    lossy_until: Mono,
+    silence_millis: u64,
+}
+
+impl Loss {
+    /// `is_waiting`: bytes are unacknowledged. Returns the time of the sample before, if bytes were delivered
+    /// since.
+    pub(super) fn sample(
+        &mut self,
+        tcp: TcpProgress,
+        is_waiting: bool,
+        ack_timeout_millis: u64,
+        now: Mono,
+    ) -> Option<Mono> {
+        let (then, before) = self.last.replace((now, tcp))?;
+        let has_delivered = tcp.delivered != before.delivered;
+        if has_delivered && std::mem::take(&mut self.is_recovering) {
+            self.lossy_until = now.plus_millis(LOSSY_MILLIS);
+        }
+        self.is_recovering |= tcp.retransmitted != before.retransmitted;
+        self.stalled_at = (is_waiting && !has_delivered).then(|| self.stalled_at.unwrap_or(now));
+        let millis = (TIMEOUTS * tcp.timeout_millis).min(FACTOR_MAX * ack_timeout_millis);
+        self.silence_millis = if now < self.lossy_until { millis } else { 0 };
+        has_delivered.then_some(then)
+    }
+
+    pub(super) fn connection_ended(&mut self) {
+        *self = Self { lossy_until: self.lossy_until, ..Self::default() };
+    }
+
+    /// For so long a living connection may show no progress. 0: the uplink is not lossy.
+    #[inline]
+    pub(super) fn silence_millis(&self) -> u64 {
+        self.silence_millis
+    }
+
+    /// TCP waits for a retransmission, and may still do so after `millis` more.
+    pub(super) fn may_stall_for(&self, millis: u64, now: Mono) -> bool {
+        self.stalled_at.is_some_and(|at| now.millis_since(at) + millis <= self.silence_millis)
+    }
+}

@@ -1,0 +1,137 @@
+//! `keep_alive = "auto"`: finds the longest silence that the way to the central broker allows. Pure.
+//!
+//! A NAT forgets an idle connection without a word. So the silences grow through [`STEPS_SECS`] until one
+//! ends the connection, and then stay one step below it. A search loses one connection.
+//!
+//! An outage looks the same. So the step that has failed is tried again, after [`RETRY_MILLIS_MIN`] at first.
+//! A silence that was safe must fail twice in a row before the search begins anew.
+//!
+//! The protocol's own keep-alive runs beside this, and satisfies the central broker.
+
+use tidegate_model::Mono;
+
+/// Each is a little below a common timeout. The last is below the interval of the protocol's own pings.
+const STEPS_SECS: [u64; 8] = [10, 25, 55, 110, 230, 285, 580, 860];
+const TOP: usize = STEPS_SECS.len() - 1;
+/// The step that is taken for safe until it fails.
+const FIRST: usize = 2;
+/// A silence may be so much longer than its step: timers are late.
+const LATE_MILLIS: u64 = 2_000;
+/// A step that has failed is tried again after this time, which then grows by [`RETRY_FACTOR`].
+const RETRY_MILLIS_MIN: u64 = 3_600_000;
+const RETRY_MILLIS_MAX: u64 = 7 * 24 * 3_600_000;
+const RETRY_FACTOR: u64 = 4;
+
+/// The search of one link, over all its connections.
+#[derive(Debug)]
+pub(crate) struct PingSearch {
+    /// The longest silence that a connection has survived.
+    safe_millis: u64,
+    /// The lowest step that has failed, and when it is tried again.
+    failed: Option<(usize, Mono)>,
+    retry_millis: u64,
+    /// A connection was lost after a silence of this length, although it is safe.
+    doubted_millis: Option<u64>,
+    /// When bytes last went in either direction. `None`: no connection is up.
+    active_at: Option<Mono>,
+    /// The longest silence that the link has ended since the central broker was last heard.
+    unanswered_millis: Option<u64>,
+    /// The safe step and the failed one, as they are stored.
+    noted: (usize, Option<usize>),
+}
+
+impl PingSearch {
+    /// Goes on from the `note` of an earlier run.
+    pub(crate) fn new(note: &[String]) -> Self {
+        let step = |at: usize| STEPS_SECS.iter().position(|secs| note.get(at) == Some(&secs.to_string()));
+        let safe = step(0).unwrap_or(FIRST);
+        let failed = step(1).filter(|failed| *failed > safe);
+        Self {
+            safe_millis: step_millis(safe),
+            failed: failed.map(|step| (step, Mono(0).plus_millis(RETRY_MILLIS_MIN))),
+            retry_millis: RETRY_MILLIS_MIN * if failed.is_some() { RETRY_FACTOR } else { 1 },
+            doubted_millis: None,
+            active_at: None,
+            unanswered_millis: None,
+            noted: (safe, failed),
+        }
+    }
+
+    /// The interval at which the search ends, as far as is known.
+    pub(crate) fn expected_millis(&self) -> u64 {
+        step_millis(self.failed.map_or(TOP, |(step, _)| step - 1))
+    }
+
+    /// When a ping is due.
+    pub(crate) fn ping_due(&self) -> Option<Mono> {
+        let (active_at, next) = (self.active_at?, (self.safe_step() + 1).min(TOP));
+        let barred = self.failed.filter(|(_, retry_at)| active_at < *retry_at);
+        Some(active_at.plus_millis(step_millis(barred.map_or(next, |(step, _)| next.min(step - 1)))))
+    }
+
+    /// The link sends bytes.
+    pub(crate) fn sent(&mut self, now: Mono) {
+        if self.active_at.is_some() {
+            (self.unanswered_millis, self.active_at) = (Some(self.silence_millis(now)), Some(now));
+        }
+    }
+
+    /// Bytes have come on a connection that is up.
+    pub(crate) fn heard(&mut self, now: Mono) {
+        let millis = self.silence_millis(now);
+        (self.active_at, self.unanswered_millis) = (Some(now), None);
+        self.safe_millis = self.safe_millis.max(millis);
+        self.doubted_millis.take_if(|doubted| *doubted <= millis);
+        if self.failed.take_if(|(step, _)| step_millis(*step) <= millis).is_some() {
+            self.retry_millis = RETRY_MILLIS_MIN;
+        }
+    }
+
+    /// The connection has failed.
+    pub(crate) fn lost(&mut self, now: Mono) {
+        // The wait for an answer is no silence.
+        let millis = self.unanswered_millis.unwrap_or(self.silence_millis(now)).saturating_sub(LATE_MILLIS);
+        self.closed();
+        if millis > self.safe_millis {
+            self.bar((self.safe_step() + 1).min(TOP), now);
+        } else if millis > step_millis(0)
+            && let Some(before) = self.doubted_millis.replace(millis)
+        {
+            let step = (1..TOP).find(|step| millis.max(before) <= step_millis(*step)).unwrap_or(TOP);
+            (self.safe_millis, self.doubted_millis) = (step_millis(FIRST.min(step - 1)), None);
+            self.retry_millis = RETRY_MILLIS_MIN;
+            self.bar(step, now);
+        }
+    }
+
+    /// The connection is over, for a reason that says nothing about its silences.
+    pub(crate) fn closed(&mut self) {
+        (self.active_at, self.unanswered_millis) = (None, None);
+    }
+
+    /// What the next run is to know, if that has changed: the safe step and the failed one, in seconds.
+    pub(crate) fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
+        let (safe, failed) = (self.safe_step(), self.failed.map(|(step, _)| step));
+        let is_new = std::mem::replace(&mut self.noted, (safe, failed)) != (safe, failed);
+        let steps = std::iter::once(safe).chain(failed);
+        is_new.then(|| steps.map(|step| STEPS_SECS[step].to_string().into()).collect())
+    }
+
+    fn safe_step(&self) -> usize {
+        (0..=TOP).rfind(|step| step_millis(*step) <= self.safe_millis).unwrap_or(0)
+    }
+
+    /// The longest silence since the central broker was last heard.
+    fn silence_millis(&self, now: Mono) -> u64 {
+        self.active_at.map_or(0, |at| now.millis_since(at)).max(self.unanswered_millis.unwrap_or(0))
+    }
+
+    fn bar(&mut self, step: usize, now: Mono) {
+        self.failed = Some((step, now.plus_millis(self.retry_millis)));
+        self.retry_millis = (self.retry_millis * RETRY_FACTOR).min(RETRY_MILLIS_MAX);
+    }
+}
+
+fn step_millis(step: usize) -> u64 {
+    STEPS_SECS[step] * 1000
+}
