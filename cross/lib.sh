@@ -129,7 +129,7 @@ install_packages() {
     fi
     say "installing packages: $*"
     "${admin[@]}" DEBIAN_FRONTEND=noninteractive apt-get update -q </dev/null
-    "${admin[@]}" DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@" </dev/null
+    "${admin[@]}" DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends --no-remove "$@" </dev/null
 }
 
 # `at_least 1.90 1.95.0`: the second version is not older.
