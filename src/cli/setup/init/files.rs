@@ -48,8 +48,8 @@ allow all %u/# user *
 ";
 
 const RARE_PINGS: &str = "\
-# Fewer pings. Keep it below the timeout of the NAT on the way.
-keep_alive = \"110s\"
+# Pings are as rare as the NAT on the way allows. The gateway's will comes later.
+keep_alive = \"auto\"
 ";
 
 const OUT_RULE: &str = "
