@@ -12,7 +12,7 @@ const PACKED_BYTES: u64 = 35;
 /// A pack without its readings, and its receipt.
 const PACK_BYTES: u64 = 450;
 const RECEIPT_BYTES: u64 = 240;
-/// The interval of pings that `init` expects, in seconds.
+/// The interval of pings that `keep_alive = "auto"` finds where no NAT is in the way, in seconds.
 const PING_SECS: u16 = 860;
 const PERIOD_DAYS: u64 = 31;
 const DAY_MILLIS: u64 = 86_400_000;
@@ -41,7 +41,8 @@ pub(super) fn estimates(links: &[LinkConfig]) -> Vec<Result<String, String>> {
 fn estimate(links: &[LinkConfig]) -> Option<Result<String, String>> {
     let link = links.first()?;
     let budget = link.budget?;
-    let fixed: u64 = links.iter().map(|link| fixed_bytes_per_day(link, link.keep_alive_secs)).sum();
+    let ping_secs = if link.is_keep_alive_auto { PING_SECS } else { link.keep_alive_secs };
+    let fixed: u64 = links.iter().map(|link| fixed_bytes_per_day(link, ping_secs)).sum();
     let subject = format!("bridge \"{}\": {} a month", link.bridge(), volume(budget.bytes));
     Some(match readings(links, (budget.shared_bytes() / PERIOD_DAYS).saturating_sub(fixed)) {
         0 => Err(format!(
