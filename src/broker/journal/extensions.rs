@@ -24,7 +24,9 @@ pub(super) struct Extensions {
 
 impl Extensions {
     pub(super) fn allow(&mut self, place: Place, until: Mono, batch: &OpenBatch) {
-        while self.allowed.pop_front_if(|(first, _)| batch.is_cancelled(*first)).is_some() {}
+        while self.allowed.front().is_some_and(|(first, _)| batch.is_cancelled(*first)) {
+            self.allowed.pop_front();
+        }
         self.allowed.push_back((place, until));
     }
 
