@@ -4,7 +4,8 @@
 //! ends the connection, and then stay one step below it. A search loses one connection.
 //!
 //! An outage looks the same. So the step that has failed is tried again, after [`RETRY_MILLIS_MIN`] at first.
-//! A silence that was safe must fail twice in a row before the search begins anew.
+//! A silence that was safe must fail twice in a row before the search begins anew. An orderly close counts
+//! only if it repeats, as that of a proxy with an idle timeout does.
 //!
 //! The protocol's own keep-alive runs beside this, and satisfies the central broker.
 
@@ -21,6 +22,8 @@ const LATE_MILLIS: u64 = 2_000;
 const RETRY_MILLIS_MIN: u64 = 3_600_000;
 const RETRY_MILLIS_MAX: u64 = 7 * 24 * 3_600_000;
 const RETRY_FACTOR: u64 = 4;
+/// A link that has needed no ping for so long is busy.
+const BUSY_MILLIS: u64 = 3_600_000;
 
 /// The search of one link, over all its connections.
 #[derive(Debug)]
@@ -32,6 +35,9 @@ pub(crate) struct PingSearch {
     retry_millis: u64,
     /// A connection was lost after a silence of this length, although it is safe.
     doubted_millis: Option<u64>,
+    /// The peer has closed a connection after a silence that none has survived since.
+    closed_millis: Option<u64>,
+    pinged_at: Option<Mono>,
     /// When bytes last went in either direction. `None`: no connection is up.
     active_at: Option<Mono>,
     /// The longest silence that the link has ended since the central broker was last heard.
@@ -51,6 +57,8 @@ impl PingSearch {
             failed: failed.map(|step| (step, Mono(0).plus_millis(RETRY_MILLIS_MIN))),
             retry_millis: RETRY_MILLIS_MIN * if failed.is_some() { RETRY_FACTOR } else { 1 },
             doubted_millis: None,
+            closed_millis: None,
+            pinged_at: None,
             active_at: None,
             unanswered_millis: None,
             noted: (safe, failed),
@@ -62,11 +70,26 @@ impl PingSearch {
         step_millis(self.failed.map_or(TOP, |(step, _)| step - 1))
     }
 
+    /// The interval that a budget must pay for. A step that has failed counts only if it has done so twice,
+    /// is not due for another try, and causes pings.
+    pub(crate) fn forecast_millis(&self, now: Mono) -> u64 {
+        let has_failed_twice = self.retry_millis > RETRY_MILLIS_MIN * RETRY_FACTOR;
+        let is_barred = self.failed.is_some_and(|(_, retry_at)| now < retry_at);
+        let is_pinging = self.pinged_at.is_some_and(|at| now.millis_since(at) < BUSY_MILLIS);
+        if has_failed_twice && is_barred && is_pinging { self.expected_millis() } else { step_millis(TOP) }
+    }
+
     /// When a ping is due.
     pub(crate) fn ping_due(&self) -> Option<Mono> {
         let (active_at, next) = (self.active_at?, (self.safe_step() + 1).min(TOP));
         let barred = self.failed.filter(|(_, retry_at)| active_at < *retry_at);
         Some(active_at.plus_millis(step_millis(barred.map_or(next, |(step, _)| next.min(step - 1)))))
+    }
+
+    /// The link sends the ping that is due.
+    pub(crate) fn pinged(&mut self, now: Mono) {
+        self.pinged_at = Some(now);
+        self.sent(now);
     }
 
     /// The link sends bytes.
@@ -82,6 +105,7 @@ impl PingSearch {
         (self.active_at, self.unanswered_millis) = (Some(now), None);
         self.safe_millis = self.safe_millis.max(millis);
         self.doubted_millis.take_if(|doubted| *doubted <= millis);
+        self.closed_millis.take_if(|closed| *closed <= millis);
         if self.failed.take_if(|(step, _)| step_millis(*step) <= millis).is_some() {
             self.retry_millis = RETRY_MILLIS_MIN;
         }
@@ -102,6 +126,14 @@ impl PingSearch {
             self.retry_millis = RETRY_MILLIS_MIN;
             self.bar(step, now);
         }
+    }
+
+    /// The peer has ended the connection in order.
+    pub(crate) fn closed_by_peer(&mut self, now: Mono) {
+        if self.active_at.is_some() && self.closed_millis.replace(self.silence_millis(now)).is_some() {
+            self.lost(now);
+        }
+        self.closed();
     }
 
     /// The connection is over, for a reason that says nothing about its silences.
@@ -134,4 +166,27 @@ impl PingSearch {
 
 fn step_millis(step: usize) -> u64 {
     STEPS_SECS[step] * 1000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_forecast_has_a_failed_step_only_while_it_is_confirmed_and_causes_pings() {
+        let at = |secs: u64| Mono(0).plus_millis(secs * 1000);
+        let mut search = PingSearch::new(&[]);
+        for (secs, forecast) in [(0, 860_000), (4_000, 55_000)] {
+            search.heard(at(secs));
+            search.pinged(at(secs + 110));
+            search.lost(at(secs + 130));
+            assert_eq!(
+                (search.expected_millis(), search.forecast_millis(at(secs + 130))),
+                (55_000, forecast)
+            );
+        }
+        assert_eq!(search.forecast_millis(at(8_000)), 860_000, "no ping for an hour");
+        search.pinged(at(18_000));
+        assert_eq!([18_000, 19_000].map(|secs| search.forecast_millis(at(secs))), [55_000, 860_000]);
+    }
 }

@@ -28,6 +28,8 @@ pub struct Uplink {
     session: Box<dyn Conversation>,
     /// `None`: `keep_alive` is a fixed time.
     ping_search: Option<PingSearch>,
+    /// The interval of pings that the budget was told last.
+    forecast_secs: Option<u16>,
     redactor: Redactor,
     /// The rest of a large message, which waits until the peer's TCP has acknowledged more.
     held: BytesMut,
@@ -41,6 +43,7 @@ impl Uplink {
         Self {
             session,
             ping_search,
+            forecast_secs: None,
             redactor: Redactor::default(),
             held: BytesMut::new(),
             link: Link::new(config, seed),
@@ -99,6 +102,9 @@ impl Uplink {
         let has_come = !input.is_empty();
         if has_come {
             self.session.heard(now.mono);
+            if self.link.state() == LinkState::Handshake {
+                self.link.handle_login_bytes();
+            }
         }
         while let Some(mut outcome) = self.session.receive(input, now.mono) {
             self.redactor.outcome(&mut outcome);
@@ -135,14 +141,20 @@ impl Uplink {
         let Some(search) = &mut self.ping_search else { return };
         match self.link.state() {
             LinkState::Up if has_heard => search.heard(now),
+            LinkState::Backoff if has_heard => search.closed_by_peer(now),
             LinkState::Backoff => search.lost(now),
             _ => return,
         }
         if let Some(note) = search.take_note() {
             self.link.remember_pings(note);
         }
-        let millis = search.expected_millis().min(self.session.ping_millis().unwrap_or(u64::MAX));
-        self.link.set_ping_secs(u16::try_from(millis / 1000).unwrap_or(u16::MAX));
+        let longest = self.session.ping_millis().unwrap_or(u64::MAX);
+        let secs = |millis: u64| u16::try_from(millis.min(longest) / 1000).unwrap_or(u16::MAX);
+        self.link.set_ping_secs(secs(search.expected_millis()));
+        let forecast = secs(search.forecast_millis(now));
+        if self.forecast_secs.replace(forecast) != Some(forecast) {
+            self.link.forecast_pings(forecast);
+        }
     }
 
     /// Hides the refused payload, or all that are unsettled. No text of an MQTT broker is about a message.
@@ -153,6 +165,12 @@ impl Uplink {
             let suspects = self.link.payloads().filter(|(tag, _)| only.is_none_or(|only| only == *tag));
             Redactor::of_payloads(suspects.map(|(_, payload)| payload)).outcome(outcome);
         }
+    }
+
+    /// The peer has closed the connection in order.
+    pub fn handle_closed(&mut self, why: String, now: Now) {
+        self.ping_search.iter_mut().for_each(|search| search.closed_by_peer(now.mono));
+        self.handle_lost(why, now);
     }
 
     /// The connection is gone.
@@ -174,7 +192,7 @@ impl Uplink {
         self.follow_silences(false, now.mono);
         if self.ping_due().is_some_and(|at| at <= now.mono) {
             self.session.ping(now.mono);
-            self.note_sent(now.mono);
+            self.ping_search.iter_mut().for_each(|search| search.pinged(now.mono));
         }
     }
 

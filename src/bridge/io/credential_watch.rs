@@ -1,12 +1,15 @@
 //! Notices during a pause that the next attempt would differ from the last: a credential file has changed, or
-//! the clock was set. It reads no file and sends nothing.
+//! the clock was set. It reads a file only when its metadata has changed, and sends nothing.
 
+use std::fs::File;
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::date;
 use tidegate_model::Wall;
+use tidegate_model::link::placement::fnv;
 use tokio::time::sleep_until;
 
 use crate::config::LinkConfig;
@@ -14,6 +17,8 @@ use crate::config::LinkConfig;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A date that is further from the expected one was set, in milliseconds.
 const JUMP_MILLIS_MIN: u64 = 5_000;
+/// So much of a file is compared.
+const CONTENT_BYTES_MAX: u64 = 1 << 20;
 
 /// Inode, length, and the time of the last change, which a new owner or mode moves too. `None`: not there.
 type FileState = Option<(u64, u64, i64, i64)>;
@@ -21,7 +26,8 @@ type FileState = Option<(u64, u64, i64, i64)>;
 /// A driver calls [`note`](Self::note) before an attempt reads the files.
 #[derive(Debug)]
 pub(crate) struct CredentialWatch {
-    files: Vec<(PathBuf, FileState)>,
+    /// Each with the hash of its content.
+    files: Vec<(PathBuf, FileState, Option<u64>)>,
     /// When the date was read last, and what it was.
     checked: (Instant, Wall),
 }
@@ -32,7 +38,7 @@ impl CredentialWatch {
         let proxy = config.proxy.iter().map(|proxy| &proxy.password_file);
         let paths = [&config.password_file, &config.azure_key_file].into_iter().chain(tls).chain(proxy);
         Self {
-            files: paths.flatten().map(|path| (path.clone(), None)).collect(),
+            files: paths.flatten().map(|path| (path.clone(), None, None)).collect(),
             checked: (Instant::now(), date()),
         }
     }
@@ -56,12 +62,23 @@ impl CredentialWatch {
         let (then, before) = std::mem::replace(&mut self.checked, (now, date));
         let expected = before.0.saturating_add(now.duration_since(then).as_millis() as u64);
         let mut has_changed = expected.abs_diff(date.0) >= JUMP_MILLIS_MIN;
-        for (path, known) in &mut self.files {
+        for (path, known, hash) in &mut self.files {
             let state = path.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
-            has_changed |= std::mem::replace(known, state) != state;
+            if std::mem::replace(known, state) != state {
+                let new = content_hash(path);
+                has_changed |= std::mem::replace(hash, new) != new;
+            }
         }
         has_changed
     }
+}
+
+/// `None`: it cannot be read, or is no regular file. A pipe would block.
+fn content_hash(path: &Path) -> Option<u64> {
+    let mut bytes = Vec::new();
+    let file = path.is_file().then(|| File::open(path))?.ok()?;
+    file.take(CONTENT_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    Some(fnv(&bytes))
 }
 
 #[cfg(test)]
@@ -83,6 +100,9 @@ mod tests {
         for (name, content) in names.into_iter().flat_map(|name| [(name, "old"), (name, "longer")]) {
             std::fs::write(folder.path().join(name), content).unwrap();
             assert_eq!([note(0, 0), note(0, 0)], [true, false], "{name}");
+            std::fs::write(folder.path().join("new"), content).unwrap();
+            std::fs::rename(folder.path().join("new"), folder.path().join(name)).unwrap();
+            assert!(!note(0, 0), "{name} has the same content");
         }
         assert_eq!([note(60, 60_100), note(61, 1 << 40), note(62, (1 << 40) + 1_000)], [false, true, false]);
     }

@@ -230,7 +230,7 @@ impl LinkTask {
         may_stop: bool,
     ) -> Wake {
         let wants_read = self.uplink.wants_read();
-        let is_pausing = self.uplink.link.state() == LinkState::Backoff;
+        let is_pausing = self.uplink.link.awaits_credentials();
         tokio::select! {
             () = ports.commands.room() => Wake::Room,
             (priority, count) = ports.events.receive(&mut self.events, EVENTS_PER_TURN) => Wake::Events(priority, count),
@@ -273,13 +273,9 @@ impl LinkTask {
                 if prober.take_lost_session() {
                     self.uplink.link.handle_home_forgot();
                 }
+                let error = seen.err().map(|error| (prober.cause(&error), error.to_string()));
                 (self.probing, self.prober) = (None, Some(prober));
-                match seen {
-                    Err(error) if error.is_rejection() => {
-                        self.uplink.link.handle_probe_rejected(error.to_string(), now)
-                    }
-                    seen => self.uplink.link.handle_probe(seen.err().map(|error| error.to_string()), now),
-                }
+                self.uplink.link.handle_probe_result(error, now);
             }
             Wake::Renewed(Ok(())) => self.uplink.link.begin_renewal(),
             Wake::Renewed(Err(error)) => {
@@ -353,6 +349,9 @@ impl LinkTask {
         let is_rejected = self.socket.as_ref().is_some_and(|socket| socket.is_rejected());
         match is_rejected && self.uplink.link.state() == LinkState::Handshake {
             true => self.uplink.link.handle_certificate_rejected(why, now),
+            false if self.socket.as_ref().is_some_and(|socket| socket.is_closed_by_peer()) => {
+                self.uplink.handle_closed(why, now)
+            }
             false => self.uplink.handle_lost(why, now),
         }
     }

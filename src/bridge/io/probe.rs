@@ -41,14 +41,6 @@ pub(crate) enum ProbeError {
     NoLoginMode,
 }
 
-impl ProbeError {
-    /// One side does not accept the other's password, certificate or client ID.
-    pub(crate) fn is_rejection(&self) -> bool {
-        matches!(self, Self::Rejected(_))
-            || matches!(self, Self::Dial(error) if error.cause() == Cause::LoginRefused)
-    }
-}
-
 /// A probe in progress. It returns the prober with the result.
 pub(crate) type Probing = Pin<Box<dyn Future<Output = (Box<Prober>, Result<(), ProbeError>)> + Send>>;
 
@@ -58,6 +50,8 @@ pub(crate) struct Prober {
     dialer: Dialer,
     login_probe: LoginProbe,
     clock: LinkClock,
+    /// Bytes have come since the last login began.
+    is_answered: bool,
 }
 
 impl Prober {
@@ -65,12 +59,22 @@ impl Prober {
     pub(crate) fn new(config: Arc<LinkConfig>, lookup: Lookup, meter: Meter, clock: LinkClock) -> Self {
         // Its own dialer: a lookup that hangs must not block the bridge itself.
         let dialer = Dialer::new(config.clone(), lookup, meter);
-        Self { login_probe: LoginProbe::new(&config), dialer, config, clock }
+        Self { login_probe: LoginProbe::new(&config), dialer, config, clock, is_answered: false }
     }
 
     /// A probe has found no session of the bridge at the first address.
     pub(crate) fn take_lost_session(&mut self) -> bool {
         self.login_probe.take_lost_session()
+    }
+
+    /// What the error of the last probe means for the pause before the next one.
+    pub(crate) fn cause(&self, error: &ProbeError) -> Cause {
+        match error {
+            ProbeError::Dial(error) => error.cause(),
+            ProbeError::Rejected(_) => Cause::LoginRefused,
+            _ if self.is_answered || self.config.addresses[0].tls => Cause::Unavailable,
+            _ => Cause::Unreachable,
+        }
     }
 
     /// Starts a probe.
@@ -116,7 +120,8 @@ impl Prober {
         login: Credentials,
         is_rejected: &mut bool,
     ) -> ProbeResult {
-        let Self { login_probe, clock, .. } = self;
+        let Self { login_probe, clock, is_answered, .. } = self;
+        *is_answered = false;
         let now = || clock.now().mono;
         let mut socket = Socket::new(stream);
         if let Err(error) = login_probe.open(login, now(), &mut socket.output) {
@@ -124,6 +129,7 @@ impl Prober {
         }
         loop {
             let Socket { input, output, .. } = &mut socket;
+            *is_answered |= !input.is_empty();
             if let Some(answer) = login_probe.receive(input, now(), output) {
                 socket.close().await;
                 return answer;

@@ -56,6 +56,7 @@ pub struct Socket {
     /// Bytes that were written since the last complete flush. TLS may still hold them.
     unflushed: usize,
     is_rejected: bool,
+    is_closed_by_peer: bool,
 }
 
 impl Socket {
@@ -73,6 +74,7 @@ impl Socket {
             output: BytesMut::new(),
             unflushed: 0,
             is_rejected: false,
+            is_closed_by_peer: false,
         }
     }
 
@@ -98,6 +100,11 @@ impl Socket {
         self.is_rejected
     }
 
+    /// The connection has ended in order, not with a reset or a timeout.
+    pub fn is_closed_by_peer(&self) -> bool {
+        self.is_closed_by_peer
+    }
+
     /// Aborts the connection: what has not arrived is not sent any more.
     pub fn abort(self) {
         self.tcp.abort();
@@ -108,6 +115,11 @@ impl Socket {
     pub async fn turn(&mut self, want_read: bool) -> Turn {
         let Self { stream, input, output, unflushed, .. } = self;
         let turn = poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await;
+        self.is_closed_by_peer = match &turn {
+            Ok(turn) => matches!(turn, Turn::Lost(_)),
+            // A FIN without the close_notify of TLS.
+            Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+        };
         turn.unwrap_or_else(|error| {
             self.is_rejected = is_rejection(&error);
             Turn::Lost(format!("the connection broke: {error}"))

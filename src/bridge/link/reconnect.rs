@@ -55,6 +55,11 @@ impl Link {
         self.connector.end_pause(false, now.mono);
     }
 
+    /// [`handle_new_credentials`](Self::handle_new_credentials) would have an effect.
+    pub(crate) fn awaits_credentials(&self) -> bool {
+        self.connector.awaits_credentials()
+    }
+
     /// If the next login is rejected, none in another mode is to follow.
     pub(crate) fn is_single_login(&self, now: Now) -> bool {
         self.connector.is_single_login(now.mono)
@@ -67,9 +72,17 @@ impl Link {
 
     /// An idle connection has a ping each `secs`, as far as is known.
     pub(crate) fn set_ping_secs(&mut self, secs: u16) {
-        if self.connector.set_ping_secs(secs) {
-            self.budget.set_ping_secs(secs);
-        }
+        self.connector.set_ping_secs(secs);
+    }
+
+    /// The budget is to reserve a ping each `secs`.
+    pub(crate) fn forecast_pings(&mut self, secs: u16) {
+        self.budget.set_ping_secs(secs);
+    }
+
+    /// Bytes have come during the login.
+    pub(crate) fn handle_login_bytes(&mut self) {
+        self.connector.answered();
     }
 
     /// The connection is open, TLS included. The protocol logs in now.
@@ -168,22 +181,14 @@ impl Link {
         self.connector.poll_probe(now.mono)
     }
 
-    /// A probe of home has ended, with an error if home does not work yet.
+    /// A probe of home has ended, with an error if home is not reachable yet.
     pub fn handle_probe(&mut self, error: Option<String>, now: Now) {
-        self.connector.probed(
-            error.map(|why| (Cause::Unreachable, why)),
-            self.budget.attempt_pause_millis_min(),
-            now.mono,
-        );
+        self.handle_probe_result(error.map(|why| (Cause::Unreachable, why)), now);
     }
 
-    /// A probe has ended because one side does not accept the other's password, certificate or client ID.
-    pub fn handle_probe_rejected(&mut self, why: String, now: Now) {
-        self.connector.probed(
-            Some((Cause::LoginRefused, why)),
-            self.budget.attempt_pause_millis_min(),
-            now.mono,
-        );
+    /// The same, with the cause of the error.
+    pub(crate) fn handle_probe_result(&mut self, error: Option<(Cause, String)>, now: Now) {
+        self.connector.probed(&self.config, error, self.budget.attempt_pause_millis_min(), now.mono);
     }
 
     /// A probe has logged in at home, and found no session.

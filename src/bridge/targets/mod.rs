@@ -309,6 +309,17 @@ impl Home {
         watch.poll_probe(self.are_apart, now)
     }
 
+    /// The probe that is in progress.
+    pub(crate) fn running_probe(&self) -> Option<ProbeDepth> {
+        let Stage::Standby(watch) = &self.stage else { return None };
+        watch.running()
+    }
+
+    /// How long home must answer before the link returns.
+    pub(crate) fn back_after_millis(&self) -> u64 {
+        self.back_after_millis
+    }
+
     /// What a probe of home has shown.
     pub(crate) fn probed(&mut self, is_healthy: bool, now: Mono) {
         let Stage::Standby(watch) = &mut self.stage else { return };

@@ -96,6 +96,10 @@ impl Watch {
         self.healthy_since.is_some()
     }
 
+    pub(crate) fn running(&self) -> Option<ProbeDepth> {
+        self.running
+    }
+
     pub(crate) fn is_returning(&self) -> bool {
         self.phase != Phase::InUse
     }

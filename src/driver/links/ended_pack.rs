@@ -4,17 +4,15 @@ use tidegate_bridge::config::LinkConfig;
 use tidegate_broker::Broker;
 use tidegate_model::api::Note;
 
-/// The pack topic whose unpacker may still publish old retained values to the link's main address. The
-/// link's session must exist.
+/// The pack topic whose unpacker may still publish old retained values to the link's central broker. It
+/// outlives a change of address, which may be one of the same broker. The link's session must exist.
 pub(super) fn topic(broker: &mut Broker, link: &LinkConfig) -> Option<String> {
-    let (id, main) = (link.session_id(), link.url(0).unwrap_or_default());
-    let topic = match (&link.pack, &broker.links().notes().of(Note::Packs, &id)[..]) {
+    let id = link.session_id();
+    let topic = match &link.pack {
         _ if link.is_over() || !link.syncs_any_retained() => None,
-        (Some(pack), _) => pack.receipts.then(|| pack.topic.clone()),
-        (None, [address, topic]) if *address == main => Some(topic.clone()),
-        (None, _) => None,
+        Some(pack) => pack.receipts.then(|| pack.topic.clone()),
+        None => broker.links().notes().of(Note::Packs, &id).pop(),
     };
-    let note = topic.clone().map_or_else(Vec::new, |topic| vec![main, topic]);
-    broker.renew_link_note(Note::Packs, &id, &note);
+    broker.renew_link_note(Note::Packs, &id, topic.as_slice());
     topic.filter(|_| link.pack.is_none())
 }

@@ -19,6 +19,6 @@ pub enum Note {
     Subscribers,
     /// The bytes that its bridge has used. All links of a bridge share this note, and it outlives them.
     Usage,
-    /// Its main address and its pack topic with receipts, until its last pack has a receipt.
+    /// Its pack topic with receipts, until its last pack has a receipt.
     Packs,
 }

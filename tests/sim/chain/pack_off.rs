@@ -98,6 +98,22 @@ fn a_pack_that_has_waited_a_day_at_the_broker_does_not_win_though_the_gateway_ha
 }
 
 #[test]
+fn an_old_pack_does_not_win_if_the_broker_gets_another_url() {
+    let mut world = world(Behaviour::default());
+    world.stop(UNPACKER, End::Kill, 600 * SECOND);
+    world.set_states(3);
+    world.turn_pack_off_and_change_values();
+    let before = world.setup.gateway_config(0, &world.sites[0].bridge);
+    let after = before.replace("\"mqtt://a\"", "\"mqtt://a:1884\"");
+    assert_ne!(before, after);
+    world.gateways[GATEWAY].reload(gateway::load(&after));
+    world.wait(60 * SECOND);
+    assert!(world.awaits_unpacker());
+    world.wait(660 * SECOND);
+    world.assert_newest_values_stand();
+}
+
+#[test]
 fn a_value_that_has_waited_in_the_queue_of_the_unpacker_does_not_win() {
     let mut world = world(Behaviour::default());
     let slow = Setup::unpacker_config(Unpacker::Beside).replace("client_id", "rate_max = 2\nclient_id");

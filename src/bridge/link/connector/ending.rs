@@ -9,12 +9,16 @@ use crate::config::LinkConfig;
 use crate::link::outbox::{Notice, Outbox};
 use crate::orders::Cause;
 use crate::status::{LinkStage, LinkState};
-use crate::targets::{End, Next};
+use crate::targets::{End, Next, ProbeDepth};
 
 /// A central broker that was unreachable so recently may be starting, and close connections for no reason.
 /// Reconnects are slower by this factor then, so that this is not held against a message.
 const STARTING_MILLIS: u64 = 20_000;
 const STARTING_FACTOR: u64 = 3;
+/// With a budget, the pause between probes that reach nobody is this part of the outage so far.
+const OUTAGE_PART: u64 = 4;
+/// So many of those probes cost as much as one with a handshake.
+const UNREACHED_PER_HANDSHAKE: u64 = 10;
 
 /// The messages of a connection, at its end.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,15 +68,11 @@ impl Connector {
             _ => End::Useless,
         };
         let life_millis = self.accepted_at.map_or(0, |at| now.millis_since(at));
-        // Without TLS a connection costs little more than one that is refused.
-        let is_costly = budget_millis > 0 || config.addresses.get(self.address).is_some_and(|it| it.tls);
-        let failure = match cause {
-            _ if end == End::Worked || life_millis >= config.rejected_backoff_millis => None,
-            Cause::LoginRefused => Some(Failure::Rejected),
-            Cause::OtherLogin => Some(Failure::OtherLogin),
-            _ if is_costly && cause != Cause::Unreachable => Some(Failure::Unexplained),
-            _ => Some(Failure::Unreachable),
-        };
+        let has_tls = config.addresses.get(self.address).is_some_and(|it| it.tls);
+        // A TCP proxy accepts connections while the central broker behind it is down.
+        let is_reached = has_tls || self.is_answered || self.accepted_at.is_some();
+        let has_worked = end == End::Worked || life_millis >= config.rejected_backoff_millis;
+        let failure = (!has_worked).then(|| failure(cause, is_reached && (has_tls || budget_millis > 0)));
         let (shortest, addresses) = (config.backoff_min_millis, config.addresses.len());
         Ending { cause, ended, end, failure, shortest, budget_millis, addresses }
     }
@@ -132,6 +132,52 @@ impl Connector {
         (self.state, self.deadline) = (LinkState::Backoff, Some(now.plus_millis(pause_millis)));
     }
 
+    /// A probe of home has ended, with an error if home does not work yet. After a handshake that led to
+    /// nothing, the next one waits as long as an attempt would. `budget_millis` is as in [`Ending`].
+    pub(in crate::link) fn probed(
+        &mut self,
+        config: &LinkConfig,
+        error: Option<(Cause, String)>,
+        budget_millis: u64,
+        now: Mono,
+    ) {
+        let depth = self.home.running_probe();
+        self.home.probed(error.is_none(), now);
+        let millis = match error {
+            None => self.pause_after_good_probe(depth, budget_millis, now),
+            Some((cause, why)) => {
+                self.errors.insert(0, why);
+                let is_costly = budget_millis > 0 || config.addresses.first().is_some_and(|it| it.tls);
+                self.pause_after_failed_probe(failure(cause, is_costly), budget_millis, now)
+            }
+        };
+        self.home.postpone_probe(now.plus_millis(millis));
+    }
+
+    /// Where handshakes are to be rare, home is probed only at both ends of `back_after`.
+    fn pause_after_good_probe(&mut self, depth: Option<ProbeDepth>, budget_millis: u64, now: Mono) -> u64 {
+        match depth {
+            Some(ProbeDepth::Login) => self.failed_logins.accepted(0, now),
+            // It says nothing about the login, and counts as a connection of the one that follows.
+            _ => self.failed_logins.failed(0, Failure::OtherLogin, budget_millis, now),
+        }
+        let is_sparing = budget_millis > 0 || self.failed_logins.lasting_pause_millis(0).is_some();
+        if is_sparing { self.home.back_after_millis() } else { 0 }
+    }
+
+    fn pause_after_failed_probe(&mut self, failure: Failure, budget_millis: u64, now: Mono) -> u64 {
+        self.failed_logins.failed(0, failure, budget_millis, now);
+        let pause = self.failed_logins.pause_millis(0, now);
+        match failure {
+            Failure::Rejected => pause.max(self.failed_logins.lasting_pause_millis(0).unwrap_or(0)),
+            Failure::Unreachable => {
+                let down_millis = self.home.away_since().map_or(0, |at| now.millis_since(at));
+                (down_millis / OUTAGE_PART).min(budget_millis / UNREACHED_PER_HANDSHAKE)
+            }
+            Failure::Unexplained | Failure::OtherLogin => pause,
+        }
+    }
+
     /// Chooses the next address, and returns the pause before it in milliseconds.
     fn next_address(&mut self, ending: Ending, accepts_nothing: bool, now: Mono) -> u64 {
         let Ending { cause, ended, end, shortest, addresses, .. } = ending;
@@ -174,5 +220,15 @@ impl Connector {
             }
         }
         pause.max(self.failed_logins.pause_millis(self.home.address(), now))
+    }
+}
+
+/// `is_costly`: the connection costs more than one that is refused, or a budget counts its bytes.
+fn failure(cause: Cause, is_costly: bool) -> Failure {
+    match cause {
+        Cause::LoginRefused => Failure::Rejected,
+        Cause::OtherLogin => Failure::OtherLogin,
+        _ if is_costly && cause != Cause::Unreachable => Failure::Unexplained,
+        _ => Failure::Unreachable,
     }
 }

@@ -32,7 +32,7 @@ use crate::status::{LinkSnapshot, LinkStage, LinkState, wall_at};
 use crate::targets::{AddressMap, GONE, Home, Parting, ProbeDepth};
 use backoff::Backoff;
 pub(super) use ending::Traffic;
-use failed_logins::{FailedLogins, Failure};
+use failed_logins::FailedLogins;
 
 /// What to do with the connection to the central broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +63,8 @@ pub(super) struct Connector {
     last_login: usize,
     /// When the login of this connection was accepted.
     accepted_at: Option<Mono>,
+    /// Bytes have come since this attempt began its login.
+    is_answered: bool,
     /// When an attempt last failed before the login was accepted.
     unreachable_at: Option<Mono>,
     /// A newer token waits for the next login.
@@ -99,6 +101,7 @@ impl Connector {
             address_since: None,
             last_login: 0,
             accepted_at: None,
+            is_answered: false,
             unreachable_at: None,
             is_renewing: false,
             transport: None,
@@ -148,7 +151,7 @@ impl Connector {
 
     pub(super) fn start_attempt(&mut self, now: Mono) {
         (self.state, self.stage) = (LinkState::Resolving, Some(LinkStage::Lookup));
-        self.deadline = self.home.failover_at(now);
+        (self.deadline, self.is_answered) = (self.home.failover_at(now), false);
         if self.address != self.home.address() {
             (self.address, self.address_since) = (self.home.address(), None);
         }
@@ -166,9 +169,14 @@ impl Connector {
         }
     }
 
-    /// For the status. `true`: it is another interval than before.
-    pub(super) fn set_ping_secs(&mut self, secs: u16) -> bool {
-        self.ping_secs.replace(secs) != Some(secs)
+    /// For the status.
+    pub(super) fn set_ping_secs(&mut self, secs: u16) {
+        self.ping_secs = Some(secs);
+    }
+
+    /// Bytes have come during the login.
+    pub(super) fn answered(&mut self) {
+        self.is_answered = true;
     }
 
     /// If this login is rejected, none in another mode is to follow.
@@ -319,17 +327,12 @@ impl Connector {
         if self.is_up() { self.home.poll_probe(now) } else { None }
     }
 
-    /// A probe of home has ended, with an error if home does not work yet. It costs as much as an attempt, so
-    /// the next one waits as long. `budget_millis`: the pause that the budget needs, or 0.
-    pub(super) fn probed(&mut self, error: Option<(Cause, String)>, budget_millis: u64, now: Mono) {
-        self.home.probed(error.is_none(), now);
-        if let Some((cause, why)) = error {
-            let failure = if cause == Cause::LoginRefused { Failure::Rejected } else { Failure::Unreachable };
-            self.failed_logins.failed(0, failure, budget_millis, now);
-            self.errors.insert(0, why);
-        }
-        let millis = self.failed_logins.lasting_pause_millis(0).unwrap_or(0).max(budget_millis);
-        self.home.postpone_probe(now.plus_millis(millis));
+    /// Other credentials would end a pause, or the long wait for the next probe of home.
+    #[inline]
+    pub(super) fn awaits_credentials(&self) -> bool {
+        let is_on_standby = self.is_up() && self.address != 0;
+        self.state == LinkState::Backoff
+            || is_on_standby && self.failed_logins.lasting_pause_millis(0).is_some()
     }
 
     /// The central broker has answered [`Order::Probe`]. `is_drained`: no inbound message is open.

@@ -10,11 +10,13 @@ use tidegate_model::{
 
 use super::world::{SECOND, config};
 use crate::config::budget::{BudgetConfig, CONNECTION_BYTES, PING_BYTES};
+use crate::config::standbys::Standbys;
 use crate::config::{AUTO_KEEP_ALIVE_SECS, LinkConfig, Protocol};
 use crate::link::{TcpProgress, Transport};
-use crate::orders::Credentials;
+use crate::orders::{Cause, Credentials};
 use crate::presence::Presence;
 use crate::status::{LinkSnapshot, LinkStage, LinkState};
+use crate::targets::ProbeDepth;
 use crate::uplink::Uplink;
 
 const MINUTE: u64 = 60 * SECOND;
@@ -69,6 +71,11 @@ fn auto() -> LinkConfig {
 
 fn with_standby(mut config: LinkConfig) -> LinkConfig {
     config.addresses.push(config.addresses[0].clone());
+    config
+}
+
+fn of_tls(mut config: LinkConfig) -> LinkConfig {
+    config.addresses[0].tls = true;
     config
 }
 
@@ -186,12 +193,16 @@ impl Site {
             self.uplink.handle_event(priority, event, now).unwrap();
         }
         while self.uplink.link.poll_notice().is_some() {}
-        if self.uplink.link.poll_probe(now).is_some() {
+        if let Some(depth) = self.uplink.link.poll_probe(now) {
+            is_busy = true;
             self.probes += 1;
-            match self.answers[0] {
-                Answer::Rejects(_) => self.uplink.link.handle_probe_rejected("rejected".into(), now),
-                answer => self.uplink.link.handle_probe((answer != Answer::Accepts).then(String::new), now),
-            }
+            let cause = match self.answers[0] {
+                Answer::Accepts => None,
+                Answer::Rejects(_) => (depth == ProbeDepth::Login).then_some(Cause::LoginRefused),
+                Answer::Closes => (depth == ProbeDepth::Login).then_some(Cause::Unavailable),
+                Answer::Unreachable => Some(Cause::Unreachable),
+            };
+            self.uplink.link.handle_probe_result(cause.map(|cause| (cause, String::new())), now);
         }
         is_busy | self.carry()
     }
@@ -247,6 +258,7 @@ impl Site {
         let reply = match (self.answers[address], connect[8]) {
             (Answer::Accepts, 5) => vec![0x20, 6, 0, 0, 3, 0x13, high, low],
             (Answer::Accepts, _) => vec![0x20, 2, 0, if is_too_long { 2 } else { 0 }],
+            (Answer::Rejects(code), 4) => vec![0x20, 2, 0, code],
             (Answer::Rejects(code), _) => vec![0x20, 3, 0, code, 0],
             _ => return self.uplink.handle_lost("closed".into(), self.at()),
         };
@@ -345,6 +357,32 @@ fn a_central_broker_may_cap_or_reject_a_long_keep_alive() {
     }
 }
 
+#[test]
+fn a_keep_alive_is_shortened_after_a_lasting_rejection_too_and_grows_back() {
+    let mut site = Site::new(LinkConfig { protocol: Protocol::V4, ..auto() }, &[Answer::Rejects(4)]);
+    site.keep_alive_max = 300;
+    site.run(3 * HOUR);
+    site.answers[0] = Answer::Accepts;
+    assert!(site.time_until_up() <= 16 * MINUTE);
+    site.run(HOUR);
+    assert_eq!(site.status().ping_interval_s, Some(225));
+    site.keep_alive_max = u16::MAX;
+    site.uplink.handle_closed("closed".into(), site.at());
+    site.run(HOUR);
+    assert_eq!(site.status().ping_interval_s, Some(860));
+}
+
+#[test]
+fn an_orderly_close_counts_as_an_idle_timeout_only_if_it_repeats() {
+    let mut site = Site::behind_nat(86_400);
+    for ping_secs in [860, 55] {
+        site.time_until_up();
+        site.run(100 * SECOND);
+        site.uplink.handle_closed("closed".into(), site.at());
+        assert_eq!(site.status().ping_interval_s, Some(ping_secs));
+    }
+}
+
 /// With a will, so that a login has several modes.
 fn with_will() -> LinkConfig {
     LinkConfig {
@@ -387,15 +425,12 @@ fn a_reload_new_credentials_and_a_retry_each_try_at_once() {
 
 #[test]
 fn an_outage_and_a_short_rejection_end_within_the_usual_pause() {
-    let of_tls = |mut config: LinkConfig| {
-        config.addresses[0].tls = true;
-        config
-    };
     let (wrong, busy) = (Answer::Rejects(0x86), Answer::Rejects(0x89));
     for (config, phases) in [
         (with_budget(5_000_000), &[(Answer::Unreachable, DAY)][..]),
         (with_budget(5_000_000), &[(wrong, DAY), (Answer::Unreachable, 3 * HOUR)]),
         (with_budget(5_000_000), &[(busy, 3 * MINUTE)]),
+        (with_budget(5_000_000), &[(Answer::Closes, DAY)]),
         (auto(), &[(wrong, 100 * SECOND)]),
         (auto(), &[(wrong, 5 * SECOND), (Answer::Unreachable, HOUR), (wrong, 70 * SECOND)]),
         (of_tls(auto()), &[(busy, HOUR)]),
@@ -417,7 +452,7 @@ fn an_outage_and_a_short_rejection_end_within_the_usual_pause() {
 #[test]
 fn attempts_that_lead_to_nothing_stay_within_the_budget() {
     for answer in [Answer::Rejects(0x87), Answer::Rejects(0x88), Answer::Closes] {
-        for config in [with_budget(5_000_000), with_standby(with_budget(5_000_000))] {
+        for config in [of_tls(with_budget(5_000_000)), with_standby(of_tls(with_budget(5_000_000)))] {
             let bytes = Site::new(config, &[answer; 2]).run(MONTH);
             assert!((1_500_000..3_500_000).contains(&bytes), "{answer:?}: {bytes}");
         }
@@ -438,13 +473,43 @@ fn an_address_that_rejects_does_not_delay_the_other_one() {
 
 #[test]
 fn a_home_that_rejects_is_probed_at_long_intervals_and_soon_after_a_reload() {
-    let mut site = Site::new(with_standby(config(100, 0)), &[Answer::Rejects(0x86), Answer::Accepts]);
+    // Separate brokers: each probe is a login.
+    let config = LinkConfig { standbys: Standbys::Others, ..with_standby(config(100, 0)) };
+    let mut site = Site::new(config, &[Answer::Rejects(0x86), Answer::Accepts]);
     site.run(DAY);
     assert!(site.is_up() && (90..110).contains(&site.probes), "{}", site.probes);
     let before = site.probes;
     site.uplink.link.handle_reload(site.at());
     site.run(MINUTE);
     assert_eq!(site.probes, before + 1);
+
+    assert!(site.uplink.link.awaits_credentials());
+    site.answers[0] = Answer::Accepts;
+    site.uplink.link.handle_new_credentials(site.at());
+    site.run(MINUTE + site.config.back_after_millis * 1000);
+    assert!(site.status().at_home && !site.uplink.link.awaits_credentials());
+}
+
+#[test]
+fn with_a_budget_the_bridge_returns_soon_after_an_outage_of_home() {
+    for (outage, probes_max, minutes) in [(5 * MINUTE, 10, 2), (DAY, 160, 12)] {
+        let mut site =
+            Site::new(with_standby(with_budget(5_000_000)), &[Answer::Unreachable, Answer::Accepts]);
+        site.run(outage);
+        assert!(!site.status().at_home && site.probes <= probes_max, "{}", site.probes);
+        site.answers[0] = Answer::Accepts;
+        site.run(minutes * MINUTE + site.config.back_after_millis * 1000);
+        assert!(site.status().at_home, "{outage}");
+    }
+}
+
+#[test]
+fn probes_of_a_home_that_completes_only_handshakes_stay_within_the_budget() {
+    for answer in [Answer::Rejects(0x86), Answer::Closes] {
+        let mut site = Site::new(with_standby(of_tls(with_budget(5_000_000))), &[answer, Answer::Accepts]);
+        site.run(MONTH);
+        assert!((1_000_000..3_000_000).contains(&(site.probes * CONNECTION_BYTES)), "{}", site.probes);
+    }
 }
 
 /// For how many seconds a connection survives that carries nothing any more, while `each_second` changes what

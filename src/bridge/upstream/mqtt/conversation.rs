@@ -23,6 +23,7 @@ impl Conversation for Session {
             self.login_fallback.return_to_accepted(address);
         }
         self.login_mode = self.login_fallback.choose(address, now);
+        self.asked_keep_alive_secs = self.keep_alive_secs(now);
         self.codec = Codec::new(&self.config, self.login_mode.protocol);
         let config = self.config_here();
         self.codec.connect(&config, self.login_mode, login, &mut self.output)?;
@@ -217,6 +218,7 @@ impl Conversation for Session {
     fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
         self.config = self.config.with_part_of(new);
         self.login_fallback.relist(new.addresses.len(), places);
+        self.shortened = places.moved(std::mem::take(&mut self.shortened));
         self.address = places.now(self.address).unwrap_or(0);
     }
 }

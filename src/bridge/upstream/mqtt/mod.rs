@@ -29,7 +29,7 @@ mod subscriptions;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 
 use bytes::BytesMut;
@@ -45,7 +45,7 @@ use crate::presence::{Presence, PresenceReporter};
 use crate::upstream::Conversation;
 use demand::Demand;
 use filters::{Filters, Request};
-use login_fallback::{LoginFallback, LoginMode, Refusal};
+use login_fallback::{LoginFallback, LoginMode, RETRY_MILLIS, Refusal};
 use packets::{ConnAck, Incoming, LoginRefused, disconnection, reason_text, refusal};
 
 /// Packet identifiers of messages; those above are for SUBSCRIBE.
@@ -84,6 +84,8 @@ pub struct Session {
     is_single_login: bool,
     /// The keep-alive in CONNECT.
     asked_keep_alive_secs: u16,
+    /// By address: a shorter keep-alive than the configured one, and until when logins ask for it.
+    shortened: BTreeMap<usize, (u16, Mono)>,
     demand: Demand,
     filters: Filters,
     /// Those of the session at home while the bridge is elsewhere, or the other way round.
@@ -166,6 +168,7 @@ impl Session {
             login_mode: wanted,
             is_single_login: false,
             asked_keep_alive_secs: config.keep_alive_secs,
+            shortened: BTreeMap::new(),
             filters,
             other_session_filters: Filters::new(&[], &[]),
             session_terms: SessionTerms::Long,
@@ -281,7 +284,7 @@ impl Session {
             _ => Refusal::Other,
         };
         let why = format!("the central broker rejected the login: {}", refused.why);
-        let has_other = refused.identifier && self.shorten_keep_alive() || self.has_other_login(how, now);
+        let has_other = refused.identifier && self.shorten_keep_alive(now) || self.has_other_login(how, now);
         let cause = if refused.is_temporary { Cause::Unavailable } else { Cause::LoginRefused };
         self.end(if has_other { Cause::OtherLogin } else { cause }, why);
     }
@@ -295,13 +298,24 @@ impl Session {
     }
 
     /// MQTT 3.1.1 has no reason code for a keep-alive that is too long. `true`: a shorter one is to be tried.
-    fn shorten_keep_alive(&mut self) -> bool {
-        if !self.config.is_keep_alive_auto || self.is_single_login {
+    fn shorten_keep_alive(&mut self, now: Mono) -> bool {
+        if !self.config.is_keep_alive_auto || self.login_mode.protocol != Protocol::V4 {
             return false;
         }
         let shorter = SHORTER_KEEP_ALIVES_SECS.into_iter().find(|secs| *secs < self.asked_keep_alive_secs);
-        self.asked_keep_alive_secs = shorter.unwrap_or(self.config.keep_alive_secs);
+        match shorter {
+            Some(secs) => self.shortened.insert(self.address, (secs, now.plus_millis(RETRY_MILLIS))),
+            None => self.shortened.remove(&self.address),
+        };
         shorter.is_some()
+    }
+
+    /// The keep-alive for the login that begins.
+    fn keep_alive_secs(&self, now: Mono) -> u16 {
+        match self.shortened.get(&self.address) {
+            Some((secs, until)) if now < *until && self.login_mode.protocol == Protocol::V4 => *secs,
+            _ => self.config.keep_alive_secs,
+        }
     }
 
     /// Asks for the next filters, or says that all are answered.
