@@ -496,6 +496,19 @@ paths:
           description: OK
           content: { application/json: { schema: { $ref: "#/components/schemas/BridgeEnvelope" } } }
         default: { $ref: "#/components/responses/Error" }
+  /api/v1/bridges/{name}/grant:
+    post:
+      summary: "Adds to the data budget of a bridge for this period"
+      x-access: operator
+      parameters:
+        - { $ref: "#/components/parameters/name" }
+        - { name: bytes, in: query, required: true, schema: { type: string }, description: "An amount with its unit, such as 5MB." }
+        - { $ref: "#/components/parameters/guard" }
+      responses:
+        "200":
+          description: OK
+          content: { application/json: { schema: { $ref: "#/components/schemas/Granted" } } }
+        default: { $ref: "#/components/responses/Error" }
   /api/v1/links/{name}/retry:
     post:
       summary: "Makes a bridge reconnect now"

@@ -88,7 +88,7 @@ enum Command {
     ImportMosquitto(import::command::ImportArgs),
     /// Simulates an outage and a crash, and counts what arrives.
     Demo(demo::DemoArgs),
-    /// Tests a bridge, or shows where a topic goes.
+    /// Tests a bridge, shows where a topic goes, or adds to a budget.
     Bridge(setup::bridge::BridgeArgs),
     /// Reloads the configuration, passwords, ACL and certificates.
     Reload(SettingsArgs),

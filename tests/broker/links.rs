@@ -1,6 +1,7 @@
 //! Links between gateways, and their queues, seen from outside.
 
 mod brokers_offline;
+mod budget;
 mod circles;
 mod commands;
 #[cfg(target_arch = "x86_64")]

@@ -64,6 +64,8 @@ CALLS = [
     ("POST /api/v1/queues/new/move", {"to": "orders", "seen": 1}, 200),
     ("POST /api/v1/queues/orders/purge", {"name": "orders"}, 200),
     ("POST /api/v1/links/down/retry", None, 200),
+    ("POST /api/v1/bridges/down/grant?bytes=5MB", None, 200),
+    ("POST /api/v1/bridges/down/grant?bytes=5", None, 400),
     ("PUT /api/v1/users/eve", {}, 200),
     ("DELETE /api/v1/users/eve", None, 200),
     ("POST /api/v1/clients/pump/disconnect", None, 200),

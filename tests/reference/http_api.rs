@@ -17,7 +17,8 @@ fn site(central: &Gateway) -> Site {
             "[[bridge]]\nname = '{name}'\nurl = 'mqtt://127.0.0.1:{port}'\nclient_id = '{name}'\n{rules}\n"
         )
     };
-    let config = bridge("up", central.address().port()) + &bridge("down", free_port());
+    let config = bridge("up", central.address().port())
+        + &bridge("down", free_port()).replacen("url", "budget = { bytes = '1GB' }\nurl", 1);
     let (options, folder) = Place::new()
         .users_stored_with(&["ann", "bob", "pump"], &[])
         .rules("allow all #\nallow all $queue/#\n")

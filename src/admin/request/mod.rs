@@ -137,6 +137,10 @@ pub enum RequestError {
     NotDurable,
     #[error("there is no bridge \"{0}\"")]
     NoBridge(String),
+    #[error(
+        "the bridge \"{0}\" has no budget: set budget = {{ bytes = \"20MB\" }} in its [[bridge]], and reload"
+    )]
+    NoBudget(String),
     #[error("there is no prepared transaction \"{0}\"")]
     NoTransaction(String),
     #[error("\"{0}\" was already decided the other way")]

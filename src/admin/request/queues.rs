@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tidegate_model::status::DataUsage;
 use tidegate_model::status::QueueStatus;
 
 use super::conditions::MessageFilter;
@@ -224,6 +225,8 @@ pub enum QueueRequest {
     Import(String, Arc<[Imported]>),
     /// Reconnects a bridge now, without waiting for its backoff.
     Retry(String),
+    /// Adds so many bytes to the budget of a bridge, for this period.
+    Grant(String, u64),
     /// Prepared transactions.
     Transactions,
     /// Commits one, or rolls it back.
@@ -236,6 +239,7 @@ impl QueueRequest {
         match self {
             Self::Queues | Self::Peek(..) | Self::Transactions | Self::Retry(_) => false,
             Self::Search(search) => search.action.is_change(),
+            Self::Grant(..) => true,
             Self::Purge(_) | Self::Delete(_) | Self::Move(..) | Self::Import(..) | Self::Decide(..) => true,
         }
     }
@@ -255,6 +259,18 @@ pub enum QueueResponse {
     Found(FoundPart),
     /// Prepared transactions.
     Transactions(Vec<TransactionLine>),
+    /// The state of a budget after a grant.
+    Granted(DataUsage),
     /// Success without data.
     Done,
+}
+
+/// The response to a grant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Granted {
+    /// Version of the interface.
+    pub api: u32,
+    /// The count and the budget of the bridge, with the grant.
+    pub usage: DataUsage,
 }

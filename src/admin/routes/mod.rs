@@ -61,6 +61,7 @@ const ROUTES: [&str; 35] = [
     "GET queues/NAME/export: its messages as JSON lines; ?where=, ?since=, ?until=",
     "POST queues/NAME/import: adds exported messages, and returns their count",
     "GET bridges/NAME: rules, ledger, outages, certificates and data volume of a bridge",
+    "POST bridges/NAME/grant?bytes=5MB: adds to the data budget of a bridge for this period",
     "POST links/NAME/retry: reconnects a bridge now",
     "GET topics: the busiest topics, grouped by their first levels",
     "GET watch?filter=F: messages as they are published, as server-sent events",

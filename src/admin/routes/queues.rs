@@ -72,6 +72,9 @@ fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String
         (QueueRequest::Retry(link), QueueResponse::Done) => {
             Some(format!("requested a reconnect of the bridge {}", shown(link)))
         }
+        (QueueRequest::Grant(bridge, bytes), QueueResponse::Granted(_)) => {
+            Some(format!("granted the bridge {} {}", shown(bridge), tidegate_model::text::volume(*bytes)))
+        }
         (QueueRequest::Decide(xid, commit), QueueResponse::Done) => Some(format!(
             "{} the transaction {}",
             if *commit { "committed" } else { "rolled back" },

@@ -1,5 +1,6 @@
 //! Queues and bridges for the web UI, below `/api/v1/`: `queues`, `queues/NAME`,
-//! `POST queues/NAME/move`, `POST queues/NAME/purge` and `POST links/NAME/retry`.
+//! `POST queues/NAME/move`, `POST queues/NAME/purge`, `POST links/NAME/retry` and
+//! `POST bridges/NAME/grant?bytes=`.
 //!
 //! Move and purge do part of the work and return how much is left: repeat them until nothing is. Both take
 //! the count that the user saw, and do nothing if the queue has grown. Bounds: [`LIST_DEFAULT`],
@@ -12,15 +13,19 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tidegate_bridge::config::budget::BUDGET_BYTES;
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text;
+use tidegate_model::text::units::Volume;
 
 use super::queues::call;
 use super::{acl, no_answer};
 use crate::http::authorize::{By, User, name, refuse};
 use crate::report::overview::QueueView;
-use crate::request::queues::{QueueListQuery, QueueRequest, QueueResponse, QueueSelection, SelectedQueues};
+use crate::request::queues::{
+    Granted, QueueListQuery, QueueRequest, QueueResponse, QueueSelection, SelectedQueues,
+};
 use crate::request::{RequestError, Requester};
 
 /// The default of `limit`.
@@ -44,6 +49,7 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
         .route("/api/v1/queues/{name}/move", post(move_messages))
         .route("/api/v1/queues/{name}/purge", post(purge))
         .route("/api/v1/links/{name}/retry", post(retry))
+        .route("/api/v1/bridges/{name}/grant", post(grant))
         .with_state(broker)
 }
 
@@ -154,6 +160,29 @@ async fn retry(
 ) -> Result<Json<Value>> {
     call(&broker, QueueRequest::Retry(link), &name(by)).await?;
     Ok(Json(json!({ "api": 1 })))
+}
+
+#[derive(Deserialize)]
+struct GrantQuery {
+    bytes: Option<String>,
+}
+
+async fn grant(
+    State(broker): State<Requester>,
+    Path(bridge): Path<String>,
+    Query(GrantQuery { bytes }): Query<GrantQuery>,
+    by: Option<Extension<By>>,
+) -> Result<Json<Granted>> {
+    let most = Volume(*BUDGET_BYTES.end());
+    let Some(Volume(bytes)) = bytes.and_then(|text| text.parse().ok()).filter(|it: &Volume| it.0 <= most.0)
+    else {
+        let error = format!("`bytes` must be an amount with its unit, such as 5MB, and at most {most}");
+        return Err(refuse(StatusCode::BAD_REQUEST, "invalid_amount", error).into());
+    };
+    match call(&broker, QueueRequest::Grant(bridge, bytes), &name(by)).await? {
+        QueueResponse::Granted(usage) => Ok(Json(Granted { api: 1, usage })),
+        _ => Err(no_answer("unexpected response from the broker").into()),
+    }
 }
 
 fn progress(response: QueueResponse, what: &str) -> Response {

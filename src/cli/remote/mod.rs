@@ -5,6 +5,7 @@
 //! peers is escaped before it reaches the terminal.
 
 pub(crate) mod fleet;
+pub(crate) mod grant;
 pub(crate) mod local;
 pub(crate) mod log;
 pub(crate) mod open;

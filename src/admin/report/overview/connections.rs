@@ -63,7 +63,7 @@ pub(crate) struct Connection {
 /// How far a connection has come.
 #[derive(Clone, Copy, Debug, Default)]
 enum Position {
-    /// It has nothing to send.
+    /// It has nothing to send, or nothing that its budget allows.
     #[default]
     Idle,
     /// It waits for the acknowledgement of a message that was sent at this uptime.
@@ -164,7 +164,10 @@ impl Connection {
     /// It was connected for `millis` since the last sample.
     fn note_position(&mut self, link: &LinkSnapshot, uptime: u64, millis: u64) {
         let awaited = link.progress.unacknowledged.as_ref().map(|message| message.age_ms);
+        let is_held =
+            link.usage.budget.is_some_and(|budget| budget.held.is_some() || budget.pack_delay_ms > 0);
         let position = match awaited {
+            _ if is_held && link.in_flight == 0 => Position::Idle,
             Some(age) => Position::Awaiting(uptime.saturating_sub(age)),
             None if link.queue_oldest_ms >= Some(link.progress.pack_within_ms()) => {
                 Position::Holding(link.sent + link.acked + link.parked)

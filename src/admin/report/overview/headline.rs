@@ -9,7 +9,7 @@ use tidegate_model::refusals::text::owner;
 use tidegate_model::status::Status;
 use tidegate_model::text::{cause, counted, messages, name, span, topic, waiting};
 
-use super::problems::{Diagnosis, Found, LATE_MILLIS, Rank, join, rejections_headline};
+use super::problems::{Diagnosis, Found, LATE_MILLIS, Rank, join, patience_ms, rejections_headline};
 use super::{BridgeView, Facts, LinkView, Overview, Severity, losses};
 
 /// Messages that have waited for so long are a backlog, not just in flight.
@@ -122,7 +122,7 @@ impl Evidence<'_> {
                 && links().all(|link| self.problem(&link.name, holds).is_none())
         };
         let is_late = |bridge: &&BridgeView| {
-            bridge.oldest_ms >= Some(BACKLOG_MILLIS + self.status.pack_within_ms(&bridge.name))
+            bridge.oldest_ms >= Some(BACKLOG_MILLIS + patience_ms(self.status, &bridge.name))
         };
         let late = self.overview.bridges.iter().filter(is_sending).filter(is_late);
         let bridge = late.max_by_key(|bridge| bridge.oldest_ms)?;

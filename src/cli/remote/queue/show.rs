@@ -38,7 +38,7 @@ pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> 
         }
         QueueResponse::Transactions(lines) if lines.is_empty() => show("No transaction is prepared.\n"),
         QueueResponse::Transactions(lines) => show(&transactions(lines, screen.columns)),
-        QueueResponse::Done => show("Done.\n"),
+        QueueResponse::Done | QueueResponse::Granted(_) => show("Done.\n"),
     }
 }
 
@@ -89,7 +89,7 @@ fn for_pipe(response: &QueueResponse) -> String {
             format!("{done} messages\n")
         }
         QueueResponse::Transactions(lines) => piped_transactions(lines),
-        QueueResponse::Done => "done\n".to_owned(),
+        QueueResponse::Done | QueueResponse::Granted(_) => "done\n".to_owned(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `tidegate bridge`: tests a bridge, and shows where it forwards a topic.
+//! `tidegate bridge`: tests a bridge, shows where it forwards a topic, and adds to its budget.
 
 pub mod test;
 
@@ -12,6 +12,7 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::topic;
 use tidegate_settings::SettingsError;
 
+use crate::remote::grant::{GrantArgs, grant};
 use crate::{SettingsArgs, say};
 
 /// Longest topic that is repeated in the answer, in bytes.
@@ -28,6 +29,8 @@ pub struct BridgeArgs {
 enum BridgeCommand {
     /// Connects, logs in and sends one message; prints a line for each step.
     Test(test::TestArgs),
+    /// Adds to the data budget of a running bridge, for this period.
+    Grant(GrantArgs),
     /// Shows which central broker gets a topic, and its standbys.
     Where {
         /// The local topic, such as sensors/a.
@@ -40,6 +43,7 @@ enum BridgeCommand {
 pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         BridgeCommand::Test(args) => test::test(args),
+        BridgeCommand::Grant(args) => grant(args),
         BridgeCommand::Where { topic, settings } => locate(topic, settings),
     }
 }

@@ -12,7 +12,7 @@ use tidegate_admin::request::{Reply, RequestError};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
 use tidegate_broker::operate::OperateError;
-use tidegate_model::api::TransactOutcome;
+use tidegate_model::api::{Note, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::topic::QUEUE_PREFIX;
@@ -58,6 +58,7 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             progress(broker.import_some(&name, &all, now).map(|done| (done, all.len() as u64 - done)))
         }
         QueueRequest::Retry(name) => retry(&links.all(), &name),
+        QueueRequest::Grant(name, bytes) => grant(broker, &links.all(), name, bytes, now),
         QueueRequest::Transactions => Ok(QueueResponse::Transactions(transactions(broker))),
         QueueRequest::Decide(xid, commit) => decided(broker.decide(&xid, commit, now), xid),
     };
@@ -105,6 +106,22 @@ fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, Request
     }
     named.into_iter().for_each(|link| link.ask_retry());
     Ok(QueueResponse::Done)
+}
+
+/// Stores the grant itself, so that it is durable before the answer, and wakes the bridge's links.
+fn grant(
+    broker: &mut Broker,
+    links: &[Arc<LinkStatus>],
+    name: String,
+    bytes: u64,
+    now: Now,
+) -> Result<QueueResponse, RequestError> {
+    let own: Vec<_> = links.iter().filter(|link| link.snapshot().bridge() == name).collect();
+    let Some(first) = own.first() else { return Err(RequestError::NoBridge(name)) };
+    let (usage, note) = first.account().grant(bytes, now.wall).ok_or(RequestError::NoBudget(name))?;
+    broker.renew_link_note(Note::Usage, &format!("{LINK_PREFIX}{}", first.snapshot().name), &[note.into()]);
+    own.into_iter().for_each(|link| link.ask_retry());
+    Ok(QueueResponse::Granted(usage))
 }
 
 fn queues(broker: &Broker) -> Vec<QueueLine> {

@@ -7,7 +7,7 @@ use tidegate_model::text::{counted, messages, name, span, topic, waiting};
 
 use super::Rank::{Backlog, Blocked, DataAtRisk, Harmless, NoRule, NothingMatches, Unreliable};
 use super::links::{self, LATE_MILLIS, last_rejection};
-use super::{Diagnosis, Fault, argument};
+use super::{Diagnosis, Fault, argument, budget, patience_ms};
 use crate::report::overview::Severity::{Bad, Info, Warn};
 use crate::report::overview::trend::{Change, DROPS_MILLIS, Published};
 use crate::report::overview::{Facts, Watch};
@@ -59,6 +59,7 @@ pub(super) fn find<'a>(
         return found;
     }
     found.extend(links::find_blocked(bridge, status, facts, watch));
+    found.extend(budget::find(bridge, status).map(|fault| Fault::Budget(bridge, fault)));
     let faults = [
         bridge.no_rule.as_ref().filter(|left| left.messages > 0).map(BridgeFault::RuleRemoved),
         dead_letters_full(bridge, status),
@@ -93,7 +94,7 @@ fn dead_letters_full<'a>(bridge: &'a BridgeStatus, status: &'a Status) -> Option
 
 fn growing<'a>(bridge: &BridgeStatus, status: &Status, watch: &Watch) -> Option<BridgeFault<'a>> {
     let change = watch.trends.of(bridge)?.change().filter(|change| change.now > change.before)?;
-    let is_late = bridge.oldest_ms >= Some(LATE_MILLIS + status.pack_within_ms(&bridge.name));
+    let is_late = bridge.oldest_ms >= Some(LATE_MILLIS + patience_ms(status, &bridge.name));
     let is_held = status.links_of(&bridge.name).any(|link| link.progress.subscriber_wait_ms.is_some());
     (is_late && !is_held).then_some(BridgeFault::Growing(change))
 }
@@ -231,7 +232,9 @@ fn explain(cause: DropCause) -> (&'static str, &'static str) {
     const KEEP: &str =
         "To queue them, set keep_qos0 = true in the [[bridge.out]] rule, with qos = 1, and reload.";
     match cause {
-        DropCause::Qos0Offline => ("They were not queued (QoS 0), and the bridge was offline", KEEP),
+        DropCause::Qos0Offline => {
+            ("They were not queued (QoS 0), and the bridge was offline or short of budget", KEEP)
+        }
         DropCause::Qos0Congested => ("They were not queued (QoS 0), and the uplink was too slow", KEEP),
         DropCause::Qos0Refused => (
             "They have QoS 0, and are too large for the central broker or make it close the connection",

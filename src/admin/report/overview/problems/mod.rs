@@ -5,6 +5,7 @@
 //! of these files. Codes are released and never change.
 
 mod bridges;
+mod budget;
 mod clients;
 mod clock;
 mod links;
@@ -20,6 +21,8 @@ use tidegate_model::text::name;
 use tidegate_model::text::url::encode_segment;
 
 use bridges::BridgeFault;
+use budget::BudgetFault;
+pub(super) use budget::patience_ms;
 use clients::ClientFault;
 pub(super) use clients::rejections_headline;
 pub use clock::CertificateEnd;
@@ -45,6 +48,7 @@ enum Fault<'a> {
     Store(StoreFault<'a>),
     Link(&'a LinkSnapshot, LinkFault<'a>),
     Bridge(&'a BridgeStatus, BridgeFault<'a>),
+    Budget(&'a BridgeStatus, BudgetFault),
     Unpack(UnpackFault<'a>),
     Client(ClientFault<'a>),
     Clock(ClockFault<'a>),
@@ -154,6 +158,7 @@ impl Fault<'_> {
             Self::Store(fault) => fault.describe(),
             Self::Link(link, fault) => fault.describe(link, status).subject(&link.name),
             Self::Bridge(bridge, fault) => fault.describe(bridge).subject(&bridge.name),
+            Self::Budget(bridge, fault) => fault.describe(bridge, status.now()).subject(&bridge.name),
             Self::Unpack(fault) => fault.describe(status.now()),
             Self::Client(fault) => fault.describe(status.now()),
             Self::Clock(fault) => fault.describe(status),

@@ -1,0 +1,170 @@
+//! Problems of a bridge's data budget.
+
+use tidegate_model::status::{BridgeStatus, BudgetHold, BudgetStatus, DataUsage, LinkSnapshot, Status};
+use tidegate_model::text::{name, span, volume};
+
+use super::Rank::Blocked;
+use super::{Diagnosis, argument, join};
+use crate::report::overview::Severity::Warn;
+
+const DAY_MILLIS: u64 = 86_400_000;
+/// What a message of a backlog costs beside its stored bytes, without packs.
+const MESSAGE_OVERHEAD_BYTES: u64 = 60;
+/// The size of packs relative to their messages, until one was sent.
+const PACK_RATIO: f64 = 0.3;
+/// The bytes of a backlog with the headers of their segments.
+const WIRE_FACTOR: f64 = 1.1;
+/// A budget with its part for high priority, relative to one without.
+const RESERVE_FACTOR: f64 = 1.125;
+
+/// The budget is exceeded, or holds messages back.
+#[derive(Debug)]
+pub(super) struct BudgetFault {
+    usage: DataUsage,
+    budget: BudgetStatus,
+    held: Option<BudgetHold>,
+    /// What the backlog is expected to cost.
+    backlog_bytes: u64,
+    /// Most of the count has come down, and messages of `in` rules are among it.
+    is_inbound: bool,
+}
+
+/// For so long the messages of a bridge may wait without being late.
+pub(crate) fn patience_ms(status: &Status, bridge: &str) -> u64 {
+    let of_link = |link: &LinkSnapshot| match link.usage.budget {
+        Some(BudgetStatus { held: Some(_), .. }) => u64::MAX / 2,
+        budget => budget.map_or(0, |budget| budget.pack_delay_ms),
+    };
+    status.pack_within_ms(bridge) + status.links_of(bridge).map(of_link).max().unwrap_or(0)
+}
+
+pub(super) fn find(bridge: &BridgeStatus, status: &Status) -> Option<BudgetFault> {
+    let links = status.links_of(&bridge.name);
+    let usage = links.clone().map(|link| link.usage).max_by_key(|usage| usage.period_bytes)?;
+    let waiting = links.clone().filter(|link| link.queue_messages > 0);
+    let held = waiting.filter_map(|link| link.usage.held()).min_by_key(|held| held.only_low);
+    let budget = usage.budget.filter(|_| held.is_some() || usage.overrun_bytes() > 0)?;
+    let is_inbound =
+        usage.period_received_bytes > usage.period_bytes / 2 && links.clone().any(|link| link.received > 0);
+    Some(BudgetFault { usage, budget, held, backlog_bytes: links.map(backlog_bytes).sum(), is_inbound })
+}
+
+fn backlog_bytes(link: &LinkSnapshot) -> u64 {
+    let bytes = match &link.progress.pack {
+        Some(pack) if pack.bytes_before > 0 => {
+            link.queue_bytes as f64 * pack.bytes_after as f64 / pack.bytes_before as f64
+        }
+        Some(_) => link.queue_bytes as f64 * PACK_RATIO,
+        None => (link.queue_bytes + link.queue_messages * MESSAGE_OVERHEAD_BYTES) as f64,
+    };
+    (bytes * WIRE_FACTOR) as u64
+}
+
+impl BudgetFault {
+    pub(super) fn describe(&self, bridge: &BridgeStatus, now: u64) -> Diagnosis {
+        let (shown, usage, over) = (name(&bridge.name), &self.usage, self.usage.overrun_bytes());
+        let held_ms = self.held.map_or(0, |held| held.age_ms);
+        let what = if self.held.is_some_and(|held| held.only_low) { "low priority" } else { "messages" };
+        let (code, headline, fate) = match over {
+            0 => (
+                "budget_holds",
+                format!("The budget of {shown} has held {what} for {}", span(held_ms / 1000)),
+                "",
+            ),
+            _ => (
+                "budget_exceeded",
+                format!("{shown} has exceeded its budget by {}", volume(over)),
+                "Only high priority is sent.",
+            ),
+        };
+        let used = format!(
+            "{} of {} are used, and it renews in {}.",
+            volume(usage.period_bytes),
+            volume(self.budget.total_bytes()),
+            span(usage.period_left_ms / 1000)
+        );
+        let inbound = self.is_inbound.then(|| {
+            format!(
+                "The cause is what comes down from the central broker: {}.",
+                volume(usage.period_received_bytes)
+            )
+        });
+        let enough = format!("About {} a month would do.", volume(self.enough_bytes(bridge)));
+        let grant = format!("tidegate bridge grant {} {}", argument(&bridge.name, "BRIDGE"), self.grant());
+        let less = if self.is_inbound { "narrow the [[bridge.in]] rules" } else { "forward less" };
+        Diagnosis::new(code, Warn, Blocked, headline)
+            .cause(join([fate, &used, &inbound.unwrap_or_default(), &enough]))
+            .remedy(format!("Raise budget.bytes, or {less}. For more in this period: {grant}"))
+            .count(bridge.backlog())
+            .since(if over == 0 { now.saturating_sub(held_ms) } else { 0 })
+    }
+
+    /// A budget that carries what leaves now, and what the backlog has grown by in its time, or in a day.
+    fn enough_bytes(&self, bridge: &BridgeStatus) -> u64 {
+        let grown_ms = self.held.map_or(0, |held| held.age_ms).max(bridge.oldest_ms.unwrap_or(0));
+        let growth =
+            self.backlog_bytes as f64 * self.usage.period_ms as f64 / grown_ms.max(DAY_MILLIS) as f64;
+        let fixed = self.budget.fixed_bytes as f64 * self.usage.period_ms as f64
+            / self.usage.period_left_ms.max(1) as f64;
+        let now =
+            (self.budget.bytes as f64).max(fixed.max(self.usage.forecast_bytes as f64) * RESERVE_FACTOR);
+        round_up((now + growth * RESERVE_FACTOR) as u64)
+    }
+
+    /// An amount that lets the backlog leave, as the command takes it.
+    fn grant(&self) -> String {
+        let committed = self.usage.period_bytes + self.budget.fixed_bytes;
+        let debt = (committed + self.budget.bytes / 9).saturating_sub(self.budget.total_bytes());
+        let next = self.held.map_or(0, |held| held.next_bytes);
+        volume(round_up(debt + self.backlog_bytes.max(next))).replace(' ', "")
+    }
+}
+
+/// To two digits, and at least 1 kB.
+fn round_up(bytes: u64) -> u64 {
+    let step = 10u64.pow(bytes.max(10_000).ilog10() - 1);
+    bytes.max(1).div_ceil(step).saturating_mul(step)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn describe(period_bytes: u64, received: u64) -> Option<Diagnosis> {
+        let held = Some(BudgetHold { age_ms: 10 * DAY_MILLIS, ..BudgetHold::default() });
+        let usage = DataUsage {
+            period_bytes,
+            period_received_bytes: received,
+            forecast_bytes: period_bytes,
+            period_ms: 30 * DAY_MILLIS,
+            period_left_ms: 20 * DAY_MILLIS,
+            budget: Some(BudgetStatus { bytes: 20_000_000, held, ..BudgetStatus::default() }),
+            ..DataUsage::default()
+        };
+        let (queue_messages, queue_bytes) = (50_000, 8_000_000);
+        let link = LinkSnapshot {
+            name: "dc".into(),
+            usage,
+            received,
+            queue_messages,
+            queue_bytes,
+            ..Default::default()
+        };
+        let bridge = BridgeStatus { name: "dc".into(), ..BridgeStatus::default() };
+        Some(find(&bridge, &Status { links: vec![link], ..Status::default() })?.describe(&bridge, 0))
+    }
+
+    #[test]
+    fn a_hold_says_since_when_and_what_would_do_and_an_overrun_names_what_came_down() {
+        let held = describe(6_000_000, 0).unwrap();
+        assert_eq!(held.headline, "The budget of dc has held messages for 10 days");
+        assert_eq!(
+            held.cause,
+            "6 MB of 20 MB are used, and it renews in 20 days. About 61 MB a month would do."
+        );
+        assert!(held.problem.hint.ends_with("tidegate bridge grant dc 13MB"), "{}", held.problem.hint);
+        let over = describe(23_000_000, 19_000_000).unwrap();
+        assert_eq!(over.headline, "dc has exceeded its budget by 3 MB");
+        assert!(over.cause.contains("what comes down from the central broker: 19 MB"), "{}", over.cause);
+    }
+}

@@ -1,0 +1,58 @@
+//! A data budget on a real gateway: the hold, its headline, a grant, and restarts.
+
+use serde_json::Value;
+
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, eventually};
+
+fn health(gateway: &Gateway) -> Value {
+    serde_json::from_str::<Value>(&gateway.get("/api/v1/overview").1).unwrap()["health"].take()
+}
+
+fn await_hold(gateway: &Gateway) {
+    eventually("the budget makes the headline", || {
+        health(gateway)["headline"]
+            .as_str()?
+            .starts_with("The budget of central has held messages")
+            .then_some(())
+    });
+}
+
+#[test]
+fn a_picture_waits_for_the_budget_while_an_alarm_passes_and_leaves_with_a_grant_that_survives_a_kill() {
+    let upstream = Gateway::start();
+    let mut central = Login::fresh(Version::V5, "central").open(upstream.address()).unwrap();
+    central.subscribe("plant/#", 1).unwrap();
+    // The picture is larger than the whole budget, so the day of the month does not matter.
+    let config = format!(
+        "[[bridge]]\nname = \"central\"\nurl = \"mqtt://{}\"\nclient_id = \"gateway\"\nkeep_alive = \"1h\"\n\
+         budget = {{ bytes = \"800kB\" }}\n\
+         [[bridge.out]]\nfilter = \"plant/#\"\n[[bridge.out]]\nfilter = \"plant/alarm\"\npriority = \"high\"",
+        upstream.address()
+    );
+    let mut gateway = GatewayOptions::new().config(&config).start();
+    let messages = [("plant/picture", "x".repeat(900_000)), ("plant/alarm", "fire".to_owned())];
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish_all(messages.into_iter().map(|(topic, text)| Message::new(topic, text, 1)), 1).unwrap();
+    gateway.await_status("the alarm has passed", |status| (status["links"][0]["acked"] == 1).then_some(()));
+    await_hold(&gateway);
+    assert!(health(&gateway)["text"].as_str().unwrap().contains("a month would do"));
+
+    gateway.stop();
+    gateway.restart();
+    await_hold(&gateway);
+    assert!(!gateway.run(&["bridge", "grant", "other", "5MB"]).status.success());
+    assert!(!gateway.run(&["bridge", "grant", "central", "5"]).status.success());
+    let granted = gateway.run(&["bridge", "grant", "central", "5MB"]).output;
+    assert!(granted.contains("may use 5.8 MB in this period"), "{granted}");
+    gateway.await_status("the picture has left", |status| {
+        (status["links"][0]["queue_messages"] == 0).then_some(())
+    });
+
+    gateway.kill();
+    gateway.restart();
+    let usage = gateway.await_status("the count is back", |status| {
+        Some(status["links"][0]["usage"].clone()).filter(|usage| usage["budget"].is_object())
+    });
+    assert_eq!(usage["budget"]["granted_bytes"], 5_000_000);
+    assert!(usage["period_bytes"].as_u64() >= Some(900_000), "{usage}");
+}
