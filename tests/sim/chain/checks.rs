@@ -45,6 +45,14 @@ impl World {
                 continue;
             }
             self.tally.count("headline: all is well", 1);
+            // budget.md: packs wait longer.
+            if process
+                .links
+                .iter()
+                .any(|link| link.status.snapshot().usage.budget.is_some_and(|it| it.pack_delay_ms > 0))
+            {
+                continue;
+            }
             let since_start = self.sites[index].ended_at + SECOND..now.saturating_sub(OVERDUE);
             let is_overdue = |message: &Message| {
                 (message.site == index && message.kind != Kind::Command && !message.has_crossed)

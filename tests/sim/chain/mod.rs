@@ -4,6 +4,7 @@
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`). Then
 //! all is healthy, and `checks` compares what has arrived with what was promised (`model`).
 
+mod budget;
 mod checks;
 mod faults;
 mod model;
@@ -56,6 +57,7 @@ impl World {
         self.run(healthy_at.saturating_sub(self.net.now))?;
         self.scripted.iter_mut().for_each(|broker| broker.loses_packs = None);
         trace(self.net.now, "world", format_args!("all is healthy"));
+        self.lift_budgets()?;
         self.check_drain()?;
         self.check_nats()?;
         self.send_many_commands()?;
@@ -122,6 +124,7 @@ fn every_acknowledged_message_goes_the_whole_way() {
         "NAT: interval found",
         "sharding",
         "failover",
+        "budget: holds messages",
     ]);
 }
 

@@ -42,6 +42,8 @@ pub struct SiteSetup {
     pub on_demand: bool,
     /// The timeout of a NAT on its uplink, in seconds. Its bridge has `keep_alive = "auto"`.
     pub nat: Option<u64>,
+    /// In MB. The traffic of a run exceeds a day's share of the smaller ones.
+    pub budget: Option<u64>,
 }
 
 /// How a bridge uses the central brokers.
@@ -112,6 +114,12 @@ impl Setup {
         }
     }
 
+    /// Gives some sites a budget. `random` is a stream of its own, so the others stay as they are.
+    pub fn with_budgets(mut self, mut random: Random) -> Self {
+        self.sites.iter_mut().for_each(|site| site.budget = maybe(&mut random, 5, &[3, 12, 50]));
+        self
+    }
+
     /// What the gateways connect to first.
     pub fn first_hop(&self) -> Host {
         if self.unpacker == Some(Unpacker::Central) { "unpacker" } else { "a" }
@@ -164,6 +172,7 @@ impl Setup {
             lines.push("inbound_window = 12".to_owned());
         }
         lines.push(format!("live_first = {}", bridge.live_first));
+        lines.extend(site.budget.map(|megabytes| format!("budget = {{ bytes = \"{megabytes}MB\" }}")));
         let numbers = [
             ("window", bridge.window),
             ("rate_max", bridge.rate_max),
@@ -248,6 +257,7 @@ impl Setup {
             ("small queue for commands", site.has_small_inbox),
             ("on_demand", site.on_demand),
             ("NAT", site.nat.is_some()),
+            ("budget", site.budget.is_some()),
             ("failover", bridge.brokers == Brokers::Failover),
             ("sharding", matches!(bridge.brokers, Brokers::Sharded(_))),
             ("pack", bridge.pack.is_some()),
@@ -275,6 +285,7 @@ impl SiteSetup {
             has_small_inbox: random.chance(2),
             on_demand: random.chance(5),
             nat: None,
+            budget: None,
         }
     }
 

@@ -91,6 +91,7 @@ impl World {
         let (mut random, mut later) = (Random(seed), Random(seed ^ (16 << 32)));
         let mut setup = Setup::draw(&mut random, &mut later);
         setup.draw_nats(&mut Random(seed ^ (19 << 32)));
+        let setup = setup.with_budgets(Random(seed ^ (52 << 32)));
         Self::with(setup, random, later)
     }
 

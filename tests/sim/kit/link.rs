@@ -11,7 +11,7 @@ use tidegate_bridge::orders::Credentials;
 use tidegate_bridge::status::LinkStatus;
 use tidegate_bridge::targets::ProbeDepth;
 use tidegate_bridge::uplink::Uplink;
-use tidegate_bridge::{LoginProbe, ProbeResult};
+use tidegate_bridge::{LoginProbe, ProbeResult, WireBytes};
 use tidegate_model::{ClientCommand, ClientEvent, ConnId, Delivery, Mono, Now, Priority};
 use tidegate_net::hub::Hub;
 
@@ -80,8 +80,10 @@ pub struct LinkDriver {
 
 impl LinkDriver {
     pub fn new(config: LinkConfig, status: Arc<LinkStatus>, seed: u64) -> Self {
+        let mut uplink = Uplink::new(config.clone(), seed);
+        uplink.link.share_account(status.account().clone());
         Self {
-            uplink: Uplink::new(config.clone(), seed),
+            uplink,
             login_probe: LoginProbe::new(&config),
             config,
             status,
@@ -230,6 +232,7 @@ impl LinkDriver {
     }
 
     fn pump(&mut self, io: &mut Io) -> bool {
+        self.count_wire_bytes(io);
         let mut is_busy = self.change_connection(io);
         if let Some(Dialed { socket, deadline: None, .. }) = self.connection {
             if self.uplink.wants_send_queue(io.now) {
@@ -239,6 +242,7 @@ impl LinkDriver {
             self.uplink.fill(&mut out, io.now);
             io.net.write(socket, &out);
             is_busy |= !out.is_empty();
+            self.count_wire_bytes(io);
         }
         is_busy |= self.change_connection(io);
         if let Some(depth) = self.uplink.link.poll_probe(io.now).filter(|_| self.probing.is_none()) {
@@ -256,6 +260,16 @@ impl LinkDriver {
         }
         self.status.update(|snapshot| self.uplink.link.report(snapshot, io.now));
         is_busy
+    }
+
+    /// Only with a budget, since the count's writes would change what the committed seeds draw.
+    fn count_wire_bytes(&mut self, io: &mut Io) {
+        for socket in self.sockets().filter(|_| self.config.budget.is_some()).collect::<Vec<_>>() {
+            let [sent, received] = io.net.take_wire_bytes(socket);
+            if sent + received > 0 {
+                self.uplink.link.handle_wire_bytes(WireBytes { sent, received }, io.now);
+            }
+        }
     }
 
     fn command(&self, priority: Priority, command: ClientCommand, io: &mut Io) {
@@ -292,6 +306,7 @@ impl LinkDriver {
     /// Goes on with the probe of the first address.
     fn probe(&mut self, io: &mut Io) -> bool {
         let Some(result) = self.probe_result(io) else { return false };
+        self.count_wire_bytes(io);
         let (dialed, depth, _) = self.probing.take().unwrap();
         io.net.close(dialed.socket);
         let error = match result {

@@ -10,6 +10,9 @@ use super::{NEVER, SECOND};
 const SEGMENT_BYTES: usize = 1_448;
 /// Headers of TCP and IP, in bytes.
 const HEADER_BYTES: u64 = 52;
+/// What TLS adds to a write, and what a connection costs before its first one, in bytes. They are only counted.
+const TLS_BYTES: u64 = 22;
+const HANDSHAKE_BYTES: [u64; 2] = [1_000, 3_500];
 /// After so long a peer notices that a host has lost its power, in microseconds.
 const DEAD_PEER_MICROS: u64 = 15 * SECOND;
 
@@ -79,6 +82,8 @@ struct Connection {
     /// By the side that reads.
     pipes: [Pipe; 2],
     is_closed: [bool; 2],
+    /// IP bytes on the uplink that the dialing end has not been told of, by the side that sent them.
+    wire_bytes: [u64; 2],
 }
 
 struct Uplink {
@@ -98,6 +103,8 @@ pub struct Net {
     uplinks: BTreeMap<Host, Uplink>,
     /// By host: until this time no connection across an uplink from or to it works.
     cut_until: BTreeMap<Host, u64>,
+    /// By host: the IP bytes that its uplink has carried.
+    carried: BTreeMap<Host, u64>,
     listening: BTreeSet<Host>,
     connections: BTreeMap<u64, Connection>,
     dialed: u64,
@@ -145,11 +152,34 @@ impl Net {
             stalled_until: 0,
             pipes: Default::default(),
             is_closed: [false; 2],
+            wire_bytes: [0; 2],
         };
         self.arrivals.extend([(open_at, from), (open_at, to)]);
         self.dialed += 1;
+        let handshake = if connection.is_refused { [HEADER_BYTES; 2] } else { HANDSHAKE_BYTES };
         self.connections.insert(self.dialed, connection);
-        Socket { connection: self.dialed, side: 0 }
+        let socket = Socket { connection: self.dialed, side: 0 };
+        self.carry(socket, handshake);
+        socket
+    }
+
+    /// Counts IP bytes from this end and to it.
+    fn carry(&mut self, socket: Socket, [from, to]: [u64; 2]) {
+        let connection = self.connections.get_mut(&socket.connection).unwrap();
+        let Some(host) = connection.uplink else { return };
+        connection.wire_bytes[socket.side] += from;
+        connection.wire_bytes[1 - socket.side] += to;
+        *self.carried.entry(host).or_default() += from + to;
+    }
+
+    /// What the carrier of this host's uplink has counted.
+    pub fn carried(&self, host: Host) -> u64 {
+        self.carried.get(host).copied().unwrap_or(0)
+    }
+
+    /// The IP bytes that the dialing end has sent and received since the last call.
+    pub fn take_wire_bytes(&mut self, socket: Socket) -> [u64; 2] {
+        std::mem::take(&mut self.connections.get_mut(&socket.connection).unwrap().wire_bytes)
     }
 
     /// What is written to the socket arrives so much later.
@@ -177,6 +207,10 @@ impl Net {
 
     pub fn write(&mut self, socket: Socket, bytes: &[u8]) {
         self.record(socket, true, bytes);
+        if let segments @ 1.. = bytes.len().div_ceil(SEGMENT_BYTES) as u64 {
+            let sent = bytes.len() as u64 + TLS_BYTES + segments * HEADER_BYTES;
+            self.carry(socket, [sent, segments.div_ceil(2) * HEADER_BYTES]);
+        }
         let connection = self.connections.get_mut(&socket.connection).unwrap();
         if !bytes.is_empty() {
             let carried_at =

@@ -44,6 +44,8 @@ pub struct Process {
     pub port_events: Vec<ClientEvent>,
     /// Why the store has failed.
     pub failure: Option<String>,
+    /// The status is sampled no more often, in milliseconds. For runs of months.
+    pub sample_millis_min: u64,
     host: Host,
     hub: Rc<RefCell<Hub>>,
     /// When it was started, in the time of the network.
@@ -88,6 +90,7 @@ impl Process {
             links: Vec::new(),
             port_events: Vec::new(),
             failure: None,
+            sample_millis_min: 0,
             host,
             hub: Rc::new(RefCell::new(Hub::new(broker, settings.limits))),
             started: net.now,
@@ -185,7 +188,8 @@ impl Process {
         let mut hub = self.hub.borrow_mut();
         hub::follow_date(hub.broker_mut(), system, now);
         if self.sample_at <= now.mono {
-            self.sample_at = now.mono.plus_millis(self.reporter.sample(&mut hub, now).as_millis() as u64);
+            let millis = self.reporter.sample(&mut hub, now).as_millis() as u64;
+            self.sample_at = now.mono.plus_millis(millis.max(self.sample_millis_min));
             self.store.check_disk();
         }
         if self.commit_at.take_if(|at| *at <= now.mono).is_some() {

@@ -98,6 +98,8 @@ pub struct Scripted {
     pub behaviour: Behaviour,
     /// Until this time it accepts nothing from bridges.
     pub full_until: u64,
+    /// Until this time it rejects the logins of bridges.
+    pub rejects_logins_until: u64,
     /// One more topic that is forbidden.
     pub forbidden: Option<&'static str>,
     /// It acknowledges and drops one in ten packs, and as many receipts.
@@ -120,6 +122,7 @@ impl Scripted {
             host,
             behaviour,
             full_until: 0,
+            rejects_logins_until: 0,
             forbidden: None,
             loses_packs: None,
             clean_starts: 0,
@@ -251,6 +254,11 @@ impl Scripted {
         let (_, version, flags, _) = (fields.text(), fields.byte(), fields.byte(), fields.u16());
         if !(self.behaviour.version_min..=self.behaviour.version).contains(&version) {
             net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &[&[0, 1]]));
+            return self.close(socket, net);
+        }
+        if net.now < self.rejects_logins_until && net.is_remote(socket) {
+            let bad_password: &[u8] = if version == 5 { &[0, 0x86, 0] } else { &[0, 4] };
+            net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &[bad_password]));
             return self.close(socket, net);
         }
         let (properties, client) = (fields.properties(version), fields.text());

@@ -1,6 +1,7 @@
 //! Simulations of one subject each.
 
 mod backlog;
+mod budget;
 mod clocks;
 mod damage;
 mod expiry;

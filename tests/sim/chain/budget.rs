@@ -1,0 +1,33 @@
+//! The end of the budgets of a run: the count is compared with the uplink's, and an operator grants plenty.
+
+use super::world::World;
+use crate::kit::{SECOND, Verdict};
+
+const PLENTY_BYTES: u64 = 10_000_000_000;
+/// The gateway does not see what a peer sends to a connection that it has closed.
+const COUNTED_PERCENT_MIN: u64 = 90;
+
+impl World {
+    /// All gateways run.
+    pub fn lift_budgets(&mut self) -> Verdict {
+        for (index, site) in
+            self.setup.sites.clone().iter().enumerate().filter(|(_, site)| site.budget.is_some())
+        {
+            self.run(5 * SECOND)?;
+            let process = self.gateways[index].process.as_mut().unwrap();
+            let is_held = process.links.iter().any(|link| link.status.snapshot().usage.held().is_some());
+            self.tally.count("budget: holds messages", u64::from(is_held));
+            let now = process.now(&self.net);
+            let (usage, _) = process.links[0].status.account().grant(PLENTY_BYTES, now.wall).unwrap();
+            process.links.iter_mut().for_each(|driver| driver.uplink.link.handle_retry(now));
+            let carried = self.net.carried(site.host);
+            // budget.md: a restored store has the count of its backup.
+            if usage.period_bytes * 100 < carried * COUNTED_PERCENT_MIN && !self.sites[index].was_restored {
+                return Err(format!(
+                    "count: site {index} has {usage:?}, and its uplink has carried {carried}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,241 @@
+//! A data budget over months: one gateway, a scripted central broker, and the uplink's own count as the judge.
+//!
+//! `TIDEGATE_BUDGET_PERIODS` is the number of periods, and `TIDEGATE_BUDGET_KB` the budget of the site that
+//! sends too much. `TIDEGATE_BUDGET_DAYS` is the length of the run with one reading a minute.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::pack;
+
+use crate::kit::client::{Client, Seen};
+use crate::kit::gateway::{self, Clock, End, Gateway};
+use crate::kit::mqtt::Publish;
+use crate::kit::net::{LTE, Net};
+use crate::kit::scripted::{Behaviour, Scripted};
+use crate::kit::{Random, SECOND, seeds};
+
+const HOST: &str = "gateway-0";
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+/// A run begins on 5 February.
+const PERIOD_DAYS: [u64; 6] = [28, 31, 30, 31, 30, 31];
+const READING_BYTES: u64 = 1_000;
+const PACKS: &str = "pack = { topic = \"sites/0/pack\", within = \"10s\" }";
+const RECEIPTS: &str = "pack = { topic = \"sites/0/pack\", within = \"10s\", receipts = true }";
+
+/// When a message was acknowledged to its device, and when it arrived.
+#[derive(Default)]
+struct Fate {
+    is_alarm: bool,
+    published_at: u64,
+    is_acknowledged: bool,
+    arrived_at: Option<u64>,
+}
+
+struct Site {
+    net: Net,
+    gateway: Gateway,
+    broker: Scripted,
+    device: Client,
+    /// It unpacks, and answers with receipts.
+    consumer: Client,
+    messages: Vec<Fate>,
+    random: Random,
+}
+
+fn config(keys: &str) -> String {
+    format!(
+        "[[bridge]]\nname = \"dc\"\nurl = \"mqtt://a\"\nclient_id = \"{HOST}\"\n{keys}\n\
+         [[bridge.out]]\nfilter = \"sensors/#\"\nremote_prefix = \"sites/0/\"\n\
+         [[bridge.out]]\nfilter = \"alarms/#\"\nremote_prefix = \"sites/0/\"\npriority = \"high\""
+    )
+}
+
+impl Site {
+    fn new(keys: &str, clock: Clock, seed: u64) -> Self {
+        let mut net = Net::default();
+        net.add_uplink(HOST, LTE);
+        Self {
+            net,
+            gateway: Gateway::new(HOST, gateway::load(&config(keys)), clock, Random(seed)),
+            broker: Scripted::new("a", Behaviour::default()),
+            device: Client::new("device", HOST, HOST, 5),
+            consumer: Client::new("consumer", "consumer", "a", 5).subscribed("sites/#"),
+            messages: Vec::new(),
+            random: Random(seed),
+        }
+    }
+
+    /// The payload is the message's number, and so many random hexadecimal digits.
+    fn publish(&mut self, topic: &str, digits: u64) {
+        let number = self.messages.len() as u64;
+        let filler: String = (0..digits / 16).map(|_| format!("{:016x}", self.random.next())).collect();
+        let payload = format!("{number} {filler}").into_bytes();
+        self.device.publish(number, Publish { topic: topic.into(), payload, qos: 1, ..Publish::default() });
+        let (is_alarm, published_at) = (topic.starts_with("alarms/"), self.net.now);
+        self.messages.push(Fate { is_alarm, published_at, ..Fate::default() });
+    }
+
+    fn run_until(&mut self, until: u64) {
+        loop {
+            self.net.take_woken();
+            self.broker.step(&mut self.net);
+            self.broker.outcomes.clear();
+            self.gateway.step(&mut self.net);
+            self.gateway.process.iter_mut().for_each(|process| process.sample_millis_min = HOUR / 1000);
+            self.device.step(&mut self.net);
+            self.consumer.step(&mut self.net);
+            for seen in self.device.take_seen() {
+                if let Seen::Answered(number, reason) = seen {
+                    assert!(reason < 0x80, "message {number} is refused");
+                    self.messages[number as usize].is_acknowledged = true;
+                }
+            }
+            for seen in self.consumer.take_seen() {
+                if let Seen::Message(publish) = seen {
+                    self.consume(&publish);
+                }
+            }
+            let clients = [self.device.next_deadline(), self.consumer.next_deadline()];
+            let others = [self.gateway.next_deadline(), self.broker.next_deadline()];
+            let next = clients.into_iter().chain(others).fold(self.net.next_arrival(), u64::min);
+            self.net.now = self.net.now.max(next.min(until));
+            if next > until {
+                return;
+            }
+        }
+    }
+
+    fn consume(&mut self, publish: &Publish) {
+        if publish.topic.ends_with("/receipt") {
+            return;
+        }
+        if !publish.topic.ends_with("/pack") {
+            return self.arrive(&publish.payload);
+        }
+        let pack = pack::read(&publish.payload).unwrap();
+        pack.entries.iter().for_each(|entry| self.arrive(&entry.payload));
+        if let Some(pack::Sequence { stream, number, .. }) = pack.head.sequence {
+            let payload = format!(r#"{{"stream":{stream},"number":{number},"result":"taken"}}"#).into_bytes();
+            let topic = pack::receipt_topic(&publish.topic);
+            self.consumer.publish(0, Publish { topic, payload, ..Publish::default() });
+        }
+    }
+
+    fn arrive(&mut self, payload: &[u8]) {
+        let number: usize = std::str::from_utf8(payload).unwrap().split(' ').next().unwrap().parse().unwrap();
+        self.messages[number].arrived_at.get_or_insert(self.net.now);
+    }
+
+    fn headline(&self) -> String {
+        self.gateway.process.as_ref().unwrap().overview(&self.net).health.headline
+    }
+
+    /// Acknowledged messages that have not arrived.
+    fn missing(&self) -> impl Iterator<Item = &Fate> {
+        self.messages.iter().filter(|fate| fate.is_acknowledged && fate.arrived_at.is_none())
+    }
+
+    /// A power cut about every third day, and with a clock a wrong date about every fifth, for an hour. Logins
+    /// are rejected from the tenth day on, for a week.
+    fn inject(&mut self, hour: u64, clock: Clock) {
+        if hour == 10 * 24 {
+            self.broker.rejects_logins_until = self.net.now + 7 * DAY;
+            self.net.cut(HOST, SECOND);
+        }
+        if self.random.chance(72) && self.gateway.is_running() {
+            let how = End::PowerCut(1 + self.random.below(6));
+            self.gateway.end(how, self.random.below(MINUTE), &self.net);
+        } else if clock == Clock::Battery {
+            let days = if self.random.chance(120) { *self.random.pick(&[-300, -9, 3, 40]) } else { 0 };
+            self.gateway.set_date(days * 86_400_000);
+        }
+    }
+}
+
+/// Devices send three times the budget.
+fn overload(packs: &str, clock: Clock) {
+    let (budget, seed) = (seeds::number("TIDEGATE_BUDGET_KB", 1_000) * 1_000, seeds::first(1).start);
+    let keys = format!("keep_alive = \"1h\"\n{packs}");
+    let mut site =
+        Site::new(&format!("{keys}\nbudget = {{ bytes = \"{budget}B\", renews = 5 }}"), clock, seed);
+    let (mut hour, mut owed, mut used) = (0, 0, Vec::new());
+    for days in PERIOD_DAYS.into_iter().take(seeds::number("TIDEGATE_BUDGET_PERIODS", 1) as usize) {
+        let before = site.net.carried(HOST);
+        for _ in 0..24 * if clock == Clock::Battery { days } else { 31 } {
+            site.inject(hour, clock);
+            site.run_until(hour * HOUR + 30 * MINUTE);
+            owed += 3 * budget / (30 * 24);
+            (0..owed / READING_BYTES).for_each(|_| site.publish("sensors/a", READING_BYTES));
+            owed %= READING_BYTES;
+            // Each costs about 450 bytes, so they take about half of their tenth.
+            if site.random.below(8_000_000) < budget {
+                site.publish("alarms/fire", 16);
+            }
+            hour += 1;
+            site.run_until(hour * HOUR);
+            if hour == 25 * 24 {
+                assert!(site.headline().starts_with("The budget of dc has held"), "{}", site.headline());
+            }
+        }
+        used.push((site.net.carried(HOST) - before) as f64 * 100.0 / budget as f64);
+    }
+    let alarms = site.messages.iter().filter(|fate| fate.is_alarm).count();
+    println!("seed {seed}, {clock:?}, {packs:?}: {hour} h, {alarms} alarms, periods used {used:.1?} %");
+    assert!(used.iter().all(|percent| (85.0..=100.0).contains(percent)), "{used:?}");
+    assert!(alarms > 0 && site.missing().all(|fate| !fate.is_alarm), "an alarm has not arrived");
+    assert!(site.missing().count() > 0, "the budget has held nothing");
+    site.gateway.reload(gateway::load(&config(&keys)));
+    site.run_until(site.net.now + 2 * HOUR);
+    assert_eq!(site.missing().count(), 0, "messages were dropped");
+}
+
+#[test]
+fn three_times_the_budget_without_packs_stays_within_it() {
+    overload("", Clock::Battery);
+}
+
+#[test]
+fn three_times_the_budget_without_packs_and_without_a_clock_stays_within_it() {
+    overload("", Clock::Timesyncd);
+}
+
+#[test]
+fn three_times_the_budget_in_packs_with_receipts_stays_within_it() {
+    overload(RECEIPTS, Clock::Battery);
+}
+
+#[test]
+fn three_times_the_budget_in_packs_without_a_clock_stays_within_it() {
+    overload(PACKS, Clock::Timesyncd);
+}
+
+#[test]
+fn one_reading_a_minute_fits_into_5_mb_with_receipts_and_an_alarm_goes_at_once() {
+    let days = seeds::number("TIDEGATE_BUDGET_DAYS", 2);
+    let keys = format!("keep_alive = \"20m\"\n{RECEIPTS}\nbudget = {{ bytes = \"5MB\", renews = 5 }}");
+    let mut site = Site::new(&keys, Clock::Battery, 1);
+    let mut headlines = BTreeMap::new();
+    for minute in 1..=days * 24 * 60 {
+        site.run_until(minute * MINUTE);
+        site.publish(if minute % 500 == 0 { "alarms/fire" } else { "sensors/hall-3/temperature" }, 32);
+        if minute % 60 == 0 {
+            *headlines.entry(site.headline()).or_insert(0) += 1;
+        }
+    }
+    let carried = site.net.carried(HOST);
+    site.run_until(site.net.now + HOUR + MINUTE);
+    let longest = |is_alarm: bool| {
+        let of_kind = site.messages.iter().filter(|fate| fate.is_alarm == is_alarm);
+        of_kind.map(|fate| fate.arrived_at.expect("it arrives") - fate.published_at).max().unwrap()
+    };
+    let (reading, alarm) = (longest(false), longest(true));
+    println!(
+        "{days} days: {carried} B; a reading waits up to {} min, an alarm {} ms",
+        reading / MINUTE,
+        alarm / 1000
+    );
+    assert!(carried <= 4_500_000 * (days + 1) / 28 && reading <= HOUR && alarm < SECOND);
+    assert_eq!(headlines.keys().collect::<Vec<_>>(), ["All messages get through"]);
+}
