@@ -44,7 +44,7 @@ pub(crate) const PATHS: [&str; 6] =
     ["/health", "/health/live", "/health/ready", "/metrics", "/status", "/api"];
 
 /// The routes below `/api/v1/`, as `GET /api` lists them.
-const ROUTES: [&str; 35] = [
+const ROUTES: [&str; 36] = [
     "GET overview: health, problems and main figures; ?history=0 omits the 24-hour history, ?history=30 returns 30 days",
     "GET live: the overview every 2 s, as server-sent events",
     "GET clients: connected and offline clients; ?sort=waiting, messages, per_s, last or name, ?reverse=, ?find=, ?connected=, ?user=, ?qos=, ?link=, ?limit=, ?after=, ?offset=",

@@ -14,6 +14,8 @@
 
 mod account;
 mod period;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
