@@ -1,5 +1,7 @@
 //! A data budget on a real gateway: the hold, its headline, a grant, and restarts.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, eventually};
@@ -9,11 +11,9 @@ fn health(gateway: &Gateway) -> Value {
 }
 
 fn await_hold(gateway: &Gateway) {
-    eventually("the budget makes the headline", || {
-        health(gateway)["headline"]
-            .as_str()?
-            .starts_with("The budget of central has held messages")
-            .then_some(())
+    eventually("the budget makes the headline", Duration::from_secs(60), || {
+        let headline = health(gateway)["headline"].to_string();
+        headline.contains("The budget of central has held messages").then_some(()).ok_or(headline)
     });
 }
 
