@@ -228,8 +228,10 @@ impl Link {
                 Some(packer) => packer.due_bytes(priority, limits, now.mono),
                 None => Some(entry.message().size().into()),
             };
-            if bytes.is_none_or(|bytes| self.budget.allows(priority, bytes, now)) {
-                return self.window.shown();
+            let Some(bytes) = bytes else { return self.window.shown() };
+            if self.budget.allows(priority, bytes, now) {
+                let is_covered = self.budget.is_covered(priority, bytes, &mut self.outbox, now);
+                return self.window.shown().filter(|_| is_covered);
             }
             // While the bridge waits for a subscriber, alarms have their own tries.
             if self.subscribers.is_holding() || !self.window.show_above(priority) {

@@ -173,6 +173,12 @@ impl Account {
         Some(self.note(reserved.clamp(RESERVED_BYTES.0, RESERVED_BYTES.1), now))
     }
 
+    /// The next note, if the last one does not cover so many more bytes.
+    pub(super) fn note_for(&mut self, bytes: u64, now: Wall) -> Option<Box<str>> {
+        let is_covered = self.count.bytes + self.unreported + bytes <= self.noted.bytes + self.noted.reserved;
+        (!is_covered).then(|| self.note(bytes + RESERVED_BYTES.0, now))
+    }
+
     /// The note with the exact count. `None`: the last one has it.
     pub(super) fn exact_note(&mut self, now: Wall) -> Option<Box<str>> {
         let Noted { bytes, reserved, .. } = self.noted;

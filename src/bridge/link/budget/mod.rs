@@ -38,6 +38,8 @@ const SEGMENT_OVERHEAD_PART: u64 = 10;
 /// A priority that waits goes on when an hour's share is saved beyond its next message, or so many bytes:
 /// messages that leave together share their segments.
 const BURST_BYTES_MAX: f64 = 16_000.0;
+/// See [`Budget::is_covered`].
+const LARGE_BYTES: u64 = 16_000;
 /// A priority that waits is looked at again after so long at the latest, since the date may jump.
 const WAIT_MILLIS_MAX: u64 = 600_000;
 /// A hold is over when nothing has had to wait for so long.
@@ -176,7 +178,19 @@ impl Budget {
         wait.is_none()
     }
 
-    /// The same for a message that cannot wait. It takes nothing that a waiting one needs.
+    /// A large message leaves only when a durable note covers it, since it may cross before the next commit.
+    pub(super) fn is_covered(&self, priority: Priority, bytes: u64, outbox: &mut Outbox, now: Now) -> bool {
+        if priority == Priority::High || bytes < LARGE_BYTES {
+            return true;
+        }
+        if let Some(note) = self.account.lock().note_for(cost(bytes), now.wall) {
+            remember(note, outbox);
+            outbox.sync();
+        }
+        !outbox.is_syncing()
+    }
+
+    /// As [`allows`](Self::allows), for a message that cannot wait. It takes nothing that a waiting one needs.
     #[inline]
     pub(super) fn allows_qos0(&self, priority: Priority, bytes: u64, now: Now) -> bool {
         !self.is_set || self.can_spare(priority, bytes, now)
