@@ -17,6 +17,7 @@ const HOUR: u64 = 3_600 * SECOND;
 fn world(behaviour: Behaviour) -> World {
     let site = SiteSetup {
         nat: None,
+        budget: None,
         host: "gateway-0",
         shape: LTE,
         clock: Clock::Battery,
