@@ -115,9 +115,8 @@ impl Setup {
     }
 
     /// Gives some sites a budget. `random` is a stream of its own, so the others stay as they are.
-    pub fn with_budgets(mut self, mut random: Random) -> Self {
-        self.sites.iter_mut().for_each(|site| site.budget = maybe(&mut random, 5, &[3, 12, 50]));
-        self
+    pub fn draw_budgets(&mut self, random: &mut Random) {
+        self.sites.iter_mut().for_each(|site| site.budget = maybe(random, 5, &[3, 12, 50]));
     }
 
     /// What the gateways connect to first.

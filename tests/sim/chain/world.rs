@@ -21,6 +21,9 @@ const QOS0_AT_RISK: u64 = 3 * SECOND;
 /// The default of `subscriber_wait`, which the unpacker has.
 const SUBSCRIBER_WAIT: u64 = 600 * SECOND;
 
+/// Seeds of `seeds.txt` that failed before sites drew budgets. They stay the runs that they were.
+const SEEDS_BEFORE_BUDGETS: [u64; 8] = [108, 174, 203, 297, 1064, 1079, 1177, 1492];
+
 /// What a client is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
@@ -91,7 +94,9 @@ impl World {
         let (mut random, mut later) = (Random(seed), Random(seed ^ (16 << 32)));
         let mut setup = Setup::draw(&mut random, &mut later);
         setup.draw_nats(&mut Random(seed ^ (19 << 32)));
-        let setup = setup.with_budgets(Random(seed ^ (52 << 32)));
+        if !SEEDS_BEFORE_BUDGETS.contains(&seed) {
+            setup.draw_budgets(&mut Random(seed ^ (52 << 32)));
+        }
         Self::with(setup, random, later)
     }
 
