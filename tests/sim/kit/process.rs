@@ -46,6 +46,8 @@ pub struct Process {
     pub failure: Option<String>,
     /// The status is sampled no more often, in milliseconds. For runs of months.
     pub sample_millis_min: u64,
+    /// The hub's timers wake it no sooner after a step, since a resend of retained values polls behind a backlog.
+    pub timer_millis_min: u64,
     host: Host,
     hub: Rc<RefCell<Hub>>,
     /// When it was started, in the time of the network.
@@ -91,6 +93,7 @@ impl Process {
             port_events: Vec::new(),
             failure: None,
             sample_millis_min: 0,
+            timer_millis_min: 0,
             host,
             hub: Rc::new(RefCell::new(Hub::new(broker, settings.limits))),
             started: net.now,
@@ -162,7 +165,13 @@ impl Process {
             Some(Reloader::Idle(_, at)) if !self.is_stopping => *at,
             _ => None,
         };
-        let own = [self.hub.borrow().next_deadline(), self.commit_at, check].into_iter();
+        let soonest = self.now.get().mono.plus_millis(self.timer_millis_min);
+        let timer = self
+            .hub
+            .borrow()
+            .next_deadline()
+            .map(|at| if self.timer_millis_min > 0 { at.max(soonest) } else { at });
+        let own = [timer, self.commit_at, check].into_iter();
         let all = own.chain(self.links.iter().map(LinkDriver::next_deadline)).flatten();
         self.started + all.fold(self.sample_at, Mono::min).0
     }

@@ -83,7 +83,9 @@ impl Site {
             self.broker.step(&mut self.net);
             self.broker.outcomes.clear();
             self.gateway.step(&mut self.net);
-            self.gateway.process.iter_mut().for_each(|process| process.sample_millis_min = HOUR / 1000);
+            if let Some(process) = &mut self.gateway.process {
+                (process.sample_millis_min, process.timer_millis_min) = (HOUR / 1000, 2 * MINUTE / 1000);
+            }
             self.device.step(&mut self.net);
             self.consumer.step(&mut self.net);
             for seen in self.device.take_seen() {
