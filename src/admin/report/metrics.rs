@@ -285,7 +285,7 @@ families! {
     "bridge_data_forecast" GAUGE BYTES, "IP bytes of the bridge at the end of this period, if its traffic goes on as it has", |s, out| out.usage(s, |u| Some(Value::Whole(u.forecast_bytes)));
     "bridge_data_period_left" GAUGE SECONDS, "Time until this period ends", |s, out| out.usage(s, |u| Some(seconds(u.period_left_ms)));
     "bridge_budget" GAUGE BYTES, "The data budget of this period, with what operators have granted; absent without a budget", |s, out| out.usage(s, |u| Some(Value::Whole(u.budget?.total_bytes())));
-    "bridge_budget_held" GAUGE SECONDS, "Time since messages have waited for the budget; 0 when none does", |s, out| out.usage(s, |u| Some(seconds(u.budget?.held.map_or(0, |held| held.age_ms))));
+    "bridge_budget_held" GAUGE SECONDS, "Time that messages have waited for the budget, without outages; 0 when none does", |s, out| out.usage(s, |u| Some(seconds(u.budget?.held.map_or(0, |held| held.age_ms))));
 
     "link_events" COUNTER None, "All counters of the connection to a central broker, by name", |s, out| out.links_by(s, "event", |l| l.counters.by_name());
     "link_up" GAUGE None, "1 when the central broker is connected", |s, out| out.links(s, |l| u64::from(l.connected_since.is_some()));

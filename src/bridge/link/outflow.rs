@@ -195,7 +195,10 @@ impl Link {
                 }
             };
             let next = match next.is_some() && self.budget.is_set() {
-                true => self.within_budget(now),
+                true => match self.within_budget(now) {
+                    Break(next) => next,
+                    Continue(()) => continue,
+                },
                 false => next,
             };
             let Some(entry) = next else {
@@ -218,24 +221,28 @@ impl Link {
     }
 
     /// The entry that the window shows, or if the budget holds that, one of a higher priority.
+    /// `Continue`: it was a try for a subscriber, and the next try has its turn.
     #[inline(never)]
-    fn within_budget(&mut self, now: Now) -> Option<&Entry> {
+    fn within_budget(&mut self, now: Now) -> ControlFlow<Option<&Entry>> {
         let limits = self.pack_limits();
         loop {
-            let entry = self.window.shown()?;
+            let Some(entry) = self.window.shown() else { return Break(None) };
             let priority = entry.priority();
             let bytes = match self.packer.as_ref().filter(|_| entry.is_pack()) {
                 Some(packer) => packer.due_bytes(priority, limits, now.mono),
                 None => Some(entry.message().size().into()),
             };
-            let Some(bytes) = bytes else { return self.window.shown() };
-            if self.budget.allows(priority, bytes, now) {
+            let Some(bytes) = bytes else { return Break(self.window.shown()) };
+            if self.window.is_short_of_tags_for(entry) || self.budget.allows(priority, bytes, now) {
                 let is_covered = self.budget.is_covered(priority, bytes, &mut self.outbox, now);
-                return self.window.shown().filter(|_| is_covered);
+                return Break(self.window.shown().filter(|_| is_covered));
             }
-            // While the bridge waits for a subscriber, alarms have their own tries.
-            if self.subscribers.is_holding() || !self.window.show_above(priority) {
-                return None;
+            if self.subscribers.is_holding() {
+                self.subscribers.skip();
+                return Continue(());
+            }
+            if !self.window.show_above(priority) {
+                return Break(None);
             }
         }
     }

@@ -1,5 +1,7 @@
 //! The link machine alone, driven by hand.
 
+mod budget;
+
 use bytes::Bytes;
 use tidegate_model::{
     ClientEvent, Delivery, DeliveryId, LinkCommand, Message, MessageHead, Properties, PublishOutcome, Qos,

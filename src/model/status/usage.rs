@@ -47,7 +47,7 @@ pub struct BudgetStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BudgetHold {
-    /// Time since messages have waited for the budget.
+    /// For so long messages have waited for the budget. Outages do not count.
     pub age_ms: u64,
     /// Normal priority is not held.
     pub only_low: bool,

@@ -13,13 +13,13 @@ use tidegate_model::status::{BudgetStatus, DataUsage};
 use tidegate_model::{Calendar, Wall};
 
 use super::WireBytes;
-use super::period::{DAY_MILLIS, MONTH_MILLIS, Period};
+use super::period::{DAY_MILLIS, MONTH_MILLIS, Missed, Period};
 use crate::config::budget::{BudgetConfig, CONNECTION_BYTES};
 
 const HOUR_MILLIS: u64 = 3_600_000;
 /// The smallest and the largest reservation.
 const RESERVED_BYTES: (u64, u64) = (4_000, 16_000_000);
-/// A reservation takes at most this part of a budget.
+/// A reservation takes at most this part of a budget with its grants, or of a count beyond that.
 const RESERVED_PART_MAX: u64 = 1_000;
 /// It is at most so many times the one before.
 const RESERVED_GROWTH_MAX: u64 = 16;
@@ -40,7 +40,7 @@ impl SharedAccount {
         account.budget?;
         account.advance(now);
         let count = &mut account.count;
-        (count.granted, count.held_since) = (count.granted.saturating_add(bytes), None);
+        (count.granted, count.held_millis) = (count.granted.saturating_add(bytes), None);
         count.saved = count.saved.map(|saved| saved.max(0.0) + bytes as f64);
         Some((account.usage(now), account.note(0, now)))
     }
@@ -63,14 +63,53 @@ struct Count {
     today: u64,
     bytes: u64,
     received: u64,
-    /// What high priority has used of its part.
+    /// Topics and payloads of high priority.
     high: u64,
     granted: u64,
     /// The part of the budget that time has released and nothing has used; negative: a debt. `None`: the
     /// bridge has had no budget.
     saved: Option<f64>,
-    /// An instant of the timeline.
-    held_since: Option<u64>,
+    /// For so long messages have waited for the budget, without outages. `None`: none wait.
+    held_millis: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous: Option<Previous>,
+}
+
+/// The count of the period before, if a wrong date may have ended it.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Previous {
+    missed: Missed,
+    bytes: u64,
+    received: u64,
+    high: u64,
+    granted: u64,
+}
+
+impl Count {
+    /// Goes on to the next period, or back to the previous one, if it is time. `true`: a new one has begun.
+    fn renew(&mut self, calendar: &Calendar, now: Wall) -> bool {
+        let Self { age_millis, day, today, bytes, received, high, granted, held_millis, .. } = *self;
+        let blank = Self { day, today, held_millis, ..Self::default() };
+        if let Some(previous) = self.previous
+            && let Some(period) = previous.missed.resumed(calendar, now)
+        {
+            *self = Self {
+                period,
+                bytes: bytes.saturating_add(previous.bytes),
+                received: received.saturating_add(previous.received),
+                high: high.saturating_add(previous.high),
+                granted: granted.saturating_add(previous.granted),
+                ..blank
+            };
+            return false;
+        }
+        let Some(period) = self.period.next(calendar, now) else { return false };
+        let missed = self.period.missed(age_millis, calendar, now);
+        let previous = missed.map(|missed| Previous { missed, bytes, received, high, granted });
+        *self = Self { period, previous, ..blank };
+        true
+    }
 }
 
 /// The last note.
@@ -93,6 +132,9 @@ pub(super) struct Account {
     length_millis: u64,
     /// Fixed costs in a day, by the name of the link.
     fixed: BTreeMap<String, u64>,
+    /// The links whose messages wait for the budget, and whether each is up. And when that was last so.
+    holders: BTreeMap<String, bool>,
+    held_at: Wall,
     /// Estimates for messages that were sent and are not counted yet.
     unreported: u64,
     noted: Noted,
@@ -110,10 +152,13 @@ impl Account {
             self.noted = Noted { at: now, bytes: self.count.bytes, reserved: 0 };
         }
         self.budget = budget;
+        self.count.held_millis.take_if(|_| budget.is_none());
         self.advance(now);
         if self.count.period.renews() != renews {
             // The count stays, since some of it may belong to this period.
-            (self.count.period, self.count.saved, self.advanced_at) = (period, None, None);
+            let period = self.count.period.moved(renews, &self.calendar, now);
+            (self.count, self.advanced_at) =
+                (Count { period, saved: None, previous: None, ..self.count }, None);
             self.advance(now);
         }
     }
@@ -133,16 +178,14 @@ impl Account {
         }
         self.advanced_at = Some(now);
         let (count, calendar) = (&mut self.count, &*self.calendar);
-        if let Some(period) = count.period.next(calendar, now) {
-            let Count { day, today, held_since, .. } = *count;
-            *count = Count { period, day, today, held_since, ..Count::default() };
+        if count.renew(calendar, now) {
             self.noted = Noted { at: now, ..Noted::default() };
         }
         let day = calendar.date(now).0 / DAY_MILLIS;
         if std::mem::replace(&mut count.day, day) != day {
             count.today = 0;
         }
-        self.length_millis = count.period.length_millis(calendar, now);
+        self.length_millis = count.period.measure(calendar, now);
         let age = count.period.age_millis(calendar, now);
         let passed = age.saturating_sub(std::mem::replace(&mut count.age_millis, age));
         self.count.saved = self.budget.map(|_| self.spread(passed));
@@ -167,7 +210,8 @@ impl Account {
         if used <= reserved / 4 * 3 && !is_stale {
             return None;
         }
-        let most = self.budget.map_or(u64::MAX, |budget| budget.bytes / RESERVED_PART_MAX);
+        let total = self.budget.map_or(u64::MAX, |budget| budget.bytes.saturating_add(self.count.granted));
+        let most = total.max(self.count.bytes) / RESERVED_PART_MAX;
         let hourly = used.saturating_mul(HOUR_MILLIS) / millis.max(1);
         let reserved = hourly.min(reserved * RESERVED_GROWTH_MAX).min(most);
         Some(self.note(reserved.clamp(RESERVED_BYTES.0, RESERVED_BYTES.1), now))
@@ -196,10 +240,10 @@ impl Account {
 
     /// Without what only a link knows: what it holds, and how long its packs wait.
     pub(super) fn usage(&self, now: Wall) -> DataUsage {
-        let Count { period, today, bytes, received, granted, .. } = self.count;
+        let Count { period, today, bytes, received, high, granted, .. } = self.count;
         let left = self.length_millis.saturating_sub(period.age_millis(&self.calendar, now));
         let counted = period.counted_millis(&self.calendar, now).max(HOUR_MILLIS);
-        let forecast = (bytes as f64 * (1.0 + left as f64 / counted as f64)) as u64;
+        let to_come = |so_far: u64| (so_far as f64 * left as f64 / counted as f64) as u64;
         let budget = self.budget.map(|budget| BudgetStatus {
             bytes: budget.bytes,
             granted_bytes: granted,
@@ -207,12 +251,16 @@ impl Account {
             fixed_bytes: self.fixed_left() as u64,
             ..BudgetStatus::default()
         });
-        let most = budget.map_or(u64::MAX, |budget| budget.total_bytes().max(bytes + budget.fixed_bytes));
+        // A budget ends the growth, but not that of what it never holds.
+        let most = budget.filter(|budget| bytes <= budget.total_bytes()).map_or(u64::MAX, |budget| {
+            let unheld = to_come(received.saturating_add(high)).max(budget.fixed_bytes);
+            budget.total_bytes().max(bytes.saturating_add(unheld))
+        });
         DataUsage {
             today_bytes: today,
             period_bytes: bytes,
             period_received_bytes: received,
-            forecast_bytes: forecast.min(most),
+            forecast_bytes: bytes.saturating_add(to_come(bytes)).min(most),
             period_ms: self.length_millis,
             period_left_ms: left,
             period_ends: self.calendar.is_set().then(|| self.calendar.date(now).0.saturating_add(left)),
@@ -235,7 +283,7 @@ impl Account {
     /// They come out of the part that is set aside for it, as long as that lasts.
     pub(super) fn spend(&mut self, estimate: u64, high: u64) {
         let covered = high.min(self.high_left());
-        self.count.high += covered;
+        self.count.high = self.count.high.saturating_add(high);
         self.count.saved = self.count.saved.map(|saved| saved + covered as f64);
         self.unreported += estimate;
     }
@@ -258,17 +306,38 @@ impl Account {
         (self.left_millis() as f64 * if is_in_reach { bytes / unreleased } else { 1.0 }) as u64
     }
 
-    /// The time since messages have waited for the budget. It begins now, unless it has begun before.
-    pub(super) fn held_millis(&mut self, now: Wall) -> u64 {
-        self.calendar.age_millis(Wall(*self.count.held_since.get_or_insert(now.0)), now)
+    /// Messages of this link wait for the budget. Returns for how long those of the bridge have done so while
+    /// their link was up.
+    pub(super) fn hold(&mut self, link: &str, is_up: bool, now: Wall) -> u64 {
+        self.count_hold(now);
+        self.holders.insert(link.to_owned(), is_up);
+        *self.count.held_millis.get_or_insert(0)
     }
 
     pub(super) fn is_held(&self) -> bool {
-        self.count.held_since.is_some()
+        self.count.held_millis.is_some()
     }
 
-    pub(super) fn end_hold(&mut self) {
-        self.count.held_since = None;
+    /// Messages of this link wait no more. The hold ends with that of the last link.
+    pub(super) fn end_hold(&mut self, link: &str, now: Wall) {
+        if self.leave_hold(link, now) && self.holders.is_empty() {
+            self.count.held_millis = None;
+        }
+    }
+
+    /// As [`end_hold`](Self::end_hold), but a link that starts in its place goes on with the hold. Returns
+    /// whether this one had a part in it.
+    pub(super) fn leave_hold(&mut self, link: &str, now: Wall) -> bool {
+        self.count_hold(now);
+        self.holders.remove(link).is_some()
+    }
+
+    fn count_hold(&mut self, now: Wall) {
+        let passed = now.millis_since(self.held_at);
+        self.held_at = self.held_at.max(now);
+        if self.holders.values().any(|is_up| *is_up) {
+            self.count.held_millis = self.count.held_millis.map(|millis| millis.saturating_add(passed));
+        }
     }
 
     /// With this pause, the attempts of all links take half of the budget.

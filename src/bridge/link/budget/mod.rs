@@ -240,14 +240,13 @@ impl Budget {
             return;
         }
         account.advance(now.wall);
-        let was_held = self.holds.iter().any(Option::is_some);
         for hold in &mut self.holds {
             hold.iter_mut().filter(|_| !is_up).for_each(|hold| hold.until = now.mono);
             hold.take_if(|hold| hold.until.plus_millis(HOLD_GAP_MILLIS) <= now.mono);
         }
         let holds = || self.holds.iter().flatten();
-        if was_held && holds().next().is_none() {
-            account.end_hold();
+        if holds().next().is_none() {
+            account.end_hold(&self.config.name, now.wall);
         }
         let due =
             |hold: &Hold| hold.until.plus_millis(if hold.until > now.mono { 0 } else { HOLD_GAP_MILLIS });
@@ -258,7 +257,7 @@ impl Budget {
             let delay = (shortage * PACK_DELAY_MILLIS_MAX as f64) as u64;
             budget.pack_delay_ms = if self.config.pack.is_some() { delay } else { 0 };
             budget.held = holds().next().map(|first| BudgetHold {
-                age_ms: account.held_millis(now.wall),
+                age_ms: account.hold(&self.config.name, is_up, now.wall),
                 only_low: self.holds[..Priority::Low as usize].iter().all(Option::is_none),
                 next_bytes: first.next_bytes.unwrap_or(0),
             });
@@ -278,6 +277,8 @@ impl Budget {
     pub(super) fn stop(&mut self, is_up: bool, outbox: &mut Outbox, now: Now) {
         let mut account = self.account.lock();
         account.set_fixed(&self.config.name, None);
+        account.leave_hold(&self.config.name, now.wall);
+        self.holds = Default::default();
         // Estimates that no report has replaced count as they are.
         let estimated = std::mem::take(&mut self.unreported);
         account.count(WireBytes { sent: estimated, received: 0 }, estimated);

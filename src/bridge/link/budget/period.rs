@@ -3,6 +3,8 @@
 //! A period has an age, which the [`Calendar`] measures and no jump of the date changes. It lasts at least as
 //! long as it was meant to when it began, and then until the day of the renewal by the clock as it is now. So
 //! a wrong date can only lengthen it, and one period after a correction the days are right again.
+//!
+//! A date that is ahead when the machine boots looks like downtime, and may end a period: see [`Missed`].
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::time::next_day_of_month;
@@ -10,7 +12,7 @@ use tidegate_model::{Calendar, Wall};
 
 pub(super) const DAY_MILLIS: u64 = 86_400_000;
 const LENGTH_MILLIS_MIN: u64 = 28 * DAY_MILLIS;
-/// The length without a set clock.
+/// The length without a set clock, unless the period was longer with one.
 pub(super) const MONTH_MILLIS: u64 = 31 * DAY_MILLIS;
 
 /// See the [module](self).
@@ -19,11 +21,37 @@ pub(super) const MONTH_MILLIS: u64 = 31 * DAY_MILLIS;
 pub(super) struct Period {
     /// The day of the month.
     renews: u8,
-    /// The instant of the timeline from which bytes were counted.
+    /// An instant of the timeline from which bytes were counted.
     counted_from: u64,
-    /// The age at that instant.
+    /// The age at that instant, and for how long bytes had been counted before it.
     head_millis: u64,
+    earlier_millis: u64,
     least_millis: u64,
+    /// The length when it was last measured.
+    measured_millis: u64,
+}
+
+/// The rest of a period that has ended while the gateway seemed to be off. If the clock returns to a date in
+/// it, the gateway was not off, and the period goes on.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Missed {
+    period: Period,
+    /// The date on which the period began, and its last known age.
+    began: u64,
+    age_millis: u64,
+}
+
+impl Missed {
+    /// The period, if it goes on.
+    pub(super) fn resumed(&self, calendar: &Calendar, now: Wall) -> Option<Period> {
+        let Self { period, began, age_millis } = *self;
+        let head_millis = calendar.date(now).0.checked_sub(began).filter(|_| calendar.is_set())?;
+        let earlier_millis =
+            head_millis.saturating_add(period.earlier_millis).saturating_sub(period.head_millis);
+        let is_within = (age_millis..period.measured_millis).contains(&head_millis);
+        is_within.then_some(Period { counted_from: now.0, head_millis, earlier_millis, ..period })
+    }
 }
 
 impl Period {
@@ -37,7 +65,13 @@ impl Period {
     }
 
     fn aged(renews: u8, head_millis: u64, calendar: &Calendar, now: Wall) -> Self {
-        let period = Self { renews, counted_from: now.0, head_millis, least_millis: LENGTH_MILLIS_MIN };
+        let period = Self {
+            renews,
+            counted_from: now.0,
+            head_millis,
+            least_millis: LENGTH_MILLIS_MIN,
+            ..Self::default()
+        };
         Self { least_millis: period.length_millis(calendar, now).min(MONTH_MILLIS), ..period }
     }
 
@@ -49,22 +83,42 @@ impl Period {
         })
     }
 
+    /// This period has ended, and was last seen at `age_millis`. `None`: that was less than a day ago.
+    pub(super) fn missed(&self, age_millis: u64, calendar: &Calendar, now: Wall) -> Option<Missed> {
+        let age = self.age_millis(calendar, now);
+        let period = Self { measured_millis: self.length_millis(calendar, now), ..*self };
+        let began = calendar.date(now).0.saturating_sub(age);
+        let is_missed = calendar.is_set() && age.saturating_sub(age_millis) >= DAY_MILLIS;
+        is_missed.then_some(Missed { period, began, age_millis })
+    }
+
+    /// The period around `now` with another day of renewal. It takes over the count of this one.
+    pub(super) fn moved(&self, renews: u8, calendar: &Calendar, now: Wall) -> Self {
+        Self { earlier_millis: self.counted_millis(calendar, now), ..Self::around(renews, calendar, now) }
+    }
+
     pub(super) fn renews(&self) -> u8 {
         self.renews
     }
 
     pub(super) fn age_millis(&self, calendar: &Calendar, now: Wall) -> u64 {
-        self.head_millis.saturating_add(self.counted_millis(calendar, now))
+        self.head_millis.saturating_add(calendar.age_millis(Wall(self.counted_from), now))
     }
 
     /// For so long bytes have been counted in it.
     pub(super) fn counted_millis(&self, calendar: &Calendar, now: Wall) -> u64 {
-        calendar.age_millis(Wall(self.counted_from), now)
+        self.earlier_millis.saturating_add(calendar.age_millis(Wall(self.counted_from), now))
     }
 
-    pub(super) fn length_millis(&self, calendar: &Calendar, now: Wall) -> u64 {
+    /// Returns the length, and keeps it for a boot without a set clock.
+    pub(super) fn measure(&mut self, calendar: &Calendar, now: Wall) -> u64 {
+        self.measured_millis = self.length_millis(calendar, now);
+        self.measured_millis
+    }
+
+    fn length_millis(&self, calendar: &Calendar, now: Wall) -> u64 {
         if !calendar.is_set() {
-            return MONTH_MILLIS;
+            return self.measured_millis.max(MONTH_MILLIS);
         }
         let began = Wall(calendar.date(now).0.saturating_sub(self.age_millis(calendar, now)));
         // A day less, so that a small correction of the clock does not skip the end of February.

@@ -1,6 +1,6 @@
 //! The part alone, in virtual time. `tests/sim/subjects/budget.rs` has it in a whole gateway.
 
-use tidegate_model::time::parse_utc;
+use tidegate_model::time::{ClockState, Start, SystemDate, parse_utc};
 use tidegate_model::{ClientCommand, Wall};
 
 use super::period::{DAY_MILLIS, Period};
@@ -131,4 +131,119 @@ fn the_links_of_a_bridge_spend_one_budget() {
     assert!(!b.budget.allows(Priority::Normal, 500_000, b.now));
     account.grant(1_000_000, b.now.wall).unwrap();
     assert!(b.budget.allows(Priority::Normal, 500_000, b.now));
+}
+
+#[test]
+fn the_time_of_a_hold_leaves_out_an_outage_and_outlasts_the_hold_of_another_link() {
+    let account = SharedAccount::default();
+    let [mut a, mut b] = ["dc/a", "dc/b"].map(|name| Rig::start(name, None, account.clone()));
+    let held_secs = |rig: &mut Rig| {
+        assert!(!rig.budget.allows(Priority::Normal, 40_000_000, rig.now));
+        rig.budget.usage.0.held().unwrap().age_ms / 1000
+    };
+    assert_eq!([held_secs(&mut a), held_secs(&mut b)], [0, 0]);
+    assert!(b.budget.allows(Priority::Normal, 1, b.now));
+    [&mut a, &mut b].into_iter().for_each(|rig| rig.pass(120, 0));
+    assert_eq!((b.budget.usage.0.held(), held_secs(&mut a)), (None, 120));
+    for secs in [0, 7 * 86_400] {
+        a.now = Now { mono: a.now.mono.plus_millis(secs * 1000), wall: a.now.wall.plus_secs(secs) };
+        a.budget.refresh(false, a.now);
+    }
+    assert_eq!(held_secs(&mut a), 120);
+    account.lock().open(None, None, a.now.wall);
+    assert!(!account.lock().is_held(), "the budget was removed");
+}
+
+/// An account with 20 MB, on a machine whose clock may be wrong.
+#[derive(Default)]
+struct Machine {
+    account: Account,
+    calendar: Calendar,
+    now: Wall,
+}
+
+impl Machine {
+    fn new(date: &str) -> Self {
+        let mut machine = Self::default();
+        machine.boot(date, ClockState::Confirmed);
+        machine
+    }
+
+    fn boot(&mut self, date: &str, state: ClockState) {
+        let system = SystemDate { date: parse_utc(date).unwrap(), state };
+        let note = self.account.exact_note(self.now);
+        let start = Start { mono: Mono(0), system, boot_id: 0, uptime_millis: 0 };
+        self.calendar = self.calendar.resume(self.now, start).1;
+        self.now = self.calendar.deadline_at(system.date);
+        self.account = Account::default();
+        self.account.set_calendar(Arc::new(self.calendar.clone()));
+        self.account.open(Some(BudgetConfig { bytes: 20_000_000, renews: 1 }), note.as_deref(), self.now);
+    }
+
+    fn set_clock(&mut self, date: &str) {
+        let system = SystemDate { date: parse_utc(date).unwrap(), state: ClockState::Confirmed };
+        self.now = self.now.plus_secs(1);
+        self.calendar = self.calendar.observe(system, self.now).unwrap();
+        self.account.set_calendar(Arc::new(self.calendar.clone()));
+    }
+
+    fn pass(&mut self, days: u64, sent: u64, received: u64) -> DataUsage {
+        self.now = self.now.plus_secs(days * 86_400);
+        self.account.advance(self.now);
+        self.account.count(WireBytes { sent, received }, 0);
+        self.account.usage(self.now)
+    }
+}
+
+#[test]
+fn a_lengthened_period_goes_on_after_a_boot_without_a_clock() {
+    let mut machine = Machine::default();
+    machine.boot("2027-01-01", ClockState::Unsynchronized);
+    machine.set_clock("2027-04-10");
+    assert_eq!(machine.pass(40, 5_000, 0).period_ms / DAY_MILLIS, 52);
+    machine.boot("2027-01-01", ClockState::Unsynchronized);
+    assert_eq!(machine.pass(0, 0, 0).period_bytes, 5_000);
+    assert_eq!(machine.pass(13, 0, 0).period_bytes, 0);
+}
+
+#[test]
+fn a_renewal_by_a_wrong_date_at_the_boot_is_undone_and_one_by_downtime_is_not() {
+    for (truth, bytes, ends) in [("2027-04-12", 5_300, "2027-05-01"), ("2027-05-19", 300, "2027-06-01")] {
+        let mut machine = Machine::new("2027-04-01");
+        machine.pass(10, 5_000, 0);
+        machine.boot("2027-05-28", ClockState::Unknown);
+        machine.pass(0, 300, 0);
+        machine.boot("2027-05-29", ClockState::Unknown);
+        machine.set_clock(truth);
+        let usage = machine.pass(0, 0, 0);
+        assert_eq!((usage.period_bytes, usage.period_ends), (bytes, parse_utc(ends).map(|date| date.0)));
+    }
+}
+
+#[test]
+fn the_forecast_ends_at_the_budget_unless_what_is_never_held_goes_beyond() {
+    for (sent, received, high, forecast) in [(9, 1, 0, 20), (0, 10, 0, 30), (10, 0, 10, 30), (23, 0, 0, 69)] {
+        let mut machine = Machine::new("2027-04-01");
+        machine.account.spend(0, high * 1_000_000);
+        assert_eq!(
+            machine.pass(10, sent * 1_000_000, received * 1_000_000).forecast_bytes,
+            forecast * 1_000_000
+        );
+    }
+}
+
+#[test]
+fn the_forecast_keeps_its_rate_when_the_day_of_renewal_changes() {
+    let mut machine = Machine::new("2027-04-01");
+    machine.pass(10, 1_000_000, 0);
+    machine.account.open(Some(BudgetConfig { bytes: 20_000_000, renews: 21 }), None, machine.now);
+    assert_eq!(machine.pass(0, 0, 0).forecast_bytes, 2_000_000);
+}
+
+#[test]
+fn notes_get_rarer_as_a_flood_goes_beyond_the_budget() {
+    let mut rig = Rig::new();
+    rig.pass(1, 1_000_000_000);
+    (0..1_000).for_each(|_| rig.pass(1, 30_000));
+    assert!(rig.notes < 60, "{} notes", rig.notes);
 }

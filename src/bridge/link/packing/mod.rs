@@ -271,11 +271,12 @@ impl Packer {
         let queue = &self.queues[priority as usize];
         let next = queue.unsent(0).filter(|_| self.is_due(priority, limits, now))?.message.size() as usize;
         let most = self.size.bytes_max().min(2 * self.target(priority, limits));
-        let is_first_piece = next > most && queue.offset() == 0 && self.receipts.is_none();
+        let repeated = if self.will_restart(priority, now) { queue.offset() } else { 0 };
+        let is_first_piece = next > most && queue.offset() == repeated && self.receipts.is_none();
         Some(if is_first_piece {
             next + next / PIECES_OVERHEAD_PART
         } else {
-            most.min(queue.unsent_amount().1)
+            most.min(queue.unsent_amount().1 + repeated)
         } as u64)
     }
 

@@ -53,13 +53,12 @@ impl Packer {
         if !self.is_due(priority, limits, now.mono) {
             return None;
         }
+        if self.will_restart(priority, now.mono) {
+            self.queues[priority as usize].restart();
+        }
         let (target, queue) = (self.target(priority, limits), &mut self.queues[priority as usize]);
         let in_flight = queue.sent().len();
         let sequence = self.receipts.as_mut().map(|receipts| receipts.stream_mut(priority).next(in_flight));
-        let is_old = in_flight == 0 && now.mono.millis_since(queue.acknowledged_at) > PIECES_KEPT_MILLIS;
-        if is_old && sequence.is_none() {
-            queue.restart();
-        }
         let mut unsent = Unsent { queue, priority, hold: limits.hold, mapper, outbox, now: now.wall };
         let (via, time) = (self.via.clone(), unsent.date_for_expiry());
         let sequence = sequence.map(|sequence| Sequence { last: self.last.is_some(), ..sequence });
@@ -70,6 +69,13 @@ impl Packer {
         }
         let pack = unsent.pack(&head, &mut self.size, target);
         pack.map(Made::Pack).or_else(|| unsent.piece(&head, target, self.size.bytes_max()))
+    }
+
+    /// A message in pieces starts again with the next pack, since the unpacker may have forgotten them.
+    pub(super) fn will_restart(&self, priority: Priority, now: Mono) -> bool {
+        let queue = &self.queues[priority as usize];
+        let is_old = now.millis_since(queue.acknowledged_at) > PIECES_KEPT_MILLIS;
+        is_old && queue.sent().len() == 0 && self.receipts.is_none()
     }
 
     /// The message that carries `pack`, without a tag.

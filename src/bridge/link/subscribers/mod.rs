@@ -203,7 +203,12 @@ impl Subscribers {
     /// What [`peek`](Self::peek) showed is in flight.
     #[inline]
     pub(super) fn sent(&mut self) {
-        self.tries.iter_mut().for_each(|tries| tries.sent());
+        self.tries.iter_mut().for_each(|tries| tries.advance());
+    }
+
+    /// What [`peek`](Self::peek) showed while [holding](Self::is_holding) is left out of this round.
+    pub(super) fn skip(&mut self) {
+        self.tries.iter_mut().for_each(|tries| tries.advance());
     }
 
     /// An operator wants the next tries now.

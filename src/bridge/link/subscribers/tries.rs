@@ -128,8 +128,8 @@ impl Tries {
         }
     }
 
-    /// What [`peek`](Self::peek) showed is in flight.
-    pub(super) fn sent(&mut self) {
+    /// What [`peek`](Self::peek) showed has had its turn.
+    pub(super) fn advance(&mut self) {
         if self.has_begun() && self.alarms.pop_front().is_none() {
             self.round.pop_front();
         }

@@ -41,6 +41,8 @@ use priority_queue::PriorityQueue;
 /// Most tags between the oldest delivery and the newest one in flight: central brokers name them with 16
 /// bits.
 const SPREAD_MAX: u64 = 60_000;
+/// So many tags may be used while a delivery that has an older one is held back.
+const HELD_SPREAD_MAX: usize = 4_096;
 /// By so many messages the window may grow while some are quarantined.
 pub(crate) const QUARANTINED_MAX: u16 = 1_024;
 
@@ -198,6 +200,11 @@ impl Window {
     pub(crate) fn show_above(&mut self, priority: Priority) -> bool {
         self.overtaker = self.first_above(priority);
         self.shown().is_some_and(|entry| self.overtaker.is_some() && self.has_room_for(entry))
+    }
+
+    /// `entry` must be resent now: it keeps its tag, and those that overtake it would run out of tags.
+    pub(crate) fn is_short_of_tags_for(&self, entry: &Entry) -> bool {
+        entry.first_sequence > 0 && self.slots.len() > HELD_SPREAD_MAX
     }
 
     #[inline]
