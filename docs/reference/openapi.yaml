@@ -1126,13 +1126,14 @@ components:
     BridgeDetails:
       description: "All that is known of one bridge."
       type: "object"
-      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s", "dropped_topics", "rules", "links"]
+      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s", "usage", "dropped_topics", "rules", "links"]
       properties:
         name: {"description": "From the configuration.", "type": "string"}
         ledger: {"description": "Messages since the start.", "$ref": "#/components/schemas/Terms"}
         oldest_ms: {"description": "Age of the oldest message that is to be sent.", "type": ["integer", "null"]}
         backlog_per_s: {"description": "How fast the backlog grows; negative if it shrinks. `null`: offline, or not known yet.", "type": ["number", "null"]}
         drain_s: {"description": "When the backlog is sent if it goes on like this. `null`: it does not shrink.", "type": ["integer", "null"]}
+        usage: {"description": "What a carrier counts for it. `null`: it is no longer in the configuration.", "anyOf": [{"$ref": "#/components/schemas/DataUsage"}, {"type": "null"}]}
         dropped_topics: {"description": "The topic of the last dropped message, by cause.", "type": "object", "additionalProperties": {"type": "string"}}
         rules: {"description": "The `out` rules and then the `in` rules, each in the order of the configuration.", "type": "array", "items": {"$ref": "#/components/schemas/RuleView"}}
         links: {"description": "One for each central broker; none for a bridge that was removed.", "type": "array", "items": {"$ref": "#/components/schemas/LinkDetails"}}
@@ -1147,7 +1148,7 @@ components:
     BridgeStatus:
       description: "One bridge, with all its queues and central brokers."
       type: "object"
-      required: ["name", "filters", "ledger", "dropped_topics", "in_memory", "set_aside", "no_rule", "oldest_ms", "retained_deletions_missed"]
+      required: ["name", "filters", "ledger", "dropped_topics", "in_memory", "set_aside", "no_rule", "oldest_ms", "retained_deletions_missed", "awaits_unpacker"]
       properties:
         name: {"description": "From the configuration. A removed bridge is listed while messages wait for it, or if it has dropped some.", "type": "string"}
         filters: {"description": "The local filters of its `out` rules.", "type": "array", "items": {"type": "string"}}
@@ -1158,16 +1159,18 @@ components:
         no_rule: {"description": "Waiting messages that no rule matches any more.", "anyOf": [{"$ref": "#/components/schemas/NoRule"}, {"type": "null"}]}
         oldest_ms: {"description": "Age of the oldest of the other waiting messages.", "type": ["integer", "null"]}
         retained_deletions_missed: {"description": "Deletions of retained messages that may never reach the central broker.", "type": "integer"}
+        awaits_unpacker: {"description": "Packing was turned off, and the unpacker has not confirmed that it has sent all its retained values.", "type": "boolean"}
     BridgeView:
       description: "A bridge in the overview."
       type: "object"
-      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s"]
+      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s", "usage"]
       properties:
         name: {"description": "From the configuration.", "type": "string"}
         ledger: {"description": "Messages since the start.", "$ref": "#/components/schemas/Terms"}
         oldest_ms: {"description": "Age of the oldest message that is to be sent.", "type": ["integer", "null"]}
         backlog_per_s: {"description": "How fast the backlog grows; negative if it shrinks. `null`: offline, or not known yet.", "type": ["number", "null"]}
         drain_s: {"description": "When the backlog is sent if it goes on like this. `null`: it does not shrink.", "type": ["integer", "null"]}
+        usage: {"description": "What a carrier counts for it. `null`: it is no longer in the configuration.", "anyOf": [{"$ref": "#/components/schemas/DataUsage"}, {"type": "null"}]}
     BrokerShare:
       description: "One of several central brokers."
       type: "object"
@@ -1175,6 +1178,25 @@ components:
       properties:
         name: {"description": "Its name. Empty: the only broker of the bridge until lately.", "type": "string"}
         weight: {"description": "Its weight.", "type": "integer"}
+    BudgetHold:
+      description: "See `BudgetStatus::held`."
+      type: "object"
+      required: ["age_ms", "only_low", "next_bytes"]
+      properties:
+        age_ms: {"description": "For so long messages have waited for the budget. Outages do not count.", "type": "integer"}
+        only_low: {"description": "Normal priority is not held.", "type": "boolean"}
+        next_bytes: {"description": "What the next message or pack is expected to cost.", "type": "integer"}
+    BudgetStatus:
+      description: "The data budget of a bridge in this period."
+      type: "object"
+      required: ["bytes", "granted_bytes", "saved_bytes", "fixed_bytes", "pack_delay_ms", "held"]
+      properties:
+        bytes: {"description": "From the configuration.", "type": "integer"}
+        granted_bytes: {"description": "What operators have added for this period.", "type": "integer"}
+        saved_bytes: {"description": "What messages of normal priority may use now.", "type": "integer"}
+        fixed_bytes: {"description": "Set aside for the fixed costs of the rest of the period.", "type": "integer"}
+        pack_delay_ms: {"description": "A message may wait so much longer for a pack than `pack.within` says.", "type": "integer"}
+        held: {"description": "Set while the budget holds messages of this link back.", "anyOf": [{"$ref": "#/components/schemas/BudgetHold"}, {"type": "null"}]}
     CertificateView:
       description: "A certificate in a file of a bridge."
       type: "object"
@@ -1242,6 +1264,19 @@ components:
         disconnected: {"description": "When it ended. This and the next two are `null` while it is open.", "type": ["integer", "null"]}
         reason: {"description": "`disconnect`, `connection_lost`, `keep_alive`, `taken_over`, `operator`, `login_ended`, `protocol`, `limit` or `closed`.", "type": ["string", "null"]}
         text: {"description": "The reason in words.", "type": ["string", "null"]}
+    DataUsage:
+      description: "IP bytes of a whole bridge, in both directions. With several central brokers each of its links shows the same count, as of that link's last turn: take the largest, never the sum."
+      type: "object"
+      required: ["today_bytes", "period_bytes", "period_received_bytes", "forecast_bytes", "period_ms", "period_left_ms", "period_ends", "budget"]
+      properties:
+        today_bytes: {"description": "Since 00:00 UTC.", "type": "integer"}
+        period_bytes: {"description": "In this period: a month from the day on which the budget renews. Without a budget, a calendar month.", "type": "integer"}
+        period_received_bytes: {"description": "Of these: from the central broker.", "type": "integer"}
+        forecast_bytes: {"description": "`period_bytes` at the end of the period, if the traffic goes on as it has.", "type": "integer"}
+        period_ms: {"description": "The length of this period.", "type": "integer"}
+        period_left_ms: {"description": "Time until it ends.", "type": "integer"}
+        period_ends: {"description": "When it ends, in milliseconds since the Unix epoch. `null`: the clock is not set.", "type": ["integer", "null"]}
+        budget: {"description": "`null`: the bridge has no `budget`.", "anyOf": [{"$ref": "#/components/schemas/BudgetStatus"}, {"type": "null"}]}
     Disk:
       description: "Space and writes of the store's disk."
       type: "object"
@@ -1297,6 +1332,13 @@ components:
         version: {"description": "Version of the program.", "type": "string"}
         started: {"description": "When the process has started.", "type": "integer"}
         clock: {"description": "See `Facts::clock`.", "type": ["string", "null"]}
+    Granted:
+      description: "The response to a grant."
+      type: "object"
+      required: ["api", "usage"]
+      properties:
+        api: {"description": "Version of the interface.", "type": "integer"}
+        usage: {"description": "The count and the budget of the bridge, with the grant.", "$ref": "#/components/schemas/DataUsage"}
     Group:
       type: "object"
       required: ["topic", "reason", "origin", "messages", "bytes", "first", "last", "detail"]
@@ -1460,7 +1502,7 @@ components:
     LinkSnapshot:
       description: "One bridge to a central broker."
       type: "object"
-      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "inbound_held", "pack", "counters"]
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "failed_stage", "rejected", "ping_interval_s", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "inbound_held", "pack", "usage", "counters"]
       properties:
         name: {"description": "From the configuration. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
         state: {"description": "Where it is on its way to the central broker.", "$ref": "#/components/schemas/LinkState"}
@@ -1472,6 +1514,9 @@ components:
         home_error: {"description": "Why the first address was not used last, for a person.", "type": ["string", "null"]}
         handovers: {"description": "Changes of the address by cause: the first one is `away`, or is `back`.", "type": "object", "additionalProperties": {"type": "integer"}}
         stage: {"description": "The step at which an attempt is or has failed. `null`: messages flow, or a connection ended that had worked.", "anyOf": [{"$ref": "#/components/schemas/LinkStage"}, {"type": "null"}]}
+        failed_stage: {"description": "The step at which the last attempt has failed. It stays while the next one is in progress.", "anyOf": [{"$ref": "#/components/schemas/LinkStage"}, {"type": "null"}]}
+        rejected: {"description": "In that attempt one side did not accept the other's password, certificate or client ID.", "type": "boolean"}
+        ping_interval_s: {"description": "With `keep_alive = \"auto\"`: the interval of pings on an idle connection, in seconds, as far as it is found.", "type": ["integer", "null"]}
         next_attempt: {"description": "When the next attempt starts, in milliseconds since the Unix epoch; `null` when no pause is on.", "type": ["integer", "null"]}
         refused_filters: {"description": "Filters of `in` rules that the central broker rejects.", "type": "array", "items": {"type": "string"}}
         remarks: {"description": "What an operator should know about the central broker; sentences for a person.", "type": "array", "items": {"type": "string"}}
@@ -1498,6 +1543,7 @@ components:
         no_subscribers: {"description": "Set if the last acknowledgement was PUBACK 0x10.", "anyOf": [{"$ref": "#/components/schemas/NoSubscribers"}, {"type": "null"}]}
         inbound_held: {"description": "Set if a message of an `in` rule has found no room here for seconds.", "anyOf": [{"$ref": "#/components/schemas/InboundHeld"}, {"type": "null"}]}
         pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}
+        usage: {"description": "What the bridge has sent and received as a carrier counts it, and its budget.", "$ref": "#/components/schemas/DataUsage"}
         counters: {"description": "All that the connection has counted since it was configured.", "$ref": "#/components/schemas/LinkCounters"}
     LinkStage:
       description: "A step of an attempt to reach the central broker."
@@ -1715,7 +1761,7 @@ components:
         detail: {"description": "What was refused; empty if the cause is enough.", "type": "string"}
         first: {"description": "The first time, in milliseconds since 1970.", "type": "integer"}
         last: {"description": "When it last happened, in milliseconds since 1970.", "type": "integer"}
-        ended: {"description": "When a later login of the client was accepted, which ended this; `null`: none was.", "type": ["integer", "null"]}
+        ended: {"description": "When it ended, by an accepted login or by a change of the ACL; `null`: it has not.", "type": ["integer", "null"]}
         count: {"description": "How many times it happened.", "type": "integer"}
         text: {"description": "What happened: a sentence.", "type": "string"}
         hint: {"description": "What to do about it.", "type": "string"}
