@@ -61,6 +61,7 @@ http = "127.0.0.1:9883"
 name = "datacenter"
 url = "mqtt://127.0.0.1:1"
 client_id = "gateway-17"
+budget = { bytes = "20MB" }
 out = [{ filter = "sensors/#" }]
 
 [[bridge]]

@@ -167,7 +167,8 @@ fn code(path: &Path) -> String {
 /// What the test's gateway has for an argument of a command.
 fn value(command: &str, argument: &str) -> &'static str {
     match (command, argument) {
-        ("queue retry", _) => "dc",
+        (_, "amount") => "5MB",
+        ("queue retry" | "bridge grant", _) => "dc",
         ("queue move", "queue") => "dead-letters",
         ("store backup", _) => "backup.db",
         ("passwd", "file") => "passwords",
@@ -242,7 +243,7 @@ fn every_command_that_a_remedy_prints_runs() {
     let flags = ["--name", "a", "--listen", "mqtts://127.0.0.1:1", "--user", "pump", "--no-test"];
     let done = init(
         folder.path(),
-        &[&flags[..], &["--upstream", &central, "--upstream-user", "none"]].concat(),
+        &[&flags[..], &["--upstream", &central, "--upstream-user", "none", "--budget", "20"]].concat(),
         "secret\n",
     );
     assert!(done.status.success(), "{}", said(&done));
