@@ -217,6 +217,9 @@ impl Link {
     pub fn handle_timeout(&mut self, now: Now) {
         self.discount_unread(now.mono);
         self.resume_at.take_if(|at| *at <= now.mono);
+        if !self.has_in_flight() {
+            self.budget.drop_estimates();
+        }
         self.budget.refresh(self.connector.is_up(), now);
         self.packer.iter_mut().for_each(|packer| packer.handle_timeout(now.mono));
         if let Some((cause, why)) = self.connector.handle_timeout(&self.config, now.mono) {

@@ -161,6 +161,14 @@ impl Budget {
         self.store_note(&mut account, outbox, now);
     }
 
+    /// Nothing is in flight, so what is left of the estimates was too much. The driver's last report may have
+    /// come before the last acknowledgement, and then has left it.
+    pub(super) fn drop_estimates(&mut self) {
+        if self.unreported > 0 {
+            self.account.lock().count(WireBytes::default(), std::mem::take(&mut self.unreported));
+        }
+    }
+
     /// Whether a message or a pack of so many bytes may leave now. If not, its priority waits.
     #[inline(never)]
     pub(super) fn allows(&mut self, priority: Priority, bytes: u64, now: Now) -> bool {

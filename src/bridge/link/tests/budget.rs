@@ -88,3 +88,21 @@ fn a_held_message_that_has_a_tag_is_resent_before_the_tags_run_out() {
     let sent: Vec<_> = sent.collect();
     assert_eq!((sent.len(), sent.iter().position(|topic| topic == "low")), (4_201, Some(4_096)));
 }
+
+#[test]
+fn an_estimate_that_was_too_high_is_given_back_though_the_last_bytes_came_before_the_acknowledgement() {
+    let saved = |payload: &[u8]| {
+        let mut link = attached(with_budget(3_000_000));
+        bring_up(&mut link, 0);
+        deliver_as(&mut link, Priority::Normal, "reading", payload, 0);
+        let Some(Order::Send(out)) = link.poll_send(at(0)) else { panic!("it is held") };
+        link.handle_sent();
+        use_up(&mut link, 100, 0);
+        link.handle_outcome(Outcome::Acknowledged(out.tag.unwrap()), at(0));
+        link.handle_timeout(at(SECOND));
+        let mut snapshot = LinkSnapshot::default();
+        link.report(&mut snapshot, at(SECOND));
+        snapshot.usage.budget.unwrap().saved_bytes
+    };
+    assert_eq!(saved(&[7; 10_000]), saved(b"x"));
+}
