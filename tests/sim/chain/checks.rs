@@ -75,7 +75,7 @@ impl World {
         let pause = pause + if has_receipts { RECEIPT_PAUSE } else { 0 };
         let (healthy_at, allowed) = (self.net.now, RECOVERY + pause + 3 * self.ideal_drain());
         self.come_to_rest()?;
-        // forwarding.md: a message that was rejected may be in quarantine for a while.
+        // forwarding-details.md, "Dead letters": a rejected message may be retried for minutes.
         let arrivals = self.model.messages.iter().filter(|message| !message.was_rejected);
         let arrivals = arrivals.filter(|message| !self.may_wait_long(message));
         match arrivals.max_by_key(|message| message.arrived_at) {
@@ -157,7 +157,7 @@ impl World {
             self.check_headlines()?;
             let statuses =
                 self.gateways.iter().filter_map(|one| Some(one.process.as_ref()?.overview(&self.net)));
-            // forwarding.md: a rejected message with nothing behind it waits for the next one.
+            // forwarding-details.md: a rejected message with nothing behind it waits for the next one.
             let may_wait =
                 self.model.owed().filter(|(_, one)| one.kind == Kind::Forbidden && one.was_rejected).count()
                     as u64;
@@ -252,7 +252,8 @@ impl World {
         if self.setup.protocol() != Protocol::Mqtt || self.compare_retained()?.is_none() {
             return Ok(());
         }
-        // packs.md: receipts leave no old value. forwarding.md: a lost session may take an hour.
+        // packs.md: receipts leave no old value.
+        // forwarding-details.md, "Retained values": a lost session may take an hour.
         if self.setup.receipts
             && self.setup.unpacker.is_some()
             && self.forgot_at.is_none()
