@@ -19,6 +19,7 @@ mod store;
 use tidegate_access::{RuleSet, Users};
 use tidegate_broker::AccessRules;
 use tidegate_model::limits::{CONNECTION_BYTES, SESSION_BYTES, WHOLE_DISK};
+use tidegate_model::selector::Selector;
 use tidegate_model::{ConnId, Durability, Limits, Protocol, Recovered, TopicRule};
 
 use loads::Load;
@@ -137,6 +138,23 @@ fn all_kinds_together_stay_within_the_sum() {
     let fixed = 2_000 * SESSION_BYTES + 500 * CONNECTION_BYTES;
     assert!(parts + fixed <= limits().memory_worst_case());
     assert_within(rig, parts);
+}
+
+#[test]
+fn a_selector_of_any_shape_counts_for_the_memory_that_it_takes() {
+    let repeated = |part: &str| part.repeat(4_000 / part.len());
+    for text in [
+        "a".to_owned(),
+        "kind = 'alarm' AND level > 3".to_owned(),
+        format!("a{}>1", repeated("+a")),
+        format!("{}a", repeated("''<'b'OR ")),
+        format!("a IN ({}'')", repeated("'b',")),
+        format!("{}a", repeated("a LIKE '%b_c%' OR ")),
+    ] {
+        let selector = Box::new(Selector::parse(&text).expect("it is valid"));
+        let (stated, memory) = (selector.memory() as u64, memory_of(selector));
+        assert!(memory <= stated, "{memory} bytes, {stated} are stated: {text}");
+    }
 }
 
 #[test]

@@ -40,6 +40,7 @@ mod tests;
 
 use std::fmt;
 
+use crate::memory::heap_bytes;
 pub use crate::message::fields::{Field, Fields};
 use like::Pattern;
 
@@ -151,7 +152,11 @@ impl Selector {
 
     /// Memory that it takes, in bytes, at most.
     pub fn memory(&self) -> usize {
-        self.text.len() * (1 + size_of::<Op>())
+        // Each step has a byte of the text. Only a name can be too short to cover its allocation too.
+        let names =
+            self.program.iter().map(|op| if let Op::Field(name) = op { heap_bytes(name.len()) } else { 0 });
+        let own = [size_of::<Self>(), self.text.len(), self.text.len() * size_of::<Op>()];
+        own.into_iter().map(heap_bytes).chain(names).sum()
     }
 }
 
