@@ -119,6 +119,8 @@ pub(crate) struct RateProbe {
     lowered_at: Option<Mono>,
     /// The last acknowledgement since then.
     acknowledged_at: Option<Mono>,
+    /// The broker took nothing when the rate was lowered last.
+    has_stalled: bool,
     /// The rate before it was lowered, until the lower one has worked for a while.
     before: Option<f64>,
     recent: Recent,
@@ -192,7 +194,8 @@ impl RateProbe {
     /// Nothing is held back until the broker gets too much again.
     pub(crate) fn forget(&mut self) {
         let (recent, acknowledged_at) = (std::mem::take(&mut self.recent), self.acknowledged_at);
-        *self = Self { recent, acknowledged_at, sent_at: self.sent_at, ..Self::default() };
+        let (sent_at, has_stalled) = (self.sent_at, self.has_stalled);
+        *self = Self { recent, acknowledged_at, sent_at, has_stalled, ..Self::default() };
     }
 
     /// The broker's rate limit is exceeded.
@@ -203,8 +206,12 @@ impl RateProbe {
             return;
         }
         self.before = self.before.or(Some(self.rate.unwrap_or(RATE_MAX)));
+        // A silent loss shows late, so the first looks like a stall. The next one, behind a slow start that
+        // was acknowledged, shows a rate.
+        let lost_at = if self.has_stalled { self.sent_at } else { now };
         let has_acknowledged =
-            self.acknowledged_at.take().is_some_and(|at| now.millis_since(at) <= ACKNOWLEDGED_MILLIS);
+            self.acknowledged_at.take().is_some_and(|at| lost_at.millis_since(at) <= ACKNOWLEDGED_MILLIS);
+        self.has_stalled = !has_acknowledged;
         let (rate, phase) = match has_acknowledged {
             true => (self.lower(now).max(RATE_MIN), Phase::Steady),
             false => (self.rate.map_or(FIRST_MIN, |rate| rate.min(FIRST_MIN)), Phase::Stalled),
@@ -415,6 +422,19 @@ mod tests {
             );
         }
         assert!(speed_up(&mut probe, Mono(600 * SECOND)) <= Mono(601 * SECOND));
+    }
+
+    #[test]
+    fn a_loss_that_shows_late_begins_the_slow_start_only_once() {
+        let mut probe = RateProbe::default();
+        let limits = [1, 2].map(|round| {
+            let burst = Mono(round * 60 * SECOND);
+            probe.sent(burst);
+            (0..20).for_each(|_| probe.acknowledged(burst));
+            probe.too_much(burst.plus_millis(2 * ACKNOWLEDGED_MILLIS));
+            probe.limit()
+        });
+        assert_eq!(limits, [None, Some(19.0)]);
     }
 
     #[test]
