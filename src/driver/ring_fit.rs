@@ -43,7 +43,7 @@ pub(crate) fn fit_to_ring(settings: &mut Settings, ring_bytes: u64) -> Vec<Strin
     let store = settings.store_path.display();
     let warning = |(key, most): (String, u64)| {
         format!(
-            "{key} is lowered to {}: the store's file has a ring of {}, which it keeps. For larger messages set store.ring, stop the gateway, write a \
+            "{key} is lowered to {}: the store's file has a write-ahead log of {}, which it keeps. For larger messages set store.ring, stop the gateway, write a \
              copy with `tidegate store backup COPY`, and put that in the place of {store}",
             bytes(most),
             bytes(ring_bytes)
@@ -58,7 +58,7 @@ fn lacks_disk(limits: &Limits) -> Option<String> {
     let least = limits.ring_bytes + 2 * (limits.ring_bytes + limits.store_queue_bytes_max);
     let most = limits.disk_bytes_max.filter(|most| *most < least)?;
     Some(format!(
-        "store.disk_max is {}, which leaves hardly any room for messages beside a ring of {}: set it to {} at least",
+        "store.disk_max is {}, which leaves hardly any room for messages beside a store.ring of {}: set it to {} at least",
         bytes(most),
         bytes(limits.ring_bytes),
         bytes(least)

@@ -50,7 +50,7 @@ pub enum StoreError {
     #[error("the store's file is damaged: {0}")]
     Damaged(String),
     /// A batch or a message is larger than the ring can ever take.
-    #[error("a batch of {bytes} bytes is larger than the write-ahead ring takes at once ({max} bytes)")]
+    #[error("a batch of {bytes} bytes is larger than the write-ahead log takes at once ({max} bytes)")]
     BatchTooLarge {
         /// Its encoded size.
         bytes: u64,

@@ -151,7 +151,7 @@ fn store(out: &mut String, status: &Status) {
     let room = store.room_bytes.map_or_else(String::new, |room| format!(", room for {}", bytes(room)));
     let full = if store.capacity == StoreCapacity::Full { ", FULL" } else { "" };
     let text = format!(
-        "{} on disk{full}{room}, ring {} of {}, {} checkpoints",
+        "{} on disk{full}{room}, write-ahead log {} of {}, {} checkpoints",
         bytes(store.file_bytes),
         bytes(store.ring_used_bytes),
         bytes(store.ring_size_bytes),

@@ -425,7 +425,7 @@ impl Limits {
             ("read buffers", self.read_buffers_memory_max()),
             ("waiting for the store", self.store_queue_bytes_max),
             ("pending acknowledgements", self.answers_bytes_max()),
-            ("write-ahead ring (its messages)", self.ring_bytes * 2),
+            ("write-ahead log (its messages)", self.ring_bytes * 2),
             ("store page cache", self.store_cache_bytes + self.backlogs.len() as u64 * BACKLOG_BYTES),
             ("store read cache", self.read_caches_bytes()),
             ("passwords being checked", self.hash_memory_bytes_max + logins),

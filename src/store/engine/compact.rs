@@ -113,7 +113,7 @@ fn switch_files(
         let worker = worker.lock().unwrap_or_else(PoisonError::into_inner);
         let writer = worker.as_ref().map(|worker| &worker.writer);
         let writer = writer.ok_or_else(|| StoreError::Options("the store was closed".to_owned()))?;
-        let failed = "copy its ring";
+        let failed = "copy its write-ahead log";
         copy_ring(&*shared.media, &**successor, superblock.ring_bytes, writer.needed())
             .map_err(StoreError::io(failed))?;
         successor.sync_data().map_err(StoreError::io(failed))?;

@@ -186,7 +186,7 @@ fn has_room(path: &Path, bytes_max: Option<u64>, stored: u64, settings: &Setting
 
 fn no_room(path: &Path, stored: u64) -> StoreError {
     StoreError::Options(format!(
-        "the disk of {} is full, and nothing was replaced: make room for {} MiB and a ring. The files that a \
+        "the disk of {} is full, and nothing was replaced: make room for {} MiB and store.ring. The files that a \
          restore replaces are kept, so move them to another disk first",
         path.display(),
         ((stored + stored / 2) >> 20) + 1

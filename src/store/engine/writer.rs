@@ -320,7 +320,7 @@ impl Writer {
         if !self.encoder.is_empty() {
             let (shared, backlogs) = (&self.shared, &self.backlogs);
             let written = self.ring.append(&mut self.encoder, || backlogs.wait_for_space(shared));
-            let bytes = written.map_err(StoreError::io("write its ring"))?;
+            let bytes = written.map_err(StoreError::io("write its write-ahead log"))?;
             add(&counters.ring_syncs, 1);
             add(&counters.ring_bytes, bytes);
             self.shared.head.store(self.ring.head(), Ordering::Release);

@@ -375,7 +375,7 @@ impl Replay<'_> {
                 tracing::error!(
                     queue = id.0,
                     at_least = lost,
-                    "messages of a queue are lost in the damaged ring"
+                    "messages of a queue are lost in the damaged write-ahead log"
                 );
             }
             messages = messages.max(lost);

@@ -53,7 +53,8 @@ pub(crate) fn copy_readable(
     let lenient = Lenient(source.clone());
     let superblock = newest_superblock(&**source, &lenient)?;
     crate::cold::create::create_as(target, superblock, settings)?;
-    copy_ring(&lenient, &**target, superblock.ring_bytes).map_err(StoreError::io("copy its ring"))?;
+    copy_ring(&lenient, &**target, superblock.ring_bytes)
+        .map_err(StoreError::io("copy its write-ahead log"))?;
     let mut pages = Pages::open(source, superblock.cold_at())?;
     pages.find_lost(&kinds());
     let cold = crate::cold::create::open_for_copy(target, settings)?;

@@ -170,7 +170,9 @@ impl Ring {
         mut each: impl FnMut(Lsn, Bytes) -> Result<(), StoreError>,
     ) -> Result<u64, StoreError> {
         let mut records = 0;
-        while let Some((epoch, body)) = self.read_at(self.head).map_err(StoreError::io("read its ring"))? {
+        while let Some((epoch, body)) =
+            self.read_at(self.head).map_err(StoreError::io("read its write-ahead log"))?
+        {
             let len = frame_bytes(body.len());
             each(self.head, body)?;
             self.marks.push_back(Point { lsn: self.head, epoch });

@@ -56,7 +56,7 @@ impl Damage {
 
     fn sentence(self) -> &'static str {
         match self {
-            Self::Ring => "A part of the store's write-ahead ring is damaged.",
+            Self::Ring => "A part of the store's write-ahead log is damaged.",
             Self::File => "The store's file was damaged and was set aside; a new one has what could be read.",
             Self::Backlog => {
                 "A backlog file was damaged and was set aside; a new one has what could be read."
