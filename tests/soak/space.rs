@@ -85,7 +85,6 @@ fn slow_beside_fast((gateway, file): Setup) {
     let count = large.unwrap_or(100_000);
     let backlog_mib: u64 =
         parameter("TIDEGATE_SOAK_BACKLOG_MIB").unwrap_or(if large.is_some() { 100 } else { 24 });
-    let fast_bytes: usize = parameter("TIDEGATE_SOAK_FAST_BYTES").unwrap_or(1024);
     leave_session(&gateway, "soak-slow", "slow/#");
     leave_session(&gateway, "soak-fast", "fast/#");
     let mut publisher = Wire::open(gateway.address(), "soak-publisher", true).unwrap();
@@ -96,7 +95,7 @@ fn slow_beside_fast((gateway, file): Setup) {
     let (mut fast, mut fast_sent, mut round) = (Order::default(), 0, 0);
     let mut worst = (0.0, 0, 0);
     while fast_sent < count {
-        publisher.publish("fast/1", fast_sent..fast_sent + ROUND, fast_bytes, 1000).unwrap();
+        publisher.publish("fast/1", fast_sent..fast_sent + ROUND, 1024, 1000).unwrap();
         publisher.publish("slow/1", slow_sent..slow_sent + SLOW_PER_ROUND, 1024, 1000).unwrap();
         fast_sent += ROUND;
         slow_sent += SLOW_PER_ROUND;

@@ -100,7 +100,7 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Tally, String> {
 }
 
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Tally {
-    seeds::on_all_cores(seeds.map(|seed| (seed, ())), || true, |seed, ()| run(seed, None))
+    seeds::on_all_cores(seeds.map(|seed| (seed, ())), |seed, ()| run(seed, None))
 }
 
 #[test]

@@ -74,19 +74,18 @@ pub fn catch<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
 /// Runs a simulation whose checks panic.
 pub fn run_all(seeds: impl Iterator<Item = u64> + Send, run: impl Fn(u64) -> Tally + Sync) -> Tally {
     let one = |seed, ()| catch(|| Ok(run(seed))).map_err(|what| format!("seed {seed}: {what}"));
-    on_all_cores(seeds.map(|seed| (seed, ())), || true, one)
+    on_all_cores(seeds.map(|seed| (seed, ())), one)
 }
 
-/// Runs the seeds while `goes_on`, and until [`FAILURES_MAX`] of them have failed.
+/// Runs the seeds until [`FAILURES_MAX`] of them have failed.
 pub fn on_all_cores<T>(
     seeds: impl Iterator<Item = (u64, T)> + Send,
-    goes_on: impl Fn() -> bool + Sync,
     run: impl Fn(u64, T) -> Result<Tally, String> + Sync,
 ) -> Tally {
     let seeds = Mutex::new(seeds);
     let results = Mutex::new((Tally::default(), vec![]));
     let next = || {
-        let is_wanted = goes_on() && results.lock().unwrap().1.len() < FAILURES_MAX;
+        let is_wanted = results.lock().unwrap().1.len() < FAILURES_MAX;
         is_wanted.then(|| seeds.lock().unwrap().next()).flatten()
     };
     let work = || {

@@ -22,8 +22,6 @@ mod work;
 mod worker;
 mod world;
 
-use std::time::{Duration, Instant};
-
 use action::{Step, Theme};
 use run::{STEPS, run, seed};
 use tidegate_model::storage::Space;
@@ -41,13 +39,11 @@ const WITH_RULES: std::ops::Range<u64> = 1..31;
 const WITH_CARD: std::ops::Range<u64> = 1..31;
 /// Seeds that every run of the tests repeats with `durability.hold = "auto"`.
 const WITH_AUTO_HOLD: std::ops::Range<u64> = 1..41;
-/// The first seed of a campaign that is bounded by time, unless `TIDEGATE_SIM_SEEDS` names one.
-const CAMPAIGN_FROM: u64 = 1_000_000;
 /// One of so many seeds must catch a planted fault.
 const PLANTED_SEEDS: u64 = 300;
 
-fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() -> bool + Sync) -> Tally {
-    on_all_cores(seeds, goes_on, |n, list| seed(n, list, Planted::default()))
+fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send) -> Tally {
+    on_all_cores(seeds, |n, list| seed(n, list, Planted::default()))
 }
 
 /// Each line has a seed and its kind: `devices`, `rules`, `card` or `any`. `auto` follows if a campaign has
@@ -72,7 +68,7 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
 
 #[test]
 fn seeds_that_failed_once_hold_now() {
-    let tally = all(failed_once(), || true);
+    let tally = all(failed_once());
     assert!(tally.of("runs") > 0, "no line of seeds.txt was understood");
 }
 
@@ -80,7 +76,7 @@ fn seeds_that_failed_once_hold_now() {
 fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
     let about_devices = FIXED.map(|n| (n, action::steps_about(Theme::Devices, n, STEPS)));
     let about_all = FIXED.map(|n| (n, action::steps(n, STEPS)));
-    let tally = all(about_devices.chain(about_all), || true);
+    let tally = all(about_devices.chain(about_all));
     tally.require(&[
         "power cuts during a checkpoint",
         "power cuts during recovery",
@@ -117,7 +113,7 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
 
 #[test]
 fn each_topic_keeps_what_its_rule_promises() {
-    let tally = all(WITH_RULES.map(|n| (n, steps_with_rules(n))), || true);
+    let tally = all(WITH_RULES.map(|n| (n, steps_with_rules(n))));
     tally.require(&[
         "QoS 0 kept and forwarded",
         "acknowledged early and lost",
@@ -135,13 +131,13 @@ fn what_was_promised_is_kept_while_acknowledgements_are_held_automatically() {
         1 => action::steps(n, STEPS),
         _ => action::steps_about(Theme::Devices, n, STEPS),
     };
-    let tally = all(WITH_AUTO_HOLD.map(|n| (n, action::with_auto_hold(steps(n)))), || true);
+    let tally = all(WITH_AUTO_HOLD.map(|n| (n, action::with_auto_hold(steps(n)))));
     tally.require(&["never written", "power cuts", "restarts", "redelivered"]);
 }
 
 #[test]
 fn what_was_promised_is_kept_when_the_pools_of_memory_are_used_up() {
-    let tally = all((1..21).map(|n| (n, action::with_full_pools(action::steps(n, STEPS)))), || true);
+    let tally = all((1..21).map(|n| (n, action::with_full_pools(action::steps(n, STEPS)))));
     tally.require(&["redelivered", "jobs taken"]);
 }
 
@@ -160,7 +156,7 @@ fn steps_with_card(n: u64) -> Vec<Step> {
 
 #[test]
 fn whatever_becomes_of_a_second_disk_costs_no_message() {
-    let tally = all(WITH_CARD.map(|n| (n, steps_with_card(n))), || true);
+    let tally = all(WITH_CARD.map(|n| (n, steps_with_card(n))));
     tally.require(&[
         "card: pulled out",
         "card: an older copy",
@@ -172,18 +168,12 @@ fn whatever_becomes_of_a_second_disk_costs_no_message() {
     ]);
 }
 
-/// Runs only with `TIDEGATE_SIM_SEEDS=from..to` or `TIDEGATE_SIM_SECONDS=n`. `TIDEGATE_SIM_RULES=1` adds
-/// topic rules, `TIDEGATE_SIM_CARD=1` a second disk. Multiples of 5 begin with `durability.hold = "0ms"`,
-/// other seeds with the default.
+/// Runs only with `TIDEGATE_SIM_SEEDS=from..to`. `TIDEGATE_SIM_RULES=1` adds topic rules,
+/// `TIDEGATE_SIM_CARD=1` a second disk. Multiples of 5 begin with `durability.hold = "0ms"`, other seeds with
+/// the default.
 #[test]
 fn campaign() {
-    let range = seeds_in("TIDEGATE_SIM_SEEDS");
-    let seconds = std::env::var("TIDEGATE_SIM_SECONDS").ok().map(|text| text.parse().expect("seconds"));
-    let until = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
-    if range.is_none() && until.is_none() {
-        return;
-    }
-    let seeds = range.unwrap_or(CAMPAIGN_FROM..u64::MAX);
+    let Some(seeds) = seeds_in("TIDEGATE_SIM_SEEDS") else { return };
     let is_set = |name| std::env::var(name).is_ok();
     let (has_rules, has_card) = (is_set("TIDEGATE_SIM_RULES"), is_set("TIDEGATE_SIM_CARD"));
     let list = |n| match (has_rules, has_card) {
@@ -193,7 +183,7 @@ fn campaign() {
         (true, true) => card::with_card(steps_with_rules(n), n),
     };
     let list = |n: u64| if n.is_multiple_of(5) { list(n) } else { action::with_auto_hold(list(n)) };
-    all(seeds.map(|n| (n, list(n))), || until.is_none_or(|until| Instant::now() < until));
+    all(seeds.map(|n| (n, list(n))));
 }
 
 #[test]
