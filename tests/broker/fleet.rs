@@ -19,7 +19,7 @@ fn gateways_with_one_configuration_forward_under_their_own_names() {
     let count = std::env::var("TIDEGATE_FLEET_GATEWAYS").ok();
     let count =
         count.map_or(GATEWAYS_DEFAULT, |text| text.parse().expect("TIDEGATE_FLEET_GATEWAYS is a number"));
-    let inventory: Vec<String> = (1..=count).map(|number| format!("site-{number:02}")).collect();
+    let inventory: BTreeSet<String> = (1..=count).map(|number| format!("site-{number:02}")).collect();
     let folder = tempfile::tempdir().unwrap();
     let files = [("passwords", DEVICE), ("datacenter.password", "secret\n")];
     let shared = files.iter().fold(SHARED.to_owned(), |text, (name, content)| {

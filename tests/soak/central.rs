@@ -1,6 +1,6 @@
 //! A central broker that refuses some messages, over real sockets and written by hand.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,7 +49,7 @@ pub struct Seen {
     /// Numbers in the order in which they were taken first, and when.
     pub taken: Vec<(u32, Instant)>,
     /// When each number came first, and how often it came.
-    pub arrivals: HashMap<u32, (Instant, u32)>,
+    pub arrivals: BTreeMap<u32, (Instant, u32)>,
     /// Bytes of every kind.
     pub bytes: u64,
     numbers: HashSet<u32>,

@@ -92,7 +92,9 @@ fn flow(name: &str, habits: Habits, count: u32, bad: &[u32]) -> f64 {
     let wait = |bad: &u32| {
         let behind = seen.taken.iter().filter(|(number, _)| (bad + 1..=bad + BEHIND).contains(number));
         let last = behind.map(|(_, at)| *at).max();
-        last.map_or(0.0, |at| at.saturating_duration_since(seen.arrivals[bad].0).as_secs_f64())
+        // After eight rejections a topic's messages are not sent any more. Then the one before counts.
+        let (_, (sent_at, _)) = seen.arrivals.range(..=bad).next_back().expect("the first one is sent");
+        last.map_or(0.0, |at| at.saturating_duration_since(*sent_at).as_secs_f64())
     };
     bad.iter().map(wait).fold(0.0, f64::max)
 }
