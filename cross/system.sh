@@ -8,7 +8,7 @@ BOOT=
 INIT=
 
 fail() {
-    journal | tail -n 20 >&2 || true
+    journal --lines 20 >&2 || true
     die "FAILED: $*"
 }
 
@@ -39,7 +39,7 @@ END
 # In the root's mounts, with the files, programs and devices of this machine.
 beside() { nsenter --target "$INIT" --mount "$@"; }
 booted() { nsenter --target "$INIT" --mount --pid --cgroup --uts --ipc --root "${CLEAN[@]}" "$@"; }
-journal() { booted journalctl --unit tidegate --no-pager --output cat; }
+journal() { booted journalctl --unit tidegate --no-pager --output cat "$@"; }
 property() { booted systemctl show --property "$1" --value tidegate; }
 
 boot() {
