@@ -24,7 +24,10 @@ use crate::kit::{Random, Tally, commands, seeds};
 const SEEDS_DEFAULT: u64 = 8;
 const PHASES: u32 = 14;
 const MESSAGES_PER_PHASE: u32 = 120;
-const RING_BYTES: u64 = 256 << 10;
+/// The least that `store.ring` allows. The space that a file keeps for deleting on a full disk follows from it.
+const RING_BYTES: u64 = 1 << 20;
+/// How far a file may exceed its bound.
+const EXCESS_BYTES_MAX: u64 = 256 << 10;
 const PUBLISHER: ConnId = ConnId(1);
 const TOPICS: [&str; 6] = ["bulk", "bulk", "bulk", "plain", "plain", "alarm"];
 /// Names and topics. The last one's session ends with its connection.
@@ -90,13 +93,13 @@ fn draw_limits(random: &mut Random) -> Limits {
     };
     let queue_rules = CONSUMERS[..DASHBOARD].iter().map(|(name, _)| rule(name)).collect();
     let disk_part = if random.chance(2) { 100 } else { 50 + random.below(40) as u8 };
-    let disk_bytes_max = Some((3 << 20) + random.below(2 << 20));
+    let disk_bytes_max = Some((4 << 20) + random.below(2 << 20));
     Limits {
         queue_rules,
         topic_rules: vec![TopicRule { filter: "bulk".into(), durability: Durability::Sync, disk_part }],
         backlogs: vec![BacklogFile { name: "card".into(), path: "/card/backlog.db".into(), disk_bytes_max }],
         stalled_sessions_give_way: random.chance(2),
-        disk_bytes_max: Some((3 << 20) + random.below(3 << 20)),
+        disk_bytes_max: Some((5 << 20) + random.below(3 << 20)),
         disk_reserve_bytes: random.below(2) << 20,
         ring_bytes: RING_BYTES,
         store_queue_bytes_max: 128 << 10,
@@ -263,7 +266,7 @@ impl Site {
         ];
         for (file, most) in files {
             assert!(
-                file.occupied_bytes() <= most.unwrap() + RING_BYTES,
+                file.occupied_bytes() <= most.unwrap() + EXCESS_BYTES_MAX,
                 "{} of {most:?}",
                 file.occupied_bytes()
             );
@@ -411,7 +414,7 @@ fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
 /// Such messages take twice their size in redb's pages, so a ring full of them needs more than the ballast.
 #[test]
 fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
-    let cases = [(17_000, RING_BYTES), (34_000, RING_BYTES), (17_000, 2 << 20), (33_000, 2 << 20)];
+    let cases = [(17_000, 256 << 10), (34_000, 256 << 10), (17_000, 2 << 20), (33_000, 2 << 20)];
     seeds::run_all(1..=24, |seed| {
         let (bytes, ring_bytes) = cases[(seed as usize - 1) / 6];
         let mut random = Random(seed);
