@@ -282,6 +282,12 @@ impl World {
         self.rig.kill_and_restart(1);
     }
 
+    /// Longer than an acknowledgement is held.
+    fn let_time_pass(&mut self) {
+        self.rig.mono = self.rig.mono.plus_millis(700);
+        self.rig.run_timers();
+    }
+
     fn step(&mut self) {
         let (p, s) = (self.dice.roll(self.publishers.len()), self.dice.roll(self.subscribers.len()));
         match self.dice.roll(100) {
@@ -335,10 +341,7 @@ impl World {
                 }
             }
             97 => self.subscribe(s),
-            98 => {
-                self.rig.mono = self.rig.mono.plus_millis(700);
-                self.rig.run_timers();
-            }
+            98 => self.let_time_pass(),
             _ => {
                 if self.dice.roll(8) == 0 {
                     self.power_cut();
@@ -369,14 +372,16 @@ impl World {
         for _ in 0..20_000 {
             self.rig.turn();
             (0..self.publishers.len()).for_each(|n| self.hear_publisher(n));
-            let mut idle = self.publishers.iter().all(|p| p.unfinished.is_empty());
+            let mut idle = true;
             for n in 0..self.subscribers.len() {
                 self.read(n, usize::MAX);
                 idle &= self.subscribers[n].todo.is_empty();
                 self.acknowledge(n);
             }
-            if idle {
+            if idle && self.publishers.iter().all(|p| p.unfinished.is_empty()) {
                 break;
+            } else if idle {
+                self.let_time_pass();
             }
         }
         self.rig.auto = false;
@@ -475,7 +480,7 @@ fn run(seed: u64) {
 /// `TIDEGATE_SEEDS=1000..2000` runs other seeds than the usual few.
 #[test]
 fn whatever_happens_nothing_acknowledged_is_lost_doubled_or_reordered() {
-    let range = std::env::var("TIDEGATE_SEEDS").unwrap_or_else(|_| "0..24".into());
+    let range = std::env::var("TIDEGATE_SEEDS").unwrap_or_else(|_| "0..32".into());
     let (from, to) = range.split_once("..").expect("from..to");
     for seed in from.parse().expect("a number")..to.parse().expect("a number") {
         run(seed);
