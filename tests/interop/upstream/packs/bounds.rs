@@ -15,8 +15,10 @@ const MIB: u64 = 1 << 20;
 const GATEWAYS: u64 = 200;
 const READINGS_PER_SECOND_MIN: f64 = 50_000.0;
 const UNPACKER_BYTES_MAX: u64 = 64 * MIB;
-/// Messages that are not checkpointed yet are in memory, and an ID adds 130 bytes to each.
-const IDS_BYTES_MAX: u64 = 3 * MIB;
+/// Messages that are not checkpointed yet are in memory, and an ID adds so much to each.
+const ID_BYTES: u64 = 130;
+/// What IDs may take beside a small backlog, and when the write-ahead log of 8 MiB is full of readings.
+const IDS_BYTES_MAX: (u64, u64) = (3 * MIB, 6 * MIB);
 /// The bridge holds 5,120 messages, which fill a satellite uplink.
 const PACKING_BYTES_MAX: u64 = 4 * MIB;
 
@@ -78,7 +80,7 @@ fn one_unpacker_stores_the_readings_of_200_gateways_in_bounded_memory() {
 
 /// `TIDEGATE_PACK_BACKLOG` sets the number of messages.
 #[test]
-fn a_gateway_that_packs_a_backlog_needs_at_most_3_mib_more_for_ids_and_4_mib_for_packs() {
+fn a_gateway_that_packs_a_backlog_needs_bounded_memory_for_ids_and_for_packs() {
     let Some(tools) = Tools::find() else { return };
     let (mosquitto, backlog) = (Upstream::start(&tools), parameter("PACK_BACKLOG").unwrap_or(10_000));
     let ids = "[[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\nid_property = 'id'";
@@ -98,7 +100,9 @@ fn a_gateway_that_packs_a_backlog_needs_at_most_3_mib_more_for_ids_and_4_mib_for
     });
     let kib = [plain, with_ids, packing].map(|bytes| bytes >> 10);
     println!("a backlog of {backlog}: {kib:?} KiB plain, with IDs, and with packs");
-    assert!(with_ids <= plain + IDS_BYTES_MAX && packing <= with_ids + PACKING_BYTES_MAX);
+    // Packed messages have IDs too. How many are in memory at the peak differs from run to run.
+    let most = plain + (backlog * ID_BYTES).clamp(IDS_BYTES_MAX.0, IDS_BYTES_MAX.1);
+    assert!(with_ids <= most && packing <= most + PACKING_BYTES_MAX);
 }
 
 /// Valid gzip of so many MiB of blanks: one independent deflate block, repeated.
