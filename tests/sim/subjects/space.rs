@@ -24,7 +24,7 @@ use crate::kit::{Random, Tally, commands, seeds};
 const SEEDS_DEFAULT: u64 = 8;
 const PHASES: u32 = 14;
 const MESSAGES_PER_PHASE: u32 = 120;
-/// The least that `store.ring` allows. The space that a file keeps for deleting on a full disk follows from it.
+/// The least that `store.ring` allows. It sets the space that a file keeps for deleting on a full disk.
 const RING_BYTES: u64 = 1 << 20;
 /// How far a file may exceed its bound.
 const EXCESS_BYTES_MAX: u64 = 256 << 10;
