@@ -12,7 +12,7 @@ use crate::cold::backlog_ids::{OWNER_KEY, Owner};
 use crate::cold::begin_write;
 use crate::cold::create::Settings;
 use crate::cold::database::catch_panic::guarded;
-use crate::cold::database::pages::Pages;
+use crate::cold::database::pages::{Pages, Slot};
 use crate::cold::filter::pending::PendingFilters;
 use crate::cold::{Cold, META, META_KEY, Meta, damaged, redb_error};
 use crate::counters::Counters;
@@ -142,7 +142,12 @@ impl Identity {
     /// Reads the identity without writing to the file. Damage is an error, never a panic.
     pub(crate) fn of(media: &Arc<dyn Media>) -> Result<Self, StoreError> {
         let superblock = crate::cold::create::read_afresh(&Lenient(media.clone()))?;
-        let (rows, _) = read_rows(&Pages::open(media, superblock.cold_at())?, META.name())?;
+        Self::in_commit(media, &superblock, Slot::Newest)
+            .or_else(|error| Self::in_commit(media, &superblock, Slot::Primary).map_err(|_| error))
+    }
+
+    fn in_commit(media: &Arc<dyn Media>, superblock: &Superblock, slot: Slot) -> Result<Self, StoreError> {
+        let (rows, _) = read_rows(&Pages::open_at(media, superblock.cold_at(), slot)?, META.name())?;
         let meta = rows.get(META_KEY.as_bytes()).and_then(|row| Meta::decode(row));
         let meta = meta.ok_or_else(|| damaged("the checkpoint's row"))?;
         let owner = rows.get(OWNER_KEY.as_bytes()).map(|row| Owner::decode(row));

@@ -9,7 +9,7 @@
 //!
 //! Bound: [`BACKLOGS_MAX`](tidegate_model::limits::BACKLOGS_MAX) files.
 
-mod file;
+pub(crate) mod file;
 mod forget;
 mod monitor;
 mod place;

@@ -22,14 +22,18 @@ use tidegate_model::testing::Random;
 
 use super::model::{Model, size};
 use super::support::{SimPlace, numbered};
+use crate::backlogs::file::{BacklogFile, Identity, fill_empty};
 use crate::backlogs::{BacklogOptions, Backlogs, ColdReader};
 use crate::cold::create::Settings;
+use crate::cold::database::pages::Pages;
+use crate::cold::{META, begin_write};
 use crate::engine::recover::{self, Opened};
 use crate::engine::writer::{Cause, Staged, Writer};
 use crate::engine::{checkpoint, loader};
 use crate::error::StoreError;
 use crate::hot::Snapshot;
 use crate::media::Media;
+use crate::media::layout::Superblock;
 use crate::media::simulated::{CutStyle, Interlude, SimMedia};
 use crate::state::Shared;
 
@@ -482,6 +486,42 @@ fn nothing_is_lost_when_the_system_drops_pages_and_says_so_once() {
     println!("{tally:?}");
     assert_eq!(tally.bad, 0);
     assert!(tally.drops > cuts / 4 && tally.left_caches > cuts / 50, "{tally:?}");
+}
+
+/// The first cut leaves only page 0 of a commit, and the second one tears that page at the next start.
+#[test]
+fn a_second_file_opens_after_a_cut_in_a_commit_and_one_in_the_recovery() {
+    let holding = |image: Vec<u8>| {
+        let card = Arc::new(SimMedia::holding(image));
+        (card.clone(), card as Arc<dyn Media>)
+    };
+    let (card, media) = holding(Vec::new());
+    fill_empty(&media, &SETTINGS, 1).unwrap();
+    let (base, serial) = (Superblock::read(&*media).unwrap().cold_at(), Identity::of(&media).unwrap().serial);
+    let (file, base) = (BacklogFile::open(media, &SETTINGS, 1).unwrap(), base as usize);
+    let mut image = card.image();
+    let access = file.cold.access().unwrap();
+    let tx = begin_write(&access).unwrap();
+    tx.open_table(META).unwrap().insert("other", &[7u8][..]).unwrap();
+    tx.commit().unwrap();
+    // Both of redb's commit slots, without the flags that make the new one the primary.
+    let slots = base + 64..base + 320;
+    image[slots.clone()].copy_from_slice(&card.image()[slots]);
+
+    let mut incomplete = 0;
+    for operations in 1..=RECOVERY_OPERATIONS {
+        let (card, media) = holding(image.clone());
+        card.cut_power_after(operations);
+        drop(BacklogFile::open(media, &SETTINGS, 1));
+        let mut image = card.image();
+        image[base..base + 4096].fill(0x5a);
+
+        let (_, media) = holding(image);
+        incomplete += u32::from(Pages::open(&media, base as u64).is_err());
+        assert_eq!(Identity::of(&media).unwrap().serial, serial);
+        assert_eq!(BacklogFile::open(media, &SETTINGS, 1).unwrap().meta().serial, serial);
+    }
+    assert!(incomplete > 0, "some copy of page 0 names the incomplete commit");
 }
 
 #[test]

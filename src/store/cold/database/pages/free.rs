@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::header::Header;
+use super::header::{Header, Slot};
 use super::lost::{COMMIT, OLDER, REGION, REGIONS};
 use super::node::{PageId, u16_at, u64_at};
 use super::set::FreeMaps;
@@ -24,7 +24,7 @@ pub(crate) struct Allocation {
 impl Allocation {
     /// Of the database at `base` whose first page is `first`. `None`: they cannot be read.
     pub(crate) fn read(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> Option<Self> {
-        let header = Header::parse(first, media.size().ok()?.saturating_sub(base), false)?;
+        let header = Header::parse(first, media.size().ok()?.saturating_sub(base), Slot::Primary)?;
         let pages =
             Pages { media: media.clone(), base, header, tables: BTreeMap::new(), copies: Copies::new() };
         let notes = pages.tables_of(header.commit.system)?;

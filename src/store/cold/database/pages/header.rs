@@ -96,6 +96,16 @@ impl Commit {
     }
 }
 
+/// Which of the two commits in page 0 is meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Slot {
+    /// The one that redb opens.
+    Primary,
+    /// A copy of page 0 is made before the flags change, so there the other commit is usually newer and
+    /// durable. One that a power cut has left incomplete stays in its slot too, until the next commit.
+    Newest,
+}
+
 /// The content of redb's page 0.
 #[derive(Clone, Copy, Debug)]
 pub struct Header {
@@ -104,16 +114,15 @@ pub struct Header {
 }
 
 impl Header {
-    /// Parses page 0 of a database of `len` bytes. In a copy the newest commit is durable whatever the flags
-    /// say, because copies are made before the page is overwritten.
-    pub fn parse(page: &[u8], len: u64, is_copy: bool) -> Option<Self> {
+    /// Parses page 0 of a database of `len` bytes.
+    pub fn parse(page: &[u8], len: u64, slot: Slot) -> Option<Self> {
         if !page.starts_with(MAGIC) || u32_at(page, 12)? as u64 != BLOCK_BYTES {
             return None;
         }
         let regions = Regions::new(u32_at(page, 16)? as u64, u32_at(page, 20)? as u64, len)?;
         let [first, second] = COMMITS_AT.map(|at| page.get(at..at + COMMIT_BYTES).and_then(Commit::decode));
         let flags = page[FLAGS_AT];
-        let commit = if flags & IS_SAFE != 0 && !is_copy {
+        let commit = if flags & IS_SAFE != 0 && slot == Slot::Primary {
             if flags & IS_SECOND == 0 { first } else { second }
         } else {
             first.into_iter().chain(second).max_by_key(|commit| commit.number)

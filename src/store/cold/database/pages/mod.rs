@@ -25,6 +25,7 @@ pub(crate) use free::Allocation;
 use hashbrown::HashMap;
 
 use header::Header;
+pub(crate) use header::Slot;
 pub(crate) use lost::PagesOf;
 pub use node::Leaf;
 use node::{ANY, Link, Node, Widths, u32_at, u64_at};
@@ -69,13 +70,18 @@ impl Pages {
     /// # Errors
     /// When the list of tables is lost.
     pub(crate) fn open(media: &Arc<dyn Media>, base: u64) -> Result<Self, StoreError> {
+        Self::open_at(media, base, Slot::Newest)
+    }
+
+    /// The same. If page 0 is lost, `of_copy` is the commit that is taken of its copy.
+    pub(crate) fn open_at(media: &Arc<dyn Media>, base: u64, of_copy: Slot) -> Result<Self, StoreError> {
         let failed = "read its database";
         let len = media.size().map_err(StoreError::io(failed))?.saturating_sub(base);
         let copies = read_copies(&Lenient(media.clone())).map_err(StoreError::io(failed))?;
         let mut first = vec![0; BLOCK_BYTES as usize];
         // An unreadable page 0 leaves only its copies.
-        let own = media.read_at(base, &mut first).is_ok().then(|| Header::parse(&first, len, false));
-        let copied = copies.iter().map(|copy| Header::parse(&copy.page[..], len, true));
+        let own = media.read_at(base, &mut first).is_ok().then(|| Header::parse(&first, len, Slot::Primary));
+        let copied = copies.iter().map(|copy| Header::parse(&copy.page[..], len, of_copy));
         // An older commit is never used: it would bring settled messages back.
         let header = own.into_iter().chain(copied).flatten().next();
         let header = header.ok_or_else(|| damaged("the database's first page"))?;

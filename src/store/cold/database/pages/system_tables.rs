@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::header::Header;
+use super::header::{Header, Slot};
 use super::node::{ANY, Link, Node, Widths};
 use super::{Copies, Pages, table_of};
 use crate::media::Media;
@@ -18,7 +18,8 @@ impl Pages {
     /// Whether a system page has a wrong checksum, in the database whose page 0 is `first`. An unreadable
     /// page does not count: redb has it cached, or gets an error.
     pub(crate) fn has_wrong_system_tables(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> bool {
-        let header = media.size().ok().and_then(|len| Header::parse(first, len.saturating_sub(base), false));
+        let header =
+            media.size().ok().and_then(|len| Header::parse(first, len.saturating_sub(base), Slot::Primary));
         let Some(header) = header else { return false };
         let pages =
             Self { media: media.clone(), base, header, tables: BTreeMap::new(), copies: Copies::new() };

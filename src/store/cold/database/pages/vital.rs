@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::header::Header;
+use super::header::{Header, Slot};
 use super::node::{ANY, Link, Node, Widths, first_bytes, is_leaf};
 use super::{Copies, Pages};
 use crate::media::Media;
@@ -27,7 +27,7 @@ impl Pages {
     /// The database as it is once `first` is its first page. `copies` stand in for pages that cannot be read.
     pub(crate) fn at_commit(media: &Arc<dyn Media>, base: u64, first: &[u8], copies: Copies) -> Option<Self> {
         let len = media.size().ok()?.saturating_sub(base);
-        Self::with(media, base, Header::parse(first, len, false)?, copies)
+        Self::with(media, base, Header::parse(first, len, Slot::Primary)?, copies)
     }
 
     /// All vital pages, in the order of the tables. They are found through their parents and need not be
