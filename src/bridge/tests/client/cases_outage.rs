@@ -107,7 +107,8 @@ async fn messages_sent_into_a_black_hole_arrive_all() {
         });
         let left = link.until("the hole is left", |s| s.counters.failures > 0).await;
         let error = left.last_error.unwrap();
-        assert!(error.contains("acknowledged nothing for 400 ms"), "{error}");
+        // The wait is longer than `ack_timeout` if TCP has retransmitted, as it may on a busy machine.
+        assert!(error.contains("acknowledged nothing for"), "{error}");
         let mut seen = BTreeSet::new();
         while seen.len() < 200 {
             let mut peer = upstream.login().await;
