@@ -96,6 +96,7 @@ async fn a_lookup_that_hangs_is_waited_for_but_never_doubled() {
 async fn messages_sent_into_a_black_hole_arrive_all() {
     for protocol in BOTH {
         let upstream = Upstream::start(protocol).await;
+        let begun = std::time::Instant::now();
         let link = Running::start(config(protocol, upstream.port()));
         let hole = upstream.login().await;
         let broker = link.broker.clone();
@@ -109,6 +110,7 @@ async fn messages_sent_into_a_black_hole_arrive_all() {
         let error = left.last_error.unwrap();
         // The wait is longer than `ack_timeout` if TCP has retransmitted, as it may on a busy machine.
         assert!(error.contains("acknowledged nothing for"), "{error}");
+        assert!(begun.elapsed() >= Duration::from_millis(400), "not before `ack_timeout`");
         let mut seen = BTreeSet::new();
         while seen.len() < 200 {
             let mut peer = upstream.login().await;

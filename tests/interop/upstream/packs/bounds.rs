@@ -100,9 +100,10 @@ fn a_gateway_that_packs_a_backlog_needs_bounded_memory_for_ids_and_for_packs() {
     });
     let kib = [plain, with_ids, packing].map(|bytes| bytes >> 10);
     println!("a backlog of {backlog}: {kib:?} KiB plain, with IDs, and with packs");
-    // Packed messages have IDs too. How many are in memory at the peak differs from run to run.
     let most = plain + (backlog * ID_BYTES).clamp(IDS_BYTES_MAX.0, IDS_BYTES_MAX.1);
-    assert!(with_ids <= most && packing <= most + PACKING_BYTES_MAX);
+    // Packed messages have IDs too. How much of a large backlog is in memory differs from run to run.
+    let unpacked = if backlog * ID_BYTES <= IDS_BYTES_MAX.0 { with_ids } else { most };
+    assert!(with_ids <= most && packing <= unpacked + PACKING_BYTES_MAX);
 }
 
 /// Valid gzip of so many MiB of blanks: one independent deflate block, repeated.
