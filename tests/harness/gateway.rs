@@ -1,10 +1,9 @@
 //! The broker as a process of its own.
 
 use std::fs::{File, OpenOptions};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,29 +13,11 @@ use tidegate_mqtt::Version;
 
 use super::admin;
 use super::login::Login;
+use super::ports::free_port;
 use super::wait::{Deadline, PATIENCE, eventually};
-
-/// Ports that the system does not hand out to outgoing connections, so that nobody takes one while its broker
-/// is down.
-const PORTS: std::ops::Range<u16> = 15_000..32_000;
 
 /// Lines of a log that a failure shows.
 const LOG_LINES_SHOWN: usize = 60;
-
-/// A port of 127.0.0.1 on which nothing listens.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let span = PORTS.end - PORTS.start;
-    let start = (std::process::id().wrapping_mul(131) % u32::from(span)) as u16;
-    for _ in 0..span {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = PORTS.start + (u32::from(start) + u32::from(step)).rem_euclid(u32::from(span)) as u16;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no port of {PORTS:?} is free");
-}
 
 /// The program under test: built with the tests, or named by `TIDEGATE_BIN`.
 pub fn program() -> PathBuf {
