@@ -1,11 +1,14 @@
 //! Client libraries as clients of the gateway alone: they publish, subscribe, and come back after it was
 //! killed.
 
+use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rumqttc::{Client as RumqttClient, Connection, Event, MqttOptions, Packet as RumqttPacket, QoS};
+use rumqttc::{
+    Client as RumqttClient, Connection, Event, MqttOptions, Outgoing, Packet as RumqttPacket, QoS,
+};
 
 use crate::harness::{
     Client, Deadline, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port,
@@ -30,22 +33,31 @@ fn kill_and_restart(gateway: &mut Gateway) {
     gateway.restart();
 }
 
-/// The payloads of `topic` that rumqttc gets, until there are `count`; broken connections are part of the
-/// test.
-fn collect(connection: &mut Connection, topic: &str, count: usize) -> Vec<String> {
+/// Polls rumqttc until `pick` has accepted `count` of its events. Broken connections are part of the test.
+fn collect<T: Debug>(connection: &mut Connection, count: usize, pick: impl Fn(Event) -> Option<T>) -> Vec<T> {
     let deadline = Deadline::after(PATIENCE);
-    let mut texts = Vec::new();
-    while texts.len() < count {
-        assert!(!deadline.is_over(), "rumqttc got {texts:?} and not {count} messages");
+    let (mut picked, mut last_error) = (Vec::new(), None);
+    while picked.len() < count {
+        assert!(!deadline.is_over(), "rumqttc got {picked:?} and not {count}; last error: {last_error:?}");
         match connection.recv_timeout(Duration::from_millis(100)) {
-            Ok(Ok(Event::Incoming(RumqttPacket::Publish(publish)))) if publish.topic == topic => {
-                texts.push(String::from_utf8_lossy(&publish.payload).into_owned());
+            Ok(Ok(event)) => picked.extend(pick(event)),
+            Ok(Err(error)) => {
+                last_error = Some(error);
+                std::thread::sleep(Duration::from_millis(20));
             }
-            Ok(Err(_)) => std::thread::sleep(Duration::from_millis(20)),
-            _ => {}
+            Err(_) => {}
         }
     }
-    texts
+    picked
+}
+
+fn payloads(connection: &mut Connection, topic: &str, count: usize) -> Vec<String> {
+    collect(connection, count, |event| match event {
+        Event::Incoming(RumqttPacket::Publish(publish)) if publish.topic == topic => {
+            Some(String::from_utf8_lossy(&publish.payload).into_owned())
+        }
+        _ => None,
+    })
 }
 
 #[test]
@@ -54,21 +66,28 @@ fn rumqttc_publishes_subscribes_and_returns_after_a_kill() {
     let mut options = MqttOptions::new("rumqttc", "127.0.0.1", gateway.address().port());
     options.set_clean_session(false).set_keep_alive(Duration::from_secs(5));
     let (client, mut connection) = RumqttClient::new(options, 64);
-    client.subscribe("rumqttc/#", QoS::ExactlyOnce).unwrap();
+    client.subscribe("rumqttc/own", QoS::ExactlyOnce).unwrap();
     let levels = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
     for (n, qos) in levels.into_iter().enumerate() {
         client.publish("rumqttc/own", qos, false, n.to_string()).unwrap();
     }
-    let mut own = collect(&mut connection, "rumqttc/own", 3);
+    let mut own = payloads(&mut connection, "rumqttc/own", 3);
     own.sort_unstable();
     assert_eq!(own, ["0", "1", "2"]);
+    // rumqttc 0.25 disconnects on a PUBREL that is resent after a reconnect (MQTT-4.4.0-1). So its PUBCOMP
+    // must be on disk before the kill. The SUBACK of a later subscription says that it is.
+    collect(&mut connection, 1, |event| matches!(event, Event::Outgoing(Outgoing::PubComp(_))).then_some(()));
+    client.subscribe("rumqttc/other", QoS::ExactlyOnce).unwrap();
+    collect(&mut connection, 1, |event| {
+        matches!(event, Event::Incoming(RumqttPacket::SubAck(_))).then_some(())
+    });
     kill_and_restart(&mut gateway);
     let mut other = Login::fresh(Version::V5, "other").open(gateway.address()).unwrap();
     for n in 0..50 {
         other.publish(&Message::new("rumqttc/other", n.to_string(), 1 + n % 2)).unwrap();
     }
     let expected: Vec<String> = (0..50).map(|n: u32| n.to_string()).collect();
-    assert_eq!(collect(&mut connection, "rumqttc/other", 50), expected, "in order, none lost, none twice");
+    assert_eq!(payloads(&mut connection, "rumqttc/other", 50), expected, "in order, none lost, none twice");
 }
 
 #[test]
