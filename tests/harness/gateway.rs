@@ -290,7 +290,10 @@ impl Gateway {
     pub fn run(&self, arguments: &[&str]) -> Stopped {
         let data = self.folder().join("data").display().to_string();
         let config = self.folder().join("tidegate.toml").display().to_string();
-        let own = ["--data-dir", &data, "--config", &config];
+        let mut own = vec!["--data-dir", &data];
+        if self.options.config.is_some() {
+            own.extend(["--config", &config]);
+        }
         run_program(&[arguments, &own[..]].concat(), self.folder())
     }
 
