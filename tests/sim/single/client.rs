@@ -159,7 +159,7 @@ impl Client {
             let qos = 1 + random.below(2) as u8;
             let topic = format!("w/{}", self.number);
             let draft = Draft { topic: topic.clone(), qos, retain: false, len: 20, expiry: None };
-            let n = model.publish(self.number, &draft);
+            let n = model.leave_will(self.number, &draft);
             self.will = Some(n);
             let is_delayed = self.role.version.is_v5() && random.chance(2);
             let properties =

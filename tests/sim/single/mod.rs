@@ -56,7 +56,7 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
         let list = if theme == "devices" {
             action::steps_about(Theme::Devices, n, STEPS)
         } else if theme == "rules" {
-            action::with_rules(action::steps(n, STEPS))
+            steps_with_rules(n)
         } else if theme == "card" {
             steps_with_card(n)
         } else {

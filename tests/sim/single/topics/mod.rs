@@ -46,6 +46,8 @@ pub struct Sent {
     refusals: u64,
     /// An attempt may have been refused without an answer reaching the publisher.
     maybe_refused: bool,
+    /// The will of a connection that has had no CONNACK. A crash may bring back the will before it.
+    is_unconfirmed_will: bool,
     step: usize,
     /// Wall time from which on it may be dropped.
     expires: Option<u64>,
@@ -388,6 +390,7 @@ impl TopicModel {
             outcome: Outcome::Open,
             refusals: self.refusals,
             maybe_refused: false,
+            is_unconfirmed_will: false,
             step: self.step,
             expires,
             candidates,
@@ -405,6 +408,13 @@ impl TopicModel {
             &Draft { topic: format!("t/{topic}"), qos: 1, retain: false, len, expiry: None },
         );
         self.sent_mut(n).tx = tx;
+        n
+    }
+
+    /// A CONNECT with a will is sent.
+    pub fn leave_will(&mut self, source: usize, draft: &Draft) -> Number {
+        let n = self.publish(source, draft);
+        self.sent_mut(n).is_unconfirmed_will = true;
         n
     }
 
@@ -473,11 +483,12 @@ impl TopicModel {
         }
     }
 
-    /// Notes who is owed the will if it is published.
+    /// A connection that had its CONNACK has ended. Notes who is owed its will if that is published.
     pub fn will_may_come(&mut self, n: Number) {
         let draft = self.sent_mut(n).draft.clone();
         let candidates = self.candidates(&draft.topic, draft.qos);
-        self.sent_mut(n).candidates = candidates;
+        let sent = self.sent_mut(n);
+        (sent.candidates, sent.is_unconfirmed_will) = (candidates, false);
     }
 
     // Delivery.
@@ -573,7 +584,9 @@ impl TopicModel {
             let late = format!("{} got message {n} after {last}", name(client));
             return Err(format!("{late} ({}, QoS {})", sent.draft.topic, sent.draft.qos));
         }
-        *last = sent.order;
+        if !sent.is_unconfirmed_will {
+            *last = sent.order;
+        }
         Ok(())
     }
 }
