@@ -13,6 +13,9 @@ use crate::soak::parameter;
 /// The first messages behind a bad one that must arrive within [`WAIT_SECONDS_MAX`].
 const BEHIND: u32 = 1_000;
 const WAIT_SECONDS_MAX: f64 = 30.0;
+/// Good messages at the end, more than the largest window. If all that follows a bad message is in flight
+/// already, nothing can end its quarantine, and it is retried for two minutes.
+const TAIL: u32 = 1_100;
 /// Longest wait for everything.
 const PATIENCE: Duration = Duration::from_secs(400);
 
@@ -104,6 +107,7 @@ fn a_message_at_which_the_central_broker_hangs_up_is_a_dead_letter_and_the_rest_
     let count = parameter("TIDEGATE_SOAK_MESSAGES").unwrap_or(400);
     let refused: u32 = parameter("TIDEGATE_SOAK_REFUSED").unwrap_or(1);
     let bad: &Vec<u32> = &(0..refused).map(|n| count / refused / 2 + n * (count / refused)).collect();
+    let count = count + TAIL;
     std::thread::scope(|scope| {
         let runs: Vec<_> = ways()
             .into_iter()
@@ -111,9 +115,7 @@ fn a_message_at_which_the_central_broker_hangs_up_is_a_dead_letter_and_the_rest_
             .collect();
         for (name, run) in runs {
             let seconds = run.join().unwrap();
-            println!(
-                "{name}: {count} messages, {refused} refused; {BEHIND} behind one within {seconds:.1} s"
-            );
+            println!("{name}: {refused} of {count} refused; {BEHIND} behind one within {seconds:.1} s");
             assert!(seconds <= WAIT_SECONDS_MAX, "{name}: {seconds}");
         }
     });
