@@ -291,7 +291,7 @@ impl Gateway {
         let data = self.folder().join("data").display().to_string();
         let config = self.folder().join("tidegate.toml").display().to_string();
         let mut own = vec!["--data-dir", &data];
-        if self.options.config.is_some() {
+        if self.options.config.is_some() || Path::new(&config).exists() {
             own.extend(["--config", &config]);
         }
         run_program(&[arguments, &own[..]].concat(), self.folder())
