@@ -12,6 +12,7 @@ mod commands;
 mod image;
 mod keys;
 mod state;
+mod stomp_subscriptions;
 mod surfaces;
 mod takeover;
 mod times;
@@ -24,7 +25,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
 use surfaces::{Surface, assert_offered};
 
 /// All releases, the oldest first.
-const RELEASES: [&str; 4] = ["0.1.0", "a973308", "b3c877bb", "4e769ba7"];
+const RELEASES: [&str; 5] = ["0.1.0", "a973308", "b3c877bb", "4e769ba7", "d2043c16"];
 
 fn data(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release)

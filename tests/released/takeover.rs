@@ -7,7 +7,7 @@ use super::{data, folder_with, image};
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
 /// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 1] = ["4e769ba7"];
+const RELEASES: [&str; 2] = ["4e769ba7", "d2043c16"];
 const FILE: &str = "takeover.lz4";
 
 fn options() -> GatewayOptions {
