@@ -29,9 +29,15 @@ thread_local! {
 pub fn panic_is_caught(file: &str) -> bool {
     match GUARD.get() {
         Guard::Nothing => false,
-        Guard::Redb => file.contains("/redb-"),
+        Guard::Redb => is_of_redb(file),
         Guard::Everything => true,
     }
+}
+
+/// Whether this source file belongs to redb. Its folder has a version in Cargo's registry, and none after
+/// `cargo vendor`.
+fn is_of_redb(file: &str) -> bool {
+    file.split('/').any(|folder| folder == "redb" || folder.starts_with("redb-"))
 }
 
 /// Runs `work`, and returns `None` if it panics.
@@ -67,9 +73,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn redb_is_recognized_wherever_cargo_has_put_it() {
+        for folder in
+            ["/registry/redb-5.0.1", "/build/vendor/redb", "vendor/redb", "/git/redb-1f0c/9a2b", "redb"]
+        {
+            assert!(is_of_redb(&format!("{folder}/src/db.rs")), "{folder}");
+        }
+        assert!(!is_of_redb("src/store/cold/redb.rs"));
+    }
+
+    #[test]
     fn a_panic_is_caught_inside_the_guard_and_nowhere_else() {
         let ours = "src/store/hot.rs";
-        let redbs = "/registry/redb-4.6.0/src/db.rs";
+        let redbs = "/registry/redb-5.0.1/src/db.rs";
         assert_eq!(guarded(|| panic_is_caught(ours)), Some(true));
         assert!(
             guard_pages(|| Ok((panic_is_caught(ours), panic_is_caught(redbs)))).unwrap() == (false, true)
