@@ -12,7 +12,7 @@ use crate::cold::backlog_ids::{OWNER_KEY, Owner};
 use crate::cold::create::random_salt;
 use crate::cold::packs::Shares;
 use crate::cold::repack::Packed;
-use crate::cold::segment::{Index, SegmentKey, segment_key, split_key};
+use crate::cold::segment::{Index, segment_key, split_key};
 use crate::cold::write::{Tables, Written};
 use crate::cold::{META, META_KEY, Meta, damaged, redb_error};
 use crate::error::StoreError;
@@ -218,7 +218,7 @@ impl Tables<'_> {
         let mut next = Some(0);
         while let Some(queue) = next {
             let from = segment_key(QueueId(queue), 0);
-            let item = self.index.range::<&SegmentKey>(&from..).map_err(redb_error("read"))?.next();
+            let item = self.index.range(&from..).map_err(redb_error("read"))?.next();
             let Some(item) = item else { break };
             let (queue, _) = split_key(item.map_err(redb_error("read"))?.0.value());
             found.push(queue);
@@ -232,7 +232,7 @@ impl Tables<'_> {
         let from = segment_key(queue, end);
         let to = segment_key(queue, Seq::MAX);
         let mut found = Vec::new();
-        for item in self.index.range::<&SegmentKey>(&from..=&to).map_err(redb_error("read"))? {
+        for item in self.index.range(&from..=&to).map_err(redb_error("read"))? {
             let (key, raw) = item.map_err(redb_error("read"))?;
             let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
             found.push((*key.value(), index));

@@ -5,7 +5,7 @@ use tidegate_model::storage::{FROM_BACKUP_KEY, Space};
 use tidegate_model::{QueueId, Seq};
 
 use super::backlog_ids::{self, BacklogRecord, KNOWN_KEY, OWNER_KEY};
-use super::segment::{SegmentKey, segment_key};
+use super::segment::segment_key;
 use super::{
     BODY, DELETED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
     decode_queue, encode_queue, redb_error,
@@ -102,7 +102,7 @@ pub(crate) fn drop_backlog_references(target: &Database) -> Result<(), StoreErro
             {
                 let from = segment_key(QueueId(id.value()), 0);
                 let to = segment_key(QueueId(id.value()), Seq::MAX);
-                let segments = index.range::<&SegmentKey>(&from..=&to).map_err(redb_error("read"))?.count();
+                let segments = index.range(&from..=&to).map_err(redb_error("read"))?.count();
                 let runs: Vec<(Seq, Seq)> = queue.runs.iter().map(|(start, end)| (*start, *end)).collect();
                 changed.push((id.value(), encode_queue(&queue_row, segments as u64, &runs, &[])));
             }

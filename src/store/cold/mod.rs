@@ -25,7 +25,9 @@ use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
 };
 
-use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use redb::{
+    Builder, CompactionMode, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+};
 use tidegate_model::storage::{Row, Space};
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{QueueId, Seq, Wall};
@@ -399,7 +401,7 @@ impl Cold {
         self.region.check_system_tables()?;
         let database = guard.as_mut().ok_or_else(closed)?;
         for _ in 0..COMPACT_PASSES_MAX {
-            if !database.compact().map_err(redb_error("release disk space"))? {
+            if !database.compact(CompactionMode::Balanced).map_err(redb_error("release disk space"))? {
                 break;
             }
         }

@@ -452,7 +452,7 @@ pub(crate) fn find(
 ) -> Result<Option<(SegmentKey, Index)>, StoreError> {
     let here = segment_key(queue, next);
     let start = segment_key(queue, 0);
-    let before = table.range::<&SegmentKey>(&start..=&here).map_err(redb_error("read"))?.next_back();
+    let before = table.range(&start..=&here).map_err(redb_error("read"))?.next_back();
     if let Some(item) = before {
         let (key, raw) = item.map_err(redb_error("read"))?;
         let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
@@ -461,7 +461,7 @@ pub(crate) fn find(
         }
     }
     let end = segment_key(queue, Seq::MAX);
-    match table.range::<&SegmentKey>(&here..=&end).map_err(redb_error("read"))?.next() {
+    match table.range(&here..=&end).map_err(redb_error("read"))?.next() {
         Some(item) => {
             let (key, raw) = item.map_err(redb_error("read"))?;
             let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
@@ -495,7 +495,7 @@ fn read_chunks(
     let from = chunk_key(queue, number, 0);
     let to = chunk_key(queue, number, u32::MAX);
     let mut record = Vec::new();
-    for item in tables.body.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+    for item in tables.body.range(&from..=&to).map_err(redb_error("read"))? {
         let (_, chunk) = item.map_err(redb_error("read"))?;
         if record.is_empty() {
             record.reserve_exact(usize::try_from(len).unwrap_or(0).min(MESSAGE_BYTES_MAX));

@@ -187,7 +187,7 @@ impl Tables<'_> {
     fn has_segment_in(&self, queue: QueueId, range: Range<Seq>) -> Result<bool, StoreError> {
         let from = segment_key(queue, range.start);
         let to = segment_key(queue, range.end);
-        Ok(self.index.range::<&SegmentKey>(&from..&to).map_err(redb_error("read"))?.next().is_some())
+        Ok(self.index.range(&from..&to).map_err(redb_error("read"))?.next().is_some())
     }
 
     fn write_rest(&mut self, repack: &mut Repack, written: &mut Written) -> Result<(), StoreError> {

@@ -312,7 +312,7 @@ impl<'tx> Tables<'tx> {
     pub(crate) fn remove_bodies(&mut self, queue: QueueId, first: u64, last: u64) -> Result<(), StoreError> {
         let from = chunk_key(queue, first, 0);
         let to = chunk_key(queue, last, u32::MAX);
-        self.body.retain_in::<&[u8; 16], _>(&from..=&to, |_, _| false).map_err(redb_error("remove"))
+        self.body.retain_in(&from..=&to, |_, _| false).map_err(redb_error("remove"))
     }
 
     /// Removes the segments that lie entirely within `start..end`, in order, up to the checkpoint's limit.
@@ -326,7 +326,7 @@ impl<'tx> Tables<'tx> {
     ) -> Result<u64, StoreError> {
         let mut found = Vec::new();
         let range = segment_key(queue, start)..segment_key(queue, end);
-        for item in self.index.range::<&SegmentKey>(&range.start..&range.end).map_err(redb_error("read"))? {
+        for item in self.index.range(&range.start..&range.end).map_err(redb_error("read"))? {
             if found.len() >= self.sweeps_left {
                 break;
             }

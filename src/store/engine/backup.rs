@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, MutexGuard};
 
-use redb::{Database, ReadTransaction, ReadableDatabase, TableError};
+use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableError};
 
 use crate::backlogs::BacklogFile;
 use crate::cold::FILES;

@@ -119,7 +119,7 @@ impl OverlayFile {
 
 impl Media for OverlayFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.overlay.read(offset, buf)
+        Ok(self.overlay.read(offset, buf)?)
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -127,7 +127,7 @@ impl Media for OverlayFile {
         if end > self.size()? {
             self.set_len(end)?;
         }
-        self.overlay.write(offset, data)
+        Ok(self.overlay.write(offset, data)?)
     }
 
     fn forget_cached(&self, len: u64) {
@@ -139,11 +139,11 @@ impl Media for OverlayFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.overlay.set_len(len)
+        Ok(self.overlay.set_len(len)?)
     }
 
     fn size(&self) -> io::Result<u64> {
-        self.overlay.len()
+        Ok(self.overlay.len()?)
     }
 
     fn reserve(&self, _: u64, _: u64) -> io::Result<()> {

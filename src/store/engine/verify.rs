@@ -265,7 +265,7 @@ impl Scan {
         let mut segments = 0u64;
         let mut sum = Sum::default();
         let mut last = 0;
-        for item in index.range::<&[u8; 12]>(&from..=&to).map_err(redb_error("read"))? {
+        for item in index.range(&from..=&to).map_err(redb_error("read"))? {
             let (key, raw) = item.map_err(redb_error("read"))?;
             let (_, first) = split_key(key.value());
             let Some(index) = Index::decode(raw.value()) else {
@@ -357,7 +357,7 @@ impl Scan {
         let from = chunk_key(id, number, 0);
         let to = chunk_key(id, number, u32::MAX);
         let mut sum = 0;
-        for item in body.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+        for item in body.range(&from..=&to).map_err(redb_error("read"))? {
             sum += item.map_err(redb_error("read"))?.1.value().len() as u64;
         }
         found.expect(&format!("{place}: bytes of body {number}"), len, sum);
@@ -389,7 +389,7 @@ impl Scan {
         let body = self.tx.open_table(BODY).map_err(redb_error("open a table"))?;
         let from = chunk_key(PACKS, 0, 0);
         let to = chunk_key(PACKS, u64::MAX, u32::MAX);
-        for item in body.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+        for item in body.range(&from..=&to).map_err(redb_error("read"))? {
             let (key, _) = item.map_err(redb_error("read"))?;
             let pack = u64::from_be_bytes(key.value()[4..12].try_into().expect("eight bytes"));
             if share.get(pack).map_err(redb_error("read"))?.is_none() {

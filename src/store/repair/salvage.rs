@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use redb::{Database, ReadTransaction, ReadableDatabase, TableHandle};
+use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableHandle};
 use tidegate_model::storage::Space;
 use tidegate_model::{QueueId, Seq, SharedSort};
 
@@ -368,7 +368,7 @@ pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<Surviving,
         let table = part.tx.open_table(SEGMENT).map_err(redb_error("open a table"))?;
         let from = segment_key(id, 0);
         let to = segment_key(id, part.end);
-        for item in table.range::<&SegmentKey>(&from..&to).map_err(redb_error("read"))? {
+        for item in table.range(&from..&to).map_err(redb_error("read"))? {
             segments.push((*item.map_err(redb_error("read"))?.0.value(), at));
         }
     }
@@ -415,7 +415,7 @@ fn size_of(tx: &ReadTransaction, id: QueueId, entry: &StoredEntry) -> Result<Opt
     let from = chunk_key(owner, number, 0);
     let to = chunk_key(owner, number, u32::MAX);
     let mut found = 0;
-    for item in bodies.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+    for item in bodies.range(&from..=&to).map_err(redb_error("read"))? {
         found += item.map_err(redb_error("read"))?.1.value().len() as u64;
     }
     Ok((found >= end).then_some(len))

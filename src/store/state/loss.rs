@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 use tidegate_model::storage::Space;
 use tidegate_model::varint::{put_varint, take_varint};
 

@@ -401,25 +401,25 @@ fn copy_crc(page: &[u8], sequence: u64) -> u32 {
 pub(crate) struct OffsetBackend(pub Arc<Region>);
 
 impl StorageBackend for OffsetBackend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.media.size()?.saturating_sub(self.0.base))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.media.read_at(self.0.base + offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.media.read_at(self.0.base + offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.check()?;
-        self.0.set_len(len)
+        Ok(self.0.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.check()?;
-        self.0.sync()
+        Ok(self.0.sync()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let region = &*self.0;
         region.check()?;
         if !region.write(offset, data)? {
@@ -428,7 +428,7 @@ impl StorageBackend for OffsetBackend {
         let len = data.len() as u64;
         add(&region.counters.cold_bytes, len);
         let unsynced = region.unsynced.fetch_add(len, Ordering::Relaxed) + len;
-        region.throttle(unsynced)
+        Ok(region.throttle(unsynced)?)
     }
 
     // The store holds a lock on the whole file before redb sees it, and for longer: redb's own locks always
@@ -506,7 +506,7 @@ mod tests {
         media.drop_unsynced(0, true);
         assert!(backend.write(BLOCK_BYTES, &vec![1; THROTTLE_BYTES_MIN as usize]).is_err());
         // redb need not have looked at that.
-        assert!(is_no_space(&backend.sync_data().unwrap_err()));
+        assert!(is_no_space(&backend.sync_data().unwrap_err().into()));
         backend.0.read_again().unwrap();
         backend.sync_data().unwrap();
     }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use redb::{Builder, StorageBackend};
+use redb::{BackendError, Builder, StorageBackend};
 
 use super::catch_panic::{abandon, guarded};
 use super::pages::Pages;
@@ -103,19 +103,19 @@ impl Overlay {
 }
 
 impl StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.changes.lock().unwrap_or_else(PoisonError::into_inner).len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let end = offset + out.len() as u64;
         if end > changes.len {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         let numbers = offset / BLOCK_BYTES..end.div_ceil(BLOCK_BYTES);
         if end <= changes.backed && !numbers.clone().any(|n| changes.blocks.contains_key(&n)) {
-            return self.media.read_at(self.base + offset, out);
+            return Ok(self.media.read_at(self.base + offset, out)?);
         }
         for number in numbers {
             let block = self.block(&changes, number)?;
@@ -126,7 +126,7 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         changes.blocks.retain(|number, _| number * BLOCK_BYTES < len);
         changes.backed = changes.backed.min(len);
@@ -134,11 +134,11 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let end = offset + data.len() as u64;
         for number in offset / BLOCK_BYTES..end.div_ceil(BLOCK_BYTES) {

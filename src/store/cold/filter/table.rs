@@ -121,7 +121,7 @@ impl Tables<'_> {
         let mut stale = Vec::new();
         let mut seen = 0;
         let mut last = from;
-        for item in self.filter.range::<&SegmentKey>(&from..).map_err(redb_error("read"))? {
+        for item in self.filter.range(&from..).map_err(redb_error("read"))? {
             last = *item.map_err(redb_error("read"))?.0.value();
             if self.index.get(&last).map_err(redb_error("read"))?.is_none() {
                 stale.push(last);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redb::{Builder, Database, TableDefinition, TableHandle};
+use redb::{Builder, CompactionMode, Database, TableDefinition, TableHandle};
 
 use super::Pages;
 use super::lost::PagesOf;
@@ -142,7 +142,7 @@ fn every_page_in_use_hangs_on_a_root() {
         // Another process goes on, gives space back and is killed.
         let (mut database, _) = begin(&media);
         write(&database, 5, &mut Entries::new());
-        database.compact().unwrap();
+        database.compact(CompactionMode::Balanced).unwrap();
         write(&database, 6, &mut Entries::new());
         assert_eq!(left_over(SimMedia::holding(media.image()), base).next(0), None);
     }
