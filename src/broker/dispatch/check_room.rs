@@ -14,6 +14,16 @@ struct Checked {
     has_receiver: bool,
 }
 
+/// Who would get a message that came in a pack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Receiver {
+    /// A subscriber, a queue or a bridge.
+    Consumer,
+    /// Only the retained values of this broker.
+    RetainedValues,
+    Nobody,
+}
+
 impl Dispatcher {
     /// Checks that the queues, the disk and the limits of retained values have room for the message. Changes
     /// nothing, except that missing queues are created.
@@ -33,19 +43,22 @@ impl Dispatcher {
     }
 
     /// Checks, without publishing, that the queues and the disk have room for a message that came in a pack.
-    /// Returns whether the message would be forwarded, delivered or retained. Exceeding the limits of
-    /// retained values is no error.
+    /// Exceeding the limits of retained values is no error.
     pub(crate) fn check_room_for_unpacked(
         &mut self,
         message: &Message,
         publisher: Option<SessionKey>,
-    ) -> Result<bool, PublishOutcome> {
+    ) -> Result<Receiver, PublishOutcome> {
         let Checked { finds_full, has_receiver } = self.check_queues(message, publisher, true)?;
         let is_value = message.retain() && !message.payload().is_empty();
         if finds_full && is_value {
             return Err(PublishOutcome::QuotaExceeded);
         }
-        Ok(has_receiver || (message.retain() && self.retained.has_room_for(message, false)))
+        if has_receiver {
+            return Ok(Receiver::Consumer);
+        }
+        let is_retained = message.retain() && self.retained.has_room_for(message, false);
+        Ok(if is_retained { Receiver::RetainedValues } else { Receiver::Nobody })
     }
 
     /// If the message exceeds the limits of retained values, removes its topic's older value, which would be

@@ -16,7 +16,7 @@ mod alarms;
 mod backlogs;
 pub(crate) mod backpressure;
 mod bridges;
-mod check_room;
+pub(crate) mod check_room;
 pub(crate) mod classes;
 mod deliver;
 pub(crate) mod effects;

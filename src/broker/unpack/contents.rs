@@ -18,6 +18,7 @@ use super::unwanted::{LastPiece, Unwanted};
 use super::waits::SiteQueue;
 use super::{Arrival, NOT_RETAINED_ROW, SEEN_ROW, Setback, Unpack};
 use crate::dispatch::Dispatcher;
+use crate::dispatch::check_room::Receiver;
 use crate::journal::Journal;
 
 /// The most messages of a pack that are stored in one atomic step. Each may change another row of the IDs
@@ -27,7 +28,8 @@ const PART_MESSAGES_MAX: usize = 32;
 const PART_BYTES_MAX: u64 = 32 << 10;
 
 /// A message of a pack that is new and permitted, and so is to be published.
-struct NewMessage {
+#[derive(Clone, Debug)]
+pub(super) struct NewMessage {
     /// The message's index in the pack.
     at: usize,
     id: Option<MessageId>,
@@ -47,6 +49,7 @@ struct Sorted {
 #[derive(Default)]
 struct Plan<'a> {
     wanted: Vec<&'a Message>,
+    only_retained: Vec<&'a NewMessage>,
     first_unwanted: Option<&'a Message>,
 }
 
@@ -73,10 +76,12 @@ impl Unpack {
             // The pack stays a dead letter, and messages without an ID would be published at each retry.
             sorted.new.retain(|new| new.id.is_some());
         }
-        let Plan { wanted, first_unwanted } = plan(dispatcher, arrival, head, &sorted.new)?;
+        let Plan { wanted, only_retained, first_unwanted } = plan(dispatcher, arrival, head, &sorted.new)?;
         let is_any_wanted = !wanted.is_empty() || done > 0;
         if !is_any_wanted && let Some(message) = first_unwanted {
-            return Err(Setback::Unwanted(Box::new(Unwanted { message: message.clone(), last_piece: None })));
+            let values = only_retained.into_iter().filter(|new| new.id.is_some()).cloned().collect();
+            let unwanted = Unwanted { message: message.clone(), values, last_piece: None };
+            return Err(Setback::Unwanted(Box::new(unwanted)));
         }
         let queue = SiteQueue::new(arrival.message.topic(), &head.queue);
         self.waits.note_received(queue, wanted.into_iter().map(Message::topic), arrival.now.mono);
@@ -179,7 +184,7 @@ impl Unpack {
 
     /// Publishes a pack's messages in atomic parts. If they need too much memory for one disk write, returns
     /// the index in the pack at which to continue after that write.
-    fn commit(
+    pub(super) fn commit(
         &mut self,
         dispatcher: &mut Dispatcher,
         arrival: &Arrival<'_>,
@@ -299,17 +304,17 @@ fn plan<'a>(
     let publisher = arrival.client(dispatcher);
     let mut plan = Plan::default();
     for new @ NewMessage { message, .. } in messages {
-        let is_wanted = dispatcher
+        let receiver = dispatcher
             .check_room_for_unpacked(message, publisher)
             .map_err(|_| Setback::Full(message.clone()))?;
         // With RETAIN an expired message still deletes a value.
         if new.is_replaced() || (is_expired(head, message) && !message.retain()) {
             continue;
         }
-        if is_wanted {
-            plan.wanted.push(message);
-        } else {
-            plan.first_unwanted.get_or_insert(message);
+        match receiver {
+            Receiver::Consumer => plan.wanted.push(message),
+            Receiver::RetainedValues => plan.only_retained.push(new),
+            Receiver::Nobody => plan.first_unwanted = plan.first_unwanted.or(Some(message)),
         }
     }
     Ok(plan)
@@ -325,11 +330,11 @@ fn check_receiver_of_piece(
     piece: &Entry,
 ) -> Result<(), Setback> {
     let sender = Sender::new(arrival.message, head, &dispatcher.calendar, arrival.now.wall);
-    let message = sender.message(Entry { retain: false, ..piece.clone() });
+    let message = sender.message(piece.clone());
     let publisher = arrival.client(dispatcher);
     match dispatcher.check_room_for_unpacked(&message, publisher) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(Setback::Unwanted(Box::new(Unwanted { message, last_piece: None }))),
+        Ok(Receiver::Consumer) => Ok(()),
+        Ok(_) => Err(Setback::Unwanted(Box::new(Unwanted { message, values: Vec::new(), last_piece: None }))),
         Err(_) => Err(Setback::Full(message)),
     }
 }

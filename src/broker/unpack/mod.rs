@@ -329,6 +329,7 @@ impl Unpack {
         unwanted: &Unwanted,
     ) -> Result<(), Setback> {
         match self.store_unwanted(dispatcher, arrival, head, unwanted) {
+            Err(Setback::Busy) => Err(Setback::Busy),
             Err(setback) if arrival.bridge(dispatcher).is_some() => {
                 self.drop_pack(dispatcher, arrival, Some(&head.queue), &setback);
                 Ok(())

@@ -1,7 +1,9 @@
-//! Packs of which nobody would get anything: no message is forwarded, delivered or retained.
+//! Packs of which nobody would get anything: no message is forwarded or delivered. A pack that has only
+//! retained values is not one of them, since they are kept here.
 //!
 //! With receipts the gateway keeps such a pack for `subscriber_wait` (`waits`). After that, or without
-//! receipts, it becomes a dead letter. None of its ids is noted, so a retry brings all of it.
+//! receipts, it becomes a dead letter. Its retained values take effect then, because at a retry they could
+//! replace newer ones. Only their ids are noted, so a retry brings all the rest.
 //!
 //! A large message is judged when it is complete. Its stored pieces would expire, so all of it becomes dead
 //! letters then.
@@ -10,6 +12,7 @@ use tidegate_model::limits::unpack::SUBSCRIBER_WAIT_MILLIS_DEFAULT;
 use tidegate_model::pack::{self, Entry, Head, Item};
 use tidegate_model::{BrokerConfig, Message, MessageHead, Qos};
 
+use super::contents::NewMessage;
 use super::pieces::Key;
 use super::waits::SiteQueue;
 use super::{Arrival, Setback, Unpack};
@@ -18,8 +21,10 @@ use crate::dispatch::Dispatcher;
 /// What is known of a pack that nobody would get.
 #[derive(Debug)]
 pub(super) struct Unwanted {
-    /// The pack's first message, as it would be published.
+    /// The pack's first message that would be discarded, as it would be published.
     pub(super) message: Message,
+    /// The pack's retained values and deletions that have an ID.
+    pub(super) values: Vec<NewMessage>,
     /// Set if the pack was the final piece of a large message: what is needed to make dead letters of the
     /// whole message, and to remove its stored pieces.
     pub(super) last_piece: Option<LastPiece>,
@@ -65,6 +70,10 @@ impl Unpack {
         head: &Head,
         unwanted: &Unwanted,
     ) -> Result<(), Setback> {
+        if self.commit(dispatcher, arrival, head, &unwanted.values).is_some() {
+            // The other values wait for the disk, and follow when the pack is offered again.
+            return Err(Setback::Busy);
+        }
         let why = unwanted.explain();
         let Some(LastPiece { key, entry, crc32 }) = &unwanted.last_piece else {
             return self.make_dead_letter(dispatcher, arrival, Some(&head.queue), &why);

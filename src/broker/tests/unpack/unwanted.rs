@@ -89,14 +89,41 @@ fn the_shorter_wait_of_the_two_sides_counts() {
 }
 
 #[test]
-fn a_pack_is_taken_if_one_message_is_retained_or_if_all_are_dropped_anyway() {
+fn a_pack_is_taken_if_all_its_messages_are_retained_or_dropped_anyway() {
     let (mut rig, bridge) = Rig::without_subscribers(limits());
     let value = Item { retain: true, ..item(1, "sites/17/state", b"on") };
     let replaced = item(MessageId::RESENT_ABOVE + 1, "sites/17/state", b"off");
-    assert_eq!(rig.ask(bridge, &pack_of(&attempt(1), &[value, item(2, "sites/17/a", b"2")])), [taken()]);
+    assert_eq!(rig.ask(bridge, &pack_of(&attempt(1), &[value])), [taken()]);
     assert_eq!(rig.ask(bridge, &pack_of(&attempt(2), &[value, replaced])), [taken()]);
     assert_eq!(rig.ask(bridge, &Writer::new(&attempt(3)).finish_whole()), [taken()]);
     assert!(rig.is_put_off(bridge, &pack_of(&attempt(4), &[value, item(3, "sites/17/a", b"3")])));
+}
+
+#[test]
+fn a_retained_value_confirms_the_rest_of_its_pack_only_if_somebody_subscribes_to_it() {
+    let (mut rig, bridge) = Rig::without_subscribers(limits());
+    let items = [Item { retain: true, ..item(1, "sites/17/state", b"on") }, item(2, "sites/17/a", b"2")];
+    assert!(rig.is_put_off(bridge, &pack_of(&attempt(1), &items)));
+    assert!(rig.failing()[0].reason.contains("sites/17/a"));
+    let consumer = rig.consumer("sites/17/state");
+    assert_eq!(rig.ask(bridge, &pack_of(&attempt(2), &items)), [taken()]);
+    assert_eq!(rig.drain(consumer), ["on"]);
+}
+
+#[test]
+fn the_retained_values_of_a_dead_letter_take_effect_and_its_retry_replaces_no_newer_one() {
+    let (mut rig, bridge) = Rig::without_subscribers(limits());
+    let items = [Item { retain: true, ..item(1, "sites/17/state", b"on") }, item(2, "sites/17/a", b"2")];
+    assert!(rig.is_put_off(bridge, &pack_of(&attempt(1), &items)));
+    rig.advance_secs(WAIT_SECS);
+    assert_eq!(rig.ask(bridge, &pack_of(&attempt(2), &items)), [taken()]);
+    let consumer = rig.consumer("sites/#");
+    assert_eq!(rig.drain(consumer), ["on"]);
+
+    let newer = Item { retain: true, ..item(3, "sites/17/state", b"off") };
+    assert_eq!(rig.ask(bridge, &pack_of(&attempt(3), &[newer])), [taken()]);
+    assert_eq!(rig.retry_dead(), Ok(()));
+    assert_eq!(rig.drain(consumer), ["off", "2"]);
 }
 
 #[test]
