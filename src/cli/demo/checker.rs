@@ -4,6 +4,8 @@
 //! allows. One that first arrives after a later one is out of order. One that was acknowledged and never
 //! arrived is lost. Memory: one byte per message, at most [`MESSAGES_MAX`] per device.
 
+use std::time::{Duration, Instant};
+
 /// The most messages that one device publishes.
 pub const MESSAGES_MAX: u32 = 1_000_000;
 
@@ -23,6 +25,17 @@ pub struct Checker {
     foreign: u64,
     resent: u64,
     reconnects: u64,
+    drain: Option<Drain>,
+}
+
+/// The backlog that waited when the uplink returned.
+#[derive(Debug)]
+struct Drain {
+    began: Instant,
+    /// The messages that had been published by then.
+    published: u64,
+    /// The time until as many had arrived.
+    took: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -119,6 +132,26 @@ impl Checker {
         track.newest_arrived = track.newest_arrived.max(number);
     }
 
+    /// Records that the uplink has returned.
+    pub(crate) fn begin_drain(&mut self, now: Instant) {
+        self.drain = Some(Drain { began: now, published: self.published, took: None });
+        self.check_drain(now);
+    }
+
+    /// Ends the drain if the whole backlog has arrived. Called after each arrival.
+    pub(crate) fn check_drain(&mut self, now: Instant) {
+        if let Some(drain) = &mut self.drain
+            && self.arrived >= drain.published
+        {
+            drain.took.get_or_insert(now - drain.began);
+        }
+    }
+
+    /// From the return of the uplink until its backlog had arrived. `None`: it has not yet.
+    pub(crate) fn drain_time(&self) -> Option<Duration> {
+        self.drain.as_ref()?.took
+    }
+
     /// Counts an arrival that no simulated device has published.
     pub(crate) fn arrive_foreign(&mut self) {
         self.foreign += 1;
@@ -165,6 +198,19 @@ impl Checker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_drain_ends_with_the_backlog_although_the_devices_go_on() {
+        let mut checker = with_published(1, 2);
+        let began = Instant::now();
+        checker.begin_drain(began);
+        for number in 1..=4 {
+            checker.publish(0);
+            checker.arrive(0, number);
+            checker.check_drain(began + Duration::from_secs(number.into()));
+        }
+        assert_eq!(checker.drain_time(), Some(Duration::from_secs(2)));
+    }
 
     fn with_published(devices: usize, messages: u32) -> Checker {
         let mut checker = Checker::new(devices);

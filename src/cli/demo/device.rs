@@ -203,7 +203,11 @@ impl Consumer {
 
     fn take(&self, publish: &Publish<'_>, out: &mut Vec<u8>) -> anyhow::Result<()> {
         match parse_reading(publish.topic, publish.payload) {
-            Some((device, number)) => self.checker.lock().arrive(device, number),
+            Some((device, number)) => {
+                let mut checker = self.checker.lock();
+                checker.arrive(device, number);
+                checker.check_drain(std::time::Instant::now());
+            }
             None => self.checker.lock().arrive_foreign(),
         }
         match publish.packet_id {

@@ -159,7 +159,7 @@ pub struct Outcome {
     pub queued_max: u64,
     /// From the start of the gateway after its kill until it was ready.
     pub restart: Duration,
-    /// From the repair of the uplink until everything had arrived; `None`: not within the time allowed.
+    /// From the repair of the uplink until the backlog had arrived; `None`: not within the time allowed.
     pub drain: Option<Duration>,
     /// How long the whole demo took.
     pub duration: Duration,

@@ -39,13 +39,13 @@ pub enum Event {
 }
 
 impl Event {
-    /// One sentence; `waiting` messages are in the gateway.
-    pub(crate) fn sentence(self, waiting: u64) -> String {
-        let waiting = number(waiting);
+    /// What the demo says. `messages` is the number that the event is about.
+    pub(crate) fn sentence(self, messages: u64) -> String {
+        let messages = number(messages);
         match self {
             Self::Cut => "The uplink is CUT. The gateway keeps what the devices send.".into(),
-            Self::Killed => format!("The gateway is KILLED (kill -9) with {waiting} messages in it."),
-            Self::Restarted => format!("It restarted with {waiting} messages. The uplink is still cut."),
+            Self::Killed => format!("The gateway is KILLED (kill -9) with {messages} acknowledged messages."),
+            Self::Restarted => format!("It restarted with {messages} messages. The uplink is still cut."),
             Self::Repaired => "The uplink is BACK. The backlog goes to the central broker.".into(),
             Self::Stopped => "The devices stop. The rest arrives.".into(),
         }
@@ -117,8 +117,12 @@ impl Picture {
 
     /// Notes what was done, and returns the sentence for it.
     pub fn event(&mut self, elapsed: Duration, event: Event) -> &str {
-        let waiting = self.waiting.or(self.samples.iter().rev().find_map(|(_, waiting)| *waiting));
-        let sentence = event.sentence(waiting.unwrap_or(0));
+        let messages = match event {
+            // What the gateway has not acknowledged is still with the devices, which send it again.
+            Event::Killed => self.tally.missing,
+            _ => self.waiting.unwrap_or(0),
+        };
+        let sentence = event.sentence(messages);
         self.events.push((elapsed.as_secs_f64(), event, sentence));
         self.events.last().map_or("", |(_, _, sentence)| sentence)
     }
@@ -353,6 +357,13 @@ mod tests {
             assert!(found.abs_diff(column(second)) <= 1, "{marks}");
         }
         assert!(lines[3 + ROWS - 1].contains('X'), "the kill is to be seen\n{}", lines.join("\n"));
+    }
+
+    #[test]
+    fn the_kill_counts_only_what_the_gateway_has_acknowledged() {
+        let tally = Tally { missing: 2_493, ..Tally::default() };
+        let mut picture = Picture { tally, waiting: Some(2_520), ..Picture::default() };
+        assert!(picture.event(Duration::ZERO, Event::Killed).contains("2,493 acknowledged"));
     }
 
     #[test]

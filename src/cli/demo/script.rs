@@ -57,15 +57,15 @@ pub async fn play(args: &DemoArgs, folder: &Path, program: &Path) -> anyhow::Res
     stage.watch(share(RESTARTED_PERCENT), |_| false).await?;
     stage.proxy.repair();
     stage.screen.event(Event::Repaired);
-    let repaired = Instant::now();
+    stage.checker.lock().begin_drain(Instant::now());
     let rest = share(100 - NORMAL_PERCENT - CUT_PERCENT - RESTARTED_PERCENT);
     stage.watch(rest, |_| false).await?;
     stage.publishing.send_replace(false);
     stage.screen.event(Event::Stopped);
     let drain_max = Duration::from_millis(DRAIN_MILLIS_MAX);
-    let drained = stage.watch(drain_max, Tally::is_drained).await?.then(|| repaired.elapsed());
+    stage.watch(drain_max, Tally::is_drained).await?;
     stage.wait_until_empty().await?;
-    stage.finish(args, drained).await
+    stage.finish(args).await
 }
 
 /// Everything that runs. It all stops on drop.
@@ -151,18 +151,15 @@ impl Stage {
         }
     }
 
-    /// Shows progress until `time` has passed or `done` holds; returns whether it held.
-    async fn watch(&mut self, time: Duration, done: impl Fn(&Tally) -> bool) -> anyhow::Result<bool> {
+    /// Shows progress until `time` has passed or `done` holds.
+    async fn watch(&mut self, time: Duration, done: impl Fn(&Tally) -> bool) -> anyhow::Result<()> {
         let end = Instant::now() + time;
         loop {
             self.look().await?;
             let tally = self.show();
-            if done(&tally) {
-                return Ok(true);
-            }
             let left = end.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Ok(false);
+            if done(&tally) || left.is_zero() {
+                return Ok(());
             }
             tokio::time::sleep(left.min(PROGRESS_INTERVAL)).await;
         }
@@ -201,8 +198,9 @@ impl Stage {
     async fn kill_and_restart(&mut self) -> anyhow::Result<()> {
         self.add_written().await;
         self.gateway.kill().await.context("killing the gateway")?;
-        self.screen.event(Event::Killed);
         self.latest = None;
+        self.show();
+        self.screen.event(Event::Killed);
         // Long enough to be seen.
         let end = Instant::now() + DOWN;
         while Instant::now() < end {
@@ -226,7 +224,7 @@ impl Stage {
         }
     }
 
-    async fn finish(mut self, args: &DemoArgs, drain: Option<Duration>) -> anyhow::Result<Outcome> {
+    async fn finish(mut self, args: &DemoArgs) -> anyhow::Result<Outcome> {
         self.add_written().await;
         let peak_rss_bytes = self.gateway.peak_rss_bytes();
         // Stopped first, so that the counts are final.
@@ -243,7 +241,7 @@ impl Stage {
                 written: self.written,
                 queued_max: self.queued_max,
                 restart: self.restart,
-                drain,
+                drain: checker.drain_time(),
                 duration: self.screen.elapsed(),
             }
         };
