@@ -10,6 +10,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tidegate_files::links::{self, LinkError};
 use tidegate_files::text;
+use toml_edit::DocumentMut;
 
 use super::error::ReadError;
 use super::{CONFIG_NAME, Files, Import, OutFile, Target};
@@ -49,7 +50,13 @@ pub struct ImportArgs {
 /// exit code tells whether every line was carried over.
 pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
     let target = if args.output.is_some() { Target::Folder } else { Target::Text };
-    let import = import::import(&args.file, &Disk, target)?;
+    let mut import = import::import(&args.file, &Disk, target)?;
+    if let Some(address) = args.output.as_deref().and_then(web_ui_address) {
+        import.report.advise(format!(
+            "the web UI at {address} is off in the new {CONFIG_NAME}; to keep it, copy the section [admin] \
+             from the old file"
+        ));
+    }
     match &args.output {
         None => output::show_toml(&import.config)?,
         Some(folder) => write(folder, &import, args.force)?,
@@ -65,6 +72,13 @@ pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
         output::note(&format!("written to {folder}; next: tidegate check --config {config}\n"));
     }
     Ok(if import.report.is_complete() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
+}
+
+/// The address at which the configuration that is in `folder` now serves the web UI.
+fn web_ui_address(folder: &Path) -> Option<String> {
+    let config: DocumentMut = Disk.read(&folder.join(CONFIG_NAME)).ok()?.parse().ok()?;
+    let address = config.get("admin")?.get("http")?.as_str()?;
+    (address != "off").then(|| address.escape_debug().to_string())
 }
 
 /// Writes the converted configuration and its files to `folder`. Without `force`, fails before writing if any
@@ -212,6 +226,20 @@ mod tests {
         put(folder.path(), &draft, &[&files[0]]).unwrap();
         let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
         assert_eq!((&*read("acl"), &*read("acl.old1")), ("new", "mine"));
+    }
+
+    #[test]
+    fn the_web_ui_of_the_file_that_is_replaced_is_found() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(web_ui_address(folder.path()), None);
+        for (config, address) in [
+            ("\u{feff}[admin]\r\nhttp = '127.0.0.1:9883'\r\n", Some("127.0.0.1:9883")),
+            ("admin.http = 'off'", None),
+            ("[admin", None),
+        ] {
+            fs::write(folder.path().join(CONFIG_NAME), config).unwrap();
+            assert_eq!(web_ui_address(folder.path()).as_deref(), address, "{config}");
+        }
     }
 
     #[test]

@@ -127,9 +127,9 @@ fn add(rules: &mut Rules, line: &Line, out: Option<Rule>, inbound: Option<Rule>,
             report.carried(line.id, NOT_QUEUED);
         }
         if rule.qos == Qos::ExactlyOnce {
-            report.dropped(
+            report.warns(
                 line.id,
-                "a bridge uses QoS 1 for QoS 2, so a message may arrive twice; write 1 to accept that",
+                "the topics are forwarded with QoS 1 in place of QoS 2, so a message may arrive twice; write 1 to accept that",
             );
         }
         list.push(ImportedRule { rule, line: line.id, origin: report.origin(line) });

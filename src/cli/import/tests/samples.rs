@@ -7,7 +7,7 @@ use super::*;
 type Sample = (&'static str, &'static str, &'static [&'static str]);
 
 const SAMPLES: [Sample; 16] = [
-    ("both-ways", include_str!("samples/both-ways.conf"), &["5 topic"]),
+    ("both-ways", include_str!("samples/both-ways.conf"), &[]),
     ("cloud-bridges", include_str!("samples/cloud-bridges.conf"), &[]),
     ("debian", include_str!("samples/debian.conf"), &[]),
     ("empty", include_str!("samples/empty.conf"), &[]),
