@@ -61,7 +61,11 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     if args.config.is_none() && lookup::is_installed() {
         tracing::warn!("{}", lookup::no_config());
     }
-    let reload = Reload { load: loader(args, &loaded), log: log.level_switch() };
+    let reload = Reload {
+        load: loader(args, &loaded),
+        warnings: crate::setup::check::warnings,
+        log: log.level_switch(),
+    };
     let folder = loaded.settings.data_dir.clone();
     if let Some(what) = rights::cannot_write(&folder) {
         tracing::error!("stopped: {what}");

@@ -15,6 +15,7 @@ use clap::Args;
 use rustix::fs::Access;
 use rustix::io::Errno;
 use rustix::process::geteuid;
+use tidegate_access::policy;
 use tidegate_admin::client;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_files::rights;
@@ -200,21 +201,9 @@ fn check_all_but_store(loaded: &mut Loaded, unit: Option<&Unit>) -> Result<Findi
     let text = shown(loaded, &parts)?;
     let summary = summary(loaded, &parts);
     let mut found = Findings { text, summary, warnings: loaded.warnings.clone(), ..Findings::default() };
-    found.warnings.extend(settings.access.exposed_files());
-    match access {
-        Ok(access) => {
-            found.warnings.extend(settings.access.empty_files(&access));
-            found.warnings.extend(settings.acl_warnings(&access));
-            found.warnings.extend(settings.open_fleet_topics(&access));
-        }
-        Err(error) => found.faults.push(error.to_string()),
-    }
-    listeners(settings, unit, &mut found);
-    web_ui(settings, &mut found);
-    bridges(settings, &mut found);
-    found.warnings.extend(super::doubts::warnings(settings));
-    budgets(settings, &mut found);
-    backlogs(settings, unit, &mut found);
+    found.faults.extend(access.as_ref().err().map(ToString::to_string));
+    endpoints(settings, unit, &mut found);
+    check_contents(settings, access.as_ref().ok(), unit, &mut found);
     if let Some(file) = loaded.mosquitto_conf.as_ref().and_then(|conf| conf.sqlite_file.as_ref())
         && matches!(settings.store_path.try_exists(), Ok(false))
     {
@@ -222,6 +211,33 @@ fn check_all_but_store(loaded: &mut Loaded, unit: Option<&Unit>) -> Result<Findi
         found.faults.push(format!("{} cannot be taken over; {remedy}", file.display()));
     }
     Ok(found)
+}
+
+/// The warnings of `check` for a gateway that reloads its configuration.
+pub(crate) fn warnings(settings: &Settings, access: &policy::Access) -> Vec<String> {
+    let mut found = Findings::default();
+    check_contents(settings, Some(access), None, &mut found);
+    found.warnings
+}
+
+/// Checks the settings and the files that they name. It binds no port, so a running gateway can do it too.
+fn check_contents(
+    settings: &Settings,
+    access: Option<&policy::Access>,
+    unit: Option<&Unit>,
+    found: &mut Findings,
+) {
+    found.warnings.extend(settings.access.exposed_files());
+    if let Some(access) = access {
+        found.warnings.extend(settings.access.empty_files(access));
+        found.warnings.extend(settings.acl_warnings(access));
+        found.warnings.extend(settings.open_fleet_topics(access));
+    }
+    certificates(settings, found);
+    bridges(settings, found);
+    found.warnings.extend(super::doubts::warnings(settings));
+    budgets(settings, found);
+    backlogs(settings, unit, found);
 }
 
 fn shown(loaded: &Loaded, parts: &[(String, u64)]) -> Result<String, SettingsError> {
@@ -256,14 +272,11 @@ fn summary(loaded: &Loaded, parts: &[(String, u64)]) -> String {
     listeners.chain(settings.bridges.iter().map(bridge)).chain(wills).chain([data, memory]).collect()
 }
 
-fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
+/// Checks that each listener can bind its port or socket.
+fn endpoints(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
     let runs = client::get(&settings.admin.socket, "/health").is_ok();
     for listener in &settings.listeners {
         let at = |what: String| format!("listener {}: {what}", listener.url);
-        if let Some(files) = &listener.tls {
-            found.faults.extend(server_config(files).err().map(|error| at(error.to_string())));
-            found.warnings.extend(listener_certificate_warnings(files).into_iter().map(at));
-        }
         if let Endpoint::Path(path) = &listener.endpoint {
             socket(path, unit, &at, found);
         }
@@ -287,12 +300,16 @@ fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
     }
 }
 
-/// Checks the certificate of the web UI.
-fn web_ui(settings: &Settings, found: &mut Findings) {
-    let Some(files) = &settings.admin.tls else { return };
-    let at = |what: String| format!("admin.http: {what}");
-    found.faults.extend(server_config(files).err().map(|error| at(error.to_string())));
-    found.warnings.extend(listener_certificate_warnings(files).into_iter().map(at));
+/// Checks the certificates of the listeners and of the web UI.
+fn certificates(settings: &Settings, found: &mut Findings) {
+    let listeners = settings.listeners.iter().map(|it| (format!("listener {}", it.url), it.tls.as_ref()));
+    let web_ui = ("admin.http".to_owned(), settings.admin.tls.as_ref());
+    for (place, files) in listeners.chain([web_ui]) {
+        let Some(files) = files else { continue };
+        let at = |what: String| format!("{place}: {what}");
+        found.faults.extend(server_config(files).err().map(|error| at(error.to_string())));
+        found.warnings.extend(listener_certificate_warnings(files).into_iter().map(at));
+    }
 }
 
 /// Checks a Unix socket. `at` adds the listener to a message.

@@ -1,5 +1,5 @@
-//! Warnings of `tidegate check` about bridges and packs. Each of these settings is right in some
-//! installations, so `run` does not log them.
+//! Warnings of `tidegate check` and of a reload about bridges and packs. Each of these settings is right in
+//! some installations, so a start does not log them.
 
 use tidegate_admin::client;
 use tidegate_bridge::config::kind::Kind;

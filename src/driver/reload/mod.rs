@@ -35,6 +35,8 @@ pub type Load = Arc<dyn Fn() -> Result<Loaded, SettingsError> + Send + Sync>;
 pub struct Reload {
     /// Loads the configuration.
     pub load: Load,
+    /// The warnings that `tidegate check` has for these settings. It reads files, so it may block.
+    pub warnings: fn(&Settings, &Access) -> Vec<String>,
     /// Changes what is logged.
     pub log: LevelSwitch,
 }
@@ -105,13 +107,15 @@ impl Reloader {
 
     async fn try_run(&mut self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
         let load = Arc::clone(&self.reload.load);
+        let warnings = self.reload.warnings;
         let certificates = self.certificates.clone();
         let old = reactor.hub.borrow().logins().operators();
         let read = move || -> Result<(Loaded, Access, Renewal), RequestError> {
-            let loaded = load().map_err(RequestError::rejected)?;
+            let mut loaded = load().map_err(RequestError::rejected)?;
             let access = loaded.settings.read_access_again(&old).map_err(RequestError::rejected)?;
             let renewal = certificates.read().map_err(RequestError::rejected)?;
             reconcile_passwords(&loaded.settings);
+            loaded.warnings.extend(warnings(&loaded.settings, &access));
             Ok((loaded, access, renewal))
         };
         let read = tokio::task::spawn_blocking(read).await.map_err(RequestError::rejected)?;
@@ -143,8 +147,6 @@ impl Reloader {
             unmatched: Vec::new(),
             warnings: [
                 loaded.warnings.clone(),
-                settings.access.exposed_files(),
-                settings.access.empty_files(&access),
                 self.listener_warnings(settings),
                 lost_user_warnings(reactor.hub.borrow().logins().users(), access.policy.users.as_deref()),
             ]
