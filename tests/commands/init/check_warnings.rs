@@ -6,7 +6,7 @@ use super::{init, said};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, run_program};
 
 /// The configuration that `init` writes with these flags.
-fn written(flags: &str) -> String {
+pub(super) fn written(flags: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let flags: Vec<&str> = flags.split(' ').chain(["--yes", "--no-test"]).collect();
     let done = init(folder.path(), &flags, "");
@@ -45,7 +45,7 @@ fn the_bridge_of_init_adds_nothing_to_a_reading() {
 
 #[test]
 fn check_asks_for_loop_detection_when_a_later_rule_needs_it() {
-    let config = written("--name site --listen mqtt://127.0.0.1:1 --upstream mqtt://127.0.0.1:2 --metered");
+    let config = written("--name site --listen mqtt://127.0.0.1:1 --upstream mqtt://127.0.0.1:2");
     assert_eq!(warnings(&config), "");
     let second_bridge =
         "[[bridge]]\nname = 'b'\nurl = 'mqtt://127.0.0.1:3'\nclient_id = 'b'\nin = [{ filter = 'x/#' }]";

@@ -168,7 +168,9 @@ fn bridge(bridge: &Bridge, name: Option<&str>, alarms: &str) -> String {
     let mut text =
         "\n# The bridge to the central broker. What cannot be sent waits on the disk.\n".to_owned();
     text += &connection(bridge, "datacenter", name);
-    if Kind::of(&bridge.url) == Kind::Mqtt {
+    // A pack carries one mark for all its messages. It needs that as soon as an `in` rule is added, because
+    // No Local does not cover what the unpacker publishes.
+    if Kind::of(&bridge.url) == Kind::Mqtt && !bridge.is_metered {
         text += NO_LOOP_DETECTION;
     }
     if bridge.is_metered {
