@@ -343,6 +343,8 @@ pub struct Rule {
     pub retain: bool,
     /// For an `out` rule: the queue in which its messages wait.
     pub priority: Priority,
+    /// Whether the configuration sets `priority`, rather than leaving it at its default.
+    pub names_priority: bool,
     /// Whether a message from a pack keeps its high priority. Set for a rule that forwards such messages and
     /// names no priority.
     pub keeps_high: bool,
@@ -381,6 +383,7 @@ impl Default for Rule {
             brings_packs: false,
             retain: true,
             priority: Priority::Normal,
+            names_priority: false,
             keeps_high: false,
             remote_topic: None,
             is_dotted: false,

@@ -67,7 +67,7 @@ impl Overlap {
     }
 }
 
-fn is_narrower(filter: &str, other: &str) -> bool {
+pub(super) fn is_narrower(filter: &str, other: &str) -> bool {
     topic::covers(other, filter) && !topic::covers(filter, other)
 }
 

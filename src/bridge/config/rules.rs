@@ -22,10 +22,11 @@ use std::collections::BTreeMap;
 use tidegate_model::api::{RetainHandling, SubscribeFilter};
 use tidegate_model::link::is_looping;
 use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::link::priority::KeepHigh;
+use tidegate_model::link::priority::{PriorityFilter, PriorityRule, PriorityRules};
 use tidegate_model::{Priority, Properties, Qos, SubscribeOptions, topic};
 
 use super::error::{FilterError, RuleError};
+use super::overlap::is_narrower;
 use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, pack, stamps, template};
 use crate::token::azure_resource;
 
@@ -76,8 +77,7 @@ impl RuleSet {
         retain_handling: RetainHandling,
     ) -> Vec<SubscribeFilter> {
         let mut levels: BTreeMap<&str, Qos> = BTreeMap::new();
-        // The queue of `live_first` has no rules of its own. It uses those of normal priority.
-        let priority = if priority == Priority::Live { Priority::Normal } else { priority };
+        let priority = priority.of_rules();
         let of_priority = self.subscriptions().filter(|(_, rule)| rule.may_have(priority));
         levels.extend(of_priority.map(|(filter, _)| (filter, Qos::AtMostOnce)));
         for (filter, level) in &mut levels {
@@ -109,18 +109,30 @@ impl RuleSet {
         KeepQos0::new(self.subscriptions().map(|(filter, rule)| (filter, rule.keep_qos0)))
     }
 
-    /// Which messages from packs join the queue of this priority. `None`: no rule keeps a high priority.
-    pub fn keep_high(&self, own: Priority) -> Option<KeepHigh> {
-        let fixed = self.subscriptions().filter(|(_, rule)| !rule.keeps_high);
-        let fixed: Vec<_> = fixed.map(|(filter, rule)| (filter.into(), rule.priority)).collect();
-        (fixed.len() < self.rules.len()).then_some(KeepHigh { fixed, own })
+    /// The rules, as far as they decide the priority of a message. A rule that names no priority yields to
+    /// a strictly narrower one that does. Otherwise `low` would have no effect beside a rule for `#`.
+    pub fn priority_rules(&self) -> PriorityRules {
+        let rules = self.subscriptions().map(|(filter, rule)| PriorityRule {
+            filter: filter.into(),
+            priority: rule.priority,
+            keeps_high: rule.keeps_high,
+            yields_to: if rule.names_priority { Vec::new() } else { self.narrower_low_rules(filter) },
+        });
+        PriorityRules(rules.collect())
     }
 
-    /// The filters of the priorities that are sent before `priority`. A message that matches one of them does
-    /// not join the queue of `priority`.
-    pub fn earlier_filters(&self, priority: Priority) -> Vec<Box<str>> {
-        let earlier = self.subscriptions().filter(|(_, rule)| rule.priority < priority);
-        earlier.map(|(filter, _)| filter.into()).collect()
+    /// The indices of the rules of low priority that are strictly narrower than `filter`. The other
+    /// priorities win without anybody yielding.
+    fn narrower_low_rules(&self, filter: &str) -> Vec<usize> {
+        let low = self.subscriptions().enumerate().filter(|(_, (_, rule))| rule.priority == Priority::Low);
+        low.filter(|(_, (other, _))| is_narrower(other, filter)).map(|(index, _)| index).collect()
+    }
+
+    /// Which messages join the queue of `priority`. `None`: all do, since no rule has another priority.
+    pub fn priority_filter(&self, priority: Priority) -> Option<PriorityFilter> {
+        let own = priority.of_rules();
+        let has_others = self.subscriptions().any(|(_, rule)| rule.priority != own || rule.keeps_high);
+        has_others.then(|| PriorityFilter { rules: self.priority_rules(), own })
     }
 
     /// The name of `topic` on the other side, and the rule that maps it. `None`: the topic does not cross. An
@@ -406,6 +418,29 @@ mod tests {
         );
         assert!(out.map("other").is_none());
         assert_eq!(out.subscriptions().map(|s| s.0).collect::<Vec<_>>(), ["plant/#", "plant/#"]);
+    }
+
+    #[test]
+    fn a_rule_without_a_priority_yields_only_to_a_strictly_narrower_one_that_names_one() {
+        use Priority::{High, Low, Normal};
+        let plain = |filter| rule(filter, "", "");
+        let named = |filter, priority| Rule { priority, names_priority: true, ..plain(filter) };
+        for (mut rules, expected) in [
+            (vec![plain("#"), named("cam/#", Low)], Low),
+            (vec![plain("#"), named("other/#", Low)], Normal),
+            (vec![named("#", Normal), named("cam/#", Low)], Normal),
+            (vec![plain("cam/#"), named("cam/#", Low)], Normal),
+            (vec![plain("+/a"), named("cam/#", Low)], Normal),
+            (vec![plain("#"), named("cam/#", Low), plain("cam/a")], Normal),
+            (vec![plain("#"), named("cam/#", Low), named("+/a", High)], High),
+            (vec![named("#", High), plain("cam/#")], High),
+        ] {
+            for _ in 0..rules.len() {
+                rules.rotate_left(1);
+                let priorities = RuleSet::new(Direction::Out, &rules).priority_rules();
+                assert_eq!(priorities.priority_of("cam/a", false), Some(expected), "{rules:?}");
+            }
+        }
     }
 
     #[test]

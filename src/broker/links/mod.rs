@@ -27,7 +27,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tidegate_model::api::SubscribeFilter;
 use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::link::priority::KeepHigh;
+use tidegate_model::link::priority::PriorityFilter;
 use tidegate_model::link::{ASK, LINK_PREFIX, is_looping, is_own_state};
 use tidegate_model::{Message, Mono, SessionKey};
 
@@ -66,10 +66,10 @@ pub struct LinkSession {
     pub client_id: Arc<str>,
     /// The session's subscriptions, each filter once.
     pub filters: Vec<SubscribeFilter>,
-    /// Messages that match these filters join the queue of another session of the bridge.
+    /// Messages that match these filters do not join the session's queue.
     pub others: Vec<Box<str>>,
-    /// Set if the bridge forwards messages from packs.
-    pub keep_high: Option<KeepHigh>,
+    /// Set if the bridge's rules have other priorities than the session's.
+    pub priority: Option<PriorityFilter>,
     /// If set, the session gets new messages only while the bridge's last
     /// [`Lead`](tidegate_model::LinkCommand::Lead) has this value.
     pub live: Option<bool>,

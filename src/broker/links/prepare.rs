@@ -146,8 +146,8 @@ fn never_expire(dispatcher: &mut Dispatcher, key: SessionKey, is_new: bool) {
 fn set_share(sessions: &mut Sessions, key: SessionKey, link: &LinkSession) {
     let main = Priority::split(&link.client_id).and_then(|(link, _)| sessions.of_client(link)).unwrap_or(key);
     let others = link.others.clone();
-    let keep_high = link.keep_high.clone();
+    let priority = link.priority.clone();
     let live = link.live;
-    let is_shared = main != key || !others.is_empty() || keep_high.is_some() || live.is_some();
-    sessions[key].configure_share(is_shared.then(|| Share { others, keep_high, live, ..Share::of(main) }));
+    let is_shared = main != key || !others.is_empty() || priority.is_some() || live.is_some();
+    sessions[key].configure_share(is_shared.then(|| Share { others, priority, live, ..Share::of(main) }));
 }

@@ -1,6 +1,6 @@
 //! How a bridge's messages are divided among its sessions: by priority, and by central broker.
 
-use tidegate_model::link::priority::KeepHigh;
+use tidegate_model::link::priority::PriorityFilter;
 use tidegate_model::{Seq, SessionKey, topic};
 
 /// The part of a bridge's messages that one of its several sessions gets.
@@ -8,10 +8,10 @@ use tidegate_model::{Seq, SessionKey, topic};
 pub struct Share {
     /// The session that publishes the link's inbound messages. No session of the bridge gets those back.
     pub main_session: SessionKey,
-    /// Messages on topics that one of these filters matches join another queue of the link.
+    /// Messages on topics that one of these filters matches do not join the session's queue.
     pub others: Vec<Box<str>>,
-    /// Set if the link forwards messages from packs.
-    pub keep_high: Option<KeepHigh>,
+    /// Set if the link's rules have other priorities than the session's.
+    pub priority: Option<PriorityFilter>,
     /// If set, the session gets messages only while this equals [`leads`](Self::leads) of the main session.
     pub live: Option<bool>,
     /// Whether new messages currently join the link's live queue. Set only in the main session's share.
@@ -30,7 +30,7 @@ impl Share {
         Self {
             main_session,
             others: Vec::new(),
-            keep_high: None,
+            priority: None,
             live: None,
             leads: false,
             upstreams: None,
@@ -44,6 +44,6 @@ impl Share {
     pub fn has(&self, topic: &str, leads: bool, was_high: bool) -> bool {
         self.live.is_none_or(|live| live == leads)
             && !self.others.iter().any(|filter| topic::matches(filter, topic))
-            && self.keep_high.as_ref().is_none_or(|keep| keep.admits(topic, was_high))
+            && self.priority.as_ref().is_none_or(|filter| filter.admits(topic, was_high))
     }
 }

@@ -25,7 +25,7 @@ fn session(name: &str, filters: &[&str]) -> LinkSession {
         live: None,
         keep_qos0: None,
         sends_ids: false,
-        keep_high: None,
+        priority: None,
     }
 }
 

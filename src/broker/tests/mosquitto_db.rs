@@ -180,7 +180,7 @@ fn a_bridge_gets_the_backlog_of_this_host_or_else_of_the_newest_one() {
             live: None,
             keep_qos0: None,
             sends_ids: false,
-            keep_high: None,
+            priority: None,
         };
         rig.broker.prepare_links(&[link], rig.now());
         db.message(1, "t", "1").message(2, "t", "2");

@@ -81,7 +81,7 @@ impl Rig {
             live: None,
             keep_qos0: None,
             sends_ids: false,
-            keep_high: None,
+            priority: None,
         };
         let of_broker = |name: &str| {
             let own = queue(name);

@@ -152,8 +152,8 @@ fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
             true => Vec::new(),
             false => link.local_subscriptions(priority),
         },
-        others: rules.earlier_filters(priority).into_iter().chain(rules.uncovered_topics()).collect(),
-        keep_high: rules.keep_high(priority),
+        others: rules.uncovered_topics().collect(),
+        priority: rules.priority_filter(priority),
         live: match priority {
             Priority::Live => Some(true),
             Priority::Normal if link.live_first => Some(false),

@@ -1,4 +1,6 @@
-//! The priorities of a bridge, and the names of their queues.
+//! The priorities of a bridge, the names of their queues, and which one a message gets.
+
+use std::sync::Arc;
 
 use super::LINK_PREFIX;
 use crate::topic;
@@ -20,6 +22,11 @@ pub enum Priority {
 impl Priority {
     /// All priorities, in the order in which they are sent.
     pub const ALL: [Self; 4] = [Self::High, Self::Live, Self::Normal, Self::Low];
+
+    /// The priority whose rules fill this queue. The queue of `live_first` has no rules of its own.
+    pub fn of_rules(self) -> Self {
+        if self == Self::Live { Self::Normal } else { self }
+    }
 
     pub(crate) fn suffix(self) -> &'static str {
         match self {
@@ -49,23 +56,48 @@ impl Priority {
     }
 }
 
-/// Lets a message that came in a pack with high priority keep it, where no rule sets a priority. Each queue
-/// of a bridge that forwards such messages has one.
+/// What one `out` rule says about the priority of its messages.
 #[derive(Clone, Debug)]
-pub struct KeepHigh {
-    /// The filter and the priority of each rule that sets a priority.
-    pub fixed: Vec<(Box<str>, Priority)>,
-    /// The priority of this queue.
+pub struct PriorityRule {
+    /// The rule's filter at the local broker.
+    pub filter: Box<str>,
+    /// The priority that the rule names, or else the normal one.
+    pub priority: Priority,
+    /// Whether a message that had high priority in its pack keeps it.
+    pub keeps_high: bool,
+    /// The indices of the rules that decide in place of this one where they match.
+    pub yields_to: Vec<usize>,
+}
+
+/// The `out` rules of a bridge, as far as they decide the priority of a message.
+#[derive(Clone, Debug)]
+pub struct PriorityRules(pub Arc<[PriorityRule]>);
+
+impl PriorityRules {
+    /// The priority of a message on `topic`: the highest of the rules that match and do not yield. `was_high`:
+    /// the message had high priority in its pack, and keeps it if all those rules allow that.
+    pub fn priority_of(&self, topic: &str, was_high: bool) -> Option<Priority> {
+        let matches = |rule: &PriorityRule| topic::matches(&rule.filter, topic);
+        let yields = |rule: &PriorityRule| rule.yields_to.iter().any(|other| matches(&self.0[*other]));
+        let mut deciding = self.0.iter().filter(|rule| matches(rule) && !yields(rule));
+        let highest = deciding.clone().map(|rule| rule.priority).min()?;
+        let stays_high = was_high && deciding.all(|rule| rule.keeps_high);
+        Some(if stays_high { Priority::High } else { highest })
+    }
+}
+
+/// Selects the messages of one queue, of a bridge whose rules have several priorities.
+#[derive(Clone, Debug)]
+pub struct PriorityFilter {
+    /// All rules of the bridge.
+    pub rules: PriorityRules,
+    /// The priority of the queue's messages.
     pub own: Priority,
 }
 
-impl KeepHigh {
-    /// Whether a message on `topic` may join this queue. `was_high`: the message had high priority in its
-    /// pack.
+impl PriorityFilter {
+    /// Whether a message on `topic` may join the queue. `was_high`: it had high priority in its pack.
     pub fn admits(&self, topic: &str, was_high: bool) -> bool {
-        let matching = self.fixed.iter().filter(|(filter, _)| topic::matches(filter, topic));
-        let is_high =
-            matching.map(|(_, priority)| *priority).min().map_or(was_high, |of| of == Priority::High);
-        is_high == (self.own == Priority::High)
+        self.rules.priority_of(topic, was_high).is_none_or(|priority| priority == self.own)
     }
 }

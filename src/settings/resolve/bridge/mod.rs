@@ -56,7 +56,7 @@ pub fn bridges(
         absolute_paths(bridge, &at, context.check);
         let mut own = upstreams::links(bridge, &at, context.check)?;
         for rule in own.iter_mut().flat_map(|link| &mut link.out) {
-            rule.keeps_high &= forwards_unpacked(rule, context.limits);
+            rule.keeps_high = !rule.names_priority && forwards_unpacked(rule, context.limits);
         }
         for rule in own.iter_mut().flat_map(|link| &mut link.inbound) {
             let local = format!("{}{}", rule.local_prefix, rule.filter);
@@ -261,7 +261,7 @@ fn out_rule(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<Rule, SettingsE
     Ok(Rule {
         key: upstreams::placed_by(raw, at, check)?,
         priority: priority(raw.priority.as_deref().unwrap_or("normal"), &format!("{at}.priority"), check)?,
-        keeps_high: raw.priority.is_none(),
+        names_priority: raw.priority.is_some(),
         remote_topic: remote_topic.or_else(|what| check.fail(&format!("{at}.remote_topic"), what))?,
         ..rule
     })

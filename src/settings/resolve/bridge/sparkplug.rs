@@ -7,6 +7,7 @@
 use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::targets::sharding::key_of;
+use tidegate_model::link::priority::PriorityRules;
 use tidegate_model::{Priority, topic};
 
 const NAMESPACE: &str = "spBv1.0";
@@ -24,12 +25,14 @@ struct Forwarded<'a> {
 pub fn add_warnings(links: &[LinkConfig], warnings: &mut Vec<String>) {
     let Some(link) = links.first() else { return };
     let rules = RuleSet::new(Direction::Out, &link.out);
+    let priority_rules = rules.priority_rules();
     for (filter, _) in rules.subscriptions() {
         let topics = topics_of_node(filter);
         if !topics.iter().any(|topic| topic::matches(filter, topic)) {
             continue;
         }
-        let node: Vec<_> = topics.iter().filter_map(|topic| forwarded(&rules, topic)).collect();
+        let node: Vec<_> =
+            topics.iter().filter_map(|topic| forwarded(&rules, &priority_rules, topic)).collect();
         let found = [drops(&node), priorities(&node), live_first(link, &node), shards(links, &node)];
         for what in found.into_iter().flatten() {
             let warning = format!("bridge \"{}\": {what}", link.bridge());
@@ -58,10 +61,9 @@ fn topics_of_node(filter: &str) -> Vec<String> {
     if group == "STATE" { Vec::new() } else { MESSAGE_TYPES.map(topic).into() }
 }
 
-fn forwarded<'a>(rules: &'a RuleSet, topic: &str) -> Option<Forwarded<'a>> {
+fn forwarded<'a>(rules: &'a RuleSet, priority_rules: &PriorityRules, topic: &str) -> Option<Forwarded<'a>> {
     let (remote_topic, rule) = rules.map(topic)?;
-    let matching = rules.subscriptions().filter(|(filter, _)| topic::matches(filter, topic));
-    Some(Forwarded { remote_topic, rule, priority: matching.map(|(_, rule)| rule.priority).min()? })
+    Some(Forwarded { remote_topic, rule, priority: priority_rules.priority_of(topic, false)? })
 }
 
 fn drops(node: &[Forwarded<'_>]) -> Option<String> {

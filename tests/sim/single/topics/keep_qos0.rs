@@ -38,7 +38,7 @@ pub fn bridge_session() -> LinkSession {
         live: None,
         keep_qos0: KeepQos0::new([(BRIDGE_FILTER, true)]),
         sends_ids: false,
-        keep_high: None,
+        priority: None,
     }
 }
 
