@@ -12,9 +12,11 @@ HEADLINES = ("power-cut", "card")
 
 
 def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder: Path) -> None:
-    """Writes both pages below `folder`, which may be the repository. `gateways` are the columns in README."""
+    """Writes both pages below `folder`, which may be the repository. `gateways` are the rows in README."""
     parts = {"conditions": conditions} | {name: table.markdown for name, table in tables.items()}
-    headlines = markdown(["", *gateways], [row for name in HEADLINES for row in tables[name].headlines])
+    columns = [column for name in HEADLINES for column in tables[name].headlines]
+    head, *rows = zip(["broker", *gateways], *columns, strict=True)
+    headlines = markdown(head, rows)
     texts = {MEASUREMENTS: _filled(MEASUREMENTS, parts), README: _filled(README, {"headlines": headlines})}
     for page, text in texts.items():
         (folder / page).parent.mkdir(parents=True, exist_ok=True)

@@ -44,7 +44,7 @@ class Bench(NamedTuple):
 
 class Table(NamedTuple):
     markdown: str
-    # Its rows in README. Each says what is compared, and has a cell for tidegate and for each of `Bench.peers`.
+    # Its columns in README. Each has a heading, and a cell for tidegate and for each of `Bench.peers`.
     headlines: Sequence[Sequence[str]] = ()
 
 
