@@ -193,7 +193,7 @@ std_sources() {
 has_std() { compgen -G "$(rustc --print sysroot)/lib/rustlib/$1/lib/libstd-*" >/dev/null; }
 
 # Sets STD_ARGS to nothing when the target's standard library is there or can be had, else to what builds it. On 32-bit
-# musl it is always built, because the ready-made one has a clock that ends in 2038.
+# musl it is always built, for musl 1.2. That has not been shown to carry the clock past 2038: see "Limits" in README.md.
 need_std() {
     local target="$1"
     STD_ARGS=()
