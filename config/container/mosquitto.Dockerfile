@@ -1,5 +1,5 @@
 # The second tag: the gateway with the paths and the user of the image `eclipse-mosquitto`, in whose place it runs.
-# `cross/release` lays everything that is copied here beside this file. docs/mosquitto-data.md says how to run it.
+# `cross/release` lays everything that is copied here beside this file. docs/mosquitto.md says how to run it.
 FROM scratch
 # Podman and BuildKit set both. Docker's older builder, which Debian 12 has, sets neither.
 ARG TARGETARCH

@@ -98,7 +98,7 @@ fn every_metric_has_its_type_labels_and_meaning() {
          - `bridge` and `link` both hold the name of a bridge. `upstream` is present only with `[[bridge.upstream]]`.\n\
          - `queue` covers the {queues_max} largest queues.\n\
          - A label value above {label_max} bytes is cut, and ends with `~` and a hash.\n\
-         - [The ledger](../ledger.md) explains `term`, and the `cause` of a bridge's drops.\n\n{}\n\
+         - [The ledger](../monitoring.md#the-ledger) explains `term`, and the `cause` of a bridge's drops.\n\n{}\n\
          ## Of a fleet\n\n\
          Served by [`tidegate fleet --metrics`](../fleet.md#watch-all-gateways).\n\n{}",
         table(head, common),
