@@ -89,6 +89,18 @@ fn denied(gateway: &Gateway, recipe: &Recipe, password: &str) -> Vec<String> {
 }
 
 #[test]
+fn init_gives_only_stomp_listeners_the_line_feed_that_php_needs() {
+    for (scheme, has_key) in [("stomp", true), ("stomps", true), ("mqtt", false), ("ws", false)] {
+        let folder = tempfile::tempdir().unwrap();
+        let url = format!("{scheme}://127.0.0.1:61613");
+        let done = init(folder.path(), &["--yes", "--name", "site-7", "--listen", &url], "");
+        assert!(done.status.success(), "{}", said(&done));
+        let config = fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
+        assert_eq!(config.contains("\ntrailing_lf = true\n"), has_key, "{config}");
+    }
+}
+
+#[test]
 fn each_recipe_works_with_its_acl_lines_and_needs_them() {
     let page = pages().into_iter().find(|page| page.name == "docs/devices.md").unwrap();
     let recipes = recipes(&page);
