@@ -1,11 +1,17 @@
 //! Events of the store: commits, pages, disk space and failure.
 
 use tidegate_model::refusals::Cause;
-use tidegate_model::{CloseReason, Now, Page, StoreEvent};
+use tidegate_model::{CloseReason, ConnId, Now, Page, StoreEvent};
 
 use crate::{Broker, Disk, Phase, QueueSummary};
 
 impl Broker {
+    /// Whether an acknowledgement for `conn` is held, so that its client may get no answer for a while.
+    #[inline]
+    pub fn is_holding(&self, conn: ConnId) -> bool {
+        self.dispatcher.journal.is_holding(conn)
+    }
+
     /// Handles an event of the store: a commit, a loaded page, a change of disk space or a failure.
     pub fn store_event(&mut self, event: StoreEvent, now: Now) {
         match event {

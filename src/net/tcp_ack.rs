@@ -3,6 +3,8 @@
 //! Nothing answers a client's PUBACK, PUBCOMP or STOMP ACK, so TCP delays its own acknowledgement by 40 ms.
 //! A client with Nagle's algorithm holds its next message back for that long. Only a client that both
 //! publishes and receives can be affected, so no other one costs a system call.
+//!
+//! A held PUBACK has the same effect on any publisher. The broker knows of those, so the hub asks it too.
 
 use std::cell::Cell;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Client, Gateway, Login, Message, Packet, Version};
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Packet, Version};
 
 /// Messages that the store was given so far.
 fn stored(gateway: &Gateway) -> u64 {
@@ -247,4 +247,32 @@ fn a_client_with_nagle_that_hears_itself_does_not_wait_for_a_delayed_tcp_acknowl
         // The delay is 40 ms at least.
         assert!(times[50] < Duration::from_millis(30), "QoS {qos}: {:?}", times[50]);
     }
+}
+
+#[test]
+fn a_held_puback_does_not_delay_the_next_message_of_a_client_with_nagle() {
+    let gateway = GatewayOptions::new().set("durability.hold=10s").start();
+    let mut display = Login::persistent(Version::V311, "display").open(gateway.address()).unwrap();
+    display.subscribe("t", 1).unwrap();
+    let mut device = open(gateway.address(), "device");
+    device.writer().unwrap().set_nodelay(false).unwrap();
+    let mut two_values = || {
+        // A prompt answer makes TCP delay its next acknowledgement.
+        device.ping().unwrap();
+        let start = Instant::now();
+        for id in [1, 2] {
+            device.send(&Message { id, ..Message::new("t", "x", 1) }).unwrap();
+        }
+        let values = [display.take().unwrap(), display.take().unwrap()];
+        let elapsed = start.elapsed();
+        for (id, value) in (1..).zip(&values) {
+            display.settle(value).unwrap();
+            device.finish(1, id).unwrap();
+        }
+        elapsed
+    };
+    let mut times: Vec<_> = (0..101).map(|_| two_values()).collect();
+    times.sort();
+    // The delay is 40 ms at least.
+    assert!(times[50] < Duration::from_millis(40), "{:?}", times[50]);
 }

@@ -44,7 +44,13 @@ impl Broker {
                 self.dispatcher.acknowledge_publish(key, tag, &message, done, now);
                 Handled::Done
             }
-            Err(refused) => self.reject_publish(key, PublishRequest { tag, message }, refused, may_wait),
+            Err(refused) => {
+                let handled = self.reject_publish(key, PublishRequest { tag, message }, refused, may_wait);
+                if matches!(handled, Handled::Refused(_)) {
+                    self.dispatcher.count_in_flight(key, now);
+                }
+                handled
+            }
         }
     }
 

@@ -60,6 +60,19 @@ impl Dispatcher {
         self.journal.wait_for_message(key, conn, is_first, place, ack_policy, event);
     }
 
+    /// Counts the acknowledgement that was just given in the client's window, if it must wait. That of a
+    /// message which is not stored waits too, behind one that is held.
+    #[inline(always)]
+    pub(crate) fn count_in_flight(&mut self, key: SessionKey, now: Now) {
+        let session = &mut self.sessions[key];
+        if session.has_waiting_answers()
+            && let Some(conn) = session.conn()
+            && let Some(credit) = session.hold_credit_mut()
+        {
+            self.journal.count_in_flight(conn, credit, now.mono);
+        }
+    }
+
     /// Sends the delivery `event` once the writes up to `after` are on disk, and never before an earlier
     /// delivery of the session.
     #[inline(always)]

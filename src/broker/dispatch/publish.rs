@@ -228,7 +228,7 @@ impl Dispatcher {
         let stored = place.is_some() || retained;
         // A retained value must be written, however fast the consumers settle the message.
         let place = if retained { None } else { place };
-        let may_be_held = place.is_some() && matches!(ack_policy, AckPolicy::Auto | AckPolicy::Held(_));
+        let may_be_held = place.is_some() && ack_policy == AckPolicy::Auto;
         let lag_millis = if may_be_held { self.longest_lag(plan, now) } else { LAG_MILLIS_MAX };
         Ok(Distributed { outcome, stored, place, lag_millis, ack_policy, in_memory: treatment.in_memory })
     }
@@ -375,7 +375,7 @@ impl Dispatcher {
             // The journal decides how long this publisher's acknowledgement may be delayed to save disk
             // writes.
             let credit = self.sessions[key].hold_credit_mut();
-            let stored = Stored { place: done.place, bytes: message.memory(), lag_millis: done.lag_millis };
+            let stored = Stored { bytes: message.memory(), lag_millis: done.lag_millis };
             done.ack_policy = self.journal.policy_for(done.ack_policy, key, credit, stored, now.mono);
         }
         // A `relaxed` topic is acknowledged early, before its write, unless the disk is behind.
@@ -389,9 +389,10 @@ impl Dispatcher {
         let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
         if done.stored && (!is_early || self.sessions[key].has_waiting_answers()) {
             self.answer_held(key, done.place, done.ack_policy, event);
-        } else {
-            self.answer(key, Moment::PAST, event);
+        } else if self.answer(key, Moment::PAST, event) {
+            return;
         }
+        self.count_in_flight(key, now);
     }
 
     /// Records the packet identifier of an accepted QoS 2 message until its PUBREL, in the store too if the

@@ -67,9 +67,6 @@ pub(crate) enum AckPolicy {
 /// acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stored {
-    /// The message's place in its batch. `None` if its acknowledgement also waits for something else to be
-    /// written.
-    pub place: Option<Place>,
     /// The memory that the message uses.
     pub bytes: usize,
     /// How long the slowest of the message's queues is expected to take to settle it.
@@ -93,10 +90,7 @@ impl Journal {
             AckPolicy::Relaxed(..) => {
                 self.fairness.throttle(session, stored.bytes, now).map_or(of_topic, AckPolicy::Held)
             }
-            AckPolicy::Held(until) | AckPolicy::Probe(until) => {
-                self.forecast(stored, until, None, now);
-                of_topic
-            }
+            AckPolicy::Held(_) | AckPolicy::Probe(_) => of_topic,
             AckPolicy::Sync => {
                 self.fairness.protect(session, now);
                 of_topic
@@ -108,27 +102,33 @@ impl Journal {
                 // commit.
                 let is_lone = outlasts_any_hold(stored.lag_millis)
                     && self.quiet_site.on_message(session, credit.silent_millis(now), now);
-                let policy = credit.on_publish(now, || is_lone || self.free_commits.take(now));
-                if let AckPolicy::Held(until) | AckPolicy::Probe(until) = policy {
-                    self.forecast(stored, until, credit.extend(stored.lag_millis, now), now);
-                }
-                policy
+                credit.on_publish(now, || is_lone || self.free_commits.take(now))
             }
         }
     }
 
-    /// Records that the write of a message, due at `until`, may be delayed to `extension`. Without an
-    /// extension, records if its consumers are too slow to settle it by `until`, so that the batch will need
-    /// a write anyway.
+    /// Counts the acknowledgement that was just queued for `conn`, and ends an automatic hold that is about
+    /// to fill the client's window.
     #[inline]
-    fn forecast(&mut self, stored: Stored, until: Mono, extension: Option<Mono>, now: Mono) {
-        let Some(place) = stored.place else { return };
-        let extensions = &mut self.holds.extensions;
-        match extension {
-            Some(extension) => extensions.allow(place, extension, &self.batch),
-            None if until < now.plus_millis(stored.lag_millis.into()) => extensions.note_late(place),
-            None => {}
+    pub(crate) fn count_in_flight(&mut self, conn: ConnId, credit: &mut HoldCredit, now: Mono) {
+        if credit.on_wait(self.open, &self.commit_rate, now) {
+            self.make_room_in_window(conn, now);
         }
+    }
+
+    #[inline(never)]
+    fn make_room_in_window(&mut self, conn: ConnId, now: Mono) {
+        self.lines.end_probe(conn);
+        // If only a probe has kept the oldest acknowledgement back, there is room without a commit.
+        if self.lines.first_held(conn).is_some_and(|oldest| !self.is_met(oldest, now)) {
+            self.end_hold();
+        }
+    }
+
+    /// Whether an acknowledgement for `conn` is held.
+    #[inline]
+    pub(crate) fn is_holding(&self, conn: ConnId) -> bool {
+        self.lines.has_held(conn)
     }
 
     /// Queues `event` until `after` is durable, behind the answers that already wait for its connection. The
@@ -236,8 +236,7 @@ impl Journal {
     }
 
     /// Whether [`next_answer`](Self::next_answer) may have an answer even without a disk write: consumers
-    /// have settled an unwritten message since the last call, or a trial delay of an acknowledgement has
-    /// ended.
+    /// have settled an unwritten message since the last call, or a probe has ended.
     #[inline]
     pub(crate) fn take_answers_due(&mut self, now: Mono) -> bool {
         self.lines.take_changed(now)

@@ -1,9 +1,10 @@
 //! `durability.hold = "auto"`: how long a publisher's acknowledgement is held.
 //!
-//! A hold spares the card, and costs only a publisher that is blocked by it. So each publisher has a credit
-//! of time. It earns [`CREDIT_PERCENT`] of the pause before each of its messages, and pays for the time that
-//! it was silent while held. A message is held for the credit, at most for [`AUTO_HOLD_MILLIS_MAX`]. A
-//! publisher therefore keeps more than three quarters of its rate, whatever its window is.
+//! A *hold* delays the write of a message and its acknowledgement. That spares the card, and costs only a
+//! publisher that is blocked by it. So each publisher has a *credit* of time. It earns [`CREDIT_PERCENT`] of
+//! the pause before each of its messages, and pays for the time that it was silent while held. A message is
+//! held for the credit, at most for [`AUTO_HOLD_MILLIS_MAX`]. A publisher therefore keeps more than three
+//! quarters of its rate, whatever its window is.
 //!
 //! - A device that sends once a second earns a full hold for each message.
 //! - A publisher that waits for each acknowledgement and sends on at once earns almost nothing.
@@ -15,109 +16,92 @@
 //! A publisher that keeps sending gets full credit, without a write. Any other one pays for the probe, and is
 //! probed ever more rarely.
 //!
-//! A hold may be [extended](super::extensions) to [`AUTO_HOLD_EXTENDED_MILLIS_MAX`] for slow consumers. A
-//! second account decides that. It earns and pays in the same way, but saves up more, and gets nothing from
-//! a probe, which proves nothing about a longer hold.
+//! Holds and probes end early, before they fill the [client's window](super::client_window).
 //!
 //! A few commits wear no card, so [`FreeCommits`] are made without a hold. A first try by hand is quick.
 //! Nor is a lone publisher held on a [quiet site](super::quiet_site).
 
 use tidegate_model::Mono;
-use tidegate_model::limits::{AUTO_HOLD_EXTENDED_MILLIS_MAX, AUTO_HOLD_MILLIS_MAX};
+use tidegate_model::limits::AUTO_HOLD_MILLIS_MAX;
+use tidegate_model::storage::BatchId;
 
 use super::AckPolicy;
+use super::client_window::{ClientWindow, CommitRate};
 
 const HOLD_MICROS_MAX: i64 = AUTO_HOLD_MILLIS_MAX as i64 * 1000;
-/// The shortest delay of an acknowledgement. A shorter one would gather few messages into a write, and timers
-/// are too coarse for it.
+/// A shorter hold would gather few messages, and timers are too coarse for it.
 const HOLD_MICROS_MIN: i64 = 5_000;
-/// The most that a timer fires late. This counts as part of the delay that a publisher has suffered.
+/// The most that a timer fires late. This counts as part of the hold.
 const TIMER_SLACK_MICROS: u64 = 2_000;
-/// The percentage of a publisher's pauses between messages by which its acknowledgements may be delayed.
+/// The part of each pause that a publisher earns as credit.
 const CREDIT_PERCENT: i64 = 30;
-/// The most allowance for delayed acknowledgements that a publisher can accumulate: a little more than one
-/// full delay, so that one does not shorten the next.
+/// The most credit: a little more than one hold, so that one does not shorten the next.
 const CREDIT_MICROS_MAX: i64 = HOLD_MICROS_MAX + 50_000;
-/// The longest delay of an acknowledgement while slow consumers are expected to settle the message, and so
-/// spare its write.
-const EXTENDED_MICROS_MAX: i64 = AUTO_HOLD_EXTENDED_MILLIS_MAX as i64 * 1000;
-/// The most allowance that a publisher can accumulate for acknowledgements that wait for slow consumers: a
-/// little more than the longest such wait.
-const SAVINGS_MICROS_MAX: i64 = EXTENDED_MICROS_MAX + 50_000;
-/// An acknowledgement waits for slow consumers up to this many times as long as they usually take. Brokers
-/// that use Nagle's algorithm answer after one round trip, and now and then after a little more than two.
-const LAG_FACTOR: i64 = 3;
-/// An acknowledgement waits for slow consumers only if it may wait this much longer than they usually take.
-const LAG_MARGIN_MICROS: i64 = 20_000;
-/// A publisher counts as not waiting for acknowledgements if a trial delay of one stops it for no longer than
-/// this.
+/// A publisher passes a probe that blocks it for no longer than this.
 const PROBE_BLOCKED_MICROS_MAX: i64 = HOLD_MICROS_MAX / 5;
-/// Time until the first trial of whether a publisher keeps sending while an acknowledgement is delayed. Each
-/// trial that stops the publisher multiplies the time, up to the maximum.
+/// Time until the first probe. Each probe that blocks the publisher multiplies it, up to the maximum.
 const PROBE_BACKOFF_MILLIS_MIN: u32 = 1_000;
 const PROBE_BACKOFF_MILLIS_MAX: u32 = 60_000;
 const PROBE_BACKOFF_FACTOR: u32 = 4;
-/// The most disk writes in a row that may skip the usual delay for gathering messages.
+/// The most free commits in a row.
 const FREE_COMMITS_MAX: u64 = 20;
-/// The time after which one more disk write may skip the usual delay for gathering messages.
+/// The time after which one more commit is free.
 const FREE_COMMIT_MILLIS: u64 = 60_000;
 
-/// How long one publisher's acknowledgements may be delayed, to save disk writes, without slowing it much.
-/// Call [`on_publish`](Self::on_publish) for each of its messages that is to be stored, and
-/// [`on_ack`](Self::on_ack) for each acknowledgement that had to wait.
+/// One publisher's credit, probe and window. Call [`on_publish`](Self::on_publish) for each of its messages
+/// that is to be stored. For each acknowledgement that must wait, call [`on_wait`](Self::on_wait), and
+/// [`on_ack`](Self::on_ack) when it leaves.
 #[derive(Debug)]
 pub struct HoldCredit {
-    /// How long the publisher's next acknowledgement may be delayed. Grows with its pauses, and shrinks while
-    /// it waits. Negative after a trial delay that stopped it.
+    /// The credit. Negative after a probe that blocked the publisher.
     micros: i64,
-    /// How long an acknowledgement may be delayed in order to wait for slow consumers, which spares the
-    /// write. Grows with the publisher's pauses, and shrinks while it waits.
-    savings_micros: i64,
     /// The time of the publisher's last message or acknowledgement.
     last_event: Mono,
     /// The longest interval between the publisher's messages since the last acknowledgement. `None`: no
     /// message has come since.
     interval_micros: Option<u64>,
-    /// When the deliberate delay of the publisher's latest acknowledgement ends. A longer wait is caused by
-    /// the disk, and does not shorten later delays.
+    /// When the latest hold ends. A longer wait is caused by the disk, and costs no credit.
     held_until: Mono,
-    /// Until when the publisher's acknowledgement was last allowed to wait for slow consumers.
-    extended_until: Mono,
+    window: ClientWindow,
+    /// Set while the acknowledgement of a probe waits. Later ones wait behind it, even after a commit.
+    is_probe_waiting: bool,
     probe: Probe,
     probe_backoff_millis: u32,
     passed_last_probe: bool,
 }
 
-/// The state of the trial that delays one acknowledgement, to see whether the publisher keeps sending without
-/// it.
 #[derive(Clone, Copy, Debug)]
 enum Probe {
     NotBefore(Mono),
     RunsUntil(Mono),
-    /// The publisher's acknowledgements are never delayed, not even as a trial.
+    /// The publisher is neither held nor probed.
     Never,
 }
 
 impl HoldCredit {
-    /// The state of a publisher whose first message arrives `now`. It allows no delay of acknowledgements
-    /// yet.
+    /// A publisher whose first message arrives `now`. It has no credit yet.
     pub fn new(now: Mono) -> Self {
         Self {
             micros: 0,
-            savings_micros: 0,
             last_event: now,
             interval_micros: None,
             held_until: Mono(0),
-            extended_until: Mono(0),
+            window: ClientWindow::default(),
+            is_probe_waiting: false,
             probe: Probe::NotBefore(now.plus_millis(PROBE_BACKOFF_MILLIS_MIN.into())),
             probe_backoff_millis: PROBE_BACKOFF_MILLIS_MIN,
             passed_last_probe: false,
         }
     }
 
-    /// The state of a publisher whose acknowledgements are never delayed to save disk writes.
+    /// A publisher that is never held.
     pub fn never() -> Self {
         Self { probe: Probe::Never, ..Self::new(Mono(0)) }
+    }
+
+    /// Forgets the window when the connection ends. The next one may come from another library.
+    pub(crate) fn reset_connection(&mut self) {
+        self.window = ClientWindow::default();
     }
 
     /// The time since the publisher's last message or acknowledgement.
@@ -126,19 +110,14 @@ impl HoldCredit {
         now.millis_since(self.last_event)
     }
 
-    /// Decides how long a new message's write and acknowledgement are delayed (*held*). The publisher earns
-    /// *credit* for such delays with its pauses. A *probe* is a trial delay that shows whether it keeps
-    /// sending.
-    ///
-    /// `is_free` says whether the message may have a disk write of its own, and is called only if it would
-    /// otherwise be held.
+    /// Decides how long a new message is held. `is_free` says whether it may have a commit of its own, and is
+    /// called only if it would otherwise be held.
     #[inline]
     pub(super) fn on_publish(&mut self, now: Mono, is_free: impl FnOnce() -> bool) -> AckPolicy {
         let pause = now.0.saturating_sub(std::mem::replace(&mut self.last_event, now).0);
         self.interval_micros = Some(self.interval_micros.map_or(0, |longest| longest.max(pause)));
         let earned = signed(pause) * CREDIT_PERCENT / 100;
         self.micros = (self.micros + earned).min(CREDIT_MICROS_MAX);
-        self.savings_micros = (self.savings_micros + earned).min(SAVINGS_MICROS_MAX);
         let after = |micros: i64| Mono(now.0 + micros.unsigned_abs());
         let policy =
             match self.probe {
@@ -165,45 +144,53 @@ impl HoldCredit {
         policy
     }
 
-    /// Until when the acknowledgement of the publisher's latest message may wait for consumers that take
-    /// `lag_millis` to settle it, which spares the write. `None`: the ordinary delay is enough, or the
-    /// publisher does not tolerate one that long.
+    /// Counts an acknowledgement that begins to wait while the batch `open` is collected. Returns whether the
+    /// hold, and any probe, must end to leave room in the window.
     #[inline]
-    pub(super) fn extend(&mut self, lag_millis: u16, now: Mono) -> Option<Mono> {
-        let lag = i64::from(lag_millis) * 1000;
-        let micros = self.savings_micros.min(LAG_FACTOR * lag).min(EXTENDED_MICROS_MAX);
-        if micros < lag + LAG_MARGIN_MICROS {
-            return None;
+    pub(super) fn on_wait(&mut self, open: BatchId, commits: &CommitRate, now: Mono) -> bool {
+        let is_probing = matches!(self.probe, Probe::RunsUntil(end) if now < end);
+        if !(is_probing && self.is_probe_waiting) {
+            self.window.on_batch(open);
         }
-        let until = Mono(now.0 + micros.unsigned_abs());
-        if until <= self.held_until {
-            return None;
+        self.is_probe_waiting = is_probing;
+        self.window.on_message();
+        let must_end = now < self.held_until && self.window.needs_room(commits, now);
+        if must_end {
+            self.end_early(now);
         }
-        self.extended_until = Mono(until.0 + TIMER_SLACK_MICROS);
-        Some(until)
+        must_end
     }
 
-    /// Deducts the time that the publisher may have waited for the acknowledgement that leaves now from its
-    /// allowance for future delays.
+    /// Ends a hold during which the publisher has kept sending. A probe that ends so is too short to earn
+    /// credit: the publisher may still wait after a few more messages. But the next may follow at once.
+    fn end_early(&mut self, now: Mono) {
+        self.held_until = Mono(0);
+        if std::mem::take(&mut self.is_probe_waiting) {
+            self.probe = Probe::NotBefore(now);
+            self.probe_backoff_millis = PROBE_BACKOFF_MILLIS_MIN;
+        }
+    }
+
+    /// Charges the time that the publisher may have been blocked by the acknowledgement that leaves now.
     #[inline]
     pub(crate) fn on_ack(&mut self, now: Mono) {
         // A silence that is no longer than the publisher's own interval does not count as waiting.
         let blocked_from = self.last_event.0 + self.interval_micros.take().unwrap_or(0);
-        let blocked_until = |end: Mono| signed(now.min(end).0.saturating_sub(blocked_from));
-        let blocked = blocked_until(self.held_until);
+        let blocked = signed(now.min(self.held_until).0.saturating_sub(blocked_from));
         self.micros = (self.micros - blocked).max(-CREDIT_MICROS_MAX);
-        let in_all = blocked.max(blocked_until(self.extended_until));
-        self.savings_micros = (self.savings_micros - in_all).max(-CREDIT_MICROS_MAX);
+        self.window.on_ack(now);
+        if self.window.is_empty() {
+            self.held_until = Mono(0);
+        }
         self.last_event = now;
         if matches!(self.probe, Probe::RunsUntil(end) if end <= now) {
             self.end_probe(blocked, now);
         }
     }
 
-    /// Evaluates a *probe*, a trial delay of one acknowledgement that stopped the publisher for
-    /// `blocked_micros`, and schedules the next. A publisher that kept sending gets the full allowance for
-    /// delays.
+    /// Evaluates a probe that blocked the publisher for `blocked_micros`, and schedules the next.
     fn end_probe(&mut self, blocked_micros: i64, now: Mono) {
+        self.is_probe_waiting = false;
         let has_passed = blocked_micros <= PROBE_BLOCKED_MICROS_MAX;
         let had_passed = std::mem::replace(&mut self.passed_last_probe, has_passed);
         let wait_millis = if has_passed {
@@ -228,11 +215,10 @@ impl HoldCredit {
     }
 }
 
-/// Whether consumers that take `lag_millis` to settle a message are slower than the longest delay of its
-/// write, so that it must be written anyway.
+/// Whether consumers that take `lag_millis` to settle a message are too slow for a hold to spare its write.
 #[inline]
 pub(super) fn outlasts_any_hold(lag_millis: u16) -> bool {
-    i64::from(lag_millis) * 1000 + LAG_MARGIN_MICROS > EXTENDED_MICROS_MAX
+    u32::from(lag_millis) > AUTO_HOLD_MILLIS_MAX
 }
 
 /// A time in microseconds, cut to an hour so that sums of it cannot overflow.
@@ -241,11 +227,10 @@ fn signed(micros: u64) -> i64 {
     micros.min(3_600_000_000).cast_signed()
 }
 
-/// Allows a few disk writes to skip the usual delay for gathering messages: so few wear no card, and a first
-/// try by hand is quick. One token bucket serves all publishers.
+/// The commits that are made without a hold. One token bucket serves all publishers.
 #[derive(Debug, Default)]
 pub(super) struct FreeCommits {
-    /// When the whole allowance of undelayed disk writes is available again.
+    /// When the bucket is full again.
     full_at: Mono,
 }
 
@@ -264,14 +249,12 @@ impl FreeCommits {
 }
 
 impl super::Journal {
-    /// Whether the small allowance of undelayed disk writes has one left, so that the next message is written
-    /// immediately, whoever publishes it.
+    /// Whether a free commit is left, so that the next message is not held, whoever publishes it.
     pub(crate) fn has_free_commit(&self, now: Mono) -> bool {
         self.free_commits.has_one(now)
     }
 
-    /// Uses up the allowance of undelayed disk writes. Otherwise a short test would never see a delayed
-    /// acknowledgement.
+    /// Uses up the free commits. Otherwise a short test would never see a hold.
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn spend_free_commits(&mut self, now: Mono) {
         while self.free_commits.take(now) {}

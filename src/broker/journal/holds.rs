@@ -4,8 +4,6 @@
 //! when that is cancelled. The batch is due at the first deadline that is left. So a flow that its consumers
 //! acknowledge in time is never written, although some of it is always in flight.
 //!
-//! A deadline that has come may be [extended](super::extensions) once, if nothing else needs the commit.
-//!
 //! Other operations do not hold a batch, but they may wait in one that is held:
 //!
 //! - A row or a message that nobody waits for goes with the next deadline, or after `store.linger` if that is
@@ -20,7 +18,6 @@ use std::collections::VecDeque;
 use tidegate_model::Mono;
 
 use super::batch::{OpenBatch, Place};
-use super::extensions::Extensions;
 
 /// The longest that the write of a settlement, which removes a delivered message from the store, is delayed.
 const SETTLEMENT_MILLIS_MAX: u64 = 60_000;
@@ -48,9 +45,6 @@ pub(super) struct BatchHolds {
     /// The times by which messages must be written, the earliest first. That of a message which needs no
     /// write any more is removed when it reaches the front.
     deadlines: VecDeque<Deadline>,
-    /// Set if one of the deadlines is for an operation that must be written whatever the consumers do.
-    has_fixed: bool,
-    pub(super) extensions: Extensions,
     /// When the batch must be written for the rows that nobody waits for, and that are delayed so that only
     /// their latest value is written.
     deferred_until: Option<Mono>,
@@ -83,12 +77,6 @@ impl BatchHolds {
     #[inline]
     pub(super) fn add(&mut self, deadline: Deadline) {
         self.unheld = self.unheld.saturating_sub(1);
-        self.has_fixed |= deadline.place.is_none();
-        self.insert(deadline);
-    }
-
-    #[inline]
-    fn insert(&mut self, deadline: Deadline) {
         if self.deadlines.back().is_none_or(|last| last.write_by <= deadline.write_by) {
             return self.deadlines.push_back(deadline);
         }
@@ -128,49 +116,19 @@ impl BatchHolds {
     }
 
     /// Updates when the batch must be written. Drops the earliest deadlines if their messages need no write
-    /// any more, extends due ones whose consumers are about to settle, and sets a time limit for the
-    /// operations without a deadline.
+    /// any more, and sets a time limit for the operations without a deadline.
     #[inline]
     pub(super) fn refresh(&mut self, batch: &OpenBatch, now: Mono) {
-        while let Some(first) = self.deadlines.front() {
-            if first.has_ended(batch) {
-                self.deadlines.pop_front();
-            } else if now < first.write_by || !self.extend_first(batch, now) {
-                break;
-            }
+        while self.deadlines.front().is_some_and(|first| first.has_ended(batch)) {
+            self.deadlines.pop_front();
         }
         if self.until().is_some() {
-            // The uplink has fallen silent, or something else must be written: the extension can no longer
-            // save the commit, and would only delay its publisher.
-            if self.extensions.is_extending(batch) && self.expects_commit(batch) {
-                self.end();
-            }
             let lingered = now.plus_millis(self.linger_millis.into());
             let unheld =
                 (self.unheld > 0).then(|| self.first().map_or(lingered, |first| first.max(lingered)));
             let settlements = self.has_settlements.then(|| now.plus_millis(SETTLEMENT_MILLIS_MAX));
             self.limit = Mono::earliest([self.limit, unheld, settlements]);
         }
-    }
-
-    /// Whether the batch is expected to need a disk write, however long it waits for consumers to settle its
-    /// messages.
-    fn expects_commit(&self, batch: &OpenBatch) -> bool {
-        self.unheld > 0 || self.has_fixed || self.extensions.has_late(batch)
-    }
-
-    /// Postpones the batch's earliest write deadline, if its message may wait longer for its consumers and
-    /// that can still spare the write. Returns whether it was postponed.
-    #[inline(never)]
-    fn extend_first(&mut self, batch: &OpenBatch, now: Mono) -> bool {
-        let Some(place) = self.deadlines.front().and_then(|first| first.place) else { return false };
-        if self.expects_commit(batch) {
-            return false;
-        }
-        let Some(write_by) = self.extensions.extend(place, now) else { return false };
-        self.deadlines.pop_front();
-        self.insert(Deadline { write_by, place: Some(place), durable_by: None });
-        true
     }
 
     /// The first time by which a message of the batch is promised to be durable.
@@ -192,7 +150,5 @@ impl BatchHolds {
         self.limit = None;
         self.unheld = 0;
         self.has_settlements = false;
-        self.has_fixed = false;
-        self.extensions.clear();
     }
 }

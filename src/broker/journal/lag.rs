@@ -6,8 +6,8 @@
 
 use tidegate_model::Wall;
 
-/// The cap on the estimated time that a consumer takes to settle a message. No write is delayed that long.
-pub(crate) const LAG_MILLIS_MAX: u16 = 1_000;
+/// The cap on the estimated time that a consumer takes to settle a message. Twice the longest hold.
+pub(crate) const LAG_MILLIS_MAX: u16 = 500;
 
 /// An estimate of the time that a queue's consumer takes to settle a message.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ mod tests {
     fn the_silence_of_a_consumer_counts_only_while_it_has_messages() {
         let mut lag = steady();
         assert_eq!(lag.on_enqueue(true, Wall(60_000)), 300);
-        assert_eq!(lag.on_enqueue(false, Wall(60_700)), 700);
+        assert_eq!(lag.on_enqueue(false, Wall(60_400)), 400);
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(super) struct Lines {
     publishers: HashMap<Place, ConnId>,
     /// Connections whose first answer may be able to leave.
     ready: VecDeque<ConnId>,
-    /// When each trial delay of an acknowledgement ends, with its connection, the earliest first.
+    /// When each probe ends, with its connection, the earliest first.
     probes: VecDeque<(Mono, ConnId)>,
     /// Set if an answer may have become free to leave without a disk write since the last
     /// [`take_changed`](Self::take_changed).
@@ -55,12 +55,23 @@ impl Lines {
     /// Puts an answer behind all others of its connection.
     #[inline]
     pub(super) fn push(&mut self, waiter: Waiter) {
-        if !self.held.is_empty() && self.held.contains_key(&waiter.conn) {
+        if self.has_held(waiter.conn) {
             return self.push_held(waiter, true, None);
         }
         self.joined += 1;
         self.bytes += u64::from(waiter.bytes);
         self.common.push_back(waiter);
+    }
+
+    /// Whether the connection has a list of its own.
+    #[inline]
+    pub(super) fn has_held(&self, conn: ConnId) -> bool {
+        !self.held.is_empty() && self.held.contains_key(&conn)
+    }
+
+    /// What the first answer in the connection's own list waits for.
+    pub(super) fn first_held(&self, conn: ConnId) -> Option<Condition> {
+        self.held.get(&conn)?.front().map(|held| held.waiter.condition)
     }
 
     /// Queues an answer in its connection's own list, where its delay blocks no other connection. `is_first`
@@ -91,7 +102,7 @@ impl Lines {
         self.has_changed = true;
     }
 
-    /// Ends the trial delay of the connection's acknowledgement, if one is running. Returns whether the
+    /// Ends the connection's probe, if one is running. Returns whether the
     /// connection has answers in a list of its own, which a delayed acknowledgement causes.
     pub(super) fn end_probe(&mut self, conn: ConnId) -> bool {
         let Some(line) = self.held.get_mut(&conn) else { return false };
@@ -140,7 +151,7 @@ impl Lines {
     }
 
     /// Finds the next answer in the connections' own lists that waits neither for an earlier answer nor for a
-    /// trial delay, and returns its condition. The caller then calls [`pop_ready`](Self::pop_ready) if that
+    /// probe, and returns its condition. The caller then calls [`pop_ready`](Self::pop_ready) if that
     /// is met, or else [`skip_ready`](Self::skip_ready).
     #[inline]
     pub(super) fn first_ready(&mut self, now: Mono) -> Option<Condition> {

@@ -16,8 +16,8 @@
 //! | `batch` | What is in the open batch? |
 //! | `holds` | When must the open batch be written? |
 //! | `auto_hold` | How long may this publisher be held? |
-//! | `quiet_site` | Would the hold be for nothing? |
-//! | `lag`, `extensions` | Would a longer hold save the commit? |
+//! | `client_window` | Would the hold make the client refuse a message? |
+//! | `quiet_site`, `lag` | Would the hold be for nothing? |
 //! | `relaxed`, `spilled`, `fairness` | Who is acknowledged before the commit? |
 //! | `answers`, `lines` | Which answer may leave? |
 //!
@@ -30,7 +30,7 @@
 mod answers;
 mod auto_hold;
 mod batch;
-mod extensions;
+mod client_window;
 mod fairness;
 pub(crate) mod fields;
 mod holds;
@@ -98,6 +98,7 @@ pub(crate) struct Journal {
     /// The connection that has last added an answer above `answers_bytes_high`.
     over_mark: Option<ConnId>,
     free_commits: auto_hold::FreeCommits,
+    commit_rate: client_window::CommitRate,
     quiet_site: quiet_site::QuietSite,
     spilled: spilled::Spilled,
     relaxed: relaxed::Relaxed,
@@ -129,6 +130,7 @@ impl Journal {
             answers_bytes_high,
             over_mark: None,
             free_commits: auto_hold::FreeCommits::default(),
+            commit_rate: client_window::CommitRate::default(),
             quiet_site: quiet_site::QuietSite::default(),
             spilled: spilled::Spilled::default(),
             relaxed: relaxed::Relaxed::default(),
@@ -303,6 +305,7 @@ impl Journal {
         }
         if urgent {
             self.urgent_through = self.open;
+            self.commit_rate.on_commit(now.mono);
             // The store writes now anyway, so the rows that are worth no write of their own go along.
             self.add_piggyback_rows();
         }

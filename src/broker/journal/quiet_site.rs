@@ -11,7 +11,7 @@
 use tidegate_model::{Mono, SessionKey};
 
 /// After this long without a message that must be written, the site counts as quiet, and the next one may be
-/// written without delay. Twice the usual longest delay.
+/// written without delay. Twice the longest hold.
 const QUIET_MILLIS: u64 = 500;
 /// The longest silence between a sensor's messages for which they count as one wake-up, and so are written
 /// without delay.

@@ -41,6 +41,9 @@ impl Session {
         self.congested = false;
         self.waiting_answers = 0;
         self.waiting_deliveries = 0;
+        if let Some(credit) = &mut self.hold_credit {
+            credit.reset_connection();
+        }
         self.forget_copies();
     }
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use tidegate_model::limits::{AUTO_HOLD_EXTENDED_MILLIS_MAX, WHOLE_DISK};
+use tidegate_model::limits::{AUTO_HOLD_MILLIS_MAX, WHOLE_DISK};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::{AckHold, BrokerConfig, Durability, TopicRule, topic};
 use tidegate_settings::SettingsError;
@@ -32,7 +32,7 @@ fn decision(limits: &BrokerConfig, topic: &str) -> String {
         None => match limits.hold {
             AckHold::OFF => "sync: no rule matches".to_owned(),
             AckHold::Auto => format!(
-                "sync, held for up to {AUTO_HOLD_EXTENDED_MILLIS_MAX} ms by durability.hold = \"auto\": \
+                "sync, held for up to {AUTO_HOLD_MILLIS_MAX} ms by durability.hold = \"auto\": \
                  no rule matches"
             ),
             AckHold::Millis(millis) => {
@@ -76,7 +76,7 @@ mod tests {
         assert_eq!(decision(&limits, "a/c"), "relaxed within 1000 ms, by the rule for \"a/#\"");
         assert_eq!(
             decision(&limits, "b"),
-            "sync, held for up to 600 ms by durability.hold = \"auto\": no rule matches"
+            "sync, held for up to 250 ms by durability.hold = \"auto\": no rule matches"
         );
         limits.hold = AckHold::OFF;
         assert_eq!(decision(&limits, "b"), "sync: no rule matches");

@@ -121,7 +121,7 @@ fn poll_turn(
         None => receive(reactor, &mut hub, id, buffer.filled()),
         Some(layers) => receive_through(reactor, &mut hub, id, layers, buffer.filled_mut()),
     };
-    if hub.slots().take_tcp_ack(id) {
+    if hub.take_tcp_ack(id) {
         read.acknowledge();
     }
     reactor.flush.wake();
@@ -146,6 +146,9 @@ fn poll_in_place(
     let now = reactor.now();
     let turn = hub.received_in_place(id, buffer, bytes, now);
     reactor.submit_if_large(hub, now);
+    if hub.take_tcp_ack(id) {
+        read.acknowledge();
+    }
     reactor.flush.wake();
     Poll::Ready(Read::Bytes(bytes, turn))
 }

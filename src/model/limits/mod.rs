@@ -8,8 +8,8 @@ pub mod unpack;
 use std::path::PathBuf;
 
 pub use topics::{
-    AUTO_HOLD_EXTENDED_MILLIS_MAX, AUTO_HOLD_MILLIS_MAX, AckHold, Durability, KEEP_QOS0_DISK_PERCENT,
-    KEEP_QOS0_WITHIN_MILLIS, RETAINED_DEFER_MILLIS, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK,
+    AUTO_HOLD_MILLIS_MAX, AckHold, Durability, KEEP_QOS0_DISK_PERCENT, KEEP_QOS0_WITHIN_MILLIS,
+    RETAINED_DEFER_MILLIS, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK,
 };
 
 /// What happens to a message that finds its queue full. Each drop and each refusal is counted.

@@ -14,11 +14,8 @@ pub const KEEP_QOS0_WITHIN_MILLIS: u16 = 1_000;
 /// The percentage of the disk in use from which bridges drop new QoS 0 messages.
 pub const KEEP_QOS0_DISK_PERCENT: u8 = 80;
 
-/// The longest usual hold of [`AckHold::Auto`], in milliseconds.
+/// The longest hold of [`AckHold::Auto`], in milliseconds.
 pub const AUTO_HOLD_MILLIS_MAX: u32 = 250;
-/// The longest hold of [`AckHold::Auto`] when the consumers are expected to acknowledge a little later than
-/// the usual hold ends, in milliseconds.
-pub const AUTO_HOLD_EXTENDED_MILLIS_MAX: u32 = 600;
 /// With [`AckHold::Auto`], a retained QoS 0 value that follows another one within this time is written within
 /// this time, in milliseconds.
 pub const RETAINED_DEFER_MILLIS: u64 = 10_000;
@@ -28,7 +25,7 @@ pub const RETAINED_DEFER_MILLIS: u64 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckHold {
     /// The broker holds the acknowledgement while that costs the publisher little, at most for
-    /// [`AUTO_HOLD_EXTENDED_MILLIS_MAX`].
+    /// [`AUTO_HOLD_MILLIS_MAX`].
     Auto,
     /// A fixed limit in milliseconds.
     Millis(u32),

@@ -112,11 +112,10 @@ impl Connections {
         self.get(id).is_some_and(|slot| slot.held)
     }
 
-    /// Whether TCP should acknowledge the connection's last read at once. That is not needed while output
-    /// waits, because the next write carries the acknowledgement.
+    /// See [`Hub::take_tcp_ack`](super::Hub::take_tcp_ack). `is_holding`: a PUBACK for the client is held.
     #[inline]
-    pub fn take_tcp_ack(&self, id: ConnId) -> bool {
-        self.get(id).is_some_and(|slot| slot.outbox.is_empty() && slot.peer.take_tcp_ack())
+    pub(super) fn take_tcp_ack(&self, id: ConnId, is_holding: bool) -> bool {
+        self.get(id).is_some_and(|slot| slot.outbox.is_empty() && (slot.peer.take_tcp_ack() || is_holding))
     }
 
     /// Computes the rates since the previous sample, or since the start.

@@ -251,6 +251,13 @@ impl Hub {
         self.broker.take_hurry()
     }
 
+    /// Whether TCP should acknowledge the connection's last read at once. That is not needed while output
+    /// waits, because the next write carries the acknowledgement.
+    #[inline]
+    pub fn take_tcp_ack(&self, id: ConnId) -> bool {
+        self.slots.take_tcp_ack(id, self.broker.is_holding(id))
+    }
+
     /// Whether the batch of store operations is so large that it should be submitted before the round ends.
     #[inline]
     pub fn batch_is_large(&self) -> bool {

@@ -236,8 +236,9 @@ fn wear_remedy(facts: &Facts) -> String {
     }
     let filter = facts.write_shares.first().map_or_else(|| "#".into(), |(filter, _)| topic(filter));
     format!(
-        "If a power cut may lose the last 10 seconds, add a [[topic_rule]] with filter = \"{filter}\", \
-         durability = \"relaxed\" and within = \"10s\". With durability = \"memory\" nothing is written. \
-         Otherwise put store.data_dir on an SSD."
+        "If the publishers keep sending without acknowledgements, add a [[topic_rule]] with \
+         filter = \"{filter}\", durability = \"group\" and within = \"250ms\". If they wait for each PUBACK \
+         or RECEIPT, or allow few messages in flight (lwIP, Paho Java), use durability = \"relaxed\" and \
+         within = \"10s\": a power cut may then lose the last 10 seconds. Or put store.data_dir on an SSD."
     )
 }

@@ -7,6 +7,8 @@ use tidegate_model::storage::{Committed, Op, Space};
 use super::hold::{PUBLISHER, World};
 use super::*;
 
+mod windows;
+
 const CONSUMER: ConnId = ConnId(2);
 const COMMIT_MILLIS: u64 = 5;
 /// The start does not count.
@@ -18,6 +20,10 @@ const RUN_MILLIS: u64 = 30_000;
 enum Habit {
     /// It sends so many messages every so many milliseconds, whatever is acknowledged.
     Every(u64, usize),
+    /// It sends so many values `gap_millis` apart in each second, whatever is acknowledged.
+    Bursts { values: u64, gap_millis: u64 },
+    /// It sends so many values `gap_millis` apart, and begins again when all are acknowledged.
+    Batches { values: u64, gap_millis: u64 },
     /// It keeps up to `window` messages in flight, and pauses after an acknowledgement.
     Waits { window: usize, pause_millis: u64 },
     /// It sends so many values, each after the acknowledgement of the one before, and then sleeps.
@@ -27,6 +33,7 @@ enum Habit {
 #[derive(Debug, Default)]
 struct Outcome {
     acknowledged: u64,
+    refused: u64,
     commits: u64,
     slowest_millis: u64,
 }
@@ -34,6 +41,8 @@ struct Outcome {
 #[derive(Default)]
 struct Publisher {
     tag: u16,
+    /// Messages that were sent or refused.
+    offered: u64,
     /// Tag and time of what is not acknowledged.
     in_flight: VecDeque<(u16, u64)>,
     next_at: u64,
@@ -44,8 +53,9 @@ struct Site {
     habit: Habit,
     /// `None`: the consumer acknowledges nothing.
     round_trip_millis: Option<u64>,
-    /// Its acknowledgements come in bunches so far apart, as with Nagle's algorithm.
-    bunch_millis: u64,
+    commit_millis: u64,
+    /// The publishers' library refuses a message while so many are in flight.
+    refuses_at: usize,
     publishers: Vec<Publisher>,
     uplink: VecDeque<(u64, DeliveryId)>,
     card: VecDeque<(u64, Committed)>,
@@ -70,7 +80,8 @@ impl Site {
             world,
             habit,
             round_trip_millis,
-            bunch_millis: 1,
+            commit_millis: COMMIT_MILLIS,
+            refuses_at: usize::MAX,
             publishers: publishers.collect(),
             uplink,
             card,
@@ -82,15 +93,15 @@ impl Site {
     fn run(&mut self, millis: u64) -> Outcome {
         for _ in 0..millis {
             self.send();
-            while let Some((_, delivery)) = self.uplink.pop_front_if(|(at, _)| *at <= self.millis) {
+            while let Some(delivery) = pop_due(&mut self.uplink, self.millis) {
                 self.world.settle(CONSUMER, delivery);
             }
-            if let Some((_, receipt)) = self.card.pop_front_if(|(at, _)| *at <= self.millis) {
+            if let Some(receipt) = pop_due(&mut self.card, self.millis) {
                 self.world.broker.store_event(StoreEvent::Committed(receipt), self.world.now);
             }
             if let Some(batch) = self.world.round() {
                 self.outcome.commits += u64::from(batch.urgent);
-                self.card.push_back((self.millis + COMMIT_MILLIS, Committed::through_batch(batch.id)));
+                self.card.push_back((self.millis + self.commit_millis, Committed::through_batch(batch.id)));
             }
             for effect in std::mem::take(&mut self.world.effects) {
                 self.receive(effect);
@@ -101,6 +112,17 @@ impl Site {
         std::mem::take(&mut self.outcome)
     }
 
+    /// Has each publisher send `count` messages at once.
+    fn burst(&mut self, count: usize) {
+        let habit = std::mem::replace(&mut self.habit, Habit::Every(0, count));
+        let due: Vec<_> = self.publishers.iter_mut().map(|one| std::mem::take(&mut one.next_at)).collect();
+        self.send();
+        for (publisher, at) in self.publishers.iter_mut().zip(due) {
+            publisher.next_at = at;
+        }
+        self.habit = habit;
+    }
+
     fn send(&mut self) {
         for (n, publisher) in (10..).zip(&mut self.publishers).filter(|(_, one)| one.next_at <= self.millis) {
             let count = match self.habit {
@@ -108,10 +130,29 @@ impl Site {
                     publisher.next_at += millis;
                     count
                 }
+                Habit::Bursts { values, gap_millis } => {
+                    let is_last = (publisher.offered + 1).is_multiple_of(values);
+                    publisher.next_at += if is_last { 1000 - (values - 1) * gap_millis } else { gap_millis };
+                    1
+                }
+                Habit::Batches { values, .. }
+                    if publisher.offered.is_multiple_of(values) && !publisher.in_flight.is_empty() =>
+                {
+                    0
+                }
+                Habit::Batches { gap_millis, .. } => {
+                    publisher.next_at = self.millis + gap_millis;
+                    1
+                }
                 Habit::Waits { window, .. } => window - publisher.in_flight.len(),
                 Habit::Wakes { .. } => 1 - publisher.in_flight.len(),
             };
             for _ in 0..count {
+                publisher.offered += 1;
+                if publisher.in_flight.len() >= self.refuses_at {
+                    self.outcome.refused += 1;
+                    continue;
+                }
                 publisher.tag = publisher.tag.wrapping_add(1);
                 publisher.in_flight.push_back((publisher.tag, self.millis));
                 let qos = Qos::AtLeastOnce;
@@ -128,8 +169,7 @@ impl Site {
     fn receive(&mut self, effect: Effect) {
         match effect {
             Effect::Client(_, ClientEvent::Deliver(Delivery { id: Some(id), .. })) => {
-                let at = |millis: u64| (self.millis + millis).next_multiple_of(self.bunch_millis);
-                self.uplink.extend(self.round_trip_millis.map(|millis| (at(millis), id)));
+                self.uplink.extend(self.round_trip_millis.map(|millis| (self.millis + millis, id)));
             }
             Effect::Client(conn, ClientEvent::Published { tag, .. }) => {
                 let publisher = &mut self.publishers[conn.0 as usize - 10];
@@ -142,7 +182,7 @@ impl Site {
                     Habit::Wakes { values, sleep_millis } if tag.0.is_multiple_of(values) => {
                         publisher.next_at = self.millis + sleep_millis;
                     }
-                    Habit::Wakes { .. } | Habit::Every(..) => {}
+                    _ => {}
                 }
             }
             _ => {}
@@ -150,8 +190,15 @@ impl Site {
     }
 }
 
+fn pop_due<T>(events: &mut VecDeque<(u64, T)>, millis: u64) -> Option<T> {
+    events.front().filter(|(at, _)| *at <= millis)?;
+    events.pop_front().map(|(_, event)| event)
+}
+
+/// The outcome for publishers that have shown a large window.
 fn steady(publishers: u64, habit: Habit, round_trip_millis: Option<u64>) -> Outcome {
     let mut site = Site::new(AckHold::Auto, publishers, habit, round_trip_millis);
+    site.burst(11);
     site.run(WARM_MILLIS);
     let outcome = site.run(RUN_MILLIS);
     assert!(outcome.slowest_millis <= 250 + COMMIT_MILLIS, "{habit:?}: {outcome:?}");
@@ -208,67 +255,11 @@ fn a_publisher_that_waits_keeps_three_quarters_of_its_rate() {
 }
 
 #[test]
-fn a_publisher_that_waits_keeps_three_quarters_of_its_rate_when_holds_are_extended() {
-    for (pause_millis, round_trip) in [(700, 300), (1000, 550), (1500, 550)] {
-        let habit = Habit::Waits { window: 1, pause_millis };
-        let [off, auto] = [AckHold::OFF, AckHold::Auto].map(|hold| {
-            let mut site = Site::new(hold, 1, habit, Some(round_trip));
-            site.run(RUN_MILLIS);
-            site.run(3 * RUN_MILLIS)
-        });
-        assert!(auto.acknowledged * 4 >= off.acknowledged * 3, "{habit:?}: {auto:?}, {off:?}");
-        assert!(pause_millis < 1500 || auto.slowest_millis == round_trip, "{habit:?}: {auto:?}");
+fn no_uplink_makes_a_hold_longer_than_250_ms() {
+    for round_trip in [270, 550, 5000] {
+        let outcome = steady(50, Habit::Every(5000, 1), Some(round_trip));
+        assert_eq!(outcome.slowest_millis, 250 + COMMIT_MILLIS, "{round_trip} ms");
     }
-}
-
-/// Warmed up, with 50 devices that each send every so many milliseconds.
-fn devices(every_millis: u64, round_trip_millis: u64, bunch_millis: u64) -> Site {
-    let site = Site::new(AckHold::Auto, 50, Habit::Every(every_millis, 1), Some(round_trip_millis));
-    let mut site = Site { bunch_millis, ..site };
-    site.run(2 * WARM_MILLIS);
-    site
-}
-
-#[test]
-fn the_hold_follows_a_slow_uplink_and_nothing_is_written() {
-    for (every, round_trip, bunch) in [(5000, 300, 1), (5000, 550, 1), (5000, 150, 190), (1000, 100, 180)] {
-        let outcome = devices(every, round_trip, bunch).run(RUN_MILLIS);
-        let is_followed = (251..=round_trip + bunch).contains(&outcome.slowest_millis);
-        assert!(outcome.commits <= 1 && is_followed, "{every}, {round_trip}: {outcome:?}");
-    }
-}
-
-#[test]
-fn no_hold_is_extended_for_an_uplink_that_is_too_slow_or_sends_packs() {
-    for (every, round_trip, bunch) in [(5000, 650, 1), (5000, 60, 5000)] {
-        let outcome = devices(every, round_trip, bunch).run(WARM_MILLIS);
-        assert!(outcome.slowest_millis <= 250 + COMMIT_MILLIS, "{every}, {round_trip}: {outcome:?}");
-    }
-}
-
-#[test]
-fn no_hold_is_extended_while_another_consumer_is_offline() {
-    let mut site = devices(5000, 300, 1);
-    let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
-    let filters = vec![SubscribeFilter { filter: "#".into(), options }];
-    site.world.connect(ConnId(3), SessionExpiry::Never);
-    site.world
-        .command(ConnId(3), ClientCommand::Subscribe { tag: ReplyTag(1), subscription_id: None, filters });
-    site.world.commit();
-    site.world.command(ConnId(3), ClientCommand::Lost);
-    site.run(300);
-    assert_eq!(site.run(WARM_MILLIS).slowest_millis, 250 + COMMIT_MILLIS);
-}
-
-#[test]
-fn extensions_end_when_the_uplink_falls_silent_and_resume_when_it_answers() {
-    let mut site = devices(5000, 300, 1);
-    site.round_trip_millis = Some(5000);
-    assert!((301..=600 + COMMIT_MILLIS).contains(&site.run(1500).slowest_millis));
-    assert_eq!(site.run(WARM_MILLIS).slowest_millis, 250 + COMMIT_MILLIS);
-    site.round_trip_millis = Some(300);
-    site.run(WARM_MILLIS);
-    assert_eq!(site.run(WARM_MILLIS).commits, 0);
 }
 
 #[test]

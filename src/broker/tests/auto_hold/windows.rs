@@ -1,0 +1,108 @@
+//! Publishers whose library refuses a message when its window is full, and what the room for them costs.
+
+use super::*;
+
+/// The round trips of a LAN, LTE and a satellite, and an outage.
+const UPLINKS: [Option<u64>; 4] = [Some(15), Some(80), Some(600), None];
+const MINUTE_MILLIS: u64 = 60_000;
+
+#[test]
+fn a_window_of_4_or_10_refuses_no_more_than_without_a_hold() {
+    let streams = [100, 50, 20, 11].map(|millis| Habit::Every(millis, 1));
+    let bursts =
+        [(5, 20), (8, 20), (20, 11)].map(|(values, gap_millis)| Habit::Bursts { values, gap_millis });
+    for habit in streams.into_iter().chain(bursts) {
+        for (refuses_at, commit_millis) in [(4, 3), (4, 10), (10, 3), (10, 10)] {
+            for uplink in UPLINKS {
+                let [off, auto] = [AckHold::OFF, AckHold::Auto].map(|hold| {
+                    let mut site = Site { refuses_at, commit_millis, ..Site::new(hold, 2, habit, uplink) };
+                    site.world.broker.spend_free_commits(site.world.now);
+                    let before = site.run(4000).refused;
+                    for publisher in &mut site.publishers {
+                        publisher.next_at += 1000;
+                    }
+                    site.run(1000 - commit_millis - 1);
+                    site.burst(refuses_at);
+                    (before, site.run(4000).refused)
+                });
+                assert_eq!(auto, off, "{habit:?}, window {refuses_at}, sync {commit_millis}, {uplink:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_trial_comes_only_after_a_minute_of_many_commits_and_only_once() {
+    // The third publisher passes its first trial, and then commits too rarely for a second.
+    for (refuses_at, every, minute_of_loss) in
+        [(4, 20, None), (4, 10, Some(1)), (10, 10, None), (10, 6, Some(2))]
+    {
+        let mut site = Site { refuses_at, ..long_running(1, Habit::Every(every, 1), None) };
+        for minute in 0..4 {
+            let refused = site.run(MINUTE_MILLIS - 1000).refused;
+            let expected = if minute_of_loss == Some(minute) { 1..=250 / every } else { 0..=0 };
+            assert!(expected.contains(&refused), "{refuses_at}, {every} ms, minute {minute}: {refused}");
+        }
+    }
+}
+
+#[test]
+fn after_their_trials_fast_streams_and_bursts_share_their_commits() {
+    let loads = [
+        (1, Habit::Every(5, 1)),
+        (1, Habit::Every(1, 1)),
+        (50, Habit::Bursts { values: 5, gap_millis: 5 }),
+        (50, Habit::Every(1000, 3)),
+        (50, Habit::Every(1000, 8)),
+    ];
+    for (publishers, habit) in loads {
+        let mut site = long_running(publishers, habit, Some(600));
+        site.run(2 * MINUTE_MILLIS + WARM_MILLIS);
+        let outcome = site.run(WARM_MILLIS);
+        assert!(outcome.commits <= 8 * WARM_MILLIS / 1000, "{habit:?}: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_stream_commits_every_third_message_unless_its_consumer_is_quicker() {
+    for (uplink, commits_max) in [(Some(1), 1), (Some(15), 1), (Some(30), 1), (Some(80), 501), (None, 501)] {
+        let mut site = long_running(1, Habit::Every(20, 1), uplink);
+        site.run(WARM_MILLIS);
+        let outcome = site.run(RUN_MILLIS);
+        assert!(outcome.commits <= commits_max, "{uplink:?}: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_publisher_that_waits_after_a_few_messages_keeps_three_quarters_of_its_rate() {
+    let batches =
+        [(3, 1), (4, 1), (5, 6), (10, 1)].map(|(values, gap_millis)| Habit::Batches { values, gap_millis });
+    let windows = [3, 4, 7, 10].map(|window| Habit::Waits { window, pause_millis: 0 });
+    for habit in batches.into_iter().chain(windows) {
+        for uplink in UPLINKS {
+            let [off, auto] =
+                [AckHold::OFF, AckHold::Auto].map(|hold| Site::new(hold, 1, habit, uplink).run(WARM_MILLIS));
+            assert!(
+                auto.acknowledged * 4 >= off.acknowledged * 3,
+                "{habit:?}, {uplink:?}: {auto:?}, {off:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn messages_that_are_not_stored_count_in_the_window() {
+    let mut world = probed();
+    for tag in [3, 4] {
+        assert!(world.published().is_empty());
+        world.publish_to("$nobody", Qos::AtLeastOnce, tag);
+        world.round();
+    }
+    assert_eq!(world.published(), [2, 3, 4]);
+}
+
+#[test]
+fn a_fixed_hold_ends_by_time_alone() {
+    let outcome = Site::new(AckHold::Millis(200), 1, Habit::Every(20, 1), None).run(WARM_MILLIS);
+    assert_eq!(outcome.slowest_millis, 200 + COMMIT_MILLIS);
+}
