@@ -1,17 +1,20 @@
-"""Devices that publish to the gateway with MQTT 3.1.1."""
+"""Devices that publish to the gateway with MQTT 3.1.1 or STOMP 1.2."""
 
 import itertools
+import queue
 import random
 import socket
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Protocol
 
 from .readings import Reading
 from .system import WAIT_MAX, NotMeasured
 
 PORT = 1883
+STOMP_PORT = 61613
 USER = "device"
 PASSWORD = "only-for-measurements"
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 0x10, 0x20, 0x30, 0x40, 0x50, 0x62, 0x70
@@ -26,6 +29,12 @@ class Publishing(NamedTuple):
     retain: bool = False
     persistent: bool = False
     per_second: float = 1
+    anonymous: bool = False
+    stomp: bool = False
+    # It sends on without waiting for each acknowledgement. Only for MQTT with QoS 1.
+    streams: bool = False
+    # Readings in a row, each time that it publishes.
+    values: int = 1
 
 
 class Publisher(Protocol):
@@ -45,9 +54,11 @@ class Client:
         self._socket = socket.create_connection(("127.0.0.1", PORT), WAIT_MAX)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._input = self._socket.makefile("rb")
-        # Protocol level 4; a user, a password and perhaps a clean session; no keep-alive.
-        header = _string("MQTT") + bytes([4, 0xC0 if how.persistent else 0xC2, 0, 0])
-        self._socket.sendall(_packet(CONNECT, header + b"".join(map(_string, (client_id, USER, PASSWORD)))))
+        login = [] if how.anonymous else [USER, PASSWORD]
+        flags = (0xC0 if login else 0) | (0 if how.persistent else 0x02)
+        # Protocol level 4, and no keep-alive.
+        header = _string("MQTT") + bytes([4, flags, 0, 0])
+        self._socket.sendall(_packet(CONNECT, header + b"".join(map(_string, (client_id, *login)))))
         if self._expect(CONNACK)[1] != 0:
             raise NotMeasured(f"the gateway rejected the login of {client_id}")
 
@@ -90,6 +101,32 @@ class Client:
         return packet[2:]
 
 
+class StompClient:
+    """One connection that asks for a receipt for each message, and waits for it."""
+
+    def __init__(self) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", STOMP_PORT), WAIT_MAX)
+        self._ask(f"CONNECT\naccept-version:1.2\nhost:/\nlogin:{USER}\npasscode:{PASSWORD}\n\n", b"CONNECTED")
+
+    def publish(self, reading: Reading) -> None:
+        self._ask(f"SEND\ndestination:/topic/{reading.topic}\nreceipt:1\n\n{reading.payload}", b"RECEIPT")
+
+    def flood(self, readings: Iterable[Reading]) -> None:
+        for reading in readings:
+            self.publish(reading)
+
+    def _ask(self, frame: str, expected: bytes) -> None:
+        self._socket.sendall(frame.encode() + b"\0")
+        answer = b""
+        while b"\0" not in answer:
+            part = self._socket.recv(4096)
+            if not part:
+                raise ConnectionError("the gateway closed the connection")
+            answer += part
+        if not answer.lstrip().startswith(expected):
+            raise NotMeasured(f"the gateway sent {answer!r} in place of {expected!r}")
+
+
 class Acknowledged(NamedTuple):
     reading: Reading
     sent_at: float
@@ -97,13 +134,14 @@ class Acknowledged(NamedTuple):
 
 
 class Devices:
-    """A connection for each sensor. Each publishes at its pace, and waits for each acknowledgement."""
+    """A connection for each sensor. Each publishes at its own pace."""
 
     def __init__(
         self, sensors: list[Iterator[Reading]], how: Publishing, connect: Callable[[str, Publishing], Publisher]
     ) -> None:
         self.acknowledged: list[Acknowledged] = []
         self.errors: list[Exception] = []
+        self._how = how
         self._pause_seconds = 1 / how.per_second
         self._stopping = threading.Event()
         clients = [connect(f"device-{number}", how) for number in range(len(sensors))]
@@ -120,16 +158,45 @@ class Devices:
             thread.join()
 
     def _publish(self, client: Publisher, sensor: Iterator[Reading]) -> None:
+        try:
+            if self._how.streams:
+                assert isinstance(client, Client)
+                self._stream(client, sensor)
+                return
+            for reading, sent_at in self._paced(sensor):
+                client.publish(reading)
+                self._note(reading, sent_at)
+        except (OSError, NotMeasured) as error:
+            self.errors.append(error)
+
+    def _stream(self, client: Client, sensor: Iterator[Reading]) -> None:
+        in_flight: queue.SimpleQueue[tuple[Reading, float] | None] = queue.SimpleQueue()
+
+        def await_pubacks() -> None:
+            while sent := in_flight.get():
+                client.await_pubacks(1)
+                self._note(*sent)
+
+        with ThreadPoolExecutor() as threads:
+            reader = threads.submit(await_pubacks)
+            try:
+                for reading, sent_at in self._paced(sensor):
+                    client.send(reading)
+                    in_flight.put((reading, sent_at))
+            finally:
+                in_flight.put(None)
+            reader.result()
+
+    def _paced(self, sensor: Iterator[Reading]) -> Iterator[tuple[Reading, float]]:
+        """Each reading when it is due, with that time."""
         due = time.monotonic() + random.uniform(0, self._pause_seconds)
         while not self._stopping.wait(due - time.monotonic()):
-            reading, sent_at = next(sensor), time.monotonic()
-            try:
-                client.publish(reading)
-            except (OSError, NotMeasured) as error:
-                self.errors.append(error)
-                return
-            self.acknowledged.append(Acknowledged(reading, sent_at, time.monotonic() - sent_at))
+            for reading in list(itertools.islice(sensor, self._how.values)):
+                yield reading, time.monotonic()
             due += random.uniform(0.95, 1.05) * self._pause_seconds
+
+    def _note(self, reading: Reading, sent_at: float) -> None:
+        self.acknowledged.append(Acknowledged(reading, sent_at, time.monotonic() - sent_at))
 
 
 def _string(text: str) -> bytes:

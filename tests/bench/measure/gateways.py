@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from . import nats
-from .devices import PASSWORD, PORT, USER
+from .devices import PASSWORD, PORT, STOMP_PORT, USER
 from .readings import NAME
 from .system import NotMeasured, run
 from .uplink import CENTRAL_ADDRESS
@@ -95,6 +95,10 @@ class Tidegate(NamedTuple):
 
     program: Path
     metered: bool = False
+    # Its MQTT listener also accepts clients without a password.
+    anonymous: bool = False
+    # It has a STOMP listener too.
+    stomp: bool = False
 
     def title(self) -> str:
         return "tidegate, `--metered`" if self.metered else "tidegate"
@@ -106,6 +110,12 @@ class Tidegate(NamedTuple):
         run(self.program, "init", "--output", folder, "--yes", *local, *central, *packs)
         run(self.program, "passwd", folder / "passwords", USER, stdin=f"{PASSWORD}\n")
         config = folder / "tidegate.toml"
+        text = config.read_text()
+        if self.anonymous:
+            text = text.replace("\n[[listener]]\n", "\n[[listener]]\nallow_anonymous = true\n")
+        if self.stomp:
+            text += f'\n[[listener]]\nurl = "stomp://127.0.0.1:{STOMP_PORT}"\n'
+        config.write_text(text)
         command: list[str | Path] = [self.program, "run", "--config", config, "--data-dir", data / "tidegate"]
         return Configured(command, _cut_within(config) if self.metered else 0)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from . import nats
 from .card import Card
 from .central import CA, Central, Settings
-from .devices import PORT, Client, Publisher, Publishing
+from .devices import PORT, Client, Publisher, Publishing, StompClient
 from .gateways import Gateway, NatsLeaf, Tidegate
 from .readings import BRANCH, Reading
 from .system import SCRATCH, NotMeasured, Process, run, wait_for
@@ -42,6 +42,8 @@ class Site:
         run("sync", "--file-system", self.card.folder)
 
     def client(self, client_id: str = "collector", how: Publishing | None = None) -> Publisher:
+        if how and how.stomp:
+            return StompClient()
         return nats.Client() if self._speaks_nats else Client(client_id, how or Publishing())
 
     def connect(self) -> None:

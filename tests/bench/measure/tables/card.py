@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from .. import readings
 from ..devices import Devices, Publishing
-from ..gateways import Gateway
+from ..gateways import Gateway, Tidegate
 from ..jobs import Job
 from ..site import open_site
 from ..system import NotMeasured
@@ -23,6 +23,7 @@ class Case(NamedTuple):
     # None in an outage.
     link: Link | None
     metered: bool = False
+    devices: int = readings.SENSORS
 
 
 class Wear(NamedTuple):
@@ -42,15 +43,25 @@ CASES = [
     Case("QoS 0", Publishing(qos=0), LTE),
     Case("QoS 0", Publishing(qos=0), None),
     Case("QoS 2, persistent sessions", Publishing(qos=2, persistent=True), LTE),
+    Case("QoS 1, bursts of 5", Publishing(streams=True, values=5), LTE),
+    Case("QoS 1, bursts of 5", Publishing(streams=True, values=5), None),
+    # The worst size: such a device cannot be told from one whose window is full.
+    Case("QoS 1, bursts of 4", Publishing(streams=True, values=4), LTE),
+    Case("QoS 1, one stream of 50 a second", Publishing(streams=True, per_second=50), LTE, devices=1),
+    Case("QoS 1, one stream of 50 a second", Publishing(streams=True, per_second=50), None, devices=1),
+    Case("QoS 1, one publisher of 40 a second that waits", Publishing(per_second=40), LTE, devices=1),
+    Case("STOMP with receipts", Publishing(stomp=True), LTE),
 ]
 
 
 def measure(bench: Bench) -> Table:
-    # The hold has settled after 21 s, and probes once a minute from then on.
-    warm_up = bench.size(30, quick=1)
+    # The hold has settled once the trials after the first minute are over.
+    warm_up = bench.size(75, quick=1)
     # Longer than the two minutes after which NATS syncs by default.
     seconds = bench.size(130, quick=4)
-    runs: list[tuple[Gateway, Case]] = [(bench.metered if case.metered else bench.plain, case) for case in CASES]
+    runs: list[tuple[Gateway, Case]] = [
+        (Tidegate(bench.program, metered=case.metered, stomp=case.how.stomp), case) for case in CASES
+    ]
     runs += [(peer, OUTAGE) for peer in bench.peers()]
     jobs = [Job(partial(_wear, gateway, case, warm_up, seconds)) for gateway, case in runs]
     wears = [job.result() for job in jobs]
@@ -88,7 +99,7 @@ def _wear(gateway: Gateway, case: Case, warm_up: int, seconds: int) -> Wear:
         if case.link:
             site.connect()
             site.flush()
-        sensors = [readings.of_sensor(number) for number in range(readings.SENSORS)]
+        sensors = [readings.of_sensor(number) for number in range(case.devices)]
         devices = Devices(sensors, case.how, site.client)
         time.sleep(warm_up)
         begin, before = time.monotonic(), site.card.bytes_written()

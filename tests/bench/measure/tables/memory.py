@@ -7,6 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from .. import readings
+from ..devices import Publishing
 from ..gateways import Gateway
 from ..jobs import Job
 from ..site import open_site
@@ -46,7 +47,7 @@ class Peak:
 def measure(bench: Bench) -> Table:
     most = bench.size(1_000_000, quick=20_000)
     counts = [most // 10, most]
-    gateways: list[Gateway] = [bench.plain, bench.mosquitto]
+    gateways: list[Gateway] = [bench.plain._replace(anonymous=True), bench.mosquitto]
     if bench.nats:
         gateways.append(bench.nats)
     jobs = [Job(partial(_uses, gateway, counts)) for gateway in gateways]
@@ -66,7 +67,7 @@ def _uses(gateway: Gateway, counts: list[int]) -> list[Use]:
         time.sleep(REST_SECONDS)
         uses = [Use(site.broker.anonymous_memory_bytes(), site.card.bytes_used())]
         peak = Peak(site.broker)
-        client = site.client()
+        client = site.client(how=Publishing(anonymous=True))
         for queued, count in itertools.pairwise([0, *counts]):
             client.flood(itertools.islice(source, count - queued))
             uses.append(Use(peak.bytes, site.card.bytes_used()))

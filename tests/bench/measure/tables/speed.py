@@ -13,10 +13,10 @@ from ..table import Bench, Table, figure, markdown
 ROWS = {
     "a": "QoS 0, 4 publishers",
     "b": "QoS 1, 4 publishers with 50 in flight each",
-    "bp": "the same to a persistent session, synced",
-    "dp": "QoS 2 to a persistent session, 20 in flight, synced",
+    "bp": "the same to a persistent session",
+    "dp": "QoS 2 to a persistent session, 20 in flight",
     "m16k": "QoS 1, 16 KiB, 2 publishers with 20 in flight each",
-    "wp1": "1 publisher that waits for each PUBACK, to a persistent session, synced",
+    "wp1": "1 publisher that waits for each PUBACK, to a persistent session",
 }
 BROKERS = {"tidegate": "tidegate", "mosquitto": "Mosquitto", "flashmq": "FlashMQ"}
 
