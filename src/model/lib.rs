@@ -6,6 +6,10 @@
 //! bounds are in [`limits`].
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+// Every crate that calls the system depends on this one, so the build stops before their errors.
+#[cfg(not(target_os = "linux"))]
+compile_error!("tidegate runs only on Linux: on Windows use WSL 2, and on macOS a Debian container.");
+
 pub mod api;
 pub mod glob;
 pub mod limits;
