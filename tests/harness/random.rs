@@ -16,6 +16,11 @@ impl Random {
         Self(seed)
     }
 
+    /// For a test that counts through its seeds.
+    pub fn from_seed(seed: u64) -> Self {
+        Self(seed)
+    }
+
     /// A generator of its own for one part of a test, so that threads do not disturb each other's sequence.
     pub fn branch(&mut self) -> Self {
         Self(self.next())
@@ -43,6 +48,11 @@ impl Random {
     /// True in `percent` of 100 cases.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
+    }
+
+    /// One of `choices`, which is not empty.
+    pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len() as u64) as usize]
     }
 
     /// Bytes.

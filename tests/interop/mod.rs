@@ -18,6 +18,7 @@ mod refusals;
 mod stomp;
 pub mod tools;
 mod transports;
+mod twins;
 mod upstream;
 
 use crate::harness::{Gateway, GatewayOptions, PATIENCE, Proxy, Random, eventually};

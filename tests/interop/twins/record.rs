@@ -1,0 +1,106 @@
+//! What the clients of a twin have sent and seen. Each payload is a number, the same in both twins.
+
+use std::collections::BTreeMap;
+
+use super::site::Side;
+use crate::harness::Message;
+
+#[derive(Clone, Debug, Default)]
+pub struct Record {
+    /// The index is the payload's number.
+    pub sent: Vec<Sent>,
+    /// The numbers in their order of arrival, by consumer and topic.
+    pub arrived: BTreeMap<(usize, String), Vec<usize>>,
+    /// By topic, the last value that was published with RETAIN. `None`: it was deleted.
+    pub newest: BTreeMap<String, Option<usize>>,
+    /// What a new subscriber gets on each side.
+    pub retained: BTreeMap<(Side, String), usize>,
+    /// How often the central broker has lost all its data.
+    pub central_losses: usize,
+    /// Those of them before it had resumed a session of this gateway.
+    pub losses_before_resume: usize,
+    has_session: bool,
+    has_resumed: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Sent {
+    pub from: Side,
+    #[expect(dead_code, reason = "a failing seed prints it")]
+    pub topic: String,
+    pub qos: u8,
+    pub retain: bool,
+    /// The uplink was cut when it was published.
+    pub in_outage: bool,
+    /// The uplink or a consumer's connection was down then, or has been since.
+    pub met_cut: bool,
+    /// The central broker has lost all its data since.
+    pub forgotten: bool,
+    /// The gateway was replaced since.
+    pub replaced: bool,
+    /// The bridge has logged in since, before the central broker forgot it.
+    pub replayable: bool,
+    /// The device's window was full, so it never left.
+    pub refused: bool,
+    /// For a will: whose connection has ended, and how.
+    pub will: Option<(usize, Ending)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Lost,
+    TakenOver,
+    GatewayStopped,
+}
+
+impl Record {
+    pub fn note_arrivals(&mut self, consumer: usize, messages: Vec<Message>) {
+        for message in messages {
+            if let Some(number) = number(&message) {
+                self.arrived.entry((consumer, message.topic)).or_default().push(number);
+            }
+        }
+    }
+
+    pub fn note_cut(&mut self) {
+        for sent in &mut self.sent {
+            sent.met_cut = true;
+        }
+    }
+
+    pub fn note_central_loss(&mut self) {
+        self.central_losses += 1;
+        self.losses_before_resume += usize::from(!self.has_resumed);
+        self.has_session = false;
+        for sent in &mut self.sent {
+            sent.forgotten = true;
+        }
+    }
+
+    pub fn note_replacement(&mut self) {
+        for sent in &mut self.sent {
+            sent.replaced = true;
+        }
+    }
+
+    pub fn note_login(&mut self, clean_session: bool) {
+        self.has_resumed |= self.has_session;
+        self.has_session = !clean_session;
+        for sent in &mut self.sent {
+            sent.replayable |= !sent.forgotten;
+        }
+    }
+
+    pub fn refusals(&self) -> usize {
+        self.sent.iter().filter(|sent| sent.refused).count()
+    }
+}
+
+pub fn payload(number: usize) -> String {
+    format!("#{number}")
+}
+
+/// `None` for deletions, markers, packs and receipts.
+pub fn number(message: &Message) -> Option<usize> {
+    message.text().strip_prefix('#')?.trim_end().parse().ok()
+}

@@ -1,0 +1,204 @@
+//! What a seed draws first: the bridge, the devices and the consumers of a site.
+//!
+//! Topics and filters are written without the bridge's prefixes. [`Site::topic`] adds them.
+
+use crate::harness::{Random, Version};
+
+pub const COMMANDS: &str = "+/commands/#";
+const READINGS: &str = "+/data/#";
+const STATES: &str = "+/state/#";
+
+#[derive(Debug)]
+pub struct Site {
+    pub setup: Setup,
+    pub bridge: Bridge,
+    /// The central broker has the lines of the manual. With its defaults, it forgets all at a restart.
+    pub central_recipe: bool,
+    pub command_qos: u8,
+    pub setpoint_qos: u8,
+    pub devices: Vec<Device>,
+    pub consumers: Vec<Consumer>,
+}
+
+/// The file that tidegate runs on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setup {
+    MosquittoConf,
+    Init,
+    InitMetered,
+}
+
+/// An end of the bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    Local,
+    Central,
+}
+
+#[derive(Debug)]
+pub struct Bridge {
+    pub rules: Vec<Rule>,
+    pub qos: u8,
+    pub local_prefix: &'static str,
+    pub remote_prefix: &'static str,
+    pub clean_session: bool,
+    pub protocol: Option<&'static str>,
+}
+
+/// A `topic` line.
+#[derive(Clone, Copy, Debug)]
+pub struct Rule {
+    pub filter: &'static str,
+    pub direction: &'static str,
+}
+
+#[derive(Debug)]
+pub struct Device {
+    pub version: Version,
+    pub persistent: bool,
+    pub qos: u8,
+    /// The most messages in flight.
+    pub window: usize,
+    /// With a full window its library refuses a reading. Other devices wait.
+    pub refuses: bool,
+    pub will: Option<WillKind>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WillKind {
+    Plain,
+    /// The device replaces it with a retained message after each login.
+    Retained,
+    /// By longer than a test runs.
+    Delayed,
+}
+
+#[derive(Debug)]
+pub struct Consumer {
+    pub side: Side,
+    pub version: Version,
+    pub persistent: bool,
+    pub filter: &'static str,
+    pub qos: u8,
+}
+
+impl Site {
+    pub fn draw(random: &mut Random) -> Self {
+        let of_init = random.pick(&[Setup::Init, Setup::InitMetered]);
+        let setup = if random.chance(30) { of_init } else { Setup::MosquittoConf };
+        let mut consumers = vec![Consumer::draw(random, Side::Local, &[COMMANDS, COMMANDS, "#"])];
+        if random.chance(40) {
+            consumers.push(Consumer::draw(random, Side::Local, &["#", READINGS, STATES]));
+        }
+        for _ in 0..random.pick(&[0, 1, 1, 2]) {
+            consumers.push(Consumer::draw(random, Side::Central, &["#", "#", READINGS, STATES, "device0/#"]));
+        }
+        Self {
+            setup,
+            bridge: if setup == Setup::MosquittoConf { Bridge::draw(random) } else { Bridge::of_init() },
+            central_recipe: random.chance(60),
+            command_qos: random.pick(&[0, 1, 1, 2]),
+            setpoint_qos: random.pick(&[0, 1]),
+            devices: (0..random.between(1, 3)).map(|_| Device::draw(random)).collect(),
+            consumers,
+        }
+    }
+
+    /// A topic or filter as the clients on that side write it.
+    pub fn topic(&self, side: Side, topic: &str) -> String {
+        match side {
+            Side::Local => format!("{}{topic}", self.bridge.local_prefix),
+            Side::Central => format!("{}{topic}", self.bridge.remote_prefix),
+        }
+    }
+}
+
+impl Side {
+    pub const BOTH: [Self; 2] = [Self::Local, Self::Central];
+
+    pub fn other(self) -> Self {
+        match self {
+            Self::Local => Self::Central,
+            Self::Central => Self::Local,
+        }
+    }
+}
+
+impl Bridge {
+    fn draw(random: &mut Random) -> Self {
+        let rule = |filter, direction| Rule { filter, direction };
+        let rules = match random.below(10) {
+            0 => vec![rule("#", "out")],
+            1..=2 => Self::of_init().rules,
+            3..=6 => vec![rule("#", "both")],
+            _ => vec![
+                rule(READINGS, "out"),
+                rule(STATES, random.pick(&["out", "both"])),
+                rule(COMMANDS, random.pick(&["in", "in", "both"])),
+            ],
+        };
+        Self {
+            rules,
+            qos: random.pick(&[0, 1, 1, 1, 2]),
+            local_prefix: random.pick(&["", "", "plant/"]),
+            remote_prefix: random.pick(&["", "site/"]),
+            clean_session: random.chance(40),
+            protocol: random.pick(&[None, None, Some("mqttv311"), Some("mqttv50")]),
+        }
+    }
+
+    /// The equivalent of the file of `init` with the manual's recipe for commands.
+    fn of_init() -> Self {
+        Self {
+            rules: vec![Rule { filter: "#", direction: "out" }, Rule { filter: COMMANDS, direction: "in" }],
+            qos: 1,
+            local_prefix: "",
+            remote_prefix: "site/",
+            clean_session: false,
+            protocol: None,
+        }
+    }
+
+    /// The filters of what the bridge takes from that side to the other.
+    pub fn filters_from(&self, side: Side) -> impl Iterator<Item = &'static str> {
+        let opposite = if side == Side::Local { "in" } else { "out" };
+        self.rules.iter().filter(move |rule| rule.direction != opposite).map(|rule| rule.filter)
+    }
+
+    /// Where the two directions overlap, tidegate tries MQTT 5.0 whatever the file says.
+    pub fn speaks_311(&self) -> bool {
+        let overlaps = self.has_both() || self.filters_from(Side::Local).any(|filter| filter == "#");
+        self.protocol == Some("mqttv311") && !overlaps
+    }
+
+    pub fn has_both(&self) -> bool {
+        self.rules.iter().any(|rule| rule.direction == "both")
+    }
+}
+
+impl Device {
+    fn draw(random: &mut Random) -> Self {
+        let version = random.pick(&[Version::V31, Version::V311, Version::V311, Version::V5, Version::V5]);
+        let delayed = version.is_v5().then_some(WillKind::Delayed);
+        Self {
+            version,
+            persistent: random.chance(50),
+            qos: random.pick(&[0, 1, 1, 1, 1, 2]),
+            window: random.pick(&[4, 10, 20]),
+            refuses: random.chance(50),
+            will: random.pick(&[None, Some(WillKind::Plain), Some(WillKind::Retained), delayed]),
+        }
+    }
+}
+
+impl Consumer {
+    fn draw(random: &mut Random, side: Side, filters: &[&'static str]) -> Self {
+        Self {
+            side,
+            version: random.pick(&[Version::V311, Version::V5]),
+            persistent: random.chance(60),
+            filter: random.pick(filters),
+            qos: random.pick(&[0, 1, 1, 1, 2]),
+        }
+    }
+}

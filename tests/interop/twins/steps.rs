@@ -1,0 +1,122 @@
+//! What a seed draws second: the things that happen at a site.
+//!
+//! Brokers restart only while the uplink is cut, and their clients are back before it is mended. Otherwise
+//! a race between the bridge and a consumer would decide what arrives.
+
+use std::time::Duration;
+
+use super::site::{Side, Site};
+use crate::harness::Random;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Step {
+    /// A stream, or without a pause a burst.
+    Readings {
+        device: usize,
+        count: u64,
+        pause: Duration,
+    },
+    Alarm {
+        device: usize,
+    },
+    Picture {
+        device: usize,
+    },
+    /// A device publishes a retained value.
+    State {
+        device: usize,
+    },
+    DeleteState {
+        device: usize,
+    },
+    Commands {
+        device: usize,
+        from: Side,
+        count: u64,
+    },
+    /// A retained value for a device is published at the central broker.
+    Setpoint {
+        device: usize,
+    },
+    /// A device loses its connection, and logs in again.
+    Reconnect {
+        device: usize,
+    },
+    /// A device logs in again while its old connection is open.
+    TakeOver {
+        device: usize,
+    },
+    Leave {
+        consumer: usize,
+    },
+    Return {
+        consumer: usize,
+    },
+    Cut,
+    Mend,
+    Restart(Side),
+    /// The gateway restarts without its data.
+    Replace,
+    Reload,
+}
+
+pub fn draw(random: &mut Random, site: &Site) -> Vec<Step> {
+    let mut steps = vec![Step::Setpoint { device: 0 }];
+    steps.extend(traffic(random, site));
+    for _ in 0..3 {
+        steps.extend(incident(random, site));
+        steps.push(Step::Commands { device: 0, from: Side::Central, count: 2 });
+        steps.extend(traffic(random, site));
+    }
+    // A surplus copy of an earlier message would arrive before these.
+    steps.push(Step::Readings { device: 0, count: 1, pause: Duration::ZERO });
+    steps.push(Step::Commands { device: 0, from: Side::Central, count: 1 });
+    steps
+}
+
+fn incident(random: &mut Random, site: &Site) -> Vec<Step> {
+    let meanwhile = traffic(random, site);
+    match random.below(10) {
+        0 => vec![Step::Reload],
+        1..=2 => {
+            let consumer = random.below(site.consumers.len() as u64) as usize;
+            [vec![Step::Leave { consumer }], meanwhile, vec![Step::Return { consumer }]].concat()
+        }
+        3 => [vec![Step::Cut, Step::Replace], meanwhile, vec![Step::Mend]].concat(),
+        4..=5 => [vec![Step::Cut], meanwhile, vec![Step::Mend]].concat(),
+        _ => {
+            let restart = Step::Restart(random.pick(&Side::BOTH));
+            let event = if random.chance(85) { restart } else { Step::Reload };
+            [vec![Step::Cut], meanwhile, vec![event], traffic(random, site), vec![Step::Mend]].concat()
+        }
+    }
+}
+
+fn traffic(random: &mut Random, site: &Site) -> Vec<Step> {
+    (0..random.between(2, 4)).map(|_| activity(random, site)).collect()
+}
+
+fn activity(random: &mut Random, site: &Site) -> Step {
+    let device = random.below(site.devices.len() as u64) as usize;
+    let drawn = &site.devices[device];
+    match random.below(20) {
+        0..=1 => {
+            let per_second = if drawn.window == 4 { 20 } else { 50 };
+            let count = per_second * random.between(1, 3);
+            Step::Readings { device, count, pause: Duration::from_millis(1000 / per_second) }
+        }
+        2..=5 => {
+            // A longer burst would be refused with any broker.
+            let most = if drawn.refuses { drawn.window as u64 } else { 40 };
+            Step::Readings { device, count: random.between(1, most), pause: Duration::ZERO }
+        }
+        6 => Step::Alarm { device },
+        7 => Step::Picture { device },
+        8..=9 => Step::State { device },
+        10 => Step::DeleteState { device },
+        11..=14 => Step::Commands { device, from: random.pick(&Side::BOTH), count: random.between(1, 5) },
+        15..=17 => Step::Setpoint { device },
+        18 => Step::Reconnect { device },
+        _ => Step::TakeOver { device },
+    }
+}

@@ -1,0 +1,376 @@
+//! A running site. It does what the steps say, and records what its clients see.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::clients::{self, Publisher, Subscriber};
+use super::process::{Process, free_address};
+use super::record::{self, Ending, Record, Sent};
+use super::site::{Setup, Side, Site, WillKind};
+use super::steps::Step;
+use super::uplink::Uplink;
+use crate::harness::{Client, Filter, Message, PATIENCE, Will};
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
+
+/// A bridge that has not subscribed so long after its login gets commands all the same. It is shorter than
+/// the wait for a subscriber, so that a subscription which is held back loses them.
+const SUBSCRIBE_GRACE: Duration = Duration::from_secs(4);
+const PICTURE_BYTES: usize = 30_000;
+const WILL_DELAY_SECS: u32 = 3600;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    Mosquitto,
+    Tidegate,
+}
+
+pub struct Twin<'a> {
+    site: &'a Site,
+    /// Without it all devices wait at a full window.
+    devices_refuse: bool,
+    gateway: Process,
+    listener: SocketAddr,
+    uplink: Uplink,
+    is_cut: bool,
+    central: Upstream,
+    /// The central broker has lost its sessions in this outage.
+    central_forgot: bool,
+    unpacker: Option<(Process, Uplink)>,
+    /// They publish commands and setpoints, and read retained values.
+    operators: BTreeMap<Side, Client>,
+    devices: BTreeMap<usize, Publisher>,
+    /// By device, the number of its connection's will.
+    wills: BTreeMap<usize, usize>,
+    consumers: BTreeMap<usize, Subscriber>,
+    pub record: Record,
+    /// How often a step has waited for a subscription that the bridge may hold back.
+    pub late_subscriptions: usize,
+}
+
+impl<'a> Twin<'a> {
+    pub fn start(tools: &Tools, site: &'a Site, program: Program, devices_refuse: bool) -> Self {
+        let central = if site.central_recipe { Upstream::start(tools) } else { Upstream::with(tools, "") };
+        let uplink = Uplink::to(central.address());
+        let listener = free_address();
+        let gateway = match program {
+            Program::Mosquitto => Process::mosquitto(tools, site, listener, uplink.address()),
+            Program::Tidegate => Process::tidegate(site, listener, uplink.address()),
+        };
+        let unpacker = (program == Program::Tidegate && site.setup == Setup::InitMetered).then(|| {
+            let network = Uplink::to(central.address());
+            (Process::unpacker(network.address()), network)
+        });
+        let mut twin = Self {
+            site,
+            devices_refuse,
+            gateway,
+            listener,
+            uplink,
+            is_cut: true,
+            central,
+            central_forgot: false,
+            unpacker,
+            operators: BTreeMap::new(),
+            devices: BTreeMap::new(),
+            wills: BTreeMap::new(),
+            consumers: BTreeMap::new(),
+            record: Record::default(),
+            late_subscriptions: 0,
+        };
+        twin.connect_central_clients();
+        twin.connect_local_clients();
+        twin.mend();
+        twin
+    }
+
+    pub fn play(&mut self, step: Step) {
+        match step {
+            Step::Readings { device, count, pause } => self.send_readings(device, count, pause),
+            Step::Alarm { device } => {
+                let alarm = self.message(Side::Local, &format!("alarms/device{device}"), 1);
+                self.send(device, alarm);
+            }
+            Step::Picture { device } => {
+                let mut picture = self.message(Side::Local, &format!("pictures/device{device}"), 1);
+                picture.payload.resize(PICTURE_BYTES, b' ');
+                self.send(device, picture);
+            }
+            Step::State { device } => {
+                let state = self.retained(Side::Local, &state_topic(device), self.site.devices[device].qos);
+                self.send(device, state);
+            }
+            Step::DeleteState { device } => {
+                let topic = self.site.topic(Side::Local, &state_topic(device));
+                self.send(device, Message::retained(&topic, "", self.site.devices[device].qos));
+                self.record.newest.insert(state_topic(device), None);
+            }
+            Step::Commands { device, from, count } => {
+                let topic = format!("device{device}/commands/valve");
+                for _ in 0..count {
+                    let command = self.message(from, &topic, self.site.command_qos);
+                    self.operate(from, &command);
+                }
+            }
+            Step::Setpoint { device } => {
+                let topic = format!("device{device}/commands/setpoint");
+                let setpoint = self.retained(Side::Central, &topic, self.site.setpoint_qos);
+                self.operate(Side::Central, &setpoint);
+            }
+            Step::Reconnect { device } => {
+                self.note_ending(device, Ending::Lost);
+                self.device(device).break_off();
+                self.connect_device(device);
+            }
+            Step::TakeOver { device } => {
+                self.note_ending(device, Ending::TakenOver);
+                self.connect_device(device);
+            }
+            Step::Leave { consumer } => self.disconnect_consumer(consumer),
+            Step::Return { consumer } => self.connect_consumer(consumer),
+            Step::Cut => {
+                self.uplink.cut();
+                self.is_cut = true;
+                self.record.note_cut();
+            }
+            Step::Mend => self.mend(),
+            Step::Restart(Side::Central) => self.restart_central(),
+            Step::Restart(Side::Local) => self.restart_gateway(|_| {}),
+            Step::Replace => {
+                self.record.note_replacement();
+                self.restart_gateway(Process::delete_data);
+            }
+            Step::Reload => self.gateway.reload(),
+        }
+    }
+
+    /// Sends a marker through each rule, behind all that is on its way. This is only for Mosquitto: tidegate
+    /// would notice the marker's subscriber, and no site would be without consumers.
+    pub fn flush_bridge(&mut self) {
+        if self.is_cut {
+            return;
+        }
+        let site = self.site;
+        for from in Side::BOTH {
+            for filter in site.bridge.filters_from(from) {
+                let topic = filter.replace(['+', '#'], "marker");
+                let target = site.topic(from.other(), &topic);
+                self.operator(from.other()).subscribe(&target, 0).unwrap();
+                self.operate(from, &Message::new(&site.topic(from, &topic), "marker", 2));
+                self.operator(from.other()).messages_until("marker").expect("Mosquitto's bridge forwards");
+                self.operator(from.other()).unsubscribe(&[&target]).unwrap();
+            }
+        }
+    }
+
+    /// Brings the record up to date.
+    pub fn observe(&mut self) {
+        for (consumer, subscriber) in &mut self.consumers {
+            self.record.note_arrivals(*consumer, subscriber.drain());
+        }
+        self.record.retained.clear();
+        for side in Side::BOTH {
+            self.read_retained(side);
+        }
+    }
+
+    pub fn log(&self) -> String {
+        let of_unpacker = self.unpacker.as_ref().map(|(unpacker, _)| unpacker.log());
+        format!("{}\n{}", self.gateway.log(), of_unpacker.unwrap_or_default())
+    }
+
+    fn read_retained(&mut self, side: Side) {
+        let filters = ["+/state/#", "+/commands/setpoint"].map(|filter| self.site.topic(side, filter));
+        let filters = filters.each_ref().map(String::as_str);
+        let operator = self.operator(side);
+        operator.subscribe_all(None, &filters.map(|filter| Filter::new(filter, 0))).unwrap();
+        operator.ping().unwrap();
+        operator.unsubscribe(&filters).unwrap();
+        while let Some(message) = self.operator(side).message_within(Duration::ZERO).unwrap() {
+            if let Some(number) = record::number(&message).filter(|_| message.retain) {
+                self.record.retained.insert((side, message.topic), number);
+            }
+        }
+    }
+
+    fn send_readings(&mut self, device: usize, count: u64, pause: Duration) {
+        let drawn = &self.site.devices[device];
+        for _ in 0..count {
+            let reading = self.message(Side::Local, &format!("device{device}/data/value"), drawn.qos);
+            if self.devices_refuse && drawn.refuses && !self.device(device).has_room(drawn.window) {
+                self.record.sent.last_mut().unwrap().refused = true;
+            } else {
+                self.device(device).await_room(drawn.window);
+                self.device(device).send(reading);
+            }
+            self.device(device).pause(pause);
+        }
+        self.device(device).flush();
+    }
+
+    /// Makes the next message, and records it as sent.
+    fn message(&mut self, from: Side, topic: &str, qos: u8) -> Message {
+        let payload = record::payload(self.record.sent.len());
+        self.record.sent.push(Sent {
+            from,
+            topic: topic.to_owned(),
+            qos,
+            retain: false,
+            in_outage: self.is_cut,
+            met_cut: self.is_cut,
+            forgotten: false,
+            replaced: false,
+            replayable: false,
+            refused: false,
+            will: None,
+        });
+        Message::new(&self.site.topic(from, topic), payload, qos)
+    }
+
+    fn retained(&mut self, from: Side, topic: &str, qos: u8) -> Message {
+        let number = self.record.sent.len();
+        let message = self.message(from, topic, qos);
+        self.record.sent[number].retain = true;
+        self.record.newest.insert(topic.to_owned(), Some(number));
+        Message { retain: true, ..message }
+    }
+
+    fn send(&mut self, device: usize, message: Message) {
+        self.device(device).send(message);
+        self.device(device).flush();
+    }
+
+    fn operate(&mut self, side: Side, message: &Message) {
+        self.operator(side).publish(message).unwrap();
+        self.operator(side).ping().unwrap();
+    }
+
+    /// A will counts as published when its connection ends.
+    fn note_ending(&mut self, device: usize, ending: Ending) {
+        if let Some(number) = self.wills.remove(&device) {
+            let sent = &mut self.record.sent[number];
+            sent.will = Some((device, ending));
+            sent.in_outage = self.is_cut;
+            sent.met_cut = self.is_cut;
+        }
+    }
+
+    fn mend(&mut self) {
+        let bridge = &self.site.bridge;
+        let filters = bridge.filters_from(Side::Central).map(|filter| self.site.topic(Side::Central, filter));
+        let filters: Vec<String> = filters.collect();
+        let may_hold_back = self.central_forgot && !bridge.clean_session && bridge.has_both();
+        self.uplink.mend();
+        if !self.uplink.subscribes(&filters, SUBSCRIBE_GRACE) && may_hold_back {
+            assert!(self.uplink.subscribes(&filters, PATIENCE), "the bridge never subscribes");
+            self.late_subscriptions += 1;
+        }
+        self.record.note_login(bridge.clean_session);
+        self.is_cut = false;
+        self.central_forgot = false;
+    }
+
+    fn restart_gateway(&mut self, meanwhile: impl FnOnce(&Process)) {
+        for device in 0..self.site.devices.len() {
+            self.note_ending(device, Ending::GatewayStopped);
+        }
+        self.gateway.stop();
+        meanwhile(&self.gateway);
+        self.gateway.restart();
+        self.connect_local_clients();
+    }
+
+    fn restart_central(&mut self) {
+        if let Some((_, network)) = &self.unpacker {
+            network.cut();
+        }
+        self.central.stop();
+        self.central.restart();
+        if !self.site.central_recipe {
+            self.central_forgot = true;
+            self.record.note_central_loss();
+        }
+        self.connect_central_clients();
+    }
+
+    fn connect_local_clients(&mut self) {
+        self.connect_readers(Side::Local);
+        for device in 0..self.site.devices.len() {
+            self.connect_device(device);
+        }
+    }
+
+    fn connect_central_clients(&mut self) {
+        self.connect_readers(Side::Central);
+        if let Some((_, network)) = &self.unpacker {
+            network.mend();
+            // In a session that the broker has kept, it need not subscribe again.
+            network.subscribes(&["+/pack".to_owned()], SUBSCRIBE_GRACE);
+        }
+    }
+
+    fn connect_readers(&mut self, side: Side) {
+        self.operators.insert(side, clients::operator(self.address(side)));
+        for (consumer, drawn) in self.site.consumers.iter().enumerate() {
+            if drawn.side == side {
+                self.connect_consumer(consumer);
+            }
+        }
+    }
+
+    fn connect_consumer(&mut self, consumer: usize) {
+        self.disconnect_consumer(consumer);
+        let drawn = &self.site.consumers[consumer];
+        let login = clients::login(drawn.version, &format!("consumer{consumer}"), drawn.persistent);
+        let mut client = login.open(self.address(drawn.side)).expect("the consumer is admitted");
+        client.subscribe(&self.site.topic(drawn.side, drawn.filter), drawn.qos).unwrap();
+        self.consumers.insert(consumer, Subscriber::new(client));
+        self.record.note_cut();
+    }
+
+    fn disconnect_consumer(&mut self, consumer: usize) {
+        if let Some(subscriber) = self.consumers.remove(&consumer) {
+            self.record.note_arrivals(consumer, subscriber.close());
+        }
+    }
+
+    fn connect_device(&mut self, device: usize) {
+        let drawn = &self.site.devices[device];
+        let topic = format!("device{device}/state/online");
+        let retain = drawn.will == Some(WillKind::Retained);
+        let online = retain.then(|| self.retained(Side::Local, &topic, 1));
+        let mut login = clients::login(drawn.version, &format!("device{device}"), drawn.persistent);
+        if let Some(kind) = drawn.will {
+            let number = self.record.sent.len();
+            let offline = self.message(Side::Local, &topic, 1);
+            self.record.sent[number].retain = retain;
+            self.wills.insert(device, number);
+            let delay = (kind == WillKind::Delayed).then_some(WILL_DELAY_SECS);
+            login = login.will(Will { retain, delay, ..Will::new(&offline.topic, offline.payload, 1) });
+        }
+        self.devices.insert(device, Publisher::connect(&login, self.listener));
+        if let Some(online) = online {
+            self.send(device, online);
+        }
+    }
+
+    fn address(&self, side: Side) -> SocketAddr {
+        match side {
+            Side::Local => self.listener,
+            Side::Central => self.central.address(),
+        }
+    }
+
+    fn device(&mut self, device: usize) -> &mut Publisher {
+        self.devices.get_mut(&device).unwrap()
+    }
+
+    fn operator(&mut self, side: Side) -> &mut Client {
+        self.operators.get_mut(&side).unwrap()
+    }
+}
+
+fn state_topic(device: usize) -> String {
+    format!("device{device}/state/mode")
+}
