@@ -79,7 +79,7 @@ struct Run {
 }
 
 /// What one client may do.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Rights {
     file: Arc<RuleSet>,
     token: Option<Arc<RuleSet>>,
@@ -134,6 +134,11 @@ impl Rights {
             runs: runs.into(),
             has_unsafe_name,
         }
+    }
+
+    /// Refers to `file` from now on, so that the former set can be freed. The two sets must be equal.
+    pub fn move_to(&mut self, file: &Arc<RuleSet>) {
+        self.file = Arc::clone(file);
     }
 
     /// The heap memory of these rights in bytes, without the shared rule sets.

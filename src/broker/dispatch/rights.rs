@@ -13,9 +13,14 @@ use crate::queue::Discard;
 impl Dispatcher {
     /// Puts new access rules into force, and recomputes the rights of every session.
     pub(crate) fn set_access(&mut self, rules: AccessRules) {
+        // A comparison reads every rule, so it is made once and not for each session.
+        let is_same_acl = self.access.rules().rules == rules.rules;
         self.access = Access::new(rules);
         let keys: Vec<SessionKey> = self.sessions.by_client().values().copied().collect();
         for key in keys {
+            if is_same_acl && self.sessions[key].keep_rights(self.access.rules().rules.as_ref()) {
+                continue;
+            }
             let has_backlog = self.session_queues().has_backlog(key);
             self.access.refresh(&mut self.sessions[key], has_backlog, &self.groups, &self.limits);
         }
@@ -24,15 +29,15 @@ impl Dispatcher {
     /// Resumes the deliveries of all named queues and shared subscriptions after a change of the ACL, which
     /// may allow members to read again.
     pub(crate) fn pump_all_groups(&mut self, now: Now) {
-        let mut keys: Vec<SessionKey> = self.sessions.by_client().values().copied().collect();
-        keys.shared_sort();
-        for key in keys {
-            for group in self.sessions[key].groups().clone() {
-                if is_memory(&self.groups[group]) {
-                    self.pump_memory(group, now);
-                } else {
-                    self.pump_group(group, now);
-                }
+        let sessions = self.sessions.by_client().values();
+        let mut groups: Vec<_> = sessions.flat_map(|key| self.sessions[*key].groups()).copied().collect();
+        groups.shared_sort();
+        groups.dedup();
+        for group in groups {
+            if is_memory(&self.groups[group]) {
+                self.pump_memory(group, now);
+            } else {
+                self.pump_group(group, now);
             }
         }
     }

@@ -106,12 +106,21 @@ impl Session {
         filtered: bool,
     ) {
         self.filtered = filtered;
-        if self.rights() != Some(&rights) {
-            for transaction in self.transactions_mut() {
-                transaction.check_rights(&rights);
-            }
+        for transaction in self.transactions_mut() {
+            transaction.check_rights(&rights);
         }
         self.set_access(Some(SessionAccess { identity, rights: Some(rights), suspended }));
+    }
+
+    /// Keeps the client's rights after a reload that has left `acl` unchanged. Returns `false` if it has none.
+    pub(crate) fn keep_rights(&mut self, acl: Option<&Arc<RuleSet>>) -> bool {
+        let Some(rights) = self.access.as_mut().and_then(|access| access.rights.as_mut()) else {
+            return false;
+        };
+        if let Some(acl) = acl {
+            rights.move_to(acl);
+        }
+        true
     }
 
     /// Checks each message against the ACL from now on, because the client may read only part of a new
