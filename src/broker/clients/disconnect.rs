@@ -114,15 +114,17 @@ fn return_deliveries(dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> 
     let own = session.queue();
     let slots = session.interrupt_deliveries(dispatcher.queues[own].handed_to());
     let mut first: Option<Seq> = None;
+    let mut of_groups = Vec::new();
     for slot in slots {
         if slot.queue.key == own && slot.held.is_none() {
             first = first.or(Some(slot.seq));
             dispatcher.sessions[key].plan_resend(&slot);
         } else {
             dispatcher.sessions[key].withdraw_delivery(slot.id);
-            touched.extend(dispatcher.give_back(slot, now));
+            of_groups.push(slot);
         }
     }
+    touched.extend(dispatcher.give_back_all(of_groups, now));
     let queue = &mut dispatcher.queues[own];
     if queue.is_lasting() {
         queue.rewind(first, &mut dispatcher.budget);

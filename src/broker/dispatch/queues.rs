@@ -1,5 +1,6 @@
 //! Creating and removing queues, and returning deliveries to them.
 
+use hashbrown::HashSet;
 use tidegate_model::storage::Space;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{GroupKey, Now, Outflow, QueueKey, Seq, topic};
@@ -8,6 +9,7 @@ use super::Dispatcher;
 use super::named::dead_letters::{DeadLetter, Reason};
 use super::named::limits_of_queue;
 use crate::queue::expiry::Pass;
+use crate::queue::group::named::Attempt;
 use crate::queue::window::Entry;
 use crate::queue::{Load, Owner, Queue};
 use crate::session::inflight::Slot;
@@ -46,15 +48,29 @@ impl Dispatcher {
         self.request_waiting_pages();
     }
 
+    /// Returns the deliveries of consumers that leave to their queues. A consumer works in order, so only its
+    /// oldest has failed. Returns the groups whose deliveries the caller must resume.
+    pub(crate) fn give_back_all(&mut self, oldest_first: Vec<Slot>, now: Now) -> Vec<GroupKey> {
+        let mut consumers = HashSet::new();
+        let mut groups = Vec::new();
+        for slot in oldest_first {
+            let consumer = slot.held.as_ref().and_then(|held| held.consumer);
+            let is_oldest = consumers.insert((slot.queue.key, consumer));
+            let attempt = if is_oldest { Attempt::Failed } else { Attempt::Untried };
+            groups.extend(self.give_back(slot, attempt, now));
+        }
+        groups
+    }
+
     /// Returns an unacknowledged message to its place in a group's queue, or makes it a dead letter if it has
-    /// come back too often. Returns the group, whose deliveries the caller must resume.
-    pub(crate) fn give_back(&mut self, slot: Slot, now: Now) -> Option<GroupKey> {
+    /// failed too often. Returns the group, whose deliveries the caller must resume.
+    pub(crate) fn give_back(&mut self, slot: Slot, attempt: Attempt, now: Now) -> Option<GroupKey> {
         let Slot { seq, size, queue: from, held, .. } = slot;
         let mut held = held?;
         self.budget.sub_unsettled(held.memory());
         let group = self.queues.current(from)?.owner().group();
         self.stats.returned += 1;
-        held.redeliveries = group.map_or(0, |group| self.groups[group].count_return(seq));
+        held.redeliveries = group.map_or(0, |group| self.groups[group].count_return(seq, attempt));
         let is_dead = self.enqueue_dead(from, &held, Reason::Redeliveries, now) == DeadLetter::Enqueued;
         let queue = &mut self.queues[from.key];
         if is_dead {

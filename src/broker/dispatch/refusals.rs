@@ -8,7 +8,7 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::{escaped, owner};
 use tidegate_model::topic::{self, Filter};
-use tidegate_model::{ConnId, ConnectRequest, Message, Properties, PublishOutcome, SessionKey};
+use tidegate_model::{ConnId, ConnectRequest, GroupKey, Message, Properties, PublishOutcome, SessionKey};
 
 use super::Dispatcher;
 use super::observe::notices::Why;
@@ -73,7 +73,7 @@ impl Dispatcher {
     }
 
     /// What is wrong with the topic or the response topic of a message.
-    fn why_no_topic(&self, topic: &str, properties: Option<&Properties>) -> String {
+    pub(crate) fn why_no_topic(&self, topic: &str, properties: Option<&Properties>) -> String {
         let shown = shortened(topic);
         if let Err(error) = topic::check_name(topic, &self.limits) {
             format!("\"{shown}\" {error}")
@@ -147,7 +147,7 @@ impl Dispatcher {
     }
 
     /// The limit that keeps the session from subscribing to `filter`, or from consuming that queue.
-    fn why_no_subscription(&self, key: SessionKey, filter: &str) -> String {
+    pub(crate) fn why_no_subscription(&self, key: SessionKey, filter: &str) -> String {
         let session = &self.sessions[key];
         let consumers = session.consumer_count();
         let own = session.subscriptions().len().max(consumers);
@@ -203,6 +203,17 @@ impl Dispatcher {
                 (Cause::FilterRefused, format!("\"{}\" {why}", shortened(filter)))
             }
         });
+    }
+
+    /// Records for operators that a named queue has stopped, if none of its consumers may read its first message.
+    #[cold]
+    pub(crate) fn notice_denied_front(&mut self, key: GroupKey) {
+        let group = &self.groups[key];
+        let Some(front) = self.queues[group.queue()].front() else { return };
+        let Some(session) = group.stopped_by_acl(front, &self.sessions) else { return };
+        let queue = owner(group.name(), OWNER_BYTES_MAX);
+        let detail = format!("{}, which stops {queue}", shortened(front.message.topic()));
+        self.notice(session, &detail, |_| (Cause::ReadDenied, detail.clone()));
     }
 
     /// Records for operators why a connection request was refused.

@@ -45,7 +45,7 @@ pub struct Held {
     pub options: DeliveryOptions,
     /// The consumer that got the message. `None` for a subscription.
     pub consumer: Option<ConsumerId>,
-    /// How often the message has been returned to its queue before.
+    /// How often the message has failed before; at least 1 if it was delivered before.
     pub redeliveries: u32,
 }
 

@@ -153,8 +153,9 @@ fn messages_that_only_a_volatile_queue_still_holds_count_towards_the_ceiling() {
 struct Holders {
     rig: Rig,
     held: Vec<(ConnId, Vec<Delivery>)>,
-    /// How often each unsettled message was returned, by its payload.
+    /// How often each unsettled message has failed, by its payload.
     returns: BTreeMap<String, u32>,
+    delivered: BTreeSet<String>,
 }
 
 impl Holders {
@@ -170,7 +171,8 @@ impl Holders {
     fn receive(&mut self) {
         for (conn, held) in &mut self.held {
             for delivery in self.rig.deliveries(*conn) {
-                assert_eq!(self.returns.get(&payload(&delivery)), Some(&delivery.redeliveries));
+                let is_repeated = !self.delivered.insert(payload(&delivery));
+                assert_eq!(delivery.redeliveries, self.returns[&payload(&delivery)].max(is_repeated.into()));
                 held.push(delivery);
             }
         }
@@ -193,8 +195,10 @@ impl Holders {
     fn leave(&mut self, at: usize) {
         self.rig.settle_store();
         self.receive();
-        for delivery in std::mem::take(&mut self.held[at].1) {
-            self.returns.entry(payload(&delivery)).and_modify(|count| *count += 1);
+        let held = std::mem::take(&mut self.held[at].1);
+        let number = |text: &String| text[1..].trim_end().parse::<u32>().unwrap();
+        if let Some(oldest) = held.iter().map(payload).min_by_key(number) {
+            self.returns.entry(oldest).and_modify(|count| *count += 1);
         }
         self.rig.lose(self.held[at].0);
     }
@@ -210,7 +214,12 @@ fn every_message_is_settled_once_however_returns_trims_and_pages_interleave() {
         let publisher = rig.transient("p");
         let texts = (0..80).map(|n| padded(&format!("{}{n}", ["a", "a", "b"][n % 3]), 1500));
         let returns = texts.inspect(|text| rig.put(publisher, &[text])).map(|text| (text, 0)).collect();
-        let mut all = Holders { rig, held: vec![(publisher, Vec::new()); CONSUMERS], returns };
+        let mut all = Holders {
+            rig,
+            held: vec![(publisher, Vec::new()); CONSUMERS],
+            returns,
+            delivered: BTreeSet::new(),
+        };
         for at in 0..CONSUMERS {
             all.join(at);
         }

@@ -6,8 +6,9 @@ use tidegate_access::RuleSet;
 use tidegate_access::policy::AccessRules;
 use tidegate_model::limits::{BacklogFile, QueueRule};
 use tidegate_model::refusals::Cause;
-use tidegate_model::{Capacity, Durability, QueueLimits, TopicRule};
+use tidegate_model::{Capacity, Durability, QueueDef, QueueLimits, TopicRule};
 
+use super::queues::{consumer, rig_with};
 use super::*;
 
 fn told(rig: &mut Rig) -> Vec<(Cause, String, u64)> {
@@ -93,4 +94,24 @@ fn whoever_finds_a_part_of_the_disk_full_hears_which_part() {
         "alarm: the file of the backlog \"card\" is full, and it would have to be kept for kept, which is offline",
     ];
     assert_eq!(told, expected.map(|detail| (Cause::DiskFull, detail.to_owned(), 1)));
+}
+
+#[test]
+fn a_denied_topic_is_told_only_while_it_stops_its_queue() {
+    let def = QueueDef { name: "jobs".into(), bind: vec!["orders/#".into()], ..QueueDef::default() };
+    let mut rig = rig_with(vec![def]);
+    let rules = RuleSet::parse("acl", "deny read orders/secret client w", true).unwrap();
+    rig.broker.set_access(AccessRules { rules: Some(Arc::new(rules)), ..AccessRules::default() }, rig.now());
+    let worker = rig.worker("w");
+    let trusted = rig.transient("trusted");
+    rig.consume(trusted, ConsumeRequest { messages_max: 1, ..consumer(1) });
+    let publisher = rig.transient("p");
+    for tag in 1..=2 {
+        rig.publish(publisher, "orders/secret", "x", Qos::AtLeastOnce, tag);
+    }
+    assert_eq!(told(&mut rig), [], "the trusted consumer is only busy");
+    rig.lose(trusted);
+    let (cause, detail, _) = told(&mut rig).remove(0);
+    assert_eq!((cause, &*detail), (Cause::ReadDenied, "orders/secret, which stops the queue jobs"));
+    assert!(rig.deliveries(worker).is_empty());
 }

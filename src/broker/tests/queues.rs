@@ -452,3 +452,40 @@ fn a_consumer_that_was_throttled_for_the_memory_of_another_queue_goes_on_without
     rig.settle_store();
     assert_eq!(rig.deliveries(other).len(), 4);
 }
+
+#[test]
+fn a_worker_that_does_one_job_in_each_run_does_them_all() {
+    let mut rig = rig_with(vec![QueueDef { redeliveries_max: Some(1), ..QueueDef::default() }]);
+    let publisher = rig.transient("p");
+    rig.put(publisher, &["job"; 10]);
+    for run in 0..10 {
+        let worker = rig.worker("w");
+        let sent = rig.deliveries(worker);
+        assert_eq!(sent.len(), 10 - run);
+        assert!(sent.iter().all(|job| job.duplicate == (run > 0)));
+        rig.ack(worker, sent[0].id.unwrap());
+        rig.lose(worker);
+    }
+    assert_eq!(rig.broker.stats().dead_letters, 0);
+}
+
+#[test]
+fn in_each_queue_only_the_job_that_crashes_its_worker_becomes_a_dead_letter() {
+    const QUEUES: [&str; 2] = [QUEUE, "$queue/other"];
+    let mut rig = rig_with(vec![QueueDef { redeliveries_max: Some(2), ..QueueDef::default() }]);
+    let publisher = rig.transient("p");
+    for queue in QUEUES {
+        rig.publish(publisher, queue, "poison", Qos::AtLeastOnce, 1);
+        rig.publish(publisher, queue, "good", Qos::AtLeastOnce, 2);
+    }
+    for run in 0..4 {
+        let worker = rig.transient("w");
+        for queue in QUEUES {
+            rig.subscribe(worker, queue, Qos::AtLeastOnce);
+            let expected: &[&str] = if run < 3 { &["poison", "good"] } else { &["good"] };
+            assert_eq!(rig.payloads(worker), expected);
+        }
+        rig.lose(worker);
+    }
+    assert_eq!(rig.broker.stats().dead_letters, 2);
+}

@@ -23,6 +23,7 @@ use crate::dispatch::named::dead_letters::{DeadLetter, Reason};
 use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::Moment;
 use crate::queue::QueueRef;
+use crate::queue::group::named::Attempt;
 use crate::session::inflight::{Awaits, Held, Slot};
 use crate::session::prepared_rows::{
     StoredPart, decision_row, dequeue_row, head_row, part_key, publish_row, read_decision, read_head,
@@ -470,7 +471,7 @@ fn apply_part(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
             reject_prepared(dispatcher, slot, now)
         }
         Part::Settle(slot, _) => {
-            if let Some(group) = dispatcher.give_back(slot, now) {
+            if let Some(group) = dispatcher.give_back(slot, Attempt::Failed, now) {
                 dispatcher.pump_group(group, now);
             }
         }
@@ -482,7 +483,7 @@ fn reject_prepared(dispatcher: &mut Dispatcher, slot: Slot, now: Now) {
         slot.held.as_ref().map(|held| dispatcher.enqueue_dead(slot.queue, held, Reason::Rejected, now));
     if outcome != Some(DeadLetter::NoRoom) {
         dispatcher.settle_in_queue(&slot, Outflow::settled(false));
-    } else if let Some(group) = dispatcher.give_back(slot, now) {
+    } else if let Some(group) = dispatcher.give_back(slot, Attempt::Failed, now) {
         dispatcher.pump_group(group, now);
     }
 }

@@ -96,8 +96,7 @@ fn lately(refused: &[Refused], now: u64) -> String {
 
 pub(crate) fn entry(refused: &Refused, now: u64) -> String {
     let times = times(refused.count, refused.first, refused.last, now);
-    let is_denial =
-        [Cause::PublishDenied.code(), Cause::SubscribeDenied.code()].contains(&refused.cause.as_str());
+    let is_denial = Cause::DENIALS.map(Cause::code).contains(&refused.cause.as_str());
     let hint = match refused.ended {
         Some(at) if is_denial => {
             format!("Resolved: the ACL was changed {} ago.", duration(now.saturating_sub(at)))

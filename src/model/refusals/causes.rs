@@ -31,6 +31,9 @@ macro_rules! causes {
 }
 
 impl Cause {
+    /// The causes that a change of the ACL resolves.
+    pub const DENIALS: [Self; 3] = [Self::PublishDenied, Self::SubscribeDenied, Self::ReadDenied];
+
     /// Whether the cause keeps a client from connecting, so that an accepted login resolves it.
     pub(super) fn ends_with_login(self) -> bool {
         use Cause::*;
@@ -205,6 +208,11 @@ causes! {
         "{who} may not subscribe to {detail}."
         "To allow it, edit {acl} and run tidegate reload. For details: tidegate acl explain \
          {login!} {client!} subscribe {topic!}";
+    /// The ACL denies the first message of a named queue to all its consumers.
+    ReadDenied "read_denied"
+        "{who} may not read {detail}."
+        "Edit {acl} and run tidegate reload, or connect a consumer that may read the topic. For details: \
+         tidegate acl explain {login!} {client!} read {topic!}";
     /// The ACL forbids the topic of the client's will.
     WillDenied "will_denied"
         "{who} is rejected: it may not publish its will to {detail}."

@@ -209,8 +209,7 @@ impl Refusals {
 
     /// The ACL has changed: that ends the denials whose topics or filters `allows` now lets their client use.
     pub fn note_new_acl(&mut self, allows: impl Fn(&Entry, &str) -> bool, now: Now) {
-        let is_denial =
-            |entry: &&mut Entry| matches!(entry.cause, Cause::PublishDenied | Cause::SubscribeDenied);
+        let is_denial = |entry: &&mut Entry| Cause::DENIALS.contains(&entry.cause);
         for entry in self.entries.iter_mut().filter(is_denial) {
             let is_allowed = |detail| entry.topic_in(detail).is_some_and(|topic| allows(entry, topic));
             if entry.ended.is_none() && entry.details.iter().map(|detail| &**detail).all(is_allowed) {

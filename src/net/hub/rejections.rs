@@ -61,6 +61,11 @@ impl Rejections {
             if entry.cause == Cause::PublishDenied {
                 return rights.write(topic).allowed;
             }
+            if entry.cause == Cause::ReadDenied {
+                // The right to read a queue is enough, unless a rule denies the topic.
+                let decision = rights.read(topic);
+                return decision.allowed || decision.reason == tidegate_access::Reason::Default;
+            }
             Filter::parse(topic, broker.limits()).is_ok_and(|filter| {
                 let is_shared = filter.is_shared() || is_queue(&filter.filter);
                 rights.subscribe(&filter.filter, is_shared).allowed

@@ -9,6 +9,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::acks::AckOutcome;
 use crate::dispatch::backpressure::Handled;
 use crate::journal::Moment;
+use crate::queue::group::named::Attempt;
 use crate::queue::group::table::group_bytes;
 use crate::queue::group::{Consumer, Member};
 use crate::session::inflight::{Awaits, Slot};
@@ -101,10 +102,10 @@ impl Dispatcher {
                 let queue = self.queues.reference(self.groups[group].queue());
                 let mut slots: Vec<Slot> = self.sessions[key].held_by(id, queue).cloned().collect();
                 slots.shared_sort_by_key(|slot| slot.seq);
-                for slot in slots {
+                for slot in &slots {
                     self.sessions[key].withdraw_delivery(slot.id);
-                    self.give_back(slot, now);
                 }
+                self.give_back_all(slots, now);
             }
             self.leave_group(key, group, Some(id), now);
             self.delete_unused_queues();
@@ -146,7 +147,7 @@ impl Dispatcher {
         }
         let Some(slot) = self.sessions[key].withdraw_delivery(id) else { return AckOutcome::Other };
         self.groups.free_consumer(key, &slot, &self.queues);
-        if let Some(group) = self.give_back(slot, now) {
+        if let Some(group) = self.give_back(slot, Attempt::Failed, now) {
             self.pump_group(group, now);
         }
         self.pump_session(key, now);

@@ -12,7 +12,7 @@ use tidegate_model::{DeliveryOptions, GroupKey, Message, Now, Outflow, Qos, Queu
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::is_memory;
-use crate::queue::group::{Conditions, Group, Member};
+use crate::queue::group::{Conditions, Group, Member, Pick};
 use crate::queue::window::Entry;
 use crate::queue::{Discard, Owner};
 use crate::session::Outgoing;
@@ -137,7 +137,14 @@ impl Dispatcher {
             }
             let group = &mut self.groups[key];
             let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits);
-            let Some(at) = group.pick_for(key, front, &self.queues, conditions) else { break };
+            let at = match group.pick_for(key, front, &self.queues, conditions) {
+                Pick::Member(at) => at,
+                Pick::Nobody => break,
+                Pick::Denied => {
+                    self.notice_denied_front(key);
+                    break;
+                }
+            };
             let member = &group.members()[at];
             let qos =
                 if member.consumer.is_some() { Qos::AtLeastOnce } else { front.options.qos.min(member.qos) };

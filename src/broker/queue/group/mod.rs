@@ -45,6 +45,17 @@ impl<'a> Conditions<'a> {
     }
 }
 
+/// Who gets the first message of a group's queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Pick {
+    /// The member with this index.
+    Member(usize),
+    /// No member wants it or has room.
+    Nobody,
+    /// Nobody, and the ACL denies its topic to a member.
+    Denied,
+}
+
 /// A subscription or a consumer that gets messages of a group.
 #[derive(Debug)]
 pub struct Member {
@@ -235,14 +246,15 @@ impl Group {
         front: &Entry,
         queues: &Queues,
         conditions: Conditions<'_>,
-    ) -> Option<usize> {
+    ) -> Pick {
         let Conditions { sessions, budget, calendar, inflight_bytes_max } = conditions;
         let size = front.message.size();
         let redeliveries = self.returns(front.seq);
         // A dead letter keeps its topic, of which the right to read its queue says nothing.
         let is_foreign = self.is_named() && front.message.topic_bytes() != self.filter.as_bytes();
         let foreign_in = is_foreign.then(|| self.filter.clone());
-        self.pick(|member| {
+        let mut otherwise = Pick::Nobody;
+        let picked = self.pick(|member| {
             let session = &sessions[member.session];
             if !session.takes(size, inflight_bytes_max) || !session.may_take(key) {
                 return false;
@@ -250,6 +262,7 @@ impl Group {
             if let Some(queue) = &foreign_in
                 && !session.may_read_from_queue(queue, front.message.topic())
             {
+                otherwise = Pick::Denied;
                 return false;
             }
             match (&mut member.consumer, front.options.qos.min(member.qos)) {
@@ -262,7 +275,31 @@ impl Group {
                 }
                 (None, Qos::ExactlyOnce) => !queues[session.queue()].has_waiting(),
             }
-        })
+        });
+        picked.map_or(otherwise, Pick::Member)
+    }
+
+    /// A session that gets nothing more from this named queue, because no connected member may read `front`.
+    /// `None` if one may, and only lacks room.
+    pub(crate) fn stopped_by_acl(&self, front: &Entry, sessions: &Sessions) -> Option<SessionKey> {
+        let exclusive = self.members.iter().find(|member| member.is_exclusive());
+        let mut stopped = None;
+        for member in exclusive.map_or(&self.members[..], std::slice::from_ref) {
+            let session = &sessions[member.session];
+            let selective = member.consumer.as_ref().filter(|consumer| consumer.selector.is_some());
+            let has_skipped = selective.is_some_and(|consumer| consumer.scan > front.seq);
+            if session.conn().is_none() || member.browses() || has_skipped {
+                continue;
+            }
+            if session.may_read_from_queue(&self.filter, front.message.topic()) {
+                return None;
+            }
+            // A consumer with a selector skips what it may not read.
+            if selective.is_none() {
+                stopped.get_or_insert(member.session);
+            }
+        }
+        stopped
     }
 
     /// Hands `entry` to the member `at`. Returns the copy that the member keeps until it settles or returns

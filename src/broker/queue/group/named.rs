@@ -1,10 +1,11 @@
 //! What a named queue knows beside its messages: its definition, and what was handed out before.
 //!
-//! A message that comes back is counted here until it leaves the queue. Across a restart there is a *mark*
-//! instead: it runs ahead of what is handed out and is durable before that is, so everything below the mark
-//! may have been delivered before, and everything that was delivered is below it. Bounds: [`RETURNED_MAX`]
-//! messages whose exact count is known, and half of the pool for all queues. Beyond that the newest messages
-//! count as returned once. The oldest keep their counts, so they become dead letters and make room.
+//! A message that comes back is noted here until it leaves the queue, with the number of its failures: see
+//! [`Attempt`]. Across a restart there is a *mark* instead: it runs ahead of what is handed out and is durable
+//! before that is, so everything below the mark may have been delivered before, and everything that was
+//! delivered is below it. Bounds: [`RETURNED_MAX`] messages whose exact count is known, and half of the pool
+//! for all queues. Beyond that the newest messages are only flagged as redelivered. The oldest keep their
+//! counts, so they become dead letters and make room.
 //!
 //! Counting each delivery durably would cost a write for each.
 //!
@@ -39,6 +40,15 @@ const RETURN_BYTES: usize = 44;
 /// flagged as redelivered.
 const MARK_AHEAD: Seq = 256;
 
+/// What a consumer has done with a message that returns to its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// It has rejected the message, or has left while this was the oldest that it held.
+    Failed,
+    /// The message was only sent ahead. That does not count towards `redeliveries_max`.
+    Untried,
+}
+
 /// What only a named queue has.
 #[derive(Debug)]
 pub(crate) struct Named {
@@ -56,7 +66,7 @@ pub(crate) struct Named {
     mark_at: Moment,
     /// Messages below this may have come back without a count: in an earlier run, or for lack of memory.
     old: Seq,
-    /// How often the messages in this queue have come back.
+    /// The messages that have come back, and how often each has failed.
     returned: BTreeMap<Seq, u32>,
     charge: Charge,
 }
@@ -78,16 +88,15 @@ impl Named {
         }
     }
 
-    /// How often the message has come back, as far as it is known; 1 for one that may have been in flight
-    /// before a restart.
+    /// The message's redelivery count: its known failures, and at least 1 if it may have been delivered before.
     fn returns(&self, seq: Seq) -> u32 {
-        let counted = self.returned.get(&seq).copied();
-        counted.unwrap_or(u32::from(seq < self.old))
+        self.returned.get(&seq).map_or(u32::from(seq < self.old), |failures| (*failures).max(1))
     }
 
-    /// Counts one more return of the message `seq` to the queue, and returns the new count.
-    fn count_return(&mut self, seq: Seq) -> u32 {
-        let count = self.returns(seq).saturating_add(1);
+    /// Notes a return of the message `seq` to the queue. Returns how often it has failed.
+    fn count_return(&mut self, seq: Seq, attempt: Attempt) -> u32 {
+        let before = self.returned.get(&seq).copied().unwrap_or(0);
+        let count = before.saturating_add(u32::from(attempt == Attempt::Failed));
         let len = self.returned.len();
         let has_room =
             len < RETURNED_MIN || len < RETURNED_MAX && self.charge.pool().has_room_above(RETURN_BYTES, 2);
@@ -157,15 +166,15 @@ impl Group {
         self.named.as_ref().map(|named| &named.def)
     }
 
-    /// How often the message has come back to the queue.
+    /// The message's redelivery count; 0 if it was never delivered.
     #[inline]
     pub(crate) fn returns(&self, seq: Seq) -> u32 {
         self.named.as_ref().map_or(0, |named| named.returns(seq))
     }
 
-    /// Counts one more return of the message `seq` to the queue, and returns the new count.
-    pub(crate) fn count_return(&mut self, seq: Seq) -> u32 {
-        self.named.as_mut().map_or(0, |named| named.count_return(seq))
+    /// Notes a return of the message `seq` to the queue. Returns how often it has failed.
+    pub(crate) fn count_return(&mut self, seq: Seq, attempt: Attempt) -> u32 {
+        self.named.as_mut().map_or(0, |named| named.count_return(seq, attempt))
     }
 
     /// Keeps the stored mark ahead of the message `seq`. Returns when that message may be delivered.
@@ -252,14 +261,14 @@ mod tests {
     }
 
     #[test]
-    fn returns_are_counted_until_the_message_leaves_and_once_after_a_restart() {
+    fn failures_are_counted_until_the_message_leaves_and_a_restart_is_none() {
         let mut named = Named::new(QueueId(1), QueueDef::default(), 10, &Pool::new(u64::MAX));
         assert_eq!([named.returns(9), named.returns(10)], [1, 0]);
-        assert_eq!([named.count_return(9), named.count_return(10)], [2, 1]);
+        assert_eq!([9, 9, 10].map(|seq| named.count_return(seq, Attempt::Failed)), [1, 2, 1]);
         named.forget(10);
         assert_eq!([named.returns(9), named.returns(10)], [2, 0]);
         for seq in 100..100 + RETURNED_MAX as Seq {
-            named.count_return(seq);
+            named.count_return(seq, Attempt::Failed);
         }
         assert_eq!(named.returned.len(), RETURNED_MAX);
     }
@@ -269,13 +278,14 @@ mod tests {
         let pool = Pool::new(20 * RETURN_BYTES as u64);
         let mut named = Named::new(QueueId(1), QueueDef::default(), 0, &pool);
         for seq in (1..=100).cycle().take(300) {
-            named.count_return(seq);
+            named.count_return(seq, Attempt::Failed);
         }
         assert_eq!([1, 18, 19, 100, 101].map(|seq| named.returns(seq)), [3, 3, 1, 1, 0]);
         assert_eq!(pool.used(), 10 * RETURN_BYTES);
         for seq in 1..=18 {
             named.forget(seq);
         }
-        assert_eq!((pool.used(), named.count_return(19), named.count_return(19)), (0, 2, 3));
+        assert_eq!(pool.used(), 0);
+        assert_eq!([19, 19].map(|seq| named.count_return(seq, Attempt::Failed)), [1, 2]);
     }
 }

@@ -95,7 +95,7 @@ impl<'a> Rejection<'a> {
             TooLarge | PayloadTooLarge => ("too_large", false),
             Protocol | StompError | ForeignWildcard | BadPack => ("protocol", false),
             TopicRefused | FilterRefused | WillRefused => ("protocol", false),
-            PublishDenied | SubscribeDenied | WillDenied => ("not_allowed", false),
+            PublishDenied | SubscribeDenied | ReadDenied | WillDenied => ("not_allowed", false),
             Full | Busy => ("too_many", !is_here),
             RetainedFull => ("too_many", false),
             Stalled => ("client_stalled", false),
