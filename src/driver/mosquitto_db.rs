@@ -176,6 +176,7 @@ impl Pending {
         let consent = PathBuf::from(format!("{}.skip", self.path.display()));
         match self.takeover.progress().left_out_by_limit() {
             Some(why) if !consent.exists() => {
+                let why = [&[why], self.takeover.exceeded()].concat().join("; ");
                 Err(RunError::MosquittoDb(self.path.clone(), TakeoverError::Limit(why, consent)))
             }
             _ => Ok(()),
@@ -193,7 +194,7 @@ impl Pending {
             ),
             None => info!("{file} is taken over: {progress}"),
         }
-        for what in progress.left_out() {
+        for what in progress.left_out().chain(self.takeover.exceeded().iter().cloned()) {
             warn!("not taken over from {file}: {what}");
         }
         if self.takeover.is_autosave() {

@@ -3,9 +3,12 @@
 //! Mosquitto has acknowledged these messages, so the bounds of a queue drop none of them. A QoS 2 handshake
 //! continues with its packet identifier. A bridge resends all that was not completed.
 
+use tidegate_model::api::SubscribeOutcome;
 use tidegate_model::glob::pattern_matches;
 use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::refusals::Cause;
 use tidegate_model::storage::Space;
+use tidegate_model::topic::Filter;
 use tidegate_model::{
     DeliveryId, DeliveryOptions, Message, MessageHead, Now, Qos, ReplyTag, Seq, SessionExpiry, SessionKey,
     Wall,
@@ -26,7 +29,26 @@ use crate::session::inflight::Awaits;
 use crate::session::rows::{Owner, SessionRow, encode_inbound, qos2_key};
 
 /// How a record is counted. `Ok(None)` is not counted at all, such as an expired message.
-type Outcome = Result<Option<Taken>, LeftOut>;
+type Outcome = Result<Option<Taken>, Omission>;
+
+/// Why a record is not taken over.
+pub(super) struct Omission {
+    pub reason: LeftOut,
+    /// With [`LeftOut::Limit`]: the key to raise, or what is invalid.
+    pub detail: Option<String>,
+}
+
+impl Omission {
+    fn limit(detail: impl Into<String>) -> Self {
+        Self { reason: LeftOut::Limit, detail: Some(detail.into()) }
+    }
+}
+
+impl From<LeftOut> for Omission {
+    fn from(reason: LeftOut) -> Self {
+        Self { reason, detail: None }
+    }
+}
 
 pub(super) fn record(broker: &mut Broker, plan: &Plan, record: Record, now: Now) -> Outcome {
     let is_of_bridge =
@@ -62,12 +84,14 @@ fn session(dispatcher: &mut Dispatcher, found: &Session, plan: &Plan, now: Now) 
         }
         _ => now.wall,
     };
-    let is_id_invalid = found.client.len() > usize::from(dispatcher.limits.client_id_bytes_max)
-        || found.client.starts_with(LINK_PREFIX);
-    let is_duplicate = dispatcher.sessions.of_client(&found.client).is_some();
-    let is_full = dispatcher.sessions.len() >= dispatcher.limits.sessions_max as usize;
-    if is_id_invalid || is_duplicate || is_full {
-        return Err(LeftOut::Limit);
+    if found.client.len() > usize::from(dispatcher.limits.client_id_bytes_max) {
+        return Err(Omission::limit("a client ID is longer than limits.client_id_max allows"));
+    }
+    if found.client.starts_with(LINK_PREFIX) || dispatcher.sessions.of_client(&found.client).is_some() {
+        return Err(Omission::limit("a client ID is reserved for bridges, or is in the file twice"));
+    }
+    if dispatcher.sessions.len() >= dispatcher.limits.sessions_max as usize {
+        return Err(Omission::limit("there are more sessions than limits.sessions_max allows"));
     }
     let listener = plan.listeners.iter().find(|listener| listener.port == Some(found.port));
     // An owner that a listener does not know would lock the client out of its session.
@@ -95,14 +119,23 @@ fn session(dispatcher: &mut Dispatcher, found: &Session, plan: &Plan, now: Now) 
 
 fn subscription(broker: &mut Broker, found: &Subscription) -> Outcome {
     let Some(key) = client_session(&broker.dispatcher, &found.client) else { return Ok(None) };
-    broker.subscribe_one(key, found.id, &found.filter).map_err(|_| LeftOut::Limit)?;
-    Ok(Some(Taken::Subscription))
+    let Err(refused) = broker.subscribe_one(key, found.id, &found.filter) else {
+        return Ok(Some(Taken::Subscription));
+    };
+    let filter = &found.filter.filter;
+    Err(Omission::limit(match Filter::parse(filter, broker.limits()) {
+        Err(error) => format!("a filter {error}"),
+        Ok(_) if refused == SubscribeOutcome::QuotaExceeded => {
+            format!("a client cannot subscribe: {}", broker.dispatcher.why_no_subscription(key, filter))
+        }
+        Ok(_) => "a filter is invalid or reserved".to_owned(),
+    }))
 }
 
 fn retained(dispatcher: &mut Dispatcher, message: ReferencedMessage, now: Now) -> Outcome {
     let Some(message) = current(dispatcher, message, now)? else { return Ok(None) };
     let (_, rule_index) = dispatcher.router.route_and_rule(message.topic());
-    dispatcher.retain(&message, rule_index, false, now).map_err(|_| LeftOut::Limit)?;
+    dispatcher.retain(&message, rule_index, false, now).map_err(|_| no_room_to_retain(dispatcher))?;
     Ok(Some(Taken::Retained))
 }
 
@@ -148,7 +181,7 @@ fn of_client(dispatcher: &mut Dispatcher, found: &Delivery, message: ReferencedM
     if found.stage == Stage::Unreleased {
         return publish(dispatcher, Some(key), &message, now);
     } else if found.qos == Qos::AtMostOnce {
-        return Err(LeftOut::Qos0);
+        return Err(LeftOut::Qos0.into());
     }
     let subscription_ids = found.subscription_id.map(|id| [id].into());
     dispatcher.join(
@@ -192,8 +225,25 @@ fn publish(
     message: &Message,
     now: Now,
 ) -> Outcome {
-    dispatcher.distribute(message, message.topic(), publisher, now).map_err(|_| LeftOut::Limit)?;
+    dispatcher
+        .distribute(message, message.topic(), publisher, now)
+        .map_err(|_| no_room(dispatcher, message))?;
     Ok(Some(Taken::Queued))
+}
+
+fn no_room(dispatcher: &mut Dispatcher, message: &Message) -> Omission {
+    match dispatcher.explain_no_room(message) {
+        (Cause::RetainedFull, _) => no_room_to_retain(dispatcher),
+        (_, detail) => Omission::limit(detail),
+    }
+}
+
+fn no_room_to_retain(dispatcher: &Dispatcher) -> Omission {
+    if dispatcher.retained_values().len() < dispatcher.limits.retained_messages_max as usize {
+        Omission::limit("retained values take more memory than limits.retained_memory_max allows")
+    } else {
+        Omission::limit("there are more retained values than limits.retained_messages_max allows")
+    }
 }
 
 fn client_session(dispatcher: &Dispatcher, client: &str) -> Option<SessionKey> {
@@ -206,13 +256,13 @@ fn current(
     dispatcher: &Dispatcher,
     message: ReferencedMessage,
     now: Now,
-) -> Result<Option<Message>, LeftOut> {
+) -> Result<Option<Message>, Omission> {
     let message = message?;
     let expires = message.expires().map(|date| dispatcher.calendar.deadline_at(date));
     if is_sys(message.topic()) || expires.is_some_and(|at| at <= now.wall) {
         return Ok(None);
     } else if !dispatcher.topic_is_valid(message.topic(), false) {
-        return Err(LeftOut::Limit);
+        return Err(Omission::limit(dispatcher.why_no_topic(message.topic(), None)));
     }
     let qos = message.qos();
     let retain = message.retain();

@@ -35,6 +35,8 @@ pub use report::Progress;
 
 /// The most records of one step.
 const STEP_RECORDS_MAX: usize = 16_384;
+/// The most sentences that are kept about exceeded limits.
+const EXCEEDED_MAX: usize = 8;
 
 /// What the configuration says about the sessions in the file.
 #[derive(Clone, Debug, Default)]
@@ -76,6 +78,8 @@ pub struct Takeover<S> {
     progress: Progress,
     /// Records that this process has read.
     read: u64,
+    /// The limits that those records have exceeded, a sentence for each.
+    exceeded: Vec<String>,
 }
 
 /// Whether the store has no messages, retained values or client sessions, which older data from Mosquitto
@@ -111,7 +115,7 @@ impl<S: Source> Takeover<S> {
         for (bridge, found) in plan.bridges.iter_mut().zip(found) {
             bridge.client = found.unwrap_or_default();
         }
-        Ok(Self { reader, plan, progress, read: 0 })
+        Ok(Self { reader, plan, progress, read: 0, exceeded: Vec::new() })
     }
 
     /// Gives the broker as many records as one batch takes.
@@ -132,7 +136,7 @@ impl<S: Source> Takeover<S> {
                 match apply::record(broker, &self.plan, record, now) {
                     Ok(Some(what)) => self.progress.taken[what as usize] += 1,
                     Ok(None) => {}
-                    Err(why) => self.progress.left_out[why as usize] += 1,
+                    Err(omission) => self.leave_out(omission),
                 }
                 if broker.batch_memory() >= bytes_max {
                     break;
@@ -141,6 +145,21 @@ impl<S: Source> Takeover<S> {
         }
         broker.dispatcher.journal.put(Space::Broker, report::ROW_KEY.into(), self.progress.encode());
         Ok(())
+    }
+
+    fn leave_out(&mut self, omission: apply::Omission) {
+        self.progress.left_out[omission.reason as usize] += 1;
+        if let Some(detail) = omission.detail
+            && self.exceeded.len() < EXCEEDED_MAX
+            && !self.exceeded.contains(&detail)
+        {
+            self.exceeded.push(detail);
+        }
+    }
+
+    /// Names the limits that have left something out since this start, and the invalid names.
+    pub fn exceeded(&self) -> &[String] {
+        &self.exceeded
     }
 
     /// The position in the file, and the counts so far.

@@ -213,6 +213,25 @@ fn what_is_left_out_is_counted_by_its_reason_and_the_rest_arrives() {
 }
 
 #[test]
+fn each_limit_that_leaves_something_out_is_named() {
+    let mut db = Db::new();
+    db.message(1, "a/b/c", "x").message(2, "d", "x").session("first").session("b");
+    db.subscription("first", "a").subscription("first", "b").retained(1).retained(2);
+    let plain = BrokerConfig::default;
+    for (limits, key) in [
+        (BrokerConfig { retained_bytes_max: 1, ..plain() }, "limits.retained_memory_max"),
+        (BrokerConfig { retained_messages_max: 1, ..plain() }, "limits.retained_messages_max"),
+        (BrokerConfig { sessions_max: 1, ..plain() }, "limits.sessions_max"),
+        (BrokerConfig { client_id_bytes_max: 4, ..plain() }, "limits.client_id_max"),
+        (BrokerConfig { subscriptions_max: 1, ..plain() }, "limits.subscriptions_max"),
+        (BrokerConfig { topic_levels_max: 2, ..plain() }, "limits.topic_levels_max"),
+    ] {
+        let takeover = Rig::with(limits).take_file(&db.bytes);
+        assert!(matches!(takeover.exceeded(), [said] if said.contains(key)), "{:?}", takeover.exceeded());
+    }
+}
+
+#[test]
 fn a_session_belongs_to_its_user_only_if_its_listener_has_users() {
     for (ports, user, name) in
         [([1883, 1], Some("ann"), Some("users")), ([1, 1883], None, Some("open")), ([1, 2], None, None)]
