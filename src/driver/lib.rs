@@ -73,7 +73,7 @@ pub use requests::status::Reporter;
 /// The time limit for each step of a shutdown, such as writing the last bytes to clients.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
 /// The file descriptors reserved for other uses than clients: files, listeners, bridges, the admin interface
-/// and handshakes.
+/// and the first 100 handshakes.
 const OWN_DESCRIPTORS: u64 = 128;
 /// Links that may ask for a port at a time.
 const PORT_REQUESTS_MAX: usize = 16;
@@ -120,6 +120,19 @@ fn fit_connections(settings: &mut Settings, descriptors: u64) {
     }
 }
 
+/// Lowers the default of `limits.handshakes_max` to the descriptors that the connections leave.
+fn fit_handshakes(settings: &mut Settings, descriptors: u64) {
+    let spare = descriptors.saturating_sub(OWN_DESCRIPTORS + u64::from(settings.limits.connections_max));
+    let most = settings.handshakes_min.saturating_add(u32::try_from(spare).unwrap_or(u32::MAX));
+    if settings.limits.handshakes_max > most && settings.listeners.iter().any(|it| it.needs_handshake()) {
+        info!(
+            descriptors,
+            "limits.handshakes_max is lowered to {most}: connections need the other descriptors"
+        );
+        settings.limits.handshakes_max = most;
+    }
+}
+
 async fn serve(
     startup: Startup,
     reload: Reload,
@@ -141,8 +154,10 @@ async fn serve(
     let Opened { mut settings, access, store, recovered, since: started } = opened;
     // A reload compares with what was configured.
     let connections_max = settings.limits.connections_max;
+    let handshakes_max = settings.limits.handshakes_max;
     if let Some(descriptors) = descriptors {
         fit_connections(&mut settings, descriptors);
+        fit_handshakes(&mut settings, descriptors);
     }
     for warning in &wal_fit::fit_to_wal(&mut settings, store.wal_bytes()) {
         warn!("{warning}");
@@ -231,6 +246,7 @@ async fn serve(
     }
     let accepting = start_accepting(&reactor, listeners, &settings, &gate, stop_listeners)?;
     settings.limits.connections_max = connections_max;
+    settings.limits.handshakes_max = handshakes_max;
     let hangups_of_reloader = Rc::clone(&hangups);
     let reloader = Reloader {
         reload,

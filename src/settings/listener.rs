@@ -121,6 +121,11 @@ pub struct Listener {
 }
 
 impl Listener {
+    /// Whether a connection begins with a PROXY header, a TLS handshake or a WebSocket upgrade.
+    pub fn needs_handshake(&self) -> bool {
+        self.proxy_protocol || !matches!(self.transport, Transport::Tcp | Transport::Unix)
+    }
+
     /// The part of this listener's settings that logins and the ACL need.
     pub fn access(&self) -> ListenerAccess {
         let anonymous = self.anonymous;

@@ -83,6 +83,24 @@ fn quote_value(value: &mut Value) {
 const TLS_BYTES_MAX: u64 = 40 << 10;
 /// The most memory that a WebSocket adds to a connection: one frame that waits for the socket.
 const WEBSOCKET_BYTES_MAX: u64 = 18 << 10;
+/// The most memory of a handshake without TLS: its task and an HTTP request.
+const HANDSHAKE_BYTES_MAX: u64 = 32 << 10;
+/// The most that a peer may send during a TLS handshake.
+const TLS_HANDSHAKE_INPUT_BYTES_MAX: u64 = 64 << 10;
+
+/// The most memory of one handshake on any of the `listeners`; 0 if none has handshakes.
+pub(crate) fn handshake_bytes(listeners: &[Listener]) -> u64 {
+    let of = |listener: &Listener| {
+        let copies = match &listener.tls {
+            None => 0,
+            Some(tls) if tls.client_ca_file.is_none() => 1,
+            // A client's certificates are kept beside the transcript that it signs.
+            Some(_) => 2,
+        };
+        HANDSHAKE_BYTES_MAX + copies * TLS_HANDSHAKE_INPUT_BYTES_MAX
+    };
+    listeners.iter().filter(|listener| listener.needs_handshake()).map(of).max().unwrap_or(0)
+}
 
 /// Everything that may be in memory at once beside the program itself, in bytes, by part.
 pub fn memory_parts(
@@ -98,9 +116,12 @@ pub fn memory_parts(
         let connections = sum.min(limits.connections_max.into());
         (connections > 0).then(|| (format!("{name} ({} KiB each)", each >> 10), connections * each))
     };
+    let handshake = handshake_bytes(listeners);
+    let handshakes = u64::from(limits.handshakes_max) * handshake;
     let layers = [
         kind("TLS connections", TLS_BYTES_MAX, |listener| listener.transport.is_tls()),
         kind("WebSockets", WEBSOCKET_BYTES_MAX, |listener| listener.transport == Transport::Ws),
+        (handshakes > 0).then(|| (format!("handshakes ({} KiB each)", handshake >> 10), handshakes)),
     ];
     let fixed = fixed.chain(layers.into_iter().flatten());
     let fixed =

@@ -63,6 +63,7 @@ const CHANGED_DEFAULTS: &[(&str, &str)] = &[
         "bridge.backoff_max",
         "it is longer only while a login is rejected, and a reload or a new credential file ends that pause",
     ),
+    ("limits.handshakes_max", "it is never below 100, and grows only into free memory and descriptors"),
     ("limits.login_timeout", "a longer time refuses nobody, and a silent connection gives way at a limit"),
     ("access.hash_memory_max", "a larger bound refuses nobody who was let in before"),
     (

@@ -54,10 +54,8 @@ pub fn bind(settings: &[Listener]) -> Result<Listeners, ListenError> {
             listeners.certificates.add(certificates);
         }
         let Some(bound) = listen::bind(listener)? else { continue };
-        let plain =
-            matches!(listener.transport, Transport::Tcp | Transport::Unix) && !listener.proxy_protocol;
         match listener.protocol {
-            Some(protocol) if plain => {
+            Some(protocol) if !listener.needs_handshake() => {
                 let origin = Origin {
                     peer: PeerAddress::Local,
                     listener: index,

@@ -28,8 +28,9 @@ use crate::reactor::admission::{Gate, count};
 use crate::transport::stream::Stream;
 use accept_rate::AcceptRate;
 
-/// Connections that the kernel keeps for us before they are accepted.
-const BACKLOG: i32 = 1024;
+/// Connections that the kernel keeps for us before they are accepted; Linux allows this many by default.
+/// A device that finds no room there tries again only after seconds.
+const BACKLOG: i32 = 4096;
 /// Pause after `accept` failed for want of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How often the folder of a Unix socket is polled until it exists.

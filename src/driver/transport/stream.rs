@@ -54,6 +54,18 @@ impl Stream {
         }
     }
 
+    /// Waits, without reading, until the peer has sent something or has closed the connection.
+    ///
+    /// # Errors
+    /// When the socket is broken.
+    pub(crate) async fn wait_for_input(&self) -> io::Result<()> {
+        match self {
+            // After an earlier read the socket may still count as readable, so only a peek tells.
+            Self::Tcp(stream) => stream.peek(&mut [0]).await.map(drop),
+            Self::Unix(stream) => stream.readable().await,
+        }
+    }
+
     /// Deregisters the socket from this thread's event loop.
     ///
     /// # Errors

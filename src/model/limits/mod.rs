@@ -118,7 +118,7 @@ pub struct QueueDef {
     pub bind: Vec<Box<str>>,
     /// The bounds of the queue.
     pub limits: QueueLimits,
-    /// Redeliveries after which a message becomes a dead letter; `None`: no limit.
+    /// A message that fails more often than this becomes a dead letter; `None`: no limit.
     pub redeliveries_max: Option<u32>,
     /// The queue that gets this queue's dead letters; `None`: they are dropped.
     pub dead_letter: Option<Box<str>>,
@@ -154,8 +154,7 @@ pub struct BrokerConfig {
     pub connections_per_address_max: Option<u32>,
     /// Connections that each listener accepts in a second; more wait. `None`: as fast as they come.
     pub accept_rate_max: Option<u32>,
-    /// Handshakes (TLS, WebSocket, PROXY protocol) in progress; at the limit, the oldest one is ended for a
-    /// new one.
+    /// Handshakes (TLS, WebSocket, PROXY protocol) in progress; at the limit, one is ended for a new one.
     pub handshakes_max: u32,
     /// Sessions, connected or not.
     pub sessions_max: u32,
@@ -307,7 +306,7 @@ impl Default for BrokerConfig {
             connections_max: 10_000,
             connections_per_address_max: None,
             accept_rate_max: None,
-            handshakes_max: 100,
+            handshakes_max: 1024,
             sessions_max: 100_000,
             session_state_bytes_max: 20 * MIB,
             session_expiry_max_secs: None,

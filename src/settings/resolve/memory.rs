@@ -2,7 +2,7 @@
 //!
 //! The built-in defaults are for machines with more than 1 GiB. On a smaller one the scalable defaults are
 //! halved, sessions first, until everything, with listeners and bridges, takes at most half of the memory.
-//! Configured values are never changed.
+//! Handshakes are brief, so they may use the third quarter. Configured values are never changed.
 
 use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
@@ -14,7 +14,7 @@ use super::Check;
 use crate::Listener;
 use crate::place::SettingsError;
 use crate::raw::{Raw, RawBridge, RawLimits};
-use crate::show::{memory_parts, memory_sum, memory_table};
+use crate::show::{handshake_bytes, memory_parts, memory_sum, memory_table};
 
 /// Machines with more memory keep the defaults, whatever is configured beside them.
 const SMALL_MACHINE_BYTES_MAX: u64 = 1 << 30;
@@ -30,6 +30,10 @@ const HALVINGS_MAX: u32 = 3;
 const FIRST_SESSION_BYTES: u64 = 1280;
 /// The least that `limits.session_state_max` is if it was not set.
 const SESSION_STATE_BYTES_MIN: u64 = 4 << 20;
+/// The least that `limits.handshakes_max` is if it was not set.
+const HANDSHAKES_MIN: u32 = 100;
+/// Its default is lowered in such steps, so that a small change of a bridge rarely asks for a restart.
+const HANDSHAKES_STEP: u32 = 128;
 
 /// Derives the default of `limits.session_state_max`: room for a will of each connection, and for the
 /// configured `inflight_messages_max` or `receive_max`.
@@ -60,12 +64,33 @@ pub(crate) fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[List
         let unpack = raw.unpack.iter().map(|unpack| unpack.filter.as_str().into()).collect();
         let limits = BrokerConfig { unpack, ..in_force(limits) };
         // Released defaults were fitted without these parts, and an upgrade must not halve them.
-        let sum = memory_sum(&memory_parts(&limits, &[], listeners)) - not_fitted(&limits);
+        let sum = memory_sum(&memory_parts(&limits, &[], listeners)) - not_fitted(&limits, listeners);
         sum.saturating_add(links) <= memory / DEFAULTS_SHARE
     };
     let mut tries = (0..=2 * HALVINGS_MAX + 1).map(|step| shrunk(&raw.limits, &halved(step), check));
     let smallest = shrunk(&raw.limits, &halved(2 * HALVINGS_MAX + 1), check);
     raw.limits = tries.find(fits).unwrap_or(smallest);
+}
+
+/// The least that `limits.handshakes_max` may become on a small machine. A configured value stays.
+pub(crate) fn handshakes_min(limits: &BrokerConfig, check: &Check<'_>) -> u32 {
+    if check.origins.is_set("limits.handshakes_max") { limits.handshakes_max } else { HANDSHAKES_MIN }
+}
+
+/// How many handshakes fit beside all else into the budget or, without one, into three quarters of `memory`.
+pub(crate) fn room_for_handshakes(
+    limits: &BrokerConfig,
+    bridges: &[LinkConfig],
+    listeners: &[Listener],
+    raw: &Raw,
+    memory: Option<u64>,
+) -> u32 {
+    let of_machine = memory.map_or(u64::MAX, |memory| memory / 4 * DOUBTFUL_QUARTERS);
+    let ceiling = raw.limits.memory_budget.0.map_or(of_machine, |budget| budget.0);
+    let without = BrokerConfig { handshakes_max: 0, ..limits.clone() };
+    let free = ceiling.saturating_sub(memory_sum(&memory_parts(&without, bridges, listeners)));
+    let room = free.checked_div(handshake_bytes(listeners)).and_then(|room| u32::try_from(room).ok());
+    room.unwrap_or(u32::MAX) / HANDSHAKES_STEP * HANDSHAKES_STEP
 }
 
 /// The limits with smaller values where none was set.
@@ -145,17 +170,19 @@ fn halved(steps: u32) -> BrokerConfig {
 
 /// The part of the sum that the first releases did not count. A budget that was written for their sum must
 /// not keep the gateway from starting after an upgrade.
-fn counted_later(limits: &BrokerConfig) -> u64 {
+fn counted_later(limits: &BrokerConfig, listeners: &[Listener]) -> u64 {
     let none = BrokerConfig { sessions_max: 0, session_state_bytes_max: 0, ..limits.clone() };
     let sessions = limits.memory_worst_case() - none.memory_worst_case();
-    let fixed = BASE_BYTES + limits.read_caches_bytes() + limits.answers_bytes_max() + not_fitted(limits);
+    let fixed =
+        BASE_BYTES + limits.read_caches_bytes() + limits.answers_bytes_max() + not_fitted(limits, listeners);
     fixed + sessions - u64::from(limits.sessions_max) * FIRST_SESSION_BYTES
 }
 
 /// The bytes of the memory sum that fitting the defaults ignores: what queued messages may use beyond
-/// `limits.queue_memory_max`, and an unpacker's state for a large fleet.
-fn not_fitted(limits: &BrokerConfig) -> u64 {
-    limits.overshoot_bytes_max() + limits.pages_excess_bytes_max() + limits.large_fleet_bytes()
+/// `limits.queue_memory_max`, an unpacker's state for a large fleet, and handshakes.
+fn not_fitted(limits: &BrokerConfig, listeners: &[Listener]) -> u64 {
+    let handshakes = u64::from(limits.handshakes_max) * handshake_bytes(listeners);
+    limits.overshoot_bytes_max() + limits.pages_excess_bytes_max() + limits.large_fleet_bytes() + handshakes
 }
 
 /// Refuses limits that exceed the budget, if there is one. See also [`warning`].
@@ -169,7 +196,7 @@ pub(crate) fn within_budget(
     let Some(budget) = raw.limits.memory_budget.0 else { return Ok(()) };
     let parts = memory_parts(limits, bridges, listeners);
     let sum = memory_sum(&parts);
-    if sum - counted_later(limits) <= budget.0 {
+    if sum - counted_later(limits, listeners) <= budget.0 {
         return Ok(());
     }
     let what = format!(
@@ -193,8 +220,8 @@ pub fn warning(
     if let Some(budget) = raw.limits.memory_budget.0 {
         return (sum > budget.0).then(|| {
             format!(
-                "the limits allow {} MiB of memory with the state of sessions, more than limits.memory_budget of {budget}; \
-                 raise it, or lower some (`tidegate check` lists the parts)",
+                "the limits allow {} MiB of memory with the state of sessions and handshakes, more than \
+                 limits.memory_budget of {budget}; raise it, or lower some (`tidegate check` lists the parts)",
                 sum.div_ceil(1 << 20)
             )
         });

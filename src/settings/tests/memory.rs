@@ -42,7 +42,9 @@ fn a_pi_with_one_gibibyte_holds_three_listeners_and_a_bridge() {
             loaded.warnings
         );
         let settings = loaded.settings;
-        memory_sum(&memory_parts(&settings.limits, &settings.bridges, &settings.listeners))
+        assert_eq!(settings.limits.handshakes_max, 1024);
+        let lasting = BrokerConfig { handshakes_max: 0, ..settings.limits };
+        memory_sum(&memory_parts(&lasting, &settings.bridges, &settings.listeners))
     };
     // What such a machine has, and what the systemd unit leaves of it.
     for memory in [925 * MIB, 925 * MIB / 4 * 3] {
@@ -97,4 +99,20 @@ fn a_sum_above_three_quarters_of_the_memory_is_warned_about_unless_a_budget_says
     assert!(!warned(large, 4096 * MIB));
     assert!(!warned("", 512 * MIB));
     assert!(!warned(&format!("{large}\nlimits.memory_budget = '2GiB'"), 1024 * MIB));
+}
+
+#[test]
+fn handshakes_get_the_memory_that_is_left_and_never_prevent_a_start() {
+    let settings = |limits: &str| {
+        let listener = "[[listener]]\nurl = 'mqtts://127.0.0.1'\ncert_file = 'a'\nkey_file = 'a'";
+        Case::new(&format!("[limits]\n{limits}\n{listener}")).settings()
+    };
+    let plain = settings("");
+    let others = memory_sum(&memory_parts(&plain.limits, &[], &plain.listeners)).div_ceil(MIB) - 96;
+    for (spare, line, expected) in
+        [(96, "", 1024), (50, "", 512), (0, "", 100), (0, "handshakes_max = 9000", 9000)]
+    {
+        let limits = settings(&format!("memory_budget = '{}MiB'\n{line}", others + spare)).limits;
+        assert_eq!(limits.handshakes_max, expected);
+    }
 }

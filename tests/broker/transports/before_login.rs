@@ -28,7 +28,8 @@ fn rest(stream: &mut TcpStream) -> Vec<u8> {
 
 #[test]
 fn handshakes_that_never_end_make_room_for_honest_ones_and_are_gone_after_the_login_timeout() {
-    let world = World::with(GatewayOptions::new().set("limits.login_timeout=3s"));
+    let world =
+        World::with(GatewayOptions::new().set("limits.login_timeout=3s").set("limits.handshakes_max=100"));
     world.gateway.assert_serves();
     // The admin interface comes up behind the listeners, with descriptors of its own.
     world.gateway.status();

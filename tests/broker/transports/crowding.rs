@@ -80,6 +80,23 @@ fn stalled_handshakes_of_one_address_do_not_displace_the_slow_handshake_of_anoth
 }
 
 #[test]
+fn slow_handshakes_that_begin_together_all_finish_beside_silent_connections() {
+    let world = World::with(GatewayOptions::new());
+    let mut devices = Vec::new();
+    for _ in 0..1000 {
+        let mut device = connect_from(2, world.ws);
+        write!(device, "{ASKS}").unwrap();
+        devices.push(device);
+    }
+    let _silent: Vec<_> = (3..103).map(|host| connect_from(host, world.ws)).collect();
+    world.await_refused("handshake_displaced", 76);
+    for device in &mut devices {
+        write!(device, "{MQTT}").unwrap();
+        assert!(head(device).starts_with("HTTP/1.1 101 "));
+    }
+}
+
+#[test]
 fn why_names_the_key_when_a_login_comes_too_late() {
     let gateway = Gateway::with(&["limits.login_timeout=300ms"]);
     assert_eq!(connect_from(2, gateway.address().port()).read(&mut [0]).unwrap(), 0);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
+use tidegate_model::refusals::Cause;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::fault::Fault;
@@ -13,6 +14,9 @@ use crate::transport::tls_machine::{TlsEvent, TlsMachine};
 
 /// The bytes that are read at a time. More would only wait here until the protocol begins.
 const READ_BYTES: usize = 2 << 10;
+/// The most that a peer may send during its handshakes. A long certificate chain takes about a sixth of it.
+/// The memory that `tidegate check` states for a handshake relies on this.
+const INPUT_BYTES_MAX: usize = 64 << 10;
 /// Bytes that suffice to detect a peer's protocol.
 const FIRST_BYTES: usize = 16;
 
@@ -24,11 +28,13 @@ pub(crate) struct Carrier {
     received: Vec<u8>,
     /// The first bytes on the wire, before decryption.
     first: Vec<u8>,
+    /// All bytes that were read from the socket.
+    input_bytes: usize,
 }
 
 impl Carrier {
     pub(crate) const fn plain(stream: Stream) -> Self {
-        Self { stream, tls: None, received: Vec::new(), first: Vec::new() }
+        Self { stream, tls: None, received: Vec::new(), first: Vec::new(), input_bytes: 0 }
     }
 
     /// Runs the TLS handshake on `stream`, and returns the encrypted carrier.
@@ -89,10 +95,15 @@ impl Carrier {
     /// Reads more bytes from the peer, and sends any replies of the TLS layer.
     ///
     /// # Errors
-    /// If the peer has disconnected or violated TLS.
+    /// If the peer has disconnected, violated TLS or sent too much.
     pub(crate) async fn read_more(&mut self) -> Result<(), Fault> {
         let mut wire = [0; READ_BYTES];
         let read = self.stream.read(&mut wire).await?;
+        self.input_bytes += read;
+        if self.input_bytes > INPUT_BYTES_MAX {
+            let what = format!("a handshake of more than {INPUT_BYTES_MAX} bytes");
+            return Err(Fault::Diagnosed(Cause::Protocol, what));
+        }
         let wire = &mut wire[..read];
         let missing = FIRST_BYTES.saturating_sub(self.first.len()).min(read);
         self.first.extend_from_slice(&wire[..missing]);

@@ -1,5 +1,6 @@
 //! One connection on its way through PROXY header, TLS and WebSocket handshake.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ pub(crate) struct Handshaker {
 impl Handshaker {
     /// Runs the handshakes that the listener requires: PROXY header, TLS and WebSocket, in this order.
     /// A PROXY header replaces `from`, so that a later failure is reported with the client's address.
+    /// `has_sent` is set at the client's first byte, for which that header does not count.
     ///
     /// # Errors
     /// If one of them fails.
@@ -49,6 +51,7 @@ impl Handshaker {
         &self,
         mut stream: Stream,
         from: &mut PeerAddress,
+        has_sent: &Cell<bool>,
         frame_bytes_max: u64,
     ) -> Result<Admitted, Fault> {
         if self.listener.proxy_protocol
@@ -56,6 +59,10 @@ impl Handshaker {
         {
             *from = PeerAddress::Ip(told);
         }
+        if self.certificates.is_some() || self.listener.transport.is_websocket() {
+            stream.wait_for_input().await?;
+        }
+        has_sent.set(true);
         let mut carrier = match &self.certificates {
             Some(certificates) => Carrier::secure(stream, certificates.current()).await?,
             None => Carrier::plain(stream),

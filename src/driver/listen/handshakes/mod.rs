@@ -5,24 +5,25 @@
 //! it.
 //!
 //! Bounds: a handshake must finish within the login timeout. At most `handshakes_max` are in flight; beyond
-//! that the address with the most loses its oldest. Each holds a socket, a TLS state and a request of at most
-//! 8 KiB. The limits on connections apply after the handshake, so a stalled one takes no client's place.
+//! that [`displace`] chooses one to end. Each holds a socket, a TLS state and what its peer has sent, which
+//! [`carrier`] bounds. The limits on connections apply after the handshake, so a stalled one takes no client's
+//! place.
 
 mod carrier;
+mod displace;
 mod fault;
 mod handshake;
 mod hello;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tidegate_model::refusals::Cause;
 use tidegate_model::{BrokerConfig, Protocol};
-use tidegate_net::hub::choose_displaced;
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Listener;
 use tokio::runtime::{Builder, LocalOptions};
@@ -36,6 +37,7 @@ use crate::reactor::admission::{Gate, count};
 use crate::transport::Layers;
 use crate::transport::stream::{Detached, Stream};
 use crate::transport::tls::ListenerCertificates;
+use displace::Standing;
 use fault::Fault;
 
 /// Connections that wait for the broker's thread; more wait in their handshakes.
@@ -89,8 +91,17 @@ struct Handshakes {
     handshakes_max: usize,
     frame_bytes_max: u64,
     accept_rate_max: Option<u32>,
-    /// The handshakes in progress, oldest first. Finished ones are removed when the list is full.
-    in_flight: RefCell<VecDeque<(AbortHandle, PeerAddress)>>,
+    /// The handshakes in progress, oldest first, and those that have finished since the last connection.
+    in_flight: RefCell<VecDeque<InFlight>>,
+}
+
+/// A handshake in progress.
+struct InFlight {
+    task: AbortHandle,
+    from: PeerAddress,
+    since: Instant,
+    /// Whether the peer has sent anything. The task sets it.
+    has_sent: Rc<Cell<bool>>,
 }
 
 /// Starts the thread; it ends with `stop`.
@@ -139,10 +150,15 @@ async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
     };
     loop {
         let (stream, from) = listening.next().await;
-        shared.make_room();
-        let task =
-            tokio::task::spawn_local(handshake(Rc::clone(&shared), Rc::clone(&handshaker), stream, from));
-        shared.in_flight.borrow_mut().push_back((task.abort_handle(), from));
+        if shared.is_full() {
+            // Lets the handshakes see what has arrived, and lets the one that was ended last close its socket.
+            tokio::task::yield_now().await;
+            shared.make_room();
+        }
+        let has_sent = Rc::new(Cell::new(false));
+        let work = handshake(Rc::clone(&shared), Rc::clone(&handshaker), stream, from, Rc::clone(&has_sent));
+        let task = tokio::task::spawn_local(work).abort_handle();
+        shared.in_flight.borrow_mut().push_back(InFlight { task, from, since: Instant::now(), has_sent });
     }
 }
 
@@ -153,18 +169,24 @@ impl Handshakes {
         let _ = self.arrivals.try_send(Arrival::Rejected(Rejection { cause, detail, from }));
     }
 
-    fn make_room(&self) {
+    fn is_full(&self) -> bool {
         let mut in_flight = self.in_flight.borrow_mut();
-        if in_flight.len() >= self.handshakes_max {
-            in_flight.retain(|(handle, _)| !handle.is_finished());
-        }
-        if in_flight.len() < self.handshakes_max {
+        // The handle of a finished task keeps the task's memory.
+        in_flight.retain(|handshake| !handshake.task.is_finished());
+        in_flight.len() >= self.handshakes_max
+    }
+
+    fn make_room(&self) {
+        if !self.is_full() {
             return;
         }
-        let displaced = choose_displaced(in_flight.iter().map(|(_, from)| from.ip()).enumerate());
-        if let Some((handle, from)) = displaced.and_then(|at| in_flight.remove(at)) {
+        let mut in_flight = self.in_flight.borrow_mut();
+        let now = Instant::now();
+        let judge = |it: &InFlight| (Standing::of(it.has_sent.get(), now - it.since), it.from.ip());
+        let displaced = displace::choose(&in_flight.iter().map(judge).collect::<Vec<_>>());
+        if let Some(InFlight { task, from, .. }) = displaced.and_then(|at| in_flight.remove(at)) {
             count(&self.gate.refusals.handshake_displaced);
-            handle.abort();
+            task.abort();
             let time = "the time until a new connection needed its place (limits.handshakes_max)";
             self.reject(Cause::NoLogin, time.to_owned(), from);
         }
@@ -176,10 +198,12 @@ async fn handshake(
     handshaker: Rc<handshake::Handshaker>,
     stream: Stream,
     mut from: PeerAddress,
+    has_sent: Rc<Cell<bool>>,
 ) {
     let refusals = &shared.gate.refusals;
     let url = &handshaker.listener.url;
-    let outcome = timeout(shared.timeout, handshaker.admit(stream, &mut from, shared.frame_bytes_max)).await;
+    let outcome =
+        timeout(shared.timeout, handshaker.admit(stream, &mut from, &has_sent, shared.frame_bytes_max)).await;
     match outcome {
         // Fails only when the process is stopping.
         Ok(Ok(admitted)) => drop(shared.arrivals.send(Arrival::Admitted(admitted)).await),
