@@ -38,6 +38,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use import::conf_texts::ConfTexts;
 use tidegate_files::mounts::MissingDisk;
 use tidegate_model::text::table::width;
 use tidegate_model::text::wrap::COLUMNS;
@@ -157,11 +158,16 @@ impl SettingsArgs {
     }
 
     fn load_in(&self, environment: &Environment) -> Result<Loaded, SettingsError> {
+        self.load_with(environment, &ConfTexts::default())
+    }
+
+    /// `texts` stands in for the files of a mosquitto.conf that this process may no longer read.
+    fn load_with(&self, environment: &Environment, texts: &ConfTexts) -> Result<Loaded, SettingsError> {
         let overrides =
             Overrides { data_dir: self.data_dir.clone(), listen: self.listen.clone(), set: self.set.clone() };
         let mut loaded = match self.config.as_deref() {
-            Some(file) if import::direct::is_mosquitto_conf(file) => {
-                import::direct::load(file, environment, &overrides)?
+            Some(file) if texts.has(file) || import::direct::is_mosquitto_conf(file) => {
+                import::direct::load(file, texts, environment, &overrides)?
             }
             file => load(file, environment, &overrides)?,
         };

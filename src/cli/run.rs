@@ -11,6 +11,7 @@ use tidegate_settings::certificates::{link_findings, server_config};
 use tidegate_settings::{Environment, Listener, Loaded, Settings, SettingsError, memory_parts, memory_sum};
 
 use crate::import::STATE_DIRECTORY;
+use crate::import::conf_texts::ConfTexts;
 use crate::process::{files, user};
 use crate::{EXIT_FAILURE, SettingsArgs, lookup};
 
@@ -31,7 +32,8 @@ pub struct RunArgs {
 pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let standby = args.standby;
     let args = &args.settings;
-    let mut loaded = args.load()?;
+    let texts = ConfTexts::default();
+    let mut loaded = args.load_with(&Environment::of_this_process(), &texts)?;
     user::give_up_root(&mut loaded)?;
     files::leave_out_unwritable(&mut loaded);
     let mut wrong = Vec::new();
@@ -52,7 +54,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     for warning in &loaded.settings.access.empty_files(&access) {
         tracing::warn!("{warning}");
     }
-    for warning in &loaded.settings.access.exposed_files() {
+    for warning in &loaded.exposed_files(true) {
         tracing::warn!("{warning}");
     }
     for warning in &loaded.settings.acl_warnings(&access) {
@@ -62,7 +64,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
         tracing::warn!("{}", lookup::no_config());
     }
     let reload = Reload {
-        load: loader(args, &loaded),
+        load: loader(args, &loaded, texts),
         warnings: crate::setup::check::warnings,
         log: log.level_switch(),
     };
@@ -93,9 +95,11 @@ fn open_log_file(loaded: &mut Loaded) -> Option<LogFile> {
 }
 
 /// What a reload calls to read the configuration again.
-fn loader(args: &SettingsArgs, started: &Loaded) -> Load {
+fn loader(args: &SettingsArgs, started: &Loaded, texts: ConfTexts) -> Load {
     let args = args.clone();
-    let Some(conf) = started.mosquitto_conf.clone() else { return Arc::new(move || args.load()) };
+    let Some(conf) = started.mosquitto_conf.clone() else {
+        return Arc::new(move || args.load().map(warn_of_exposed_files));
+    };
     let folder = started.settings.data_dir.display().to_string();
     let mut closed = started.settings.listeners.clone();
     closed.retain(|listener| started.settings.admits_nobody(listener));
@@ -103,15 +107,20 @@ fn loader(args: &SettingsArgs, started: &Loaded) -> Load {
         let mut environment = Environment::of_this_process();
         // The default folder depends on the user, who may have changed since the start.
         environment.variables.insert(STATE_DIRECTORY.to_owned(), folder.clone());
-        let mut loaded = args.load_in(&environment)?;
+        let mut loaded = args.load_with(&environment, &texts)?;
         keep_closed(&closed, &loaded.settings)?;
         files::leave_out_unwritable(&mut loaded);
         let new = loaded.mosquitto_conf.clone().unwrap_or_default();
         if new.user != conf.user || new.log_file != conf.log_file {
             loaded.warnings.push("changes of user and log_dest take effect at the next restart".to_owned());
         }
-        Ok(loaded)
+        Ok(warn_of_exposed_files(loaded))
     })
+}
+
+fn warn_of_exposed_files(mut loaded: Loaded) -> Loaded {
+    loaded.warnings.extend(loaded.exposed_files(true));
+    loaded
 }
 
 /// Refuses a reload that would open one of the `closed` listeners, which admitted nobody at the start. A

@@ -2,6 +2,7 @@
 //!
 //! People run these commands without a second look, and the file may be a private key. So a command gives
 //! access to the user that lacks it and to nobody else, and never to other files than the one that is needed.
+//! It also leaves a service that reads the file through its group, such as Mosquitto, able to do so.
 
 use std::fs;
 use std::io::{Error, ErrorKind};
@@ -11,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::Access;
 use rustix::io::Errno;
-use rustix::process::{getegid, geteuid};
+use rustix::process::{getegid, geteuid, getgroups};
+use tidegate_model::refusals::text::word;
 
 use crate::mounts::MissingDisk;
 
@@ -81,23 +83,83 @@ pub fn remedy(path: &Path, to_write: bool) -> String {
     if !geteuid().is_root() && group != SERVICE_GROUP && group_name(found.gid()) == SERVICE_GROUP {
         return format!("{whose}; it is the service's, so run this command with sudo");
     }
-    let name = shown.display();
-    let command = if to_write && closed.is_none_or(|folder| folder == path) {
-        let option = if holds_a_store_and_no_key(shown) { "-R " } else { "" };
-        format!("chown {option}{user}: {name}")
+    let command = if closed.is_some() {
+        grant(shown, &found, "x")
+    } else if to_write {
+        hand_over(shown, &found)
     } else {
-        let right = if found.is_dir() { 'x' } else { 'r' };
-        let table = |file| fs::read_to_string(file).unwrap_or_default();
-        // A folder's group may be all that protects the other files in it.
-        if !found.is_dir()
-            && has_own_group(&user, getegid().as_raw(), &table("/etc/passwd"), &table("/etc/group"))
-        {
-            format!("chgrp {group} {name} && chmod 640 {name}")
-        } else {
-            format!("setfacl -m u:{user}:{right} {name}")
-        }
+        grant(shown, &found, if found.is_dir() { "rx" } else { "r" })
     };
-    format!("{whose}; run as root: {command}")
+    format!("{whose}; {}", as_root(&command))
+}
+
+/// How to close a file to other users, so that this process can still read it. `None` if it is closed.
+pub fn close_to_others(path: &Path) -> Option<String> {
+    let found = fs::metadata(path).ok().filter(|found| found.is_file() && found.mode() & 0o007 != 0)?;
+    let path = std::path::absolute(path).ok()?;
+    let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
+    let is_member = groups.any(|group| group.as_raw() == found.gid());
+    let name = shell_word(&path);
+    // Access is given first, so that nothing is closed if that fails.
+    let command = if geteuid().is_root() || geteuid().as_raw() == found.uid() || is_member {
+        format!("chmod o= {name}")
+    } else if may_change_group(&found) {
+        grant(&path, &found, "r")
+    } else {
+        format!("{} && chmod o= {name}", grant(&path, &found, "r"))
+    };
+    Some(as_root(&command))
+}
+
+/// A path as one word of a shell command.
+pub fn shell_word(path: &Path) -> String {
+    let mut quoted = String::new();
+    word(&path.to_string_lossy(), "PATH", &mut quoted);
+    quoted
+}
+
+fn as_root(command: &str) -> String {
+    let needs = if command.starts_with("setfacl") { "with the package acl installed, " } else { "" };
+    format!("{needs}run as root: {command}")
+}
+
+/// The command that gives this user the `rights`, such as `rx`, to the file or folder `found` at `path`.
+fn grant(path: &Path, found: &fs::Metadata, rights: &str) -> String {
+    let name = shell_word(path);
+    let user = user_name(geteuid().as_raw());
+    if may_change_group(found) {
+        format!("chgrp {user} {name} && chmod 640 {name}")
+    } else {
+        format!("setfacl -m u:{user}:{rights} {name}")
+    }
+}
+
+/// Whether this user's group can get the file, without anybody else gaining or losing access.
+fn may_change_group(found: &fs::Metadata) -> bool {
+    // A folder's group may be all that protects the other files in it.
+    let needs_its_group = found.is_dir() || (found.gid() != 0 && found.mode() & 0o040 != 0);
+    let table = |file| fs::read_to_string(file).unwrap_or_default();
+    let user = user_name(geteuid().as_raw());
+    !needs_its_group && has_own_group(&user, getegid().as_raw(), &table("/etc/passwd"), &table("/etc/group"))
+}
+
+/// The command that lets this user write the file or folder `found` at `path`, and a store in that folder.
+fn hand_over(path: &Path, found: &fs::Metadata) -> String {
+    let name = shell_word(path);
+    // `chown USER:` fails for a user that has only a number.
+    let owner = format!("{}:{}", user_name(geteuid().as_raw()), group_name(getegid().as_raw()));
+    let option = if holds_a_store_and_no_key(path) { "-R " } else { "" };
+    let mut commands = vec![format!("chown {option}{owner} {name}")];
+    let needed = if found.is_dir() { 0o700 } else { 0o600 };
+    if found.mode() & needed != needed {
+        commands.push(format!("chmod u+rwX {name}"));
+    }
+    if found.is_dir() && fs::read_dir(path).is_err() {
+        // What else the folder holds is unknown, and may be a key.
+        commands
+            .push(format!("find -H {name} -maxdepth 1 -name 'tidegate.db*' -exec chown -h {owner} {{}} +"));
+    }
+    commands.join(" && ")
 }
 
 /// Whether the folder contains a store but no key, PEM file or subfolder, so that `chown -R` is safe.

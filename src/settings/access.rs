@@ -3,7 +3,6 @@
 //! Bound: [`ACCESS_FILE_BYTES_MAX`] for each file.
 
 use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -212,21 +211,6 @@ impl AccessSettings {
         };
         warnings.extend(operators.unknown());
         warnings
-    }
-
-    /// Warnings about secret files that all users of this machine can read.
-    pub fn exposed_files(&self) -> Vec<String> {
-        let secret = self.jwt.as_ref().filter(|jwt| jwt.algorithm == "HS256").map(|jwt| &jwt.key_file);
-        let files = self.password_file.iter().chain(secret);
-        let is_open = |path: &&PathBuf| {
-            std::fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o007 != 0)
-        };
-        files
-            .filter(is_open)
-            .map(|path| {
-                format!("{}: every user of this machine can open it; run: chmod o= {0}", path.display())
-            })
-            .collect()
     }
 }
 

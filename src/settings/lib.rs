@@ -19,6 +19,7 @@ mod access;
 pub mod certificates;
 mod choice;
 mod converted;
+mod exposed;
 mod fleet_topics;
 mod keys;
 mod layers;

@@ -10,6 +10,7 @@ use tidegate_settings::{
 };
 
 use super::command::Disk;
+use super::conf_texts::ConfTexts;
 use super::process::Process;
 use super::report::{LineOutcome, Report};
 use super::{Files, STATE_DIRECTORY, Target, import, options, store_folder};
@@ -41,10 +42,12 @@ pub(crate) fn is_mosquitto_conf(file: &Path) -> bool {
 /// A listener, a bridge or a security restriction cannot be imported, or the result is invalid.
 pub(crate) fn load(
     file: &Path,
+    texts: &ConfTexts,
     environment: &Environment,
     flags: &Overrides,
 ) -> Result<Loaded, SettingsError> {
-    let mut import = import(file, &Disk, Target::Memory).map_err(SettingsError::whole)?;
+    let files = texts.reader();
+    let mut import = import(file, &files, Target::Memory).map_err(SettingsError::whole)?;
     if let Some(refusal) = refusal(file, &import.report) {
         return Err(refusal);
     }
@@ -56,6 +59,7 @@ pub(crate) fn load(
     let mut loaded = load_with_store(&config, &process, environment, flags)?;
     loaded.settings.access.converted = import.in_memory;
     loaded.warnings.extend(import.report.warnings());
+    loaded.warnings.extend(files.warnings());
     loaded.warnings.extend(unreachable_user(&process, environment));
     loaded.warnings.extend(closed_listeners(&loaded.settings));
     loaded.settings.is_local_only = process.is_local_only && loaded.settings.listeners.iter().all(is_local);

@@ -8,6 +8,7 @@
 //!
 //! | file | owns |
 //! |---|---|
+//! | `conf_texts` | the configuration as last read, for reloads without root |
 //! | `options` | the table of all options and what becomes of them |
 //! | `source`, `value` | files, lines, sections, values, as Mosquitto reads them |
 //! | `plugins` | the plugins of Mosquitto 2.1 that stand for options |
@@ -27,6 +28,7 @@ mod acl;
 mod address;
 mod bridge;
 pub(crate) mod command;
+pub(crate) mod conf_texts;
 pub(crate) mod direct;
 mod error;
 mod general;
@@ -72,6 +74,14 @@ pub trait Files {
     /// # Errors
     /// Why it cannot be read, and what to do.
     fn read(&self, path: &Path) -> Result<String, ReadError>;
+
+    /// The text of the mosquitto.conf, or of a file that it includes.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    fn read_conf(&self, path: &Path) -> Result<String, ReadError> {
+        self.read(path)
+    }
 
     /// The files in a folder.
     ///

@@ -35,6 +35,7 @@ pub fn file(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mut 
     let path = path.display().to_string();
     report.carried(line.id, format!("store.mosquitto_db = \"{}\"", value::shown(&path)));
     if draft.target != Target::Memory {
+        let path = tidegate_files::rights::shell_word(path.as_ref());
         report.advise(format!(
             "stop Mosquitto before the first start, and let the service read its data: chgrp tidegate \
              {path} && chmod g+r {path}"

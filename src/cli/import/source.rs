@@ -211,7 +211,7 @@ impl Reader<'_> {
         self.read.insert(path.to_owned());
         let text = self
             .files
-            .read(path)
+            .read_conf(path)
             .map_err(|error| ImportError { place: name.clone(), what: error.to_string() })?;
         // Editors on Windows may begin the file with a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(&text);

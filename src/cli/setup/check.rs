@@ -191,9 +191,21 @@ fn check_all(
     Ok(found)
 }
 
+/// Whether the gateway will run as the user of this process, as far as that is known.
+fn has_gateways_user(loaded: &Loaded, unit: Option<&Unit>) -> bool {
+    let root = service::root();
+    let configured = loaded.mosquitto_conf.as_ref().and_then(|conf| conf.user.clone());
+    let account = match std::env::var(service::CHECKED_USER_VARIABLE).ok().or(configured) {
+        Some(name) => Account::find(&name, &root),
+        None => Account::of_service(unit, &root),
+    };
+    account.is_none_or(|account| account.uid == geteuid())
+}
+
 /// Checks all but the permissions of the store.
 fn check_all_but_store(loaded: &mut Loaded, unit: Option<&Unit>) -> Result<Findings, SettingsError> {
     files::leave_out_unwritable(loaded);
+    loaded.warnings.extend(loaded.exposed_files(has_gateways_user(loaded, unit)));
     let settings = &loaded.settings;
     let access = settings.read_access();
     let mut parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
@@ -227,7 +239,6 @@ fn check_contents(
     unit: Option<&Unit>,
     found: &mut Findings,
 ) {
-    found.warnings.extend(settings.access.exposed_files());
     if let Some(access) = access {
         found.warnings.extend(settings.access.empty_files(access));
         found.warnings.extend(settings.acl_warnings(access));

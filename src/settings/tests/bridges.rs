@@ -228,12 +228,14 @@ fn a_password_that_every_user_can_read_is_warned_about_and_never_shown() {
         |mode| std::fs::set_permissions(case.path("t.toml"), std::fs::Permissions::from_mode(mode)).unwrap();
     mode(0o644);
     let loaded = case.load().unwrap();
-    assert_eq!(loaded.warnings.len(), 1, "{:?}", loaded.warnings);
-    assert!(loaded.warnings[0].contains("t.toml:6: the password of bridge \"up\""), "{:?}", loaded.warnings);
+    let warnings = loaded.exposed_files(true);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].contains("t.toml:6: the password of bridge \"up\""), "{warnings:?}");
+    assert!(!loaded.exposed_files(false)[0].contains("chmod"));
     let shown = effective_toml(&loaded).unwrap();
     assert!(shown.contains("password = \"***\"") && !shown.contains("hunter2"), "{shown}");
     mode(0o640);
-    assert_eq!(case.load().unwrap().warnings, [""; 0]);
+    assert_eq!(loaded.exposed_files(true), [""; 0]);
 }
 
 #[test]

@@ -52,6 +52,7 @@ impl Ca {
     /// The CA that this program has made in `folder`.
     pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(CA);
+        needs_root(&path)?;
         let found = Certificate::parse(&certificates("the CA", &path)?[0]);
         let key = read_key(&folder.join(CA_KEY))?;
         match found.filter(|found| *found.subject == subject(&key)) {
@@ -129,7 +130,17 @@ pub fn files(names: &[String], folder: &Path) -> anyhow::Result<[OutFile; 4]> {
     Ok(contents.map(|(name, content)| OutFile { name: name.into(), content }))
 }
 
+/// Fails if this user may not read the file. The usual remedy would open it to the user, and whoever reads the
+/// CA's key can sign a login for any device.
+fn needs_root(path: &Path) -> anyhow::Result<()> {
+    if fs::File::open(path).is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied) {
+        bail!("{}: this user may not read it; run this command with sudo", path.display());
+    }
+    Ok(())
+}
+
 pub(super) fn read_key(path: &Path) -> anyhow::Result<KeyPair> {
+    needs_root(path)?;
     let shown = path.display();
     let text = fs::read_to_string(path).map_err(|error| anyhow!("{shown}: {}", cannot_read(path, &error)))?;
     KeyPair::from_pem(&text).ok().with_context(|| {

@@ -21,7 +21,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use ring::rand::{SecureRandom, SystemRandom};
-use rustix::fs::{FlockOperation, Gid, Uid, flock};
+use rustix::fs::{FlockOperation, Gid, Uid, XattrFlags, flock, fsetxattr, getxattr};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use tidegate_access::Users;
 use tidegate_access::edit::{in_force, names};
@@ -39,6 +39,10 @@ use batch::{Batch, batch};
 
 /// The mode of a new password file. If root creates it, the service's group gets read access afterwards.
 const MODE: u32 = 0o600;
+/// The extended attribute in which `setfacl` names further readers of a file.
+const FILE_ACL: &str = "system.posix_acl_access";
+/// The longest extended attribute of Linux.
+const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// The arguments of `tidegate passwd`.
 #[derive(Clone, Debug, Args)]
@@ -145,6 +149,10 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
     };
     lines.write(&target)?;
     crate::output::show(&told)?;
+    if lines.found.as_ref().is_some_and(|found| found.mode() & 0o004 != 0) {
+        let file = args.file.display();
+        super::warn(&format!("{file}: every user of this machine can open it; the gateway logs the remedy"));
+    }
     if let Some(warning) = overruled(&web_ui_path, &lines.left_of(&web_ui), &users) {
         super::warn(&warning);
     }
@@ -415,12 +423,12 @@ impl Lines {
     }
 
     /// Replaces the file atomically; `target` must not be a symbolic link. An existing file keeps its owner,
-    /// its group and the group's read permission.
+    /// its group and all its readers, since the gateway may be any of them.
     fn write(&self, target: &Path) -> anyhow::Result<()> {
         let folder = folder_of(target);
         let name = target.file_name().context("the path names no file")?.to_string_lossy();
         let fresh = folder.join(format!(".{name}.{}", std::process::id()));
-        let written = self.write_fresh(&fresh).and_then(|()| Ok(fs::rename(&fresh, target)?));
+        let written = self.write_fresh(&fresh, target).and_then(|()| Ok(fs::rename(&fresh, target)?));
         if let Err(error) = written {
             let _nothing_to_lose = fs::remove_file(&fresh);
             return Err(error)
@@ -429,7 +437,7 @@ impl Lines {
         File::open(folder).and_then(|folder| folder.sync_all()).with_context(|| folder.display().to_string())
     }
 
-    fn write_fresh(&self, fresh: &Path) -> anyhow::Result<()> {
+    fn write_fresh(&self, fresh: &Path, target: &Path) -> anyhow::Result<()> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(fresh)?;
         if let Some(found) = &self.found {
             let mine = file.metadata()?;
@@ -439,7 +447,11 @@ impl Lines {
                 rustix::fs::fchown(&file, Some(uid), Some(gid))
                     .context("the file belongs to somebody else, to whom the new one cannot be given")?;
             }
-            file.set_permissions(fs::Permissions::from_mode(found.mode() & 0o640 | MODE))?;
+            let mut acl = vec![0; ATTRIBUTE_BYTES_MAX];
+            if let Ok(bytes) = getxattr(target, FILE_ACL, &mut acl[..]) {
+                fsetxattr(&file, FILE_ACL, &acl[..bytes], XattrFlags::empty())?;
+            }
+            file.set_permissions(fs::Permissions::from_mode(found.mode() & 0o644 | MODE))?;
         } else {
             service::open_to_group(&file)?;
         }
@@ -531,11 +543,11 @@ mod tests {
     }
 
     #[test]
-    fn the_group_keeps_its_right_to_read_and_everybody_else_loses_theirs() {
+    fn whoever_could_read_the_file_still_can_and_only_its_owner_can_write_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("passwords");
         fs::write(&path, "").unwrap();
-        for (before, after) in [(0o644, 0o640), (0o600, 0o600), (0o640, 0o640), (0o400, 0o600)] {
+        for (before, after) in [(0o666, 0o644), (0o600, 0o600), (0o640, 0o640), (0o400, 0o600)] {
             fs::set_permissions(&path, fs::Permissions::from_mode(before)).unwrap();
             Lines::read(&path).unwrap().write(&path).unwrap();
             assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, after, "{before:o}");

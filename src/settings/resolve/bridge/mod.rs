@@ -22,7 +22,7 @@ use tidegate_model::{BrokerConfig, Priority, Qos, pack, topic};
 
 use super::{Check, fleet};
 use crate::Listener;
-use crate::place::{KeySource, SettingsError};
+use crate::place::SettingsError;
 use crate::raw::{RawBridge, RawIn, RawOut, Section};
 
 /// The most `[[bridge]]` sections of a gateway.
@@ -73,7 +73,7 @@ pub fn bridges(
                 if bridge.upstream.is_empty() { at.clone() } else { format!("{at}.upstream[{place}]") };
             check_not_own_listener(link, &of_url, context)?;
         }
-        add_warnings(&upstreams::as_one(&own), &at, context.check, warnings);
+        add_warnings(&upstreams::as_one(&own), warnings);
         sparkplug::add_warnings(&own, warnings);
         upstreams::add_warnings(&own, warnings);
         standbys::add_warnings(bridge, &at, context.check, warnings);
@@ -332,7 +332,7 @@ fn is_ours(address: &Address, listeners: &[Listener]) -> bool {
 }
 
 /// Warnings about settings that work but are probably unintended.
-fn add_warnings(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut Vec<String>) {
+fn add_warnings(link: &LinkConfig, warnings: &mut Vec<String>) {
     let name = &link.name;
     if let Some(parent) = link.unused_pack_parent() {
         warnings.push(format!(
@@ -345,28 +345,8 @@ fn add_warnings(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut V
     {
         warnings.push(format!("bridge \"{name}\": {warning}"));
     }
-    let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password.as_ref());
-    for (key, password) in [("password", link.password.as_ref()), ("proxy_password", proxy_password)] {
-        if password.is_some()
-            && let KeySource::Line(file, line) = check.origins.of(&format!("{at}.{key}"))
-            && readable_by_all(&file)
-        {
-            warnings.push(format!(
-                "{}:{line}: the {key} of bridge \"{name}\" is in a file that every user can read; chmod it \
-                 to 640, or use `{key}_file`",
-                file.display()
-            ));
-        }
-    }
     let tls = link.tls.clone().unwrap_or_default();
     let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password_file.clone());
-    let secret_files = [&link.password_file, &link.azure_key_file, &proxy_password, &tls.key_file];
-    for file in secret_files.into_iter().flatten() {
-        if readable_by_all(file) {
-            warnings
-                .push(format!("bridge \"{name}\": every user can read {}; chmod it to 640", file.display()));
-        }
-    }
     let program = link.password_command.first().filter(|program| program.contains('/')).map(PathBuf::from);
     let files = [
         &link.password_file,
@@ -397,9 +377,4 @@ fn add_warnings(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut V
 
 fn is_loopback(address: &Address) -> bool {
     address.host == "localhost" || address.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
-}
-
-fn readable_by_all(file: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    PathBuf::from(file).metadata().is_ok_and(|metadata| metadata.mode() & 0o004 != 0)
 }

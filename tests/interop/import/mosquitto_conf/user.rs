@@ -11,7 +11,7 @@ const DEBIAN: &str =
     "listener {port} 127.0.0.1\nallow_anonymous true\npersistence_location /var/lib/mosquitto/\n";
 
 /// A site with a folder `lib/mosquitto` that belongs to `nobody`; `None`: this is not root.
-fn site(config: &str) -> Option<Site> {
+pub(super) fn site(config: &str) -> Option<Site> {
     let has_namespaces = Command::new("unshare").args(["--mount", "true"]).output();
     if !rustix::process::geteuid().is_root() || !has_namespaces.is_ok_and(|done| done.status.success()) {
         needs::lack("it needs root and a mount namespace");
