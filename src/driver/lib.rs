@@ -73,13 +73,16 @@ pub use requests::status::Reporter;
 /// The time limit for each step of a shutdown, such as writing the last bytes to clients.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
 /// The file descriptors reserved for other uses than clients: files, listeners, bridges, the admin interface
-/// and the first 100 handshakes.
+/// and [`OWN_HANDSHAKES`].
 const OWN_DESCRIPTORS: u64 = 128;
+/// The handshakes for which there are always descriptors.
+const OWN_HANDSHAKES: u32 = 100;
 /// Links that may ask for a port at a time.
 const PORT_REQUESTS_MAX: usize = 16;
 
 /// Runs the broker until a signal ends it. With `standby` it first waits for another gateway to release the
-/// store. The status names `commit` as the one that the program was built from.
+/// store. The status names `commit` as the one that the program was built from. With
+/// `has_default_handshakes`, `limits.handshakes_max` may be lowered for lack of descriptors.
 ///
 /// # Errors
 /// When it cannot start (a port in use, a store in use or of a newer version) or the store fails while it
@@ -90,6 +93,7 @@ pub fn run(
     reload: Reload,
     standby: bool,
     commit: Option<&'static str>,
+    has_default_handshakes: bool,
 ) -> Result<(), RunError> {
     let descriptors = signals::raise_descriptor_limit();
     signals::abort_on_panic();
@@ -99,7 +103,7 @@ pub fn run(
         .build_local(LocalOptions::default())
         .map_err(RunError::Runtime)?;
     let startup = Startup { settings, access, standby };
-    let served = runtime.block_on(serve(startup, reload, descriptors, commit));
+    let served = runtime.block_on(serve(startup, reload, descriptors, has_default_handshakes, commit));
     // A thread that still reads the store may take minutes, and nothing depends on it.
     runtime.shutdown_background();
     served
@@ -123,7 +127,7 @@ fn fit_connections(settings: &mut Settings, descriptors: u64) {
 /// Lowers the default of `limits.handshakes_max` to the descriptors that the connections leave.
 fn fit_handshakes(settings: &mut Settings, descriptors: u64) {
     let spare = descriptors.saturating_sub(OWN_DESCRIPTORS + u64::from(settings.limits.connections_max));
-    let most = settings.handshakes_min.saturating_add(u32::try_from(spare).unwrap_or(u32::MAX));
+    let most = OWN_HANDSHAKES.saturating_add(u32::try_from(spare).unwrap_or(u32::MAX));
     if settings.limits.handshakes_max > most && settings.listeners.iter().any(|it| it.needs_handshake()) {
         info!(
             descriptors,
@@ -137,6 +141,7 @@ async fn serve(
     startup: Startup,
     reload: Reload,
     descriptors: Option<u64>,
+    has_default_handshakes: bool,
     commit: Option<&'static str>,
 ) -> Result<(), RunError> {
     spawn_local(signals::feed_watchdog());
@@ -157,7 +162,9 @@ async fn serve(
     let handshakes_max = settings.limits.handshakes_max;
     if let Some(descriptors) = descriptors {
         fit_connections(&mut settings, descriptors);
-        fit_handshakes(&mut settings, descriptors);
+        if has_default_handshakes {
+            fit_handshakes(&mut settings, descriptors);
+        }
     }
     for warning in &wal_fit::fit_to_wal(&mut settings, store.wal_bytes()) {
         warn!("{warning}");

@@ -119,8 +119,6 @@ pub struct Settings {
     /// Whether a mosquitto.conf names no listener, so that only this machine can connect. Set by the command
     /// line.
     pub is_local_only: bool,
-    /// The least to which a lack of descriptors may lower `limits.handshakes_max`.
-    pub handshakes_min: u32,
     /// Authentication and authorization.
     pub access: AccessSettings,
     /// The admin interface.

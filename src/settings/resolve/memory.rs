@@ -72,25 +72,23 @@ pub(crate) fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[List
     raw.limits = tries.find(fits).unwrap_or(smallest);
 }
 
-/// The least that `limits.handshakes_max` may become on a small machine. A configured value stays.
-pub(crate) fn handshakes_min(limits: &BrokerConfig, check: &Check<'_>) -> u32 {
-    if check.origins.is_set("limits.handshakes_max") { limits.handshakes_max } else { HANDSHAKES_MIN }
-}
-
-/// How many handshakes fit beside all else into the budget or, without one, into three quarters of `memory`.
-pub(crate) fn room_for_handshakes(
+/// The default of `limits.handshakes_max`: what fits beside all else into the budget or, without one, into
+/// three quarters of a small machine's `memory`.
+pub(crate) fn default_handshakes(
     limits: &BrokerConfig,
     bridges: &[LinkConfig],
     listeners: &[Listener],
     raw: &Raw,
     memory: Option<u64>,
 ) -> u32 {
-    let of_machine = memory.map_or(u64::MAX, |memory| memory / 4 * DOUBTFUL_QUARTERS);
+    let small = memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX);
+    let of_machine = small.map_or(u64::MAX, |memory| memory / 4 * DOUBTFUL_QUARTERS);
     let ceiling = raw.limits.memory_budget.0.map_or(of_machine, |budget| budget.0);
     let without = BrokerConfig { handshakes_max: 0, ..limits.clone() };
     let free = ceiling.saturating_sub(memory_sum(&memory_parts(&without, bridges, listeners)));
     let room = free.checked_div(handshake_bytes(listeners)).and_then(|room| u32::try_from(room).ok());
-    room.unwrap_or(u32::MAX) / HANDSHAKES_STEP * HANDSHAKES_STEP
+    let rounded = room.unwrap_or(u32::MAX) / HANDSHAKES_STEP * HANDSHAKES_STEP;
+    rounded.clamp(HANDSHAKES_MIN, limits.handshakes_max)
 }
 
 /// The limits with smaller values where none was set.
@@ -227,7 +225,9 @@ pub fn warning(
         });
     }
     let memory = memory?;
-    (sum > memory / 4 * DOUBTFUL_QUARTERS).then(|| {
+    // Handshakes are brief, so they only have to fit.
+    let lasting = sum - u64::from(limits.handshakes_max) * handshake_bytes(listeners);
+    (lasting > memory / 4 * DOUBTFUL_QUARTERS || sum > memory).then(|| {
         format!(
             "the limits allow {} MiB of memory, more than three quarters of the {} MiB that this process \
              may use; lower some (`tidegate check` lists the parts), or set limits.memory_budget to confirm \

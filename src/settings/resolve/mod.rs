@@ -57,10 +57,11 @@ pub fn resolve(
     let mut bridges = bridge::bridges(&mut raw.bridge, &context, &mut warnings)?;
     fleet::fleet(&raw.fleet, &mut bridges, &check)?;
     limits.unpack_wait_millis = unpack::wait_millis(&limits, &bridges);
-    let handshakes_min = memory::handshakes_min(&limits, &check);
-    let room = memory::room_for_handshakes(&limits, &bridges, &listeners, &raw, environment.memory_bytes);
-    limits.handshakes_max = room.clamp(handshakes_min, limits.handshakes_max);
-    raw.limits.handshakes_max.0 = limits.handshakes_max.into();
+    if !check.origins.is_set("limits.handshakes_max") {
+        limits.handshakes_max =
+            memory::default_handshakes(&limits, &bridges, &listeners, &raw, environment.memory_bytes);
+        raw.limits.handshakes_max.0 = limits.handshakes_max.into();
+    }
     memory::within_budget(&limits, &bridges, &listeners, &raw, &check)?;
     warnings.extend(memory::warning(&limits, &bridges, &listeners, &raw, environment.memory_bytes));
     let context = admin::AdminContext { check: &check, data_dir: &data_dir, listeners: &listeners };
@@ -78,7 +79,6 @@ pub fn resolve(
         bridges,
         lossy_bridges: Vec::new(),
         is_local_only: false,
-        handshakes_min,
         access,
         admin,
         log,
