@@ -257,6 +257,9 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
         );
         line(out, &format!("bridge {}", printable(&link.name, NAME_CHARS_MAX)), &format!(" {text}"));
         line(out, "", &printable(&connection(link, now), CAUSE_BYTES_MAX));
+        if let Some(topic) = &link.progress.no_subscribers_topic {
+            line(out, "", &format!("last topic without a subscriber: {}", printable(topic, CAUSE_BYTES_MAX)));
+        }
         if let Some(pack) = &link.progress.pack {
             let before = bytes(pack.bytes_before);
             let after = bytes(pack.bytes_after);

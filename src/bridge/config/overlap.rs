@@ -16,6 +16,10 @@ pub struct Overlap {
     /// The filters of the `out` rules, and the pack topic, as far as they overlap an `in` rule.
     out: Vec<String>,
     inbound: Vec<String>,
+    /// The `in` filters that cover a whole `out` rule. Empty with receipts, which protect a backlog anyway.
+    deferrable: Vec<String>,
+    /// The `in` filters that match some of what the bridge publishes, but cover no whole `out` rule.
+    narrow: Vec<String>,
     /// Only the unpacker publishes to this topic, whichever rules match it.
     receipt_topic: Option<String>,
 }
@@ -29,14 +33,32 @@ impl Overlap {
         let pack_topic = config.pack.as_ref().map(|pack| pack.topic.clone());
         let mut out: Vec<String> = config.out.iter().map(remote_filter).chain(pack_topic).collect();
         out.retain(|out| inbound.iter().any(|filter| topic::overlap(filter, out)));
-        Self { out, inbound, receipt_topic: config.receipt_topic() }
+        let overlapping = inbound.iter().filter(|filter| out.iter().any(|out| topic::overlap(filter, out)));
+        let covers_a_rule =
+            |filter: &String| config.out.iter().any(|rule| topic::covers(filter, &remote_filter(rule)));
+        let (mut deferrable, narrow): (Vec<_>, Vec<_>) = overlapping.cloned().partition(covers_a_rule);
+        if config.pack.as_ref().is_some_and(|pack| pack.receipts) {
+            deferrable.clear();
+        }
+        Self { out, inbound, deferrable, narrow, receipt_topic: config.receipt_topic() }
     }
 
-    /// Whether a subscription to `filter` matches some of what the bridge publishes.
-    pub(crate) fn includes(&self, filter: &str) -> bool {
+    pub(crate) fn has_deferrable_filters(&self) -> bool {
+        !self.deferrable.is_empty()
+    }
+
+    /// Whether a wait for a subscriber may defer the subscription to `filter`. The filters of an `on_demand`
+    /// rule count as that rule.
+    pub(crate) fn may_defer(&self, filter: &str) -> bool {
         !self.is_receipt_topic(filter)
-            && self.inbound.iter().any(|inbound| topic::covers(inbound, filter))
+            && !self.narrow.iter().any(|narrow| topic::covers(narrow, filter))
+            && self.deferrable.iter().any(|inbound| topic::covers(inbound, filter))
             && self.out.iter().any(|out| topic::overlap(out, filter))
+    }
+
+    /// The `in` filters that match some of what the bridge publishes, but cover no whole `out` rule.
+    pub(crate) fn into_narrow_filters(self) -> Vec<String> {
+        self.narrow
     }
 
     /// With MQTT 3.1.1: whether an incoming message on this topic counts as an echo. If several `in` rules
@@ -106,12 +128,20 @@ mod tests {
     }
 
     #[test]
+    fn only_a_filter_that_covers_a_whole_out_rule_is_deferred() {
+        let filters = ["a/#", "a/set", "b/set", "c/#"];
+        let overlap = Overlap::new(&config(&["a/#", "b/#"], &filters));
+        assert_eq!(filters.map(|filter| overlap.may_defer(filter)), [true, false, false, false]);
+        assert_eq!(overlap.into_narrow_filters(), ["a/set", "b/set"]);
+    }
+
+    #[test]
     fn the_names_at_the_central_broker_decide() {
         let mut config = config(&["#"], &["#"]);
         config.out[0].remote_topic = Some(Template::parse("site/%t").unwrap());
         assert!(Overlap::new(&config).is_echo("site/a"));
         config.inbound[0].remote_prefix = "commands/".into();
-        assert!(!Overlap::new(&config).includes("commands/#"));
+        assert!(!Overlap::new(&config).may_defer("commands/#"));
     }
 
     #[test]
@@ -120,8 +150,8 @@ mod tests {
         let config = LinkConfig { pack, ..config(&["site/#"], &["#", "site/+"]) };
         let overlap = Overlap::new(&config);
         let receipts = config.receipt_topic().unwrap();
-        assert!(overlap.is_echo("site/pack") && overlap.includes("#"));
-        assert!(!overlap.is_echo(&receipts) && !overlap.includes(&receipts));
+        assert!(overlap.is_echo("site/pack") && !overlap.may_defer("#"));
+        assert!(!overlap.is_echo(&receipts) && !overlap.may_defer(&receipts));
     }
 
     #[test]
@@ -129,6 +159,6 @@ mod tests {
         let mut config = config(&["sites/#"], &["sites/+/pack"]);
         config.inbound[0].brings_packs = true;
         let overlap = Overlap::new(&config);
-        assert!(!overlap.includes("sites/+/pack") && overlap.duplicates_warning().is_none());
+        assert!(!overlap.may_defer("sites/+/pack") && overlap.duplicates_warning().is_none());
     }
 }

@@ -10,7 +10,7 @@ use super::window::Entry;
 use super::{Link, Notice};
 use crate::orders::{Cause, Refused, Tag};
 
-const WAITS_FOR_SUBSCRIBER: &str = "the central broker has lost its sessions and has no subscriber (PUBACK 0x10): \
+const WAITS_FOR_SUBSCRIBER: &str = "the central broker has no subscriber since the reconnect (PUBACK 0x10): \
                                     messages stay queued until there is one, or until subscriber_wait has passed";
 const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it \
                               discards all but retained ones. Give their consumer a persistent session or a queue";
@@ -32,7 +32,9 @@ impl Link {
         // that anybody subscribes to the messages.
         let is_last_pack = || self.packer.as_ref().is_some_and(|packer| packer.is_last(tag, &self.window));
         if !is_unrouted && !is_last_pack() {
-            self.subscribers.routed(now.mono);
+            let is_narrow =
+                || self.window.sent(tag).is_some_and(|entry| self.mapper.matches_narrow_filter(entry));
+            self.subscribers.routed(is_narrow, now.mono);
         }
         let Some(entry) = self.window.settle(tag) else { return };
         self.rate_probe.acknowledged(now.mono);
@@ -52,16 +54,16 @@ impl Link {
     /// message stays queued and is sent again. Otherwise it counts as acknowledged.
     #[inline(never)]
     pub(super) fn on_unrouted(&mut self, tag: Tag, now: Now) {
-        let Some(is_pack) = self.window.sent(tag).map(|entry| entry.is_pack()) else {
+        let Some(entry) = self.window.sent(tag) else {
             self.outbox.counters.stray_acks += 1;
             return;
         };
-        if is_pack {
-            return self.on_unrouted_pack(tag, now);
+        let is_narrow = self.mapper.matches_narrow_filter(entry);
+        if entry.is_pack() {
+            return self.on_unrouted_pack(tag, is_narrow, now);
         }
-        let Unrouted::Held { is_first } = self.subscribers.unrouted(now.mono) else {
-            self.outbox.remark(NO_SUBSCRIBERS);
-            return self.on_acknowledged(tag, true, now);
+        let Unrouted::Held { is_first } = self.subscribers.unrouted(is_narrow, now.mono) else {
+            return self.on_discarded(tag, now);
         };
         self.answered(tag, now);
         self.window.put_back(tag);
@@ -72,17 +74,16 @@ impl Link {
 
     /// Handles PUBACK 0x10, "no matching subscribers", for a pack: no unpacker has got it. If the bridge uses
     /// receipts, the pack's messages stay queued until a receipt comes, and otherwise for `subscriber_wait`.
-    fn on_unrouted_pack(&mut self, tag: Tag, now: Now) {
+    fn on_unrouted_pack(&mut self, tag: Tag, is_narrow: bool, now: Now) {
         let Some(packer) = self.packer.as_mut().filter(|packer| !packer.has_receipts()) else {
             return self.on_acknowledged(tag, true, now);
         };
-        let subscriber_wait_end = match self.subscribers.unrouted(now.mono) {
+        let subscriber_wait_end = match self.subscribers.unrouted(is_narrow, now.mono) {
             Unrouted::Held { .. } => self.subscribers.holds_until(),
             Unrouted::Acknowledged => None,
         };
         if subscriber_wait_end.is_none() && !packer.holds_unrouted(now.mono) {
-            self.outbox.remark(NO_SUBSCRIBERS);
-            return self.on_acknowledged(tag, true, now);
+            return self.on_discarded(tag, now);
         }
         self.answered(tag, now);
         let Some(packer) = &mut self.packer else { return };
@@ -90,6 +91,14 @@ impl Link {
         if is_first_held {
             self.outbox.notice(Notice::Remark(NO_UNPACKER.to_owned()));
         }
+    }
+
+    /// Takes PUBACK 0x10 as the acknowledgement of a message or pack, and tells the operator its topic.
+    fn on_discarded(&mut self, tag: Tag, now: Now) {
+        let topic = self.window.sent(tag).and_then(|entry| self.mapper.remote_topic(entry));
+        self.subscribers.set_discarded_topic(topic);
+        self.outbox.remark(NO_SUBSCRIBERS);
+        self.on_acknowledged(tag, true, now);
     }
 
     /// Handles an unpacker's receipt for a pack. The messages that the unpacker has stored leave the bridge's

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use tidegate_model::{Calendar, DropCause, Message, Outflow, Qos, Wall};
+use tidegate_model::{Calendar, DropCause, Message, Outflow, Qos, Wall, topic};
 
+use super::window::Entry;
 use crate::config::LinkConfig;
+use crate::config::overlap::Overlap;
 use crate::config::rules::{Direction, RuleSet};
 use crate::config::stamps::{QueuePosition, Stamps};
 use crate::orders::OutMessage;
@@ -16,6 +18,8 @@ pub(super) struct Mapper {
     /// runs.
     config: Arc<LinkConfig>,
     rules: RuleSet,
+    /// See [`Overlap::into_narrow_filters`].
+    narrow_filters: Vec<String>,
     calendar: Arc<Calendar>,
     /// Whether the central broker supports retained messages.
     retains: bool,
@@ -25,6 +29,7 @@ impl Mapper {
     pub(super) fn new(config: Arc<LinkConfig>) -> Self {
         Self {
             rules: RuleSet::new(Direction::Out, &config.out),
+            narrow_filters: Overlap::new(&config).into_narrow_filters(),
             config,
             calendar: Arc::default(),
             retains: true,
@@ -47,6 +52,21 @@ impl Mapper {
     /// matches.
     pub(super) fn route(&self, message: &Message) -> Option<(String, Qos)> {
         self.rules.map(message.topic()).map(|(topic, rule)| (topic, rule.qos))
+    }
+
+    /// The topic that a message or a pack gets at the central broker.
+    pub(super) fn remote_topic(&self, entry: &Entry) -> Option<String> {
+        if entry.is_pack() {
+            return Some(entry.message().topic().to_owned());
+        }
+        self.route(entry.message()).map(|(topic, _)| topic)
+    }
+
+    /// Whether the bridge itself subscribes to the entry's remote topic, with a filter that covers no whole
+    /// `out` rule.
+    pub(super) fn matches_narrow_filter(&self, entry: &Entry) -> bool {
+        let matches = |name: String| self.narrow_filters.iter().any(|filter| topic::matches(filter, &name));
+        !self.narrow_filters.is_empty() && self.remote_topic(entry).is_some_and(matches)
     }
 
     /// Whether both the message's rule and the central broker allow the RETAIN flag.

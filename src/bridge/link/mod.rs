@@ -118,7 +118,6 @@ impl Link {
     /// IDs in its packs.
     pub fn new(config: LinkConfig, seed: u64) -> Self {
         let config = Arc::new(config);
-        let wait_millis = if config.tells_of_subscribers() { config.subscriber_wait_millis } else { 0 };
         Self {
             qos0: Qos0Queue::default(),
             packer: Packer::new(&config, seed),
@@ -126,7 +125,7 @@ impl Link {
             connector: Connector::new(&config, seed),
             rate_limit: RateLimit::new(config.rate_max, config.bytes_per_second_max),
             budget: DataBudget::new(Arc::clone(&config)),
-            subscribers: Subscribers::new(wait_millis),
+            subscribers: Subscribers::new(&config),
             subscribe_first: SubscribeFirst::default(),
             rejections: Rejections::default(),
             rate_probe: RateProbe::default(),
@@ -339,8 +338,7 @@ impl Link {
         progress.transmitted_ms = self.acks.transmitted_at().map(|at| now.mono.millis_since(at));
         progress.inbound_held = self.inbound.held(now.mono);
         progress.receive_maximum = self.window.limiting_receive_maximum();
-        progress.subscriber_wait_ms = self.subscribers.holds_until().map(|end| end.millis_since(now.mono));
-        progress.no_subscribers = self.subscribers.no_subscribers(now.mono);
+        self.subscribers.report(progress, now.mono);
         progress.throttled_per_min = self.rate_probe.limit().map(|rate| (rate * 60.0).round() as u64);
         if let Some(packer) = &self.packer {
             packer.report(&self.window, snapshot);

@@ -206,7 +206,9 @@ impl Link {
             }
             // While the central broker may have no subscriber, chosen messages test whether one is back.
             let next = if self.subscribers.is_waiting() {
-                let clearance = self.subscribers.select(&mut self.window, self.acks.progress_at(), now.mono);
+                let is_narrow = |entry: &Entry| self.mapper.matches_narrow_filter(entry);
+                let clearance =
+                    self.subscribers.select(&mut self.window, is_narrow, self.acks.progress_at(), now.mono);
                 self.resume.schedule(clearance);
                 match clearance {
                     Clearance::Now => self.window.shown(),

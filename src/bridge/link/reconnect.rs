@@ -97,8 +97,6 @@ impl Link {
             return;
         }
         self.acks.login_started(now.mono);
-        self.subscribers.login_started(self.has_backlog(), now.mono);
-        self.subscribers.store_note(&mut self.outbox);
     }
 
     /// Returns the kind of session that the login asks the central broker for. If the bridge synchronizes
@@ -113,7 +111,6 @@ impl Link {
 
     /// Records that the central broker has rejected the login, so the attempt has created no session there.
     pub(crate) fn handle_login_refused(&mut self) {
-        self.subscribers.login_refused();
         self.retained.report(RetainedReport::LoginRefused { standby: self.standby() }, &mut self.outbox);
     }
 
@@ -152,7 +149,7 @@ impl Link {
         }
     }
 
-    /// Whether the link delays subscribing to the `in` filters that overlap an `out` rule. Its own
+    /// Whether the link delays subscribing to the `in` filters that cover an `out` rule. Its own
     /// subscription would hide that nobody else at the central broker subscribes to its messages.
     #[inline]
     pub(crate) fn is_deferring_filters(&self) -> bool {

@@ -141,6 +141,7 @@ impl LinkSnapshot {
                 receipts.waiting_ms = receipts.waiting_ms.map(|age| age + millis);
             }
         }
+        progress.subscribe_delay_ms = progress.subscribe_delay_ms.map(|left| left.saturating_sub(millis));
         progress.subscriber_wait_ms = progress.subscriber_wait_ms.map(|left| left.saturating_sub(millis));
     }
 
@@ -307,6 +308,11 @@ pub struct LinkProgress {
     pub subscriber_wait_ms: Option<u64>,
     /// Set if the last acknowledgement was PUBACK 0x10, no matching subscribers.
     pub no_subscribers: Option<NoSubscribers>,
+    /// The topic, at the central broker, of the last message that left the queue without a subscriber.
+    pub no_subscribers_topic: Option<String>,
+    /// The longest time until the bridge subscribes to the `in` filters that it delays while it waits for a
+    /// subscriber.
+    pub subscribe_delay_ms: Option<u64>,
     /// Set if a message of an `in` rule has waited several seconds for room at this gateway.
     pub inbound_held: Option<InboundHeld>,
     /// What the bridge has packed. `None`: it has no `pack`.

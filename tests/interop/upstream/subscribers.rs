@@ -58,6 +58,7 @@ fn a_bridge_in_both_directions_waits_for_the_consumer_through_a_restart_and_then
     gateway.stop();
     gateway.restart();
     assert_eq!(await_headline(&gateway, "Waiting for a subscriber at dc")["waiting"], READINGS);
+    assert!(gateway.get("/api/v1/overview").1.contains("the bridge delays subscribing"));
     let mut valve = Login::fresh(Version::V5, "valve").open(gateway.address()).unwrap();
     valve.subscribe("plant/valve", 1).unwrap();
     let mut second = consumer(&central);
@@ -112,6 +113,7 @@ fn a_backlog_waits_for_the_consumer_through_a_restart_until_a_reload_turns_the_w
     gateway
         .await_status("the backlog", |status| (status["bridges"][0]["ledger"]["waiting"] == 0).then_some(()));
     let ledger = await_headline(&gateway, "Nobody subscribes at dc");
+    assert!(String::from_utf8_lossy(&gateway.run(&["status"]).stdout).contains("plant/level"));
     assert_eq!(
         (&ledger["no_subscribers"], &ledger["acknowledged"]),
         (&READINGS.into(), &(2 * READINGS).into())

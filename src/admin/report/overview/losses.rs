@@ -3,6 +3,7 @@
 use tidegate_model::DropCause;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::status::{Status, dropped_when_full};
+use tidegate_model::text::topic;
 
 /// Causes that `traffic.dropped` counts as a full queue too.
 const NO_ROOM: [DropCause; 4] =
@@ -29,12 +30,16 @@ pub(super) fn lost(status: &Status) -> Option<u64> {
 
 /// Names the messages that were not delivered since the start. Empty if the counters show none.
 pub(super) fn sentence(status: &Status) -> String {
+    let mut no_subscriber = "had no subscriber at the central broker".to_owned();
+    if let Some(example) = status.links.iter().find_map(|link| link.progress.no_subscribers_topic.as_ref()) {
+        no_subscriber += &format!(" (such as {})", topic(example));
+    }
     let terms = [
         (dropped(status), "dropped"),
         (status.sum_of(|ledger| ledger.expired), "expired"),
         (status.sum_of(|ledger| ledger.dead_letters), "dead-lettered by bridges"),
         (status.sum_of(|ledger| ledger.purged), "purged"),
-        (status.sum_of(|ledger| ledger.no_subscribers), "had no subscriber at the central broker"),
+        (status.sum_of(|ledger| ledger.no_subscribers), no_subscriber.as_str()),
         (status.traffic.unmatched, "matched no bridge and no subscriber"),
     ];
     let terms = terms.into_iter().filter(|(count, _)| *count > 0);

@@ -1,22 +1,23 @@
 //! Keeps a backlog from a central broker that has lost its subscribers. Pure.
 //!
-//! A broker that has lost the bridge's session has probably lost those of its consumers too. Until they are
-//! back it answers PUBACK 0x10 and discards the message. Some brokers also answer 0x10 for messages that
-//! their rules consume, so 0x10 is an acknowledgement except during a *wait*:
+//! After a restart of a central broker, the bridge may be back before the consumers. Until they are back the
+//! broker answers PUBACK 0x10 and discards the message. It also answers 0x10 for a topic that nobody reads,
+//! or that its rules consume, so 0x10 is an acknowledgement (a *discard*) except during a *wait*:
 //!
 //! 1. PUBACK 0x00 shows that there are subscribers, at whichever address. They are forgotten after
 //!    `subscriber_wait` of nothing but 0x10.
-//! 2. While subscribers are known, each lost session begins a wait. So does a login that was not answered,
-//!    or one at another address than the last, because either may hide a lost session.
+//! 2. While subscribers are known, a login begins a wait on either of two signs. The broker has lost a
+//!    session that it was asked to keep, or is another broker. Or all messages had subscribers: there was no
+//!    discard for `subscriber_wait`.
 //! 3. During a wait, a message that gets 0x10 stays queued, and only a few are sent (`tries`). The first
 //!    0x00 ends the wait, and so does `subscriber_wait`.
-//! 4. Mosquitto answers 0x00 for the bridge's own subscription, in spite of No Local. So a wait with a
-//!    backlog defers the `in` filters that overlap an `out` rule, for at most [`DEFERRAL_MILLIS`].
+//! 4. Mosquitto answers 0x00 for the bridge's own subscription, in spite of No Local. So the first sign,
+//!    with a backlog, defers the `in` filters that cover a whole `out` rule, for at most [`DEFERRAL_MILLIS`].
+//!    A *narrow* filter, which covers none, is subscribed at once, and 0x00 on its topics shows nothing.
 //!
 //! All these times run only while the link is connected (`stopwatch`), and outlast a restart (`note`).
 //!
-//! For each connection a link calls [`login_started`](Subscribers::login_started), then
-//! [`login_refused`](Subscribers::login_refused) or [`login_accepted`](Subscribers::login_accepted), then
+//! For each connection a link calls [`login_accepted`](Subscribers::login_accepted), then
 //! [`up`](Subscribers::up). While [`is_waiting`](Subscribers::is_waiting), it asks
 //! [`select`](Subscribers::select) in place of the window.
 
@@ -27,12 +28,14 @@ mod tests;
 mod tries;
 
 use tidegate_model::api::Note;
-use tidegate_model::status::NoSubscribers;
+use tidegate_model::status::{LinkProgress, NoSubscribers};
 use tidegate_model::{LinkCommand, Mono, Priority};
 
 use super::clearance::Clearance;
 use super::outbox::LinkOutbox;
-use super::window::Window;
+use super::window::{Entry, Window};
+use crate::config::LinkConfig;
+use crate::config::overlap::Overlap;
 use crate::orders::SessionPresence;
 use note::SubscribersNote;
 use stopwatch::Stopwatch;
@@ -60,13 +63,18 @@ pub(super) struct Subscribers {
     /// How long messages stay queued for a central broker that has lost its subscribers (`subscriber_wait`).
     /// 0: not at all.
     wait_millis: u64,
+    has_deferrable_filters: bool,
     history: History,
+    /// The time since the last discard. `None`: there was none for `subscriber_wait`.
+    since_discard: Option<Stopwatch>,
     wait: Option<Wait>,
     /// Identifies the central broker of the last accepted login.
     central: u64,
-    /// Whether the last login got no answer. It may have made a new session, which the next login would
-    /// resume.
-    is_login_unanswered: bool,
+    /// Whether the last accepted login asked for no session, so that the next one cannot miss it.
+    was_session_clean: bool,
+    /// Whether this connection has got 0x10 on the topic of a narrow filter. Then the broker does not count
+    /// the bridge's own subscription, and each 0x00 shows a subscriber.
+    trusts_narrow_topics: bool,
     /// Whether the local broker has a backlog for this link, whose first messages may still be on their way
     /// from the disk.
     expects_backlog: bool,
@@ -89,6 +97,8 @@ pub(super) struct Subscribers {
     /// Whether the central broker was known to have subscribers at any time since the link started. For the
     /// status.
     had_subscribers: bool,
+    /// The remote topic of the last discard. For the status.
+    discarded_topic: Option<String>,
 }
 
 /// What the central broker's PUBACKs so far say about whether it has subscribers.
@@ -110,14 +120,19 @@ struct Wait {
     /// Whether a message has stayed queued during this wait because its PUBACK said "no matching
     /// subscribers".
     has_held: bool,
+    /// Whether filters have been deferred ever since the session was lost.
+    defers_filters: bool,
 }
 
 // Connections.
 impl Subscribers {
-    /// Starts with no known subscribers. `wait_millis` is how long messages may wait for lost ones to return:
-    /// `subscriber_wait`, or 0 if the protocol cannot report that nobody subscribes.
-    pub(super) fn new(wait_millis: u64) -> Self {
-        Self { wait_millis, ..Self::default() }
+    /// Starts with no known subscribers.
+    pub(super) fn new(config: &LinkConfig) -> Self {
+        Self {
+            wait_millis: if config.tells_of_subscribers() { config.subscriber_wait_millis } else { 0 },
+            has_deferrable_filters: Overlap::new(config).has_deferrable_filters(),
+            ..Self::default()
+        }
     }
 
     /// Restores what was known about subscribers before a restart, from the `texts` that the local broker has
@@ -133,7 +148,9 @@ impl Subscribers {
             };
             self.had_subscribers = note.unrouted_millis.is_some();
             let waited = note.waited_millis.map(Stopwatch::stopped_at);
-            self.wait = waited.map(|waited| Wait { waited, has_held: false });
+            self.wait =
+                waited.map(|waited| Wait { waited, has_held: false, defers_filters: note.defers_filters });
+            self.since_discard = note.since_discard_millis.map(Stopwatch::stopped_at);
         }
         self.stored = Some(note);
         self.save(now);
@@ -145,27 +162,7 @@ impl Subscribers {
         self.expects_backlog = true;
     }
 
-    /// Records that a login is about to be sent. With a backlog this is stored, since a crash before the
-    /// answer could hide a lost session.
-    pub(super) fn login_started(&mut self, has_backlog: bool, now: Mono) {
-        if self.is_login_unanswered {
-            self.session_lost();
-        }
-        self.is_login_unanswered = true;
-        if has_backlog || self.expects_backlog {
-            self.save(now);
-        }
-    }
-
-    /// Records that the central broker has rejected the login, which so cannot have replaced a lost session.
-    /// Nothing is stored, so that repeated attempts do not wear the disk.
-    pub(super) fn login_refused(&mut self) {
-        self.is_login_unanswered = false;
-    }
-
-    /// Records an accepted login at the broker with the ID `central`. If that broker is another one or has
-    /// not kept the bridge's session, its consumers may be missing too, so messages begin to wait for a
-    /// subscriber.
+    /// Records an accepted login at the broker with the ID `central`, and begins a wait on either sign.
     pub(super) fn login_accepted(
         &mut self,
         central: u64,
@@ -173,27 +170,33 @@ impl Subscribers {
         has_backlog: bool,
         now: Mono,
     ) {
-        if presence != SessionPresence::Kept || central != self.central {
-            self.session_lost();
+        let is_session_lost = presence == SessionPresence::New && !self.was_session_clean;
+        self.was_session_clean = presence == SessionPresence::Unwanted;
+        if is_session_lost || central != self.central {
+            let are_subscribers_known = !matches!(self.history, History::Unknown);
+            self.wait = are_subscribers_known.then(|| Wait { defers_filters: true, ..Wait::default() });
+        } else if self.waits_after_any_outage() {
+            self.wait = Some(Wait::default());
         }
         if central != self.central {
             self.central = central;
             self.routed_at = None;
             self.unrouted_at = None;
         }
-        self.is_login_unanswered = false;
-        // Mosquitto would count the bridge's own subscription as a subscriber, and discard the backlog.
-        let may_defer_filters =
-            self.wait.is_some_and(|wait| wait.waited.millis(now) < self.deferral_millis());
-        self.is_deferring_filters = may_defer_filters && (has_backlog || self.expects_backlog);
+        if let Some(wait) = &mut self.wait {
+            wait.defers_filters &= self.has_deferrable_filters && (has_backlog || self.expects_backlog);
+            self.is_deferring_filters = wait.defers_filters;
+        }
         self.save(now);
     }
 
-    fn session_lost(&mut self) {
-        self.wait = match self.history {
-            History::Unknown => None,
-            History::Routed | History::Unrouted(_) => Some(Wait::default()),
-        };
+    /// The second sign: all messages had subscribers, so a 0x10 after an outage means that a consumer is
+    /// late. A wait that holds messages or defers filters is only resumed, so that reconnects cannot prolong
+    /// it.
+    fn waits_after_any_outage(&self) -> bool {
+        matches!(self.history, History::Routed)
+            && self.since_discard.is_none()
+            && !self.wait.is_some_and(|wait| wait.defers_filters)
     }
 
     /// Resumes a pending wait for a subscriber, and the timing of how long none was seen, once the bridge is
@@ -203,6 +206,9 @@ impl Subscribers {
         self.expects_backlog = false;
         if let History::Unrouted(unrouted) = &mut self.history {
             unrouted.start(now);
+        }
+        if let Some(since_discard) = &mut self.since_discard {
+            since_discard.start(now);
         }
         if let Some(wait) = &mut self.wait {
             wait.waited.start(now);
@@ -217,11 +223,16 @@ impl Subscribers {
     pub(super) fn down(&mut self, now: Mono) {
         self.tries = None;
         self.is_deferring_filters = false;
+        self.trusts_narrow_topics = false;
         if !std::mem::take(&mut self.is_up) {
             return;
         }
+        self.forget_old_discard(now);
         if let History::Unrouted(unrouted) = &mut self.history {
             unrouted.stop(now);
+        }
+        if let Some(since_discard) = &mut self.since_discard {
+            since_discard.stop(now);
         }
         if let Some(wait) = &mut self.wait {
             wait.waited.stop(now);
@@ -243,7 +254,7 @@ impl Subscribers {
         self.tries.as_ref().is_some_and(|tries| tries.has_begun())
     }
 
-    /// Whether the link delays subscribing to the `in` filters that overlap an `out` rule, so that the
+    /// Whether the link delays subscribing to the `in` filters that cover an `out` rule, so that the
     /// central broker does not count the bridge as a subscriber of its own backlog.
     #[inline]
     pub(super) fn is_deferring_filters(&self) -> bool {
@@ -257,18 +268,42 @@ impl Subscribers {
     /// When the link must subscribe to the `in` filters that it has delayed while waiting for a subscriber.
     /// `None`: none are delayed.
     #[inline]
-    pub(super) fn next_deadline(&self) -> Option<Mono> {
+    fn deferral_end(&self) -> Option<Mono> {
         if !self.is_deferring_filters {
             return None;
         }
         self.wait?.waited.reaches(self.deferral_millis())
     }
 
+    /// When the last discard stops turning the second sign off. That is stored at once, since a power cut may
+    /// be what ends the connection.
+    #[inline]
+    fn discard_expiry(&self) -> Option<Mono> {
+        self.since_discard?.reaches(self.wait_millis)
+    }
+
+    #[inline]
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        self.deferral_end().or_else(|| self.discard_expiry())
+    }
+
     pub(super) fn handle_timeout(&mut self, now: Mono) {
-        if self.next_deadline().is_some_and(|at| at <= now) {
+        if self.deferral_end().is_some_and(|at| at <= now)
+            && let Some(wait) = &mut self.wait
+        {
+            wait.defers_filters = false;
             self.is_deferring_filters = false;
+            self.save(now);
         }
+        self.forget_old_discard(now);
         self.expire(now);
+    }
+
+    fn forget_old_discard(&mut self, now: Mono) {
+        if self.discard_expiry().is_some_and(|at| at <= now) {
+            self.since_discard = None;
+            self.save(now);
+        }
     }
 
     /// Ends the wait for a subscriber if `subscriber_wait` has passed. While the bridge delays its own
@@ -299,11 +334,21 @@ impl Subscribers {
     }
 
     /// Selects in `window` the next message to send as a test for a subscriber, and returns when it may
-    /// leave. `progress_at` is when the messages in flight last made progress.
+    /// leave. `progress_at` is when the messages in flight last made progress. `is_narrow` says whether a
+    /// narrow filter matches a message.
     #[inline(never)]
-    pub(super) fn select(&mut self, window: &mut Window, progress_at: Mono, now: Mono) -> Clearance {
+    pub(super) fn select(
+        &mut self,
+        window: &mut Window,
+        is_narrow: impl FnOnce(&Entry) -> bool,
+        progress_at: Mono,
+        now: Mono,
+    ) -> Clearance {
         self.expire(now);
         match &mut self.tries {
+            Some(tries) if tries.passes_narrow_topics() && window.peek().is_some_and(is_narrow) => {
+                Clearance::Now
+            }
             Some(tries) => tries.select(window, &mut self.rotation, progress_at, now),
             None => Clearance::now_if(window.peek().is_some()),
         }
@@ -333,19 +378,26 @@ impl Subscribers {
 
 // Answers.
 impl Subscribers {
-    /// Records a PUBACK 0x00, which shows that there is a subscriber. Messages that waited for one may leave.
+    /// Records a PUBACK 0x00, which shows a subscriber and ends a wait, unless a narrow filter matches its
+    /// message.
     #[inline]
-    pub(super) fn routed(&mut self, now: Mono) {
+    pub(super) fn routed(&mut self, is_narrow: impl FnOnce() -> bool, now: Mono) {
         self.routed_at = Some(now);
         self.unrouted_at = None;
         let is_news = self.is_waiting() || !matches!(self.history, History::Routed);
         if is_news && self.wait_millis > 0 {
-            self.record_subscribers(now);
+            self.record_subscribers(is_narrow(), now);
         }
     }
 
     #[cold]
-    fn record_subscribers(&mut self, now: Mono) {
+    fn record_subscribers(&mut self, is_narrow: bool, now: Mono) {
+        if is_narrow && !self.trusts_narrow_topics {
+            if let Some(tries) = &mut self.tries {
+                tries.pass_narrow_topics();
+            }
+            return;
+        }
         self.history = History::Routed;
         self.had_subscribers = true;
         self.end_wait();
@@ -353,11 +405,12 @@ impl Subscribers {
     }
 
     /// Records a PUBACK 0x10, "no matching subscribers", and decides whether its message stays queued.
-    pub(super) fn unrouted(&mut self, now: Mono) -> Unrouted {
+    pub(super) fn unrouted(&mut self, is_narrow: bool, now: Mono) -> Unrouted {
+        self.trusts_narrow_topics |= is_narrow;
         self.expire(now);
         self.count_unrouted(now);
         let (Some(tries), Some(wait)) = (&mut self.tries, &mut self.wait) else {
-            self.unrouted_at = Some(now);
+            self.record_discard(now);
             return Unrouted::Acknowledged;
         };
         tries.begin(now);
@@ -366,15 +419,27 @@ impl Subscribers {
         Unrouted::Held { is_first }
     }
 
+    fn record_discard(&mut self, now: Mono) {
+        self.unrouted_at = Some(now);
+        if self.wait_millis == 0 {
+            return;
+        }
+        let earlier = self.since_discard.replace(Stopwatch::started(now));
+        if earlier.is_none_or(|earlier| earlier.millis_at_last_stop() > 0) {
+            self.save(now);
+        }
+    }
+
+    /// Sets the remote topic that the status names as discarded.
+    pub(super) fn set_discarded_topic(&mut self, topic: Option<String>) {
+        self.discarded_topic = topic;
+    }
+
     /// Times how long each PUBACK has said "no matching subscribers". After `subscriber_wait`, the broker
     /// counts as one without subscribers, so that a lost session no longer makes messages wait.
     fn count_unrouted(&mut self, now: Mono) {
         match self.history {
-            History::Routed => {
-                let mut unrouted = Stopwatch::default();
-                unrouted.start(now);
-                self.history = History::Unrouted(unrouted);
-            }
+            History::Routed => self.history = History::Unrouted(Stopwatch::started(now)),
             History::Unrouted(unrouted) if unrouted.millis(now) >= self.wait_millis => {
                 // One visit with a debugging tool must not cause waits for ever at a broker whose rules
                 // consume the messages.
@@ -395,14 +460,17 @@ impl Subscribers {
             History::Routed => Some(0),
             History::Unrouted(unrouted) => Some(unrouted.millis(now)),
         };
-        let waited_millis = match self.wait {
-            Some(wait) => Some(wait.waited.millis(now)),
-            // The login's answer may report a lost session, and a crash would hide that. So a wait is stored
-            // in advance.
-            None if self.is_login_unanswered && unrouted_millis.is_some() => Some(0),
-            None => None,
+        // A wait that the next login begins anyway is not stored, so an ordinary reconnect writes nothing.
+        let wait = self.wait.filter(|_| !self.waits_after_any_outage());
+        // The running time would cause writes for as long as one topic is unread.
+        let since_discard_millis = self.since_discard.map(|since| since.millis_at_last_stop());
+        let note = SubscribersNote {
+            central: self.central,
+            unrouted_millis,
+            since_discard_millis: unrouted_millis.and(since_discard_millis),
+            waited_millis: wait.map(|wait| wait.waited.millis(now)),
+            defers_filters: wait.is_some_and(|wait| wait.defers_filters),
         };
-        let note = SubscribersNote { central: self.central, unrouted_millis, waited_millis };
         let is_due = self.stored.is_some_and(|stored| note.outdates(&stored, self.wait_millis));
         self.unstored = is_due.then_some(note);
     }
@@ -434,8 +502,15 @@ impl Subscribers {
         self.wait?.has_held.then(|| tries.until())
     }
 
+    pub(super) fn report(&self, progress: &mut LinkProgress, now: Mono) {
+        progress.subscriber_wait_ms = self.holds_until().map(|end| end.millis_since(now));
+        progress.subscribe_delay_ms = self.deferral_end().map(|end| end.millis_since(now));
+        progress.no_subscribers = self.no_subscribers(now);
+        progress.no_subscribers_topic.clone_from(&self.discarded_topic);
+    }
+
     /// The status of the missing subscribers, if the last acknowledgement was PUBACK 0x10.
-    pub(super) fn no_subscribers(&self, now: Mono) -> Option<NoSubscribers> {
+    fn no_subscribers(&self, now: Mono) -> Option<NoSubscribers> {
         Some(NoSubscribers {
             age_ms: now.millis_since(self.unrouted_at?),
             routed_ms: self.routed_at.map(|at| now.millis_since(at)),

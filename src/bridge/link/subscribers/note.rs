@@ -1,7 +1,8 @@
 //! What the local broker stores about a link's subscribers, so that a restart of the gateway changes nothing.
 //!
-//! The note has up to three texts: `at` with the central broker's identifier in hexadecimal, `subscribed`
-//! and `waiting`, each with a number of milliseconds. The note of a link that knows nothing is empty.
+//! The note's texts are `at` with the central broker's identifier in hexadecimal; `subscribed`, `discarded`
+//! and `waiting`, each with a number of milliseconds; and `deferring`. The note of a link that knows nothing
+//! is empty.
 
 /// How often within `subscriber_wait` the time without a subscriber is written to disk. Seldom, to limit
 /// wear.
@@ -16,6 +17,10 @@ pub(super) struct SubscribersNote {
     pub unrouted_millis: Option<u64>,
     /// How long the current wait for a subscriber has run. `None`: there is no wait.
     pub waited_millis: Option<u64>,
+    /// Whether that wait defers `in` filters.
+    pub defers_filters: bool,
+    /// The time since the last discard. `None`: there was none for `subscriber_wait`.
+    pub since_discard_millis: Option<u64>,
 }
 
 impl SubscribersNote {
@@ -28,6 +33,8 @@ impl SubscribersNote {
                 ["at", central] => note.central = identifier(central),
                 ["subscribed", millis] => note.unrouted_millis = millis.parse().ok(),
                 ["waiting", millis] => note.waited_millis = millis.parse().ok(),
+                ["deferring"] => note.defers_filters = true,
+                ["discarded", millis] => note.since_discard_millis = millis.parse().ok(),
                 // Earlier releases have stored one text for each address.
                 [central, state @ ("subscribed" | "lost" | "waiting"), ..] => {
                     note.central = identifier(central);
@@ -51,6 +58,8 @@ impl SubscribersNote {
             Some(format!("at {:x}", self.central)),
             self.unrouted_millis.map(|millis| format!("subscribed {millis}")),
             self.waited_millis.map(|millis| format!("waiting {millis}")),
+            self.defers_filters.then(|| "deferring".to_owned()),
+            self.since_discard_millis.map(|millis| format!("discarded {millis}")),
         ];
         texts.into_iter().flatten().map(Into::into).collect()
     }
@@ -62,6 +71,8 @@ impl SubscribersNote {
         (self.central != stored.central && !self.is_empty())
             || self.unrouted_millis.map(step) != stored.unrouted_millis.map(step)
             || self.waited_millis.map(step) != stored.waited_millis.map(step)
+            || self.defers_filters != stored.defers_filters
+            || self.since_discard_millis.map(step) != stored.since_discard_millis.map(step)
     }
 
     fn is_empty(&self) -> bool {

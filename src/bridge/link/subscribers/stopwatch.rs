@@ -15,6 +15,10 @@ impl Stopwatch {
         Self { counted_millis, started_at: None }
     }
 
+    pub(super) fn started(now: Mono) -> Self {
+        Self { counted_millis: 0, started_at: Some(now) }
+    }
+
     /// Starts or resumes the stopwatch, unless it runs already.
     pub(super) fn start(&mut self, now: Mono) {
         self.started_at.get_or_insert(now);
@@ -26,6 +30,10 @@ impl Stopwatch {
 
     pub(super) fn millis(&self, now: Mono) -> u64 {
         self.counted_millis.saturating_add(self.started_at.map_or(0, |at| now.millis_since(at)))
+    }
+
+    pub(super) fn millis_at_last_stop(&self) -> u64 {
+        self.counted_millis
     }
 
     /// When the stopwatch shows `millis`. `None`: it is stopped.

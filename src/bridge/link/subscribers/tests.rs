@@ -1,7 +1,6 @@
 use tidegate_model::{ClientCommand, DeliveryId, Message, MessageHead, Now, Wall};
 
 use super::*;
-use crate::link::window::Entry;
 
 const PRIMARY: u64 = 0xabc;
 const WAIT_MILLIS: u64 = 600_000;
@@ -11,7 +10,8 @@ fn at(secs: u64) -> Now {
 }
 
 fn recalled(note: &[&str], now: Now) -> Subscribers {
-    let mut subscribers = Subscribers::new(WAIT_MILLIS);
+    let mut subscribers =
+        Subscribers { wait_millis: WAIT_MILLIS, has_deferrable_filters: true, ..Subscribers::default() };
     let texts: Vec<Box<str>> = note.iter().map(|text| (*text).into()).collect();
     subscribers.recall(&texts, now.mono);
     subscribers
@@ -19,7 +19,6 @@ fn recalled(note: &[&str], now: Now) -> Subscribers {
 
 fn connect(subscribers: &mut Subscribers, memory: SessionPresence, now: Now) {
     subscribers.down(now.mono);
-    subscribers.login_started(false, now.mono);
     subscribers.login_accepted(PRIMARY, memory, false, now.mono);
     subscribers.up(now.mono);
 }
@@ -46,25 +45,28 @@ fn window_of(topics: &[&str]) -> Window {
 /// The deliveries that are sent at this moment, if each gets 0x10 at once.
 fn tries(subscribers: &mut Subscribers, window: &mut Window, now: Mono) -> Vec<u16> {
     let mut sent = Vec::new();
-    while subscribers.select(window, now, now) == Clearance::Now {
+    while subscribers.select(window, |_| false, now, now) == Clearance::Now {
         sent.push(window.shown().unwrap().delivery().get());
         let (tag, _) = window.send(now);
         subscribers.sent();
-        assert_ne!(subscribers.select(window, now, now), Clearance::Now, "one at a time");
-        assert!(matches!(subscribers.unrouted(now), Unrouted::Held { .. }));
+        assert_ne!(subscribers.select(window, |_| false, now, now), Clearance::Now, "one at a time");
+        assert!(matches!(subscribers.unrouted(false, now), Unrouted::Held { .. }));
         window.put_back(tag);
     }
     sent
 }
 
 #[test]
-fn a_wait_begins_if_there_were_subscribers_and_the_session_may_be_lost() {
+fn a_wait_begins_if_the_session_is_lost_or_all_messages_had_subscribers() {
     for (note, memory, waits) in [
-        (&["at abc", "subscribed 0"][..], SessionPresence::New, true),
+        (&["at abc", "subscribed 0", "discarded 0"][..], SessionPresence::New, true),
+        (&["at def", "subscribed 0", "discarded 0"], SessionPresence::Kept, true),
+        (&["at abc", "subscribed 0", "discarded 0"], SessionPresence::Unwanted, false),
+        (&["at abc", "subscribed 0", "discarded 0"], SessionPresence::Kept, false),
+        (&["at abc", "subscribed 0", "discarded 0", "waiting 0"], SessionPresence::Kept, true),
         (&["at abc", "subscribed 0"], SessionPresence::Unwanted, true),
-        (&["at abc", "subscribed 0"], SessionPresence::Kept, false),
-        (&["at def", "subscribed 0"], SessionPresence::Kept, true),
-        (&["at abc", "subscribed 0", "waiting 0"], SessionPresence::Kept, true),
+        (&["at abc", "subscribed 0"], SessionPresence::Kept, true),
+        (&[], SessionPresence::Kept, false),
         (&[], SessionPresence::New, false),
         (&["unreadable"], SessionPresence::New, false),
     ] {
@@ -82,52 +84,69 @@ fn the_note_of_an_earlier_release_is_understood() {
         ("abc lost", SessionPresence::Kept, true),
         ("abc waiting 1700000000000", SessionPresence::Kept, true),
     ] {
-        let mut subscribers = recalled(&[note], at(0));
+        let mut subscribers = recalled(&[note, "discarded 0"], at(0));
         connect(&mut subscribers, memory, at(1));
         assert_eq!(subscribers.is_waiting(), waits, "{note}, {memory:?}");
     }
 }
 
 #[test]
-fn a_session_that_an_unanswered_login_may_have_made_counts_as_lost() {
-    let mut subscribers = recalled(&["at abc", "subscribed 0"], at(0));
-    subscribers.login_started(false, at(0).mono);
-    connect(&mut subscribers, SessionPresence::Kept, at(1));
-    assert!(subscribers.is_waiting());
+fn a_discard_turns_the_second_sign_off_for_the_connected_time_of_a_wait_through_a_restart() {
+    for (outage_at, waits) in [(5_199, false), (5_200, true)] {
+        let mut subscribers = recalled(&[], at(0));
+        connect(&mut subscribers, SessionPresence::New, at(0));
+        subscribers.unrouted(false, at(100).mono);
+        subscribers.routed(|| false, at(101).mono);
+        subscribers.down(at(500).mono);
+        let (note, _) = written(&mut subscribers).unwrap();
+        let mut subscribers = recalled(&note.split(", ").collect::<Vec<_>>(), at(0));
+        connect(&mut subscribers, SessionPresence::Kept, at(5_000));
+        connect(&mut subscribers, SessionPresence::Kept, at(outage_at));
+        assert_eq!(subscribers.is_waiting(), waits, "{outage_at}");
+    }
 }
 
 #[test]
-fn idle_reconnects_and_mixed_acknowledgements_write_nothing_and_refused_logins_write_once() {
+fn reconnects_write_nothing_and_an_unread_topic_writes_when_it_begins_and_ends() {
     let mut subscribers = recalled(&["at abc", "subscribed 0"], at(0));
-    connect(&mut subscribers, SessionPresence::Kept, at(1));
-    for secs in [2, 200] {
-        subscribers.unrouted(at(secs).mono);
-        subscribers.unrouted(at(secs + 100).mono);
-        assert_eq!(written(&mut subscribers), None);
-        subscribers.routed(at(secs + 101).mono);
-        assert_eq!(written(&mut subscribers), None);
-    }
     let mut notes = Vec::new();
-    for _ in 0..10 {
-        subscribers.down(at(400).mono);
+    for memory in [SessionPresence::Kept, SessionPresence::New, SessionPresence::Unwanted] {
+        connect(&mut subscribers, memory, at(1));
         notes.extend(written(&mut subscribers));
-        subscribers.login_started(true, at(400).mono);
-        notes.extend(written(&mut subscribers));
-        subscribers.login_refused();
+        subscribers.routed(|| false, at(1).mono);
     }
-    assert_eq!(notes, [("at abc, subscribed 0, waiting 0".to_owned(), true)]);
-    connect(&mut subscribers, SessionPresence::Kept, at(401));
-    assert!(!subscribers.is_waiting());
+    for secs in [2, 200, 400] {
+        subscribers.unrouted(false, at(secs).mono);
+        notes.extend(written(&mut subscribers));
+        subscribers.routed(|| false, at(secs + 100).mono);
+        notes.extend(written(&mut subscribers));
+    }
+    assert_eq!(subscribers.next_deadline(), Some(at(1_000).mono));
+    subscribers.handle_timeout(at(1_000).mono);
+    notes.extend(written(&mut subscribers));
+    let expected = ["at abc, subscribed 0, discarded 0", "at abc, subscribed 0"];
+    assert_eq!(notes, expected.map(|note| (note.to_owned(), false)));
+}
+
+#[test]
+fn success_on_a_narrow_topic_ends_a_wait_only_at_a_broker_that_does_not_count_the_bridge() {
+    for is_0x10_on_narrow_topic in [false, true] {
+        let mut subscribers = recalled(&["at abc", "subscribed 0"], at(0));
+        connect(&mut subscribers, SessionPresence::New, at(0));
+        subscribers.unrouted(is_0x10_on_narrow_topic, at(1).mono);
+        subscribers.routed(|| true, at(2).mono);
+        assert_eq!(subscribers.is_waiting(), !is_0x10_on_narrow_topic);
+    }
 }
 
 #[test]
 fn a_resumed_session_has_the_rest_of_the_wait_and_a_lost_one_a_new_wait() {
     for (memory, until) in [(SessionPresence::Kept, 5_200), (SessionPresence::New, 5_600)] {
-        let mut subscribers = recalled(&["at abc", "subscribed 0", "waiting 300000"], at(0));
+        let mut subscribers = recalled(&["at abc", "subscribed 300000", "waiting 300000"], at(0));
         connect(&mut subscribers, SessionPresence::Kept, at(1_000));
         subscribers.down(at(1_100).mono);
         connect(&mut subscribers, memory, at(5_000));
-        subscribers.unrouted(at(5_000).mono);
+        subscribers.unrouted(false, at(5_000).mono);
         assert_eq!(subscribers.holds_until(), Some(at(until).mono));
     }
 }
@@ -137,23 +156,24 @@ fn subscribers_are_forgotten_after_the_connected_time_with_nothing_but_0x10() {
     for (last_answer, waits) in [(5_199, true), (5_200, false)] {
         let mut subscribers = recalled(&["at abc", "subscribed 0"], at(0));
         connect(&mut subscribers, SessionPresence::Kept, at(0));
-        subscribers.unrouted(at(100).mono);
+        subscribers.unrouted(false, at(100).mono);
         subscribers.down(at(500).mono);
         let (note, _) = written(&mut subscribers).unwrap();
         let mut subscribers = recalled(&note.split(", ").collect::<Vec<_>>(), at(0));
         connect(&mut subscribers, SessionPresence::Kept, at(5_000));
-        subscribers.unrouted(at(last_answer).mono);
+        subscribers.unrouted(false, at(last_answer).mono);
         connect(&mut subscribers, SessionPresence::New, at(9_000));
         assert_eq!(subscribers.is_waiting(), waits, "{last_answer}");
     }
 }
 
 #[test]
-fn only_a_wait_with_a_backlog_defers_filters() {
+fn only_a_lost_session_with_a_backlog_defers_filters() {
     for (memory, has_backlog, defers) in [
         (SessionPresence::New, true, true),
         (SessionPresence::New, false, false),
         (SessionPresence::Kept, true, false),
+        (SessionPresence::Unwanted, true, false),
     ] {
         let mut subscribers = recalled(&["at abc", "subscribed 0"], at(0));
         subscribers.login_accepted(PRIMARY, memory, has_backlog, at(0).mono);
@@ -190,10 +210,10 @@ fn a_try_that_is_never_answered_holds_up_only_its_own_topic() {
     let window = &mut window_of(&["a", "a", "b"]);
     tries(&mut subscribers, window, at(0).mono);
     let sent_at = at(5).mono;
-    assert_eq!(subscribers.select(window, sent_at, sent_at), Clearance::Now);
+    assert_eq!(subscribers.select(window, |_| false, sent_at, sent_at), Clearance::Now);
     window.send(sent_at);
     subscribers.sent();
-    assert_eq!(subscribers.select(window, sent_at, at(6).mono), Clearance::At(at(15).mono));
-    assert_eq!(subscribers.select(window, sent_at, at(15).mono), Clearance::Now);
+    assert_eq!(subscribers.select(window, |_| false, sent_at, at(6).mono), Clearance::At(at(15).mono));
+    assert_eq!(subscribers.select(window, |_| false, sent_at, at(15).mono), Clearance::Now);
     assert_eq!(window.shown().unwrap().delivery().get(), 3);
 }

@@ -46,6 +46,8 @@ pub(super) struct Tries {
     /// The priorities and topics that the current round has yet to test for a subscriber.
     round: VecDeque<Stream>,
     alarms: VecDeque<Box<str>>,
+    /// Whether a message on the topic of a narrow filter has got 0x00.
+    is_narrow_topic_routed: bool,
 }
 
 impl Tries {
@@ -59,6 +61,7 @@ impl Tries {
             is_head_tried: true,
             round: VecDeque::new(),
             alarms: VecDeque::new(),
+            is_narrow_topic_routed: false,
         }
     }
 
@@ -73,6 +76,16 @@ impl Tries {
 
     pub(super) fn has_begun(&self) -> bool {
         self.round_at.is_some()
+    }
+
+    /// Lets messages on the topics of narrow filters leave at full speed until the first 0x10. They cannot
+    /// end the wait, so they would otherwise go one at a time for all of it.
+    pub(super) fn pass_narrow_topics(&mut self) {
+        self.is_narrow_topic_routed = true;
+    }
+
+    pub(super) fn passes_narrow_topics(&self) -> bool {
+        self.is_narrow_topic_routed && !self.has_begun()
     }
 
     pub(super) fn hurry(&mut self, now: Mono) {

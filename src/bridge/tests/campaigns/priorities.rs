@@ -45,5 +45,6 @@ fn urgent_messages_without_an_end_leave_every_sixteenth_place_to_the_others() {
     world.run(world.now + 5 * SECOND);
     let urgent = order(&world, URGENT, true).len();
     let others = order(&world, URGENT, false).len();
+    assert!(urgent > 1_000, "only {urgent} urgent messages have left");
     assert!(others >= urgent / 16 && others <= urgent / 10, "{urgent} urgent, {others} others");
 }

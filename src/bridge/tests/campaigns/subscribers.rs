@@ -176,7 +176,9 @@ fn an_overlapping_filter_is_deferred_for_a_minute_at_most_and_only_after_a_lost_
     let mut world = restarted(both_ways(), 100);
     run_for(&mut world, MINUTE - SECOND);
     assert_eq!(world.cloud.filters, ["down/0"]);
+    assert!(world.status().progress.subscribe_delay_ms.is_some());
     run_for(&mut world, 3 * SECOND);
+    assert_eq!(world.status().progress.subscribe_delay_ms, None);
     assert_eq!(world.cloud.filters, ["down/0", "out/#"]);
 
     let mut session_kept = known(both_ways());
@@ -209,13 +211,11 @@ fn that_there_were_subscribers_is_remembered_across_a_kill() {
 }
 
 #[test]
-fn in_every_other_case_no_subscribers_is_an_acknowledgement() {
+fn without_known_subscribers_or_with_the_wait_off_no_subscribers_is_an_acknowledgement() {
     let mut first_day = World::new(config(100, 0), Habits::default(), 300, &[]);
     first_day.cloud.subscribed = None;
-    let mut session_kept = known(config(100, 0));
-    abandon(&mut session_kept, 300, false);
     let turned_off = restarted(LinkConfig { subscriber_wait_millis: 0, ..config(100, 0) }, 300);
-    for mut world in [first_day, session_kept, turned_off] {
+    for mut world in [first_day, turned_off] {
         run_for(&mut world, 3 * SECOND);
         assert_eq!((world.is_done(), world.unrouted, world.cloud.unrouted_at.len()), (true, 300, 300));
         assert!(world.status().remarks[0].contains("0x10"));
@@ -258,4 +258,60 @@ fn packs_wait_for_an_unpacker_though_the_central_broker_never_had_subscribers() 
         run_for(&mut world, MINUTE);
         assert!(world.cloud.order.iter().copied().eq(lost..300));
     }
+}
+
+#[test]
+fn the_backlog_waits_for_a_late_consumer_after_each_outage_though_the_session_is_kept() {
+    let mut world = known(config(100, 0));
+    for _ in 0..2 {
+        abandon(&mut world, 100, false);
+        run_for(&mut world, 20 * SECOND);
+        world.cloud.subscribed = Some("");
+        run_for(&mut world, 6 * SECOND);
+    }
+    assert_eq!(world.cloud.order, Vec::from_iter(0..=200));
+}
+
+#[test]
+fn an_unread_topic_is_named_and_then_a_kept_session_begins_no_wait() {
+    let mut world = known(config(100, 0));
+    world.looks(Looks::Alone);
+    world.cloud.subscribed = Some("out/2");
+    world.publish(Priority::Normal);
+    world.publish(Priority::Normal);
+    run_for(&mut world, SECOND);
+    assert_eq!(world.status().progress.no_subscribers_topic.as_deref(), Some("out/1"));
+    abandon(&mut world, 300, false);
+    run_for(&mut world, 3 * SECOND);
+    assert_eq!((world.is_done(), world.unrouted), (true, 301));
+}
+
+fn with_in_filters(filters: impl IntoIterator<Item = String>) -> LinkConfig {
+    let inbound = filters.into_iter().map(|filter| Rule { filter, ..Rule::default() }).collect();
+    LinkConfig { inbound, ..config(100, 0) }
+}
+
+#[test]
+fn a_narrow_filter_is_subscribed_at_once_and_ends_no_wait() {
+    let mut world = known(with_in_filters(["out/1".to_owned()]));
+    world.looks(Looks::Alone);
+    abandon(&mut world, 50, true);
+    run_for(&mut world, 3 * SECOND);
+    assert_eq!(world.cloud.filters, ["out/1"]);
+    assert_eq!(world.status().progress.subscribe_delay_ms, None);
+    run_for(&mut world, 2 * MINUTE);
+    world.cloud.subscribed = Some("");
+    run_for(&mut world, MINUTE);
+    assert!((2..=50).all(|number| world.cloud.order.contains(&number)));
+}
+
+#[test]
+fn a_backlog_on_the_topics_of_narrow_filters_leaves_at_full_speed() {
+    let mut world = known(with_in_filters((1..=50).map(|number| format!("out/{number}"))));
+    world.looks(Looks::Alone);
+    world.latency = 300_000;
+    abandon(&mut world, 50, false);
+    world.cloud.subscribed = Some("");
+    run_for(&mut world, 12 * SECOND);
+    assert_eq!(world.cloud.order, Vec::from_iter(0..=50));
 }

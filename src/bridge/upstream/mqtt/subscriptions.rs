@@ -20,7 +20,7 @@ const REQUEST_IDS: u16 = 500;
 /// The reason shown for a filter that the bridge skips because subscribing to it ends the connection.
 const CLOSES_CONNECTION: &str = "the central broker closes the connection at this message";
 
-/// Whether this connection postpones its subscriptions to the `in` filters that overlap an `out` rule.
+/// Whether this connection postpones its subscriptions to the `in` filters that cover an `out` rule.
 ///
 /// When a central broker has lost its sessions, the link keeps its backlog while PUBACK 0x10 says that nobody
 /// subscribes. But Mosquitto counts the bridge as a subscriber of its own messages. With an overlapping
@@ -30,7 +30,7 @@ pub(super) enum Deferral {
     /// No subscription is postponed.
     #[default]
     Off,
-    /// Subscriptions to `in` filters that overlap an `out` rule are postponed.
+    /// Subscriptions to `in` filters that cover an `out` rule are postponed.
     On,
     /// The postponed subscriptions are being made, while the bridge already forwards messages.
     Ending,
@@ -103,7 +103,7 @@ impl Session {
         }
     }
 
-    /// Postpones the subscriptions to `in` filters that overlap an `out` rule, or makes the postponed ones.
+    /// Postpones the subscriptions to `in` filters that cover an `out` rule, or makes the postponed ones.
     /// Postponing works only before a connection's first SUBSCRIBE.
     pub(super) fn set_deferral(&mut self, is_deferred: bool, now: Mono) {
         if is_deferred {
@@ -135,7 +135,7 @@ impl Session {
     }
 
     fn mark_deferred_filters(&mut self) {
-        self.filters.defer(|filter| self.deferral == Deferral::On && self.overlap.includes(filter));
+        self.filters.defer(|filter| self.deferral == Deferral::On && self.overlap.may_defer(filter));
     }
 
     fn next_request(&mut self) -> Option<Request> {

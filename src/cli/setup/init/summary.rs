@@ -117,7 +117,8 @@ impl Summary<'_> {
         for line in MOSQUITTO_LINES {
             text += &format!("  {line}\n");
         }
-        text + &wrapped(&format!("{MOSQUITTO_MEMORY} For other brokers, see docs/central-brokers.md."), 0)
+        text += &wrapped(&format!("{MOSQUITTO_MEMORY} For other brokers, see docs/central-brokers.md."), 0);
+        text + "Give consumers persistent sessions, or they miss messages while offline.\n"
     }
 
     /// A line for each port that another program has. The gateway would not start.

@@ -242,8 +242,10 @@ impl LinkFault<'_> {
             .remedy("Another client probably uses the same client ID. Give each gateway a unique client_id."),
             Self::AwaitsSubscriber { left_ms } => {
                 let left = span(left_ms.div_ceil(1000));
+                let mut why = format!("The central broker has had no subscriber since the reconnect and would discard the messages, so they stay queued for up to {left} more.");
+                why.extend(subscribe_delay(link));
                 Diagnosis::new("link_awaits_subscriber", Warn, Blocked, format!("Waiting for a subscriber at {shown}"))
-                    .cause(format!("The central broker has lost its sessions and would discard the messages, so they stay queued for up to {left} more."))
+                    .cause(why)
                     .remedy("Start the consumer. To wait longer, raise subscriber_wait of the bridge and reload.")
                     .count(link.queue_messages)
             }
@@ -255,8 +257,9 @@ impl LinkFault<'_> {
                     ),
                     None => "are lost".to_owned(),
                 };
+                let delay = subscribe_delay(link).unwrap_or_default();
                 Diagnosis::new("link_no_unpacker", Warn, Blocked, format!("No unpacker at {shown}"))
-                    .cause(format!("Nobody subscribes to {} at the central broker. The messages {fate}.", topic(&pack.topic)))
+                    .cause(format!("Nobody subscribes to {} at the central broker. The messages {fate}.{delay}", topic(&pack.topic)))
                     .remedy("Start the unpacker. With receipts = true in pack, messages wait for it as long as it takes.")
                     .count(link.queue_messages)
             }
@@ -324,6 +327,15 @@ impl LinkFault<'_> {
             }
         }
     }
+}
+
+/// The sentence to append while the bridge delays `in` filters.
+fn subscribe_delay(link: &LinkSnapshot) -> Option<String> {
+    let left = span(link.progress.subscribe_delay_ms?.div_ceil(1000));
+    Some(format!(
+        " For up to {left}, the bridge delays subscribing to the topics that it also forwards, and misses \
+         incoming commands on them."
+    ))
 }
 
 fn no_receipt(pack: &PackStatus, shown: &str, millis: u64) -> Diagnosis {
