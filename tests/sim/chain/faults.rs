@@ -110,6 +110,14 @@ impl World {
                 };
                 self.end(index, micros, names)?
             }
+            Fault::BrokerRestarts if self.has_clean_consumer && self.setup.protocol() == Protocol::Mqtt => {
+                let broker = self.scripted.get_mut(broker)?;
+                broker.restart(micros / 2, false, &mut self.net);
+                broker.end_session("consumer");
+                self.clients.get_mut(&consumer)?.go_offline(until, &mut self.net);
+                self.unsubscribed_at.get_or_insert(self.net.now);
+                "fault: consumer is late without its session"
+            }
             Fault::BrokerRestarts => {
                 self.scripted.get_mut(broker)?.restart(micros, false, &mut self.net);
                 "fault: broker restarts"
@@ -121,6 +129,7 @@ impl World {
                 self.scripted.get_mut(broker)?.restart(SECOND, true, &mut self.net);
                 self.clients.get_mut(&consumer)?.go_offline(until, &mut self.net);
                 self.forgot_at.get_or_insert(self.net.now);
+                self.unsubscribed_at.get_or_insert(self.net.now);
                 "fault: broker forgets"
             }
             Fault::BrokerIsFull => {
@@ -202,7 +211,7 @@ impl World {
         let earlier = if self.net.now < site.changing.1 { site.changing.0 } else { Excuses::default() };
         let order = earlier.order || toggles_pack || changes_queues;
         let repeat = earlier.repeat || toggles_pack;
-        site.changing = (Excuses { order, repeat, loss: false }, self.net.now + RELOAD_MICROS);
+        site.changing = (Excuses { order, repeat, loss: None }, self.net.now + RELOAD_MICROS);
         for message in self.model.sent(index) {
             message.excuses.order |= if message.kind == Kind::Command { changes_session } else { order };
             message.excuses.repeat |= repeat;

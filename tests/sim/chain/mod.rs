@@ -108,8 +108,9 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Tally, String> {
     played.map_err(|what| format!("chain, seed {seed}, at {} s: {what}", world.net.now / SECOND))?;
     let arrived = world.model.messages.iter().filter(|message| message.arrived_at.is_some());
     world.tally.count("messages arrived", arrived.count() as u64);
-    let excused = world.model.messages.iter().filter(|one| one.arrived_at.is_none() && one.excuses.loss);
-    world.tally.count("messages excused", excused.filter(|one| one.kind != Kind::Deletion).count() as u64);
+    for cause in world.model.excused_losses() {
+        world.tally.count(format!("messages excused: {cause:?}"), 1);
+    }
     world.tally.count("runs", 1);
     Ok(world.tally)
 }
@@ -129,6 +130,7 @@ fn every_acknowledged_message_goes_the_whole_way() {
         "dead letters: forbidden",
         "fault: broker forgets",
         "fault: broker is full",
+        "fault: consumer is late without its session",
         "fault: gateway loses power",
         "fault: unpacker loses power",
         "fault: central loses power",

@@ -34,10 +34,24 @@ pub enum Kind {
     Command,
 }
 
+/// Why a message may be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// A deletion has no number, so its arrival cannot be seen.
+    Unnumbered,
+    Expired,
+    Qos0BeforeCrash,
+    NotInBackup,
+    /// A scripted broker has acknowledged it with success, and not passed it on.
+    LostByBroker,
+    InDiscardedStore,
+}
+
 /// The guarantees that do not hold for a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Excuses {
-    pub loss: bool,
+    /// The first cause that allows its loss.
+    pub loss: Option<Loss>,
     /// Later ones may overtake it.
     pub order: bool,
     /// It may come out of the unpacker twice.
@@ -111,6 +125,11 @@ impl Model {
                 Vec::new()
             },
         };
+        let loss = match kind {
+            Kind::Deletion => Some(Loss::Unnumbered),
+            Kind::Expiring => Some(Loss::Expired),
+            _ => None,
+        };
         self.messages.push(Message {
             site,
             kind,
@@ -119,7 +138,7 @@ impl Model {
             sent_at: None,
             acknowledged_at: None,
             arrived_at: None,
-            excuses: Excuses { loss: matches!(kind, Kind::Deletion | Kind::Expiring), ..Excuses::default() },
+            excuses: Excuses { loss, ..Excuses::default() },
             has_crossed: false,
             was_rejected: false,
             no_subscriber: None,
@@ -214,16 +233,30 @@ impl Model {
         self.received.iter().find(|(_, received)| received.numbers.contains(&number)).map(|(name, _)| *name)
     }
 
+    /// The excuse of each acknowledged message that has needed one.
+    pub fn excused_losses(&self) -> impl Iterator<Item = Loss> {
+        let missing = self.messages.iter().filter(|message| {
+            message.acknowledged_at.is_some() && message.arrived_at.is_none() && !message.is_dead_letter
+        });
+        missing.filter_map(|message| message.excuses.loss).filter(|cause| *cause != Loss::Unnumbered)
+    }
+
     /// Acknowledged messages that have not arrived, and have no excuse.
     pub fn owed(&self) -> impl Iterator<Item = (usize, &Message)> {
         let is_owed = |message: &Message| {
-            message.acknowledged_at.is_some() && message.arrived_at.is_none() && !message.excuses.loss
+            message.acknowledged_at.is_some()
+                && message.arrived_at.is_none()
+                && message.excuses.loss.is_none()
         };
         self.messages.iter().enumerate().filter(move |(_, message)| is_owed(message))
     }
 }
 
 impl Message {
+    pub fn excuse_loss(&mut self, cause: Loss) {
+        self.excuses.loss.get_or_insert(cause);
+    }
+
     /// As its consumer sees it.
     pub fn remote_topic(&self) -> String {
         match self.kind {

@@ -1,6 +1,6 @@
 //! What operators do to the unpacker: they back it up, restore it, empty it, reload it and set its date.
 
-use super::model::Kind;
+use super::model::{self, Kind, Loss};
 use super::setup::{Setup, Unpacker};
 use super::world::World;
 use crate::kit::gateway::{self, End};
@@ -129,29 +129,31 @@ impl World {
         unpacker.end(End::Kill, micros, &self.net);
         unpacker.restores = store == Store::Backup;
         unpacker.empties = store == Store::Empty;
-        // backup.md: what it has learnt of subscribers is forgotten.
-        self.had_subscribers.remove("unpacker");
+        if store == Store::Empty {
+            // forwarding-details.md: a bridge waits only for subscribers that it knows of.
+            self.had_subscribers.remove("unpacker");
+        }
     }
 
-    /// unpacker.md: the guarantee ends on the unpacker's disk. If it has forwarded everything, that disk has
-    /// only commands, the IDs that it has seen, and pieces. With receipts pieces are asked for again.
+    /// unpacker.md: the guarantee ends on the unpacker's disk. So this excuses the messages, commands and
+    /// dead letters in its queues, and nothing that is still on its way there.
     fn excuse_what_only_the_unpacker_has(&mut self, index: usize) {
-        let status = self.gateways[index].process.as_ref().unwrap().overview(&self.net);
-        // The ledger counts dead letters only since the start, and their queue may have older ones.
-        let has_dead_letters =
-            status.queues.iter().any(|queue| queue.name.ends_with("dead-letters") && queue.messages > 0);
-        let has_messages = has_dead_letters || status.bridges.iter().any(|bridge| bridge.ledger.waiting > 0);
-        if has_messages {
-            self.excuse_all_values();
-        }
-        let has_commands = self.setup.unpacker == Some(Unpacker::Central);
-        for message in self.model.messages.iter_mut().filter(|message| message.sent_at.is_some()) {
-            message.excuses.loss |= match message.kind {
-                Kind::Command => has_commands,
-                Kind::Picture => has_messages || !self.setup.receipts,
-                _ => has_messages,
+        for stored in self.gateways[index].stored_messages("auditor") {
+            if stored.topic().contains("/state/") {
+                self.model.may_differ.insert(stored.topic().to_owned());
+            }
+            // With receipts the pieces of an incomplete picture are asked for again.
+            let number = if self.setup.receipts {
+                self.model.identify(stored.payload())
+            } else {
+                model::number(stored.payload())
             };
-            message.excuses.order |= message.kind != Kind::Command || has_commands;
+            let Some(number) = number else { continue };
+            let message = &mut self.model.messages[number];
+            message.excuse_loss(Loss::InDiscardedStore);
+            // A backup may bring it back after later ones.
+            message.excuses.order = true;
+            self.model.may_differ.insert(message.remote_topic());
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_admin::Overview;
 
-use super::model::{Excuses, Kind, Model};
+use super::model::{Excuses, Kind, Loss, Model};
 use super::setup::{Bridge, Setup, Unpacker};
 use crate::kit::client::{Client, Seen};
 use crate::kit::gateway::{self, Clock, Gateway};
@@ -87,6 +87,10 @@ pub struct World {
     pub is_warming_up: bool,
     /// When a scripted broker first forgot its sessions.
     pub forgot_at: Option<u64>,
+    /// Whether a restart of a scripted broker ends the consumer's session, while it keeps those of bridges.
+    pub has_clean_consumer: bool,
+    /// When a consumer first lost its session.
+    pub unsubscribed_at: Option<u64>,
     /// For how long each machine has had no process since then.
     downtimes: BTreeMap<Host, u64>,
 }
@@ -100,7 +104,8 @@ impl World {
         if !SEEDS_BEFORE_BUDGETS.contains(&seed) {
             setup.draw_budgets(&mut Random(seed ^ (52 << 32)));
         }
-        Self::with(setup, random, later)
+        let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).chance(2);
+        Self { has_clean_consumer, ..Self::with(setup, random, later) }
     }
 
     pub fn with(setup: Setup, random: Random, later: Random) -> Self {
@@ -120,6 +125,8 @@ impl World {
             had_subscribers: BTreeSet::new(),
             is_warming_up: true,
             forgot_at: None,
+            has_clean_consumer: false,
+            unsubscribed_at: None,
             downtimes: BTreeMap::new(),
         };
         for index in 0..setup.sites.len() {
@@ -221,7 +228,7 @@ impl World {
     }
 
     fn advance_to(&mut self, time: u64) {
-        if self.forgot_at.is_some() {
+        if self.unsubscribed_at.is_some() {
             for gateway in self.gateways.iter().filter(|gateway| gateway.process.is_none()) {
                 *self.downtimes.entry(gateway.host).or_default() += time - self.net.now;
             }
@@ -324,19 +331,18 @@ impl World {
         let backed_up_at = if is_restored { site.backed_up_at } else { None };
         site.ended_at = now;
         site.was_restored = site.was_restored || backed_up_at.is_some();
-        if backed_up_at.is_some() && self.forgot_at.is_some() {
-            // backup.md: a wait for a subscriber is forgotten.
-            self.had_subscribers.retain(|client| !client.starts_with(self.setup.sites[index].host));
-        }
         for message in self.model.sent(index) {
-            message.excuses.loss |=
-                message.kind == Kind::Qos0 && message.sent_at >= Some(now.saturating_sub(QOS0_AT_RISK));
+            if message.kind == Kind::Qos0 && message.sent_at >= Some(now.saturating_sub(QOS0_AT_RISK)) {
+                message.excuse_loss(Loss::Qos0BeforeCrash);
+            }
             // backup.md: what was received after the backup is lost, and what was delivered after it comes
             // again.
             if let Some(at) = backed_up_at {
                 let is_in_backup =
                     message.kind != Kind::Command && message.acknowledged_at.is_some_and(|when| when < at);
-                message.excuses.loss |= !is_in_backup;
+                if !is_in_backup {
+                    message.excuse_loss(Loss::NotInBackup);
+                }
                 message.excuses.order |=
                     !is_in_backup || matches!(message.kind, Kind::State | Kind::Expiring);
                 message.excuses.order |= self.setup.sites[index].overflow.is_some();
@@ -376,9 +382,10 @@ impl World {
         }
         let site = self.setup.sites.iter().find(|site| sender.starts_with(site.host));
         let wait = site.map_or(SUBSCRIBER_WAIT, |site| site.subscriber_wait());
-        // forwarding-details.md: the wait runs only while the bridge is connected.
+        // forwarding-details.md: all topics had a subscriber, so each reconnect begins a wait, whatever has
+        // become of the bridge's session. It runs only while the bridge is connected.
         let downtime = self.downtimes.get(site.map_or(sender, |site| site.host)).copied().unwrap_or(0);
-        let may_settle = self.forgot_at.is_some_and(|at| at + downtime + wait <= now)
+        let may_settle = self.unsubscribed_at.is_some_and(|at| at + downtime + wait <= now)
             || !self.had_subscribers.contains(sender);
         let (numbers, retained) = self.model.contents(publish);
         // packs.md, "Receipts": whatever the broker does to such a pack excuses nothing.
@@ -396,7 +403,9 @@ impl World {
             message.has_crossed |= is_accepted;
             message.was_rejected |= matches!(outcome, Outcome::Rejected);
             message.no_subscriber = message.no_subscriber.max(has_no_subscriber.then_some(may_settle));
-            message.excuses.loss |= is_lost;
+            if is_lost {
+                message.excuse_loss(Loss::LostByBroker);
+            }
             // forwarding.md, "Dead letters": others go on while the central broker rejects a message.
             message.excuses.order |= is_lost || message.was_rejected || has_no_subscriber && may_settle;
         }

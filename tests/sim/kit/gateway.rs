@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tidegate_admin::Overview;
 use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
-use tidegate_model::{Mono, Wall};
+use tidegate_model::{Message, Mono, Wall};
 use tidegate_settings::{Environment, Overrides, Settings};
 use tidegate_store::simulation::{InlineStore, SimMedia};
 
@@ -128,6 +128,16 @@ impl Gateway {
     pub fn back_up(&mut self) {
         let store = &mut self.process.as_mut().unwrap().store;
         self.backup = Some(store.back_up(&self.disks.options).unwrap());
+    }
+
+    /// The messages that a kill would leave on the disk, in all queues but that of the client `except`.
+    pub fn stored_messages(&self, except: &str) -> Vec<Message> {
+        let hub = self.process.as_ref().unwrap().hub();
+        let skipped = hub.broker().queues().find(|queue| queue.name == except).and_then(|queue| queue.id);
+        let copy = Disks::holding(self.disks.own.after_kill(), self.disks.options.clone());
+        let (mut store, recovered) = copy.open().unwrap();
+        let queues = recovered.queues.iter().filter(|queue| Some(queue.queue) != skipped);
+        queues.flat_map(|queue| disk::read_queue(&mut store, queue).unwrap().unwrap()).collect()
     }
 
     pub fn next_deadline(&self) -> u64 {

@@ -383,7 +383,7 @@ impl Scripted {
         }
     }
 
-    fn end_session(&mut self, client: &str) {
+    pub fn end_session(&mut self, client: &str) {
         let queued = self.sessions.remove(client).into_iter().flat_map(|session| session.queue);
         self.outcomes
             .extend(queued.map(|(message, _)| (String::new(), message, Outcome::Lost(client.to_owned()))));
