@@ -64,6 +64,8 @@ pub(super) struct Subscribers {
     /// 0: not at all.
     wait_millis: u64,
     has_deferrable_filters: bool,
+    /// Whether `session_expiry` is 0, so that each login finds a new session.
+    is_always_clean: bool,
     history: History,
     /// The time since the last discard. `None`: there was none for `subscriber_wait`.
     since_discard: Option<Stopwatch>,
@@ -131,6 +133,7 @@ impl Subscribers {
         Self {
             wait_millis: if config.tells_of_subscribers() { config.subscriber_wait_millis } else { 0 },
             has_deferrable_filters: Overlap::new(config).has_deferrable_filters(),
+            is_always_clean: config.session_expiry_secs == 0,
             ..Self::default()
         }
     }
@@ -170,7 +173,8 @@ impl Subscribers {
         has_backlog: bool,
         now: Mono,
     ) {
-        let is_session_lost = presence == SessionPresence::New && !self.was_session_clean;
+        let expects_session = !self.is_always_clean && !self.was_session_clean;
+        let is_session_lost = expects_session && presence == SessionPresence::New;
         self.was_session_clean = presence == SessionPresence::Unwanted;
         if is_session_lost || central != self.central {
             let are_subscribers_known = !matches!(self.history, History::Unknown);

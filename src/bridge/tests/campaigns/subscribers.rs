@@ -188,6 +188,13 @@ fn an_overlapping_filter_is_deferred_for_a_minute_at_most_and_only_after_a_lost_
 }
 
 #[test]
+fn the_bridges_own_clean_session_defers_no_filter() {
+    let mut world = restarted(LinkConfig { session_expiry_secs: 0, ..both_ways() }, 100);
+    run_for(&mut world, 3 * SECOND);
+    assert_eq!(world.cloud.filters, ["down/0", "out/#"]);
+}
+
+#[test]
 fn a_deferred_filter_at_which_the_central_broker_disconnects_is_found() {
     let mut world = known(both_ways());
     world.cloud.habits.resumes = false;
