@@ -138,7 +138,13 @@ impl World {
     /// unpacker.md: the guarantee ends on the unpacker's disk. So this excuses the messages, commands and
     /// dead letters in its queues, and nothing that is still on its way there.
     fn excuse_what_only_the_unpacker_has(&mut self, index: usize) {
-        for stored in self.gateways[index].stored_messages("auditor") {
+        // The auditor's queue is discarded too. A backup may bring any of these back after later ones.
+        for stored in self.gateways[index].stored_messages(None) {
+            if let Some(number) = model::number(stored.payload()) {
+                self.model.messages[number].excuses.order = true;
+            }
+        }
+        for stored in self.gateways[index].stored_messages(Some("auditor")) {
             if stored.topic().contains("/state/") {
                 self.model.may_differ.insert(stored.topic().to_owned());
             }
@@ -151,8 +157,6 @@ impl World {
             let Some(number) = number else { continue };
             let message = &mut self.model.messages[number];
             message.excuse_loss(Loss::InDiscardedStore);
-            // A backup may bring it back after later ones.
-            message.excuses.order = true;
             self.model.may_differ.insert(message.remote_topic());
         }
     }

@@ -131,9 +131,13 @@ impl Gateway {
     }
 
     /// The messages that a kill would leave on the disk, in all queues but that of the client `except`.
-    pub fn stored_messages(&self, except: &str) -> Vec<Message> {
+    pub fn stored_messages(&self, except: Option<&str>) -> Vec<Message> {
         let hub = self.process.as_ref().unwrap().hub();
-        let skipped = hub.broker().queues().find(|queue| queue.name == except).and_then(|queue| queue.id);
+        let skipped = hub
+            .broker()
+            .queues()
+            .find(|queue| except.is_some_and(|name| queue.name == name))
+            .and_then(|queue| queue.id);
         let copy = Disks::holding(self.disks.own.after_kill(), self.disks.options.clone());
         let (mut store, recovered) = copy.open().unwrap();
         let queues = recovered.queues.iter().filter(|queue| Some(queue.queue) != skipped);
