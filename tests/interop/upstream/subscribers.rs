@@ -113,7 +113,7 @@ fn a_backlog_waits_for_the_consumer_through_a_restart_until_a_reload_turns_the_w
     gateway
         .await_status("the backlog", |status| (status["bridges"][0]["ledger"]["waiting"] == 0).then_some(()));
     let ledger = await_headline(&gateway, "Nobody subscribes at dc");
-    assert!(String::from_utf8_lossy(&gateway.run(&["status"]).stdout).contains("plant/level"));
+    assert!(gateway.run(&["status"]).output.contains("plant/level"));
     assert_eq!(
         (&ledger["no_subscribers"], &ledger["acknowledged"]),
         (&READINGS.into(), &(2 * READINGS).into())

@@ -127,10 +127,12 @@ async fn the_receive_maximum_of_each_connection_is_kept() {
     link.broker.until_settled(25).await;
     drop(peer);
     link.until("the end is noticed", |s| s.state != LinkState::Up).await;
-    link.broker.enqueue_numbers(25..80);
+    link.broker.enqueue_numbers(25..81);
     let mut peer = upstream.login_with(&[0x21, 0, 5], true).await;
-    let mut seen: Vec<u32> = (0..25).collect();
-    while seen.len() < 80 {
+    // The first message goes alone, to test for a subscriber.
+    peer.serve(1).await;
+    let mut seen: Vec<u32> = (0..26).collect();
+    while seen.len() < 81 {
         let batch = peer.publishes(5).await;
         assert_eq!(peer.read_within(Duration::from_millis(5)).await, None, "five at a time");
         for published in batch.iter().rev() {
@@ -138,8 +140,8 @@ async fn the_receive_maximum_of_each_connection_is_kept() {
         }
         seen.extend(numbers(&batch));
     }
-    assert_eq!(seen, (0..80).collect::<Vec<_>>());
-    link.broker.until_settled(80).await;
+    assert_eq!(seen, (0..81).collect::<Vec<_>>());
+    link.broker.until_settled(81).await;
     link.stop().await;
 }
 
