@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 pub use crate::config::stamps::Stamps;
+use tidegate_model::api::ReplayKind;
 use tidegate_model::{Message, Properties, Qos};
 
 /// User name and password of a login.
@@ -112,6 +113,8 @@ pub struct InMessage {
     pub ack_handle: Option<AckHandle>,
     /// Quality of service.
     pub qos: Qos,
+    /// Whether the central broker may have sent the message before.
+    pub duplicate: bool,
     /// The RETAIN flag.
     pub retain: bool,
     /// Topic name at the central broker.
@@ -205,6 +208,14 @@ pub enum Outcome {
     },
     /// A message has arrived.
     Message(InMessage),
+    /// Copies of the central broker's retained values may arrive from now on.
+    ReplayStarted,
+    /// A message has arrived that is such a copy, or may be one.
+    Replayed(InMessage, ReplayKind),
+    /// All copies have arrived.
+    ReplayEnded,
+    /// The link is to reconnect once nothing is in flight, because a better login may work.
+    LoginOutdated,
     /// A message has arrived that counts as the link's own, in a protocol without No Local.
     Echo(InMessage),
     /// A message has arrived that is too large or malformed.

@@ -30,6 +30,8 @@ pub struct Uplink {
     ping_search: Option<PingSearch>,
     /// The interval of pings that the budget was told last.
     forecast_secs: Option<u16>,
+    /// The history of logins as the local broker has it.
+    stored_logins: Box<[Box<str>]>,
     /// Whether the protocol was last told to defer overlapping filters.
     is_deferring_filters: bool,
     redactor: Redactor,
@@ -46,6 +48,7 @@ impl Uplink {
             session,
             ping_search,
             forecast_secs: None,
+            stored_logins: Box::default(),
             is_deferring_filters: false,
             redactor: Redactor::default(),
             unsent_tail: BytesMut::new(),
@@ -58,8 +61,10 @@ impl Uplink {
     /// # Errors
     /// The attachment is over.
     pub fn handle_event(&mut self, priority: Priority, event: ClientEvent, now: Now) -> Result<(), Detached> {
-        if let (Priority::Normal, ClientEvent::Connected(_)) = (priority, &event) {
+        if let (Priority::Normal, ClientEvent::Connected(connected)) = (priority, &event) {
             self.session.attached();
+            self.session.recall_logins(&connected.logins_note);
+            self.stored_logins.clone_from(&connected.logins_note);
         }
         if let ClientEvent::Wanted { filters } = &event {
             self.session.want(filters, now.mono);
@@ -72,6 +77,19 @@ impl Uplink {
     fn store_filters(&mut self) {
         if let Some(filters) = self.session.take_note() {
             self.link.remember(filters);
+        }
+    }
+
+    /// What the central brokers have accepted in logins, for a [`LoginProbe`](crate::LoginProbe).
+    pub fn login_history(&self) -> &[Box<str>] {
+        self.session.login_history()
+    }
+
+    #[cold]
+    fn store_logins(&mut self) {
+        if *self.stored_logins != *self.login_history() {
+            self.stored_logins = self.login_history().into();
+            self.link.remember_logins(self.stored_logins.clone());
         }
     }
 
@@ -117,6 +135,9 @@ impl Uplink {
                 self.hide_payloads(&mut outcome);
             }
             let is_welcome = matches!(outcome, Outcome::Welcome(_));
+            if is_welcome {
+                self.store_logins();
+            }
             if has_input && is_failed_login(&outcome) {
                 self.link.handle_login_refused();
             }
@@ -202,6 +223,9 @@ impl Uplink {
         self.session.handle_timeout(now.mono);
         self.handle_input(&mut BytesMut::new(), now);
         self.link.handle_timeout(now);
+        if self.link.state() == LinkState::Backoff {
+            self.session.abandon_login();
+        }
         self.follow_deferral(false, now.mono);
         self.follow_silences(false, now.mono);
         if self.ping_due().is_some_and(|at| at <= now.mono) {

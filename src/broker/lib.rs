@@ -266,13 +266,19 @@ impl Broker {
             }
             C::Abort { tag, transaction } => return transactions.abort(dispatcher, key, tag, transaction),
 
-            C::Link(command) => self.execute_for_link(key, command, now),
+            C::Link(command) => return self.execute_for_link(key, command, may_wait, now),
         }
         Handled::Done
     }
 
     #[inline(never)]
-    fn execute_for_link(&mut self, key: SessionKey, command: LinkCommand, now: Now) {
+    fn execute_for_link(
+        &mut self,
+        key: SessionKey,
+        command: LinkCommand,
+        may_wait: MayWait,
+        now: Now,
+    ) -> Handled {
         use LinkCommand as L;
         let Self { dispatcher, links, .. } = self;
         match command {
@@ -288,6 +294,7 @@ impl Broker {
             L::Retained(report) => {
                 dispatcher.with_retained_sync(now, |sync, cx| sync.handle_report(key, report, cx))
             }
+            L::Replay { request, kind } => return self.publish_replayed(key, request, kind, may_wait, now),
             L::Watch { filters } => links.watch(dispatcher, key, &filters),
             L::WatchAlarms => dispatcher.watch_alarms(key),
             L::ResendRejected => links.forget_rejected(key),
@@ -300,6 +307,7 @@ impl Broker {
                 dispatcher.pump_session(key, now);
             }
         }
+        Handled::Done
     }
 
     /// Stores a row of the driver's with the next batch that is written anyway.

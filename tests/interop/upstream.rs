@@ -9,6 +9,7 @@ mod packs;
 mod peers;
 mod printed_lines;
 mod proxies;
+mod replay;
 mod retained;
 mod ring;
 mod several;

@@ -12,7 +12,7 @@ use tidegate_bridge::io::port::PortPeer;
 use tidegate_bridge::io::{LinkClock, run_link};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_model::api::Connected;
-use tidegate_model::{ClientCommand, ClientEvent, Message, Qos, Timeline, Wall};
+use tidegate_model::{ClientCommand, ClientEvent, LinkCommand, Message, Qos, Timeline, Wall};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -99,7 +99,10 @@ async fn receive_from_link(mut attaching: mpsc::Receiver<PortPeer>, sender: mpsc
                     let _gone = peer.events.send(ClientEvent::Connected(Box::new(connected))).await;
                 }
                 // Below `$SYS/` the bridge publishes its own state.
-                ClientCommand::Publish(request) if !request.message.topic().starts_with('$') => {
+                ClientCommand::Publish(request)
+                | ClientCommand::Link(LinkCommand::Replay { request, .. })
+                    if !request.message.topic().starts_with('$') =>
+                {
                     let _nobody_listens = sender.send(request.message).await;
                 }
                 // The bridge subscribes only when its filters are stored.

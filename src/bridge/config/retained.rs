@@ -23,6 +23,14 @@ impl LinkConfig {
         self.out.iter().any(|rule| self.syncs_retained(rule))
     }
 
+    /// The `in` rules whose retained values the gateway retains too, so that it can recognize a repeated one.
+    /// Below `$` are queues and requests, for which each message is new.
+    pub(crate) fn replayed_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.inbound
+            .iter()
+            .filter(|rule| rule.retain && !rule.brings_packs && !rule.local_prefix.starts_with('$'))
+    }
+
     /// The local subscriptions of the bridge's session for `priority`. A new subscription asks for the
     /// retained values, unless the retained sync sends them anyway.
     pub fn local_subscriptions(&self, priority: Priority) -> Vec<SubscribeFilter> {

@@ -390,7 +390,7 @@ impl LinkTask {
         if let Some(how) = self.uplink.link.poll_probe(now) {
             // If an earlier probe is still running, its result answers this request too.
             if let Some(prober) = self.prober.take() {
-                self.probing = Some(prober.start(how));
+                self.probing = Some(prober.start(how, self.uplink.login_history()));
             }
         }
         ports.commands.tell(|| self.uplink.link.poll_local());

@@ -76,8 +76,9 @@ impl Prober {
         }
     }
 
-    /// Starts a probe.
-    pub(crate) fn start(mut self: Box<Self>, depth: ProbeDepth) -> Probing {
+    /// Starts a probe. `login_history` is that of the bridge.
+    pub(crate) fn start(mut self: Box<Self>, depth: ProbeDepth, login_history: &[Box<str>]) -> Probing {
+        self.login_probe.recall_logins(login_history);
         Box::pin(async move {
             let result = self.run(depth).await;
             if result.is_ok() {

@@ -49,6 +49,7 @@ pub(crate) mod window;
 
 use std::sync::Arc;
 
+use tidegate_model::api::RetainedReport;
 use tidegate_model::{Calendar, ClientCommand, LinkCommand, Mono, Now, Priority};
 
 use crate::config::LinkConfig;
@@ -135,7 +136,8 @@ impl Link {
             retained: RetainedReports::new(config.kind == Kind::Mqtt),
             live_first: LiveFirst::default(),
             primary_state: PrimaryState::default(),
-            inbound: Inbound::new(&config.inbound, config.inbound_window, config.inflight_bytes_max),
+            inbound: Inbound::new(&config.inbound, config.inbound_window, config.inflight_bytes_max)
+                .after_subscriptions(&config.asked_before),
             outbox: LinkOutbox::default(),
             config,
         }
@@ -180,13 +182,24 @@ impl Link {
             Outcome::Acknowledged(tag) => self.on_acknowledged(tag, false, now),
             Outcome::Unrouted(tag) => self.on_unrouted(tag, now),
             Outcome::Refused { tag, how, why } => self.on_refused(tag, how, &why, now),
-            Outcome::Message(message)
+            Outcome::Message(message) | Outcome::Replayed(message, _)
                 if self.packer.as_ref().is_some_and(|packer| packer.is_receipt_topic(&message.topic)) =>
             {
                 self.inbound.consume(message.ack_handle);
                 self.on_receipt(&message.payload, now);
             }
-            Outcome::Message(message) => self.inbound.receive(message, self.config.via_id(), outbox, now),
+            Outcome::Message(message) => {
+                self.inbound.receive(message, None, self.config.via_id(), outbox, now)
+            }
+            Outcome::Replayed(message, kind) => {
+                self.inbound.receive(message, Some(kind), self.config.via_id(), outbox, now)
+            }
+            Outcome::ReplayStarted => self.on_replay_started(),
+            Outcome::ReplayEnded => {
+                self.inbound.replay_ended();
+                self.retained.report(RetainedReport::ReplayEnded, outbox);
+            }
+            Outcome::LoginOutdated => self.begin_renewal(),
             Outcome::Echo(message) => self.inbound.receive_echo(message, outbox),
             Outcome::Unfit { ack_handle, topic, why } => {
                 self.inbound.discard(ack_handle, &topic, &why, outbox)

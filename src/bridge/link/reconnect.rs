@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::api::{Note, RetainedReport};
+use tidegate_model::api::{Note, ReplayScope, RetainedReport};
 use tidegate_model::{LinkCommand, Now, Priority};
 
 use super::Link;
@@ -72,6 +72,11 @@ impl Link {
     /// survives a restart.
     pub(crate) fn remember_pings(&mut self, texts: Box<[Box<str>]>) {
         self.outbox.push_link(LinkCommand::Remember { about: Note::Pings, texts });
+    }
+
+    /// Has the local broker store what the central brokers have accepted in logins.
+    pub(crate) fn remember_logins(&mut self, texts: Box<[Box<str>]>) {
+        self.outbox.push_link(LinkCommand::Remember { about: Note::Logins, texts });
     }
 
     /// Sets the ping interval that the status shows.
@@ -178,6 +183,18 @@ impl Link {
             packer.up(is_at_primary);
         }
         publish_state(&self.config, true, &mut self.outbox, now);
+    }
+
+    /// Tells the local broker that copies of the central broker's retained values may arrive.
+    pub(super) fn on_replay_started(&mut self) {
+        let rules = self.config.replayed_rules();
+        let has_unpacker_beside = self.packer.as_ref().is_some_and(|packer| !packer.is_direct());
+        let scope = ReplayScope {
+            filters: rules.map(|rule| format!("{}{}", rule.local_prefix, rule.filter).into()).collect(),
+            is_from_primary: self.standby().is_none(),
+            are_packs_unconfirmed: has_unpacker_beside && self.config.receipt_topic().is_none(),
+        };
+        self.retained.report(RetainedReport::ReplayStarted(scope), &mut self.outbox);
     }
 
     /// The identifier of the standby in use. `None` at the primary, and at any node of a cluster.

@@ -419,6 +419,7 @@ fn what_the_upstream_says_about_itself_is_logged_once_and_stays_in_the_status() 
 /// The upstream sends a command. Gives the tag under which the link publishes it here.
 fn bring_down(link: &mut Link) -> ReplyTag {
     let message = InMessage {
+        duplicate: false,
         ack_handle: Some(AckHandle(9)),
         qos: Qos::AtLeastOnce,
         retain: false,

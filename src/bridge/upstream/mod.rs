@@ -46,6 +46,23 @@ pub trait Conversation: Debug + Send {
     /// Sets whether the next login, if rejected, is not retried with fewer options, such as without a will.
     fn set_single_login(&mut self, _is_single: bool) {}
 
+    /// What the central brokers have accepted in logins, for the local broker to store.
+    fn login_history(&self) -> &[Box<str>] {
+        &[]
+    }
+
+    /// Adds the [history](Self::login_history) of an earlier run, or of another conversation.
+    fn recall_logins(&mut self, _history: &[Box<str>]) {}
+
+    /// Rules out a fallback to a clean session, which would delete the messages that wait for the bridge.
+    fn keep_session(&mut self) {}
+
+    /// Ends a login that has got no answer in time, if there is one. Returns whether the next login at that
+    /// address tries an older version of the protocol.
+    fn abandon_login(&mut self) -> bool {
+        false
+    }
+
     /// Discards the state of a connection that the bridge has closed.
     fn close(&mut self);
 

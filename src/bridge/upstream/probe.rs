@@ -39,6 +39,11 @@ impl LoginProbe {
         Self { session: upstream::begin(&config), found_no_session: false, is_rejected: false }
     }
 
+    /// Adds what the bridge itself knows about logins, so that no test deletes its session.
+    pub fn recall_logins(&mut self, history: &[Box<str>]) {
+        self.session.recall_logins(history);
+    }
+
     /// Whether a test login since the previous call has found the bridge's session missing at the central
     /// broker. That login has created a new session, so the bridge itself would not notice the loss.
     pub fn take_lost_session(&mut self) -> bool {
@@ -56,6 +61,8 @@ impl LoginProbe {
     /// The login cannot be encoded.
     pub fn open(&mut self, login: Credentials, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.is_rejected = false;
+        // The previous test may have timed out.
+        self.session.abandon_login();
         self.session.open(0, login, now)?;
         self.session.take_output(out);
         Ok(())

@@ -170,6 +170,10 @@ impl Broker {
                 true => self.links.notes.texts(Note::Subscribers, session.client_id()).into(),
                 false => Box::default(),
             },
+            logins_note: match session.kind().is_bridge() {
+                true => self.links.notes.texts(Note::Logins, session.client_id()).into(),
+                false => Box::default(),
+            },
             usage_note: match session.kind().is_bridge() {
                 true => self.links.notes.texts(Note::Usage, session.client_id()).first().cloned(),
                 false => None,

@@ -9,5 +9,6 @@ pub(crate) mod connect;
 mod disconnect;
 mod logins;
 mod publish;
+mod replay;
 mod subscribe;
 mod waiting;

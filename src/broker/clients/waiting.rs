@@ -1,6 +1,6 @@
 //! What the hub asks to make clients wait: for room, for the store, or for consumers that are behind.
 
-use tidegate_model::{ClientCommand, ConnId, Mono, Now};
+use tidegate_model::{ClientCommand, ConnId, LinkCommand, Mono, Now};
 
 use crate::Broker;
 use crate::journal::Moment;
@@ -66,7 +66,9 @@ impl Broker {
     /// Whether the command would add messages to what the store has to write.
     pub fn feeds_store(&mut self, command: &ClientCommand) -> bool {
         match command {
-            ClientCommand::Publish(request) => self.dispatcher.would_store(&request.message),
+            ClientCommand::Publish(request) | ClientCommand::Link(LinkCommand::Replay { request, .. }) => {
+                self.dispatcher.would_store(&request.message)
+            }
             ClientCommand::Commit { .. } => true,
             _ => false,
         }

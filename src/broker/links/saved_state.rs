@@ -28,7 +28,7 @@ type NoteKey = (Note, Box<str>);
 #[derive(Debug, Default)]
 pub struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
-const NOTES: [Note; 9] = [
+const NOTES: [Note; 10] = [
     Note::Subscriptions,
     Note::SeparateSessions,
     Note::SessionIdentity,
@@ -38,6 +38,7 @@ const NOTES: [Note; 9] = [
     Note::Subscribers,
     Note::Usage,
     Note::Packs,
+    Note::Logins,
 ];
 
 /// The prefix of the row keys for this kind of note.
@@ -52,6 +53,7 @@ fn prefix(note: Note) -> &'static str {
         Note::Subscribers => "subscribers/",
         Note::Usage => "usage/",
         Note::Packs => "packs/",
+        Note::Logins => "logins/",
     }
 }
 

@@ -1,6 +1,6 @@
 //! The commands that only bridges send.
 
-use super::{Account, DeliveryId, Note, RetainedReport};
+use super::{Account, DeliveryId, Note, PublishRequest, ReplayKind, RetainedReport};
 use crate::message::Message;
 
 /// A command from a link of a bridge to the broker.
@@ -24,6 +24,14 @@ pub enum LinkCommand {
     Account(Account),
     /// Reports which retained values the central broker has received.
     Retained(RetainedReport),
+    /// Publishes a retained value that the central broker has sent in answer to a SUBSCRIBE, unless the local
+    /// value is the same or newer. Answered like any publish.
+    Replay {
+        /// The message, with RETAIN.
+        request: PublishRequest,
+        /// What the link knows about it.
+        kind: ReplayKind,
+    },
     /// Asks what local sessions subscribe to below these filters, which are the same each time. Answered with
     /// `Wanted`: at once the first time, later when that changes.
     Watch {

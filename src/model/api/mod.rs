@@ -35,7 +35,7 @@ pub use account::Account;
 pub use kind::SessionKind;
 pub use link::LinkCommand;
 pub use note::Note;
-pub use retained::RetainedReport;
+pub use retained::{ReplayKind, ReplayScope, RetainedReport};
 pub use subscribe::{RetainHandling, SubscribeFilter, SubscribeOptions};
 
 /// One attached client. Never reused within a run.
@@ -387,6 +387,8 @@ pub struct Connected {
     pub has_backlog: bool,
     /// For a link: its [`Note::Subscribers`].
     pub subscribers_note: Box<[Box<str>]>,
+    /// For a link: its [`Note::Logins`].
+    pub logins_note: Box<[Box<str>]>,
     /// For a link: its [`Note::Usage`].
     pub usage_note: Option<Box<str>>,
 }

@@ -21,4 +21,6 @@ pub enum Note {
     Usage,
     /// The topic of the link's packs with receipts. It is kept until the last pack has its receipt.
     Packs,
+    /// Which central brokers have accepted a persistent session, and which MQTT 5.0.
+    Logins,
 }

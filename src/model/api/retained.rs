@@ -43,6 +43,35 @@ pub enum RetainedReport {
     Unpacked(Message),
     /// The last pack has its receipt: the unpacker publishes no retained value of this link any more.
     PacksEnded,
+    /// Copies of the central broker's retained values may arrive from now on.
+    ReplayStarted(ReplayScope),
+    /// All copies have arrived.
+    ReplayEnded,
     /// The connection has ended.
     Down,
+}
+
+/// Where copies of retained values come from, and which local values they can meet.
+#[derive(Clone, Debug)]
+pub struct ReplayScope {
+    /// The local filters of the topics that can come in.
+    pub filters: Box<[Box<str>]>,
+    /// `false`: the copies come from a standby.
+    pub is_from_primary: bool,
+    /// Whether a confirmed value may still wait for an unpacker, because its pack gets no receipt.
+    pub are_packs_unconfirmed: bool,
+}
+
+/// A message with RETAIN that arrives while the central broker sends its retained values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplayKind {
+    /// The copy of a retained value.
+    Copy,
+    /// The same over MQTT 3.1.1. Live changes come without RETAIN there, so a copy that equals the local value
+    /// can still be news to subscribers.
+    CopyOfMqtt311,
+    /// The copy of a value that this gateway has forwarded before its store was new.
+    CopyOfOwn,
+    /// Either a copy or a live message.
+    InDoubt,
 }

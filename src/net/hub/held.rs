@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use tidegate_broker::NotNow;
 use tidegate_broker::queue::flow_control::Wait;
-use tidegate_model::{ClientCommand, ConnId, Mono};
+use tidegate_model::{ClientCommand, ConnId, LinkCommand, Mono};
 
 /// The commands held for one reason may use the limit of the read buffers divided by this number.
 const HELD_SHARE: u64 = 2;
@@ -214,7 +214,9 @@ impl HeldCommands {
 /// The memory of a command while it is held.
 pub(super) fn memory(command: &ClientCommand) -> u64 {
     match command {
-        ClientCommand::Publish(request) => request.message.memory() as u64,
+        ClientCommand::Publish(request) | ClientCommand::Link(LinkCommand::Replay { request, .. }) => {
+            request.message.memory() as u64
+        }
         // A commit's messages are counted where they are.
         _ => size_of::<ClientCommand>() as u64,
     }

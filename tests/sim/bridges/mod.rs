@@ -3,6 +3,7 @@
 
 mod cases;
 mod ledger;
+mod logins;
 mod packs;
 mod resends;
 mod retained;

@@ -319,7 +319,7 @@ impl World {
     }
 
     /// What a new subscriber gets.
-    fn read_at(&mut self, host: Host, filter: &str) -> Result<Vec<Publish>, String> {
+    pub fn read_at(&mut self, host: Host, filter: &str) -> Result<Vec<Publish>, String> {
         self.clients.insert(
             Role::Reader,
             Client::new("reader", host, host, self.version_of(host)).subscribed(filter),

@@ -10,6 +10,7 @@ mod copies;
 mod faults;
 mod model;
 mod pack_off;
+mod setpoints;
 mod setup;
 mod unpacker;
 mod world;
@@ -30,7 +31,7 @@ const SECONDS: u64 = 240;
 const BACKLOG: u64 = 120;
 
 impl World {
-    fn play(&mut self, mut operator: Operator) -> CheckResult {
+    fn play(&mut self, mut operator: Operator, mut setpoints: Random) -> CheckResult {
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.chance(3)).collect();
@@ -46,6 +47,7 @@ impl World {
             for site in 0..self.sites.len() {
                 self.add_traffic(site);
             }
+            self.change_setpoints(&mut setpoints);
             // Faults meet messages in flight.
             let longest = *self.random.pick(&[20_000, 200_000, SECOND]);
             let delay = self.random.below(longest);
@@ -77,6 +79,7 @@ impl World {
         self.check_unpacker()?;
         operator.excuse_lost_values(self);
         self.check_retained()?;
+        self.check_setpoints()?;
         self.check_resend()
     }
 
@@ -104,7 +107,7 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Tally, String> {
     }
     trace(0, "world", format_args!("{:?}", world.setup));
     let operator = Operator::new(seed, &world.setup);
-    let played = seeds::catch(|| world.play(operator));
+    let played = seeds::catch(|| world.play(operator, Random(seed ^ (23 << 32))));
     played.map_err(|what| format!("chain, seed {seed}, at {} s: {what}", world.net.now / SECOND))?;
     let arrived = world.model.messages.iter().filter(|message| message.arrived_at.is_some());
     world.tally.count("messages arrived", arrived.count() as u64);
@@ -127,6 +130,7 @@ fn every_acknowledged_message_goes_the_whole_way() {
     tally.require(&[
         "headline: all is well",
         "retained values compared",
+        "setpoints compared",
         "dead letters: forbidden",
         "fault: broker forgets",
         "fault: broker is full",

@@ -198,6 +198,7 @@ impl Setup {
                 "[[bridge.in]]\nfilter = \"commands/{index}/#\"\non_demand = {}",
                 site.on_demand
             ));
+            lines.push(format!("[[bridge.in]]\nfilter = \"setpoints/{index}/#\""));
         }
         lines.extend(self.out_rules(index, bridge));
         lines.join("\n")

@@ -33,6 +33,8 @@ pub enum Role {
     Actuator(usize),
     /// Publishes commands in the datacenter.
     Commander,
+    /// Publishes retained setpoints in the datacenter.
+    Planner,
     /// Gets the messages of all sites at a central broker.
     Consumer(Host),
     /// Has a session at the unpacker, and reads it only at the end.
@@ -274,6 +276,7 @@ impl World {
             trace(now, "client", format_args!("{role:?} gets {}", describe(&self.model, publish)));
         }
         match (role, seen) {
+            (Role::Planner, _) => {}
             (_, Seen::Sent(number)) => self.on_sent(number as usize),
             (_, Seen::Answered(number, reason)) => self.on_answer(role, number as usize, reason),
             (Role::Device(site), Seen::Disconnected) => self.sites[site].unconfirmed.clear(),

@@ -338,6 +338,7 @@ impl LinkDriver {
         let mut out = BytesMut::new();
         let mut result = None;
         if !std::mem::replace(has_logged_in, true) {
+            self.login_probe.recall_logins(self.uplink.login_history());
             self.login_probe.open(Credentials::default(), io.now.mono, &mut out).unwrap();
         }
         while result.is_none() {

@@ -82,6 +82,8 @@ struct Session {
     last_id: u16,
     socket: Option<Socket>,
     is_persistent: bool,
+    /// Its subscriptions have Retain As Published.
+    keeps_retain: bool,
 }
 
 #[derive(Default)]
@@ -100,6 +102,10 @@ pub struct Scripted {
     pub full_until: u64,
     /// Until this time it rejects the logins of bridges.
     pub rejects_logins_until: u64,
+    /// It answers a login without Clean Start with "not authorized".
+    pub forbids_sessions: bool,
+    /// It never answers a login with this version of MQTT.
+    pub ignores_version: Option<u8>,
     /// One more topic that is forbidden.
     pub forbidden: Option<&'static str>,
     /// It acknowledges and drops one in ten packs, and as many receipts.
@@ -123,6 +129,8 @@ impl Scripted {
             behaviour,
             full_until: 0,
             rejects_logins_until: 0,
+            forbids_sessions: false,
+            ignores_version: None,
             forbidden: None,
             loses_packs: None,
             clean_starts: 0,
@@ -154,6 +162,11 @@ impl Scripted {
     /// The subscriptions of a client that has a session.
     pub fn filters(&self, client: &str) -> Option<&BTreeSet<String>> {
         self.sessions.get(client).map(|session| &session.filters)
+    }
+
+    /// The version of MQTT in which a client is logged in.
+    pub fn version_of(&self, client: &str) -> Option<u8> {
+        Some(self.connections[&self.sessions.get(client)?.socket?].version)
     }
 
     pub fn next_deadline(&self) -> u64 {
@@ -252,6 +265,14 @@ impl Scripted {
 
     fn log_in(&mut self, socket: Socket, mut fields: Fields, net: &mut Net) {
         let (_, version, flags, _) = (fields.text(), fields.byte(), fields.byte(), fields.u16());
+        if self.ignores_version == Some(version) {
+            return;
+        }
+        if self.forbids_sessions && flags & 2 == 0 {
+            let not_authorized: &[u8] = if version == 5 { &[0, 0x87, 0] } else { &[0, 5] };
+            net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &[not_authorized]));
+            return self.close(socket, net);
+        }
         if !(self.behaviour.version_min..=self.behaviour.version).contains(&version) {
             net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &[&[0, 1]]));
             return self.close(socket, net);
@@ -307,9 +328,14 @@ impl Scripted {
                 reasons.extend((version == 5).then_some(0));
                 continue;
             }
-            reasons.push(fields.byte() & 1);
-            let retained = self.retained.values().filter(|value| mqtt::matches(&filter, &value.topic));
-            session.queue.extend(retained.map(|value| (value.clone(), None)));
+            let options = fields.byte();
+            reasons.push(options & 1);
+            session.keeps_retain = options & 8 != 0;
+            let retain_handling = options >> 4;
+            if retain_handling == 0 || (retain_handling == 1 && !session.filters.contains(&filter)) {
+                let retained = self.retained.values().filter(|value| mqtt::matches(&filter, &value.topic));
+                session.queue.extend(retained.map(|value| (value.clone(), None)));
+            }
             session.filters.insert(filter);
         }
         let kind = if packet.kind == mqtt::SUBSCRIBE { mqtt::SUBACK } else { mqtt::UNSUBACK };
@@ -341,8 +367,10 @@ impl Scripted {
         }
         let mut receivers = Vec::new();
         for (receiver, session) in &mut self.sessions {
-            if session.filters.iter().any(|filter| mqtt::matches(filter, &message.topic)) {
-                session.queue.push_back((Publish { qos: 1, retain: false, ..message.clone() }, None));
+            let is_missed = message.qos == 0 && message.retain && session.socket.is_none();
+            if !is_missed && session.filters.iter().any(|filter| mqtt::matches(filter, &message.topic)) {
+                let retain = message.retain && session.keeps_retain;
+                session.queue.push_back((Publish { qos: 1, retain, ..message.clone() }, None));
                 receivers.push(receiver.clone());
             }
         }

@@ -63,6 +63,11 @@ impl<'a> Exchange<'a> {
         }
     }
 
+    /// Rules out a fallback to a clean session.
+    pub(crate) fn keep_session(&mut self) {
+        self.session.keep_session();
+    }
+
     /// Logs in on `stream`. `None`: another login mode is worth a try, on a new connection.
     pub(crate) async fn log_in(
         &mut self,
@@ -99,6 +104,9 @@ impl<'a> Exchange<'a> {
             }
         };
         let answer = timeout(Duration::from_millis(millis), answer).await;
+        if answer.is_err() && self.session.abandon_login() {
+            return Ok(None);
+        }
         match answer.map_err(|_| failure(Fault::Offline, no_answer(millis)))? {
             None => Ok(Some(connection)),
             Some((Cause::OtherLogin, _)) => Ok(None),

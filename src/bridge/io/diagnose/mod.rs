@@ -112,6 +112,8 @@ pub struct Diagnosis {
     config: Arc<LinkConfig>,
     index: usize,
     client_id: ClientId,
+    /// Whether commands for the bridge may wait in the session of this client ID.
+    may_have_commands: bool,
     topic: Option<String>,
     /// The topic at the central broker on which a pack must arrive.
     incoming_pack: Option<String>,
@@ -141,7 +143,8 @@ impl Diagnosis {
             config.client_id.push_str("-test");
             config.session_expiry_secs = 0;
         }
-        Self { config: Arc::new(config), index, client_id, topic, incoming_pack: None }
+        let may_have_commands = client_id == ClientId::Own && !link.inbound.is_empty();
+        Self { config: Arc::new(config), index, client_id, may_have_commands, topic, incoming_pack: None }
     }
 
     /// Also tests that a pack on `topic` arrives. That takes a second client ID, so [`ClientId::Own`] leaves
@@ -194,6 +197,9 @@ impl Diagnosis {
         let addresses: Vec<String> = found.iter().map(|address| address.ip().to_string()).collect();
         report(Progress::Passed(Step::Dns, addresses.join(", ")));
         let mut exchange = Exchange::new(&self.config, self.client_id);
+        if self.may_have_commands {
+            exchange.keep_session();
+        }
         let (stream, peer) = self.reach_any(&dialer, found, report).await?;
         let access = Access { dialer: &dialer, peer, login };
         let connection = self.log_in(&mut exchange, stream, &access, report).await?;

@@ -21,6 +21,7 @@ mod stall;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use tidegate_model::api::ReplayKind;
 use tidegate_model::status::InboundHeld;
 use tidegate_model::{Message, Mono, PublishOutcome, ReplyTag};
 
@@ -48,6 +49,8 @@ struct PendingMessage {
     ack_handle: AckHandle,
     held: bool,
     message: Message,
+    /// `None`: the message is live.
+    replay: Option<ReplayKind>,
 }
 
 /// The incoming messages of one link, from their arrival to their acknowledgement.
@@ -74,6 +77,8 @@ pub(crate) struct Inbound {
     retry_at: Option<Mono>,
     /// Whether a message of this connection was discarded unacknowledged, for lack of room.
     forgotten: bool,
+    /// Whether a replay may bring back the values that this gateway has forwarded.
+    takes_own_values: bool,
     stall: Stall,
     pack_receipts: PackReceipts,
 }
@@ -95,9 +100,20 @@ impl Inbound {
             pause_millis: RETRY_MILLIS_MIN,
             retry_at: None,
             forgotten: false,
+            takes_own_values: false,
             stall: Stall::default(),
             pack_receipts: PackReceipts::default(),
         }
+    }
+
+    /// Lets the first replay bring back the values that this gateway has forwarded, if the store knows of no
+    /// subscription. The gateway may then be a replacement, and lack them.
+    pub(super) fn after_subscriptions(self, earlier: &[String]) -> Self {
+        Self { takes_own_values: earlier.is_empty(), ..self }
+    }
+
+    pub(super) fn replay_ended(&mut self) {
+        self.takes_own_values = false;
     }
 
     /// Sets how many incoming messages may wait for the local broker.
@@ -113,7 +129,12 @@ impl Inbound {
 
     /// Tracks an incoming message of QoS 1 or 2 until it is stored. Returns the tag with which to publish it
     /// locally now. `None`: it waits behind messages that found no room, or is discarded unacknowledged.
-    fn accept(&mut self, ack_handle: AckHandle, message: &Message) -> Option<ReplyTag> {
+    fn accept(
+        &mut self,
+        ack_handle: AckHandle,
+        message: &Message,
+        replay: Option<ReplayKind>,
+    ) -> Option<ReplyTag> {
         let held = self.retry_at.is_some();
         // A discarded message comes again on the next connection, and no later one may be stored before it.
         let would_overtake = self.forgotten && self.is_resent;
@@ -124,7 +145,13 @@ impl Inbound {
         let number = self.free_number();
         self.bytes += u64::from(message.size());
         self.by_tag.insert(tag(number).0, number);
-        let open = PendingMessage { connection: self.connection, ack_handle, held, message: message.clone() };
+        let open = PendingMessage {
+            connection: self.connection,
+            ack_handle,
+            held,
+            message: message.clone(),
+            replay,
+        };
         self.open.insert(number, open);
         if held {
             return None;
@@ -165,7 +192,7 @@ impl Inbound {
 
     /// The incoming messages that found no room at the local broker, in order, to be published again. Empty
     /// until their retry is due. Each retry doubles the pause before the next.
-    fn retry(&mut self, now: Mono) -> Vec<(ReplyTag, Message)> {
+    fn retry(&mut self, now: Mono) -> Vec<(ReplyTag, Message, Option<ReplayKind>)> {
         if self.retry_at().is_none_or(|at| at > now) {
             return Vec::new();
         }
@@ -174,7 +201,7 @@ impl Inbound {
         self.offered = self.open.len();
         let offer = |(number, open): (&u64, &mut PendingMessage)| {
             open.held = false;
-            (tag(*number), open.message.clone())
+            (tag(*number), open.message.clone(), open.replay)
         };
         self.open.iter_mut().map(offer).collect()
     }
@@ -324,9 +351,9 @@ mod tests {
     #[test]
     fn a_late_answer_does_not_acknowledge_a_message_of_the_next_connection() {
         let mut inbound = Inbound::new(&[], 10, 1 << 20);
-        let old = inbound.accept(AckHandle(1), &message()).unwrap();
+        let old = inbound.accept(AckHandle(1), &message(), None).unwrap();
         inbound.connection_ended(Mono(0));
-        let new = inbound.accept(AckHandle(1), &message()).unwrap();
+        let new = inbound.accept(AckHandle(1), &message(), None).unwrap();
         assert_ne!(old, new);
         assert_eq!(inbound.answered(old, PublishOutcome::Accepted, Mono(0)), None);
         assert_eq!(inbound.answered(new, PublishOutcome::NoSubscribers, Mono(0)), Some(AckHandle(1)));
@@ -336,12 +363,12 @@ mod tests {
     #[test]
     fn messages_that_find_no_room_are_offered_again_in_order_with_growing_pauses() {
         let mut inbound = Inbound::new(&[], 10, 1 << 20);
-        let first = inbound.accept(AckHandle(1), &message()).unwrap();
+        let first = inbound.accept(AckHandle(1), &message(), None).unwrap();
         assert_eq!(inbound.answered(first, PublishOutcome::QuotaExceeded, Mono(0)), None);
-        assert_eq!(inbound.accept(AckHandle(2), &message()), None, "it waits behind the first");
+        assert_eq!(inbound.accept(AckHandle(2), &message(), None), None, "it waits behind the first");
         let at = inbound.retry_at().unwrap();
         assert!(inbound.retry(Mono(at.0 - 1)).is_empty());
-        let offered: Vec<ReplyTag> = inbound.retry(at).into_iter().map(|(tag, _)| tag).collect();
+        let offered: Vec<ReplyTag> = inbound.retry(at).into_iter().map(|(tag, ..)| tag).collect();
         assert_eq!(offered.len(), 2);
         assert_eq!(offered[0], first);
         inbound.answered(first, PublishOutcome::QuotaExceeded, at);
@@ -353,49 +380,49 @@ mod tests {
     #[test]
     fn a_full_window_stops_reading_but_not_while_it_waits_for_room() {
         let mut inbound = Inbound::new(&[], 2, 1 << 20);
-        let tag = inbound.accept(AckHandle(1), &message()).unwrap();
+        let tag = inbound.accept(AckHandle(1), &message(), None).unwrap();
         assert!(!inbound.pauses_reading());
-        let other = inbound.accept(AckHandle(2), &message()).unwrap();
+        let other = inbound.accept(AckHandle(2), &message(), None).unwrap();
         assert!(inbound.pauses_reading());
         inbound.answered(tag, PublishOutcome::QuotaExceeded, Mono(0));
         assert!(!inbound.pauses_reading());
-        assert_eq!(inbound.accept(AckHandle(3), &message()), None);
+        assert_eq!(inbound.accept(AckHandle(3), &message(), None), None);
         inbound.answered(other, PublishOutcome::Accepted, Mono(0));
         let at = inbound.retry_at().unwrap();
-        let (tag, _) = inbound.retry(at).remove(0);
-        assert_eq!(inbound.accept(AckHandle(4), &message()), None, "it would overtake the third one");
+        let (tag, ..) = inbound.retry(at).remove(0);
+        assert_eq!(inbound.accept(AckHandle(4), &message(), None), None, "it would overtake the third one");
         assert!(!inbound.wants_resend());
         inbound.answered(tag, PublishOutcome::Accepted, at);
         assert!(inbound.wants_resend() && !inbound.is_idle(), "two were forgotten");
         inbound.connection_ended(Mono(0));
-        assert!(inbound.accept(AckHandle(3), &message()).is_some());
+        assert!(inbound.accept(AckHandle(3), &message(), None).is_some());
     }
 
     #[test]
     fn without_a_session_no_more_is_forgotten_than_the_bounds_require() {
         let mut inbound = Inbound::new(&[], 1, 1 << 20);
         inbound.connection_began(false);
-        let tag = inbound.accept(AckHandle(1), &message()).unwrap();
+        let tag = inbound.accept(AckHandle(1), &message(), None).unwrap();
         inbound.answered(tag, PublishOutcome::QuotaExceeded, Mono(0));
-        assert!(inbound.accept(AckHandle(2), &message()).is_none() && inbound.has_lost());
+        assert!(inbound.accept(AckHandle(2), &message(), None).is_none() && inbound.has_lost());
         inbound.retry(inbound.retry_at().unwrap());
         inbound.answered(tag, PublishOutcome::Accepted, Mono(0));
-        assert!(inbound.accept(AckHandle(3), &message()).is_some());
+        assert!(inbound.accept(AckHandle(3), &message(), None).is_some());
     }
 
     #[test]
     fn a_message_is_forgotten_when_no_tag_is_free() {
         let mut inbound = Inbound::new(&[], u16::MAX, u32::MAX);
-        assert!((0..TAGS).all(|_| inbound.accept(AckHandle(1), &message()).is_some()));
-        assert_eq!((inbound.accept(AckHandle(2), &message()), inbound.waiting()), (None, TAGS));
+        assert!((0..TAGS).all(|_| inbound.accept(AckHandle(1), &message(), None).is_some()));
+        assert_eq!((inbound.accept(AckHandle(2), &message(), None), inbound.waiting()), (None, TAGS));
     }
 
     #[test]
     fn tags_in_use_are_skipped_when_the_numbers_wrap() {
         let mut inbound = Inbound::new(&[], 10, 1 << 20);
-        let first = inbound.accept(AckHandle(1), &message()).unwrap();
+        let first = inbound.accept(AckHandle(1), &message(), None).unwrap();
         for _ in 0..70_000 {
-            let tag = inbound.accept(AckHandle(2), &message()).unwrap();
+            let tag = inbound.accept(AckHandle(2), &message(), None).unwrap();
             assert!(tag != first && tag != ReplyTag(0));
             inbound.answered(tag, PublishOutcome::Accepted, Mono(0)).unwrap();
         }

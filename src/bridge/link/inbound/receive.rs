@@ -1,6 +1,7 @@
 //! From the central broker's PUBLISH through the `in` rules to the local broker, and back to its
 //! acknowledgement.
 
+use tidegate_model::api::{PublishRequest, ReplayKind};
 use tidegate_model::{LinkCommand, Message, MessageHead, Mono, Now, PublishOutcome, Qos, ReplyTag};
 
 use super::Inbound;
@@ -13,10 +14,11 @@ const LOST: &str = "messages from the central broker are lost: they found no roo
 
 impl Inbound {
     /// Maps a message from the central broker by the `in` rules, and publishes it locally. `via_id` names
-    /// this gateway in the path of a message, to detect loops.
+    /// this gateway in the path of a message, to detect loops. `replay` is `None` for a live message.
     pub(in crate::link) fn receive(
         &mut self,
         message: InMessage,
+        replay: Option<ReplayKind>,
         via_id: &str,
         outbox: &mut LinkOutbox,
         now: Now,
@@ -27,9 +29,15 @@ impl Inbound {
             self.due_acks.extend(message.ack_handle);
             return outbox.notice(Notice::NotLetIn { topic: message.topic });
         };
-        if path(&message.properties, via_id) == Path::Loop {
-            return self.drop_loop(message, outbox);
-        }
+        let replay = match (path(&message.properties, via_id), replay) {
+            (Path::Fresh, replay) => replay.filter(|_| rule.retain),
+            (Path::Loop, None) => return self.drop_loop(message, outbox),
+            (Path::Loop, Some(ReplayKind::Copy)) if self.takes_own_values && rule.retain => {
+                Some(ReplayKind::CopyOfOwn)
+            }
+            // No Local does not apply to retained values, so the gateway's own are no sign of a loop.
+            (Path::Loop, Some(_)) => return self.consume(message.ack_handle),
+        };
         let head = MessageHead {
             qos: message.qos.min(Qos::AtLeastOnce),
             retain: message.retain && rule.retain,
@@ -39,8 +47,11 @@ impl Inbound {
         };
         let local = Message::new(&topic, &message.payload, head);
         // A QoS 0 message needs no acknowledgement, so it is published untracked, with the tag 0.
-        match message.ack_handle.map_or(Some(ReplyTag(0)), |ack_handle| self.accept(ack_handle, &local)) {
-            Some(tag) => outbox.publish(tag, local),
+        match message
+            .ack_handle
+            .map_or(Some(ReplyTag(0)), |ack_handle| self.accept(ack_handle, &local, replay))
+        {
+            Some(tag) => publish(tag, local, replay, outbox),
             None if self.has_lost() => outbox.remark(LOST),
             None => {}
         }
@@ -105,8 +116,8 @@ impl Inbound {
         if !held.is_empty() {
             outbox.push_link(LinkCommand::ResendRejected);
         }
-        for (tag, message) in held {
-            outbox.publish(tag, message);
+        for (tag, message, replay) in held {
+            publish(tag, message, replay, outbox);
         }
     }
 
@@ -125,6 +136,16 @@ impl Inbound {
     pub(in crate::link) fn has_no_filter_left(&self, refused: usize) -> bool {
         let filters = self.rules.subscriptions().len();
         (1..=refused).contains(&filters) && self.rules.subscriptions().all(|(_, rule)| !rule.on_demand)
+    }
+}
+
+#[inline]
+fn publish(tag: ReplyTag, message: Message, replay: Option<ReplayKind>, outbox: &mut LinkOutbox) {
+    match replay {
+        Some(kind) => {
+            outbox.push_link(LinkCommand::Replay { request: PublishRequest { tag, message }, kind })
+        }
+        None => outbox.publish(tag, message),
     }
 }
 

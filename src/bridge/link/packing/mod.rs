@@ -327,6 +327,11 @@ impl Packer {
         window.into_iter().chain(rate).chain(after_timeout).fold(self.size.bytes_max(), usize::min)
     }
 
+    /// Whether the central broker unpacks the packs itself.
+    pub(super) fn is_direct(&self) -> bool {
+        self.is_direct == Some(true)
+    }
+
     pub(super) fn set_direct(&mut self, is_direct: bool) {
         self.is_direct = Some(is_direct);
     }

@@ -86,6 +86,7 @@ impl Rig {
         let Some(&number) = self.unacknowledged.range(self.next..).next() else { return };
         self.next = number + 1;
         let message = InMessage {
+            duplicate: false,
             ack_handle: Some(AckHandle(number)),
             qos: Qos::AtLeastOnce,
             retain: false,

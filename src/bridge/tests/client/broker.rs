@@ -172,7 +172,9 @@ impl State {
                 self.filters = filters;
                 self.send(ClientEvent::Subscribed { tag, outcomes });
             }
-            ClientCommand::Publish(request) => self.on_publish(request),
+            ClientCommand::Publish(request) | ClientCommand::Link(LinkCommand::Replay { request, .. }) => {
+                self.on_publish(request)
+            }
             ClientCommand::Link(LinkCommand::ResendRejected | LinkCommand::WatchAlarms) => {}
             ClientCommand::Link(LinkCommand::Window { messages }) => {
                 self.window = usize::from(messages);

@@ -114,8 +114,12 @@ async fn a_refused_filter_is_counted_and_the_way_up_stays_open() {
 #[tokio::test]
 async fn properties_retain_and_expiry_come_down_with_a_message() {
     let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(with_inbound(config(Protocol::V5, upstream.port())));
+    let mut config = with_inbound(config(Protocol::V5, upstream.port()));
+    config.inbound[0].retain = true;
+    let link = Running::start(config);
     let mut peer = upstream.login_subscribed(false).await;
+    // The ping that looks for the end of the replay.
+    peer.expect(12).await;
     let properties = b"\x01\x01\x02\0\0\x02\x58\x03\0\x01t\x08\0\x01r\x09\0\x01c\x26\0\x01k\0\x01v";
     peer.send(0x03, "down/x", 1, properties, b"p").await;
     peer.expect(4).await;
@@ -154,7 +158,7 @@ async fn a_message_that_has_crossed_this_gateway_is_acknowledged_and_dropped() {
 async fn messages_that_no_rule_lets_in_are_acknowledged_and_counted() {
     let upstream = Upstream::start(Protocol::V4).await;
     let mut open = with_inbound(config(Protocol::V4, upstream.port()));
-    open.inbound.push(Rule { filter: "wild/#".into(), ..Rule::default() });
+    open.inbound.push(Rule { filter: "wild/#".into(), retain: false, ..Rule::default() });
     let link = Running::start(open);
     let mut peer = upstream.login().await;
     peer.answer_subscribe(&[1, 1]).await;

@@ -141,6 +141,11 @@ async fn a_connack_that_never_comes_ends_the_attempt() {
         mute.expect(1).await;
         assert_eq!(mute.read().await, None, "the link gives up");
         assert!(link.status.snapshot().last_error.unwrap().contains("login within 400 ms"));
+        if protocol == Protocol::V5 {
+            let mut older = upstream.accept().await;
+            assert_eq!(older.expect(1).await.body[6], 4, "the broker has never accepted MQTT 5.0");
+            assert_eq!(older.read().await, None);
+        }
         let mut peer = upstream.login().await;
         peer.serve(3).await;
         link.broker.until_settled(3).await;

@@ -46,6 +46,6 @@ async fn a_test_of_the_bridge_does_not_repeat_a_password_that_the_central_broker
 #[tokio::test]
 async fn a_probe_from_the_standby_does_not_repeat_a_password_that_the_central_broker_quotes() {
     let prober = Prober::new(Arc::new(rejected().await), system_lookup(), Meter::default(), clock());
-    let (_, result) = Box::new(prober).start(ProbeDepth::Login).await;
+    let (_, result) = Box::new(prober).start(ProbeDepth::Login, &[]).await;
     assert_redacted(&result.unwrap_err().to_string());
 }

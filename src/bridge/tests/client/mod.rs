@@ -55,8 +55,10 @@ fn config(protocol: Protocol, port: u16) -> LinkConfig {
 }
 
 /// With a rule that brings `down/...` in as `in/...`.
+/// The rule keeps no RETAIN, so no packets of a replay come between those that a test expects.
 fn with_inbound(config: LinkConfig) -> LinkConfig {
-    let rule = Rule { local_prefix: "in/".into(), remote_prefix: "down/".into(), ..Rule::default() };
+    let rule =
+        Rule { local_prefix: "in/".into(), remote_prefix: "down/".into(), retain: false, ..Rule::default() };
     LinkConfig { inbound: vec![rule], ..config }
 }
 

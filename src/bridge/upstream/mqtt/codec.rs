@@ -26,6 +26,7 @@ use smallvec::SmallVec;
 use super::login_fallback::LoginMode;
 use super::packets::{ConnAck, Incoming, LoginRefused, SUCCESS};
 use crate::presence::OFFLINE;
+use tidegate_model::api::RetainHandling;
 use tidegate_model::link::{UNPACK_PROPERTY, VIA_PROPERTY};
 use tidegate_model::{Properties, Qos};
 
@@ -256,6 +257,7 @@ impl Codec {
                     ack_handle: ack_handle(p.pkid, p.qos as u8),
                     qos: Qos::from_bits(p.qos as u8).unwrap_or_default(),
                     retain: p.retain,
+                    duplicate: p.dup,
                     topic: p.topic,
                     payload: p.payload,
                     expiry_secs: None,
@@ -343,25 +345,30 @@ impl Codec {
     pub(crate) fn subscribe(
         &self,
         pkid: u16,
-        filters: &[(String, Qos)],
+        filters: &[(String, Qos, RetainHandling)],
         out: &mut BytesMut,
     ) -> Result<(), EncodeError> {
         let at_most_once = |qos: Qos| qos == Qos::AtMostOnce;
         match self.protocol {
             Protocol::V4 => {
                 let qos = |q| if at_most_once(q) { v4::QoS::AtMostOnce } else { v4::QoS::AtLeastOnce };
-                let filter = |(path, q): &(String, Qos)| v4::v4::SubscribeFilter::new(path.clone(), qos(*q));
+                let filter =
+                    |(path, q, _): &(String, Qos, _)| v4::v4::SubscribeFilter::new(path.clone(), qos(*q));
                 let packet = v4::v4::Subscribe { pkid, filters: filters.iter().map(filter).collect() };
                 packet.write(out).map(drop).map_err(refused_by_codec)
             }
             Protocol::V5 => {
                 let qos = |q| if at_most_once(q) { v5::QoS::AtMostOnce } else { v5::QoS::AtLeastOnce };
-                let filter = |(path, q): &(String, Qos)| v5::v5::Filter {
+                let filter = |(path, q, handling): &(String, Qos, RetainHandling)| v5::v5::Filter {
                     path: path.clone(),
                     qos: qos(*q),
                     nolocal: true,
                     preserve_retain: true,
-                    retain_forward_rule: v5::v5::RetainForwardRule::OnNewSubscribe,
+                    retain_forward_rule: match handling {
+                        RetainHandling::Send => v5::v5::RetainForwardRule::OnEverySubscribe,
+                        RetainHandling::SendIfNew => v5::v5::RetainForwardRule::OnNewSubscribe,
+                        RetainHandling::Skip => v5::v5::RetainForwardRule::Never,
+                    },
                 };
                 let filters = filters.iter().map(filter).collect();
                 let packet = v5::v5::Subscribe { pkid, filters, properties: None };
@@ -512,6 +519,7 @@ fn translate_in(publish: v5::v5::Publish) -> Result<InMessage, DecodeError> {
         ack_handle: ack_handle(publish.pkid, publish.qos as u8),
         qos: Qos::from_bits(publish.qos as u8).unwrap_or_default(),
         retain: publish.retain,
+        duplicate: publish.dup,
         topic,
         payload: publish.payload,
         expiry_secs: theirs.message_expiry_interval,

@@ -21,6 +21,9 @@ impl Conversation for Session {
     fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
         self.close();
         self.address = address;
+        if self.login_history.at(&self.config, address).session {
+            self.login_fallback.note_session(address);
+        }
         if self.is_single_login {
             self.login_fallback.return_to_accepted(address);
         }
@@ -48,6 +51,28 @@ impl Conversation for Session {
         self.is_single_login = is_single;
     }
 
+    fn login_history(&self) -> &[Box<str>] {
+        self.login_history.note()
+    }
+
+    fn recall_logins(&mut self, history: &[Box<str>]) {
+        self.login_history.recall(history);
+    }
+
+    fn keep_session(&mut self) {
+        self.login_fallback.keep_session();
+    }
+
+    fn abandon_login(&mut self) -> bool {
+        let is_unanswered = self.stage == Stage::Login && self.output.is_empty();
+        if !is_unanswered {
+            return false;
+        }
+        self.close();
+        !self.login_history.at(&self.config, self.address).mqtt5
+            && self.login_fallback.unanswered(self.address)
+    }
+
     fn close(&mut self) {
         self.stage = Stage::Closed;
         self.outcomes.clear();
@@ -55,6 +80,9 @@ impl Conversation for Session {
         self.request_deadline = None;
         self.deferral = Deferral::Off;
         self.presence_reporter.closed();
+        self.relogin_at = None;
+        self.replay.closed();
+        self.is_replay_reported = false;
     }
 
     fn take_output(&mut self, out: &mut BytesMut) {
@@ -75,7 +103,13 @@ impl Conversation for Session {
                 self.codec.publish(message, message.tag.map(packet_id), self.packet_bytes_max, out)?;
                 self.newest_tag = self.newest_tag.max(message.tag.map_or(0, |tag| tag.0));
             }
-            Order::Accept(ack_handle) => self.codec.accept(*ack_handle, out),
+            Order::Accept(ack_handle) => {
+                self.codec.accept(*ack_handle, out);
+                self.replay.acknowledged();
+                if self.replay.awaits_drain() {
+                    self.follow_replay(now);
+                }
+            }
             Order::Probe => {
                 self.keep_alive.pongs += 1;
                 self.codec.ping(out);
@@ -165,6 +199,11 @@ impl Conversation for Session {
         if !self.is_logged_in() {
             return;
         }
+        if self.relogin_at.take_if(|at| *at <= now).is_some() {
+            self.outcomes.push_back(Outcome::LoginOutdated);
+        }
+        self.replay.handle_timeout(now);
+        self.follow_replay(now);
         if let Some(sent) = self.keep_alive.ping_at {
             if sent.plus_millis(millis) <= now {
                 let why = format!("the central broker did not answer PINGREQ within {}", duration(millis));
@@ -197,8 +236,13 @@ impl Conversation for Session {
         let live = self.is_logged_in();
         let pong = self.keep_alive.ping_at.map(|at| at.plus_millis(self.config.ack_timeout_millis));
         let ping = live.then(|| pong.unwrap_or_else(|| self.ping_due()));
-        let others =
-            [self.request_deadline, self.presence_reporter.waits_until(), self.demand.next_deadline()];
+        let others = [
+            self.request_deadline,
+            self.presence_reporter.waits_until(),
+            self.demand.next_deadline(),
+            self.replay.next_deadline(),
+            self.relogin_at,
+        ];
         ping.into_iter().chain(others.into_iter().flatten()).min()
     }
 

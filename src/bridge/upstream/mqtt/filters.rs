@@ -156,6 +156,20 @@ impl Filters {
         self.all.iter().filter(|f| f.left_out_at.is_some()).map(|f| f.name.clone()).collect()
     }
 
+    /// Has each subscription renewed that `is_meant` accepts, postponed ones included.
+    pub(crate) fn renew(&mut self, mut is_meant: impl FnMut(&str) -> bool) {
+        for filter in self.all.iter_mut().filter(|filter| filter.is_subscribed || filter.is_deferred) {
+            if is_meant(&filter.name) {
+                filter.is_asked = false;
+            }
+        }
+    }
+
+    /// Whether the central broker is known to have this subscription.
+    pub(crate) fn is_subscribed(&self, name: &str) -> bool {
+        self.all.iter().any(|filter| filter.name == name && filter.is_subscribed)
+    }
+
     /// Whether any filter needs a SUBSCRIBE now.
     pub(crate) fn is_due(&self) -> bool {
         self.all.iter().any(Filter::is_due)

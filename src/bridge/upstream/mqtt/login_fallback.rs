@@ -5,9 +5,11 @@
 //! is trusted at once. Silence is not, because a broker that is starting, or its load balancer, is silent
 //! too. So a fallback that works after a silent refusal is kept only if the configured mode is refused again.
 //!
-//! A clean session deletes what the central broker holds for this client, so it is tried last: at once only
-//! after an explicit refusal by a broker that has never accepted a session, see
-//! [`SessionRejections::may_start_clean`]. A bridge that only drains such a session never tries it.
+//! A few old brokers leave such a CONNECT unanswered. So does a bad uplink, which is why a connection with
+//! that fallback is replaced from time to time, see [`LoginFallback::relogin_at`].
+//!
+//! A clean session deletes what the central broker holds for this client. So it is tried last, and never at a
+//! broker that has accepted a persistent session, or by a bridge that only drains one.
 //!
 //! A fallback is kept for [`RETRY_MILLIS`]. The first login after that tries the configured mode again.
 //!
@@ -27,6 +29,9 @@ const SILENCE_MILLIS: u64 = 60_000;
 /// The fewest failed logins in a row before the bridge concludes from their duration that the central broker
 /// rejects persistent sessions.
 const FAILED_LOGINS_MIN: u32 = 5;
+/// How often the time doubles for which a connection stays with MQTT 3.1.1 after unanswered logins: from
+/// [`RETRY_MILLIS`] to 32 hours. Each try costs two login timeouts at a broker that really is old.
+const RELOGIN_DOUBLINGS_MAX: u8 = 5;
 /// The bridge stops publishing its online state and health once this many connections in a row have ended at
 /// those messages.
 const CLOSES_MAX: u8 = 2;
@@ -92,17 +97,16 @@ impl SessionRejections {
     }
 
     /// Whether the bridge may try a clean session after a login was rejected as `how` says. That deletes its
-    /// session at the central broker, so the more likely one exists, the longer the rejections must have
-    /// lasted.
+    /// session at the central broker.
     fn may_start_clean(&self, how: Refusal, now: Mono) -> bool {
-        let lasts = |millis| self.count >= FAILED_LOGINS_MIN && now.millis_since(self.since) >= millis;
+        let is_lasting = self.count >= FAILED_LOGINS_MIN && now.millis_since(self.since) >= SILENCE_MILLIS;
         match self.stored {
             StoredSession::Nothing => true,
             // A broker that is starting, or its load balancer, closes logins silently for a while.
-            StoredSession::Perhaps => how != Refusal::Silent || lasts(SILENCE_MILLIS),
+            StoredSession::Perhaps => how != Refusal::Silent || is_lasting,
             // This broker does keep sessions, so it is probably offline or rejects everybody for now. The
             // commands that wait there must survive that.
-            StoredSession::Surely => lasts(RETRY_MILLIS),
+            StoredSession::Surely => false,
         }
     }
 }
@@ -118,6 +122,10 @@ struct AddressState {
     /// Whether the bridge has given up a CONNECT option after a rejection that may have had another cause: a
     /// silent close, or "not authorized" for a login with a will.
     was_ambiguous: bool,
+    /// Whether MQTT 5.0 was given up only because its login timed out.
+    was_unanswered: bool,
+    /// How often the bridge has settled for MQTT 3.1.1 for that reason.
+    guesses: u8,
     /// Reduced CONNECT options that have worked after an unexplained rejection. Set while the configured
     /// options are tried once more.
     fallback: Option<LoginMode>,
@@ -138,6 +146,8 @@ impl AddressState {
             is_proven: false,
             accepted: None,
             was_ambiguous: false,
+            was_unanswered: false,
+            guesses: 0,
             fallback: None,
             since,
             rejections,
@@ -151,7 +161,7 @@ impl AddressState {
 #[derive(Clone, Debug)]
 pub(crate) struct LoginFallback {
     wanted: LoginMode,
-    /// Whether a clean session is ruled out, because the link exists only to drain the stored session.
+    /// Whether a clean session is ruled out, whatever is known of the central broker.
     needs_session: bool,
     /// Whether the gateway's online state and health are published at standby brokers too.
     has_presence_at_standbys: bool,
@@ -165,9 +175,18 @@ impl LoginFallback {
         Self { wanted, needs_session: false, has_presence_at_standbys: true, known }
     }
 
-    /// Rules out a clean session, for a link that exists only to drain the stored session.
+    /// Rules out a clean session at every address.
     pub(crate) fn keep_session(&mut self) {
         self.needs_session = true;
+    }
+
+    /// Records that the central broker at `address` has accepted a persistent session at some time.
+    pub(crate) fn note_session(&mut self, address: usize) {
+        let known = &mut self.known[address];
+        known.rejections.stored = StoredSession::Surely;
+        for login_mode in [&mut known.login_mode].into_iter().chain(&mut known.accepted) {
+            login_mode.keeps_session = true;
+        }
     }
 
     /// Stops publishing the gateway's online state and health at standby brokers. For standbys that are other
@@ -209,6 +228,7 @@ impl LoginFallback {
             known.login_mode = wanted;
             known.is_proven = false;
         }
+        known.was_unanswered &= known.login_mode.protocol == Protocol::V4;
         known.login_mode
     }
 
@@ -232,6 +252,7 @@ impl LoginFallback {
         }
         if !known.is_proven {
             known.since = now;
+            known.guesses = known.guesses.saturating_add(known.was_unanswered.into());
         }
         known.is_proven = true;
         known.accepted = Some(known.login_mode);
@@ -295,6 +316,35 @@ impl LoginFallback {
             known.fallback = None;
         }
         next.is_some()
+    }
+
+    /// Records a login that has timed out at a central broker that has never accepted MQTT 5.0. Returns whether
+    /// the next one tries MQTT 3.1.1.
+    pub(crate) fn unanswered(&mut self, address: usize) -> bool {
+        let wanted = self.wanted(address);
+        let known = &mut self.known[address];
+        if known.login_mode.protocol == Protocol::V5 {
+            known.login_mode =
+                LoginMode { protocol: Protocol::V4, ..known.fallback.unwrap_or(known.login_mode) };
+            known.was_ambiguous = true;
+            known.was_unanswered = true;
+            return true;
+        }
+        if known.was_unanswered && !known.is_proven {
+            // Neither version gets an answer, so the uplink is at fault.
+            known.login_mode = wanted;
+            known.was_ambiguous = false;
+            known.fallback = None;
+        }
+        false
+    }
+
+    /// When to replace the connection that `address` has just accepted, because it has MQTT 3.1.1 only for want
+    /// of an answer.
+    pub(crate) fn relogin_at(&self, address: usize) -> Option<Mono> {
+        let known = &self.known[address];
+        let doublings = known.guesses.saturating_sub(1).min(RELOGIN_DOUBLINGS_MAX);
+        known.was_unanswered.then(|| known.since.plus_millis(RETRY_MILLIS << doublings))
     }
 
     /// Makes the next login at `address` use the CONNECT options most recently accepted there, if any.
@@ -428,13 +478,8 @@ mod tests {
         let keeps = |tried: &[LoginMode]| tried.iter().all(|login_mode| login_mode.keeps_session);
         let mut login_fallback = LoginFallback::new(OLD, 1);
         assert!(login_fallback.accepted(0, Mono(0)));
-        assert!(keeps(&silences(&mut login_fallback, RETRY_MILLIS / 1000 - 1)));
-        assert!(!login_fallback.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS - 1)));
-        assert!(login_fallback.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS)));
-        assert!(
-            login_fallback.accepted(0, Mono(0).plus_millis(RETRY_MILLIS)),
-            "a rule of the upstream has changed"
-        );
+        assert!(keeps(&silences(&mut login_fallback, 2 * RETRY_MILLIS / 1000)));
+        assert!(!login_fallback.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(3 * RETRY_MILLIS)));
 
         let mut last = LoginFallback::new(OLD, 1);
         last.keep_session();

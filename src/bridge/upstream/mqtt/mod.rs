@@ -8,8 +8,10 @@
 //! | `packets` | decoded packets, independent of the codec; the meaning of reason codes |
 //! | `codec` | encoding and decoding |
 //! | `login_fallback` | which version and which kind of session the central broker accepts |
+//! | `login_history` | which of them it has ever accepted |
 //! | `demand` | which filters are wanted |
 //! | `subscriptions` | when SUBSCRIBE and UNSUBSCRIBE are sent, and what their answers mean |
+//! | `replay` | when retained values are asked for, and which messages are their copies |
 //! | `expiry` | how long the session lasts at the primary and at a standby, and its end |
 //! | `filters` | SUBSCRIBE in batches, and filters that end the connection |
 //! | `presence` | the gateway's state and health, published before messages flow |
@@ -24,9 +26,11 @@ mod demand;
 mod expiry;
 mod filters;
 mod login_fallback;
+mod login_history;
 mod packets;
 mod presence;
 mod remarks;
+mod replay;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
@@ -49,7 +53,9 @@ use crate::upstream::Conversation;
 use demand::Demand;
 use filters::Filters;
 use login_fallback::{LoginFallback, LoginMode, RETRY_MILLIS, Refusal};
+use login_history::{Accepted, LoginHistory};
 use packets::{ConnAck, Incoming, LoginRefused, disconnection, reason_text, refusal};
+use replay::Replay;
 use subscriptions::Deferral;
 
 /// The highest packet identifier of a forwarded message. Higher ones are for subscriptions and for the
@@ -85,6 +91,14 @@ pub struct Session {
     codec: Codec,
     login_fallback: LoginFallback,
     login_mode: LoginMode,
+    login_history: LoginHistory,
+    /// When this connection is to be replaced, to try MQTT 5.0 again.
+    relogin_at: Option<Mono>,
+    /// Whether this connection has resumed a session.
+    is_resumed: bool,
+    replay: Replay,
+    /// Whether the bridge was last told that a replay runs.
+    is_replay_reported: bool,
     /// Whether a rejected login is not retried with fewer options, such as without a will. Set while the
     /// central broker keeps rejecting the bridge.
     is_single_login: bool,
@@ -179,6 +193,11 @@ impl Session {
             codec: Codec::new(&config, config.protocol),
             login_fallback,
             login_mode: wanted,
+            login_history: LoginHistory::default(),
+            relogin_at: None,
+            is_resumed: false,
+            replay: Replay::new(&config),
+            is_replay_reported: false,
             is_single_login: false,
             asked_keep_alive_secs: config.keep_alive_secs,
             shortened_keep_alives: BTreeMap::new(),
@@ -225,8 +244,11 @@ impl Session {
                 self.end(Cause::ProtocolError, "the central broker answered CONNECT twice".to_owned())
             }
             (_, Incoming::PubAck { id, reason }) => self.on_puback(id, reason),
-            (_, Incoming::Publish(message)) => self.on_message(message),
+            (_, Incoming::Publish(message)) => self.on_message(message, now),
             (_, Incoming::Unfit { ack_handle, topic, why }) => {
+                if ack_handle.is_some() {
+                    self.replay.received();
+                }
                 self.outcomes.push_back(Outcome::Unfit { ack_handle, topic, why });
             }
             (_, Incoming::PubRel { id }) => self.codec.complete(id, &mut self.output),
@@ -235,7 +257,7 @@ impl Session {
             }
             (_, Incoming::UnsubAck { id }) if Some(id) == pending_request_id => self.send_next_request(now),
             (_, Incoming::Disconnect { reason }) => self.on_disconnect(reason, now),
-            (_, Incoming::Pong) => self.on_pong(),
+            (_, Incoming::Pong) => self.on_pong(now),
             (_, Incoming::SubAck { .. } | Incoming::UnsubAck { .. } | Incoming::Stray) => {
                 self.outcomes.push_back(Outcome::Stray)
             }
@@ -257,10 +279,21 @@ impl Session {
         self.end(cause, why);
     }
 
-    fn on_message(&mut self, message: InMessage) {
+    fn on_message(&mut self, message: InMessage, now: Mono) {
+        if message.ack_handle.is_some() {
+            self.replay.received();
+        }
+        let kind = if message.retain { self.replay.classify(&message, now) } else { None };
+        if message.duplicate {
+            self.follow_replay(now);
+        }
         // MQTT 3.1.1 has no No Local, so most brokers send the bridge's own messages back to it.
         let is_echo = self.login_mode.protocol == Protocol::V4 && self.overlap.is_echo(&message.topic);
-        self.outcomes.push_back(if is_echo { Outcome::Echo(message) } else { Outcome::Message(message) });
+        self.outcomes.push_back(match kind {
+            _ if is_echo => Outcome::Echo(message),
+            Some(kind) => Outcome::Replayed(message, kind),
+            None => Outcome::Message(message),
+        });
     }
 
     /// Handles the answer to CONNECT. Ends the connection if the login is rejected or unusable. Otherwise
@@ -278,6 +311,11 @@ impl Session {
         let follows_abandoned_login =
             self.abandoned_login_address.take_if(|at| *at == self.address).is_some();
         let is_resumed = ack.session_present && !follows_abandoned_login;
+        let accepted = Accepted {
+            session: self.login_mode.keeps_session && self.login_config().session_expiry_secs > 0,
+            mqtt5: self.login_mode.protocol == Protocol::V5,
+        };
+        self.login_history.record(&self.config, self.address, accepted);
         if !self.login_fallback.accepted(self.address, now) {
             self.abandoned_login_address = (!is_resumed).then_some(self.address);
             let why = format!(
@@ -286,6 +324,7 @@ impl Session {
             );
             return self.end(Cause::OtherLogin, why);
         }
+        self.relogin_at = self.login_fallback.relogin_at(self.address);
         // A server keep-alive of 0 switches off the server's check, not ours.
         let server_secs = ack.keep_alive_secs.filter(|secs| *secs > 0).unwrap_or(u16::MAX);
         self.keep_alive.keep_alive_millis = u64::from(server_secs.min(self.asked_keep_alive_secs)) * 1000;
@@ -405,7 +444,10 @@ impl Session {
         }
     }
 
-    fn on_pong(&mut self) {
+    fn on_pong(&mut self, now: Mono) {
+        if self.replay.take_pong(now) {
+            return self.follow_replay(now);
+        }
         self.keep_alive.pongs = self.keep_alive.pongs.saturating_sub(1);
         // Only the answer to the latest ping shows that the central broker has read all that came before.
         if self.keep_alive.pongs == 0 {

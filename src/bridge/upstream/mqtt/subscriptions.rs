@@ -7,12 +7,15 @@
 //! 2. Each answer, or its timeout, leads to [`Session::send_next_request`].
 //! 3. When no SUBSCRIBE is left, the presence is published, and then messages flow.
 //! 4. When the wanted filters change later, [`Session::update_filters`] sends requests beside the messages.
+//! 5. So does [`Session::follow_replay`], to ask for retained values.
 
-use tidegate_model::Mono;
+use tidegate_model::api::RetainHandling;
+use tidegate_model::{Mono, Qos};
 
 use super::filters::Request;
 use super::{MESSAGE_IDS, Session, Stage};
 use crate::config::Protocol;
+use crate::config::standbys::Standbys;
 use crate::orders::{Cause, Outcome, SessionTerms};
 
 /// The number of packet identifiers above [`MESSAGE_IDS`] that SUBSCRIBE and UNSUBSCRIBE use in turn.
@@ -55,6 +58,11 @@ impl Session {
         for filter in left_out {
             self.outcomes.push_back(Outcome::FilterRefused { filter, why: CLOSES_CONNECTION.to_owned() });
         }
+        // A standby or a shard may retain an older value than the one that has come from another broker.
+        let is_at_primary = self.address == 0 || self.config.standbys == Standbys::Cluster;
+        let may_ask = is_at_primary && self.config.upstream.is_none();
+        self.replay.connected(self.login_mode.protocol, is_resumed, may_ask, now);
+        self.is_resumed = is_resumed;
         self.stage = Stage::Subscribing;
         self.send_next_request(now);
     }
@@ -63,13 +71,18 @@ impl Session {
     /// SUBACK has to be waited for.
     pub(super) fn send_next_request(&mut self, now: Mono) {
         self.may_filters_differ = true;
+        self.replay.answered(now);
         let Some(request) = self.next_request() else {
             return self.on_requests_done(now);
         };
         self.subscribe_id = self.subscribe_id % REQUEST_IDS + 1;
         let id = MESSAGE_IDS as u16 + self.subscribe_id;
         let written = match &request {
-            Request::Subscribe(filters) => self.codec.subscribe(id, filters, &mut self.output),
+            Request::Subscribe(filters) => {
+                let filters = self.with_retain_handling(filters, now);
+                self.report_replay();
+                self.codec.subscribe(id, &filters, &mut self.output)
+            }
             Request::Unsubscribe(filters) => self.codec.unsubscribe(id, filters, &mut self.output),
         };
         if let Err(why) = written {
@@ -80,6 +93,45 @@ impl Session {
         let is_only_unsubscribing = matches!(request, Request::Unsubscribe(_)) && !self.filters.is_due();
         if self.is_unresponsive || is_only_unsubscribing {
             self.end_subscribing(now);
+        }
+    }
+
+    /// Adds to each filter of a SUBSCRIBE whether it asks for retained values.
+    fn with_retain_handling(
+        &mut self,
+        filters: &[(String, Qos)],
+        now: Mono,
+    ) -> Vec<(String, Qos, RetainHandling)> {
+        // A resumed session may have subscriptions that this run does not know of.
+        let are_all_known = !self.is_resumed || self.stage != Stage::Subscribing;
+        let mut asked = Vec::new();
+        for (name, qos) in filters {
+            let is_new = are_all_known && !self.filters.is_subscribed(name);
+            asked.push((name.clone(), *qos, self.replay.subscribing(name, is_new, now)));
+        }
+        asked
+    }
+
+    /// Sends the SUBSCRIBE or the ping that the replay of retained values needs next, if any.
+    #[inline(never)]
+    pub(super) fn follow_replay(&mut self, now: Mono) {
+        self.report_replay();
+        if self.request_deadline.is_some() {
+            return;
+        }
+        if self.replay.take_request() {
+            self.filters.renew(|name| self.replay.ask_for(name));
+            self.send_next_request(now);
+        } else if self.replay.take_ping(self.keep_alive.pongs) {
+            self.codec.ping(&mut self.output);
+        }
+    }
+
+    /// Tells the bridge if a replay has started or ended.
+    fn report_replay(&mut self) {
+        let is_running = self.replay.is_running();
+        if std::mem::replace(&mut self.is_replay_reported, is_running) != is_running {
+            self.outcomes.push_back(if is_running { Outcome::ReplayStarted } else { Outcome::ReplayEnded });
         }
     }
 
@@ -170,6 +222,7 @@ impl Session {
             self.earlier_run_filters.clear();
         }
         self.end_subscribing(now);
+        self.follow_replay(now);
     }
 
     /// Moves a new connection on from subscribing to publishing the gateway's online state.

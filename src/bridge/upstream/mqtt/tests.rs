@@ -14,7 +14,7 @@ const BEGUN: Outcome =
     Outcome::Welcome(Terms { window: None, no_retain: false, unpacks: false, memory: SessionPresence::New });
 
 fn config(inbound: usize) -> LinkConfig {
-    let rule = |n| Rule { filter: format!("down/{n}"), ..Rule::default() };
+    let rule = |n| Rule { filter: format!("down/{n}"), retain: false, ..Rule::default() };
     LinkConfig {
         name: "l".into(),
         client_id: "id".into(),
@@ -137,7 +137,7 @@ fn an_old_broker_is_spoken_to_in_its_version_and_that_is_said() {
 #[test]
 fn an_old_broker_gets_every_filter_and_only_its_echoes_of_a_narrower_out_rule_are_told_apart() {
     let mut overlapping = config(0);
-    overlapping.inbound.push(Rule { filter: "#".into(), ..Rule::default() });
+    overlapping.inbound.push(Rule { filter: "#".into(), retain: false, ..Rule::default() });
     let mut session = Session::new(overlapping);
     open(&mut session, 0);
     receive(&mut session, &[0x20, 2, 0, 1], 0);
@@ -223,7 +223,7 @@ fn an_upstream_that_speaks_before_connack_or_takes_only_qos_0_is_left() {
 #[test]
 fn filters_on_demand_come_and_go_while_messages_flow() {
     let mut config = config(1);
-    config.inbound[0] = Rule { filter: "down/#".into(), on_demand: true, ..Rule::default() };
+    config.inbound[0] = Rule { filter: "down/#".into(), on_demand: true, retain: false, ..Rule::default() };
     let mut session = Session::new(config);
     let want = |session: &mut Session, names: &[&str], now| {
         session.want(&[Some(names.iter().map(|name| (*name).into()).collect())], Mono(now));
@@ -282,4 +282,40 @@ fn a_puback_tells_whether_the_message_had_subscribers() {
     receive(&mut session, &[0x20, 3, 0, 0, 0], 0);
     let outcomes = receive(&mut session, &[0x40, 3, 0, 1, 0x10, 0x40, 3, 0, 1, 0], 0);
     assert_eq!(outcomes, [Outcome::Unrouted(Tag(0)), Outcome::Acknowledged(Tag(0))]);
+}
+
+#[test]
+fn a_resumed_session_asks_for_retained_values_and_pings_until_they_have_arrived() {
+    let mut config = config(1);
+    config.inbound[0].retain = true;
+    let mut session = Session::new(config);
+    open(&mut session, 0);
+    receive(&mut session, &[0x20, 3, 1, 0, 0], 0);
+    for (options, outcomes) in [(0x2d, &[Outcome::Ready, Outcome::ReplayStarted][..]), (0x0d, &[])] {
+        let [(0x82, body)] = &written(&mut session)[..] else { panic!("no SUBSCRIBE") };
+        assert_eq!(body.last(), Some(&options));
+        assert_eq!(receive(&mut session, &[0x90, 4, body[0], body[1], 0, 1], 0), outcomes);
+    }
+    for outcomes in [&[][..], &[Outcome::ReplayEnded]] {
+        assert_eq!(written(&mut session), [(0xc0, vec![])]);
+        assert_eq!(receive(&mut session, &[0xd0, 0], 0), outcomes);
+    }
+    assert!(written(&mut session).is_empty());
+}
+
+#[test]
+fn an_accepted_session_rules_out_a_clean_one_only_for_that_broker_and_client_id() {
+    let mut earlier = Session::new(config(1));
+    open(&mut earlier, 0);
+    receive(&mut earlier, &[0x20, 3, 0, 0, 0], 0);
+    let renamed = LinkConfig { client_id: "other".into(), ..config(1) };
+    let mut moved = config(1);
+    moved.addresses[0].port += 1;
+    for (config, is_clean) in [(config(1), false), (renamed, true), (moved, true)] {
+        let mut session = Session::new(config);
+        session.recall_logins(earlier.login_history());
+        open(&mut session, 0);
+        receive(&mut session, &[0x20, 3, 0, 0x87, 0], 0);
+        assert_eq!(open(&mut session, 0), (5, is_clean));
+    }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
+use tidegate_model::api::ReplayScope;
 use tidegate_model::link::placement::fnv;
 use tidegate_model::link::retained::RetainedRule;
 use tidegate_model::link::sharding::BrokerList;
@@ -65,6 +66,8 @@ pub(super) struct Link {
     /// The standby that the link was connected to last. `None` if that was the primary.
     pub(super) standby: Option<Target>,
     pub(super) connection: Option<Connection>,
+    /// Set while copies of the central broker's retained values may arrive.
+    pub(super) replay: Option<ReplayScope>,
 }
 
 /// What a link knows about one central broker, to decide when that broker needs all retained values again.
@@ -100,6 +103,9 @@ pub(super) struct Sweep {
     /// Hashes of the topics that need no resend, because the central broker has confirmed their retained
     /// values in the meantime.
     confirmed: BTreeSet<u64>,
+    /// Set if only a lost session has caused the resend. The central broker has had each value then, so any
+    /// other value that it retains is newer.
+    is_repeat: bool,
 }
 
 impl Sweep {
@@ -107,6 +113,12 @@ impl Sweep {
         if self.confirmed.len() < SWEEP_SKIPS_MAX {
             self.confirmed.insert(fnv(topic.as_bytes()));
         }
+    }
+
+    /// Whether the resend has yet to reach the topic, whose value the central broker may never have had.
+    pub(super) fn owes(&self, topic: &str) -> bool {
+        let is_ahead = self.after.as_deref().is_none_or(|after| topic.split('/').gt(after.split('/')));
+        !self.is_repeat && is_ahead && !self.is_confirmed(topic)
     }
 
     pub(super) fn is_confirmed(&self, topic: &str) -> bool {
@@ -174,7 +186,8 @@ impl Target {
                 return Some(SWEEP_PAUSE_MILLIS - passed);
             }
         }
-        self.sweep = Some(Sweep::default());
+        let is_repeat = self.sweep.as_ref().is_none_or(|sweep| sweep.is_repeat);
+        self.sweep = Some(Sweep { is_repeat, ..Sweep::default() });
         self.is_deferred = false;
         self.swept_at = Some(now);
         self.sweep_due = None;
@@ -184,7 +197,15 @@ impl Target {
 
 impl Link {
     pub(super) fn new(client_id: Box<str>, primary: Target) -> Self {
-        Self { client_id, is_over: false, pack_within_millis: None, primary, standby: None, connection: None }
+        Self {
+            client_id,
+            is_over: false,
+            pack_within_millis: None,
+            primary,
+            standby: None,
+            connection: None,
+            replay: None,
+        }
     }
 
     /// Records that the resend of all retained values has got as far as `topic`.

@@ -15,6 +15,7 @@
 //! 5. No change leaves that a crash could take without a trace (`write_ahead`).
 //! 6. After `pack` is turned off, all is resent once the unpacker has sent what it had (`unpacker`).
 //! 7. An unpacker that was restored resends none of its gateways' values (`restored`).
+//! 8. The values that a central broker sends after a SUBSCRIBE replace none that it may lack (`replay`).
 //!
 //! [`RetainedSync`] is told of changes and of the links' reports, and asked for the values to resend. It
 //! writes its rows to the journal and changes nothing else.
@@ -30,6 +31,7 @@
 mod bridge;
 mod gaps;
 mod prepare;
+mod replay;
 mod reports;
 mod resend;
 mod restored;

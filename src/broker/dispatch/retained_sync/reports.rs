@@ -1,8 +1,8 @@
 //! What the reports of a link mean for its gaps.
 //!
-//! Bound: [`SENT_MAX`] unconfirmed messages for each link.
+//! Bound: [`SENT_MAX`] unconfirmed messages for each link, and as many that are confirmed during a replay.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tidegate_model::api::RetainedReport;
@@ -30,6 +30,8 @@ pub(super) struct Connection {
     sent: VecDeque<Option<Sent>>,
     /// The number of unconfirmed messages that are older than those in `sent`.
     forgotten: u64,
+    /// Confirmed messages whose gaps stay open until the replay ends: their serial numbers, by topic.
+    confirmed_in_replay: BTreeMap<Arc<str>, u64>,
     pub(super) schedule: Schedule,
 }
 
@@ -56,6 +58,7 @@ impl RetainedSync {
         let now = cx.now.wall;
         match report {
             RetainedReport::LoginStarted { standby } => {
+                bridge.links[link].replay = None;
                 // Without a value there is nothing to lose, and a login costs no write.
                 if cx.values.iter_after(None).any(|value| bridge.syncs(value.topic())) {
                     bridge.change_target(link, standby, cx.journal, |target| target.start_login(now));
@@ -89,6 +92,8 @@ impl RetainedSync {
                 }
             }
             RetainedReport::PacksEnded => bridge.resend_after_unpacker(link, cx),
+            RetainedReport::ReplayStarted(scope) => bridge.links[link].replay = Some(scope),
+            RetainedReport::ReplayEnded => bridge.on_replay_ended(link, cx),
             RetainedReport::Down => bridge.on_down(link, cx),
         }
     }
@@ -149,6 +154,7 @@ impl Bridge {
             conn,
             sent: VecDeque::new(),
             forgotten: 0,
+            confirmed_in_replay: BTreeMap::new(),
             schedule: Schedule::default(),
         });
         if self.save(cx.journal) {
@@ -234,12 +240,37 @@ impl Bridge {
         if let Some(sweep) = &mut self.links[link].target_mut().sweep {
             sweep.confirm(&sent.topic);
         }
-        self.close(central, &sent.topic, cx.journal);
+        if self.links[link].expects_copy(&sent.topic)
+            && let Some(connection) = &mut self.links[link].connection
+            && let Some(serial) = sent.serial
+            && connection.confirmed_in_replay.len() < SENT_MAX
+        {
+            connection.confirmed_in_replay.insert(Arc::clone(&sent.topic), serial);
+        } else {
+            self.close(central, &sent.topic, cx.journal);
+        }
+    }
+
+    /// Closes the gaps that only the replay has kept open.
+    fn on_replay_ended(&mut self, link: usize, cx: &mut Context<'_>) {
+        let central = self.central(link);
+        self.links[link].replay = None;
+        let Some(connection) = &mut self.links[link].connection else { return };
+        for (topic, serial) in std::mem::take(&mut connection.confirmed_in_replay) {
+            if self.gaps.get(central, &topic).is_some_and(|gap| gap.in_flight == Some(serial)) {
+                self.close(central, &topic, cx.journal);
+                cx.journal.split_point();
+            }
+        }
     }
 
     /// Ends the link's connection, and counts its unconfirmed messages as lost.
     pub(super) fn on_down(&mut self, link: usize, cx: &mut Context<'_>) {
         let Some(ended) = self.links[link].connection.take() else { return };
+        // The session may bring the rest of the replay on the next connection.
+        for (topic, serial) in ended.confirmed_in_replay {
+            self.count_as_lost(link, Some(Sent { topic, serial: Some(serial) }), cx);
+        }
         for sent in ended.sent {
             self.count_as_lost(link, sent, cx);
         }

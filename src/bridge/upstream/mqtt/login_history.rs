@@ -1,0 +1,69 @@
+//! What each central broker has ever accepted in a login. It is stored, so that a restart tries no fallback
+//! that the broker does not need. Sans-IO.
+//!
+//! The note has one text for each fact: a hash of broker and client ID, then `session` or `5.0`. Bound:
+//! [`FACTS_MAX`]; the oldest go first.
+
+use tidegate_model::link::placement::fnv;
+
+use crate::config::{ADDRESSES_MAX, LinkConfig};
+
+/// Enough for a full list of addresses, and for the list before it.
+const FACTS_MAX: usize = 4 * ADDRESSES_MAX;
+
+/// What one central broker has accepted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Accepted {
+    /// A persistent session, in which commands may wait.
+    pub session: bool,
+    /// MQTT 5.0.
+    pub mqtt5: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LoginHistory {
+    facts: Vec<Box<str>>,
+}
+
+impl LoginHistory {
+    pub(super) fn note(&self) -> &[Box<str>] {
+        &self.facts
+    }
+
+    /// Adds the facts of a stored note.
+    pub(super) fn recall(&mut self, note: &[Box<str>]) {
+        for fact in note {
+            self.add(fact.clone());
+        }
+    }
+
+    pub(super) fn at(&self, config: &LinkConfig, address: usize) -> Accepted {
+        let [session, mqtt5] = facts_of(config, address).map(|fact| self.facts.contains(&fact));
+        Accepted { session, mqtt5 }
+    }
+
+    pub(super) fn record(&mut self, config: &LinkConfig, address: usize, accepted: Accepted) {
+        let [session, mqtt5] = facts_of(config, address);
+        if accepted.session {
+            self.add(session);
+        }
+        if accepted.mqtt5 {
+            self.add(mqtt5);
+        }
+    }
+
+    fn add(&mut self, fact: Box<str>) {
+        if self.facts.contains(&fact) {
+            return;
+        }
+        if self.facts.len() == FACTS_MAX {
+            self.facts.remove(0);
+        }
+        self.facts.push(fact);
+    }
+}
+
+fn facts_of(config: &LinkConfig, address: usize) -> [Box<str>; 2] {
+    let hash = config.broker_id(address) ^ fnv(config.client_id.as_bytes());
+    ["session", "5.0"].map(|what| format!("{hash:x} {what}").into())
+}

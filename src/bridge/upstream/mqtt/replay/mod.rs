@@ -1,0 +1,256 @@
+//! Asks the central broker for its retained values, and tells them from live messages. Sans-IO.
+//!
+//! A broker answers a SUBSCRIBE with a *copy* of each retained value. These copies are a *replay*. A resumed
+//! session needs one too: it has queued no change of QoS 0, and the gateway may have lost its store.
+//!
+//! 1. A resumed session first delivers its queue. Otherwise a copy of QoS 0 could overtake an older command.
+//! 2. The bridge subscribes again, and asks for the copies. A new subscription brings them by itself.
+//! 3. With Retain As Published a copy looks like a live message. So after the SUBACK, the first message with
+//!    RETAIN on each topic counts as the copy.
+//! 4. The replay ends when the session's queue is empty again (`drain`).
+//!
+//! The local broker decides which copies to skip. Bounds: [`COPIES_MAX`] hashes and [`FILTERS_MAX`] filters.
+//! What exceeds them is in doubt, and is delivered.
+
+mod drain;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidegate_model::api::{ReplayKind, RetainHandling};
+use tidegate_model::link::placement::fnv;
+use tidegate_model::{Mono, Qos, topic};
+
+use crate::config::{LinkConfig, Protocol, RULES_MAX};
+use crate::orders::InMessage;
+use drain::Drain;
+
+/// With packs or a budget: the least time between two requests in a resumed session.
+const METERED_PAUSE_MILLIS: u64 = 3_600_000;
+/// The most copies that one replay recognizes.
+const COPIES_MAX: usize = 65_536;
+/// The most filters whose copies one replay recognizes.
+const FILTERS_MAX: usize = 2 * RULES_MAX;
+
+/// The replays of one link, over all its connections.
+#[derive(Debug)]
+pub(super) struct Replay {
+    /// The remote filters of the `in` rules whose values the gateway retains.
+    rule_filters: Vec<String>,
+    pause_millis: u64,
+    /// The earliest time for the next request.
+    paused_until: Mono,
+    connection: Connection,
+}
+
+#[derive(Debug, Default)]
+struct Connection {
+    protocol: Protocol,
+    request: Request,
+    /// The filters whose next SUBSCRIBE asks for copies.
+    wanted: BTreeSet<String>,
+    /// Whether one more request is allowed, to correct a copy that may have been overtaken.
+    may_repeat: bool,
+    running: Option<Running>,
+    drain: Drain,
+}
+
+/// When the bridge asks for the copies of existing subscriptions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Request {
+    #[default]
+    Never,
+    AfterPause,
+    AfterDrain,
+    Now,
+}
+
+/// A replay whose copies may still arrive.
+#[derive(Debug, Default)]
+struct Running {
+    /// The filters that await their SUBACK.
+    unanswered: Vec<String>,
+    answered: BTreeSet<String>,
+    /// The QoS of each copy so far, by a hash of filter and topic. Each matching filter brings a copy.
+    copies: BTreeMap<u64, Qos>,
+    /// Whether any message may be a copy: a bound is reached, or an earlier connection's replay was cut off.
+    is_in_doubt: bool,
+}
+
+impl Replay {
+    pub(super) fn new(config: &LinkConfig) -> Self {
+        let is_metered = config.pack.is_some() || config.budget.is_some();
+        let filters = config.replayed_rules().map(|rule| format!("{}{}", rule.remote_prefix, rule.filter));
+        Self {
+            rule_filters: filters.collect(),
+            pause_millis: if is_metered { METERED_PAUSE_MILLIS } else { 0 },
+            paused_until: Mono::default(),
+            connection: Connection::default(),
+        }
+    }
+
+    /// Begins a connection. `may_ask`: its broker is the source of the gateway's values.
+    pub(super) fn connected(&mut self, protocol: Protocol, is_resumed: bool, may_ask: bool, now: Mono) {
+        // With MQTT 3.1.1 every SUBSCRIBE brings the copies.
+        let may_ask = may_ask && protocol == Protocol::V5 && !self.rule_filters.is_empty();
+        let request = if may_ask && is_resumed { Request::AfterPause } else { Request::Never };
+        self.connection = Connection { protocol, request, may_repeat: may_ask, ..Connection::default() };
+        self.handle_timeout(now);
+    }
+
+    pub(super) fn closed(&mut self) {
+        self.connection = Connection::default();
+    }
+
+    /// Whether copies may still arrive.
+    pub(super) fn is_running(&self) -> bool {
+        self.connection.running.is_some()
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        (self.connection.request == Request::AfterPause).then_some(self.paused_until)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Mono) {
+        if self.next_deadline().is_some_and(|at| at <= now) {
+            self.connection.request = Request::AfterDrain;
+            self.connection.drain.restart(now);
+        }
+    }
+
+    /// Whether to subscribe again now, to each filter that [`ask_for`](Self::ask_for) accepts. Call it when
+    /// all requests are answered.
+    pub(super) fn take_request(&mut self) -> bool {
+        let connection = &mut self.connection;
+        let is_due = match connection.request {
+            Request::Now => true,
+            // A queue would have begun to arrive before the SUBACK.
+            Request::AfterDrain => !connection.drain.has_received(),
+            Request::Never | Request::AfterPause => false,
+        };
+        if is_due {
+            connection.request = Request::Never;
+        }
+        is_due
+    }
+
+    /// Makes the next SUBSCRIBE for `filter` ask for copies. `false`: the gateway would not retain them.
+    pub(super) fn ask_for(&mut self, filter: &str) -> bool {
+        let is_wanted = self.covers(filter);
+        if is_wanted {
+            self.connection.wanted.insert(filter.to_owned());
+        }
+        is_wanted
+    }
+
+    /// Records that a SUBSCRIBE for `filter` is sent, and returns its Retain Handling. `is_new`: the session
+    /// surely lacks that subscription.
+    pub(super) fn subscribing(&mut self, filter: &str, is_new: bool, now: Mono) -> RetainHandling {
+        if !self.covers(filter) {
+            return RetainHandling::SendIfNew;
+        }
+        let connection = &mut self.connection;
+        let is_wanted = connection.wanted.remove(filter);
+        if is_wanted || is_new || connection.protocol == Protocol::V4 {
+            connection.running.get_or_insert_default().unanswered.push(filter.to_owned());
+            connection.drain.restart(now);
+        }
+        if is_wanted {
+            RetainHandling::Send
+        } else if !is_new && connection.request == Request::AfterDrain {
+            RetainHandling::Skip
+        } else {
+            RetainHandling::SendIfNew
+        }
+    }
+
+    /// Records that the pending request is answered, or has timed out.
+    pub(super) fn answered(&mut self, now: Mono) {
+        let Some(running) = &mut self.connection.running else { return };
+        // New subscriptions on demand must not put off a request that waits.
+        if !running.unanswered.is_empty() && self.paused_until <= now {
+            self.paused_until = now.plus_millis(self.pause_millis);
+        }
+        for filter in std::mem::take(&mut running.unanswered) {
+            if running.answered.len() < FILTERS_MAX {
+                running.answered.insert(filter);
+            } else {
+                running.is_in_doubt = true;
+            }
+        }
+    }
+
+    /// Classifies an incoming message with RETAIN. `None`: it is live.
+    pub(super) fn classify(&mut self, message: &InMessage, now: Mono) -> Option<ReplayKind> {
+        let matches = |filter: &String| topic::matches(filter, &message.topic);
+        let connection = &mut self.connection;
+        if message.duplicate && self.rule_filters.iter().any(matches) {
+            // The session resends a copy like any message, and has the rest of that replay behind it.
+            connection.running.get_or_insert_default().is_in_doubt = true;
+            connection.drain.restart(now);
+        }
+        let running = connection.running.as_mut()?;
+        if message.payload.is_empty() {
+            return None;
+        }
+        running.is_in_doubt |= running.copies.len() == COPIES_MAX;
+        for filter in running.answered.iter().filter(|filter| matches(filter)) {
+            let key = fnv(filter.as_bytes()).rotate_left(32) ^ fnv(message.topic.as_bytes());
+            if let Some(first) = running.copies.get(&key) {
+                // A live message of QoS 0 may have overtaken the copy, which now replaces it.
+                if *first < message.qos && std::mem::take(&mut connection.may_repeat) {
+                    connection.request = Request::AfterPause;
+                }
+            } else if running.copies.len() < COPIES_MAX {
+                running.copies.insert(key, message.qos);
+                connection.drain.restart(now);
+                return Some(match connection.protocol {
+                    Protocol::V5 => ReplayKind::Copy,
+                    Protocol::V4 => ReplayKind::CopyOfMqtt311,
+                });
+            }
+        }
+        // A broker may send copies before its SUBACK (MQTT 5.0, 3.8.4).
+        (running.is_in_doubt || running.unanswered.iter().any(matches)).then_some(ReplayKind::InDoubt)
+    }
+
+    /// Counts an incoming message that needs an acknowledgement.
+    #[inline]
+    pub(super) fn received(&mut self) {
+        self.connection.drain.received();
+    }
+
+    #[inline]
+    pub(super) fn acknowledged(&mut self) {
+        self.connection.drain.acknowledged();
+    }
+
+    /// Whether the next step waits until the session's queue is empty.
+    #[inline]
+    pub(super) fn awaits_drain(&self) -> bool {
+        self.is_running() || self.connection.request == Request::AfterDrain
+    }
+
+    /// Whether to send a PINGREQ now, behind `other_pings` unanswered ones.
+    pub(super) fn take_ping(&mut self, other_pings: u32) -> bool {
+        self.awaits_drain() && self.connection.drain.take_ping(other_pings)
+    }
+
+    /// Handles a PINGRESP. Returns whether it answers a ping of [`take_ping`](Self::take_ping).
+    pub(super) fn take_pong(&mut self, now: Mono) -> bool {
+        let connection = &mut self.connection;
+        let is_own = connection.drain.take_pong(now);
+        if is_own && connection.drain.is_done() {
+            connection.running = None;
+            if connection.request == Request::AfterDrain {
+                connection.request = Request::Now;
+            }
+        }
+        is_own
+    }
+
+    fn covers(&self, filter: &str) -> bool {
+        self.rule_filters.iter().any(|of_rule| topic::covers(of_rule, filter))
+    }
+}

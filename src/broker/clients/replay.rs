@@ -1,0 +1,43 @@
+//! A retained value that a bridge has got in answer to a SUBSCRIBE. `dispatch/retained_sync/replay` decides
+//! whether it is published.
+
+use tidegate_model::api::{PublishRequest, ReplayKind};
+use tidegate_model::{ClientCommand, ClientEvent, LinkCommand, Now, PublishOutcome, Qos, SessionKey};
+
+use crate::Broker;
+use crate::dispatch::backpressure::{Handled, MayWait};
+use crate::journal::Moment;
+
+impl Broker {
+    pub(crate) fn publish_replayed(
+        &mut self,
+        key: SessionKey,
+        request: PublishRequest,
+        kind: ReplayKind,
+        may_wait: MayWait,
+        now: Now,
+    ) -> Handled {
+        let tag = request.tag;
+        let qos = request.message.qos();
+        // An earlier message that waits for room will change the local value. This one is refused behind it.
+        let admitted = if qos != Qos::AtMostOnce && self.links.follows_rejected(key, request.message.topic())
+        {
+            Some(request.message.clone())
+        } else {
+            self.dispatcher
+                .with_retained_sync(now, |sync, cx| sync.admit_replayed(key, &request.message, kind, cx))
+        };
+        let Some(message) = admitted else {
+            if qos != Qos::AtMostOnce {
+                let event = ClientEvent::Published { tag, qos, outcome: PublishOutcome::Accepted };
+                self.dispatcher.answer(key, Moment::PAST, event);
+            }
+            return Handled::Done;
+        };
+        match self.publish(key, PublishRequest { tag, message }, may_wait, now) {
+            // The local value may change during the wait.
+            Handled::NotNow(_) => Handled::retry(ClientCommand::Link(LinkCommand::Replay { request, kind })),
+            handled => handled,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What becomes of the retained values that a central broker sends in answer to a SUBSCRIBE: the *copies* of a
+//! *replay*.
+//!
+//! Invariant: a copy never replaces a local value or deletion that the central broker may still lack.
+//!
+//! A copy can be older than a value that the broker confirms while the copy is on its way. So the gaps of
+//! topics that can come in stay open until the replay ends.
+
+use tidegate_model::api::ReplayKind;
+use tidegate_model::{Message, MessageHead, Properties, SessionKey, topic};
+
+use super::bridge::{Bridge, Link};
+use super::{Context, RetainedSync};
+
+/// Two copies of one value expire within this time of each other: MQTT rounds to seconds, and does not count
+/// the time in transit.
+const EXPIRY_TOLERANCE_MILLIS: u64 = 3_000;
+
+impl RetainedSync {
+    /// What to publish for a message of a replay that the link with the session `key` has received. `None`: it
+    /// is skipped.
+    pub(crate) fn admit_replayed(
+        &mut self,
+        key: SessionKey,
+        message: &Message,
+        kind: ReplayKind,
+        cx: &Context<'_>,
+    ) -> Option<Message> {
+        let topic = message.topic();
+        let local = cx.values.get(topic);
+        let link = self.link_of(cx.queues.session(key));
+        let Some(at) = link.filter(|at| self.bridges[at.bridge].syncs(topic)) else {
+            let is_known = kind == ReplayKind::Copy && local.is_some_and(|local| is_same(local, message));
+            return (!is_known && kind != ReplayKind::CopyOfOwn).then(|| message.clone());
+        };
+        let bridge = &mut self.bridges[at.bridge];
+        let owner = bridge.owner(topic, cx).unwrap_or(at.link);
+        if bridge.has_gap(owner, topic) {
+            // A live message must reach its subscribers.
+            return (kind == ReplayKind::InDoubt).then(|| without_retain(message));
+        }
+        let Some(local) = local.filter(|_| kind != ReplayKind::InDoubt) else { return Some(message.clone()) };
+        // A value that was published here may have got properties on its way, so they are not compared.
+        let is_equal = local.payload() == message.payload() && expire_alike(local, message);
+        let is_skipped =
+            bridge.links[owner].may_lack_without_gap(topic) || (is_equal && kind == ReplayKind::Copy);
+        // The local value is at least as new as any that this gateway has forwarded.
+        let is_skipped = is_skipped || kind == ReplayKind::CopyOfOwn;
+        if is_equal {
+            bridge.links[at.link].note_equal_copy(topic);
+        }
+        (!is_skipped).then(|| message.clone())
+    }
+}
+
+impl Bridge {
+    /// Copies arrive before the link reports which of its central brokers it uses, so both count.
+    fn has_gap(&self, link: usize, topic: &str) -> bool {
+        self.links[link].targets().any(|target| self.gaps.get(target.central, topic).is_some())
+    }
+}
+
+impl Link {
+    /// Whether a copy of the topic may still arrive.
+    pub(super) fn expects_copy(&self, name: &str) -> bool {
+        self.replay.iter().flat_map(|replay| &replay.filters).any(|filter| topic::matches(filter, name))
+    }
+
+    /// Leaves a value out of the primary's sweep if the primary has it. Subscribers there would get it again.
+    fn note_equal_copy(&mut self, topic: &str) {
+        if self.replay.as_ref().is_some_and(|replay| replay.is_from_primary)
+            && let Some(sweep) = &mut self.primary.sweep
+        {
+            sweep.confirm(topic);
+        }
+    }
+
+    /// Whether the topic's local value may never have reached the central broker, although it has no gap.
+    fn may_lack_without_gap(&self, topic: &str) -> bool {
+        self.replay.as_ref().is_some_and(|replay| replay.are_packs_unconfirmed)
+            || self.targets().filter_map(|target| target.sweep.as_ref()).any(|sweep| sweep.owes(topic))
+    }
+}
+
+fn without_retain(message: &Message) -> Message {
+    message.with_head(MessageHead {
+        qos: message.qos(),
+        retain: false,
+        published: message.published(),
+        expires: message.expires(),
+        properties: message.properties().cloned().map(Box::new),
+    })
+}
+
+fn is_same(local: &Message, copy: &Message) -> bool {
+    let properties = |of: &Message| of.properties().map(Properties::of_publisher).unwrap_or_default();
+    local.payload() == copy.payload() && expire_alike(local, copy) && properties(local) == properties(copy)
+}
+
+fn expire_alike(local: &Message, copy: &Message) -> bool {
+    match (local.expires(), copy.expires()) {
+        (Some(local), Some(copy)) => local.0.abs_diff(copy.0) <= EXPIRY_TOLERANCE_MILLIS,
+        (local, copy) => local == copy,
+    }
+}
