@@ -130,8 +130,10 @@ pub struct InMessage {
 /// How the central broker refuses a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// Permanently: not authorized, invalid topic, too large.
+    /// Permanently, as for an invalid topic or a message that is too large.
     ForGood,
+    /// Permanently, by the ACL of an MQTT broker.
+    Denied,
     /// With an error that does not say whether a retry may succeed.
     Perhaps,
     /// A rate limit or a quota is exceeded. That says nothing about the message.

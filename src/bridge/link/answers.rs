@@ -170,7 +170,9 @@ impl Link {
                 Action::Log { topic, why } => self.outbox.notice(Notice::Held { topic, why }),
                 Action::RestoreRate => self.rate_probe.restore_rate(),
                 Action::KeepRate => self.rate_probe.keep(),
-                Action::DeadLetter { entry, why } => self.dead_letter_sent(&entry, &why),
+                Action::DeadLetter { entry, why, is_denied } => {
+                    self.report_dead_letter(&entry, &why, is_denied)
+                }
                 Action::Bypass(entry) => {
                     let command = LinkCommand::Postpone { delivery: entry.delivery() };
                     self.outbox.push(entry.priority(), ClientCommand::Link(command));
@@ -185,13 +187,17 @@ impl Link {
 
     /// Makes a dead letter of a message that the link has tried to send, and shows `why` in log and status.
     pub(super) fn dead_letter_sent(&mut self, entry: &Entry, why: &str) {
+        self.report_dead_letter(entry, why, false);
+    }
+
+    fn report_dead_letter(&mut self, entry: &Entry, why: &str, is_denied: bool) {
         self.outbox.note_refusal(entry.message().topic(), why);
         self.outbox.notice(Notice::dead_letter(entry.message(), why));
-        self.dead_letter(entry, why);
+        self.outbox.dead_letter(entry, &self.config.url(self.address()).unwrap_or_default(), why, is_denied);
     }
 
     pub(super) fn dead_letter(&mut self, entry: &Entry, why: &str) {
-        self.outbox.dead_letter(entry, &self.config.url(self.address()).unwrap_or_default(), why);
+        self.outbox.dead_letter(entry, &self.config.url(self.address()).unwrap_or_default(), why, false);
     }
 }
 

@@ -3,6 +3,9 @@
 //! They were acknowledged, so they stay in the link's queue. They leave its window, so that the link
 //! continues. Once a minute the broker checks whether the dead-letter queue has room for them. Then the link
 //! attaches anew and gets them again.
+//!
+//! The exception is a gateway that runs from a mosquitto.conf. Once its dead letters have their share of the
+//! disk, it drops what the central ACL rejects, as Mosquitto always does.
 
 use tidegate_model::refusals::Cause;
 use tidegate_model::topic::QUEUE_PREFIX;
@@ -17,16 +20,19 @@ use crate::session::inflight::{Awaits, Slot};
 
 /// Time between two checks, in milliseconds.
 const CHECK_MILLIS: u64 = 60_000;
+/// The share of dead letters is the room for messages divided by this number.
+const DEAD_LETTERS_PART: u64 = 10;
 
 impl Links {
     /// Moves a message that a bridge can never forward to the dead-letter queue. If that is full, the message
-    /// is postponed.
+    /// is postponed. `is_denied`: the central broker's ACL has rejected it.
     pub(crate) fn reject_poison(
         &mut self,
         dispatcher: &mut Dispatcher,
         key: SessionKey,
         id: DeliveryId,
         message: &Message,
+        is_denied: bool,
         now: Now,
     ) {
         dispatcher.with_retained_sync(now, |sync, cx| sync.note_rejection(key, message, cx));
@@ -36,13 +42,17 @@ impl Links {
         let is_in_flight = session.inflight().get(id).is_some_and(is_stored);
         let origin = session.client_id().clone();
         let def = queue_def(&dispatcher.limits, &format!("{QUEUE_PREFIX}{origin}"));
-        let dead_letters = if is_in_flight { def.dead_letter } else { None };
+        let may_drop = is_denied && dispatcher.limits.bounds_denied_messages;
+        let is_dropped = |name: &str| may_drop && has_used_share(dispatcher, key, name);
+        let dead_letters = def.dead_letter.filter(|name| is_in_flight && !is_dropped(name));
+        let queue = session.queue();
         let outflow = if dead_letters.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
-        dispatcher.queues[session.queue()].note_topic(outflow, message);
+        dispatcher.queues[queue].note_topic(outflow, message);
         if let Some(name) = dead_letters {
             let letter = dead_letter(message, &origin, Reason::Poison, 0, dispatcher.calendar.date(now.wall));
             if !dispatcher.put_dead_letter(&format!("{QUEUE_PREFIX}{name}"), letter, message.qos(), now) {
                 if dispatcher.sessions[key].postpone(id, &mut dispatcher.queues) {
+                    dispatcher.queues[queue].note_postponed_dead(message.size());
                     self.postponed_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
                     notice_postponed(dispatcher, key, &name);
                     dispatcher.pump_session(key, now);
@@ -71,6 +81,17 @@ impl Links {
         self.postponed_check_at = (!stuck.is_empty()).then(|| now.mono.plus_millis(CHECK_MILLIS));
         free
     }
+}
+
+/// Whether the dead-letter queue `name` has its share of the disk. The messages of the link `key` that wait
+/// for room in it count too, or they would fill the disk when `max_queued_messages` limits that queue.
+fn has_used_share(dispatcher: &Dispatcher, key: SessionKey, name: &str) -> bool {
+    let Some(room) = dispatcher.disk().room() else { return false };
+    let group = dispatcher.groups.by_name().get(&*format!("{QUEUE_PREFIX}{name}"));
+    let stored = group.map_or(0, |group| dispatcher.queues[dispatcher.groups[*group].queue()].bytes());
+    let waiting = dispatcher.queues[dispatcher.sessions[key].queue()].postponed_dead_bytes();
+    // Messages that compress take less than their size.
+    (stored + waiting).min(room.used) > room.total / DEAD_LETTERS_PART
 }
 
 fn notice_postponed(dispatcher: &mut Dispatcher, key: SessionKey, dead_letters: &str) {

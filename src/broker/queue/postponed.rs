@@ -13,6 +13,8 @@ pub(super) struct Postponed {
     pub(super) messages: u64,
     /// How many of `messages` match no `out` rule.
     unmatched: u64,
+    /// The size of those that wait for room in a dead-letter queue.
+    dead_bytes: u64,
 }
 
 impl Queue {
@@ -41,6 +43,16 @@ impl Queue {
     /// The number of messages that were postponed because their consumer refused them.
     pub(crate) fn messages_postponed(&self) -> u64 {
         self.postponed.messages - self.postponed.unmatched
+    }
+
+    /// Records that a postponed message of this size waits for room in a dead-letter queue.
+    pub(crate) fn note_postponed_dead(&mut self, size: u32) {
+        self.postponed.dead_bytes += u64::from(size);
+    }
+
+    /// The size of the postponed messages that wait for room in a dead-letter queue.
+    pub(crate) fn postponed_dead_bytes(&self) -> u64 {
+        self.postponed.dead_bytes
     }
 
     /// Whether the queue has room for `wanted` messages or half of its limit, and uses at most half of its

@@ -1,3 +1,4 @@
+use tidegate_model::storage::Room;
 use tidegate_model::{QueueDef, QueueLimits};
 
 use super::queues::{QUEUE, consumer, rig_with};
@@ -215,7 +216,7 @@ fn what_a_link_can_never_pass_on_is_a_dead_letter() {
     let sent = rig.deliveries(link);
     let delivery = sent[0].id.unwrap();
     let message = sent[0].message.clone();
-    rig.send(link, ClientCommand::Link(LinkCommand::DeadLetter { delivery, message }));
+    rig.send(link, ClientCommand::Link(LinkCommand::DeadLetter { delivery, message, is_denied: false }));
     rig.ack(link, sent[1].id.unwrap());
     rig.kill_and_restart(1);
     assert_eq!(rig.queue("$bridge/up").messages, 0);
@@ -271,7 +272,11 @@ fn pass_on(rig: &mut Rig, link: ConnId) -> Vec<String> {
             match text.starts_with("bad") {
                 true => rig.send(
                     link,
-                    ClientCommand::Link(LinkCommand::DeadLetter { delivery: id, message: delivery.message }),
+                    ClientCommand::Link(LinkCommand::DeadLetter {
+                        delivery: id,
+                        message: delivery.message,
+                        is_denied: false,
+                    }),
                 ),
                 false => rig.ack(link, id),
             }
@@ -341,4 +346,39 @@ fn a_link_goes_on_while_the_disk_is_full_and_meets_what_it_has_postponed_later()
     let link = attach(&mut rig);
     assert_eq!(pass_on(&mut rig, link), ["bad 1", "bad 2"]);
     assert_eq!((rig.queue("$bridge/up").messages, rig.queue(DEAD).messages), (0, 2));
+}
+
+/// A central broker rejects 20 messages, each a hundredth of the disk. Returns how many are dead letters
+/// afterwards, and how many stay in the bridge's queue.
+fn kept_of_twenty(limits: BrokerConfig, is_denied: bool) -> (u64, u64) {
+    let mut rig = Rig::with(limits);
+    let link = attach(&mut rig);
+    rig.subscribe(link, "t", Qos::AtLeastOnce);
+    let publisher = rig.transient("p");
+    let room = Room { used: 1_000_000, total: 5_000_000, reserve: 1_000_000 };
+    rig.broker.store_event(StoreEvent::Room(None, Some(room)), rig.now());
+    for id in 1..=20 {
+        rig.publish(publisher, "t", &"x".repeat(50_000), Qos::AtLeastOnce, id);
+        let sent = rig.deliveries(link).remove(0);
+        let command =
+            LinkCommand::DeadLetter { delivery: sent.id.unwrap(), message: sent.message, is_denied };
+        rig.send(link, ClientCommand::Link(command));
+    }
+    (rig.queue(DEAD).messages, rig.queue("$bridge/up").messages)
+}
+
+#[test]
+fn only_a_mosquitto_conf_bounds_dead_letters_and_only_those_of_the_central_acl() {
+    let bounded = || BrokerConfig { bounds_denied_messages: true, ..BrokerConfig::default() };
+    assert_eq!(kept_of_twenty(bounded(), true), (10, 0));
+    assert_eq!(kept_of_twenty(bounded(), false), (20, 0));
+    assert_eq!(kept_of_twenty(BrokerConfig::default(), true), (20, 0));
+}
+
+#[test]
+fn denied_messages_that_wait_for_a_full_dead_letter_queue_count_towards_its_share() {
+    let limits = QueueLimits { messages_max: Some(2), ..QueueLimits::default() };
+    let queue_defs = vec![QueueDef { name: "dead-letters".into(), limits, ..QueueDef::default() }];
+    let config = BrokerConfig { bounds_denied_messages: true, queue_defs, ..BrokerConfig::default() };
+    assert_eq!(kept_of_twenty(config, true), (2, 8));
 }

@@ -102,7 +102,11 @@ fn a_message_keeps_its_id_on_each_link_through_a_restart_and_the_dead_letters() 
     let first = rig.deliveries(link).remove(0);
     rig.send(
         link,
-        ClientCommand::Link(LinkCommand::DeadLetter { delivery: first.id.unwrap(), message: first.message }),
+        ClientCommand::Link(LinkCommand::DeadLetter {
+            delivery: first.id.unwrap(),
+            message: first.message,
+            is_denied: false,
+        }),
     );
     rig.lose(link);
     rig.settle_store();

@@ -264,6 +264,9 @@ pub struct BrokerConfig {
     pub disk_reserve_bytes: u64,
     /// Whether a stalled persistent session that fills a disk misses new messages, so that others can go on.
     pub stalled_sessions_give_way: bool,
+    /// Whether messages that a central broker's ACL rejects are dropped once dead letters take a tenth of the
+    /// disk. Set for a mosquitto.conf: Mosquitto drops all of them, so its users may use that ACL as a filter.
+    pub bounds_denied_messages: bool,
     /// Seconds after a restart in which a client may come back before its will is published.
     pub will_grace_secs: u32,
     /// Topic alias maximum that we announce to MQTT 5.0 clients.
@@ -357,6 +360,7 @@ impl Default for BrokerConfig {
             disk_bytes_max: None,
             disk_reserve_bytes: 64 * MIB,
             stalled_sessions_give_way: false,
+            bounds_denied_messages: false,
             will_grace_secs: 30,
             topic_aliases_max: 32,
             hash_memory_bytes_max: 0,

@@ -70,7 +70,7 @@ pub enum DropCause {
     MemoryFull,
     /// The message was not stored, and its rule was removed.
     NoRule,
-    /// The consumer rejected the message, and there is no dead-letter queue for it.
+    /// The consumer rejected the message, and it is not kept as a dead letter.
     Refused,
     /// The ACL no longer lets the consumer read the message.
     Denied,

@@ -103,15 +103,9 @@ const QOS0_TOPICS_MAX: usize = 4;
 #[derive(Debug)]
 pub enum Action {
     /// Show in the status that the central broker does not accept a message on this topic, and why.
-    Report {
-        topic: String,
-        why: String,
-    },
+    Report { topic: String, why: String },
     /// Log that a message keeps failing and later ones go first. Not repeated until a message is accepted.
-    Log {
-        topic: String,
-        why: String,
-    },
+    Log { topic: String, why: String },
     /// Undo the lowering of the send rate: a message has caused the failures, not a rate limit.
     RestoreRate,
     /// Keep the lowered send rate: a failed message was accepted, so a rate limit may well be the cause.
@@ -119,6 +113,8 @@ pub enum Action {
     DeadLetter {
         entry: Entry,
         why: Box<str>,
+        /// Whether the central broker's ACL has rejected the message.
+        is_denied: bool,
     },
     /// Leave this message queued at the local broker, and get the next one instead. See [`look_ahead`].
     Bypass(Entry),
@@ -347,10 +343,15 @@ impl Rejections {
     /// Handles the central broker's rejection of a message in flight. A permanent one makes a dead letter.
     pub(crate) fn rejected(&mut self, tag: Tag, how: Refused, why: &str, window: &mut Window, now: Mono) {
         let Some(entry) = window.sent(tag) else { return };
-        if how == Refused::ForGood {
+        let is_denied = how == Refused::Denied;
+        if is_denied || how == Refused::ForGood {
             self.connection.rejected = Some((entry.message().clone(), entry.kind(), now));
             let why = format!("the central broker rejected it: {why}").into();
-            return self.actions.extend(window.settle(tag).map(|entry| Action::DeadLetter { entry, why }));
+            return self.actions.extend(window.settle(tag).map(|entry| Action::DeadLetter {
+                entry,
+                why,
+                is_denied,
+            }));
         }
         // A rate limit rejects all messages in flight. Blaming each would get them all resent one by one.
         let is_rate_limit = how == Refused::TooMuch && *entry.state() == State::Normal;
@@ -456,7 +457,11 @@ impl Rejections {
     fn apply(&mut self, window: &mut Window, tag: Tag, event: Event) {
         if let Some(State::DeadLetter(why)) = window.change_state(tag, |state| state.after(event)) {
             let why = why.clone();
-            self.actions.extend(window.remove(tag).map(|entry| Action::DeadLetter { entry, why }));
+            self.actions.extend(window.remove(tag).map(|entry| Action::DeadLetter {
+                entry,
+                why,
+                is_denied: false,
+            }));
         }
     }
 }

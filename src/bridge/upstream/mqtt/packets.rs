@@ -133,7 +133,8 @@ impl Incoming {
 /// message is at fault.
 pub fn refusal(reason: u8) -> Refused {
     match reason {
-        0x87 | 0x90 | 0x99 => Refused::ForGood,
+        0x87 => Refused::Denied,
+        0x90 | 0x99 => Refused::ForGood,
         0x96 | 0x97 => Refused::TooMuch,
         _ => Refused::Perhaps,
     }

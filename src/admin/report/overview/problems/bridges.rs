@@ -16,6 +16,9 @@ use crate::report::overview::{Facts, Watch};
 const NO_MATCH_MILLIS: u64 = 3_600_000;
 /// The most filters that a sentence names.
 const FILTERS_NAMED_MAX: usize = 4;
+const DENIED_BEYOND_SHARE: &str = "What the central ACL rejects is dropped while dead letters take a tenth of the \
+                                   disk. Allow the topic there, or leave it out of the bridge's topic lines. \
+                                   To delete the dead letters: tidegate queue purge dead-letters";
 const QUEUE_QOS0: &str = "Add this line to mosquitto.conf, and reload: queue_qos0_messages true";
 
 #[derive(Debug)]
@@ -107,6 +110,9 @@ fn own_remedy(cause: DropCause, bridge: &BridgeStatus, facts: &Facts) -> Option<
     if cause == DropCause::Denied {
         let path = facts.config_lines.acl_file()?;
         return Some(format!("Check the rules in {}.", path.display()));
+    }
+    if cause == DropCause::Refused && facts.config_lines.is_mosquitto_conf() {
+        return Some(DENIED_BEYOND_SHARE.to_owned());
     }
     if !is_unqueued(cause) {
         return None;
@@ -310,7 +316,7 @@ fn explain(cause: DropCause) -> (&'static str, &'static str) {
             "QoS 0 messages without keep_qos0, and those of \"memory\" topics, are not kept for a removed rule.",
         ),
         DropCause::Refused => (
-            "The central broker rejected them, and they have no dead-letter queue",
+            "The central broker rejected them, and they were not kept as dead letters",
             "Only stored messages become dead letters: check dead_letter and the topic's durability.",
         ),
         DropCause::Denied => ("The ACL does not let the bridge read them", "Check access.acl_file."),
