@@ -175,10 +175,7 @@ impl SettingsArgs {
             lookup::access_arguments(environment).chain(self.arguments()).collect();
         let folder = &loaded.settings.data_dir;
         if let Some(place) = tidegate_store::volatile(folder) {
-            let folder = folder.display();
-            loaded.warnings.push(format!(
-                "the store's folder {folder} is in {place}: acknowledged messages are lost when the power fails; set store.data_dir to a folder on a disk"
-            ));
+            loaded.warnings.push(format!("the store's folder {}", place.warning(folder, "store.data_dir")));
         }
         if let Some(disk) = MissingDisk::of(folder).filter(|disk| disk.is_used) {
             let folder = folder.display();

@@ -12,7 +12,7 @@ use tidegate_settings::{Environment, Listener, Loaded, Settings, SettingsError, 
 
 use crate::import::STATE_DIRECTORY;
 use crate::import::conf_texts::ConfTexts;
-use crate::process::{files, user};
+use crate::process::{disk, files, user};
 use crate::{EXIT_FAILURE, SettingsArgs, lookup};
 
 /// Invalid lines of the password file that are logged one by one.
@@ -39,6 +39,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let mut wrong = Vec::new();
     let access = loaded.settings.read_access_at_start(&mut wrong)?;
     some_listener_works(&loaded.settings)?;
+    disk::refuse_oversized_store(&loaded)?;
     let variable = |name: &str| std::env::var(name).ok();
     let level = variable(logging::LEVEL_VARIABLE).filter(|level| !level.trim().is_empty());
     let journal = variable("JOURNAL_STREAM");

@@ -85,6 +85,11 @@ impl Loaded {
     pub fn is_set(&self, key: &str) -> bool {
         self.origins.is_set(key)
     }
+
+    /// An error about `key`, with the line, variable or flag that has set it.
+    pub fn error(&self, key: &str, what: String) -> SettingsError {
+        self.origins.error(key, what)
+    }
 }
 
 /// Loads the configuration `file` (if any), the files in `conf.d` beside it, the environment's variables and

@@ -47,6 +47,7 @@ pub use engine::tools::StoreTools;
 pub use engine::verify::Verification;
 pub use engine::{Store, StoreOptions};
 pub use error::StoreError;
-pub use media::file_systems::volatile;
+pub use media::file_systems::{Blocks, Volatile, volatile};
+pub use media::sizes::{EmptyStore, room_for_new, wal_bytes_of};
 pub use media::{Media, is_in_use};
 pub use state::loss::{Damage, Loss};

@@ -361,3 +361,28 @@ fn a_packet_that_the_wal_of_an_older_file_does_not_take_is_refused_and_others_go
     assert!(camera.publish(&noise("plant/1", 1, 7 << 20)).unwrap() < 0x80);
     assert_eq!(consumer.open(gateway.address()).unwrap().message().unwrap().payload.len(), 7 << 20);
 }
+
+#[test]
+fn a_data_folder_that_cannot_hold_a_socket_is_answered_with_the_key_that_moves_it() {
+    let Some(disk) = Disk::exfat(32) else { return };
+    let mut gateway = options().expect_error("admin socket").prepare();
+    std::os::unix::fs::symlink(disk.path(), gateway.folder().join("data")).unwrap();
+    gateway.spawn();
+    gateway.await_line(&[" ERROR ", "set admin.socket to"]);
+}
+
+#[test]
+fn a_store_or_backlog_file_in_an_overlay_is_a_problem_only_if_the_overlay_is_in_ram() {
+    for is_in_ram in [true, false] {
+        let Some(disk) = Disk::overlay(is_in_ram) else { return };
+        let backlog = format!("[[backlog]]\nname = \"b\"\nfile = \"{}/b.db\"\n", disk.path().display());
+        let gateway = options().config(&backlog).start_in(disk.folder());
+        let reasons = gateway.await_status("the backlog file", |status| {
+            status["store"]["backlogs"][0]["away"].is_null().then(|| status["health"]["reasons"].to_string())
+        });
+        for file in ["tidegate.db", "b.db"] {
+            assert_eq!(reasons.contains(&format!("{file} is in an overlay")), is_in_ram, "{reasons}");
+        }
+        assert_eq!(gateway.run(&["status"]).output.contains("overlayroot=tmpfs:recurse=0"), is_in_ram);
+    }
+}

@@ -198,6 +198,54 @@ fn the_backlog_leaves_an_ext4_that_somebody_else_has_filled_and_publishers_are_t
     fill_ext4("8MiB", 33_000, 4 * MIB);
 }
 
+#[test]
+fn the_backlog_leaves_a_full_exfat_with_and_without_a_restart() {
+    let Some(disk) = Disk::exfat(32) else { return };
+    let (_central, uplink) = outage();
+    let folder = disk.folder();
+    let socket = format!("admin.socket={}", folder.path().join("admin.sock").display());
+    let mut gateway = options(&uplink, "").set("store.disk_reserve=4MiB").set(&socket).start_in(folder);
+    for restarts in [false, true] {
+        let mut device = Device::at(&gateway);
+        let taken = device.fill("plant/a", 32_000, u64::MAX, || {});
+        assert!(taken * 32_000 > 8 * MIB, "{taken} messages");
+        let alarms = device.fill("alarm", 9000, u64::MAX, || {});
+        if restarts {
+            gateway.stop();
+            gateway.restart();
+        }
+        assert_eq!(waiting(&gateway.status()), taken + alarms);
+        uplink.mend();
+        await_drain(&gateway);
+        uplink.cut();
+        gateway.await_status("the room of the backlog", |status| {
+            (status["store"]["used_bytes"].as_u64().unwrap() < MIB).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_nearly_full_disk_gets_its_space_back_after_a_drain_and_the_next_outage_still_has_room() {
+    let Some(disk) = Disk::mount(96) else { return };
+    let (_central, uplink) = outage();
+    let gateway = options(&uplink, "").set("store.disk_reserve=8MiB").start_in(disk.folder());
+    let mut device = Device::at(&gateway);
+    device.fill("plant/a", 64_000, u64::MAX, || {});
+    assert!(occupied(&gateway.store_file()) > 64 * MIB);
+    let _log = RunawayLog::on(&disk);
+    uplink.mend();
+    await_drain(&gateway);
+    uplink.cut();
+    eventually("a smaller file", PATIENCE, || match occupied(&gateway.store_file()) / MIB {
+        ..52 => Ok(()),
+        mib => Err(format!("{mib} MiB")),
+    });
+    let taken = device.fill("plant/a", 64_000, u64::MAX, || {});
+    assert!(taken * 64_000 > MIB, "{taken} messages");
+    uplink.mend();
+    await_drain(&gateway);
+}
+
 /// Another program's log, which takes each free block of a disk without pause.
 struct RunawayLog {
     is_over: Arc<AtomicBool>,

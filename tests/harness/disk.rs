@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::needs;
 
-/// A mounted ext4; unmounted when it goes away. Keep it longer than what works on it.
+/// A mounted file system; unmounted when it goes away. Keep it longer than what works on it.
 #[derive(Debug)]
 pub struct Disk {
     /// What lies under the file system, if that is a small one too.
@@ -48,17 +48,25 @@ fn run(program: &str, arguments: &[&OsStr]) -> bool {
 fn mount_image(image: &Path, at: PathBuf, mebibytes: u64) -> Option<Mount> {
     // Everything that the file system has to write about itself is written now.
     let eager = "lazy_itable_init=0,lazy_journal_init=0";
-    mount_made(&["mkfs.ext4", "-q", "-m0", "-E", eager], image, at, mebibytes)
+    mount_made(&["mkfs.ext4", "-q", "-m0", "-E", eager], "ext4", image, at, mebibytes)
 }
 
-/// Has the command make a file system in `image` and mounts it.
-fn mount_made(make: &[&str], image: &Path, at: PathBuf, mebibytes: u64) -> Option<Mount> {
+/// Has the command make a file system in `image` and mounts it as `kind`.
+fn mount_made(make: &[&str], kind: &str, image: &Path, at: PathBuf, mebibytes: u64) -> Option<Mount> {
     std::fs::create_dir(&at).ok()?;
     File::create(image).ok()?.set_len(mebibytes << 20).ok()?;
     let arguments: Vec<&OsStr> = make[1..].iter().map(OsStr::new).chain([image.as_ref()]).collect();
     let made = run(make[0], &arguments);
-    let mounted = made && run("mount", &["-o".as_ref(), "loop".as_ref(), image.as_ref(), at.as_ref()]);
+    let mounted =
+        made && run("mount", &["-t".as_ref(), kind.as_ref(), "-oloop".as_ref(), image.as_ref(), at.as_ref()]);
     mounted.then_some(Mount(at))
+}
+
+/// Mounts a file system that has no device.
+fn mount_virtual(kind: &str, options: &str, at: PathBuf) -> Option<Mount> {
+    std::fs::create_dir(&at).ok()?;
+    let arguments = ["-t", kind, "-o", options, kind].map(OsStr::new);
+    run("mount", &[&arguments[..], &[at.as_ref()]].concat()).then_some(Mount(at))
 }
 
 impl Disk {
@@ -77,8 +85,38 @@ impl Disk {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let image = folder.path().join("disk.img");
         let at = folder.path().join("disk");
-        let disk = mount_made(&["mkfs.btrfs", "-q", "--mixed"], &image, at, mebibytes);
+        let disk = mount_made(&["mkfs.btrfs", "-q", "--mixed"], "btrfs", &image, at, mebibytes);
         Self::or_say(disk.map(|disk| Self { below: None, disk, folder }))
+    }
+
+    /// As [`mount`](Self::mount), with exFAT, which has neither holes nor sockets.
+    pub fn exfat(mebibytes: u64) -> Option<Self> {
+        needs::peer(|| needs::program("mkfs.exfat"))?;
+        needs::peer(|| needs::program("mount.exfat-fuse"))?;
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let image = folder.path().join("disk.img");
+        let disk = mount_made(&["mkfs.exfat"], "exfat-fuse", &image, folder.path().join("disk"), mebibytes);
+        Self::or_say(disk.map(|disk| Self { below: None, disk, folder }))
+    }
+
+    /// An overlay that keeps its changes in RAM, or else on an ext4, as that of a container does.
+    pub fn overlay(is_in_ram: bool) -> Option<Self> {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let [changes, lower, at] = ["changes", "lower", "disk"].map(|name| folder.path().join(name));
+        let below = match is_in_ram {
+            true => mount_virtual("tmpfs", "size=160m", changes),
+            false => mount_image(&folder.path().join("disk.img"), changes, 160),
+        };
+        let Some(below) = below else { return Self::or_say(None) };
+        let mut options = Vec::new();
+        for (name, path) in
+            [("lowerdir", lower), ("upperdir", below.0.join("u")), ("workdir", below.0.join("w"))]
+        {
+            std::fs::create_dir(&path).expect("a folder in a temporary folder");
+            options.push(format!("{name}={}", path.display()));
+        }
+        let disk = mount_virtual("overlay", &options.join(","), at);
+        Self::or_say(disk.map(|disk| Self { below: Some(below), disk, folder }))
     }
 
     /// A disk that claims to have `mebibytes` and takes nothing in new places once `real_mebibytes` of them
@@ -86,14 +124,8 @@ impl Disk {
     /// back is lost in either case.
     pub fn failing(mebibytes: u64, real_mebibytes: u64) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let below = folder.path().join("below");
-        std::fs::create_dir(&below).expect("a folder in a temporary folder");
-        let size = format!("size={real_mebibytes}m");
-        let tmpfs = ["-t", "tmpfs", "-o", &size, "tmpfs"].map(OsStr::new);
-        if !run("mount", &[&tmpfs[..], &[below.as_ref()]].concat()) {
-            return Self::or_say(None);
-        }
-        let below = Mount(below);
+        let below = mount_virtual("tmpfs", &format!("size={real_mebibytes}m"), folder.path().join("below"));
+        let Some(below) = below else { return Self::or_say(None) };
         let image = below.0.join("disk.img");
         let disk = mount_image(&image, folder.path().join("disk"), mebibytes);
         Self::or_say(disk.map(|disk| Self { below: Some(below), disk, folder }))

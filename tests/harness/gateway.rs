@@ -346,7 +346,8 @@ impl Gateway {
 
     /// `GET path` of the admin interface: status code and body.
     pub fn get(&self, path: &str) -> (u16, String) {
-        let socket = self.folder().join("data/admin.sock");
+        let moved = self.options.settings.iter().find_map(|setting| setting.strip_prefix("admin.socket="));
+        let socket = moved.map_or_else(|| self.folder().join("data/admin.sock"), PathBuf::from);
         eventually("the admin interface", PATIENCE, || {
             admin::get(&socket, path).map_err(|error| error.to_string())
         })

@@ -30,10 +30,17 @@ async fn bind_at(path: &Path) -> io::Result<UnixListener> {
     // can open `path` at any moment, and a stale socket is replaced atomically.
     let temporary = temporary_path(path);
     remove_socket(&temporary)?;
-    let listener = UnixListener::bind(&temporary)?;
-    fs::set_permissions(&temporary, Permissions::from_mode(MODE))?;
+    let listener = UnixListener::bind(&temporary).map_err(with_remedy)?;
+    fs::set_permissions(&temporary, Permissions::from_mode(MODE)).map_err(with_remedy)?;
     fs::rename(&temporary, path)?;
     Ok(listener)
+}
+
+/// Adds the remedy whatever the error is, because each file system without sockets reports another one.
+fn with_remedy(error: io::Error) -> io::Error {
+    let remedy = "set admin.socket to a path in a folder that can hold a socket, such as \
+                  /run/tidegate/admin.sock; FAT and exFAT cannot";
+    io::Error::new(error.kind(), format!("{error}; {remedy}"))
 }
 
 async fn refuse_if_taken(path: &Path) -> io::Result<()> {

@@ -165,7 +165,7 @@ fn store(out: &mut String, status: &Status) {
     let room = store.room_bytes.map_or_else(String::new, |room| format!(", room for {}", bytes(room)));
     let full = if store.capacity == StoreCapacity::Full { ", FULL" } else { "" };
     let text = format!(
-        "{} on disk{full}{room}, write-ahead log {} of {}, {} checkpoints",
+        "{} in its file{full}{room}, write-ahead log {} of {}, {} checkpoints",
         bytes(store.file_bytes),
         bytes(store.ring_used_bytes),
         bytes(store.ring_size_bytes),
@@ -187,7 +187,7 @@ fn store(out: &mut String, status: &Status) {
             Some(why) => format!("UNAVAILABLE: {why}"),
             None => {
                 let full = if backlog.is_full() { ", FULL" } else { "" };
-                format!("{} on disk{full}, {}", bytes(backlog.file_bytes), backlog.file)
+                format!("{} in its file{full}, {}", bytes(backlog.file_bytes), backlog.file)
             }
         };
         line(out, &format!("  {}", backlog.name), &text);

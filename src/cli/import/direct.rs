@@ -13,7 +13,7 @@ use super::command::Disk;
 use super::conf_texts::ConfTexts;
 use super::process::Process;
 use super::report::{LineOutcome, Report};
-use super::{Files, STATE_DIRECTORY, Target, import, options, store_folder};
+use super::{Files, STATE_DIRECTORY, Target, import_for_store, options, sizes, store_folder};
 use crate::setup::service::{self, Account};
 
 /// The most lines that the error names when a mosquitto.conf is refused.
@@ -46,8 +46,26 @@ pub(crate) fn load(
     environment: &Environment,
     flags: &Overrides,
 ) -> Result<Loaded, SettingsError> {
+    // Only the loaded settings say where the store is.
+    let loaded = load_for_store(file, texts, environment, flags, None)?;
+    match tidegate_store::wal_bytes_of(&loaded.settings.store_path).and_then(sizes::kept_by_store) {
+        // The memory or an overriding key may not allow the store's size.
+        Some(bytes) => Ok(load_for_store(file, texts, environment, flags, Some(bytes)).unwrap_or(loaded)),
+        None => Ok(loaded),
+    }
+}
+
+/// As [`load`], for a store that allows packets of `kept_bytes`.
+fn load_for_store(
+    file: &Path,
+    texts: &ConfTexts,
+    environment: &Environment,
+    flags: &Overrides,
+    kept_bytes: Option<u64>,
+) -> Result<Loaded, SettingsError> {
     let files = texts.reader();
-    let mut import = import(file, &files, Target::Memory).map_err(SettingsError::whole)?;
+    let mut import =
+        import_for_store(file, &files, Target::Memory, kept_bytes).map_err(SettingsError::whole)?;
     if let Some(refusal) = refusal(file, &import.report) {
         return Err(refusal);
     }
@@ -74,6 +92,7 @@ pub(crate) fn load(
     }
     loaded.settings.admin.pid_file = process.pid_file;
     loaded.settings.admin.is_mosquitto_conf = true;
+    loaded.settings.limits.bounds_denied_messages = true;
     let is_lossy = |link: &&LinkConfig| link.out.iter().any(|rule| !rule.keep_qos0);
     let lossy = &mut loaded.settings.lossy_bridges;
     lossy.extend(loaded.settings.bridges.iter().filter(is_lossy).map(|link| link.bridge().to_owned()));

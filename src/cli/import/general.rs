@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use tidegate_model::BrokerConfig;
-use tidegate_model::text::units::Size;
 
 use super::report::Report;
 use super::source::{Line, Section, Source};
@@ -13,18 +12,6 @@ use super::{Draft, Paths, value};
 /// Mosquitto's default for messages in flight to one client.
 const INFLIGHT_DEFAULT: u64 = 20;
 const INFLIGHT_MAX: u64 = 65_535;
-/// Mosquitto 2.1's default for the largest packet, in bytes. Earlier versions had no limit.
-const PACKET_BYTES_DEFAULT: u64 = 2_000_000;
-const PACKET_LIMIT: &str = "a packet is limited to 2,000,000 bytes (2.0 has no limit)";
-/// The lower bound of `limits.packet_max`.
-const PACKET_BYTES_LEAST: u64 = 1 << 10;
-const PACKET_BYTES_MOST: u64 = 128 << 20;
-/// The write-ahead log is sized to hold this many packets of the largest size.
-const PACKETS_IN_WAL: u64 = 8;
-/// The bytes added to a payload limit to get a packet limit: room for the topic, properties and length
-/// fields.
-const PACKET_BYTES_BESIDE_PAYLOAD: u64 = 8 << 10;
-const MIB: u64 = 1 << 20;
 /// The lower bound of `queue.bytes_max` and `limits.inflight_bytes_max`.
 const QUEUE_BYTES_LEAST: u64 = 1 << 10;
 const INFLIGHT_BYTES_MOST: u64 = 1 << 30;
@@ -48,7 +35,6 @@ pub fn general(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &m
         has_bridges: !source.bridges.is_empty(),
         has_sqlite: source.sqlite.is_some(),
     };
-    general.packets();
     general.inflight();
     general.queues();
     general.counts();
@@ -91,82 +77,6 @@ impl<'a> General<'a> {
         let origin = self.report.origin(line);
         self.report.carried(line.id, format!("limits.{name} = {}", value.to_string().trim()));
         self.draft.limits.set(name, value, origin);
-    }
-
-    /// Sets the packet and payload limits from `max_packet_size` and `message_size_limit`, where 0 means no
-    /// limit. Warns if neither gives one, because tidegate always limits packets.
-    fn packets(&mut self) {
-        let packet = self.integer("max_packet_size", 0..=i64::from(u32::MAX));
-        let payload = self.payload_limit();
-        let bound = match (packet, payload) {
-            (Some((line, bytes @ 1..)), _) => Some((line, bytes)),
-            // An oversized packet disconnects its client, but an oversized payload only loses the message. So
-            // the packet limit stays well above `message_size_limit`.
-            (_, Some((line, bytes))) => {
-                Some((line, (bytes + PACKET_BYTES_BESIDE_PAYLOAD).max(PACKET_BYTES_DEFAULT)))
-            }
-            _ => None,
-        };
-        match packet {
-            Some((line, 0)) if bound.is_some() => {
-                self.report.same(line.id, "message_size_limit is the limit")
-            }
-            Some((line, 0)) => self.report.warns(line.id, PACKET_LIMIT),
-            None if bound.is_none() => {
-                self.report.warns_of_default(&self.main, "max_packet_size", PACKET_LIMIT)
-            }
-            _ => {}
-        }
-        self.set_packet_max(bound);
-    }
-
-    /// Converts `message_size_limit` to `limits.payload_max`. Returns its line and its value in bytes, if it
-    /// sets a limit.
-    fn payload_limit(&mut self) -> Option<(&'a Line, u64)> {
-        let (line, bytes) = self.integer("message_size_limit", 0..=i64::from(u32::MAX))?;
-        if bytes == 0 {
-            self.report.same(line.id, "no limit other than the packet size");
-            return None;
-        }
-        self.set_limit(line, "payload_max", signed(bytes.min(PACKET_BYTES_MOST)));
-        Some((line, bytes))
-    }
-
-    /// Sets `limits.packet_max`, and enlarges the write-ahead log and the buffers that must hold such a
-    /// packet.
-    fn set_packet_max(&mut self, bound: Option<(&Line, u64)>) {
-        let (bytes, origin) = match bound {
-            Some((line, bytes)) => {
-                let kept = bytes.clamp(PACKET_BYTES_LEAST, PACKET_BYTES_MOST);
-                self.report.carried(line.id, format!("limits.packet_max = {kept}"));
-                if kept != bytes {
-                    let what = format!(
-                        "the limit on a packet lies between {PACKET_BYTES_LEAST} and {PACKET_BYTES_MOST} bytes"
-                    );
-                    self.report.warns(line.id, what);
-                }
-                (kept, self.report.origin(line))
-            }
-            None => (PACKET_BYTES_DEFAULT, "what Mosquitto 2.1 takes".into()),
-        };
-        let limits = BrokerConfig::default();
-        let draft = &mut *self.draft;
-        draft.limits.set("packet_max", signed(bytes), origin);
-        let room = "room for the largest packet";
-        let ring = (bytes * PACKETS_IN_WAL).next_multiple_of(MIB);
-        if ring > limits.wal_bytes {
-            draft.store.set("ring", Size(ring).to_string(), "eight of the largest packets");
-        }
-        for (name, value) in [
-            ("outbox_max", u64::from(limits.outbox_bytes_max)),
-            ("outboxes_max", limits.outboxes_bytes_max),
-            ("read_buffers_max", limits.read_buffers_bytes_max),
-            ("store_queue_max", limits.store_queue_bytes_max),
-        ] {
-            if bytes > value {
-                draft.limits.set(name, Size(bytes.next_multiple_of(MIB)).to_string(), room);
-            }
-        }
     }
 
     /// Converts `max_inflight_messages` and `max_inflight_bytes`, the limits on a client's unacknowledged

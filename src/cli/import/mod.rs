@@ -13,6 +13,7 @@
 //! | `source`, `value` | files, lines, sections, values, as Mosquitto reads them |
 //! | `plugins` | the plugins of Mosquitto 2.1 that stand for options |
 //! | `general`, `listener`, `tls` | what is written for the broker and its listeners |
+//! | `sizes` | the largest packet, and the store that it needs |
 //! | `process` | the user, the PID file and the log |
 //! | `access`, `passwords`, `rights`, `acl` | who may connect, and do what |
 //! | `bridge`, `address`, `topic`, `qos0` | what is written for bridges |
@@ -41,6 +42,7 @@ mod process;
 mod qos0;
 mod report;
 mod rights;
+pub(crate) mod sizes;
 mod source;
 mod store_folder;
 #[cfg(test)]
@@ -152,12 +154,23 @@ pub struct ImportError {
 /// # Errors
 /// When that file, or a file or folder that it includes, cannot be read.
 pub fn import(main: &Path, files: &dyn Files, target: Target) -> Result<Import, ImportError> {
+    import_for_store(main, files, target, None)
+}
+
+/// As [`import`], for an existing store that allows packets of `kept_bytes`.
+fn import_for_store(
+    main: &Path,
+    files: &dyn Files,
+    target: Target,
+    kept_bytes: Option<u64>,
+) -> Result<Import, ImportError> {
     let mut report = Report::default();
     let mut source = source::read(main, files, &mut report)?;
     plugins::rewrite(&mut source, &mut report);
     let folder = files.absolute(main).parent().map(Path::to_owned).unwrap_or_default();
     let paths = Paths { main, folder, files };
     let mut draft = Draft::new(target);
+    sizes::sizes(&source, &paths, kept_bytes, &mut draft, &mut report);
     general::general(&source, &paths, &mut draft, &mut report);
     process::process(&source, &paths, &mut draft, &mut report);
     persistence::file(&source, &paths, &mut draft, &mut report);

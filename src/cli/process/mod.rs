@@ -5,7 +5,9 @@
 //! | `user` | giving up root for the `user` of a mosquitto.conf; the links that root refuses |
 //! | `hand_over` | giving the store to that user first |
 //! | `files` | whether `pid_file` and `log_dest file` can be written |
+//! | `disk` | whether a new store fits its disk |
 
+pub(crate) mod disk;
 pub(crate) mod files;
 mod hand_over;
 pub(crate) mod user;

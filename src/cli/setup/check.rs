@@ -27,7 +27,7 @@ use tidegate_settings::{
 
 use super::service::{self, Account, Unit};
 use crate::import::direct::is_mosquitto_conf;
-use crate::process::{files, user};
+use crate::process::{disk, files, user};
 use crate::{EXIT_USAGE, SettingsArgs, output};
 
 /// The arguments of `tidegate check`.
@@ -215,6 +215,7 @@ fn check_all_but_store(loaded: &mut Loaded, unit: Option<&Unit>) -> Result<Findi
     let mut found = Findings { text, summary, warnings: loaded.warnings.clone(), ..Findings::default() };
     found.faults.extend(access.as_ref().err().map(ToString::to_string));
     endpoints(settings, unit, &mut found);
+    found.faults.extend(disk::refuse_oversized_store(loaded).err().map(|error| error.to_string()));
     check_contents(settings, access.as_ref().ok(), unit, &mut found);
     if let Some(file) = loaded.mosquitto_conf.as_ref().and_then(|conf| conf.sqlite_file.as_ref())
         && matches!(settings.store_path.try_exists(), Ok(false))
@@ -354,6 +355,8 @@ fn backlogs(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
             .or_else(|| unit.and_then(|unit| unit.forbids(folder)))
         {
             Some(what)
+        } else if let Some(place) = tidegate_store::volatile(folder) {
+            Some(place.warning(&file.path, "its file"))
         } else if disk(folder) == disk(&settings.data_dir) {
             Some(format!(
                 "{} lies on the same disk as the store; if it is to have another one, mount that first",

@@ -8,6 +8,7 @@ pub(crate) mod certificate_expiry;
 mod clients;
 pub(crate) mod disk;
 mod observer;
+mod overlays;
 mod publish;
 mod queues;
 pub(crate) mod remote;

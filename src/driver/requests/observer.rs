@@ -22,6 +22,7 @@ use tidegate_model::{AckHold, Mono, Now, SharedSort};
 use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
 
+use super::overlays::Overlays;
 use super::{clients, disk};
 
 #[derive(Debug)]
@@ -34,6 +35,7 @@ pub(crate) struct Observer {
     is_local_only: bool,
     config_lines: Arc<ConfigLines>,
     bridge_files: RefCell<Arc<[BridgeFiles]>>,
+    overlays: RefCell<Overlays>,
     gateway: String,
     title: String,
     dead_letters: Vec<Box<str>>,
@@ -59,6 +61,7 @@ impl Observer {
                 settings.admin.is_mosquitto_conf,
             )),
             bridge_files: RefCell::new(settings.bridges.iter().map(BridgeFiles::of).collect()),
+            overlays: RefCell::new(Overlays::new(&settings.store_path)),
             title: settings.admin.name.clone(),
             gateway: of_links.filter(|name| !name.is_empty()).unwrap_or_else(host),
             dead_letters,
@@ -142,6 +145,7 @@ impl Observer {
             clock: clock(broker),
             devices: status.sessions.connected.saturating_sub(attached),
             crowding: crowding(broker),
+            overlaid_files: self.overlays.borrow_mut().files(&status.store.backlogs),
             stalled: disk::stalled_sessions(broker),
             prepared_since: broker
                 .prepared_transactions()

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::timed::Calls;
 use crate::media::Media;
+use crate::media::file_systems::Blocks;
 
 /// A wrapper that runs a medium's operations on helper threads, with a timeout.
 #[derive(Debug)]
@@ -100,6 +101,10 @@ impl Media for TimedFile {
 
     fn size_max(&self) -> Option<u64> {
         self.call(|file| file.size_max()).ok()?
+    }
+
+    fn blocks(&self) -> Blocks {
+        self.call(|file| file.blocks()).unwrap_or(Blocks::Sparse)
     }
 
     fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {

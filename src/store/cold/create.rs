@@ -7,9 +7,8 @@ use crate::counters::Counters;
 use crate::error::StoreError;
 use crate::media::Media;
 use crate::media::layout::FIRST_EPOCH;
-use crate::media::layout::{
-    BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_VERSION, Superblock, WAL_AT, WAL_BYTES_MAX, WAL_BYTES_MIN,
-};
+use crate::media::layout::{BLOCK_BYTES, FORMAT_VERSION, Superblock, WAL_AT, WAL_BYTES_MAX, WAL_BYTES_MIN};
+use crate::media::sizes::EmptyStore;
 use crate::media::space::Space;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
@@ -82,14 +81,14 @@ pub(crate) fn random_salt() -> u64 {
 /// Makes an empty store on an empty medium. Everything is durable when it returns.
 pub fn create(media: &Arc<dyn Media>, settings: &Settings) -> Result<(), StoreError> {
     let wal_bytes = settings.checked_wal_bytes()?;
-    let ballast = wal_bytes.saturating_add(settings.queue_bytes_max).min(BALLAST_BYTES_MAX);
+    let sizes = EmptyStore { wal_bytes, queue_bytes_max: settings.queue_bytes_max };
     let superblock = Superblock {
         version: FORMAT_VERSION,
         sequence: 1,
         salt: settings.salt,
         epoch: FIRST_EPOCH,
         wal_bytes,
-        ballast_bytes: ballast.next_multiple_of(BLOCK_BYTES),
+        ballast_bytes: sizes.ballast_bytes(),
     };
     create_as(media, superblock, settings)
 }

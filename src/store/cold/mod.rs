@@ -385,19 +385,27 @@ impl Cold {
     /// Compacts the database in place. Page loads and checkpoints wait meanwhile, so the caller makes sure
     /// that little is stored.
     pub fn compact(&self) -> Result<(), StoreError> {
-        self.compact_held(self.database.write().unwrap_or_else(PoisonError::into_inner))
+        self.compact_held(self.database.write().unwrap_or_else(PoisonError::into_inner), 0)
     }
 
-    /// As [`compact`](Self::compact), unless the database is in use; returns whether it was done.
+    /// As [`compact`](Self::compact), unless the database is in use; returns whether it was done. On a nearly
+    /// full disk the file keeps some free pages.
     pub(crate) fn compact_if_idle(&self) -> Result<bool, StoreError> {
+        let kept_bytes = self.region.space().kept_bytes();
         match self.database.try_write() {
-            Ok(guard) => self.compact_held(guard).map(|()| true),
-            Err(TryLockError::Poisoned(poisoned)) => self.compact_held(poisoned.into_inner()).map(|()| true),
+            Ok(guard) => self.compact_held(guard, kept_bytes).map(|()| true),
+            Err(TryLockError::Poisoned(poisoned)) => {
+                self.compact_held(poisoned.into_inner(), kept_bytes).map(|()| true)
+            }
             Err(TryLockError::WouldBlock) => Ok(false),
         }
     }
 
-    fn compact_held(&self, mut guard: RwLockWriteGuard<'_, Option<Database>>) -> Result<(), StoreError> {
+    fn compact_held(
+        &self,
+        mut guard: RwLockWriteGuard<'_, Option<Database>>,
+        kept_bytes: u64,
+    ) -> Result<(), StoreError> {
         self.region.check_system_tables()?;
         let database = guard.as_mut().ok_or_else(closed)?;
         for _ in 0..COMPACT_PASSES_MAX {
@@ -410,7 +418,7 @@ impl Cold {
         let tx = begin_write(database)?;
         tx.commit().map_err(redb_error("commit"))?;
         self.region.count_pages();
-        self.region.trim().map_err(StoreError::io("release disk space"))
+        self.region.trim(kept_bytes).map_err(StoreError::io("release disk space"))
     }
 
     /// Closes the database. If the disk is too full for redb's closing commit, the file stays as a kill would

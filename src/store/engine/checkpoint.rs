@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::backlogs::{Backlogs, catch_damage};
+use crate::backlogs::{BacklogFile, Backlogs, catch_damage};
 use crate::cold::write::{Written, write_checkpoint};
 use crate::cold::{Cold, Meta};
 use crate::counters::{add, set};
@@ -132,14 +132,14 @@ fn no_space(
 }
 
 /// Gives space back to the disk if the file is much larger than what it holds and little has to be moved for
-/// it. A disk that is nearly full gets nothing back, because another program would take it.
+/// it.
 ///
 /// # Errors
 /// Any failure but a full disk.
 pub(crate) fn give_space_back(shared: &Shared, backlogs: &Backlogs) -> Result<bool, StoreError> {
     for file in backlogs.files() {
         if is_worth_compacting(&*file.media, &file.cold, file.meta().stored_bytes).unwrap_or(false)
-            && let Err(error) = catch_damage(|| file.cold.compact_if_idle())
+            && let Err(error) = catch_damage(|| compact_backlog(&file))
         {
             backlogs.fail(shared, file.number, &error);
         }
@@ -162,13 +162,18 @@ pub(crate) fn give_space_back(shared: &Shared, backlogs: &Backlogs) -> Result<bo
     Ok(true)
 }
 
-/// Whether the file has little live data, is much larger than that data, and its disk is not nearly full.
-fn is_worth_compacting(media: &dyn Media, cold: &Cold, stored: u64) -> Result<bool, StoreError> {
-    if cold.region().space().is_nearly_full() {
-        return Ok(false);
+/// Compacts a backlog file. One whose disk is too full for that stays in use.
+fn compact_backlog(file: &BacklogFile) -> Result<(), StoreError> {
+    match file.cold.compact_if_idle() {
+        Err(error) if error.is_no_space() => file.reopen(),
+        other => other.map(drop),
     }
+}
+
+/// Whether the file has little live data, and is much larger than that data and the free pages that it keeps.
+fn is_worth_compacting(media: &dyn Media, cold: &Cold, stored: u64) -> Result<bool, StoreError> {
     let file = media.size().map_err(StoreError::io("read its file's length"))?;
-    let file = file.saturating_sub(cold.region().base());
+    let file = file.saturating_sub(cold.region().base() + cold.region().space().kept_bytes());
     let live = stored + stored / 2 + 64 * BLOCK_BYTES;
     Ok(live <= COMPACT_LIVE_BYTES_MAX && file >= COMPACT_BYTES_MIN + COMPACT_RATIO * live)
 }

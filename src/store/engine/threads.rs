@@ -148,7 +148,8 @@ pub(crate) fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, inbox: &Inbo
                     shared.make_room(0);
                 }
                 backlogs.check_capacity(shared);
-                if space_checked_at.elapsed() < SPACE_CHECK_EVERY {
+                // On a nearly full disk other programs are waiting for the space.
+                if space_checked_at.elapsed() < SPACE_CHECK_EVERY && !region.space().was_nearly_full() {
                     continue;
                 }
                 space_checked_at = Instant::now();

@@ -1,14 +1,21 @@
-//! Differences between file systems: the largest file, copy-on-write, and whether files survive a power cut.
+//! Differences between file systems: the largest file, holes, copy-on-write, and whether files survive a
+//! power cut.
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{IFlags, StatFs, fstatfs, ioctl_getflags, ioctl_setflags, statfs};
+use rustix::fs::{
+    FallocateFlags, IFlags, StatFs, fallocate, fstatfs, ioctl_getflags, ioctl_setflags, statfs,
+};
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 /// Numbers by which the kernel names file systems, see statfs(2).
 const MSDOS: u64 = 0x4d44;
+const EXFAT: u64 = 0x2011_bab0;
+const FUSE: u64 = 0x6573_5546;
 const BTRFS: u64 = 0x9123_683e;
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
@@ -16,6 +23,59 @@ const OVERLAY: u64 = 0x794c_7630;
 
 /// Kernel arguments of distributions that keep all changes of the root file system in memory.
 const OVERLAY_WORDS: [&str; 2] = ["boot=overlay", "overlayroot=tmpfs"];
+
+/// How a file gets its blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocks {
+    /// Only what is written or reserved takes blocks, and `st_blocks` counts them.
+    Sparse,
+    /// The whole length takes blocks, as on FAT and exFAT.
+    ByLength,
+    /// `st_blocks` only repeats the length, and each write needs free space, as on UBIFS.
+    ByWrite,
+}
+
+/// A place that loses its files in a power cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Volatile {
+    /// A file system in RAM.
+    Tmpfs,
+    /// A read-only file system whose changes are kept in RAM.
+    Overlay,
+}
+
+impl Volatile {
+    /// A warning about `path`, which the configuration's `key` has put in this place.
+    pub fn warning(self, path: &Path, key: &str) -> String {
+        let (place, hint) = match self {
+            Self::Tmpfs => ("a file system in memory (tmpfs)", ""),
+            Self::Overlay => (
+                "a read-only system whose changes are kept in memory (overlay)",
+                " outside of the overlay, which also covers the disks in /etc/fstab unless \
+                 overlayroot=tmpfs:recurse=0 is set",
+            ),
+        };
+        let loss = "acknowledged messages are lost when the power fails";
+        format!("{} is in {place}: {loss}; put {key} on a disk{hint}", path.display())
+    }
+}
+
+/// How a store's file gets its blocks. This goes by behaviour, since FUSE and overlays hide the file system.
+pub(crate) fn blocks(file: &File) -> Blocks {
+    // The ballast is never written, so the file has a hole unless `fallocate` has filled it.
+    let Some(whole) = file.metadata().ok().filter(|of| of.blocks() * 512 >= of.len()) else {
+        return Blocks::Sparse;
+    };
+    // A hole of one byte behind the end frees nothing.
+    let punched = fallocate(file, FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE, whole.len(), 1);
+    if punched != Err(Errno::OPNOTSUPP) {
+        return Blocks::Sparse;
+    }
+    match fstatfs(file).map(|found| kind(&found)) {
+        Ok(MSDOS | EXFAT | FUSE) => Blocks::ByLength,
+        _ => Blocks::ByWrite,
+    }
+}
 
 /// The largest length that the file may have: `ulimit -f`, and 4 GiB less one byte on FAT.
 pub(crate) fn file_bytes_max(file: &File) -> Option<u64> {
@@ -33,15 +93,13 @@ pub(crate) fn write_in_place(file: &File) {
     }
 }
 
-/// Describes the file system of `folder` if it loses its files in a power cut; `None` if it appears to be
-/// persistent. The folder need not exist yet.
-pub fn volatile(folder: &Path) -> Option<&'static str> {
-    let there = folder.ancestors().find(|path| path.exists())?;
+/// Why `path` would be lost in a power cut; `None` if it appears to be persistent. It need not exist yet.
+pub fn volatile(path: &Path) -> Option<Volatile> {
+    let path = std::path::absolute(path).ok()?;
+    let there = path.ancestors().find(|path| path.exists())?;
     match kind(&statfs(there).ok()?) {
-        TMPFS | RAMFS => Some("a file system in memory (tmpfs)"),
-        OVERLAY if is_overlay_in_memory(there).unwrap_or(false) => {
-            Some("a read-only system whose changes are kept in memory (overlay)")
-        }
+        TMPFS | RAMFS => Some(Volatile::Tmpfs),
+        OVERLAY if is_overlay_in_memory(there).unwrap_or(false) => Some(Volatile::Overlay),
         _ => None,
     }
 }

@@ -11,12 +11,14 @@
 mod faults;
 pub(crate) mod file_systems;
 pub(crate) mod layout;
+mod length;
 pub(crate) mod lenient;
 pub(crate) mod live_copy;
 pub(crate) mod old_files;
 pub(crate) mod permissions;
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) mod simulated;
+pub(crate) mod sizes;
 pub(crate) mod space;
 
 use std::fmt::Debug;
@@ -33,6 +35,7 @@ use rustix::fs::{CWD, FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use crate::error::StoreError;
+use file_systems::Blocks;
 
 /// One file on some medium. All methods may be called from several threads.
 ///
@@ -111,6 +114,11 @@ pub trait Media: Debug + Send + Sync + 'static {
     /// The largest length that the file may have, where the file system or the process has such a limit.
     fn size_max(&self) -> Option<u64> {
         None
+    }
+
+    /// How the file gets its blocks. Only for a file that has its layout, while nobody writes to it.
+    fn blocks(&self) -> Blocks {
+        Blocks::Sparse
     }
 
     /// Creates an empty medium that can replace this one; `None` if that is not supported.
@@ -481,6 +489,10 @@ impl Media for RealFile {
 
     fn size_max(&self) -> Option<u64> {
         file_systems::file_bytes_max(&self.now().file)
+    }
+
+    fn blocks(&self) -> Blocks {
+        file_systems::blocks(&self.now().file)
     }
 
     fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {

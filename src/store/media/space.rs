@@ -16,7 +16,9 @@
 //!   in advance, so an empty store can work without the ballast.
 //! - A start keeps the ballast that the last run has left.
 //! - While the disk is [nearly full](Space::is_nearly_full), blocks are released only for a write that has
-//!   found no space, and to keep `disk_max`.
+//!   found no space, to keep `disk_max`, and beyond the [kept pages](Space::kept_bytes).
+//!
+//! A file system without holes has no ballast or headroom to release. [`Length`] bounds the file there.
 
 use std::io;
 use std::ops::Range;
@@ -25,8 +27,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tidegate_model::storage::Room;
 
-use super::Media;
 use super::layout::{BLOCK_BYTES, Superblock};
+use super::length::Length;
+use super::{Blocks, Media};
 
 /// The reserve is half of the ballast, plus the file's space divided by this number.
 const RESERVE_PART: u64 = 128;
@@ -42,6 +45,8 @@ const REFILL_LOST_BYTES_MAX: u64 = 128 << 10;
 const HEADROOM_STEP_PART: u64 = 4;
 /// A disk with less free space is nearly full, however small `disk_reserve` is.
 const FREE_BYTES_MIN: u64 = 512 << 10;
+/// On a nearly full disk a file keeps this many bytes of free pages, or twice its ballast if that is more.
+const KEPT_BYTES_MIN: u64 = 32 << 20;
 /// The ballast stays this far below `disk_max`: a checkpoint writes index pages beside those of its messages.
 const INDEX_BYTES_MAX: u64 = 128 << 10;
 /// Free pages are given back in pieces of this size: commits wait for the file meanwhile.
@@ -65,6 +70,7 @@ pub(crate) type EachFree<'a> = &'a dyn Fn(&mut dyn FnMut(Range<u64>) -> bool);
 #[derive(Debug)]
 pub struct Space {
     media: Arc<dyn Media>,
+    blocks: Blocks,
     cold_at: u64,
     /// The file offsets of the spare pages, which lie at the start of the ballast and are never reserved.
     spare_pages: Range<u64>,
@@ -120,6 +126,7 @@ impl Space {
         disk_reserve_bytes: u64,
     ) -> Self {
         let space = Self {
+            blocks: media.blocks(),
             media,
             cold_at: superblock.cold_at(),
             spare_pages: superblock.spare_pages(),
@@ -147,6 +154,51 @@ impl Space {
     /// disk.
     pub(crate) fn was_nearly_full(&self) -> bool {
         self.was_nearly_full.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of free pages that the file keeps at its end when it shrinks. On a nearly full disk they
+    /// are all that the next outage can count on.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        // The last poll counts too, because the first blocks that a compaction frees end the shortage.
+        let is_short = self.was_nearly_full() || self.is_nearly_full();
+        if !is_short || self.blocks == Blocks::ByWrite {
+            return 0;
+        }
+        KEPT_BYTES_MIN.max(2 * self.ballast_bytes())
+    }
+
+    /// Whether redb could grow its region again, if it were shortened to `bytes`. A region that is no larger
+    /// than the ballast always counts as able to.
+    pub(crate) fn can_grow_from(&self, bytes: u64) -> bool {
+        bytes <= self.ballast_bytes()
+            || self.length(self.media.free_space().unwrap_or(0)).can_grow_from(bytes)
+    }
+
+    /// Lengthens redb's region to `bytes`, unless it has them.
+    ///
+    /// # Errors
+    /// If the file cannot be that long. Without holes it has then grown by up to the ballast's size, which
+    /// redb finds when it is reopened. So the WAL's content fits, as it does elsewhere through the ballast.
+    pub(crate) fn extend(&self, bytes: u64) -> io::Result<()> {
+        let end = self.cold_at + bytes;
+        // A length beyond the limit would make the kernel raise SIGXFSZ.
+        if self.media.size_max().is_some_and(|most| end > most) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let size = self.media.size()?;
+        if end <= size {
+            return Ok(());
+        }
+        if self.blocks == Blocks::ByLength {
+            // FAT may have blocks behind the end of the file: the headroom.
+            let most = self.media.occupied()?.max(size).saturating_add(self.media.free_space()?);
+            if end > most {
+                let step = (most - size).min(self.ballast_bytes()) / BLOCK_BYTES * BLOCK_BYTES;
+                self.media.set_len(size + step)?;
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+        }
+        self.media.set_len(end)
     }
 
     /// Where the file has room for second copies of pages.
@@ -450,19 +502,17 @@ impl Space {
     /// half of the `held` ballast counts, since another program races for each piece of it. An empty file
     /// still takes messages.
     fn usable_bytes(&self, disk: Disk, held: u64) -> u64 {
-        let most = disk.limit.saturating_sub(self.spare_pages.end).min(self.region_bytes_max());
+        let used = self.pages.load(Ordering::Relaxed);
+        let by_length = self.length(disk.free).usable_bytes(used, self.ballast_bytes());
+        let most = disk.limit.saturating_sub(self.spare_pages.end).min(by_length);
         if disk.free >= FREE_BYTES_MIN {
             return most;
         }
         most.saturating_sub(held / 2).max(most.min(self.ballast_bytes()))
     }
 
-    /// The most bytes that redb can use under a limit on the file's length. redb grows its region by
-    /// doubling, so a region beyond half of the limit cannot grow.
-    fn region_bytes_max(&self) -> u64 {
-        let Some(most) = self.media.size_max() else { return u64::MAX };
-        let region = self.media.size().unwrap_or(0).saturating_sub(self.cold_at);
-        region.max(most.saturating_sub(self.cold_at) / 2)
+    fn length(&self, free: u64) -> Length {
+        Length::of(&*self.media, self.blocks, self.cold_at, free, self.disk_reserve_bytes)
     }
 
     fn shrink_ballast(&self, state: &mut State, to: u64) {

@@ -24,4 +24,5 @@ mod scratch;
 pub(crate) mod support;
 mod tools;
 mod wear;
+mod without_holes;
 mod worn;

@@ -164,6 +164,7 @@ impl Evidence<'_> {
         let in_memory: u64 = self.status.bridges.iter().map(|bridge| bridge.in_memory).sum();
         let place = match in_memory {
             _ if self.status.bridges.is_empty() => " for local consumers".to_owned(),
+            _ if !self.facts.overlaid_files.is_empty() => String::new(),
             0 => " on disk".to_owned(),
             some => format!(" ({} in memory only)", tidegate_model::refusals::text::grouped(some)),
         };

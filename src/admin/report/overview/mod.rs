@@ -65,6 +65,8 @@ pub struct Facts {
     pub devices: u64,
     /// Set while the disk is filling.
     pub crowding: Option<DiskUsage>,
+    /// The paths of the store and the backlog files that an overlay keeps in RAM.
+    pub overlaid_files: Vec<String>,
     /// Stalled sessions that fill the disk.
     pub stalled: Vec<StalledSession>,
     /// Clients that were rejected recently and have not logged in since, the latest first.

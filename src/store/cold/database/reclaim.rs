@@ -30,26 +30,20 @@ impl Region {
         }
     }
 
-    /// Gives the region at least the length that redb asks for. On a nearly full disk the file is not
-    /// shortened. redb accepts a longer file, since a crash before the truncation leaves one too.
+    /// Gives the region at least the length that redb asks for. redb accepts a longer file, since a crash
+    /// before the truncation leaves one too.
     pub(super) fn set_len(&self, bytes: u64) -> io::Result<()> {
-        let end = self.base + bytes;
-        // A length beyond the limit would make the kernel raise SIGXFSZ.
-        if self.media.size_max().is_some_and(|most| end > most) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        if end > self.media.size()? {
-            self.media.set_len(end)?;
-        }
+        self.space.extend(bytes)?;
         *self.length.lock().unwrap_or_else(PoisonError::into_inner) = Some(bytes);
-        if self.space.is_nearly_full() { Ok(()) } else { self.trim() }
+        // Closing cuts off all free pages, and a full store needs some to delete its messages.
+        if self.space.can_grow_from(bytes) { self.trim(self.space.kept_bytes()) } else { Ok(()) }
     }
 
-    /// Shortens the file to the length that redb has asked for. redb must not be growing it meanwhile.
-    pub(crate) fn trim(&self) -> io::Result<()> {
+    /// Shortens the file to `kept_bytes` more than redb has asked for. redb must not be growing it meanwhile.
+    pub(crate) fn trim(&self, kept_bytes: u64) -> io::Result<()> {
         self.check()?;
         let length = *self.length.lock().unwrap_or_else(PoisonError::into_inner);
-        match length {
+        match length.map(|bytes| bytes + kept_bytes) {
             Some(bytes) if self.base + bytes < self.media.size()? => self.space.truncate(bytes),
             _ => Ok(()),
         }

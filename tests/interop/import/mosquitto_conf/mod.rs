@@ -1,5 +1,6 @@
 //! A gateway that runs from a mosquitto.conf follows each of its lines, or warns of it.
 
+mod disk;
 mod lines;
 mod remedies;
 mod user;

@@ -19,6 +19,9 @@ const FULL_NOW_S: u64 = 86_400;
 const WRITTEN_PER_DAY_BYTES_MAX: u64 = 2_000_000_000;
 /// Topic filters that are named as the cause of wear.
 const FILTERS_MAX: usize = 3;
+const LEAVE_OVERLAY: &str = "Put the file on a disk outside of the overlay. The read-only switch of raspi-config \
+                             also covers the disks in /etc/fstab, unless cmdline.txt has \
+                             overlayroot=tmpfs:recurse=0.";
 const MAKE_ROOM: &str =
     "Use a larger disk, or raise store.disk_max if it is set. To find unused sessions: tidegate session list";
 
@@ -41,6 +44,8 @@ pub struct StalledSession {
 pub(super) enum StoreFault<'a> {
     /// No operator has acknowledged the damage yet.
     Damaged(&'a Status),
+    /// An overlay keeps the file with this path in RAM.
+    Overlaid(&'a str),
     DiskFull(Option<&'a DiskUsage>),
     DiskFilling {
         usage: &'a DiskUsage,
@@ -83,6 +88,7 @@ pub(super) fn find<'a>(
     damaged
         .into_iter()
         .chain(disk(store, facts, watch))
+        .chain(facts.overlaid_files.iter().map(|file| StoreFault::Overlaid(file)))
         .chain(wear.map(|bytes_per_day| StoreFault::Wear { bytes_per_day, facts }))
         .chain(facts.stalled.iter().map(StoreFault::Stalled))
         .chain(store.backlogs.iter().filter_map(backlog))
@@ -132,6 +138,9 @@ impl StoreFault<'_> {
                     .count(loss.map_or(0, |loss| loss.messages))
                     .since(status.started_wall)
             }
+            Self::Overlaid(file) => Diagnosis::new("store_in_ram", Warn, DataAtRisk, "Stored messages are only in RAM")
+                .cause(format!("{file} is in an overlay file system, so a reboot or a power cut loses them."))
+                .remedy(LEAVE_OVERLAY),
             Self::DiskFull(usage) => show_queues(Diagnosis::new(DISK_FULL, Bad, DataAtRisk, "The disk is full"))
                 .cause("New messages for long queues are rejected or dropped. Rejected QoS 1 and 2 messages stay with their publishers.")
                 .text("The disk or the disk budget is full: messages for long queues are rejected or dropped. Delivery continues.")

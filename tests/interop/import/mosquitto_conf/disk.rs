@@ -1,0 +1,80 @@
+//! Lines that cost Mosquitto no disk space do not fill the gateway's disk.
+
+use super::*;
+use crate::harness::{Disk, Message};
+
+const GENEROUS: &str = "message_size_limit 268435455\n";
+
+/// The limit on packets that `check` shows, and all that it prints.
+fn packet_max(site: &Site) -> (String, String) {
+    let output = site.command("check").output;
+    let value = output.lines().find_map(|line| line.strip_prefix("packet_max = ")).expect(&output);
+    (value.split('"').nth(1).expect(value).to_owned(), output)
+}
+
+#[test]
+fn a_generous_size_limit_is_16_mib_before_and_after_the_store_is_made() {
+    let site = Site::new(&format!("{OPEN}{GENEROUS}"));
+    let (before, output) = packet_max(&site);
+    assert!(output.contains("is taken as 16 MiB"), "{output}");
+    let _gateway = site.run();
+    assert!(site.client("camera").publish(&Message::new("a", vec![1; 16 << 20], 1)).unwrap() < 0x80);
+    assert_eq!(packet_max(&site).0, before);
+}
+
+#[test]
+fn a_generous_size_limit_keeps_what_an_existing_store_allows() {
+    let site = Site::new(&format!("{OPEN}max_packet_size {}\n", 18 << 20));
+    site.run().stop();
+    assert!(site.read("stderr").contains("an empty store takes 468 MiB"), "{}", site.read("stderr"));
+    site.configure(&format!("{OPEN}max_packet_size 268435455\n"));
+    let (size, output) = packet_max(&site);
+    assert!(size == "18MiB" && output.contains("which the existing store allows"), "{output}");
+}
+
+#[test]
+fn a_size_that_the_disk_cannot_hold_is_refused_with_its_line_unless_the_store_exists() {
+    let Some(disk) = Disk::mount(64) else { return };
+    let open = OPEN.replace("{dir}", &disk.path().display().to_string());
+    let large = format!("{open}message_size_limit 5000000\n");
+    let site = Site::new(&large);
+    let files = || fs::read_dir(disk.path()).unwrap().count();
+    let before = files();
+    for command in ["check", "run"] {
+        let Stopped { status, output, .. } = site.command(command);
+        assert_eq!(status.code(), Some(2), "{output}");
+        assert!(output.contains("mosquitto.conf:4: ") && output.contains("message_size_limit"), "{output}");
+    }
+    assert_eq!(files(), before);
+    // The default size is never refused, although this disk is smaller than its reserve.
+    site.configure(&open);
+    site.run().stop();
+    site.configure(&large);
+    assert!(site.command("check").status.success());
+}
+
+#[test]
+fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_a_tenth_of_the_disk() {
+    let central = Site::new(&format!("{OPEN}acl_file acl\n"));
+    central.write("acl", "topic readwrite plant/#\n");
+    let _central = central.run();
+    let bridge = format!("connection dc\naddress {}\nbridge_protocol_version mqttv50\n", central.address);
+    let site = Site::new(&format!("{OPEN}{bridge}notifications false\ntopic # out 1\n"));
+    fs::create_dir(site.path("conf.d")).unwrap();
+    site.write("conf.d/disk.toml", "[store]\ndisk_max = \"56MiB\"\n");
+    let _gateway = site.run();
+    let mut reader = central.client("reader");
+    reader.subscribe("plant/#", 1).unwrap();
+    let mut device = site.client("device");
+    for _ in 0..60 {
+        assert_eq!(device.publish(&Message::new("debug/dump", vec![1; 50_000], 1)).unwrap(), 0);
+    }
+    device.publish(&Message::new("plant/level", "7", 1)).unwrap();
+    assert_eq!(reader.message().unwrap().text(), "7");
+    eventually("the problem", PATIENCE, || {
+        let output = site.command("status").output;
+        let parts = ["The bridge dc has dropped", "debug/dump", "queue purge dead-letters"];
+        let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
+        if parts.iter().all(|part| words.contains(part)) { Ok(()) } else { Err(output) }
+    });
+}
