@@ -402,7 +402,7 @@ pub(crate) struct OffsetBackend(pub Arc<Region>);
 
 impl StorageBackend for OffsetBackend {
     fn len(&self) -> Result<u64, BackendError> {
-        Ok(self.0.media.size()?.saturating_sub(self.0.base))
+        Ok(self.0.known_bytes()?)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
@@ -509,6 +509,19 @@ mod tests {
         assert!(is_no_space(&backend.sync_data().unwrap_err().into()));
         backend.0.read_again().unwrap();
         backend.sync_data().unwrap();
+    }
+
+    #[test]
+    fn redb_sees_the_length_that_it_has_set_although_a_full_disk_keeps_the_file_longer() {
+        let (region, media, base) = region_with(&[7; PAGE]);
+        let backend = OffsetBackend(Arc::new(region));
+        backend.set_len(16 * BLOCK_BYTES).unwrap();
+        media.fill_up();
+        backend.set_len(4 * BLOCK_BYTES).unwrap();
+        assert_eq!(media.size().unwrap(), base + 16 * BLOCK_BYTES);
+        assert_eq!(backend.len().unwrap(), 4 * BLOCK_BYTES);
+        backend.0.read_again().unwrap();
+        assert_eq!(backend.len().unwrap(), 16 * BLOCK_BYTES);
     }
 
     #[test]

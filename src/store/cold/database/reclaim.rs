@@ -30,13 +30,24 @@ impl Region {
         }
     }
 
+    /// The region's length as redb knows it. Given that of a longer file, redb would take its next growth for
+    /// a truncation, and panic over the pages that it is writing.
+    pub(super) fn known_bytes(&self) -> io::Result<u64> {
+        let length = *self.length.lock().unwrap_or_else(PoisonError::into_inner);
+        match length {
+            Some(bytes) => Ok(bytes),
+            None => Ok(self.media.size()?.saturating_sub(self.base)),
+        }
+    }
+
     /// Gives the region at least the length that redb asks for. redb accepts a longer file, since a crash
     /// before the truncation leaves one too.
     pub(super) fn set_len(&self, bytes: u64) -> io::Result<()> {
+        let shrinks = bytes < self.known_bytes()?;
         self.space.extend(bytes)?;
         *self.length.lock().unwrap_or_else(PoisonError::into_inner) = Some(bytes);
         // Closing cuts off all free pages, and a full store needs some to delete its messages.
-        if self.space.can_grow_from(bytes) { self.trim(self.space.kept_bytes()) } else { Ok(()) }
+        if shrinks && self.space.can_grow_from(bytes) { self.trim(self.space.kept_bytes()) } else { Ok(()) }
     }
 
     /// Shortens the file to `kept_bytes` more than redb has asked for. redb must not be growing it meanwhile.
