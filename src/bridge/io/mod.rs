@@ -518,7 +518,7 @@ impl LinkTask {
                 warn!(link, topic, "a message is held after repeated failures: {why}")
             }
             Notice::DeadLetter { topic, bytes, why } => {
-                warn!(link, topic, bytes, "a message becomes a dead letter: {why}");
+                warn!(link, topic, bytes, "a message becomes a dead letter, if there is room: {why}");
             }
             Notice::FilterRefused { filter, why } => {
                 warn!(
