@@ -65,7 +65,7 @@ pub struct LogGuard {
 #[derive(Clone)]
 pub struct LevelSwitch {
     handle: Option<reload::Handle<Targets, Registry>>,
-    /// [`LEVEL_VARIABLE`], which wins over the configuration.
+    /// The level of `--verbose` or [`LEVEL_VARIABLE`], which wins over the configuration.
     variable: Option<String>,
 }
 
@@ -237,37 +237,53 @@ fn lines(target: impl Write + Send + 'static, format: LogFormat) -> (Lines, LogG
     (Lines { queue, dropped, reported: Arc::default(), format }, guard)
 }
 
+impl Lines {
+    /// Queues a line, behind the number of lines that were dropped before it. Both take one place in the
+    /// queue, or a slow reader would get nothing but those numbers.
+    fn send(&self, line: &[u8]) {
+        let mut queue = self.queue.clone();
+        let dropped = self.dropped.dropped_lines();
+        let reported = self.reported.fetch_max(dropped, Ordering::Relaxed);
+        let report = if dropped > reported { report(self.format, dropped - reported) } else { String::new() };
+        let _never_fails = queue.write_all(&[report.as_bytes(), line].concat());
+        if self.dropped.dropped_lines() > dropped {
+            // The report has found no room either.
+            self.reported.fetch_min(reported, Ordering::Relaxed);
+        }
+    }
+}
+
 /// Writes one line, with the documented target: `tidegate::store`, not `tidegate_store`.
-struct LineWriter {
-    queue: NonBlocking,
+struct LineWriter<'a> {
+    lines: &'a Lines,
     /// The text that locates the target in a line, up to the end of its [`CRATE_PREFIX`]; `None` for the
     /// events of libraries.
     before_part: Option<&'static str>,
-    format: LogFormat,
 }
 
-impl Write for LineWriter {
+impl Write for LineWriter<'_> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let line = one_line(&String::from_utf8_lossy(event), self.format).into_bytes();
+        let line = one_line(&String::from_utf8_lossy(event), self.lines.format).into_bytes();
         let line = &line[..];
         let end = |text: &str| Some(memmem::find(line, text.as_bytes())? + text.len());
         let Some(part) = self.before_part.and_then(end) else {
-            return self.queue.write_all(line).map(|()| event.len());
+            self.lines.send(line);
+            return Ok(event.len());
         };
         let before = &line[..part - CRATE_PREFIX.len()];
-        self.queue.write_all(&[before, TARGET_PREFIX.as_bytes(), &line[part..]].concat())?;
+        self.lines.send(&[before, TARGET_PREFIX.as_bytes(), &line[part..]].concat());
         Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.queue.flush()
+        Ok(())
     }
 }
 
 impl<'a> MakeWriter<'a> for Lines {
-    type Writer = LineWriter;
+    type Writer = LineWriter<'a>;
 
-    fn make_writer_for(&'a self, event: &Metadata<'_>) -> LineWriter {
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> LineWriter<'a> {
         // In JSON the target follows the message, which may hold any text.
         let before_part =
             if self.format == LogFormat::Json { "\"target\":\"tidegate_" } else { CRATE_PREFIX };
@@ -275,16 +291,8 @@ impl<'a> MakeWriter<'a> for Lines {
         LineWriter { before_part: is_ours.then_some(before_part), ..self.make_writer() }
     }
 
-    fn make_writer(&'a self) -> LineWriter {
-        let mut queue = self.queue.clone();
-        let dropped = self.dropped.dropped_lines();
-        let reported = self.reported.swap(dropped, Ordering::Relaxed);
-        if dropped > reported {
-            // A report that finds no room either counts as one more dropped line and is made up for by the
-            // next.
-            let _never_fails = queue.write_all(report(self.format, dropped - reported).as_bytes());
-        }
-        LineWriter { queue, before_part: None, format: self.format }
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter { lines: self, before_part: None }
     }
 }
 
@@ -422,7 +430,9 @@ mod tests {
                 std::thread::yield_now();
             }
         });
-        assert!(told(), "no report");
+        let text = String::from_utf8_lossy(&text.lock().unwrap()).into_owned();
+        let count = text.lines().find_map(|line| line.strip_prefix("WARN ")?.split(' ').next()?.parse().ok());
+        assert!(count >= Some(90_usize), "{count:?}");
     }
 
     #[test]

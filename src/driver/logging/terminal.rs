@@ -1,6 +1,6 @@
 //! The log for a person at a terminal: short prefixes, and lines wrapped to its width.
 
-use std::io::{self, Write};
+use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tidegate_admin::report::log_line;
@@ -9,8 +9,8 @@ use tidegate_settings::{CRATE_PREFIX, TARGET_PREFIX};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time;
 use tracing_subscriber::fmt::time::FormatTime;
-use tracing_subscriber::fmt::{MakeWriter, time};
 use tracing_subscriber::layer::Context;
 
 use super::Lines;
@@ -42,7 +42,7 @@ impl<S: Subscriber> Layer<S> for Terminal {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |at| at.as_millis() as u64);
             coloured(log_line::render(now, level.as_str(), &text, self.columns), level)
         };
-        let _never_fails = self.lines.make_writer().queue.write_all(line.as_bytes());
+        self.lines.send(line.as_bytes());
     }
 }
 
