@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, program};
 
 /// What every gateway reads.
 const SHARED: &str = include_str!("../../config/examples/fleet/tidegate.toml");
@@ -13,6 +14,21 @@ const DEVICE: &str = "device:$7$101$AeqTvLxu0XvZ6CYy$nEQoRCXQaWLx+aYouLLoHdxpTWx
 const GATEWAYS_DEFAULT: usize = 3;
 /// Messages of each of them.
 const MESSAGES: usize = 5;
+
+#[test]
+fn the_examples_have_the_configuration_that_init_writes() {
+    let folder = tempfile::tempdir().unwrap();
+    let password = folder.path().join("password");
+    std::fs::write(&password, "secret\n").unwrap();
+    let mut init = Command::new(program());
+    init.args("init --output shared --yes --no-test --name %h --upstream-user %g".split(' '));
+    init.args(["--upstream", "mqtts://broker.example.com"]).current_dir(folder.path());
+    let done = init.stdin(std::fs::File::open(password).unwrap()).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+    assert_eq!(std::fs::read_to_string(folder.path().join("shared/tidegate.toml")).unwrap(), SHARED);
+    let cloud_init = include_str!("../../config/examples/fleet/cloud-init.yaml");
+    assert!(cloud_init.replace("\n      ", "\n").contains(SHARED));
+}
 
 #[test]
 fn gateways_with_one_configuration_forward_under_their_own_names() {
@@ -30,7 +46,7 @@ fn gateways_with_one_configuration_forward_under_their_own_names() {
     });
     let center = Gateway::start();
     let mut reader = Login::fresh(Version::V5, "reader").open(center.address()).unwrap();
-    reader.subscribe("sites/#", 1).unwrap();
+    reader.subscribe("+/pump/#", 1).unwrap();
     let gateways: Vec<Gateway> = inventory.iter().map(|name| start(name, &shared, &center)).collect();
     for gateway in &gateways {
         let mut device =
@@ -42,7 +58,7 @@ fn gateways_with_one_configuration_forward_under_their_own_names() {
     let mut arrived: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     while arrived.len() < count || arrived.values().any(|numbers| numbers.len() < MESSAGES) {
         let message = reader.message().unwrap();
-        let name = message.topic.strip_prefix("sites/").and_then(|rest| rest.strip_suffix("/pump/level"));
+        let name = message.topic.strip_suffix("/pump/level");
         arrived.entry(name.expect(&message.topic).to_owned()).or_default().insert(message.text());
     }
     let names: Vec<&String> = arrived.keys().collect();
@@ -57,6 +73,7 @@ fn start(name: &str, shared: &str, center: &Gateway) -> Gateway {
         .config(shared)
         .variable("TIDEGATE__BRIDGE__DATACENTER__GATEWAY_ID", name)
         .set(&format!("bridge.datacenter.url=mqtt://{}", center.address()))
+        .set(&format!("admin.http=127.0.0.1:{}", free_port()))
         .set("bridge.datacenter.backoff_min=50ms")
         .start()
 }

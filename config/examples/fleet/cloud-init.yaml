@@ -15,26 +15,52 @@ write_files:
   - path: /etc/tidegate/tidegate.toml
     permissions: "0640"
     content: |
-      # One configuration for all gateways: %g is the host name, unless a gateway_id is set.
+      # The configuration of this gateway. docs/configuration.md explains all of it.
+      # After a change: tidegate check, then tidegate reload.
+
+      [mqtt]
+      # A message that matches several subscriptions of a client is sent once for
+      # each subscription identifier. Node-RED needs that with MQTT 5.0.
+      copy_per_subscription_id = true
+      # Mosquitto's clients disconnect at a topic with a control character, such as
+      # a line end. So a device cannot publish one.
+      reject_control_characters = true
+
       [store]
+      # Sessions that are offline or acknowledge nothing get half of the disk together.
+      # Then they miss new messages, and each one is counted. With false, they may
+      # fill the disk, and publishers are rejected.
       stalled_sessions_give_way = true
 
+      # Where devices connect. 0.0.0.0 stands for all addresses of this machine.
       [[listener]]
       url = "mqtt://0.0.0.0:1883"
 
+      # Who may connect. To add a user: tidegate passwd FILE NAME, then tidegate reload.
       [access]
       password_file = "passwords"
 
+      # The web UI, for browsers on this machine: sudo tidegate open
+      [admin]
+      http = "127.0.0.1:9883"
+
+      # The bridge to the central broker. What cannot be sent waits on the disk.
       [[bridge]]
       name = "datacenter"
       url = "mqtts://broker.example.com"
+      # Unique at the central broker. %g is the gateway_id, or else the host name.
       client_id = "%g"
       username = "%g"
       password_file = "datacenter.password"
+      # A one-way bridge needs no loop detection, which makes each message longer.
+      # Remove this line when you add an `in` rule, or a rule without remote_prefix.
+      mark_path = false
 
+      # What is forwarded: every topic, with the gateway's name in front.
       [[bridge.out]]
       filter = "#"
-      remote_prefix = "sites/%g/"
+      remote_prefix = "%g/"
+      # QoS 0 messages are kept through an outage too.
       keep_qos0 = true
 
 runcmd:
