@@ -164,6 +164,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "tidegate fleet has no connection to the central broker: the state of the gateways is unknown"
+      - alert: TidegateFleetEmpty
+        expr: tidegate_fleet_connected == 1 unless on (job, instance) tidegate_gateway_up
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "tidegate fleet sees no gateway: check the ACL of the central broker"
       - alert: TidegateFleetDown
         expr: up == 0 and on (job, instance) last_over_time(tidegate_fleet_connected[7d])
         for: 5m

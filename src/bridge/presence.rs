@@ -177,10 +177,16 @@ impl PresenceReporter {
         self.answer_by = None;
     }
 
-    /// Forgets the PUBACKs that a closed connection was waiting for.
+    /// Forgets the PUBACKs that a closed connection was waiting for, and its rejections.
     pub(crate) fn closed(&mut self) {
+        self.refused.clear();
         self.awaited.clear();
         self.answer_by = None;
+    }
+
+    /// Whether the central broker has rejected this topic on this connection.
+    pub(crate) fn is_refused(&self, about: PresenceTopic) -> bool {
+        self.refused.contains(&about)
     }
 
     /// The topic of the online state, unless the central broker has rejected it.

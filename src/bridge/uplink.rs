@@ -15,7 +15,7 @@ use crate::orders::{Cause, Credentials, Order, Outcome};
 use crate::ping_search::PingSearch;
 use crate::redact::Redactor;
 use crate::status::LinkState;
-use crate::upstream::{self, Conversation};
+use crate::upstream::{self, Conversation, packet_log};
 
 /// While more bytes than this are in transit, the answer to a keep-alive behind them cannot be expected.
 const BUSY_BYTES: usize = 4 << 10;
@@ -106,6 +106,20 @@ impl Uplink {
     pub(crate) fn handle_report(&mut self, report: Option<Bytes>) {
         if let Some(report) = report {
             self.session.report(report);
+        }
+    }
+
+    /// A topic of the fleet reports that the central broker has rejected on this connection.
+    pub(crate) fn rejected_report(&self) -> Option<&str> {
+        self.session.rejected_report()
+    }
+
+    /// As [`Link::handle_retry`]. Rejected fleet reports take a new connection, because only the first ones
+    /// of a connection are acknowledged.
+    pub(crate) fn handle_retry(&mut self, now: Now) {
+        self.link.handle_retry(now);
+        if self.rejected_report().is_some() {
+            self.link.begin_renewal();
         }
     }
 
@@ -316,6 +330,9 @@ impl Uplink {
         while has_more && self.unsent_tail.is_empty() && out.len() < WRITE_BUFFER_BYTES_HIGH {
             let before = out.len();
             has_more = self.add_one(out, now);
+            if packet_log::is_on() {
+                self.session.log_sent(&out[before..]);
+            }
             let bytes = out.len() - before;
             self.link.handle_written(bytes, now);
             if bytes > AHEAD_BYTES_MIN {

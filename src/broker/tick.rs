@@ -2,6 +2,7 @@
 
 use tidegate_model::{CloseReason, Mono, Now};
 
+use crate::clients::verbose;
 use crate::dispatch::Timer;
 use crate::{Broker, Phase};
 
@@ -49,6 +50,7 @@ impl Broker {
                 Some(Timer::SessionEnd(key)) => {
                     self.dispatcher.sessions[key].reschedule_end(None);
                     self.dispatcher.stats.sessions_expired += 1;
+                    verbose::session_expired(&self.dispatcher.sessions[key]);
                     self.end_session(key, now);
                 }
                 Some(Timer::Will(client_id)) => {

@@ -26,11 +26,15 @@ pub struct RunArgs {
     /// Waits until another gateway releases the store.
     #[arg(long)]
     standby: bool,
+    /// Logs each packet, whatever log.level says.
+    #[arg(long, short)]
+    verbose: bool,
 }
 
 /// Loads the settings, starts the log and serves. Later failures go to the log, in its format.
 pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let standby = args.standby;
+    let verbose = args.verbose.then(|| "trace".to_owned());
     let args = &args.settings;
     let texts = ConfTexts::default();
     let mut loaded = args.load_with(&Environment::of_this_process(), &texts)?;
@@ -41,7 +45,8 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     some_listener_works(&loaded.settings)?;
     disk::refuse_oversized_store(&loaded)?;
     let variable = |name: &str| std::env::var(name).ok();
-    let level = variable(logging::LEVEL_VARIABLE).filter(|level| !level.trim().is_empty());
+    let level =
+        verbose.or_else(|| variable(logging::LEVEL_VARIABLE)).filter(|level| !level.trim().is_empty());
     let journal = variable("JOURNAL_STREAM");
     let log_file = open_log_file(&mut loaded);
     let log = logging::start(&loaded.settings.log, log_file, level.as_deref(), journal.as_deref())?;

@@ -43,6 +43,15 @@ pub enum Step {
     End,
 }
 
+/// Which way a packet has gone, for the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Received,
+    /// The packet was received and has ended the connection. It may be malformed or incomplete.
+    Rejected,
+    Sent,
+}
+
 /// A client's credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {

@@ -106,6 +106,24 @@ impl Outbox {
         slices
     }
 
+    /// The runs of copied output among the `bytes` that were just appended: all but the shared payloads.
+    pub(crate) fn copied_among_last(&self, mut bytes: usize) -> Vec<&[u8]> {
+        let mut runs = Vec::new();
+        let mut end = self.copied.len();
+        for (place, payload) in self.shared.iter().rev() {
+            let behind = &self.copied[*place..end];
+            if bytes <= behind.len() {
+                break;
+            }
+            runs.push(behind);
+            bytes -= behind.len() + payload.len();
+            end = *place;
+        }
+        runs.push(&self.copied[end - bytes..end]);
+        runs.reverse();
+        runs
+    }
+
     /// The only run of bytes, when there is just one: the common case, for a plain write.
     #[inline]
     pub fn single(&self) -> Option<&[u8]> {

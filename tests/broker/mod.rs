@@ -31,4 +31,5 @@ mod strings;
 mod subscriptions;
 mod sys;
 mod transports;
+mod verbose_log;
 mod wills;

@@ -34,6 +34,7 @@ pub struct GatewayOptions {
     expected_errors: Vec<String>,
     listen: Vec<String>,
     standby: bool,
+    verbose: bool,
 }
 
 impl GatewayOptions {
@@ -69,6 +70,11 @@ impl GatewayOptions {
     pub fn listen(mut self, url: &str) -> Self {
         self.listen.push(url.into());
         self
+    }
+
+    /// `-v`.
+    pub fn verbose(self) -> Self {
+        Self { verbose: true, ..self }
     }
 
     /// `--standby`.
@@ -196,6 +202,7 @@ impl Gateway {
         command.arg("--listen").arg(format!("mqtt://127.0.0.1:{port}"));
         command.arg("--listen").arg(format!("stomp://127.0.0.1:{stomp_port}"));
         command.args(self.options.standby.then_some("--standby"));
+        command.args(self.options.verbose.then_some("-v"));
         for url in &self.options.listen {
             command.arg("--listen").arg(url);
         }

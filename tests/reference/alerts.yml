@@ -184,6 +184,15 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="TidegateFleetDown"}', value: 1 }
+  - name: the fleet's exporter is connected and sees no gateway
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_fleet_connected{job="fleet", instance="f"}', values: 1x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="TidegateFleetEmpty"}', value: 1 }
   - name: an unpacker cannot take the packs of some sites, and they say so
     interval: 1m
     input_series:

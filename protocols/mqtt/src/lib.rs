@@ -10,6 +10,7 @@
 //! * [`codec`]: fixed-header peek with limits, decoder, encoder.
 //! * [`connection`]: the state machine of a server's end of a connection.
 //! * [`client`]: a small client, for tests and simulated devices.
+//! * [`summary`]: a packet as one line for a log.
 //! * [`fuzz`]: entry points for fuzzers.
 //!
 //! ```
@@ -64,6 +65,7 @@ pub mod packet;
 pub mod property;
 mod reader;
 pub mod reason;
+pub mod summary;
 pub mod topic;
 pub mod types;
 

@@ -9,6 +9,7 @@
 //! * [`codec`]: decoder with limits that resumes where it has stopped, encoder.
 //! * [`connection`]: the state machine of a server's end of a connection.
 //! * [`client`]: a small client, for tests and simulated clients.
+//! * [`summary`]: a frame as one line for a log.
 //! * [`fuzz`]: entry points for fuzzers.
 //!
 //! ```
@@ -59,6 +60,7 @@ pub mod error;
 pub mod frame;
 pub mod fuzz;
 pub mod limits;
+pub mod summary;
 mod syntax;
 pub mod types;
 

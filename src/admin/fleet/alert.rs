@@ -3,17 +3,23 @@
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::{messages, span};
 
-use super::table::{Gateway, Table};
+use super::table::{Gateway, GatewayState, Table};
 use crate::report::overview::alert::Alert;
 
 /// Gateways that an alert names.
 const NAMED_MAX: usize = 3;
 const DAY_SECS: u64 = 86_400;
+const NO_GATEWAY: &str = "No gateway is visible at this broker. Check fleet.bridge of the gateways, --topic, \
+    and that the broker's ACL lets them write their reports and this user read them.";
 
 /// What is wrong with this gateway, if the condition holds.
 fn holds(alert: Alert, gateway: &Gateway, now: u64) -> Option<String> {
     let report = gateway.report.as_ref();
     match alert {
+        // Without a report the time is unknown, and would never reach the limit.
+        Alert::Offline(_) if gateway.state() == GatewayState::Away && gateway.since().is_none() => {
+            Some("is offline for an unknown time".to_owned())
+        }
         Alert::Offline(most) => {
             let seconds = gateway.offline_secs_at_least(now).filter(|seconds| *seconds >= most)?;
             Some(format!("has been offline for {}", span(seconds)))
@@ -30,8 +36,12 @@ fn holds(alert: Alert, gateway: &Gateway, now: u64) -> Option<String> {
     }
 }
 
-/// One line about all gateways for which one of the conditions holds.
+/// One line about all gateways for which one of the conditions holds. Seeing no gateway is an alert too,
+/// because all of them may be dead.
 pub fn line(alerts: &[Alert], table: &Table, now: u64) -> Option<String> {
+    if table.is_empty() {
+        return Some(NO_GATEWAY.to_owned());
+    }
     let gateways = table.worst_first();
     let found = gateways.iter().filter_map(|(name, gateway)| {
         let what: Vec<String> = alerts.iter().filter_map(|alert| holds(*alert, gateway, now)).collect();
@@ -56,6 +66,15 @@ pub fn line(alerts: &[Alert], table: &Table, now: u64) -> Option<String> {
 mod tests {
     use super::*;
     use crate::fleet::Report;
+
+    #[test]
+    fn a_check_that_sees_no_gateway_or_no_time_does_not_pass() {
+        let mut table = Table::default();
+        assert_eq!(line(&[Alert::Waiting(1)], &table, 0).unwrap(), NO_GATEWAY);
+        table.receive("g/online", b"0", 0);
+        table.receive("g/online", tidegate_bridge::io::diagnose::TEST_PAYLOAD, 0);
+        assert!(line(&[Alert::Offline(900)], &table, 0).unwrap().ends_with("for an unknown time"));
+    }
 
     #[test]
     fn one_line_names_the_first_gateways_and_their_number() {

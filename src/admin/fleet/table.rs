@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use tidegate_bridge::io::diagnose::TEST_PAYLOAD;
 use tidegate_bridge::presence::REPORT_BYTES_MAX;
 use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::plain;
@@ -101,6 +102,10 @@ pub struct Table {
 impl Table {
     /// Applies a message on `GATEWAY/online` or `GATEWAY/health`. `now` is in seconds since 1970.
     pub fn receive(&mut self, topic: &str, payload: &[u8], now: u64) {
+        // `tidegate bridge test` tries these topics too.
+        if payload == TEST_PAYLOAD {
+            return;
+        }
         let Some((name, about)) = topic.rsplit_once('/') else { return };
         let name = plain(name, NAME_BYTES_MAX);
         if !self.gateways.contains_key(&name) && self.gateways.len() >= GATEWAYS_MAX {

@@ -41,7 +41,7 @@ use tokio::time::{Sleep, sleep, sleep_until, timeout};
 use tracing::{debug, error, info, warn};
 
 use crate::config::LinkConfig;
-use crate::link::{Detached, Notice, Transport};
+use crate::link::{Detached, HoldLog, Notice, Transport};
 use crate::orders::Outcome;
 use crate::status::{LinkStage, LinkState, LinkStatus};
 use crate::uplink::Uplink;
@@ -147,6 +147,7 @@ pub(crate) struct LinkTask {
     /// The graceful close of the previous connection, while it lasts.
     closing: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     events: Vec<ClientEvent>,
+    hold_log: HoldLog,
 }
 
 impl LinkTask {
@@ -176,6 +177,7 @@ impl LinkTask {
             socket: None,
             dialing: None,
             events: Vec::new(),
+            hold_log: HoldLog::default(),
         }
     }
 
@@ -289,7 +291,7 @@ impl LinkTask {
             Wake::Socket(Turn::Written) | Wake::Room | Wake::Shutdown => {}
             Wake::Socket(Turn::Lost(why)) => self.on_lost(why, now),
             Wake::Timer => self.uplink.handle_timeout(now),
-            Wake::Retry => self.uplink.link.handle_retry(now),
+            Wake::Retry => self.uplink.handle_retry(now),
             Wake::NewCredentials => self.uplink.link.handle_new_credentials(now),
             Wake::News => {
                 self.uplink.handle_report(self.status.take_report());
@@ -397,6 +399,7 @@ impl LinkTask {
         while let Some(notice) = self.uplink.link.poll_notice() {
             self.log(notice);
         }
+        self.hold_log.follow(&self.uplink.link, now.mono);
         self.report(now);
     }
 
@@ -459,7 +462,7 @@ impl LinkTask {
         };
         let is_late = timeout(Duration::from_millis(SHUTDOWN_FLUSH_MILLIS_MAX), flush).await.is_err();
         if is_late || self.uplink.is_mid_message() {
-            debug!(link = %self.config.name, "stopped without a clean disconnect");
+            debug!(bridge = self.config.name, "stopped without a clean disconnect");
             if let Some(socket) = self.socket.take() {
                 socket.abort();
             }
@@ -471,6 +474,9 @@ impl LinkTask {
     fn report(&self, now: Now) {
         self.status.update(|snapshot| {
             self.uplink.link.report(snapshot, now);
+            if self.config.presence.is_some() {
+                snapshot.progress.rejected_report = self.uplink.rejected_report().map(str::to_owned);
+            }
             let token = self.logins.token();
             snapshot.token_since = token.map(|token| token.from).filter(|from| *from > 0);
             snapshot.token_expires = token.map(|token| token.until);
@@ -478,73 +484,76 @@ impl LinkTask {
     }
 
     fn log_detached(&self, why: Option<Detached>) {
-        let link = self.config.name.as_str();
+        let bridge = self.config.name.as_str();
         match why {
             None | Some(Detached::Closed(CloseReason::ShuttingDown)) => {
-                debug!(link, "the local session ended")
+                debug!(bridge, "the local session ended")
             }
             Some(Detached::Closed(reason)) => {
-                warn!(link, ?reason, "the local broker ended the bridge's session")
+                warn!(bridge, ?reason, "the local broker ended the bridge's session")
             }
             Some(Detached::Refused(refusal)) => {
-                error!(link, ?refusal, "the local broker rejects the bridge's session")
+                error!(bridge, ?refusal, "the local broker rejects the bridge's session")
             }
         }
     }
 
     fn log(&self, notice: Notice) {
-        let link = self.config.name.as_str();
+        let bridge = self.config.name.as_str();
         match notice {
-            Notice::Up => info!(link, "the link is up"),
+            Notice::Up => info!(bridge, "the bridge is connected"),
             Notice::Moved { why: Some(why) } => {
                 let address = self.config.url(self.uplink.link.address()).unwrap_or_default();
-                warn!(link, "failed over to {address}, because the primary address does not work: {why}");
+                warn!(bridge, "failed over to {address}, because the primary address does not work: {why}");
             }
             Notice::Moved { why: None } => {
-                info!(link, "failed back: the primary address works again")
+                info!(bridge, "failed back: the primary address works again")
             }
             Notice::Down { why, pause_millis, repeated: false } => {
-                warn!(link, pause_millis, "the link is down: {why}");
+                warn!(bridge, pause_millis, "the bridge is offline: {why}");
             }
             Notice::Down { why, pause_millis, .. } => {
-                debug!(link, pause_millis, "the link is still down: {why}")
+                debug!(bridge, pause_millis, "the bridge is still offline: {why}")
             }
             Notice::Alarm => error!(
-                link,
+                bridge,
                 client_id = self.config.client_id,
                 "connections end soon after the central broker accepted them: does another client use the same client_id?"
             ),
             Notice::Held { topic, why } => {
-                warn!(link, topic, "a message is held after repeated failures: {why}")
+                warn!(bridge, topic, "a message is held after repeated failures: {why}")
             }
             Notice::DeadLetter { topic, bytes, why } => {
-                warn!(link, topic, bytes, "a message becomes a dead letter, if there is room: {why}");
+                warn!(bridge, topic, bytes, "a message becomes a dead letter, if there is room: {why}");
             }
             Notice::FilterRefused { filter, why } => {
                 warn!(
-                    link,
+                    bridge,
                     filter,
                     "the central broker rejects the subscription, so nothing is received for this filter: {why}"
                 );
             }
-            Notice::Remark(text) => warn!(link, "{text}"),
+            Notice::Remark(text) => warn!(bridge, "{text}"),
             Notice::LocalFilterRefused { filter } => {
                 error!(
-                    link,
+                    bridge,
                     filter,
                     "the local broker rejects the subscription, so nothing is forwarded for this filter"
                 );
             }
             Notice::NotLetIn { topic } => {
                 debug!(
-                    link,
+                    bridge,
                     topic, "a message from the central broker is dropped: no `in` rule matches its topic"
                 );
             }
             Notice::InboundHeld { topic } => {
-                warn!(link, topic, "messages from the central broker are held: a queue or the disk is full");
+                warn!(
+                    bridge,
+                    topic, "messages from the central broker are held: a queue or the disk is full"
+                );
             }
-            Notice::Loop { topic } => debug!(link, topic, "a message came back and is dropped"),
+            Notice::Loop { topic } => debug!(bridge, topic, "a message came back and is dropped"),
         }
     }
 }

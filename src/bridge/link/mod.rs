@@ -8,7 +8,7 @@
 //! and [`Link::poll_notice`] until each says `None`; then it waits for the next event, at most until
 //! [`Link::next_deadline`], and reads the socket only while [`Link::wants_read`].
 //!
-//! The methods of [`Link`] are in five files. All other modules are its parts, and never get the link.
+//! The methods of [`Link`] are in six files. All other modules are its parts, and never get the link.
 //!
 //! | file | follows |
 //! |---|---|
@@ -17,6 +17,7 @@
 //! | `reconnect` | a connection, from its attempt to its end |
 //! | `outflow` | a delivery, to the socket |
 //! | `answers` | the central broker's answer, or its absence, back to the local broker |
+//! | `holds` | why messages wait, for the log |
 //!
 //! Invariants: a delivery is settled on the central broker's acknowledgement, or becomes a dead letter, or is
 //! dropped and counted, never otherwise; nothing is published before the central broker has answered for all
@@ -27,6 +28,7 @@ mod answers;
 mod budget;
 mod clearance;
 mod connector;
+mod holds;
 mod inbound;
 mod live_first;
 mod local;
@@ -61,6 +63,7 @@ pub use budget::{SharedAccount, WireBytes};
 use clearance::{Clearance, ResumeTimer};
 use connector::Connector;
 pub use connector::{Transport, backoff};
+pub(crate) use holds::HoldLog;
 use inbound::Inbound;
 use live_first::LiveFirst;
 pub use local::Detached;

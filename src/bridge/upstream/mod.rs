@@ -12,6 +12,7 @@
 mod error;
 mod mqtt;
 mod nats;
+pub(crate) mod packet_log;
 pub(crate) mod probe;
 pub(crate) mod publish_only;
 mod stomp;
@@ -78,6 +79,9 @@ pub trait Conversation: Debug + Send {
     /// The message cannot be sent to this central broker. Nothing was appended.
     fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError>;
 
+    /// Logs the whole packets in `bytes`, which this conversation has encoded; see [`packet_log`].
+    fn log_sent(&self, bytes: &[u8]);
+
     /// Records that bytes have arrived, which shows that the connection is alive.
     fn heard(&mut self, now: Mono);
 
@@ -129,6 +133,11 @@ pub trait Conversation: Debug + Send {
 
     /// Replaces the health report that is published to the central broker.
     fn report(&mut self, _report: Bytes) {}
+
+    /// A topic of the fleet reports that the central broker has rejected on this connection.
+    fn rejected_report(&self) -> Option<&str> {
+        None
+    }
 
     /// Applies a reloaded list of addresses. `places` maps the old indexes to those in `new`.
     fn relist(&mut self, _new: &LinkConfig, _places: &AddressMap) {}

@@ -64,7 +64,9 @@ impl LoginProbe {
         // The previous test may have timed out.
         self.session.abandon_login();
         self.session.open(0, login, now)?;
+        let before = out.len();
         self.session.take_output(out);
+        self.session.log_sent(&out[before..]);
         Ok(())
     }
 
@@ -83,7 +85,10 @@ impl LoginProbe {
                     // Discard pending output: a probe must not subscribe.
                     self.session.take_output(&mut BytesMut::new());
                     let leave = Order::Leave { forget: false };
-                    return Some(match self.session.send(&leave, now, out) {
+                    let before = out.len();
+                    let sent = self.session.send(&leave, now, out);
+                    self.session.log_sent(&out[before..]);
+                    return Some(match sent {
                         Ok(()) => ProbeResult::Accepted,
                         Err(error) => ProbeResult::Refused(error.to_string()),
                     });

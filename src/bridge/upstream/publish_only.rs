@@ -67,6 +67,9 @@ pub(crate) trait Dialect: Debug + Send {
     /// [`wants_check`](Self::wants_check) is true.
     fn check_unacknowledged(&mut self, _out: &mut BytesMut) {}
 
+    /// Logs the whole frames in `bytes`, which this dialect has encoded.
+    fn log_sent(&self, _bytes: &[u8]) {}
+
     /// Appends a heartbeat.
     fn heartbeat(&self, out: &mut BytesMut);
 
@@ -241,6 +244,10 @@ impl<D: Dialect> Conversation for Session<D> {
         self.sent_at = now;
         self.schedule_check(now);
         Ok(())
+    }
+
+    fn log_sent(&self, bytes: &[u8]) {
+        self.dialect.log_sent(bytes);
     }
 
     fn heard(&mut self, now: Mono) {

@@ -7,7 +7,7 @@ use tidegate_model::api::{Connected, Note, SessionKind};
 use tidegate_model::refusals::Cause;
 use tidegate_model::{ClientEvent, CloseReason, ConnId, ConnectRequest, Now, SessionExpiry, SessionKey};
 
-use super::admission;
+use super::{admission, verbose};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::Handled;
 use crate::dispatch::effects::Effect;
@@ -155,6 +155,8 @@ impl Broker {
         now: Now,
     ) {
         let session = &self.dispatcher.sessions[key];
+        let what = if session_present { "is resumed" } else { "begins" };
+        verbose::session_changed(session, what, self.dispatcher.queues[session.queue()].messages());
         let connected = Connected {
             session_present,
             assigned_client_id,

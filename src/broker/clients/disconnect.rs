@@ -6,6 +6,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::{GroupKey, Now, Seq, SessionExpiry, SessionKey, SharedSort};
 
 use super::admission::granted_expiry;
+use super::verbose;
 use crate::dispatch::Dispatcher;
 use crate::journal::Moment;
 use crate::session::rows::qos2_key;
@@ -54,6 +55,11 @@ impl Broker {
         if session.expiry() == SessionExpiry::WithConnection {
             self.end_session(key, now);
         } else {
+            verbose::session_changed(
+                session,
+                "is kept offline",
+                self.dispatcher.queues[session.queue()].messages(),
+            );
             session.store(&mut self.dispatcher.journal);
             if let SessionExpiry::After(seconds) = session.expiry() {
                 let at = now.mono.plus_millis(u64::from(seconds) * 1000);
@@ -72,6 +78,7 @@ impl Broker {
     /// that was to wait longer is published [MQTT-3.1.2-8].
     pub(crate) fn end_session(&mut self, key: SessionKey, now: Now) {
         let session = &mut self.dispatcher.sessions[key];
+        verbose::session_ended(session, self.dispatcher.queues[session.queue()].messages());
         self.dispatcher.timers.set_session_end(key, session, None);
         if session.client_id().starts_with(LINK_PREFIX) {
             self.links.notes.remove_all(session.client_id(), &mut self.dispatcher.journal);

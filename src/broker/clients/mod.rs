@@ -11,4 +11,5 @@ mod logins;
 mod publish;
 mod replay;
 mod subscribe;
+pub(crate) mod verbose;
 mod waiting;

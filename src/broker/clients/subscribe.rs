@@ -6,6 +6,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{ClientEvent, GroupKey, Now, ReplyTag, SessionKey, SubscribeOptions};
 
+use super::verbose;
 use crate::Broker;
 use crate::dispatch::backpressure::Handled;
 use crate::journal::Moment;
@@ -30,10 +31,13 @@ impl Broker {
                 Ok(done) => {
                     stored |= done.stored;
                     joined.extend(done.group);
-                    SubscribeOutcome::Granted(asked.options.qos)
+                    let granted = SubscribeOutcome::Granted(asked.options.qos);
+                    verbose::subscribed(&self.dispatcher.sessions[key], &asked.filter, granted);
+                    granted
                 }
                 Err(refused) => {
                     is_refused = true;
+                    verbose::subscribed(&self.dispatcher.sessions[key], &asked.filter, refused);
                     self.dispatcher.notice_subscribe(key, &asked.filter, refused);
                     refused
                 }
@@ -122,6 +126,7 @@ impl Broker {
     pub(crate) fn unsubscribe_one(&mut self, key: SessionKey, text: &str, now: Now) -> bool {
         let existed = self.dispatcher.remove_subscription(key, text, now);
         if existed {
+            verbose::unsubscribed(&self.dispatcher.sessions[key], text);
             self.links.demand.remove_subscription(&self.dispatcher.sessions[key], text);
             self.operate.sys.remove_subscription(text);
         }

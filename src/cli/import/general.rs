@@ -285,8 +285,9 @@ impl<'a> General<'a> {
                 "none" => 0,
                 "error" => 1,
                 "warning" => 2,
-                "notice" | "information" | "subscribe" | "unsubscribe" | "websockets" => 3,
-                "debug" | "internal" | "all" => 4,
+                "notice" | "information" | "websockets" => 3,
+                "subscribe" | "unsubscribe" => 4,
+                "debug" | "internal" | "all" => 5,
                 _ => {
                     self.report.dropped(line.id, format!("\"{}\" is not a log type", value::shown(kind)));
                     continue;
@@ -298,7 +299,7 @@ impl<'a> General<'a> {
                 level = Some((rank, line));
             }
         }
-        const LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
+        const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
         if let Some((rank, decisive)) = level {
             let level = LEVELS[usize::from(rank)];
             let origin = self.report.origin(decisive);

@@ -38,7 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Gateways with a [fleet] section publish their state to the central broker.
-Exit codes: 0 success, 1 failure, 2 an alert holds.")]
+offline=T counts from when the gateway's next report was due (fleet.every).
+Exit codes: 0 success, 1 failure, 2 an alert holds or --alert sees no gateway.")]
 pub struct FleetArgs {
     /// Central broker; repeat it to name standbys.
     #[arg(long, value_name = "URL", required = true)]

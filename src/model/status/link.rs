@@ -319,6 +319,8 @@ pub struct LinkProgress {
     pub pack: Option<PackStatus>,
     /// Set if high priority has used more than its tenth of the bridge's budget in this period.
     pub high_priority_overrun: Option<TopPublisher>,
+    /// A topic of the fleet reports that the central broker has rejected on this connection.
+    pub rejected_report: Option<String>,
 }
 
 impl LinkProgress {

@@ -4,7 +4,7 @@
 use tidegate_model::refusals::Cause;
 use tidegate_model::{ClientCommand, ClientEvent, CloseReason, ConnId, Now};
 
-use super::{ConnectionLimit, Ending, Hub, choose_displaced};
+use super::{ConnectionLimit, Ending, Hub, choose_displaced, verbose};
 use crate::detect::wrong_port;
 use crate::origin::PeerAddress;
 
@@ -134,6 +134,7 @@ impl Hub {
         // A STOMP DISCONNECT is no command: the connection stays until its receipt is sent.
         let is_clean = slot.peer.stomp().is_some_and(|adapter| adapter.has_disconnected());
         let ending = if is_clean { Ending::Clean } else { ending };
+        verbose::ended(slot, ending);
         self.history.note_end(slot.id, ending, slot.rates.get().published_s(), now);
     }
 

@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::net::IpAddr;
 use std::ops::{Index, IndexMut};
+use std::sync::Arc;
 
 use slab::Slab;
 use tidegate_model::{ConnId, Mono, Protocol, Wall};
@@ -28,6 +29,9 @@ pub struct Slot {
     pub(super) origin: Option<Origin>,
     /// When the login was accepted.
     pub(super) logged_in: Wall,
+    /// The client ID, for the log. The broker forgets it before the connection's last packets are sent.
+    pub(super) client: Option<Arc<str>>,
+    pub(super) is_end_logged: bool,
     pub(super) input: Input,
     pub(super) admission: Admission,
     pub(super) outbox: Outbox,
@@ -142,6 +146,8 @@ impl Connections {
             peer,
             origin,
             logged_in: Wall(0),
+            client: None,
+            is_end_logged: false,
             input: Input::default(),
             admission: Admission::default(),
             outbox: Outbox::default(),

@@ -5,7 +5,7 @@ use tidegate_broker::{Handled, NotNow};
 use tidegate_model::{ClientCommand, ClientEvent, ConnId, Now, PublishOutcome};
 
 use super::read_order::ReadCandidate;
-use super::{Ending, Hub};
+use super::{Ending, Hub, verbose};
 use crate::adapter::{Credentials, Step};
 
 /// From this size on, a packet shares its read buffer with its message instead of being copied.
@@ -258,6 +258,9 @@ impl Hub {
             let answers = self.outboxes.answers();
             let step = slot.peer.next(&bytes[at..], shared, now, calendar, answers, &mut self.traffic);
             let Some(step) = step else { return bytes.len() };
+            if verbose::logs_packets() {
+                verbose::received(slot, &bytes[at..], &step);
+            }
             self.outboxes.send_answers(slot);
             match step {
                 Step::Command { used, command: ClientCommand::Connect(request) } => {

@@ -8,8 +8,8 @@ use tidegate_model::api::Refusal;
 use tidegate_model::refusals::Who;
 use tidegate_model::{ClientEvent, CloseReason, ConnectRequest, Now};
 
-use super::Hub;
 use super::logins::{LoginDecision, LoginProgress};
+use super::{Hub, verbose};
 use crate::adapter::Credentials;
 
 impl Hub {
@@ -126,6 +126,8 @@ impl Hub {
         let Some(client) = self.broker.client_id(id) else { return };
         let identity = self.broker.identity(id);
         let who = Who { client: Some(&client), user: identity.user.as_deref(), address };
+        self.slots[key].client = Some(client.clone());
+        verbose::logged_in(&self.slots[key], who.user.filter(|user| self.rejections.may_log_user(user)));
         self.rejections.note_accepted(who, now);
         self.history.note_login(id, client, &identity, address, now);
     }

@@ -7,7 +7,7 @@
 //!
 //! The hub itself is only the order in which its parts are asked: `input` (bytes become commands), `waits`
 //! (commands that cannot run yet), `login`, `output` (effects become bytes), `stomp`, `tick` and `close`.
-//! Each other module is a part with its own state.
+//! `verbose` logs connections and packets. Each other module is a part with its own state.
 //!
 //! Invariant: after a connection's last command (DISCONNECT, loss, or the broker's `Close`) its input is
 //! ignored.
@@ -35,6 +35,7 @@ mod stomp;
 #[cfg_attr(not(test), allow(dead_code, reason = "tests make choices in another way than fuzzers"))]
 mod tests;
 mod tick;
+mod verbose;
 mod waits;
 
 pub use connections::{ConnectionDetails, Connections};
@@ -214,6 +215,7 @@ impl Hub {
         self.traffic.accepted += 1;
         let deadline = peer.deadline().unwrap_or(now.mono);
         let id = self.slots.add(peer, Some(origin));
+        verbose::opened(&self.slots[connections::index(id)]);
         self.newcomers.add(id);
         self.deadlines.set(&mut self.slots, connections::index(id), deadline);
         Some(id)

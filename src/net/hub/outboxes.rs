@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use tidegate_model::{BrokerConfig, ConnId};
 
 use super::connections::{Connections, Slot};
+use super::verbose;
 use crate::outbox::BufferPool;
 
 /// The state of one connection's outbox.
@@ -85,6 +86,9 @@ impl Outboxes {
         if !self.answers.is_empty() {
             self.bytes += self.answers.len() as u64;
             slot.outbox.writer(&mut self.pool).extend_from_slice(&self.answers);
+            if verbose::logs_packets() {
+                verbose::sent(slot, self.answers.len());
+            }
             self.mark_dirty(slot);
         }
     }
@@ -98,8 +102,12 @@ impl Outboxes {
     ) -> T {
         let before = slot.outbox.len();
         let encoded = encode(slot, &mut self.pool);
-        self.bytes += (slot.outbox.len() - before) as u64;
+        let appended = slot.outbox.len() - before;
+        self.bytes += appended as u64;
         slot.outbox.release_unused(&mut self.pool);
+        if verbose::logs_packets() {
+            verbose::sent(slot, appended);
+        }
         encoded
     }
 

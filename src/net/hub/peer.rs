@@ -1,12 +1,13 @@
 //! The peer of a connection: the only place where the hub distinguishes protocols.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 
 use bytes::Bytes;
 use tidegate_broker::Broker;
 use tidegate_model::{Calendar, ClientCommand, ClientEvent, ConnId, Mono, Now, Protocol};
 
-use crate::adapter::{Encoded, Misbehavior, Step, Writer};
+use crate::adapter::{Direction, Encoded, Misbehavior, Step, Writer};
 use crate::origin::Origin;
 use crate::traffic::Traffic;
 use crate::{mqtt, stomp};
@@ -123,6 +124,15 @@ impl Peer {
         }
         if let Self::Stomp(adapter) = self {
             take(adapter, id, commands);
+        }
+    }
+
+    /// Passes each packet or frame in `bytes` to `log`, in words.
+    pub(super) fn summarize(&self, direction: Direction, bytes: &[u8], log: &mut dyn FnMut(&dyn Display)) {
+        match self {
+            Self::Mqtt(adapter) => adapter.summarize(direction, bytes, log),
+            Self::Stomp(_) => stomp::summarize(direction, bytes, log),
+            Self::Port(_) | Self::Branch { .. } => {}
         }
     }
 

@@ -30,6 +30,11 @@ impl Rejections {
         self.known_users = KnownUsers::of(access);
     }
 
+    /// Whether the user name of an accepted client is known, and so no secret.
+    pub(super) fn may_log_user(&self, user: &str) -> bool {
+        self.known_users.knows_accepted(user)
+    }
+
     /// Records a rejection. If `who` has a user name, its login was accepted.
     pub(super) fn note(&mut self, cause: Cause, who: Who<'_>, detail: &str, count: u64, now: Now) {
         let is_user_known = who.user.is_none_or(|user| self.known_users.knows_accepted(user));

@@ -11,13 +11,15 @@ mod outbound;
 mod reason_texts;
 mod violations;
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::{BrokerConfig, ClientCommand, Mono, Now, Qos, ReplyTag, SessionExpiry};
 use tidegate_mqtt::connection::{Event, Received, Violation};
 use tidegate_mqtt::{Connection, ConnectionLimits, DecodeError, DecodeLimits, ReasonCode};
 
-use crate::adapter::{Misbehavior, Step};
+use crate::adapter::{Direction, Misbehavior, Step};
 use crate::tcp_ack::TcpAck;
 use crate::traffic::Traffic;
 
@@ -146,6 +148,26 @@ impl Adapter {
     fn check_room_for_alias(&mut self) {
         if !self.aliases.pool().has_room_above(ALIAS_BYTES_MAX as usize, ALIAS_OFFER_RESERVE_PART) {
             self.connection.stop_assigning_aliases();
+        }
+    }
+
+    /// Passes each packet in `bytes` to `log`, in words.
+    pub(crate) fn summarize(
+        &self,
+        direction: Direction,
+        mut bytes: &[u8],
+        log: &mut dyn FnMut(&dyn Display),
+    ) {
+        let summary_of = match direction {
+            Direction::Received | Direction::Rejected => Connection::summary_of_received,
+            Direction::Sent => Connection::summary_of_sent,
+        };
+        while let Some(summary) = summary_of(&self.connection, bytes) {
+            if direction == Direction::Rejected {
+                return log(&summary.without_fields());
+            }
+            log(&summary);
+            bytes = bytes.get(summary.packet_bytes()..).unwrap_or_default();
         }
     }
 

@@ -23,6 +23,7 @@ mod transactions;
 mod violations;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,11 +33,12 @@ use tidegate_model::{
     BrokerConfig, Calendar, ClientCommand, ClientEvent, ConnId, ConnectRequest, Mono, Now, ReplyTag,
 };
 use tidegate_stomp::connection::{ReceiptTag, Received, SubscriptionTag, Violation};
+use tidegate_stomp::summary::Summary;
 use tidegate_stomp::{
     Connection, ConnectionLimits, ConnectionOptions, ConnectionSettings, DecodeError, DecodeLimits,
 };
 
-use crate::adapter::{Credentials, Misbehavior, Step};
+use crate::adapter::{Credentials, Direction, Misbehavior, Step};
 use crate::origin::Origin;
 use crate::tcp_ack::TcpAck;
 use crate::traffic::Traffic;
@@ -390,6 +392,17 @@ impl Adapter {
         let waiting = self.tables.waiting.iter().filter(|asked| asked.branch == branch);
         let tags: Vec<ReplyTag> = waiting.map(|asked| asked.tag).collect();
         tags.into_iter().filter_map(|tag| self.take_pending(branch, tag)?.receipt).collect()
+    }
+}
+
+/// Passes each frame in `bytes` to `log`, in words.
+pub(crate) fn summarize(direction: Direction, bytes: &[u8], log: &mut dyn FnMut(&dyn Display)) {
+    for summary in Summary::all(bytes) {
+        if direction != Direction::Sent {
+            // What follows a malformed frame may be a part of its body.
+            return log(&summary);
+        }
+        log(&summary.with_error_message());
     }
 }
 

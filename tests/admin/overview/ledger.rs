@@ -77,7 +77,7 @@ fn an_outage_begins_when_the_connection_ends_and_goes_on_over_a_kill_as_does_the
     });
     // Nobody asks the gateway while it is connected, so only the bridge knows that it was.
     site.uplink.mend();
-    let ups = |site: &Site| site.gateway.log().matches("the link is up").count();
+    let ups = |site: &Site| site.gateway.log().matches("the bridge is connected").count();
     eventually("the second connection", PATIENCE, || (ups(&site) == 2).then_some(()).ok_or(String::new()));
     let before = Instant::now();
     site.cut();

@@ -28,7 +28,7 @@ fn a_gateway_is_looked_at_through_its_link_and_shows_nothing_that_messages_say()
         let seen = ask(&["why", "pump-3"]).output;
         assert!(seen.contains("pump-3 is connected from 127.0.0.1"), "{seen}");
         let seen = ask(&["log"]).output;
-        assert!(seen.contains("the link is up"), "{seen}");
+        assert!(seen.contains("the bridge is connected"), "{seen}");
         let seen = ask(&["queue", "peek", "jobs"]).output;
         assert!(seen.contains("jobs") && !seen.contains("business"), "{seen}");
         for (view, part) in

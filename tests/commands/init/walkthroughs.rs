@@ -59,6 +59,61 @@ openssl x509 -in ca.crt -noout -fingerprint -sha256
 ```
 ";
 
+/// The tutorial's gateway joins a fleet and dies. `ACL_LINES` stands for the lines of `docs/fleet.md`.
+const TO_AN_ALERT: &str = r#"
+```sh
+printf '[fleet]\nbridge = "datacenter"\nevery = "10s"\n' >>/etc/tidegate/tidegate.toml
+sudo tidegate reload
+sudo tidegate bridge test || echo "exit $?"
+```
+```text
+FAILED fleet tidegate/site-7/online:
+exit 1
+```
+```sh
+sudo tidegate status
+```
+```text
+datacenter rejects the fleet reports.
+```
+```sh
+# In the datacenter
+echo OPS_SECRET >ops.password
+mosquitto_passwd -b /etc/mosquitto/passwords ops OPS_SECRET
+sudo systemctl restart mosquitto
+echo tidegate fleet --url mqtts://broker.example.com:8884 --ca-file ca.crt \
+    --username ops --password-file ops.password --alert offline=1s >check
+bash check || echo "exit $?"
+echo 'ACL_LINES' >>/etc/mosquitto/acl
+kill -HUP "$(cat /run/mosquitto.pid)"
+```
+```text
+No gateway is visible at this broker.
+exit 2
+```
+```sh
+# On the gateway
+until sudo tidegate bridge test; do sleep 0.1; done
+sudo tidegate queue retry datacenter
+while sudo tidegate status | grep --quiet 'fleet reports'; do sleep 0.1; done
+```
+```sh
+# In the datacenter
+until bash check; do sleep 0.1; done
+```
+```sh
+# On the gateway
+sudo systemctl kill --signal=KILL tidegate
+```
+```sh
+# In the datacenter
+while bash check; do sleep 0.1; done
+```
+```text
+1 of 1 gateways: site-7 has been offline for
+```
+"#;
+
 /// A block of commands, and the lines that the page shows for it.
 struct Step {
     commands: String,
@@ -205,6 +260,17 @@ fn the_tutorial_leads_a_reading_to_its_consumer_through_an_outage_and_a_kill() {
 
     let logins = walked.read("datacenter/var/log/mosquitto.out").matches("as site-7 (").count();
     assert_eq!(logins, 1, "`bridge test` leaves the bridge connected");
+}
+
+#[test]
+fn the_gateway_of_the_tutorial_raises_a_fleet_alert_while_it_is_unseen_and_when_it_dies() {
+    let fleet = page("docs/fleet.md");
+    let acl = fleet.blocks().find(|block| block.text.contains("pattern write")).unwrap();
+    let tutorial = page(TUTORIAL);
+    let mut all = steps(tutorial.section("1. Set up the central broker"));
+    all.extend(steps(tutorial.section("2. Set up the gateway")));
+    all.extend(steps(&TO_AN_ALERT.replace("ACL_LINES", acl.text)));
+    walk(all, &["wrong", "SITE_SECRET"], no_python());
 }
 
 #[test]

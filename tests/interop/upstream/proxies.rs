@@ -138,7 +138,7 @@ fn messages_cross_tinyproxy_with_a_password_and_tls_from_end_to_end() {
         status["links"][0]["last_error"].as_str().map(str::to_owned)
     });
     assert!(said.starts_with("the proxy rejects the login"), "{said}");
-    gateway.await_line(&["the link is down", "the proxy rejects the login", "proxy_password_file"]);
+    gateway.await_line(&["the bridge is offline", "the proxy rejects the login", "proxy_password_file"]);
     std::fs::write(&password, format!("{PASSWORD}\n")).unwrap();
     central.check(&gateway);
 }

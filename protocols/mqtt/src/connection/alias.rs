@@ -71,6 +71,10 @@ impl OutboundAliases {
             + self.topics.len() * ALLOCATION_BYTES
     }
 
+    pub(super) fn topic(&self, alias: TopicAlias) -> Option<&str> {
+        self.topics.get(usize::from(alias.get()) - 1).map(|(_, topic)| &**topic)
+    }
+
     pub(super) fn find(&self, topic: &str, aliases_max: u16, bytes_max: u32) -> Outbound {
         let hash = hash(topic);
         let known = |(other, name): &(u32, Box<str>)| *other == hash && **name == *topic;

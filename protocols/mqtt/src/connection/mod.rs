@@ -36,6 +36,7 @@ use crate::codec::{Frame, check_header, decode_bare_ack, decode_body, peek};
 use crate::limits::{ConnectionLimits, DecodeLimits};
 use crate::packet::{Ack, Disconnect, Packet};
 use crate::property::Properties;
+use crate::summary::Summary;
 use crate::types::{PacketType, Version};
 use alias::{InboundAliases, OutboundAliases};
 use alloc::boxed::Box;
@@ -177,6 +178,20 @@ impl Connection {
                 extras.inbound_aliases.topic(alias).expect("receive hands out known aliases only")
             }
         }
+    }
+
+    /// As [`Summary::of`], for the packet that was received last. It has the topic that an alias stands for.
+    pub fn summary_of_received(&self, packet: &[u8]) -> Option<Summary> {
+        Summary::with_aliases(self.version, packet, &|alias| {
+            self.extras.as_ref()?.inbound_aliases.topic(alias)
+        })
+    }
+
+    /// As [`Connection::summary_of_received`], for a packet that this connection has written.
+    pub fn summary_of_sent(&self, packet: &[u8]) -> Option<Summary> {
+        Summary::with_aliases(self.version, packet, &|alias| {
+            self.extras.as_ref()?.outbound_aliases.topic(alias)
+        })
     }
 
     /// Memory of the topic aliases in both directions, in bytes, at most.

@@ -7,13 +7,12 @@ use tidegate_model::pack::{self, Head, Item, Receipt, Sequence, Writer};
 use tidegate_model::{Message, MessageHead, Mono, Qos};
 use tokio::time::timeout;
 
-use super::{ClientId, Failure, Fault, Progress, Report, Step, no_answer, plain_topic};
+use super::{ClientId, Failure, Fault, Progress, Report, Step, TEST_PAYLOAD, no_answer, plain_topic};
 use crate::config::LinkConfig;
 use crate::io::socket::{Socket, Turn, Wire};
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, SessionPresence, Stamps, Tag};
 use crate::upstream::{self, Conversation};
 
-const PAYLOAD: &[u8] = br#"{"test":"tidegate bridge test"}"#;
 /// The longest wait for a receipt or for an incoming pack, in milliseconds.
 const ARRIVAL_MILLIS_MAX: u64 = 10_000;
 
@@ -117,14 +116,25 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Sends the message if there is a topic, and the pack if the bridge packs, and disconnects.
+    /// Sends the message if there is a topic, and the pack if the bridge packs. Then tests each of
+    /// `report_topics`, and disconnects.
     pub(crate) async fn finish(
         &mut self,
         mut connection: Connection,
         topic: Option<&str>,
+        report_topics: &[String],
         report: Report<'_>,
     ) -> Result<(), Failure> {
-        let result = self.send_all(&mut connection, topic, report).await;
+        let sending = async {
+            self.send_all(&mut connection, topic, report).await?;
+            // Without RETAIN, so that the gateway's real reports stay.
+            for (topic, tag) in report_topics.iter().zip(3..) {
+                let test = message(topic, TEST_PAYLOAD, Tag(tag));
+                self.publish(&mut connection, Step::Fleet, &test, report).await?;
+            }
+            Ok(())
+        };
+        let result = sending.await;
         self.disconnect(connection).await;
         result
     }
@@ -187,7 +197,7 @@ impl<'a> Exchange<'a> {
         let config = self.config;
         let plain = plain_topic(self.config, topic);
         if let Some(topic) = plain {
-            self.publish(connection, Step::Publish, &message(topic, PAYLOAD, Tag(1)), report).await?;
+            self.publish(connection, Step::Publish, &message(topic, TEST_PAYLOAD, Tag(1)), report).await?;
         }
         let Some(packs) = &config.pack else { return Ok(()) };
         let mut writer = Writer::new(&self.pack_head(packs.receipts.then_some(self.sequence)));
@@ -195,7 +205,7 @@ impl<'a> Exchange<'a> {
             && let Some(topic) = topic
         {
             let pushed =
-                writer.push(&Item { topic, payload: PAYLOAD, qos: Qos::AtLeastOnce, ..Item::default() });
+                writer.push(&Item { topic, payload: TEST_PAYLOAD, qos: Qos::AtLeastOnce, ..Item::default() });
             pushed.map_err(|why| Failure { step: Step::Pack, fault: Fault::Other, why: why.to_string() })?;
         }
         let pack = message(&packs.topic, &writer.finish_whole(), Tag(2));

@@ -25,13 +25,17 @@ use super::socket::Wire;
 use super::tls::{Distrust, TlsClient};
 use super::tunnel::{self, Tunnel};
 use crate::config::rules::{Direction, RuleSet};
+use crate::config::standbys::Standbys;
 use crate::config::{LinkConfig, Rule};
 use crate::orders::Credentials;
+use crate::presence::Presence;
 use crate::redact::Redactor;
 pub use certificate::Certificate;
 use certificate::Recorder;
 use exchange::{Connection, Exchange};
 
+/// The payload of a test message.
+pub const TEST_PAYLOAD: &[u8] = br#"{"test":"tidegate bridge test"}"#;
 /// The level that replaces a wildcard in the topic of the test message.
 pub(crate) const TEST_LEVEL: &str = "tidegate-test";
 
@@ -58,6 +62,8 @@ pub enum Step {
     Pack,
     /// Waits for the unpacker's receipt.
     Receipt,
+    /// Sends a message on each topic of the fleet reports.
+    Fleet,
     /// Subscribes to the receipts of a gateway, or receives a pack as an unpacker does.
     Subscribe,
 }
@@ -117,6 +123,7 @@ pub struct Diagnosis {
     topic: Option<String>,
     /// The topic at the central broker on which a pack must arrive.
     incoming_pack: Option<String>,
+    report_topics: Vec<String>,
 }
 
 /// What a test needs for another login at the central broker that it has reached.
@@ -144,7 +151,15 @@ impl Diagnosis {
             config.session_expiry_secs = 0;
         }
         let may_have_commands = client_id == ClientId::Own && !link.inbound.is_empty();
-        Self { config: Arc::new(config), index, client_id, may_have_commands, topic, incoming_pack: None }
+        Self {
+            config: Arc::new(config),
+            index,
+            client_id,
+            may_have_commands,
+            topic,
+            incoming_pack: None,
+            report_topics: report_topics(link, index),
+        }
     }
 
     /// Also tests that a pack on `topic` arrives. That takes a second client ID, so [`ClientId::Own`] leaves
@@ -168,6 +183,7 @@ impl Diagnosis {
             (Step::Publish, plain_topic(&self.config, self.topic.as_deref()).is_some()),
             (Step::Pack, self.config.pack.is_some()),
             (Step::Receipt, self.config.receipt_topic().is_some()),
+            (Step::Fleet, !self.report_topics.is_empty()),
             (Step::Subscribe, self.incoming_pack.is_some()),
         ];
         steps.into_iter().filter(|(later, applies)| *applies && *later > step).map(|(it, _)| it).collect()
@@ -203,7 +219,7 @@ impl Diagnosis {
         let (stream, peer) = self.reach_any(&dialer, found, report).await?;
         let access = Access { dialer: &dialer, peer, login };
         let connection = self.log_in(&mut exchange, stream, &access, report).await?;
-        exchange.finish(connection, self.topic.as_deref(), report).await?;
+        exchange.finish(connection, self.topic.as_deref(), &self.report_topics, report).await?;
         if let Some(topic) = &self.incoming_pack {
             self.receive_pack(topic, &access).await?;
             report(Progress::Passed(Step::Subscribe, format!("{topic} received")));
@@ -360,6 +376,17 @@ pub fn incoming_pack_topic(link: &LinkConfig, unpack: &[Box<str>]) -> Option<Str
             && remote_topic(link, &local).as_ref() == Some(remote)
     };
     rules.subscriptions().map(|(filter, _)| filter.replace('+', TEST_LEVEL)).find(is_usable)
+}
+
+/// The topics of the fleet reports that `link` publishes at its address `index`.
+fn report_topics(link: &LinkConfig, index: usize) -> Vec<String> {
+    let has_own_link = index > 0 && link.standbys == Standbys::Others;
+    match &link.presence {
+        Some(Presence { online, health: Some(health), .. }) if !has_own_link => {
+            vec![online.clone(), health.clone()]
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// The topic of the test message, unless the bridge would put that into a pack.

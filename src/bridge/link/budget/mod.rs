@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tidegate_model::api::Note;
 use tidegate_model::link::alarms::AlarmPublishers;
-use tidegate_model::status::{DataUsage, LinkSnapshot};
+use tidegate_model::status::{BudgetStatus, DataUsage, LinkSnapshot};
 use tidegate_model::{Calendar, LinkCommand, Mono, Now, Priority, Wall};
 
 use super::clearance::Clearance;
@@ -230,6 +230,10 @@ impl DataBudget {
         if let Some(note) = note {
             remember(note, outbox);
         }
+    }
+
+    pub(super) fn status(&self) -> Option<BudgetStatus> {
+        self.statement.usage.budget
     }
 
     /// Whether the bridge has a budget.

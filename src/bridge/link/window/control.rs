@@ -97,6 +97,11 @@ impl Window {
             .is_none_or(|window| window.allows(flight, bytes as u32, is_urgent, now))
     }
 
+    /// Whether as many messages are in flight as may be.
+    pub(crate) fn is_at_flight_limit(&self) -> bool {
+        self.in_flight as u64 >= self.messages_max.min(self.control.handed_out.into()).max(1)
+    }
+
     /// Bytes that the adaptive window, if there is one, allows in flight.
     pub(crate) fn adaptive_bytes(&self) -> Option<u64> {
         self.control.adaptive.as_ref().map(AdaptiveWindow::bytes)

@@ -217,7 +217,7 @@ impl Codec {
     }
 
     /// Discards the bytes of an oversized message that are in `input`.
-    fn skip(&mut self, input: &mut BytesMut) {
+    pub(super) fn skip(&mut self, input: &mut BytesMut) {
         let length = self.bytes_to_skip.min(input.len());
         input.advance(length);
         self.bytes_to_skip -= length;

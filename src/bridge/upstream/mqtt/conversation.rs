@@ -9,12 +9,14 @@ use tidegate_model::text::units::duration;
 
 use super::codec::Codec;
 use super::login_fallback::Refusal;
+use super::packets::Incoming;
 use super::subscriptions::Deferral;
 use super::{KeepAlive, Session, Stage, packet_id};
 use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Order, Outcome, SessionTerms};
+use crate::presence::PresenceTopic;
 use crate::targets::AddressMap;
-use crate::upstream::{Conversation, EncodeError};
+use crate::upstream::{Conversation, DecodeError, EncodeError, packet_log};
 
 impl Conversation for Session {
     /// Queues CONNECT, with the MQTT version and options that earlier logins at `address` have led to.
@@ -124,6 +126,10 @@ impl Conversation for Session {
         Ok(())
     }
 
+    fn log_sent(&self, bytes: &[u8]) {
+        packet_log::mqtt_packets(&self.config.name, "sent", self.login_mode.protocol, bytes);
+    }
+
     /// Records that bytes have arrived. Even a part of a packet counts as a ping's answer, because a large
     /// packet may take longer than the keep-alive interval.
     fn heard(&mut self, now: Mono) {
@@ -148,7 +154,9 @@ impl Conversation for Session {
                 self.begin_subscribing(is_resumed, now);
                 continue;
             }
-            match self.codec.decode(input) {
+            let decoded =
+                if packet_log::is_on() { self.decode_and_log(input) } else { self.codec.decode(input) };
+            match decoded {
                 Ok(Some(packet)) => self.on_packet(packet, now),
                 Ok(None) => return None,
                 Err(error) => self.end(Cause::ProtocolError, error.to_string()),
@@ -284,10 +292,43 @@ impl Conversation for Session {
         }
     }
 
+    fn rejected_report(&self) -> Option<&str> {
+        let topics = self.config.presence.as_ref()?;
+        let health = topics.health.as_deref()?;
+        if self.stage != Stage::Open {
+            return None;
+        }
+        if self.lacks_presence() || self.presence_reporter.is_refused(PresenceTopic::Online) {
+            return Some(&topics.online);
+        }
+        self.presence_reporter.is_refused(PresenceTopic::Health).then_some(health)
+    }
+
     fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
         self.config = self.config.with_shard_of(new);
         self.login_fallback.relist(new.addresses.len(), places);
         self.shortened_keep_alives = places.moved(std::mem::take(&mut self.shortened_keep_alives));
         self.address = places.now(self.address).unwrap_or(0);
+    }
+}
+
+impl Session {
+    /// As [`Codec::decode`], and logs the packet.
+    #[cold]
+    #[inline(never)]
+    fn decode_and_log(&mut self, input: &mut BytesMut) -> Result<Option<Incoming>, DecodeError> {
+        // The rest of an oversized payload must not be read as a packet.
+        self.codec.skip(input);
+        let summary = packet_log::mqtt_summary(self.login_mode.protocol, input);
+        let decoded = self.codec.decode(input);
+        let bridge = &self.config.name;
+        match (summary, &decoded) {
+            (Some(summary), Ok(Some(_))) => packet_log::packet(bridge, "received", &summary),
+            (Some(summary), Err(_)) => {
+                packet_log::packet(bridge, "received and rejected", &summary.without_fields())
+            }
+            (None, _) | (_, Ok(None)) => {}
+        }
+        decoded
     }
 }

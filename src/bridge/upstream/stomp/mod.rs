@@ -14,7 +14,7 @@ use tidegate_stomp::client::{Client, Login};
 use tidegate_stomp::{Command, DecodeLimits, Decoded, Frame, FrameWriter, HeartBeat, Version};
 
 use super::publish_only::{Dialect, Heartbeats, Received, Session, headers, one_line};
-use super::{DecodeError, EncodeError};
+use super::{DecodeError, EncodeError, packet_log};
 use crate::config::{LinkConfig, Rule};
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
 use server::Server;
@@ -44,6 +44,7 @@ pub fn session(config: &LinkConfig) -> Session<Stomp> {
 /// Encodes a bridge's messages as STOMP frames, and decodes the central broker's answers.
 #[derive(Debug)]
 pub struct Stomp {
+    bridge: String,
     client: Client,
     virtual_host: String,
     keep_alive_millis: u32,
@@ -56,6 +57,7 @@ pub struct Stomp {
 impl Stomp {
     fn new(config: &LinkConfig) -> Self {
         Self {
+            bridge: config.name.clone(),
             client: Client::new(LIMITS),
             virtual_host: config.virtual_host.clone().unwrap_or_else(|| VIRTUAL_HOST.to_owned()),
             keep_alive_millis: u32::from(config.keep_alive_secs) * 1000,
@@ -192,6 +194,10 @@ impl Dialect for Stomp {
         self.remark.take().map(str::to_owned)
     }
 
+    fn log_sent(&self, bytes: &[u8]) {
+        packet_log::stomp_frames(&self.bridge, "sent", bytes);
+    }
+
     fn heartbeat(&self, out: &mut BytesMut) {
         out.put_u8(b'\n');
     }
@@ -203,6 +209,9 @@ impl Dialect for Stomp {
             Decoded::Gap { consumed } => (consumed, Received::Nothing),
             Decoded::Incomplete { .. } => return Ok(Received::Incomplete),
         };
+        if packet_log::is_on() {
+            packet_log::stomp_frames(&self.bridge, "received", &input[..consumed]);
+        }
         input.advance(consumed);
         Ok(received)
     }

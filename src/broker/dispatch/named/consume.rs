@@ -5,6 +5,7 @@ use tidegate_model::topic::Filter;
 use tidegate_model::{ClientEvent, DeliveryId, GroupKey, Now, Outflow, ReplyTag, SessionKey, SharedSort};
 
 use super::dead_letters::{DeadLetter, Reason};
+use crate::clients::verbose;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::acks::AckOutcome;
 use crate::dispatch::backpressure::Handled;
@@ -22,6 +23,7 @@ impl Dispatcher {
         let consumer = request.consumer;
         let queue = request.queue.clone();
         let outcome = self.start_consumer(key, request).err().unwrap_or(ConsumeOutcome::Started);
+        verbose::consuming(&self.sessions[key], &queue, outcome);
         match outcome {
             ConsumeOutcome::NotAuthorized => {
                 self.notice_subscribe(key, &queue, SubscribeOutcome::NotAuthorized)
@@ -97,6 +99,7 @@ impl Dispatcher {
     pub(crate) fn cancel(&mut self, key: SessionKey, tag: ReplyTag, id: ConsumerId, requeue: bool, now: Now) {
         let group = self.sessions[key].end_consumer(id);
         if let Some(group) = group {
+            verbose::unsubscribed(&self.sessions[key], self.groups[group].name());
             self.uncount_consumer(key, group, id);
             if requeue {
                 let queue = self.queues.reference(self.groups[group].queue());

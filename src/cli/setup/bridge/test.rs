@@ -127,6 +127,9 @@ pub(crate) fn remedy(failure: &Failure, link: &LinkConfig, client_id: ClientId) 
             "Let the bridge's user read that topic in the ACL of the central broker.".to_owned()
         }
         (Fault::Rejected, Step::Publish | Step::Pack) => format!("Check the ACL of the central broker.{own}"),
+        (Fault::Rejected, Step::Fleet) => {
+            format!("Allow the fleet reports in the ACL of the central broker; see docs/fleet.md.{own}")
+        }
         (Fault::Rejected, _) => format!("Check the bridge's username and password.{own}"),
         (Fault::Other, Step::Password) => "Check the source of the bridge's password.".to_owned(),
         (Fault::Other, _) => "Check the bridge's url and TLS keys, and the central broker's log.".to_owned(),
@@ -217,6 +220,7 @@ fn label(step: Step) -> &'static str {
         Step::Publish => "publish",
         Step::Pack => "pack",
         Step::Receipt => "receipt",
+        Step::Fleet => "fleet",
         Step::Subscribe => "subscribe",
     }
 }

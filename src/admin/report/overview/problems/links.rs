@@ -33,6 +33,8 @@ pub(super) enum LinkFault<'a> {
         since: u64,
     },
     ShortLived,
+    /// The central broker rejects the fleet reports on this topic.
+    ReportsRejected(&'a str),
     /// The bridge keeps its messages, because the central broker has lost its subscribers.
     AwaitsSubscriber {
         left_ms: u64,
@@ -76,7 +78,7 @@ pub(super) enum StuckBy<'a> {
     Unknown,
 }
 
-/// The faults of connections that are offline or do not last.
+/// The faults of connections that are offline, do not last, or cannot report to the fleet.
 pub(super) fn find_disconnected<'a>(status: &'a Status, facts: &Facts, watch: &Watch) -> Vec<Fault<'a>> {
     let offline = |link: &LinkSnapshot| {
         let known = watch.connections.of(link);
@@ -95,7 +97,9 @@ pub(super) fn find_disconnected<'a>(status: &'a Status, facts: &Facts, watch: &W
     };
     let short_lived =
         |link: &LinkSnapshot| facts.short_lived.contains(&link.name).then_some(LinkFault::ShortLived);
-    check_each(status.links.iter(), &[&offline, &at_standby, &short_lived])
+    let unseen =
+        |link: &'a LinkSnapshot| link.progress.rejected_report.as_deref().map(LinkFault::ReportsRejected);
+    check_each(status.links.iter(), &[&offline, &at_standby, &short_lived, &unseen])
 }
 
 /// The faults of a bridge's connections that keep its messages from their consumers.
@@ -233,6 +237,7 @@ impl LinkFault<'_> {
                     .remedy("The bridge forwards to the standby, and fails back automatically. If the primary is retired, remove it from the configuration.")
                     .since(since)
             }
+            Self::ReportsRejected(on) => reports_rejected(link, on),
             Self::ShortLived => Diagnosis::new(
                 "link_short_lived",
                 Warn,
@@ -336,6 +341,14 @@ fn subscribe_delay(link: &LinkSnapshot) -> Option<String> {
         " For up to {left}, the bridge delays subscribing to the topics that it also forwards, and misses \
          incoming commands on them."
     ))
+}
+
+fn reports_rejected(link: &LinkSnapshot, on: &str) -> Diagnosis {
+    let headline = format!("{} rejects the fleet reports", name(&link.name));
+    let bridge = argument(link.bridge(), "BRIDGE");
+    Diagnosis::new("link_reports_refused", Warn, Listed, headline)
+        .cause(format!("The bridge may not publish to {}, so tidegate fleet cannot watch this gateway.", topic(on)))
+        .remedy(format!("Allow the reports in the ACL of the central broker; see docs/fleet.md. Then run: tidegate queue retry {bridge}"))
 }
 
 fn no_receipt(pack: &PackStatus, shown: &str, millis: u64) -> Diagnosis {

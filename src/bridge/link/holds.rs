@@ -1,0 +1,97 @@
+//! Logs each change of the reason for which a link holds messages back, at `debug`.
+//!
+//! The reason is read from the link's parts after a turn; of several, the first in a list counts. So the
+//! way of a message pays nothing for it, and the log cannot change what the link does.
+
+use tidegate_model::{Mono, Priority};
+use tracing::debug;
+use tracing::level_filters::LevelFilter;
+
+use super::Link;
+use super::clearance::Clearance;
+
+const HOLDS: &str = "tidegate_bridge::holds";
+const BUDGET: &str = "its data budget, which is spread over the month, cannot pay for the next one yet";
+
+/// Remembers the reason that was logged last.
+#[derive(Debug, Default)]
+pub(crate) struct HoldLog {
+    reason: Option<&'static str>,
+}
+
+impl HoldLog {
+    /// Call it when the link has sent all that it can.
+    #[inline]
+    pub(crate) fn follow(&mut self, link: &Link, now: Mono) {
+        if LevelFilter::current() >= LevelFilter::DEBUG {
+            self.log_change(link, now);
+        } else {
+            // A reload that turns the log on is to show a wait that has begun before.
+            self.reason = None;
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn log_change(&mut self, link: &Link, now: Mono) {
+        let reason = link.hold_reason(now);
+        if std::mem::replace(&mut self.reason, reason) == reason {
+            return;
+        }
+        let bridge = link.config.name.as_str();
+        let Some(reason) = reason else {
+            debug!(target: HOLDS, bridge, "the bridge holds no message back any more");
+            return;
+        };
+        let budget = if reason == BUDGET { link.budget.status() } else { None };
+        debug!(
+            target: HOLDS,
+            bridge,
+            in_flight = link.window.in_flight(),
+            budget_bytes = budget.map(|budget| budget.total_bytes()),
+            available_bytes = budget.map(|budget| budget.saved_bytes),
+            next_bytes = budget.and_then(|budget| Some(budget.held?.next_bytes)),
+            "the bridge holds messages back: {reason}"
+        );
+    }
+}
+
+impl Link {
+    /// Why the next queued message is not sent. `None`: the link has none, and has room for one.
+    fn hold_reason(&self, now: Mono) -> Option<&'static str> {
+        let Self { window, rejections, .. } = self;
+        let has_unsent = window.unsettled() > window.in_flight();
+        let has_unpacked = self
+            .packer
+            .as_ref()
+            .is_some_and(|packer| Priority::ALL.into_iter().any(|priority| packer.waiting(priority).0 > 0));
+        // Behind a full window, the next messages wait in the local broker's queue.
+        if !has_unsent && !has_unpacked && !window.is_at_flight_limit() {
+            return None;
+        }
+        let holds = |clearance| clearance != Clearance::Now;
+        let budget_hold = self.budget.status().and_then(|budget| budget.held);
+        let follows_subscribe =
+            window.shown().is_some_and(|next| holds(self.subscribe_first.clearance(next.message())));
+        let is_retrying = rejections.is_isolating(window)
+            || rejections.has_deferred(window)
+            || holds(rejections.pause_clearance(now));
+        let reasons = [
+            (!self.connector.is_up(), "it is not connected"),
+            (holds(self.connector.clearance()), "it is stopping"),
+            (holds(self.rate_limit.clearance(now)), "rate_max or bytes_per_second_max is reached"),
+            (self.inbound.wants_resend() || self.connector.wants_to_leave(), "it is about to reconnect"),
+            (self.subscribers.is_holding(), "nobody subscribes to them at the central broker"),
+            (budget_hold.is_some_and(|hold| hold.next_bytes > 0), BUDGET),
+            (self.subscribers.is_waiting(), "it tests whether the central broker has a subscriber"),
+            (follows_subscribe, "an earlier subscription must reach the central broker first"),
+            (is_retrying, "it retries messages that were rejected or interrupted"),
+            (self.rate_probe.limit().is_some(), "the central broker accepts no higher rate"),
+            (!has_unsent && has_unpacked, "the next pack is not due, or earlier packs are not confirmed"),
+            (window.in_flight() > 0, "the central broker has yet to acknowledge those in flight"),
+            (self.outbox.is_syncing(), "it waits for the disk"),
+        ];
+        let first = reasons.into_iter().find(|(applies, _)| *applies);
+        Some(first.map_or("the uplink has yet to take earlier bytes", |(_, reason)| reason))
+    }
+}
