@@ -9,7 +9,8 @@ const SECRET: &str = "s3cr3t";
 
 fn with_bridge(url: &str, keys: &str) -> GatewayOptions {
     GatewayOptions::new().config(&format!(
-        "[[bridge]]\nname = \"dc\"\nurl = \"{url}\"\nusername = \"{SECRET}\"\npassword = \"{SECRET}\"\n{keys}"
+        "[[bridge]]\nname = \"dc\"\nurl = \"{url}\"\nclient_id = \"site\"\n\
+         username = \"{SECRET}\"\npassword = \"{SECRET}\"\n{keys}"
     ))
 }
 
@@ -28,7 +29,7 @@ fn each_packet_of_a_client_is_one_line_without_its_secrets() {
         pump.ping().unwrap();
         pump.unsubscribe(&["a/#"]).unwrap();
         pump.disconnect().unwrap();
-        gateway.await_line(&["a connection ends: it disconnected normally"]);
+        gateway.await_line(&["a connection ends: it disconnected normally", "pump"]);
         let log = gateway.log();
         for (count, parts) in [
             (1, ["received CONNECT", "will_topic=\"last\""]),
@@ -114,7 +115,7 @@ fn a_bridge_says_why_it_holds_messages_back_when_that_changes() {
 
 #[test]
 fn a_reload_turns_the_packets_of_a_connected_client_on_and_off() {
-    let gateway = GatewayOptions::new().config("").start();
+    let gateway = GatewayOptions::new().config("# defaults").start();
     let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
     for (level, topic) in [("trace", "first"), ("info", "unseen"), ("trace", "last")] {
         std::fs::write(gateway.folder().join("tidegate.toml"), format!("log.level = \"{level}\"")).unwrap();
