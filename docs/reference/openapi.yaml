@@ -1511,7 +1511,7 @@ components:
     LinkSnapshot:
       description: "The state of a bridge's connection to one central broker."
       type: "object"
-      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "failed_stage", "rejected", "ping_interval_s", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "no_subscribers_topic", "subscribe_delay_ms", "inbound_held", "pack", "high_priority_overrun", "usage", "counters"]
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "failed_stage", "rejected", "ping_interval_s", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "no_subscribers_topic", "subscribe_delay_ms", "inbound_held", "pack", "high_priority_overrun", "rejected_report", "usage", "counters"]
       properties:
         name: {"description": "The bridge's name. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
         state: {"description": "The state of the connection.", "$ref": "#/components/schemas/LinkState"}
@@ -1555,6 +1555,7 @@ components:
         inbound_held: {"description": "Set if a message of an `in` rule has waited several seconds for room at this gateway.", "anyOf": [{"$ref": "#/components/schemas/InboundHeld"}, {"type": "null"}]}
         pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}
         high_priority_overrun: {"description": "Set if high priority has used more than its tenth of the bridge's budget in this period.", "anyOf": [{"$ref": "#/components/schemas/TopPublisher"}, {"type": "null"}]}
+        rejected_report: {"description": "A topic of the fleet reports that the central broker has rejected on this connection.", "type": ["string", "null"]}
         usage: {"description": "What the bridge has sent and received as a carrier counts it, and its budget.", "$ref": "#/components/schemas/DataUsage"}
         counters: {"description": "All counters of the connection since it was configured.", "$ref": "#/components/schemas/LinkCounters"}
     LinkStage:
