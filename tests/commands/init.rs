@@ -1,6 +1,7 @@
 //! `tidegate init`: from its answers to a gateway that serves. Central brokers are on 127.0.0.1.
 
 mod advice;
+mod bridge_recipes;
 mod bridge_test;
 mod certificates;
 mod check_warnings;
