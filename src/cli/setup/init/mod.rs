@@ -48,8 +48,8 @@ pub const RARE_FLAGS: [&str; 3] = ["tls_names", "renews", "receipts"];
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("packs").args(["metered", "budget"]).multiple(true))]
 #[command(after_help = "\
-Passwords are asked for, or are lines of standard input: devices, then bridge.
-Exit codes: 0 written, 3 written but test or import failed, else not written.")]
+Passwords can be lines of standard input: devices, then bridge. Exit codes:
+0 written (receipt or not), 3 written but test or import failed, else no files.")]
 pub struct InitArgs {
     /// Folder; default: /etc/tidegate for root, else `.`
     #[arg(long, value_name = "DIR")]
