@@ -347,7 +347,7 @@ fn reports_rejected(link: &LinkSnapshot, on: &str) -> Diagnosis {
     let headline = format!("{} rejects the fleet reports", name(&link.name));
     let bridge = argument(link.bridge(), "BRIDGE");
     Diagnosis::new("link_reports_refused", Warn, Listed, headline)
-        .cause(format!("The bridge may not publish to {}, so tidegate fleet cannot watch this gateway.", topic(on)))
+        .cause(format!("The bridge may not publish to {}, so a fleet check cannot see this gateway.", topic(on)))
         .remedy(format!("Allow the reports in the ACL of the central broker; see docs/fleet.md. Then run: tidegate queue retry {bridge}"))
 }
 
