@@ -117,8 +117,9 @@ impl Summary<'_> {
         for line in MOSQUITTO_LINES {
             text += &format!("  {line}\n");
         }
-        text += &wrapped(&format!("{MOSQUITTO_MEMORY} For other brokers, see docs/central-brokers.md."), 0);
-        text + "Give consumers persistent sessions, or they miss messages while offline.\n"
+        let sessions = "Give consumers persistent sessions.";
+        let others = "For other brokers, see docs/central-brokers.md.";
+        text + &wrapped(&format!("{MOSQUITTO_MEMORY} {sessions} {others}"), 0)
     }
 
     /// A line for each port that another program has. The gateway would not start.
