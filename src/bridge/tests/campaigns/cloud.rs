@@ -290,7 +290,12 @@ impl Cloud {
         suback.extend(vec![1; filters.len()]);
         suback[1] = (suback.len() - 2) as u8;
         replies.push(Reply::Bytes(0, suback));
-        self.filters.extend(filters);
+        for filter in filters {
+            // A second SUBSCRIBE replaces the subscription.
+            if !self.filters.contains(&filter) {
+                self.filters.push(filter);
+            }
+        }
     }
 
     fn publish(&mut self, first: u8, body: &[u8], now: u64, replies: &mut Vec<Reply>) {
