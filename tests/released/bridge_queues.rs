@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use super::{data, image};
+use super::{image, record, recorded_store};
 use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::stomp::client::{Stomp, drain};
 
@@ -152,11 +152,8 @@ fn check(files: &[Vec<u8>; 2]) {
 #[test]
 fn what_the_recipe_leaves_is_what_the_check_wants() {
     let files = recipe();
-    if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
-        std::fs::create_dir_all(data(&release)).unwrap();
-        for ((_, name), content) in FILES.iter().zip(&files) {
-            std::fs::write(data(&release).join(name), image::compress(content)).unwrap();
-        }
+    for ((_, name), content) in FILES.iter().zip(&files) {
+        record(name, image::compress(content));
     }
     check(&files);
 }
@@ -165,6 +162,6 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 fn the_priorities_rings_filters_and_second_file_of_every_release_open_whole() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        check(&FILES.map(|(_, name)| image::decompress(&std::fs::read(data(release).join(name)).unwrap())));
+        check(&FILES.map(|(_, name)| recorded_store(release, name)));
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tidegate_files::system_clock::date;
 
 use super::surfaces::{Surface, assert_offered};
-use super::{data, folder_with, image};
+use super::{data, folder_with, image, record, recorded_store};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
 /// The releases that write such a store, the oldest first.
@@ -69,18 +69,15 @@ fn check(store: &[u8]) -> Surface {
 fn what_the_recipe_leaves_is_what_the_check_wants() {
     let store = recipe();
     let figures = check(&store);
-    if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
-        std::fs::create_dir_all(data(&release)).unwrap();
-        std::fs::write(data(&release).join(FILES[0]), image::compress(&store)).unwrap();
-        std::fs::write(data(&release).join(FILES[1]), figures.to_string()).unwrap();
-    }
+    record(FILES[0], image::compress(&store));
+    record(FILES[1], figures.to_string());
 }
 
 #[test]
 fn the_budget_of_every_release_keeps_its_count_and_its_grant() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        let figures = check(&image::decompress(&std::fs::read(data(release).join(FILES[0])).unwrap()));
+        let figures = check(&recorded_store(release, FILES[0]));
         assert_offered(&data(release).join(FILES[1]), &figures);
     }
 }

@@ -31,6 +31,19 @@ fn data(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release)
 }
 
+/// A store that a release has written.
+fn recorded_store(release: &str, file: &str) -> Vec<u8> {
+    image::decompress(&std::fs::read(data(release).join(file)).unwrap())
+}
+
+/// Writes a file of the release that `TIDEGATE_WRITE_RELEASE` names, if any.
+fn record(file: &str, content: impl AsRef<[u8]>) {
+    if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
+        std::fs::create_dir_all(data(&release)).unwrap();
+        std::fs::write(data(&release).join(file), content).unwrap();
+    }
+}
+
 /// A gateway's folder with a copy of a store.
 fn folder_with(store: &[u8]) -> tempfile::TempDir {
     let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
@@ -76,12 +89,8 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
     let (again, _upstream, mut central) = open_copy(&store);
     // The surfaces are looked at before anything is taken out.
     let surface = Surface::of(&again);
-    if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
-        let folder = data(&release);
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("store.lz4"), image::compress(&store)).unwrap();
-        std::fs::write(folder.join("surfaces.txt"), surface.to_string()).unwrap();
-    }
+    record("store.lz4", image::compress(&store));
+    record("surfaces.txt", surface.to_string());
     state::check(&again, &mut central);
 }
 
@@ -89,7 +98,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 fn the_store_of_every_release_opens_with_all_that_it_held() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        let store = image::decompress(&std::fs::read(data(release).join("store.lz4")).unwrap());
+        let store = recorded_store(release, "store.lz4");
         let (gateway, _upstream, mut central) = open_copy(&store);
         state::check(&gateway, &mut central);
     }
@@ -98,7 +107,7 @@ fn the_store_of_every_release_opens_with_all_that_it_held() {
 #[test]
 fn nothing_that_a_release_offered_has_gone_or_means_something_else() {
     for release in RELEASES {
-        let store = image::decompress(&std::fs::read(data(release).join("store.lz4")).unwrap());
+        let store = recorded_store(release, "store.lz4");
         let (gateway, _upstream, _central) = open_copy(&store);
         assert_offered(&data(release).join("surfaces.txt"), &Surface::of(&gateway));
     }

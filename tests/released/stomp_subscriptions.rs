@@ -1,7 +1,7 @@
 //! The recipe of a store whose durable STOMP subscriptions share a name, and the check that each still belongs
 //! to its program.
 
-use super::{data, folder_with, image};
+use super::{folder_with, image, record, recorded_store};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
 use crate::stomp::client::{Frame, Stomp};
 
@@ -50,10 +50,7 @@ fn check(store: &[u8]) {
 #[test]
 fn what_the_recipe_leaves_is_what_the_check_wants() {
     let store = recipe();
-    if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
-        std::fs::create_dir_all(data(&release)).unwrap();
-        std::fs::write(data(&release).join(FILE), image::compress(&store)).unwrap();
-    }
+    record(FILE, image::compress(&store));
     check(&store);
 }
 
@@ -61,6 +58,6 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 fn the_stomp_subscriptions_of_every_release_stay_with_their_programs() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        check(&image::decompress(&std::fs::read(data(release).join(FILE)).unwrap()));
+        check(&recorded_store(release, FILE));
     }
 }

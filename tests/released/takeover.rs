@@ -3,7 +3,7 @@
 //! Mosquitto 2.0.11 wrote `tests/data/mosquitto-db.img`. The file holds the retained value `on` of `state/pump`,
 //! and the session `panel` with the messages 1 to 3 of `alarms/door`.
 
-use super::{data, folder_with, image};
+use super::{data, folder_with, image, record, recorded_store};
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
 /// The releases that write such a store, the oldest first.
@@ -42,10 +42,7 @@ fn check(store: &[u8]) {
 #[test]
 fn what_the_recipe_leaves_is_what_the_check_wants() {
     let store = recipe();
-    if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
-        std::fs::create_dir_all(data(&release)).unwrap();
-        std::fs::write(data(&release).join(FILE), image::compress(&store)).unwrap();
-    }
+    record(FILE, image::compress(&store));
     check(&store);
 }
 
@@ -53,6 +50,6 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 fn the_takeover_of_every_release_keeps_its_data_and_is_not_repeated() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        check(&image::decompress(&std::fs::read(data(release).join(FILE)).unwrap()));
+        check(&recorded_store(release, FILE));
     }
 }

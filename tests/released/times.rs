@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{data, folder_with, image};
+use super::{data, folder_with, image, record};
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
 /// The releases that write such a store, the oldest first.
@@ -114,11 +114,8 @@ mod recipe {
         let store = std::fs::read(killed().store_file()).unwrap();
         let run = from..rfc3339(Wall(date().0 + TOLERANCE_MILLIS));
         let sent = sent_from(&store);
-        if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
-            std::fs::create_dir_all(data(&release)).unwrap();
-            std::fs::write(data(&release).join(FILES[0]), image::compress(&store)).unwrap();
-            std::fs::write(data(&release).join(FILES[1]), &sent).unwrap();
-        }
+        record(FILES[0], image::compress(&store));
+        record(FILES[1], &sent);
         assert_complete(&sent);
         // Texts of RFC 3339 in UTC sort as their times do.
         let is_true = |line: &str| run.contains(&line.split(' ').nth(3).unwrap().to_owned());

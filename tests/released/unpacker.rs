@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tidegate_model::pack::checksum;
 
 use super::surfaces::{Surface, assert_offered};
-use super::{data, folder_with, image};
+use super::{data, folder_with, image, record, recorded_store};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::stomp::client::drain;
 
@@ -107,18 +107,15 @@ fn check(store: &[u8]) -> Surface {
 fn what_the_recipe_leaves_is_what_the_check_wants() {
     let store = recipe();
     let figures = check(&store);
-    if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
-        std::fs::create_dir_all(data(&release)).unwrap();
-        std::fs::write(data(&release).join(FILES[0]), image::compress(&store)).unwrap();
-        std::fs::write(data(&release).join(FILES[1]), figures.to_string()).unwrap();
-    }
+    record(FILES[0], image::compress(&store));
+    record(FILES[1], figures.to_string());
 }
 
 #[test]
 fn the_unpacker_of_every_release_goes_on_dropping_repeated_packs_and_completes_its_pieces() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        let figures = check(&image::decompress(&std::fs::read(data(release).join(FILES[0])).unwrap()));
+        let figures = check(&recorded_store(release, FILES[0]));
         assert_offered(&data(release).join(FILES[1]), &figures);
     }
 }
