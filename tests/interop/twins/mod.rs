@@ -30,7 +30,8 @@ use site::Site;
 use steps::Step;
 use twin::{Program, Twin};
 
-const SUITE_SEEDS: &[u64] = &[1, 5, 6, 9, 13];
+/// Each of these seeds has found a fault.
+const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79];
 /// A site mostly waits.
 const SITES_DEFAULT: usize = 32;
 /// One slow sync can fill a window. So refusals fail a seed only if they come in so many plays in a row.
