@@ -30,7 +30,8 @@ impl Inbound {
             return outbox.notice(Notice::NotLetIn { topic: message.topic });
         };
         let replay = match (path(&message.properties, via_id), replay) {
-            (Path::Fresh, replay) => replay.filter(|_| rule.retain),
+            (Path::Fresh, replay) if rule.retain => replay,
+            (Path::Fresh, _) => None,
             (Path::Loop, None) => return self.drop_loop(message, outbox),
             (Path::Loop, Some(ReplayKind::Copy)) if self.takes_own_values && rule.retain => {
                 Some(ReplayKind::CopyOfOwn)

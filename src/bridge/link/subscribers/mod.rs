@@ -465,7 +465,7 @@ impl Subscribers {
             History::Unrouted(unrouted) => Some(unrouted.millis(now)),
         };
         // A wait that the next login begins anyway is not stored, so an ordinary reconnect writes nothing.
-        let wait = self.wait.filter(|_| !self.waits_after_any_outage());
+        let wait = if self.waits_after_any_outage() { None } else { self.wait };
         // The running time would cause writes for as long as one topic is unread.
         let since_discard_millis = self.since_discard.map(|since| since.millis_at_last_stop());
         let note = SubscribersNote {

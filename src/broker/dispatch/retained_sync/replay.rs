@@ -35,21 +35,25 @@ impl RetainedSync {
         };
         let bridge = &mut self.bridges[at.bridge];
         let owner = bridge.owner(topic, cx).unwrap_or(at.link);
-        if bridge.has_gap(owner, topic) {
+        let has_gap = bridge.has_gap(owner, topic);
+        let may_lack = has_gap || (local.is_some() && bridge.links[owner].may_lack_without_gap(topic));
+        if kind == ReplayKind::InDoubt {
             // A live message must reach its subscribers.
-            return (kind == ReplayKind::InDoubt).then(|| without_retain(message));
+            return Some(if may_lack { without_retain(message) } else { message.clone() });
         }
-        let Some(local) = local.filter(|_| kind != ReplayKind::InDoubt) else { return Some(message.clone()) };
         // A value that was published here may have got properties on its way, so they are not compared.
-        let is_equal = local.payload() == message.payload() && expire_alike(local, message);
-        let is_skipped =
-            bridge.links[owner].may_lack_without_gap(topic) || (is_equal && kind == ReplayKind::Copy);
-        // The local value is at least as new as any that this gateway has forwarded.
-        let is_skipped = is_skipped || kind == ReplayKind::CopyOfOwn;
-        if is_equal {
+        let is_equal =
+            local.is_some_and(|local| local.payload() == message.payload() && expire_alike(local, message));
+        if is_equal && !has_gap {
             bridge.links[at.link].note_equal_copy(topic);
         }
-        (!is_skipped).then(|| message.clone())
+        let is_known = match kind {
+            ReplayKind::Copy => is_equal,
+            // The local value is at least as new as any that this gateway has forwarded.
+            ReplayKind::CopyOfOwn => local.is_some(),
+            ReplayKind::CopyOfMqtt311 | ReplayKind::InDoubt => false,
+        };
+        (!may_lack && !is_known).then(|| message.clone())
     }
 }
 

@@ -59,6 +59,11 @@ impl Drain {
         self.received > 0
     }
 
+    /// Whether the last round was quiet.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.quiet_rounds > 0
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.quiet_rounds >= QUIET_ROUNDS
     }

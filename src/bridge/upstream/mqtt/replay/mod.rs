@@ -7,7 +7,9 @@
 //! 2. The bridge subscribes again, and asks for the copies. A new subscription brings them by itself.
 //! 3. With Retain As Published a copy looks like a live message. So after the SUBACK, the first message with
 //!    RETAIN on each topic counts as the copy.
-//! 4. The replay ends when the session's queue is empty again (`drain`).
+//! 4. After a round trip without a copy, such a message is in doubt. It may be a command in reply to the
+//!    gateway's online state, or a copy from a slow broker.
+//! 5. The replay ends when the session's queue is empty again (`drain`).
 //!
 //! The local broker decides which copies to skip. Bounds: [`COPIES_MAX`] hashes and [`FILTERS_MAX`] filters.
 //! What exceeds them is in doubt, and is delivered.
@@ -76,6 +78,8 @@ struct Running {
     copies: BTreeMap<u64, Qos>,
     /// Whether any message may be a copy: a bound is reached, or an earlier connection's replay was cut off.
     is_in_doubt: bool,
+    /// Whether a round has been quiet since the last SUBSCRIBE, so that the copies are probably complete.
+    was_quiet: bool,
 }
 
 impl Replay {
@@ -153,7 +157,9 @@ impl Replay {
         let connection = &mut self.connection;
         let is_wanted = connection.wanted.remove(filter);
         if is_wanted || is_new || connection.protocol == Protocol::V4 {
-            connection.running.get_or_insert_default().unanswered.push(filter.to_owned());
+            let running = connection.running.get_or_insert_default();
+            running.unanswered.push(filter.to_owned());
+            running.was_quiet = false;
             connection.drain.restart(now);
         }
         if is_wanted {
@@ -204,8 +210,10 @@ impl Replay {
                 }
             } else if running.copies.len() < COPIES_MAX {
                 running.copies.insert(key, message.qos);
+                running.was_quiet |= connection.drain.is_quiet();
                 connection.drain.restart(now);
                 return Some(match connection.protocol {
+                    Protocol::V5 if running.was_quiet => ReplayKind::InDoubt,
                     Protocol::V5 => ReplayKind::Copy,
                     Protocol::V4 => ReplayKind::CopyOfMqtt311,
                 });

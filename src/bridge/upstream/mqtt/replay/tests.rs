@@ -54,13 +54,13 @@ fn round(replay: &mut Replay, messages: usize, now: Mono) {
 }
 
 #[test]
-fn each_filter_brings_one_copy_of_a_topic_until_two_rounds_are_quiet() {
+fn each_filter_brings_one_copy_of_a_topic_until_a_round_is_quiet() {
     let mut replay = subscribed(&config(), &["a/#", "a/b"]);
     let kinds = ["a/b", "a/b", "a/b", "a/c", "a/c", "b"].map(|topic| replay.classify(&value(topic), NOW));
     assert_eq!(kinds, [COPY, COPY, None, COPY, None, None]);
     assert_eq!(replay.classify(&InMessage { payload: "".into(), ..value("a/d") }, NOW), None);
     round(&mut replay, 0, NOW);
-    assert_eq!(replay.classify(&value("a/d"), NOW), COPY);
+    assert_eq!(["a/d", "a/f"].map(|topic| replay.classify(&value(topic), NOW)), [IN_DOUBT; 2]);
     round(&mut replay, 0, NOW);
     round(&mut replay, 0, NOW);
     assert_eq!(replay.classify(&value("a/e"), NOW), None);
