@@ -125,7 +125,7 @@ fn flow(node: &Path, gateway: &Gateway, folder: &Path, level: &str, qos: u8) -> 
     let mut command = Command::new(node);
     command.arg(source("node_red.js")).arg(gateway.address().port().to_string()).arg(folder);
     command.args([level, &qos.to_string()]).stdin(Stdio::null()).stdout(Stdio::null());
-    Process(command.spawn().unwrap())
+    Process(tools::spawn_script(&mut command))
 }
 
 /// Publishes to the flow's input until its output answers: at first the flow may not be there yet.

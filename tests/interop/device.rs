@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::harness::{Deadline, PATIENCE};
-use crate::interop::tools::{Clients, Tools};
+use crate::interop::tools::{Clients, Tools, spawn_script};
 
 /// Messages that `mosquitto_pub` is given at a time.
 const BATCH: u64 = 25;
@@ -73,7 +73,7 @@ impl Device {
     fn script(mut command: Command, broker: &str, topic: &str, qos: u8) -> Self {
         let name = topic.replace('/', "-");
         command.args([broker, &name, topic, &qos.to_string()]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = spawn_script(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let input = child.stdin.take();
         let output = child.stdout.take().unwrap();
         let acknowledged = Arc::new(AtomicU64::new(0));

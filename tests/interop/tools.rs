@@ -2,8 +2,9 @@
 //! [`needs`].
 
 use std::ffi::OsString;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use crate::harness::needs::{self, peer, program};
 
@@ -156,4 +157,17 @@ pub fn apart() -> Option<Command> {
         Ok(build())
     };
     peer(all)
+}
+
+/// Starts a script with its own pipe for errors, which is copied to ours. Node.js makes an inherited pipe
+/// non-blocking, and the test program would then fail to print a long report.
+pub fn spawn_script(command: &mut Command) -> Child {
+    let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+    let errors = child.stderr.take().unwrap();
+    std::thread::spawn(move || {
+        for line in BufReader::new(errors).lines().map_while(Result::ok) {
+            eprintln!("{line}");
+        }
+    });
+    child
 }
