@@ -241,6 +241,7 @@ impl Broker {
             C::Release { tag } => {
                 let (after, answer) = dispatcher.sessions[key].release_inbound(tag, &mut dispatcher.journal);
                 dispatcher.answer(key, after, answer);
+                dispatcher.count_in_flight(key, now);
             }
             C::NoAutoHold => dispatcher.sessions[key].end_auto_hold(&mut dispatcher.journal),
             C::NoCopies => dispatcher.sessions[key].forget_copies(),

@@ -60,8 +60,8 @@ impl Dispatcher {
         self.journal.wait_for_message(key, conn, is_first, place, ack_policy, event);
     }
 
-    /// Counts the acknowledgement that was just given in the client's window, if it must wait. That of a
-    /// message which is not stored waits too, behind one that is held.
+    /// Counts the acknowledgement that was just given in the client's window, if it must wait. A PUBCOMP
+    /// waits too behind one that is held, and so does that of a message which is not stored.
     #[inline(always)]
     pub(crate) fn count_in_flight(&mut self, key: SessionKey, now: Now) {
         let session = &mut self.sessions[key];
@@ -135,10 +135,10 @@ impl Dispatcher {
                 }
                 _ => session.release_answer(),
             }
-            if let ClientEvent::Published { .. } = waiter.event
-                && let Some(credit) = session.hold_credit_mut()
-            {
-                credit.on_ack(now.mono);
+            match (&waiter.event, session.hold_credit_mut()) {
+                (ClientEvent::Published { .. }, Some(credit)) => credit.on_ack(now.mono),
+                (ClientEvent::Released { .. }, Some(credit)) => credit.on_pubcomp(now.mono),
+                _ => {}
             }
             let has_all_answers = !session.has_waiting_answers();
             self.effects.push(Effect::Client(waiter.conn, waiter.event));

@@ -63,8 +63,8 @@ pub struct HoldCredit {
     /// When the latest hold ends. A longer wait is caused by the disk, and costs no credit.
     held_until: Mono,
     window: ClientWindow,
-    /// Set while the acknowledgement of a probe waits. Later ones wait behind it, even after a commit.
-    is_probe_waiting: bool,
+    /// The acknowledgement of the running probe, and those behind it. They wait even after a commit.
+    in_probe: u32,
     probe: Probe,
     probe_backoff_millis: u32,
     passed_last_probe: bool,
@@ -87,7 +87,7 @@ impl HoldCredit {
             interval_micros: None,
             held_until: Mono(0),
             window: ClientWindow::default(),
-            is_probe_waiting: false,
+            in_probe: 0,
             probe: Probe::NotBefore(now.plus_millis(PROBE_BACKOFF_MILLIS_MIN.into())),
             probe_backoff_millis: PROBE_BACKOFF_MILLIS_MIN,
             passed_last_probe: false,
@@ -149,12 +149,9 @@ impl HoldCredit {
     #[inline]
     pub(super) fn on_wait(&mut self, open: BatchId, commits: &CommitRate, now: Mono) -> bool {
         let is_probing = matches!(self.probe, Probe::RunsUntil(end) if now < end);
-        if !(is_probing && self.is_probe_waiting) {
-            self.window.on_batch(open);
-        }
-        self.is_probe_waiting = is_probing;
-        self.window.on_message();
-        let must_end = now < self.held_until && self.window.needs_room(commits, now);
+        self.in_probe = if is_probing { self.in_probe + 1 } else { 0 };
+        self.window.on_message(open);
+        let must_end = now < self.held_until && self.window.needs_room(self.in_probe, commits, now);
         if must_end {
             self.end_early(now);
         }
@@ -165,7 +162,7 @@ impl HoldCredit {
     /// credit: the publisher may still wait after a few more messages. But the next may follow at once.
     fn end_early(&mut self, now: Mono) {
         self.held_until = Mono(0);
-        if std::mem::take(&mut self.is_probe_waiting) {
+        if std::mem::take(&mut self.in_probe) > 0 {
             self.probe = Probe::NotBefore(now);
             self.probe_backoff_millis = PROBE_BACKOFF_MILLIS_MIN;
         }
@@ -188,9 +185,14 @@ impl HoldCredit {
         }
     }
 
+    /// Frees the place in the window of a PUBCOMP that has waited and leaves now.
+    pub(crate) fn on_pubcomp(&mut self, now: Mono) {
+        self.window.on_ack(now);
+    }
+
     /// Evaluates a probe that blocked the publisher for `blocked_micros`, and schedules the next.
     fn end_probe(&mut self, blocked_micros: i64, now: Mono) {
-        self.is_probe_waiting = false;
+        self.in_probe = 0;
         let has_passed = blocked_micros <= PROBE_BLOCKED_MICROS_MAX;
         let had_passed = std::mem::replace(&mut self.passed_last_probe, has_passed);
         let wait_millis = if has_passed {

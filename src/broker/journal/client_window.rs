@@ -37,10 +37,10 @@ pub(super) struct ClientWindow {
     /// The index in [`STEPS`].
     step: usize,
     in_flight: u32,
-    /// The messages in flight that wait for more than a sync which has begun.
-    held: u32,
     /// The batch that was open at the last message.
     batch: BatchId,
+    /// The messages of that batch. Those of earlier ones are being synced, and are no longer held.
+    in_batch: u32,
     trial: Trial,
     last_trial_at: Option<Mono>,
 }
@@ -57,30 +57,28 @@ enum Trial {
 }
 
 impl ClientWindow {
-    /// Notes which batch is open. The messages of earlier ones are being synced, and are no longer held.
+    /// Counts a message that arrives while the batch `open` is collected.
     #[inline]
-    pub(super) fn on_batch(&mut self, open: BatchId) {
+    pub(super) fn on_message(&mut self, open: BatchId) {
         if self.batch != open {
             self.batch = open;
-            self.held = 0;
+            self.in_batch = 0;
         }
-    }
-
-    #[inline]
-    pub(super) fn on_message(&mut self) {
         self.in_flight += 1;
-        self.held = self.in_flight.min(self.held + 1);
+        self.in_batch = self.in_flight.min(self.in_batch + 1);
         if STEPS.get(self.step).is_some_and(|step| self.in_flight > step.window) {
             self.step += 1;
             self.trial = Trial::Unused;
         }
     }
 
-    /// Whether the hold must end at the latest message. It may begin a trial instead.
+    /// Whether the hold must end at the latest message. It may begin a trial instead. `in_probe` messages
+    /// are held by a probe, whatever their batch is.
     #[inline]
-    pub(super) fn needs_room(&mut self, commits: &CommitRate, now: Mono) -> bool {
+    pub(super) fn needs_room(&mut self, in_probe: u32, commits: &CommitRate, now: Mono) -> bool {
         let Some(step) = STEPS.get(self.step) else { return false };
-        let is_nearly_full = self.held >= step.held_max;
+        let held = self.in_batch.max(in_probe).min(self.in_flight);
+        let is_nearly_full = held >= step.held_max;
         if is_nearly_full && commits.is_wearing(now) && self.may_begin_trial(now) {
             self.trial = Trial::Open { full_for: Duration::ZERO, full_since: None };
             self.last_trial_at = Some(now);

@@ -11,6 +11,8 @@ mod windows;
 
 const CONSUMER: ConnId = ConnId(2);
 const COMMIT_MILLIS: u64 = 5;
+/// The time from a PUBREC to its PUBREL.
+const LAN_MILLIS: u64 = 5;
 /// The start does not count.
 const WARM_MILLIS: u64 = 10_000;
 const RUN_MILLIS: u64 = 30_000;
@@ -51,6 +53,7 @@ struct Publisher {
 struct Site {
     world: World,
     habit: Habit,
+    qos: Qos,
     /// `None`: the consumer acknowledges nothing.
     round_trip_millis: Option<u64>,
     commit_millis: u64,
@@ -59,6 +62,7 @@ struct Site {
     publishers: Vec<Publisher>,
     uplink: VecDeque<(u64, DeliveryId)>,
     card: VecDeque<(u64, Committed)>,
+    releases: VecDeque<(u64, (ConnId, ReplyTag))>,
     millis: u64,
     outcome: Outcome,
 }
@@ -75,16 +79,18 @@ impl Site {
         let spread = if let Habit::Every(millis, _) = habit { millis.max(1000) } else { 1000 };
         let publishers =
             (0..publishers).map(|n| Publisher { next_at: n * spread / publishers, ..Publisher::default() });
-        let (uplink, card, outcome) = Default::default();
+        let (uplink, card, releases, outcome) = Default::default();
         Self {
             world,
             habit,
+            qos: Qos::AtLeastOnce,
             round_trip_millis,
             commit_millis: COMMIT_MILLIS,
             refuses_at: usize::MAX,
             publishers: publishers.collect(),
             uplink,
             card,
+            releases,
             millis: 0,
             outcome,
         }
@@ -95,6 +101,9 @@ impl Site {
             self.send();
             while let Some(delivery) = pop_due(&mut self.uplink, self.millis) {
                 self.world.settle(CONSUMER, delivery);
+            }
+            while let Some((conn, tag)) = pop_due(&mut self.releases, self.millis) {
+                self.world.command(conn, ClientCommand::Release { tag });
             }
             if let Some(receipt) = pop_due(&mut self.card, self.millis) {
                 self.world.broker.store_event(StoreEvent::Committed(receipt), self.world.now);
@@ -155,7 +164,7 @@ impl Site {
                 }
                 publisher.tag = publisher.tag.wrapping_add(1);
                 publisher.in_flight.push_back((publisher.tag, self.millis));
-                let qos = Qos::AtLeastOnce;
+                let qos = self.qos;
                 let published = self.world.now.wall;
                 let message = Message::new("a/b", b"1", MessageHead { qos, published, ..Default::default() });
                 self.world.command(
@@ -171,7 +180,10 @@ impl Site {
             Effect::Client(_, ClientEvent::Deliver(Delivery { id: Some(id), .. })) => {
                 self.uplink.extend(self.round_trip_millis.map(|millis| (self.millis + millis, id)));
             }
-            Effect::Client(conn, ClientEvent::Published { tag, .. }) => {
+            Effect::Client(conn, ClientEvent::Published { tag, qos: Qos::ExactlyOnce, .. }) => {
+                self.releases.push_back((self.millis + LAN_MILLIS, (conn, tag)));
+            }
+            Effect::Client(conn, ClientEvent::Published { tag, .. } | ClientEvent::Released { tag, .. }) => {
                 let publisher = &mut self.publishers[conn.0 as usize - 10];
                 let (oldest, sent) = publisher.in_flight.pop_front().unwrap();
                 assert_eq!(tag.0, oldest, "acknowledgements keep their order");

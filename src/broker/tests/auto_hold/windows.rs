@@ -1,5 +1,7 @@
 //! Publishers whose library refuses a message when its window is full, and what the room for them costs.
 
+use tidegate_model::testing::Random;
+
 use super::*;
 
 /// The round trips of a LAN, LTE and a satellite, and an outage.
@@ -28,6 +30,40 @@ fn a_window_of_4_or_10_refuses_no_more_than_without_a_hold() {
                 assert_eq!(auto, off, "{habit:?}, window {refuses_at}, sync {commit_millis}, {uplink:?}");
             }
         }
+    }
+}
+
+/// The refusals of one stream, while its rate and the uplink change and other clients cause commits.
+fn refusals_on_a_restless_site(seed: u64, qos: Qos) -> u64 {
+    let mut random = Random(seed);
+    let refuses_at = [4, 10][random.below(2) as usize];
+    let uplink = UPLINKS[random.below(4) as usize];
+    let mut site = Site { refuses_at, qos, commit_millis: 3, ..long_running(1, Habit::Every(20, 1), uplink) };
+    site.publishers[0].next_at = 100;
+    site.burst(refuses_at);
+    let mut refused = 0;
+    for _ in 0..30 {
+        refused += site.run(1 + random.below(300)).refused;
+        match random.below(4) {
+            0 => site.habit = Habit::Every(12 + random.below(60), 1),
+            1 => site.round_trip_millis = Some(1 + random.below(300)),
+            _ => site.world.broker.dispatcher.journal.end_hold(),
+        }
+    }
+    refused
+}
+
+#[test]
+fn the_window_keeps_its_room_whenever_other_clients_cause_commits() {
+    for seed in 1..=200 {
+        assert_eq!(refusals_on_a_restless_site(seed, Qos::AtLeastOnce), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_pubcomp_that_waits_behind_a_held_pubrec_counts_in_the_window() {
+    for seed in 1..=200 {
+        assert_eq!(refusals_on_a_restless_site(seed, Qos::ExactlyOnce), 0, "seed {seed}");
     }
 }
 
