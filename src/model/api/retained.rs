@@ -67,9 +67,9 @@ pub struct ReplayScope {
 pub enum ReplayKind {
     /// The copy of a retained value.
     Copy,
-    /// The same over MQTT 3.1.1. Live changes come without RETAIN there, so a copy that equals the local value
-    /// can still be news to subscribers.
-    CopyOfMqtt311,
+    /// A copy that can be news to subscribers even if it equals the local value. With MQTT 3.1.1 live changes
+    /// come without RETAIN, and the rest of a replay that was cut off mixes with the messages of the outage.
+    CopyOrNews,
     /// The copy of a value that this gateway has forwarded before its store was new.
     CopyOfOwn,
     /// Either a copy or a live message.

@@ -51,7 +51,7 @@ impl RetainedSync {
             ReplayKind::Copy => is_equal,
             // The local value is at least as new as any that this gateway has forwarded.
             ReplayKind::CopyOfOwn => local.is_some(),
-            ReplayKind::CopyOfMqtt311 | ReplayKind::InDoubt => false,
+            ReplayKind::CopyOrNews | ReplayKind::InDoubt => false,
         };
         (!may_lack && !is_known).then(|| message.clone())
     }

@@ -10,6 +10,7 @@
 //! 4. After a round trip without a copy, such a message is in doubt. It may be a command in reply to the
 //!    gateway's online state, or a copy from a slow broker.
 //! 5. The replay ends when the session's queue is empty again (`drain`).
+//! 6. If its connection ends before that, the session resends the copies in flight, and the replay goes on.
 //!
 //! The local broker decides which copies to skip. Bounds: [`COPIES_MAX`] hashes and [`FILTERS_MAX`] filters.
 //! What exceeds them is in doubt, and is delivered.
@@ -43,6 +44,8 @@ pub(super) struct Replay {
     pause_millis: u64,
     /// The earliest time for the next request.
     paused_until: Mono,
+    /// The replay whose connection has ended, which the next connection may continue.
+    cut_off: Option<Running>,
     connection: Connection,
 }
 
@@ -55,6 +58,8 @@ struct Connection {
     /// Whether one more request is allowed, to correct a copy that may have been overtaken.
     may_repeat: bool,
     running: Option<Running>,
+    /// The previous connection's replay, until the session resends a message of it.
+    inherited: Option<Running>,
     drain: Drain,
 }
 
@@ -74,12 +79,29 @@ struct Running {
     /// The filters that await their SUBACK.
     unanswered: Vec<String>,
     answered: BTreeSet<String>,
-    /// The QoS of each copy so far, by a hash of filter and topic. Each matching filter brings a copy.
-    copies: BTreeMap<u64, Qos>,
+    /// The copies so far, by a hash of filter and topic. Each matching filter brings a copy.
+    copies: BTreeMap<u64, SeenCopy>,
     /// Whether any message may be a copy: a bound is reached, or an earlier connection's replay was cut off.
     is_in_doubt: bool,
     /// Whether a round has been quiet since the last SUBSCRIBE, so that the copies are probably complete.
     was_quiet: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SeenCopy {
+    qos: Qos,
+    payload_hash: u64,
+}
+
+impl Running {
+    /// What a message is that has the place of a copy.
+    fn kind_of_copy(&self, protocol: Protocol) -> ReplayKind {
+        match protocol {
+            Protocol::V5 if self.was_quiet => ReplayKind::InDoubt,
+            Protocol::V5 if !self.is_in_doubt => ReplayKind::Copy,
+            Protocol::V5 | Protocol::V4 => ReplayKind::CopyOrNews,
+        }
+    }
 }
 
 impl Replay {
@@ -90,6 +112,7 @@ impl Replay {
             rule_filters: filters.collect(),
             pause_millis: if is_metered { METERED_PAUSE_MILLIS } else { 0 },
             paused_until: Mono::default(),
+            cut_off: None,
             connection: Connection::default(),
         }
     }
@@ -99,12 +122,20 @@ impl Replay {
         // With MQTT 3.1.1 every SUBSCRIBE brings the copies.
         let may_ask = may_ask && protocol == Protocol::V5 && !self.rule_filters.is_empty();
         let request = if may_ask && is_resumed { Request::AfterPause } else { Request::Never };
-        self.connection = Connection { protocol, request, may_repeat: may_ask, ..Connection::default() };
+        let inherited = self.cut_off.take();
+        self.connection =
+            Connection { protocol, request, may_repeat: may_ask, inherited, ..Connection::default() };
         self.handle_timeout(now);
     }
 
     pub(super) fn closed(&mut self) {
-        self.connection = Connection::default();
+        let connection = std::mem::take(&mut self.connection);
+        if let Some(mut running) = connection.running {
+            // The SUBACK may have been lost together with the copies.
+            running.answered.extend(running.unanswered.drain(..));
+            running.was_quiet |= connection.drain.is_quiet();
+            self.cut_off = Some(running);
+        }
     }
 
     /// Whether copies may still arrive.
@@ -193,7 +224,8 @@ impl Replay {
         let connection = &mut self.connection;
         if message.duplicate && self.rule_filters.iter().any(matches) {
             // The session resends a copy like any message, and has the rest of that replay behind it.
-            connection.running.get_or_insert_default().is_in_doubt = true;
+            let resent = || connection.inherited.take().unwrap_or_default();
+            connection.running.get_or_insert_with(resent).is_in_doubt = true;
             connection.drain.restart(now);
         }
         let running = connection.running.as_mut()?;
@@ -201,26 +233,30 @@ impl Replay {
             return None;
         }
         running.is_in_doubt |= running.copies.len() == COPIES_MAX;
+        let seen = SeenCopy { qos: message.qos, payload_hash: fnv(&message.payload) };
         for filter in running.answered.iter().filter(|filter| matches(filter)) {
             let key = fnv(filter.as_bytes()).rotate_left(32) ^ fnv(message.topic.as_bytes());
             if let Some(first) = running.copies.get(&key) {
+                if message.duplicate && *first == seen {
+                    return Some(running.kind_of_copy(connection.protocol));
+                }
                 // A live message of QoS 0 may have overtaken the copy, which now replaces it.
-                if *first < message.qos && std::mem::take(&mut connection.may_repeat) {
+                if first.qos < message.qos && std::mem::take(&mut connection.may_repeat) {
                     connection.request = Request::AfterPause;
                 }
             } else if running.copies.len() < COPIES_MAX {
-                running.copies.insert(key, message.qos);
+                running.copies.insert(key, seen);
                 running.was_quiet |= connection.drain.is_quiet();
                 connection.drain.restart(now);
-                return Some(match connection.protocol {
-                    Protocol::V5 if running.was_quiet => ReplayKind::InDoubt,
-                    Protocol::V5 => ReplayKind::Copy,
-                    Protocol::V4 => ReplayKind::CopyOfMqtt311,
-                });
+                return Some(running.kind_of_copy(connection.protocol));
             }
         }
         // A broker may send copies before its SUBACK (MQTT 5.0, 3.8.4).
-        (running.is_in_doubt || running.unanswered.iter().any(matches)).then_some(ReplayKind::InDoubt)
+        let may_be_copy = running.is_in_doubt || running.unanswered.iter().any(matches);
+        may_be_copy.then_some(match connection.protocol {
+            Protocol::V5 => ReplayKind::InDoubt,
+            Protocol::V4 => ReplayKind::CopyOrNews,
+        })
     }
 
     /// Counts an incoming message that needs an acknowledgement.

@@ -80,6 +80,24 @@ fn a_message_before_the_suback_or_behind_a_resent_value_is_in_doubt() {
 }
 
 #[test]
+fn a_replay_that_was_cut_off_goes_on_when_the_session_resends_it() {
+    let resent =
+        |topic, payload: &'static str| InMessage { duplicate: true, payload: payload.into(), ..value(topic) };
+    let mut replay = subscribed(&config(), &["#"]);
+    for topic in ["a", "b"] {
+        replay.classify(&value(topic), NOW);
+    }
+    replay.closed();
+    replay.connected(Protocol::V5, true, true, NOW);
+    for copy in [resent("b", "1"), resent("c", "1"), value("d")] {
+        assert_eq!(replay.classify(&copy, NOW), Some(ReplayKind::CopyOrNews), "{}", copy.topic);
+    }
+    for live in [resent("a", "2"), value("b"), value("d")] {
+        assert_eq!(replay.classify(&live, NOW), IN_DOUBT, "{}", live.topic);
+    }
+}
+
+#[test]
 fn a_request_waits_while_the_window_is_full_but_not_for_ever() {
     for (messages, at) in [(3, NOW), (20, NOW.plus_millis(60_000))] {
         let mut replay = connected(&config(), true);
