@@ -54,6 +54,27 @@ fn each_packet_of_a_client_is_one_line_without_its_secrets() {
 }
 
 #[test]
+fn what_the_gateway_rejects_is_logged_as_that() {
+    let gateway = GatewayOptions::new().verbose().start();
+    assert!(Login::fresh(Version::V311, "$bridge/x").open(gateway.address()).is_err());
+    gateway.await_line(&["a connection ends: the gateway closed the connection"]);
+
+    let mut browser = TcpStream::connect(gateway.address()).unwrap();
+    browser.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+    gateway.await_line(&["an HTTP request"]);
+
+    let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
+    for _ in 0..3 {
+        pump.send(&Message::new("$SYS/a", "", 0)).unwrap();
+    }
+    pump.ping().unwrap();
+    gateway.await_line(&["sent PINGRESP", "pump"]);
+    let log = gateway.log();
+    assert_eq!(log.matches("a message is rejected").count(), 3, "{log}");
+    assert!(!log.contains("PUBACK"), "{log}");
+}
+
+#[test]
 fn each_frame_of_a_stomp_client_is_logged_without_its_secrets() {
     let gateway = GatewayOptions::new().verbose().expect_error("sent ERROR").start();
     let mut client = TcpStream::connect(gateway.stomp_address()).unwrap();

@@ -133,6 +133,7 @@ impl Broker {
         if lacks_room && self.dispatcher.waits_for_room(&request.message, may_wait) {
             return Handled::retry(ClientCommand::Publish(request));
         }
+        super::verbose::message_rejected(&self.dispatcher.sessions[key], request.message.topic(), outcome);
         self.dispatcher.notice_publish(key, &request.message, outcome);
         self.answer_rejected(key, &request, outcome, Moment::PAST)
     }

@@ -1,7 +1,8 @@
-//! The broker's lines in the verbose log: each change of a session or a subscription, at `debug`.
+//! The broker's lines in the verbose log: each change of a session or a subscription, and each rejected
+//! message, at `debug`.
 
 use tidegate_model::SessionExpiry;
-use tidegate_model::api::{ConsumeOutcome, SubscribeOutcome};
+use tidegate_model::api::{ConsumeOutcome, PublishOutcome, SubscribeOutcome};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::span;
 use tracing::debug;
@@ -57,6 +58,22 @@ pub(crate) fn consuming(session: &Session, queue: &str, outcome: ConsumeOutcome)
 
 pub(crate) fn unsubscribed(session: &Session, filter: &str) {
     subscription(session, filter, None, "ends");
+}
+
+/// MQTT 3.1.1 acknowledges such a message like any other, so the packets alone would hide this.
+pub(crate) fn message_rejected(session: &Session, topic: &str, outcome: PublishOutcome) {
+    let why = match outcome {
+        PublishOutcome::NotAuthorized => "the ACL forbids it",
+        PublishOutcome::QuotaExceeded => "a queue, the disk or a limit is full",
+        PublishOutcome::TooLarge | PublishOutcome::PackRejected => "its payload is not accepted",
+        _ => "its topic is invalid or reserved",
+    };
+    debug!(
+        target: SESSIONS,
+        client = &*client(session),
+        topic = &*plain(topic, TEXT_BYTES_MAX),
+        "a message is rejected: {why}"
+    );
 }
 
 fn subscription(session: &Session, filter: &str, qos: Option<u8>, what: &str) {

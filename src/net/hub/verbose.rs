@@ -13,6 +13,7 @@ use tracing::{debug, trace};
 use super::Ending;
 use super::connections::Slot;
 use crate::adapter::{Direction, Step};
+use crate::detect::wrong_port;
 
 const CONNECTIONS: &str = "tidegate_net::connections";
 const PACKETS: &str = "tidegate_net::packets";
@@ -35,6 +36,8 @@ pub(super) fn received(slot: &Slot, input: &[u8], step: &Step) {
         | Step::Login { used, .. }
         | Step::Authenticate { used, .. }
         | Step::Answered { used } => packets(slot, Direction::Received, &input[..*used]),
+        // The rejection names the other protocol. Its bytes would read as a random packet.
+        Step::End if is_at_wrong_port(slot, input) => {}
         Step::End => packets(slot, Direction::Rejected, input),
         Step::Incomplete { .. } | Step::Blocked => {}
     }
@@ -69,7 +72,9 @@ pub(super) fn logged_in(slot: &Slot, user: Option<&str>) {
 pub(super) fn ended(slot: &mut Slot, ending: Ending) {
     let was_logged = std::mem::replace(&mut slot.is_end_logged, true);
     if !was_logged && slot.origin.is_some() {
-        let (_, why) = ending.describe();
+        // After a rejected login, the closed socket is the first end that is reported.
+        let was_rejected = slot.ending && slot.client.is_none();
+        let (_, why) = if was_rejected { Ending::Closed } else { ending }.describe();
         debug!(
             target: CONNECTIONS,
             client = client(slot).as_deref(),
@@ -77,6 +82,10 @@ pub(super) fn ended(slot: &mut Slot, ending: Ending) {
             "a connection ends: {why}"
         );
     }
+}
+
+fn is_at_wrong_port(slot: &Slot, input: &[u8]) -> bool {
+    slot.client.is_none() && slot.peer.protocol().is_some_and(|wanted| wrong_port(input, wanted).is_some())
 }
 
 fn packets(slot: &Slot, direction: Direction, bytes: &[u8]) {
