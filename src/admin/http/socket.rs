@@ -38,8 +38,8 @@ async fn bind_at(path: &Path) -> io::Result<UnixListener> {
 
 /// Adds the remedy whatever the error is, because each file system without sockets reports another one.
 fn with_remedy(error: io::Error) -> io::Error {
-    let remedy = "set admin.socket to a path in a folder that can hold a socket, such as \
-                  /run/tidegate/admin.sock; FAT and exFAT cannot";
+    let remedy = "set admin.socket to a path in an existing folder that this user may write, such as \
+                  /run/tidegate/admin.sock; FAT and exFAT cannot hold a socket";
     io::Error::new(error.kind(), format!("{error}; {remedy}"))
 }
 

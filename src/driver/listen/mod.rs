@@ -190,24 +190,23 @@ fn bind_unix(path: &Path, listener: &Listener) -> Result<std::os::unix::net::Uni
     if let Some(what) = rights::not_a_socket(path) {
         return Err(UnixSocketError::NotASocket(what));
     }
-    match fs::symlink_metadata(path) {
-        Ok(_) => match std::os::unix::net::UnixStream::connect(path) {
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path)?,
-            _ => return Err(UnixSocketError::InUse),
-        },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error.into()),
-    }
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&SockAddr::unix(path)?).map_err(|error| {
+    let explain = |error: io::Error| {
         let folder = path.parent().unwrap_or(Path::new("/"));
         match error.kind() {
             io::ErrorKind::PermissionDenied => UnixSocketError::Denied { error, folder: folder.to_owned() },
             io::ErrorKind::NotFound => UnixSocketError::NoFolder(path.to_owned()),
             _ => error.into(),
         }
-    })?;
+    };
+    if path.exists() {
+        if !is_stale(path) {
+            return Err(UnixSocketError::InUse);
+        }
+        fs::remove_file(path).map_err(explain)?;
+    }
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&SockAddr::unix(path)?).map_err(explain)?;
     if let Some(mode) = listener.mode {
         // No client can connect before the socket listens.
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(UnixSocketError::Permissions)?;
@@ -215,6 +214,19 @@ fn bind_unix(path: &Path, listener: &Listener) -> Result<std::os::unix::net::Uni
     socket.listen(BACKLOG)?;
     info!(path = %path.display(), url = listener.url, "listening for {}", listener.protocol.map_or("WebSockets".into(), |p| p.to_string()));
     Ok(socket.into())
+}
+
+/// Whether no process listens on the Unix socket at `path`.
+fn is_stale(path: &Path) -> bool {
+    match std::os::unix::net::UnixStream::connect(path).map_err(|error| error.kind()) {
+        Err(io::ErrorKind::ConnectionRefused) => true,
+        // An earlier run as root leaves such a socket behind. The kernel lists those that are bound.
+        Err(io::ErrorKind::PermissionDenied) => {
+            let entry = format!(" {}\n", path.display());
+            fs::read("/proc/net/unix").is_ok_and(|bound| !String::from_utf8_lossy(&bound).contains(&entry))
+        }
+        _ => false,
+    }
 }
 
 /// Binds a Unix socket as soon as its folder is there.

@@ -112,6 +112,19 @@ fn the_gateway_starts_after_the_remedy_for_each_file_that_it_cannot_open() {
 }
 
 #[test]
+fn the_gateway_starts_after_the_remedy_for_a_socket_that_root_has_left_behind() {
+    let Some(site) = site(&format!("{CONF}listener 0 {{dir}}/run/mqtt.sock\n")) else { return };
+    site.shell("mkdir -m 755 run && chown tidegate lib");
+    drop(std::os::unix::net::UnixListener::bind(site.path("run/mqtt.sock")).unwrap());
+    site.shell("chmod 755 run/mqtt.sock");
+    let refused = site.start_as(SERVICE, "mosquitto.conf");
+    site.await_text("stderr", &format!("chown tidegate:tidegate {}\n", site.path("run").display()));
+    drop(refused);
+    site.follow_advice();
+    site.assert_serves(SERVICE, "mosquitto.conf");
+}
+
+#[test]
 fn the_service_reads_mosquittos_data_after_the_advice_of_the_importer() {
     let Some(site) = site(&format!("{CONF}persistence true\n")) else { return };
     site.shell("install -m 600 -o nobody /dev/null lib/mosquitto.db && install -d -o tidegate data");
