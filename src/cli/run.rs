@@ -80,9 +80,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::from(EXIT_FAILURE));
     }
     let pid_file = loaded.settings.admin.pid_file.clone();
-    let has_default_handshakes = !loaded.is_set("limits.handshakes_max");
-    let ended =
-        tidegate_driver::run(loaded.settings, access, reload, standby, crate::COMMIT, has_default_handshakes);
+    let ended = tidegate_driver::run(loaded.settings, access, reload, standby, crate::COMMIT);
     if let Some(path) = pid_file {
         files::remove_pid_file(&path);
     }

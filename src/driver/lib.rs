@@ -73,16 +73,13 @@ pub use requests::status::Reporter;
 /// The time limit for each step of a shutdown, such as writing the last bytes to clients.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
 /// The file descriptors reserved for other uses than clients: files, listeners, bridges, the admin interface
-/// and [`OWN_HANDSHAKES`].
+/// and the first handshakes.
 const OWN_DESCRIPTORS: u64 = 128;
-/// The handshakes for which there are always descriptors.
-const OWN_HANDSHAKES: u32 = 100;
 /// Links that may ask for a port at a time.
 const PORT_REQUESTS_MAX: usize = 16;
 
 /// Runs the broker until a signal ends it. With `standby` it first waits for another gateway to release the
-/// store. The status names `commit` as the one that the program was built from. With
-/// `has_default_handshakes`, `limits.handshakes_max` may be lowered for lack of descriptors.
+/// store. The status names `commit` as the one that the program was built from.
 ///
 /// # Errors
 /// When it cannot start (a port in use, a store in use or of a newer version) or the store fails while it
@@ -93,7 +90,6 @@ pub fn run(
     reload: Reload,
     standby: bool,
     commit: Option<&'static str>,
-    has_default_handshakes: bool,
 ) -> Result<(), RunError> {
     let descriptors = signals::raise_descriptor_limit();
     signals::abort_on_panic();
@@ -103,7 +99,7 @@ pub fn run(
         .build_local(LocalOptions::default())
         .map_err(RunError::Runtime)?;
     let startup = Startup { settings, access, standby };
-    let served = runtime.block_on(serve(startup, reload, descriptors, has_default_handshakes, commit));
+    let served = runtime.block_on(serve(startup, reload, descriptors, commit));
     // A thread that still reads the store may take minutes, and nothing depends on it.
     runtime.shutdown_background();
     served
@@ -124,24 +120,10 @@ fn fit_connections(settings: &mut Settings, descriptors: u64) {
     }
 }
 
-/// Lowers the default of `limits.handshakes_max` to the descriptors that the connections leave.
-fn fit_handshakes(settings: &mut Settings, descriptors: u64) {
-    let spare = descriptors.saturating_sub(OWN_DESCRIPTORS + u64::from(settings.limits.connections_max));
-    let most = OWN_HANDSHAKES.saturating_add(u32::try_from(spare).unwrap_or(u32::MAX));
-    if settings.limits.handshakes_max > most && settings.listeners.iter().any(|it| it.needs_handshake()) {
-        info!(
-            descriptors,
-            "limits.handshakes_max is lowered to {most}: connections need the other descriptors"
-        );
-        settings.limits.handshakes_max = most;
-    }
-}
-
 async fn serve(
     startup: Startup,
     reload: Reload,
     descriptors: Option<u64>,
-    has_default_handshakes: bool,
     commit: Option<&'static str>,
 ) -> Result<(), RunError> {
     spawn_local(signals::feed_watchdog());
@@ -159,12 +141,8 @@ async fn serve(
     let Opened { mut settings, access, store, recovered, since: started } = opened;
     // A reload compares with what was configured.
     let connections_max = settings.limits.connections_max;
-    let handshakes_max = settings.limits.handshakes_max;
     if let Some(descriptors) = descriptors {
         fit_connections(&mut settings, descriptors);
-        if has_default_handshakes {
-            fit_handshakes(&mut settings, descriptors);
-        }
     }
     for warning in &wal_fit::fit_to_wal(&mut settings, store.wal_bytes()) {
         warn!("{warning}");
@@ -230,7 +208,8 @@ async fn serve(
     };
     let background = background_thread::start(&settings, parts).map_err(RunError::BackgroundThread)?;
     let running = RunningLinks::start(links.clone(), settings.bridges.clone()).await;
-    let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
+    let for_clients = descriptors.map(|all| all.saturating_sub(OWN_DESCRIPTORS));
+    let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits, for_clients));
     let reporter = Rc::new(Reporter::new(&settings, links.clone(), Some(store), Arc::clone(&gate), commit));
     reporter.restore_history(history, reactor.calendar().date(clock.now().wall));
 
@@ -253,7 +232,6 @@ async fn serve(
     }
     let accepting = start_accepting(&reactor, listeners, &settings, &gate, stop_listeners)?;
     settings.limits.connections_max = connections_max;
-    settings.limits.handshakes_max = handshakes_max;
     let hangups_of_reloader = Rc::clone(&hangups);
     let reloader = Reloader {
         reload,

@@ -159,7 +159,7 @@ fn admit(
 }
 
 /// Makes room for a connection under each limit, as far as connections that have not logged in can give way.
-fn find_place(reactor: &Reactor, gate: &Arc<Gate>, origin: &Origin) -> Result<Option<Box<Pass>>, Full> {
+fn find_place(reactor: &Reactor, gate: &Arc<Gate>, origin: &Origin) -> Result<Box<Pass>, Full> {
     let pass = loop {
         match gate.enter(origin.listener, origin.peer.ip()) {
             Ok(pass) => break pass,

@@ -1,7 +1,6 @@
 //! Admission: connection limits that apply before the client is known, and counts of rejections.
 //!
-//! A connection that counts towards a limit holds a [`Pass`] from the end of its handshakes. The handshake
-//! thread shares the counts of rejections.
+//! Each connection holds a [`Pass`] from the end of its handshakes. The handshake thread shares the counts.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,6 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tidegate_model::BrokerConfig;
 use tidegate_net::hub::ConnectionLimit;
 use tidegate_settings::Listener;
+
+/// The handshakes for which the process always keeps descriptors.
+const RESERVED_HANDSHAKES: usize = 100;
 
 /// Counts of connections that were rejected or delayed before their login, since the process started.
 #[derive(Debug, Default)]
@@ -64,6 +66,7 @@ pub fn count(counter: &AtomicU64) {
 
 #[derive(Debug, Default)]
 struct Counts {
+    all: u64,
     listeners: Vec<u32>,
     addresses: HashMap<IpAddr, u32>,
 }
@@ -74,6 +77,8 @@ pub struct Gate {
     /// Each listener's `connections_max`, by its index.
     listeners_max: Vec<Option<u32>>,
     per_address_max: Option<u32>,
+    /// The descriptors that clients may use. `None`: there is no limit.
+    descriptors: Option<u64>,
     counts: Mutex<Counts>,
     /// The counts of rejected connections.
     pub refusals: Refusals,
@@ -108,30 +113,25 @@ pub struct Pass {
 }
 
 impl Gate {
-    pub fn new(listeners: &[Listener], limits: &BrokerConfig) -> Self {
-        let counts = Counts { listeners: vec![0; listeners.len()], addresses: HashMap::new() };
+    pub fn new(listeners: &[Listener], limits: &BrokerConfig, descriptors: Option<u64>) -> Self {
+        let counts = Counts { listeners: vec![0; listeners.len()], ..Counts::default() };
         Self {
             listeners_max: listeners.iter().map(|listener| listener.connections_max).collect(),
             per_address_max: limits.connections_per_address_max,
+            descriptors,
             counts: Mutex::new(counts),
             refusals: Refusals::default(),
         }
     }
 
-    /// Admits a connection to `listener`. `address` is `None` on a Unix socket. `Ok(None)`: no limit applies.
+    /// Admits a connection to `listener`. `address` is `None` on a Unix socket.
     ///
     /// # Errors
     /// A bound is reached. That of the address comes first, so that an address at its bound displaces no
     /// connection of another address.
-    pub(crate) fn enter(
-        self: &Arc<Self>,
-        listener: u16,
-        address: Option<IpAddr>,
-    ) -> Result<Option<Box<Pass>>, Full> {
+    pub(crate) fn enter(self: &Arc<Self>, listener: u16, address: Option<IpAddr>) -> Result<Box<Pass>, Full> {
         let listener_max = self.listeners_max.get(usize::from(listener)).copied().flatten();
-        if listener_max.is_none() && self.per_address_max.is_none() {
-            return Ok(None);
-        }
+        self.counts().all += 1;
         let mut pass = Pass { gate: Arc::clone(self), listener: None, address: None };
         if let (Some(max), Some(address)) = (self.per_address_max, address) {
             let address = address.to_canonical();
@@ -146,7 +146,14 @@ impl Gate {
             }
             pass.listener = Some(listener);
         }
-        Ok(Some(Box::new(pass)))
+        Ok(Box::new(pass))
+    }
+
+    /// The handshakes for which there are descriptors now. They borrow half of those that connections leave
+    /// free, so that stalled handshakes keep no client of another listener out.
+    pub(crate) fn room_for_handshakes(&self) -> usize {
+        let free = self.descriptors.unwrap_or(u64::MAX).saturating_sub(self.counts().all);
+        usize::try_from(free / 2).unwrap_or(usize::MAX).saturating_add(RESERVED_HANDSHAKES)
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
@@ -167,6 +174,7 @@ fn take_place(taken: &mut u32, max: u32) -> bool {
 impl Drop for Pass {
     fn drop(&mut self) {
         let mut counts = self.gate.counts();
+        counts.all -= 1;
         if let Some(listener) = self.listener {
             counts.listeners[usize::from(listener)] -= 1;
         }
@@ -191,12 +199,16 @@ mod tests {
         let mut settings = Settings::default();
         settings.listeners[0].connections_max = listener;
         settings.limits.connections_per_address_max = address;
-        Arc::new(Gate::new(&settings.listeners, &settings.limits))
+        Arc::new(Gate::new(&settings.listeners, &settings.limits, Some(1000)))
     }
 
     #[test]
-    fn without_bounds_nothing_is_counted() {
-        assert!(gate(None, None).enter(0, None).unwrap().is_none());
+    fn handshakes_borrow_half_of_the_free_descriptors() {
+        let gate = gate(None, None);
+        let mut passes: Vec<_> = (0..1000).map(|_| gate.enter(0, None).unwrap()).collect();
+        assert_eq!(gate.room_for_handshakes(), 100);
+        passes.truncate(200);
+        assert_eq!(gate.room_for_handshakes(), 500);
     }
 
     #[test]

@@ -75,7 +75,7 @@ pub enum PeerIo {
         /// Wakes the reading task when it may read again, or when the connection ends.
         resume: Notify,
         /// Counts the connection towards the connection limits until it is dropped.
-        _pass: Option<Box<Pass>>,
+        _pass: Box<Pass>,
     },
     /// A link inside this process.
     Port(mpsc::Sender<ClientEvent>),

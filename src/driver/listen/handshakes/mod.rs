@@ -150,7 +150,7 @@ async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
     };
     loop {
         let (stream, from) = listening.next().await;
-        if shared.is_full() {
+        while shared.is_full() {
             // Lets the handshakes see what has arrived, and lets the one that was ended last close its socket.
             tokio::task::yield_now().await;
             shared.make_room();
@@ -173,7 +173,7 @@ impl Handshakes {
         let mut in_flight = self.in_flight.borrow_mut();
         // The handle of a finished task keeps the task's memory.
         in_flight.retain(|handshake| !handshake.task.is_finished());
-        in_flight.len() >= self.handshakes_max
+        in_flight.len() >= self.handshakes_max.min(self.gate.room_for_handshakes())
     }
 
     fn make_room(&self) {

@@ -82,7 +82,7 @@ impl Reporter {
 
     /// Creates a reporter for a hub without listeners and without a store file, as in a simulation.
     pub fn without_io(settings: &Settings, links: Links) -> Self {
-        Self::new(settings, links, None, Arc::new(Gate::new(&[], &settings.limits)), None)
+        Self::new(settings, links, None, Arc::new(Gate::new(&[], &settings.limits, None)), None)
     }
 
     /// Samples the bridges, so that trends and times do not depend on when a status is requested. Returns the
