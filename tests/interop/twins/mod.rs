@@ -35,7 +35,7 @@ const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79];
 /// A site mostly waits.
 const SITES_DEFAULT: usize = 32;
 /// One slow sync can fill a window. So refusals fail a seed only if they come in so many plays in a row.
-const REFUSING_PLAYS: usize = 3;
+const REFUSING_PLAYS: usize = 2;
 /// The pause between two looks at tidegate's twin grows by this much each time.
 const POLL_STEP: Duration = Duration::from_millis(30);
 
