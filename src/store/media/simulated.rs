@@ -548,6 +548,7 @@ impl Media for SimMedia {
     fn release(&self, offset: u64, len: u64) -> io::Result<()> {
         let mut state = self.state();
         state.check()?;
+        let used_before = state.used.len();
         for page in offset / PAGE..(offset + len).min(state.now.len() as u64) / PAGE {
             state.used.remove(&page);
             if state.written.remove(&page) {
@@ -559,7 +560,9 @@ impl Media for SimMedia {
                 }
             }
         }
-        state.race_with_rival();
+        if state.used.len() < used_before {
+            state.race_with_rival();
+        }
         Ok(())
     }
 

@@ -442,9 +442,14 @@ impl Site {
     }
 }
 
+/// The seeds to run, with those that have found a fault.
+fn seeds_with(failed_once: impl IntoIterator<Item = u64>) -> impl Iterator<Item = u64> {
+    (1..=seeds::number("TIDEGATE_SIM_SPACE_SEEDS", SEEDS_DEFAULT)).chain(failed_once)
+}
+
 #[test]
 fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
-    let tally = seeds::run_all(1..=seeds::number("TIDEGATE_SIM_SPACE_SEEDS", SEEDS_DEFAULT), |seed| {
+    let tally = seeds::run_all(seeds_with([21, 90, 130, 208, 245]), |seed| {
         let mut random = Random(seed);
         let limits = draw_limits(&mut random);
         let mut site = Site::new(random, limits);
@@ -460,7 +465,7 @@ fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
 
 #[test]
 fn publishers_are_accepted_after_each_drain_although_another_program_takes_each_freed_block() {
-    let tally = seeds::run_all(1..=seeds::number("TIDEGATE_SIM_SPACE_SEEDS", SEEDS_DEFAULT), |seed| {
+    let tally = seeds::run_all(seeds_with([133, 278]), |seed| {
         let mut random = Random(seed);
         let limits = draw_limits(&mut random);
         // The other program finds an empty store, a growing one or a full one.

@@ -22,7 +22,7 @@ const CHECK_MILLIS: u64 = 1_000;
 /// A consumer that acknowledges nothing for so long is stalled.
 const STALL_MILLIS: u64 = 30_000;
 /// A consumer that acknowledges nothing for this long is stalled, if its queue has grown by a quarter of the
-/// file's space meanwhile.
+/// file's space meanwhile, or may be blocking the store.
 const FLOODED_STALL_MILLIS: u64 = 3_000;
 /// A consumer is nearly stalled if its queue grows by this many times the bytes that it acknowledges.
 const TRICKLE_TIMES: u64 = 10;
@@ -195,7 +195,7 @@ impl Holder {
 
     /// Decides from the queue's present state `now` whether its consumer is stalled. Once the file `is_full`,
     /// also starts to count the bytes that the consumer frees.
-    fn follow(&mut self, now: Progress, room: Option<Room>, is_full: bool) {
+    fn follow(&mut self, now: Progress, room: Option<Room>, is_full: bool, may_block_store: bool) {
         // The time without an acknowledgement counts only while the consumer can get messages.
         if !now.can_take || !self.last.can_take || now.settled_bytes != self.last.settled_bytes {
             self.last = now;
@@ -203,7 +203,7 @@ impl Holder {
         let has_waited = |millis| now.at >= self.last.at.plus_millis(millis);
         let is_flooded = room.is_some_and(|room| now.bytes.saturating_sub(self.last.bytes) > room.total / 4);
         // A fast publisher could fill a small disk before a hung consumer has had its full time.
-        self.is_stalled = has_waited(STALL_MILLIS)
+        self.is_stalled = has_waited(if may_block_store { FLOODED_STALL_MILLIS } else { STALL_MILLIS })
             || (is_flooded && (now.settled_bytes == 0 || has_waited(FLOODED_STALL_MILLIS)));
         self.freed_from = is_full.then(|| self.freed_from.unwrap_or(now.settled_bytes));
     }
@@ -313,7 +313,9 @@ impl Disk {
             let known = before.get(&key).copied().filter(|holder| holder.serial == queue.serial());
             let mut holder = known.unwrap_or_else(|| Holder::new(queue.serial(), progress));
             let id = self.files.of(queue);
-            holder.follow(progress, self.files[id].room(), self.files[id].is_full());
+            // The store takes no message while it cannot write its scratch file.
+            let may_block_store = self.store_is_full && queue.is_scratch();
+            holder.follow(progress, self.files[id].room(), self.files[id].is_full(), may_block_store);
             all.insert(key, holder);
             largest.push((key, id));
         }
