@@ -8,6 +8,8 @@
 //! handles, and each sees every error.
 
 #[cfg(any(test, feature = "simulation"))]
+mod changes;
+#[cfg(any(test, feature = "simulation"))]
 mod faults;
 pub(crate) mod file_systems;
 pub(crate) mod layout;

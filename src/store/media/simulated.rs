@@ -14,19 +14,12 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Media;
+use super::changes::{Change, PAGE, apply, apply_part, copy_pages};
 pub use super::faults::CutStyle;
 use super::faults::{Errors, Power, comes_due, power_is_off};
 
-const PAGE: u64 = 4096;
-
 /// Called between two writes to the cold region, to let something else happen there.
 pub(crate) type Interlude = Arc<dyn Fn() + Send + Sync>;
-
-#[derive(Clone, Debug)]
-enum Change {
-    Write { offset: u64, data: Vec<u8> },
-    SetLen(u64),
-}
 
 #[derive(Clone, Default)]
 struct State {
@@ -158,35 +151,6 @@ impl State {
         }
         self.write_back(|_| true);
         self.errors.tell(handle)
-    }
-}
-
-/// Copies the pages that `change` touches from `now` to `image`, if `is_written` selects them.
-fn copy_pages(image: &mut Vec<u8>, now: &[u8], change: &Change, is_written: impl Fn(u64) -> bool) {
-    let Change::Write { offset, data } = change else { return apply(image, change) };
-    for page in offset / PAGE..(offset + data.len() as u64).div_ceil(PAGE) {
-        let from = (page * PAGE) as usize;
-        let to = ((page + 1) * PAGE) as usize;
-        // A later truncation may have removed the page.
-        if let Some(there) = now.get(from..to.min(now.len()))
-            && is_written(page)
-        {
-            let there = Change::Write { offset: page * PAGE, data: there.to_vec() };
-            apply(image, &there);
-        }
-    }
-}
-
-fn apply(image: &mut Vec<u8>, change: &Change) {
-    match change {
-        Change::SetLen(len) => image.resize(*len as usize, 0),
-        Change::Write { offset, data } => {
-            let at = *offset as usize;
-            if image.len() < at + data.len() {
-                image.resize(at + data.len(), 0);
-            }
-            image[at..at + data.len()].copy_from_slice(data);
-        }
     }
 }
 
@@ -421,31 +385,6 @@ impl SimMedia {
         if let Some(scratch) = self.unlinked_now() {
             scratch.stop_failing();
         }
-    }
-}
-
-fn apply_part(
-    image: &mut Vec<u8>,
-    offset: u64,
-    data: &[u8],
-    style: CutStyle,
-    random: &mut dyn FnMut() -> u64,
-) {
-    let end = offset + data.len() as u64;
-    let mut at = offset;
-    while at < end {
-        let next = ((at / style.grain + 1) * style.grain).min(end);
-        if random().is_multiple_of(2) {
-            let part = &data[(at - offset) as usize..(next - offset) as usize];
-            apply(image, &Change::Write { offset: at, data: part.to_vec() });
-        } else if style.garbage && random().is_multiple_of(8) {
-            let page = (at / PAGE * PAGE) as usize;
-            let page_end = (page + PAGE as usize).min(image.len());
-            for byte in image.get_mut(page..page_end).into_iter().flatten() {
-                *byte = random() as u8;
-            }
-        }
-        at = next;
     }
 }
 
