@@ -25,7 +25,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
 use surfaces::{Surface, assert_offered};
 
 /// All releases, the oldest first.
-const RELEASES: [&str; 5] = ["0.1.0", "a973308", "b3c877bb", "4e769ba7", "d2043c16"];
+const RELEASES: [&str; 6] = ["0.1.0", "a973308", "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7"];
 
 fn data(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release)
