@@ -101,6 +101,13 @@ impl FileFault {
     }
 }
 
+/// The cryptography of all TLS connections. rustls deprecates ring's because it has no post-quantum key
+/// exchange. That would add 2 kB to each handshake on a metered uplink, and ring builds for all our targets.
+#[expect(deprecated)]
+pub fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// Loads a certificate with its chain, and its key.
 ///
 /// # Errors

@@ -51,7 +51,7 @@ fn crl_fault(error: &CertRevocationListError) -> &'static str {
 /// # Errors
 /// The first file that cannot be used.
 pub fn server_config(files: &ListenerTls) -> Result<ServerConfig, TlsSetupError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tidegate_files::certificates::crypto_provider();
     let builder = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(TlsSetupError::Versions)?;
@@ -121,7 +121,7 @@ fn client_verifier(files: &ListenerTls) -> Result<Option<Arc<dyn ClientCertVerif
     let Some(file) = &files.client_ca_file else { return Ok(None) };
 
     let roots = ca_roots("client_ca_file", file)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tidegate_files::certificates::crypto_provider();
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let builder = match files.client_certificate {
         ClientCertificate::Required => builder,

@@ -96,7 +96,7 @@ impl Ca {
         let mut roots = RootCertStore::empty();
         let own_root = CertificateDer::from_pem_slice(self.pem.as_bytes()).expect("a certificate");
         roots.add(own_root).expect("a certificate");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = tidegate_files::certificates::crypto_provider();
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")

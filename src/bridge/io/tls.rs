@@ -192,7 +192,7 @@ impl Certificates {
     }
 
     fn into_config(self, alpn: Option<&str>) -> Result<ClientConfig, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = tidegate_files::certificates::crypto_provider();
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let builder = match self.ca_file {
             Some(roots) => {

@@ -24,7 +24,7 @@ pub fn verifier(
     roots: RootCertStore,
     pinned: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tidegate_files::certificates::crypto_provider();
     let algorithms = provider.signature_verification_algorithms;
     let web_pki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
     Ok(Arc::new(Verifier { web_pki, pinned, algorithms }))
@@ -125,7 +125,7 @@ mod tests {
         fs::write(&key_file, key).unwrap();
         let roots = ca_roots("ca_file", &cert_file).unwrap();
         let pinned = certificates("ca_file", &cert_file).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = tidegate_files::certificates::crypto_provider();
         let identity = SingleCertAndKey::from(identity(&cert_file, &key_file).unwrap());
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()?

@@ -94,7 +94,7 @@ impl Current {
 
     /// A configuration without a certificate, with which every handshake fails.
     fn none(files: &ListenerTls) -> Self {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = tidegate_files::certificates::crypto_provider();
         let builder = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider has what the versions need");

@@ -280,7 +280,7 @@ impl Service {
 
 /// TLS as the services speak it: a certificate of the client is taken, and checked.
 fn tls(ca: &Path, folder: &Path) -> Arc<ServerConfig> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tidegate_files::certificates::crypto_provider();
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());

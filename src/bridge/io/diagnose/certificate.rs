@@ -6,9 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::digest::{SHA256, digest};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tidegate_files::certificates::crypto_provider;
 use tidegate_model::refusals::text::plain;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
@@ -62,7 +62,7 @@ pub(crate) struct Recorder(OnceLock<Vec<CertificateDer<'static>>>);
 impl Recorder {
     /// A TLS configuration with this recorder as its verifier, and with the bridge's ALPN protocol.
     pub(crate) fn client_config(self: &Arc<Self>, tls: Option<&TlsConfig>) -> Result<ClientConfig, Error> {
-        let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let mut config = ClientConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::<Self>::clone(self))
@@ -118,6 +118,6 @@ impl ServerCertVerifier for Recorder {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }

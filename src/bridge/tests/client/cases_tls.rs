@@ -47,7 +47,7 @@ impl Ca {
     /// A server for `name`, which asks for client certificates if `mutual`.
     fn acceptor(&self, name: &str, mutual: bool) -> TlsAcceptor {
         let (certificate, key) = self.sign(name);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = tidegate_files::certificates::crypto_provider();
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .unwrap();

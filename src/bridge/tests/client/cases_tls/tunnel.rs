@@ -182,7 +182,6 @@ fn over_websocket(port: u16, path: &str) -> LinkConfig {
 }
 
 /// Carries the frames of another implementation's server to and from a plain connection.
-#[expect(clippy::result_large_err, reason = "the library wants this type")]
 async fn unframed(stream: tokio::net::TcpStream) -> tokio::io::DuplexStream {
     let check = |request: &Request, mut response: Response| {
         assert_eq!(request.uri().to_string(), "/mqtt?x=1");
