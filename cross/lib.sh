@@ -1,6 +1,6 @@
-# Shared by the scripts beside it: targets, tools, and how cargo is called for a target.
+# Shared by the scripts beside it and by tests/run: targets, tools, and how cargo is called for a target.
 #
-# Everything that is installed is named when it is installed: Debian packages (as root), Rust targets (with rustup), and
+# Everything that is installed is named when it is installed: Debian packages (with sudo), Rust targets (with rustup), and
 # zig with cargo-zigbuild from PyPI into a folder of their own below the build folder. zig is linker, C compiler and C
 # library in one, for every target, so no cross compiler is needed.
 
@@ -23,6 +23,8 @@ die() {
     printf '%s: %s\n' "$0" "$*" >&2
     exit 1
 }
+# `die_with_line SENTENCE COMMAND`: the command has a line of its own, to be pasted.
+die_with_line() { die "$1"$'\n\n'"    $2"$'\n'; }
 has() { command -v "$1" >/dev/null 2>&1; }
 
 version() { sed -n 's/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml" | head -n1; }
@@ -101,12 +103,12 @@ need_emulator() {
     local target="$1" name
     name="$(binfmt_of "$target")"
     if [ -z "$name" ]; then return; fi
-    if ! has "$(emulator_of "$target")" || ! has update-binfmts; then install_packages qemu-user-static binfmt-support; fi
+    has "$(emulator_of "$target")" || install_packages qemu-user-static
     if [ ! -e "$BINFMT/register" ]; then
         say "mounting $BINFMT"
-        mount -t binfmt_misc binfmt_misc "$BINFMT"
+        as_root mount -t binfmt_misc binfmt_misc "$BINFMT"
     fi
-    if [ ! -e "$BINFMT/$name" ]; then update-binfmts --enable "$name"; fi
+    if [ ! -e "$BINFMT/$name" ]; then as_root cp "/usr/lib/binfmt.d/$name.conf" "$BINFMT/register"; fi
     [ -e "$BINFMT/$name" ] || die "the kernel does not hand programs for $target to $(emulator_of "$target")"
 }
 
@@ -119,17 +121,47 @@ emulated_cpu_of() {
     esac
 }
 
-# Installs Debian packages: as root, or with sudo if it needs no password or somebody can give one.
+# This is where sudo asks for a password. It fails at once if it needs one and has no terminal.
+can_be_root() { [ "$(id -u)" -eq 0 ] || { has sudo && sudo true; }; }
+
+as_root() {
+    if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
+}
+
+# Installs Debian packages, and starts none of their services. Call it before a build: it may ask for a password, or fail.
 install_packages() {
     has apt-get || die "these packages are missing, by the names that Debian gives them: $*"
-    local admin=(env)
-    if [ "$(id -u)" -ne 0 ]; then
-        if ! has sudo || ! { [ -t 0 ] || sudo -n true 2>/dev/null; }; then die "packages are missing; as root: apt-get install $*"; fi
-        admin=(sudo env)
-    fi
     say "installing packages: $*"
-    "${admin[@]}" DEBIAN_FRONTEND=noninteractive apt-get update -q </dev/null
-    "${admin[@]}" DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends --no-remove "$@" </dev/null
+    can_be_root || die_with_line "that needs root or sudo. Run this as root, and try again:" "$(printf %q "$ROOT")/cross/install-packages $*"
+    as_root "$ROOT/cross/install-packages" "$@"
+}
+
+# `install_missing FUNCTION...`: installs the packages that they print, all at once.
+install_missing() {
+    local packages list
+    mapfile -t packages < <(for list in "$@"; do "$list"; done)
+    if [ "${#packages[@]}" -gt 0 ]; then install_packages "${packages[@]}"; fi
+}
+
+missing_mosquitto() {
+    has mosquitto || [ -x /usr/sbin/mosquitto ] || echo mosquitto
+    has mosquitto_pub || echo mosquitto-clients
+}
+
+# Ubuntu's debootstrap comes without the keys of Debian.
+missing_debootstrap() {
+    has debootstrap || echo debootstrap
+    [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] || echo debian-archive-keyring
+}
+
+# `check_filters LIST FILTER...`: each filter matches a test in LIST, which is the output of `--list`. A test program itself passes
+# when a filter matches nothing, so a renamed test would drop out unnoticed.
+check_filters() {
+    local names filter
+    names="$(sed -n 's/: test$//p' <<<"$1")"
+    for filter in "${@:2}"; do
+        grep --quiet --fixed-strings -- "${filter#--skip=}" <<<"$names" || die "the filter \"$filter\" matches no test; correct it or remove it"
+    done
 }
 
 # `at_least 1.90 1.95.0`: the second version is not older.
@@ -139,32 +171,54 @@ rust_is_new_enough() {
     has cargo && has rustc && at_least "$RUST_MIN" "$(rustc --version | cut -d' ' -f2)"
 }
 
-# Cargo and rustc: what is there, else Debian's newest, with the sources of its standard library.
+# The version of a package that apt would install; nothing if it has none.
+candidate_of() { LC_ALL=C apt-cache policy "$1" 2>/dev/null | sed -n 's/ *Candidate: \([0-9]\)/\1/p'; }
+
+# Debian's newest Rust with the sources of its standard library, or else the system's rustup, if it has either.
+install_packaged_rust() {
+    say "looking for Rust $RUST_MIN or newer among this system's packages"
+    can_be_root || return 0
+    as_root "$ROOT/cross/install-packages"
+    if at_least "$RUST_MIN" "$(candidate_of rustc-web)"; then
+        install_packages rustc-web cargo-web rust-web-src
+    elif [ -n "$(candidate_of rustup)" ]; then
+        install_packages rustup && rustup default stable
+    fi
+}
+
+# The command that gives this user a current Rust.
+rust_remedy() {
+    if has rustup; then
+        printf 'rustup toolchain install stable && rustup override set stable --path %q' "$ROOT"
+        return
+    fi
+    local fetch="curl --proto '=https' --tlsv1.2 -sSf"
+    if ! has curl && has wget; then
+        fetch="wget -qO-"
+    elif ! has curl && has apt-get; then
+        local install="apt-get install -y curl"
+        if has sudo; then fetch="sudo $install && $fetch"; else fetch="su -c '$install' && $fetch"; fi
+    fi
+    printf '%s https://sh.rustup.rs | sh -s -- -y && . %q' "$fetch" "${CARGO_HOME:-$HOME/.cargo}/env"
+}
+
+# Cargo and rustc. An older Rust that the user has is never replaced.
 need_rust() {
     rust_is_new_enough && return
-    has apt-get || die "Rust $RUST_MIN or newer is needed; https://rustup.rs installs it"
-    if [ "$(id -u)" -eq 0 ]; then DEBIAN_FRONTEND=noninteractive apt-get update -q </dev/null; fi
-    local candidate
-    candidate="$(apt-cache policy rustc-web 2>/dev/null | sed -n 's/ *Candidate: //p')"
-    if [ -n "$candidate" ] && at_least "$RUST_MIN" "$candidate"; then
-        install_packages rustc-web cargo-web rust-web-src
-    elif apt-cache policy rustup 2>/dev/null | grep -q 'Candidate: [0-9]'; then
-        install_packages rustup
-        rustup default stable
-    else
-        die "Rust $RUST_MIN or newer is needed, and this system's package sources do not have it. Add Debian's security updates to them, or install Rust from https://rustup.rs"
-    fi
-    hash -r
-    rust_is_new_enough || die "Rust $RUST_MIN or newer is needed and could not be installed; see https://rustup.rs"
+    # rustup's installer changes PATH only for later logins.
+    PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
+    # After a failure, too, the user needs the remedy below.
+    if ! has rustc && has apt-get; then install_packaged_rust || true; fi
+    rust_is_new_enough || die_with_line "Rust $RUST_MIN or newer is needed. Run this, and try again:" "$(rust_remedy)"
 }
 
 # A C compiler for build scripts of this machine, certificates for cargo.
-need_c_compiler() {
-    local missing=()
-    has cc || missing+=(gcc libc6-dev)
-    [ -e /etc/ssl/certs/ca-certificates.crt ] || missing+=(ca-certificates)
-    if [ "${#missing[@]}" -gt 0 ]; then install_packages "${missing[@]}"; fi
+missing_c_compiler() {
+    has cc || printf '%s\n' gcc libc6-dev
+    if has apt-get && [ ! -e /etc/ssl/certs/ca-certificates.crt ]; then echo ca-certificates; fi
 }
+
+need_c_compiler() { install_missing missing_c_compiler; }
 
 # The same, and Python for zig.
 need_host_tools() {

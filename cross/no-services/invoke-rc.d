@@ -1,0 +1,3 @@
+#!/bin/sh
+# For ../install-packages: runs no init script.
+exit 0
