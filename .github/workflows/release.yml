@@ -26,6 +26,8 @@ jobs:
       - run: rustup default 1.95.0
       - run: cross/release
       - run: cross/smoke-test
+      - name: Install the packages that will be published
+        run: for package in target/cross/release/*.deb; do sudo cross/package-test "$package"; done
       - run: buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
         env:
           TOKEN: ${{ github.token }}
