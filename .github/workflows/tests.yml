@@ -24,3 +24,14 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/run
+
+  # Most gateways are ARM, and this target also has 32-bit pointers. It is built as in the workflow `release`.
+  armhf:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95.0
+      - run: cross/build armhf

@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [dependencies, oldest-rust, fuzz, promises, campaign]
+        check: [dependencies, oldest-rust, fuzz, promises, campaign, armhf, arm64, first-build, cargo-test]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
@@ -26,6 +26,6 @@ jobs:
           persist-credentials: false
           # Two campaigns build the previous release from the history.
           fetch-depth: 0
-      # The checkout belongs to the runner's user, and git refuses to read it as the container's root.
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # The checkout belongs to the runner's user, and git refuses to read or clone it as the container's root.
+      - run: git config --global --add safe.directory '*'
       - run: .ci/weekly ${{ matrix.check }}
