@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Protocol
 
-from .readings import Reading
+from .readings import BRANCH, Reading
 from .system import WAIT_MAX, NotMeasured
 
 PORT = 1883
@@ -18,6 +18,9 @@ STOMP_PORT = 61613
 USER = "device"
 PASSWORD = "only-for-measurements"
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 0x10, 0x20, 0x30, 0x40, 0x50, 0x62, 0x70
+DISCONNECT = 0xE0
+# Flags of CONNECT.
+LOGIN, RETAINED_WILL_OF_QOS_1, CLEAN_SESSION = 0xC0, 0x2C, 0x02
 # Messages in flight of `Client.flood`. Their PUBACKs fit a socket's buffer.
 FLOOD_WINDOW = 10_000
 
@@ -35,6 +38,9 @@ class Publishing(NamedTuple):
     streams: bool = False
     # Readings in a row, each time that it publishes.
     values: int = 1
+    will: bool = False
+    # It connects for each reading, as a device on a battery does.
+    sleeps: bool = False
 
 
 class Publisher(Protocol):
@@ -55,10 +61,13 @@ class Client:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._input = self._socket.makefile("rb")
         login = [] if how.anonymous else [USER, PASSWORD]
-        flags = (0xC0 if login else 0) | (0 if how.persistent else 0x02)
+        will = [f"{BRANCH}/{client_id}/state", "offline"] if how.will else []
+        flags = LOGIN if login else 0
+        flags |= RETAINED_WILL_OF_QOS_1 if will else 0
+        flags |= 0 if how.persistent else CLEAN_SESSION
         # Protocol level 4, and no keep-alive.
         header = _string("MQTT") + bytes([4, flags, 0, 0])
-        self._socket.sendall(_packet(CONNECT, header + b"".join(map(_string, (client_id, *login)))))
+        self._socket.sendall(_packet(CONNECT, header + b"".join(map(_string, (client_id, *will, *login)))))
         if self._expect(CONNACK)[1] != 0:
             raise NotMeasured(f"the gateway rejected the login of {client_id}")
 
@@ -86,6 +95,11 @@ class Client:
         for _ in range(count):
             self._expect(PUBACK)
 
+    def disconnect(self) -> None:
+        self._socket.sendall(_packet(DISCONNECT, b""))
+        self._input.close()
+        self._socket.close()
+
     def _encode(self, reading: Reading) -> bytes:
         packet_id = next(self._ids) if self._how.qos else b""
         flags = self._how.qos << 1 | self._how.retain
@@ -99,6 +113,22 @@ class Client:
         if packet[0] != kind:
             raise NotMeasured(f"the gateway sent {packet.hex()} in place of a packet {kind:#x}")
         return packet[2:]
+
+
+class Sleeper:
+    """Has a connection only while it publishes."""
+
+    def __init__(self, client_id: str, how: Publishing) -> None:
+        self._client_id = client_id
+        self._how = how
+
+    def publish(self, reading: Reading) -> None:
+        self.flood([reading])
+
+    def flood(self, readings: Iterable[Reading]) -> None:
+        client = Client(self._client_id, self._how)
+        client.flood(readings)
+        client.disconnect()
 
 
 class StompClient:
@@ -137,17 +167,22 @@ class Devices:
     """A connection for each sensor. Each publishes at its own pace."""
 
     def __init__(
-        self, sensors: list[Iterator[Reading]], how: Publishing, connect: Callable[[str, Publishing], Publisher]
+        self,
+        sensors: list[Iterator[Reading]],
+        how: Publishing,
+        connect: Callable[[str, Publishing], Publisher],
+        name: str = "device",
     ) -> None:
         self.acknowledged: list[Acknowledged] = []
         self.errors: list[Exception] = []
-        self._how = how
+        self.how = how
         self._pause_seconds = 1 / how.per_second
         self._stopping = threading.Event()
-        clients = [connect(f"device-{number}", how) for number in range(len(sensors))]
+        # Kept after `stop`: a connection that closes would publish its will.
+        self._clients = [connect(f"{name}-{number}", how) for number in range(len(sensors))]
         self._threads = [
             threading.Thread(target=self._publish, args=device, daemon=True)
-            for device in zip(clients, sensors)
+            for device in zip(self._clients, sensors)
         ]
         for thread in self._threads:
             thread.start()
@@ -159,7 +194,7 @@ class Devices:
 
     def _publish(self, client: Publisher, sensor: Iterator[Reading]) -> None:
         try:
-            if self._how.streams:
+            if self.how.streams:
                 assert isinstance(client, Client)
                 self._stream(client, sensor)
                 return
@@ -191,7 +226,7 @@ class Devices:
         """Each reading when it is due, with that time."""
         due = time.monotonic() + random.uniform(0, self._pause_seconds)
         while not self._stopping.wait(due - time.monotonic()):
-            for reading in list(itertools.islice(sensor, self._how.values)):
+            for reading in list(itertools.islice(sensor, self.how.values)):
                 yield reading, time.monotonic()
             due += random.uniform(0.95, 1.05) * self._pause_seconds
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from .system import ROOT, NotMeasured
 from .table import Table, markdown
+from .tables.card import HEADLINE_LOADS
 
 MEASUREMENTS = "docs/measurements.md"
 README = "README.md"
@@ -16,7 +17,7 @@ def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder
     parts = {"conditions": conditions} | {name: table.markdown for name, table in tables.items()}
     columns = [column for name in HEADLINES for column in tables[name].headlines]
     head, *rows = zip(["broker", *gateways], *columns, strict=True)
-    headlines = markdown(head, rows)
+    headlines = f"{markdown(head, rows)}\n\n{HEADLINE_LOADS}"
     texts = {MEASUREMENTS: _filled(MEASUREMENTS, parts), README: _filled(README, {"headlines": headlines})}
     for page, text in texts.items():
         (folder / page).parent.mkdir(parents=True, exist_ok=True)

@@ -9,7 +9,8 @@ from pathlib import Path
 from . import nats
 from .card import Card
 from .central import CA, Central, Settings
-from .devices import PORT, Client, Publisher, Publishing, StompClient
+from .dashboard import Dashboard
+from .devices import PORT, Client, Publisher, Publishing, Sleeper, StompClient
 from .gateways import Gateway, NatsLeaf, Tidegate
 from .readings import BRANCH, Reading
 from .system import SCRATCH, NotMeasured, Process, run, wait_for
@@ -25,6 +26,7 @@ class Site:
         self, gateway: Gateway, link: Link, settings: Settings, folder: Path, cleanup: ExitStack
     ) -> None:
         self._folder = folder
+        self._cleanup = cleanup
         self._link = link
         self._speaks_nats = isinstance(gateway, NatsLeaf)
         central_tun = new_host(CENTRAL_ADDRESS)
@@ -44,7 +46,12 @@ class Site:
     def client(self, client_id: str = "collector", how: Publishing | None = None) -> Publisher:
         if how and how.stomp:
             return StompClient()
+        if how and how.sleeps:
+            return Sleeper(client_id, how)
         return nats.Client() if self._speaks_nats else Client(client_id, how or Publishing())
+
+    def dashboard(self, qos: int) -> Dashboard:
+        return Dashboard(self._folder, self._cleanup, qos)
 
     def connect(self) -> None:
         add_route(CENTRAL_ADDRESS)

@@ -1,5 +1,6 @@
 """What reaches the card in a day, and how long a device waits for its acknowledgement."""
 
+import itertools
 import statistics
 import time
 from functools import partial
@@ -7,9 +8,10 @@ from typing import NamedTuple
 
 from .. import readings
 from ..devices import Devices, Publishing
-from ..gateways import Gateway, Tidegate
+from ..gateways import Gateway, Mosquitto, Tidegate
 from ..jobs import Job
-from ..site import open_site
+from ..loads import MIXED, Load, alike
+from ..site import Site, open_site
 from ..system import NotMeasured
 from ..table import Bench, Table, figure, markdown
 from ..uplink import LTE, SATELLITE, Link
@@ -18,40 +20,57 @@ DAY_SECONDS = 86_400
 
 
 class Case(NamedTuple):
-    title: str
-    how: Publishing
+    load: Load
     # None in an outage.
     link: Link | None
     metered: bool = False
-    devices: int = readings.SENSORS
 
 
 class Wear(NamedTuple):
     bytes_per_reading: float
     bytes_per_day: float
-    median_wait_seconds: float
+    # None with QoS 0, which has no acknowledgement.
+    median_wait_seconds: float | None
 
 
-# The case in which the peers are measured too.
-OUTAGE = Case("QoS 1", Publishing(), None)
+SENSORS = alike("QoS 1", Publishing())
+QOS_0 = alike("QoS 0", Publishing(qos=0))
+BURSTS = alike("QoS 1, bursts of 5", Publishing(streams=True, values=5))
+STREAM = alike("QoS 1, one stream of 50 a second", Publishing(streams=True, per_second=50), devices=1)
+QOS_2 = Publishing(qos=2, persistent=True)
+# Anonymous, because so many password checks would take processor time from the other cases.
+SLEEPING = Publishing(will=True, sleeps=True, anonymous=True)
+# The cases in which the peers are measured too.
+OUTAGE = Case(SENSORS, None)
+MIXED_OUTAGE = Case(MIXED, None)
 CASES = [
-    Case("QoS 1", Publishing(), LTE),
-    Case("QoS 1", Publishing(), SATELLITE),
+    Case(SENSORS, LTE),
+    Case(SENSORS, SATELLITE),
     OUTAGE,
-    Case("QoS 1", Publishing(), LTE, metered=True),
-    Case("QoS 1, retained", Publishing(retain=True), LTE),
-    Case("QoS 0", Publishing(qos=0), LTE),
-    Case("QoS 0", Publishing(qos=0), None),
-    Case("QoS 2, persistent sessions", Publishing(qos=2, persistent=True), LTE),
-    Case("QoS 1, bursts of 5", Publishing(streams=True, values=5), LTE),
-    Case("QoS 1, bursts of 5", Publishing(streams=True, values=5), None),
-    # The worst size: such a device cannot be told from one whose window is full.
-    Case("QoS 1, bursts of 4", Publishing(streams=True, values=4), LTE),
-    Case("QoS 1, one stream of 50 a second", Publishing(streams=True, per_second=50), LTE, devices=1),
-    Case("QoS 1, one stream of 50 a second", Publishing(streams=True, per_second=50), None, devices=1),
-    Case("QoS 1, one publisher of 40 a second that waits", Publishing(per_second=40), LTE, devices=1),
-    Case("STOMP with receipts", Publishing(stomp=True), LTE),
+    Case(SENSORS, LTE, metered=True),
+    Case(alike("QoS 1, retained", Publishing(retain=True)), LTE),
+    Case(QOS_0, LTE),
+    Case(QOS_0, None),
+    Case(alike("QoS 2, persistent sessions", QOS_2), LTE),
+    Case(alike("QoS 2 to a persistent subscriber", QOS_2, dashboard_qos=2), LTE),
+    Case(alike("QoS 1, sleepers with a will", SLEEPING), LTE),
+    Case(BURSTS, LTE),
+    Case(BURSTS, None),
+    # Such a device cannot be told from one whose window is full.
+    Case(alike("QoS 1, bursts of 4", Publishing(streams=True, values=4)), LTE),
+    Case(STREAM, LTE),
+    Case(STREAM, None),
+    Case(alike("QoS 1, one publisher of 40 a second that waits", Publishing(per_second=40), devices=1), LTE),
+    Case(alike("STOMP with receipts", Publishing(stomp=True)), LTE),
+    Case(MIXED, LTE),
+    MIXED_OUTAGE,
 ]
+# README has this below its table.
+HEADLINE_LOADS = (
+    f"The {SENSORS.devices()} sensors are the best case: all alike, with one reading of QoS 1 a second each. "
+    f"The [mixed site](docs/measurements.md#a-mixed-site) has {MIXED.devices()} devices of "
+    f"{len(MIXED.groups)} kinds, {MIXED.readings_per_second():.0f} readings a second, and a dashboard."
+)
 
 
 def measure(bench: Bench) -> Table:
@@ -59,38 +78,55 @@ def measure(bench: Bench) -> Table:
     warm_up = bench.size(75, quick=1)
     # Longer than the two minutes after which NATS syncs by default.
     seconds = bench.size(130, quick=4)
-    runs: list[tuple[Gateway, Case]] = [
-        (Tidegate(bench.program, metered=case.metered, stomp=case.how.stomp), case) for case in CASES
-    ]
+    runs: list[tuple[Gateway, Case]] = [(_tidegate(bench, case), case) for case in CASES]
+    # The devices of a NATS leaf speak NATS, which has no wills, retained messages or QoS 2.
+    runs += [(peer, MIXED_OUTAGE) for peer in bench.peers() if isinstance(peer, Mosquitto)]
     runs += [(peer, OUTAGE) for peer in bench.peers()]
     jobs = [Job(partial(_wear, gateway, case, warm_up, seconds)) for gateway, case in runs]
     wears = [job.result() for job in jobs]
     head = ["gateway", "readings", "uplink", "bytes per reading", "GB per day", "acknowledged after (median)"]
     rows = [_row(gateway, case, wear) for (gateway, case), wear in zip(runs, wears)]
     in_outage = [wear for (_, case), wear in zip(runs, wears) if case is OUTAGE]
+    mixed = {gateway.title(): wear for (gateway, case), wear in zip(runs, wears) if case is MIXED_OUTAGE}
+    at_mixed_site = [mixed.get(gateway.title()) for gateway in (bench.plain, *bench.peers())]
+    sensors = f"{SENSORS.devices()} sensors"
     headlines = [
-        ["written to the card for each reading", *(_kilobytes(wear) for wear in in_outage)],
-        ["acknowledged after", *(_wait(wear) for wear in in_outage)],
+        [f"written for each reading, {sensors}", *map(_kilobytes, in_outage)],
+        ["written for each reading, mixed site", *map(_kilobytes, at_mixed_site)],
+        [f"acknowledged after, {sensors}", *map(_wait, in_outage)],
     ]
     return Table(markdown(head, rows), headlines)
+
+
+def _tidegate(bench: Bench, case: Case) -> Tidegate:
+    return Tidegate(
+        bench.program,
+        metered=case.metered,
+        anonymous=any(group.how.anonymous for group in case.load.groups),
+        stomp=any(group.how.stomp for group in case.load.groups),
+    )
 
 
 def _row(gateway: Gateway, case: Case, wear: Wear) -> list[str]:
     return [
         gateway.title(),
-        case.title,
+        case.load.title,
         case.link.name if case.link else "down",
         figure(round(wear.bytes_per_reading)),
         figure(round(wear.bytes_per_day / 1e9, 2)),
-        _wait(wear) if case.how.qos else "",
+        _wait(wear),
     ]
 
 
-def _kilobytes(wear: Wear) -> str:
+def _kilobytes(wear: Wear | None) -> str:
+    if wear is None:
+        return "not measured"
     return f"{figure(round(wear.bytes_per_reading / 1000, 2))} kB"
 
 
 def _wait(wear: Wear) -> str:
+    if wear.median_wait_seconds is None:
+        return ""
     return f"{figure(wear.median_wait_seconds * 1000)} ms"
 
 
@@ -99,16 +135,31 @@ def _wear(gateway: Gateway, case: Case, warm_up: int, seconds: int) -> Wear:
         if case.link:
             site.connect()
             site.flush()
-        sensors = [readings.of_sensor(number) for number in range(case.devices)]
-        devices = Devices(sensors, case.how, site.client)
+        qos = case.load.dashboard_qos
+        dashboard = None if qos is None else site.dashboard(qos)
+        groups = _start_devices(site, case.load)
         time.sleep(warm_up)
         begin, before = time.monotonic(), site.card.bytes_written()
         time.sleep(seconds)
         end, written = time.monotonic(), site.card.bytes_written() - before
-        devices.stop()
-        if devices.errors:
-            raise NotMeasured(f"a device failed: {devices.errors[0]}")
+        for group in groups:
+            group.stop()
+            if group.errors:
+                raise NotMeasured(f"a device failed: {group.errors[0]}")
+        published = [each.reading for group in groups for each in group.acknowledged]
         if case.link:
-            site.await_arrival(each.reading for each in devices.acknowledged)
-    waits = [each.seconds for each in devices.acknowledged if begin <= each.sent_at < end]
-    return Wear(written / len(waits), written / (end - begin) * DAY_SECONDS, statistics.median(waits))
+            site.await_arrival(published)
+        if dashboard:
+            dashboard.await_arrival(published)
+    measured = [(group, each) for group in groups for each in group.acknowledged if begin <= each.sent_at < end]
+    waits = [each.seconds for group, each in measured if group.how.qos]
+    median_wait = statistics.median(waits) if waits else None
+    return Wear(written / len(measured), written / (end - begin) * DAY_SECONDS, median_wait)
+
+
+def _start_devices(site: Site, load: Load) -> list[Devices]:
+    sensors = map(readings.of_sensor, itertools.count())
+    return [
+        Devices(list(itertools.islice(sensors, group.devices)), group.how, site.client, f"device-{number}")
+        for number, group in enumerate(load.groups)
+    ]
