@@ -8,6 +8,9 @@
 
 mod calendar;
 
+use std::ops::Add;
+use std::time::Duration;
+
 pub use calendar::{Calendar, ClockState, DATE_MIN, JUMP_MILLIS_MIN, Start, SystemDate};
 
 /// Monotonic time in microseconds since the process started.
@@ -28,6 +31,11 @@ impl Mono {
         self.0.saturating_sub(earlier.0) / 1000
     }
 
+    /// The time from `earlier` to `self`; zero when `earlier` is later.
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_micros(self.0.saturating_sub(earlier.0))
+    }
+
     /// Whole milliseconds since the process started.
     #[inline]
     pub fn as_millis(self) -> u64 {
@@ -40,6 +48,15 @@ impl Mono {
     pub fn earliest<const N: usize>(deadlines: [Option<Self>; N]) -> Option<Self> {
         let first = deadlines.iter().fold(u64::MAX, |first, at| at.map_or(first, |at| first.min(at.0)));
         deadlines.iter().any(Option::is_some).then_some(Self(first))
+    }
+}
+
+impl Add<Duration> for Mono {
+    type Output = Self;
+
+    /// Saturates at the end of time.
+    fn add(self, span: Duration) -> Self {
+        Self(self.0.saturating_add(u64::try_from(span.as_micros()).unwrap_or(u64::MAX)))
     }
 }
 

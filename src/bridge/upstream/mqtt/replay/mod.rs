@@ -11,6 +11,8 @@
 //!    gateway's online state, or a copy from a slow broker.
 //! 5. The replay ends when the session's queue is empty again (`drain`).
 //! 6. If its connection ends before that, the session resends the copies in flight, and the replay goes on.
+//! 7. A slow replay puts off the next request. The backlog's acknowledgements wait behind the copies, so on a
+//!    weak uplink a replay at each connection would let no message leave.
 //!
 //! The local broker decides which copies to skip. Bounds: [`COPIES_MAX`] hashes and [`FILTERS_MAX`] filters.
 //! What exceeds them is in doubt, and is delivered.
@@ -20,6 +22,7 @@ mod drain;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tidegate_model::api::{ReplayKind, RetainHandling};
 use tidegate_model::link::placement::fnv;
@@ -31,6 +34,12 @@ use drain::Drain;
 
 /// With packs or a budget: the least time between two requests in a resumed session.
 const METERED_PAUSE_MILLIS: u64 = 3_600_000;
+/// A replay is slow if a copy arrives this long after the SUBACK or the login.
+const SLOW_REPLAY: Duration = Duration::from_secs(5);
+/// After a slow replay, the next request waits this many times as long. A change of QoS 0 from an outage is
+/// late by that pause.
+const SLOW_PAUSE_FACTOR: u32 = 10;
+const SLOW_PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The most copies that one replay recognizes.
 const COPIES_MAX: usize = 65_536;
 /// The most filters whose copies one replay recognizes.
@@ -60,6 +69,8 @@ struct Connection {
     running: Option<Running>,
     /// The previous connection's replay, until the session resends a message of it.
     inherited: Option<Running>,
+    /// When copies could begin to arrive: at the login, or at the last SUBACK that brings some.
+    copies_from: Mono,
     drain: Drain,
 }
 
@@ -123,8 +134,14 @@ impl Replay {
         let may_ask = may_ask && protocol == Protocol::V5 && !self.rule_filters.is_empty();
         let request = if may_ask && is_resumed { Request::AfterPause } else { Request::Never };
         let inherited = self.cut_off.take();
-        self.connection =
-            Connection { protocol, request, may_repeat: may_ask, inherited, ..Connection::default() };
+        self.connection = Connection {
+            protocol,
+            request,
+            may_repeat: may_ask,
+            inherited,
+            copies_from: now,
+            ..Connection::default()
+        };
         self.handle_timeout(now);
     }
 
@@ -205,8 +222,12 @@ impl Replay {
     /// Records that the pending request is answered, or has timed out.
     pub(super) fn answered(&mut self, now: Mono) {
         let Some(running) = &mut self.connection.running else { return };
+        if running.unanswered.is_empty() {
+            return;
+        }
+        self.connection.copies_from = now;
         // New subscriptions on demand must not put off a request that waits.
-        if !running.unanswered.is_empty() && self.paused_until <= now {
+        if self.paused_until <= now {
             self.paused_until = now.plus_millis(self.pause_millis);
         }
         for filter in std::mem::take(&mut running.unanswered) {
@@ -248,7 +269,9 @@ impl Replay {
                 running.copies.insert(key, seen);
                 running.was_quiet |= connection.drain.is_quiet();
                 connection.drain.restart(now);
-                return Some(running.kind_of_copy(connection.protocol));
+                let kind = running.kind_of_copy(connection.protocol);
+                self.pause_if_slow(now);
+                return Some(kind);
             }
         }
         // A broker may send copies before its SUBACK (MQTT 5.0, 3.8.4).
@@ -257,6 +280,20 @@ impl Replay {
             Protocol::V5 => ReplayKind::InDoubt,
             Protocol::V4 => ReplayKind::CopyOrNews,
         })
+    }
+
+    /// Puts off the next request if a copy that arrives now shows a slow replay.
+    fn pause_if_slow(&mut self, now: Mono) {
+        let took = now.since(self.connection.copies_from);
+        if took < SLOW_REPLAY {
+            return;
+        }
+        let pause = took.saturating_mul(SLOW_PAUSE_FACTOR).min(SLOW_PAUSE_MAX);
+        self.paused_until = self.paused_until.max(now + pause);
+        // The rest of a replay that was cut off arrives before this connection's own request.
+        if self.connection.request == Request::AfterDrain {
+            self.connection.request = Request::AfterPause;
+        }
     }
 
     /// Counts an incoming message that needs an acknowledgement.

@@ -157,3 +157,30 @@ fn values_that_the_gateway_would_not_retain_are_not_asked_for_again() {
         assert!(!replay.take_request() && !replay.take_ping(0));
     }
 }
+
+#[test]
+fn a_slow_replay_puts_off_the_next_request_by_ten_times_its_length_and_at_most_an_hour() {
+    for (took, pause) in [(4_999, None), (5_000, Some(50_000)), (900_000, Some(3_600_000))] {
+        let mut replay = subscribed(&config(), &["#"]);
+        let end = NOW.plus_millis(took);
+        replay.classify(&value("a"), end);
+        replay.closed();
+        replay.connected(Protocol::V5, true, true, end);
+        assert_eq!(replay.next_deadline(), pause.map(|pause| end.plus_millis(pause)));
+        assert_eq!(replay.take_request(), pause.is_none());
+        replay.handle_timeout(end.plus_millis(3_600_000));
+        assert_eq!(replay.take_request(), pause.is_some(), "a skipped request is made up");
+    }
+}
+
+#[test]
+fn the_slow_rest_of_a_replay_puts_off_the_request_of_its_own_connection() {
+    let mut replay = subscribed(&config(), &["#"]);
+    replay.closed();
+    let login = NOW.plus_millis(60_000);
+    replay.connected(Protocol::V5, true, true, login);
+    replay.classify(&InMessage { duplicate: true, ..value("a") }, login);
+    assert_eq!(replay.next_deadline(), None, "the outage does not count");
+    replay.classify(&value("b"), login.plus_millis(6_000));
+    assert_eq!(replay.next_deadline(), Some(login.plus_millis(66_000)));
+}
