@@ -177,9 +177,7 @@ impl Conversation for Session {
                 };
                 self.end(cause, format!("{why}, instead of answering CONNECT"));
             }
-            Stage::Subscribing => self.on_closed_at_filters(why, now),
-            Stage::Announcing => self.on_closed_at_presence(&why, now),
-            Stage::Accepted { .. } | Stage::Open => self.end_by_peer(Cause::Closed, why, now),
+            _ => self.end_by_peer(Cause::Closed, why, now),
         }
     }
 

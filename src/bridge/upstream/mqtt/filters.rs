@@ -1,9 +1,9 @@
 //! The filters that a bridge subscribes to, a few at a time, and those that the central broker disconnects
 //! at. Sans-IO.
 //!
-//! Some central brokers end the connection at a filter that is forbidden, and say nothing. Then the filters
-//! of that SUBSCRIBE are asked for one by one. A filter that ends [`CLOSES_MAX`] connections by itself is
-//! left out for [`RETRY_MILLIS`].
+//! Some central brokers end the connection at a filter that is forbidden. If no SUBACK names it, the filters
+//! of that SUBSCRIBE are asked for one by one. A filter at which connections keep ending (`closes`) is left
+//! out until the first connection after [`RETRY_MILLIS`].
 //!
 //! Which filters are wanted may change at any time. New ones are asked for first, and then the central broker
 //! is told which ones to forget, so that no message falls between two filters. If [`SUBSCRIPTIONS_MAX`] are
@@ -13,14 +13,13 @@ use std::collections::BTreeSet;
 
 use tidegate_model::{Mono, Qos, topic};
 
+use super::closes::{Close, Closes, Verdict};
 use super::demand::SUBSCRIPTIONS_MAX;
 use super::login_fallback::RETRY_MILLIS;
 use super::packets::{FAILURE, reason_text};
 
 /// The most filters in one SUBSCRIBE: the limit of AWS IoT Core.
 pub(crate) const FILTERS_PER_SUBSCRIBE_MAX: usize = 8;
-/// The bridge skips a filter once this many connections have ended at a SUBSCRIBE with only that filter.
-const CLOSES_MAX: u8 = 2;
 
 /// A change of subscriptions to send to the central broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,9 +43,9 @@ struct Filter {
     is_subscribed: bool,
     /// Whether the filter needs a SUBSCRIBE of its own, because one that contained it has ended a connection.
     goes_alone: bool,
-    /// The number of connections that ended at a SUBSCRIBE with only this filter.
-    closes: u8,
-    left_out_at: Option<Mono>,
+    closes: Closes,
+    /// Since when the filter is left out, and why.
+    left_out: Option<(Mono, Verdict)>,
 }
 
 impl Filter {
@@ -58,15 +57,31 @@ impl Filter {
             is_deferred: false,
             is_subscribed: false,
             goes_alone: false,
-            closes: 0,
-            left_out_at: None,
+            closes: Closes::default(),
+            left_out: None,
         }
     }
 
     /// Whether a SUBSCRIBE for the filter is to be sent now.
     fn is_due(&self) -> bool {
-        !self.is_asked && !self.is_deferred && self.left_out_at.is_none()
+        !self.is_asked && !self.is_deferred && self.left_out.is_none()
     }
+
+    /// Counts a close against the filter. Returns its name if that shows a rejection.
+    fn count_close(&mut self, close: Close, now: Mono) -> Option<String> {
+        let verdict = self.closes.count(close, self.is_subscribed)?;
+        self.left_out = Some((now, verdict));
+        (verdict == Verdict::Rejected).then(|| self.name.clone())
+    }
+}
+
+/// The first filter that a SUBACK has rejected. RabbitMQ 4.2 rejects all behind a forbidden one too.
+#[derive(Clone, Debug)]
+struct Rejection {
+    name: String,
+    at: Mono,
+    /// The filter's closes before that SUBACK. They count on only if a prompt close follows.
+    closes: Closes,
 }
 
 /// The subscriptions of one session at a central broker, and the requests that bring them up to date.
@@ -79,6 +94,7 @@ pub(crate) struct Filters {
     unwanted: BTreeSet<String>,
     /// The filters of the UNSUBSCRIBE that awaits its UNSUBACK.
     unsubscribing: Vec<String>,
+    rejection: Option<Rejection>,
 }
 
 impl Filters {
@@ -86,7 +102,13 @@ impl Filters {
     /// restart.
     pub(crate) fn new(filters: &[(String, Qos)], before: &[String]) -> Self {
         let all = filters.iter().map(|(name, qos)| Filter::new(name, *qos)).collect();
-        let mut new = Self { all, asked: Vec::new(), unwanted: BTreeSet::new(), unsubscribing: Vec::new() };
+        let mut new = Self {
+            all,
+            asked: Vec::new(),
+            unwanted: BTreeSet::new(),
+            unsubscribing: Vec::new(),
+            rejection: None,
+        };
         new.add_possibly_subscribed(before.iter().map(String::as_str));
         new
     }
@@ -137,8 +159,9 @@ impl Filters {
 
     /// Begins a connection, on which every wanted filter is subscribed again. Returns the filters that are
     /// left out because they end connections. `is_resumed`: the central broker has kept the session.
-    pub(crate) fn begin(&mut self, is_resumed: bool, now: Mono) -> Vec<String> {
+    pub(crate) fn begin(&mut self, is_resumed: bool, now: Mono) -> Vec<(String, Verdict)> {
         self.asked.clear();
+        self.rejection = None;
         self.unsubscribing.clear();
         if !is_resumed {
             self.unwanted.clear();
@@ -146,14 +169,12 @@ impl Filters {
         for filter in &mut self.all {
             filter.is_asked = false;
             filter.is_subscribed &= is_resumed;
-            if filter.left_out_at.is_some_and(|at| now.millis_since(at) >= RETRY_MILLIS) {
-                // The ACL may have changed, so the filter gets another try. One more close leaves it out
-                // again.
-                filter.left_out_at = None;
-                filter.closes = CLOSES_MAX - 1;
-            }
+            // The ACL may have changed, so the filter gets another try. Its closes still count.
+            filter.left_out.take_if(|(at, _)| now.millis_since(*at) >= RETRY_MILLIS);
         }
-        self.all.iter().filter(|f| f.left_out_at.is_some()).map(|f| f.name.clone()).collect()
+        let with_verdict =
+            |filter: &Filter| filter.left_out.map(|(_, verdict)| (filter.name.clone(), verdict));
+        self.all.iter().filter_map(with_verdict).collect()
     }
 
     /// Has each subscription renewed that `is_meant` accepts, postponed ones included.
@@ -240,14 +261,17 @@ impl Filters {
     }
 
     /// Applies the reason codes of a SUBACK. Returns each rejected filter with the reason.
-    pub(crate) fn answered(&mut self, codes: &[u8]) -> Vec<(String, String)> {
+    pub(crate) fn answered(&mut self, codes: &[u8], now: Mono) -> Vec<(String, String)> {
         let mut refused = Vec::new();
         let asked = std::mem::take(&mut self.asked);
         for (name, code) in asked.into_iter().zip(codes) {
             if let Some(filter) = self.all.iter_mut().find(|filter| filter.name == name) {
                 filter.goes_alone = false;
-                filter.closes = 0;
                 filter.is_subscribed = *code < FAILURE;
+                let closes = std::mem::take(&mut filter.closes);
+                if *code >= FAILURE && !self.has_just_rejected(now) {
+                    self.rejection = Some(Rejection { name: name.clone(), at: now, closes });
+                }
             }
             if *code >= FAILURE {
                 refused.push((name, reason_text(*code)));
@@ -256,21 +280,27 @@ impl Filters {
         refused
     }
 
-    /// Records that the central broker closed the connection instead of sending SUBACK, as RabbitMQ 3.10 does
-    /// at a forbidden filter. Returns the filter that is left out from now on, if any.
-    pub(crate) fn closed(&mut self, now: Mono) -> Option<String> {
+    /// Whether a close at `now` counts against a filter that a SUBACK has rejected.
+    pub(crate) fn has_just_rejected(&self, now: Mono) -> bool {
+        self.rejection.as_ref().is_some_and(|rejection| Close::at(now, rejection.at) == Close::Prompt)
+    }
+
+    /// Counts the end of a connection against the filter that was just rejected, or else against the one whose
+    /// SUBACK was due by `answer_due`. Returns that filter if it is left out as rejected from now on.
+    pub(crate) fn closed(&mut self, answer_due: Mono, now: Mono) -> Option<String> {
+        if self.has_just_rejected(now) {
+            let rejection = self.rejection.take()?;
+            let filter = self.all.iter_mut().find(|filter| filter.name == rejection.name)?;
+            filter.closes = rejection.closes;
+            return filter.count_close(Close::Prompt, now);
+        }
         let asked = std::mem::take(&mut self.asked);
         let mut asked: Vec<&mut Filter> = self.all.iter_mut().filter(|f| asked.contains(&f.name)).collect();
         for filter in &mut asked {
             filter.goes_alone = true;
         }
         let [alone] = &mut asked[..] else { return None };
-        alone.closes += 1;
-        if alone.closes < CLOSES_MAX {
-            return None;
-        }
-        alone.left_out_at = Some(now);
-        Some(alone.name.clone())
+        alone.count_close(Close::at(now, answer_due), now)
     }
 }
 
@@ -308,10 +338,10 @@ mod tests {
                 }
                 assert!(asked.len() <= FILTERS_PER_SUBSCRIBE_MAX);
                 if asked.iter().any(|name| forbidden.contains(&name.as_str())) {
-                    filters.closed(Mono(0));
+                    filters.closed(Mono(0), Mono(0));
                     break;
                 }
-                filters.answered(&vec![1; asked.len()]);
+                filters.answered(&vec![1; asked.len()], Mono(0));
                 granted.extend(asked);
             }
         }
@@ -331,7 +361,10 @@ mod tests {
         let (connections, granted) = subscribe(&mut filters, &["f/9", "f/10", "f/19"]);
         assert_eq!(granted.len(), 17);
         assert!(connections <= 9, "{connections}");
-        assert_eq!(filters.begin(true, Mono(0)), ["f/9", "f/10", "f/19"]);
+        assert_eq!(
+            filters.begin(true, Mono(0)),
+            ["f/9", "f/10", "f/19"].map(|name| (name.to_owned(), Verdict::Rejected))
+        );
         assert!(filters.begin(true, Mono(0).plus_millis(RETRY_MILLIS)).is_empty(), "they are tried again");
         assert_eq!(subscribe(&mut filters, &[]).1.len(), 20);
     }
@@ -341,7 +374,7 @@ mod tests {
         let mut filters = filters(3);
         filters.next();
         assert_eq!(
-            filters.answered(&[1, 0x87, 0]),
+            filters.answered(&[1, 0x87, 0], Mono(0)),
             [("f/1".to_owned(), "reason 0x87, not authorized".to_owned())]
         );
     }
@@ -360,16 +393,16 @@ mod tests {
         filters.want(&wanted(&["a", "b"]));
         assert_eq!(asks(&mut filters), ["a", "b"]);
         filters.want(&wanted(&["b", "c"]));
-        filters.answered(&[1, 1]);
+        filters.answered(&[1, 1], Mono(0));
         assert_eq!(asks(&mut filters), ["c"]);
-        filters.answered(&[1]);
+        filters.answered(&[1], Mono(0));
         assert_eq!(unsubscribes(&mut filters), ["a"]);
         assert_eq!(filters.next(), None);
         filters.want(&wanted(&["c"]));
         assert_eq!(unsubscribes(&mut filters), ["b"]);
         filters.want(&wanted(&["b", "c"]));
         assert_eq!(asks(&mut filters), ["b"], "it was given up and is wanted again");
-        filters.answered(&[1]);
+        filters.answered(&[1], Mono(0));
         assert_eq!(filters.next(), None);
         filters.want(&[]);
         filters.begin(true, Mono(0));
@@ -392,7 +425,7 @@ mod tests {
             while let Some(request) = filters.next() {
                 match request {
                     Request::Subscribe(asked) => {
-                        filters.answered(&vec![1; asked.len()]);
+                        filters.answered(&vec![1; asked.len()], Mono(0));
                         subscribed.extend(asked.into_iter().map(|(name, _)| name));
                     }
                     Request::Unsubscribe(names) => subscribed.retain(|name| !names.contains(name)),

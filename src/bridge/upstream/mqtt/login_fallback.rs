@@ -17,6 +17,7 @@
 
 use tidegate_model::Mono;
 
+use super::closes::{Close, Closes};
 use crate::config::Protocol;
 use crate::targets::AddressMap;
 
@@ -32,9 +33,6 @@ const FAILED_LOGINS_MIN: u32 = 5;
 /// How often the time doubles for which a connection stays with MQTT 3.1.1 after unanswered logins: from
 /// [`RETRY_MILLIS`] to 32 hours. Each try costs two login timeouts at a broker that really is old.
 const RELOGIN_DOUBLINGS_MAX: u8 = 5;
-/// The bridge stops publishing its online state and health once this many connections in a row have ended at
-/// those messages.
-const CLOSES_MAX: u8 = 2;
 
 /// The options of CONNECT that the bridge gives up if the central broker rejects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,9 +130,8 @@ struct AddressState {
     /// When the central broker first accepted the CONNECT options now in use.
     since: Mono,
     rejections: SessionRejections,
-    /// The number of connections in a row that ended before the gateway's online state or health was
-    /// acknowledged.
-    closes: u8,
+    /// The connections that ended before the gateway's online state or health was acknowledged.
+    closes: Closes,
 }
 
 impl AddressState {
@@ -151,7 +148,7 @@ impl AddressState {
             fallback: None,
             since,
             rejections,
-            closes: 0,
+            closes: Closes::default(),
         }
     }
 }
@@ -367,12 +364,10 @@ impl LoginFallback {
     }
 
     /// Records that the connection ended before the gateway's online state or health was acknowledged, and
-    /// turns both off after [`CLOSES_MAX`] such ends. Some brokers disconnect at a forbidden topic, but a
-    /// single close may be the uplink's fault.
-    pub(crate) fn closed_at_presence(&mut self, address: usize, now: Mono) {
+    /// turns both off if that recurs.
+    pub(crate) fn closed_at_presence(&mut self, address: usize, close: Close, now: Mono) {
         let known = &mut self.known[address];
-        known.closes += 1;
-        if known.closes >= CLOSES_MAX {
+        if known.closes.count(close, false).is_some() {
             let rejections = known.rejections;
             *known = AddressState {
                 is_proven: true,
@@ -386,7 +381,7 @@ impl LoginFallback {
     /// Resets the count of connections that ended at the gateway's state messages, because the central broker
     /// has answered one, even if with an error.
     pub(crate) fn presence_acknowledged(&mut self, address: usize) {
-        self.known[address].closes = 0;
+        self.known[address].closes = Closes::default();
     }
 }
 
@@ -534,11 +529,13 @@ mod tests {
     #[test]
     fn an_upstream_that_ends_two_connections_at_the_topics_is_told_nothing_for_an_hour() {
         let mut login_fallback = LoginFallback::new(TELLING, 1);
-        login_fallback.closed_at_presence(0, Mono(0));
+        login_fallback.closed_at_presence(0, Close::Prompt, Mono(0));
         login_fallback.presence_acknowledged(0);
-        login_fallback.closed_at_presence(0, Mono(0));
+        login_fallback.closed_at_presence(0, Close::Late, Mono(0));
+        login_fallback.closed_at_presence(0, Close::Late, Mono(0));
+        login_fallback.closed_at_presence(0, Close::Prompt, Mono(0));
         assert_eq!(login_fallback.choose(0, Mono(0)), TELLING);
-        login_fallback.closed_at_presence(0, Mono(0));
+        login_fallback.closed_at_presence(0, Close::Prompt, Mono(0));
         assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
         assert!(login_fallback.accepted(0, Mono(0)));
         assert_eq!(login_fallback.choose(0, Mono(0).plus_millis(RETRY_MILLIS)), TELLING);

@@ -14,12 +14,14 @@
 //! | `replay` | when retained values are asked for, and which messages are their copies |
 //! | `expiry` | how long the session lasts at the primary and at a standby, and its end |
 //! | `filters` | SUBSCRIBE in batches, and filters that end the connection |
+//! | `closes` | whether a close is a rejection or a failure of the uplink |
 //! | `presence` | the gateway's state and health, published before messages flow |
 //! | `remarks` | what the status says about the central broker |
 //!
 //! Packet identifiers follow from tags, so that a message keeps its identifier when it is sent again: the
 //! tags in flight lie within [`WINDOW_MAX`](crate::config::WINDOW_MAX) of each other.
 
+mod closes;
 mod codec;
 mod conversation;
 mod demand;
@@ -37,6 +39,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
+use std::time::Duration;
 
 use bytes::BytesMut;
 
@@ -92,7 +95,7 @@ pub struct Session {
     login_fallback: LoginFallback,
     login_mode: LoginMode,
     login_history: LoginHistory,
-    /// When this connection is to be replaced, to try MQTT 5.0 again.
+    /// When this connection is to be replaced, to try MQTT 5.0 or a filter again.
     relogin_at: Option<Mono>,
     /// Whether this connection has resumed a session.
     is_resumed: bool,
@@ -137,6 +140,10 @@ pub struct Session {
     subscribe_id: u16,
     /// The deadline of the pending SUBSCRIBE or UNSUBSCRIBE. `None`: no request is pending.
     request_deadline: Option<Mono>,
+    /// The time from this connection's CONNECT to its CONNACK.
+    login_time: Duration,
+    /// When the answer to the last request or state message is expected at the latest.
+    answer_due: Mono,
     /// Whether the central broker has left a SUBSCRIBE or UNSUBSCRIBE unanswered. Until its next SUBACK,
     /// messages do not wait for subscriptions.
     is_unresponsive: bool,
@@ -221,6 +228,8 @@ impl Session {
             packet_bytes_max: config.packet_bytes_max,
             subscribe_id: 0,
             request_deadline: None,
+            login_time: Duration::ZERO,
+            answer_due: Mono::default(),
             is_unresponsive: false,
             newest_tag: 0,
             keep_alive: KeepAlive::default(),
@@ -269,12 +278,27 @@ impl Session {
         self.outcomes.push_back(Outcome::Over { cause, why });
     }
 
-    /// Handles the central broker's close of an established connection. If a postponed SUBSCRIBE was
-    /// unanswered, its filters become suspects, because a forbidden one would end each further connection
-    /// too.
+    /// Records that a request is sent. Its answer takes a round trip and a look at the ACL, as the login did,
+    /// and may take twice as long.
+    fn expect_answer(&mut self, now: Mono) {
+        self.answer_due = now + 2 * self.login_time;
+    }
+
+    /// Handles the end of a connection after its login, and suspects the request that may have caused it.
     fn end_by_peer(&mut self, cause: Cause, why: String, now: Mono) {
-        if self.deferral == Deferral::Ending && matches!(cause, Cause::Closed | Cause::MessageRefused) {
-            self.filters.closed(now);
+        // Azure Event Grid and HiveMQ Cloud answer a forbidden topic with DISCONNECT, and others just close.
+        if !matches!(cause, Cause::Closed | Cause::MessageRefused) {
+            return self.end(cause, why);
+        }
+        if self.stage == Stage::Subscribing || self.filters.has_just_rejected(now) {
+            return self.on_closed_at_filters(why, now);
+        }
+        if self.stage == Stage::Announcing {
+            return self.on_closed_at_presence(&why, now);
+        }
+        // A postponed filter that is forbidden would end each further connection too.
+        if self.deferral == Deferral::Ending {
+            self.filters.closed(self.answer_due, now);
         }
         self.end(cause, why);
     }
@@ -324,6 +348,7 @@ impl Session {
             );
             return self.end(Cause::OtherLogin, why);
         }
+        self.login_time = now.since(self.keep_alive.sent_at);
         self.relogin_at = self.login_fallback.relogin_at(self.address);
         // A server keep-alive of 0 switches off the server's check, not ours.
         let server_secs = ack.keep_alive_secs.filter(|secs| *secs > 0).unwrap_or(u16::MAX);
@@ -433,15 +458,7 @@ impl Session {
     /// suggests.
     fn on_disconnect(&mut self, reason: u8, now: Mono) {
         let why = format!("the central broker ended the connection: {}", reason_text(reason));
-        let cause = disconnection(reason);
-        match (cause, self.stage) {
-            // Azure Event Grid and HiveMQ Cloud answer a forbidden topic with DISCONNECT. No message is in
-            // flight yet, so a filter or a presence topic is the suspect, as after a silent close.
-            (Cause::Closed | Cause::MessageRefused, Stage::Subscribing | Stage::Announcing) => {
-                self.lost(why, now)
-            }
-            _ => self.end_by_peer(cause, why, now),
-        }
+        self.end_by_peer(disconnection(reason), why, now);
     }
 
     fn on_pong(&mut self, now: Mono) {

@@ -8,6 +8,7 @@ use std::num::NonZeroU16;
 use bytes::BytesMut;
 use tidegate_model::{Message, MessageHead, Mono};
 
+use super::closes::Close;
 use super::packets::{FAILURE, reason_text};
 use super::{Session, Stage};
 use crate::orders::{Cause, OutMessage, Outcome};
@@ -25,6 +26,7 @@ impl Session {
     /// Publishes the gateway's online state and health on a new connection, before any message is forwarded.
     pub(super) fn announce(&mut self, now: Mono) {
         self.stage = Stage::Announcing;
+        self.expect_answer(now);
         if self.login_mode.presence {
             let updates = self.presence_reporter.begin(!self.is_qos0, now);
             for update in updates {
@@ -89,9 +91,9 @@ impl Session {
     /// Handles a connection that ended while the gateway's online state or health awaited its PUBACK. The
     /// topic may be forbidden, so the bridge logs in again, and omits those messages if this recurs.
     pub(super) fn on_closed_at_presence(&mut self, why: &str, now: Mono) {
-        self.login_fallback.closed_at_presence(self.address, now);
+        self.login_fallback.closed_at_presence(self.address, Close::at(now, self.answer_due), now);
         let topic = self.presence_reporter.online().unwrap_or_default();
-        let why = format!("{why}, instead of acknowledging the bridge's state message on {topic}");
+        let why = format!("{why}, before the bridge's state message on {topic} was acknowledged");
         self.end(Cause::OtherLogin, why);
     }
 

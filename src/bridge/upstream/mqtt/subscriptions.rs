@@ -12,7 +12,9 @@
 use tidegate_model::api::RetainHandling;
 use tidegate_model::{Mono, Qos};
 
+use super::closes::{CLOSES_MAX, Verdict};
 use super::filters::Request;
+use super::login_fallback::RETRY_MILLIS;
 use super::{MESSAGE_IDS, Session, Stage};
 use crate::config::Protocol;
 use crate::config::standbys::Standbys;
@@ -21,7 +23,7 @@ use crate::orders::{Cause, Outcome, SessionTerms};
 /// The number of packet identifiers above [`MESSAGE_IDS`] that SUBSCRIBE and UNSUBSCRIBE use in turn.
 const REQUEST_IDS: u16 = 500;
 /// The reason shown for a filter that the bridge skips because subscribing to it ends the connection.
-const CLOSES_CONNECTION: &str = "the central broker closes the connection at this message";
+const CLOSES_CONNECTION: &str = "the central broker closes the connection at this filter";
 
 /// Whether this connection postpones its subscriptions to the `in` filters that cover an `out` rule.
 ///
@@ -54,9 +56,8 @@ impl Session {
             // The operator may have removed a rule whose filter an earlier run has subscribed to.
             self.filters.add_possibly_subscribed(self.earlier_run_filters.iter().map(String::as_str));
         }
-        let left_out = self.filters.begin(is_resumed, now);
-        for filter in left_out {
-            self.outcomes.push_back(Outcome::FilterRefused { filter, why: CLOSES_CONNECTION.to_owned() });
+        for (filter, verdict) in self.filters.begin(is_resumed, now) {
+            self.leave_out(filter, verdict, now);
         }
         // A standby or a shard may retain an older value than the one that has come from another broker.
         let is_at_primary = self.address == 0 || self.config.standbys == Standbys::Cluster;
@@ -65,6 +66,22 @@ impl Session {
         self.is_resumed = is_resumed;
         self.stage = Stage::Subscribing;
         self.send_next_request(now);
+    }
+
+    /// Reports a filter that this connection does not ask for.
+    fn leave_out(&mut self, filter: String, verdict: Verdict, now: Mono) {
+        let outcome = match verdict {
+            Verdict::Rejected => Outcome::FilterRefused { filter, why: CLOSES_CONNECTION.to_owned() },
+            Verdict::Unanswered => {
+                // If the uplink was the cause, this connection may last for weeks.
+                self.relogin_at = Mono::earliest([self.relogin_at, Some(now.plus_millis(RETRY_MILLIS))]);
+                Outcome::Remark(format!(
+                    "{CLOSES_MAX} connections in a row have ended before the SUBACK for {filter}: messages \
+                     are forwarded anyway, and the bridge asks again within an hour"
+                ))
+            }
+        };
+        self.outcomes.push_back(outcome);
     }
 
     /// Sends the next SUBSCRIBE or UNSUBSCRIBE, if any. Ends a new connection's subscribing stage once no
@@ -89,6 +106,7 @@ impl Session {
             return self.end(Cause::ProtocolError, format!("SUBSCRIBE cannot be written: {why}"));
         }
         self.request_deadline = Some(now.plus_millis(self.config.ack_timeout_millis));
+        self.expect_answer(now);
         // Messages wait neither for an UNSUBACK, nor for a central broker that never sends SUBACK.
         let is_only_unsubscribing = matches!(request, Request::Unsubscribe(_)) && !self.filters.is_due();
         if self.is_unresponsive || is_only_unsubscribing {
@@ -137,18 +155,22 @@ impl Session {
 
     pub(super) fn on_suback(&mut self, codes: &[u8], now: Mono) {
         self.is_unresponsive = false;
-        for (filter, why) in self.filters.answered(codes) {
+        for (filter, why) in self.filters.answered(codes, now) {
             let outcome = self.on_filter_refused(filter, why, now);
             self.outcomes.push_back(outcome);
         }
         self.send_next_request(now);
     }
 
-    /// Handles a connection that ended instead of a SUBACK, which is how RabbitMQ 3.10 rejects a forbidden
-    /// filter. The bridge reconnects and subscribes to those filters one by one, to find the forbidden one.
+    /// Handles a connection that ended in place of a SUBACK, or right after one with a rejection. The bridge
+    /// reconnects soon, to find out whether a forbidden filter is the cause.
     pub(super) fn on_closed_at_filters(&mut self, why: String, now: Mono) {
-        let left_out = self.filters.closed(now);
-        self.end(Cause::OtherLogin, format!("{why}, instead of answering SUBSCRIBE"));
+        let when = match self.filters.has_just_rejected(now) {
+            true => "right after a filter was rejected",
+            false => "before SUBSCRIBE was answered",
+        };
+        let left_out = self.filters.closed(self.answer_due, now);
+        self.end(Cause::OtherLogin, format!("{why}, {when}"));
         if let Some(filter) = left_out {
             let outcome = self.on_filter_refused(filter, CLOSES_CONNECTION.to_owned(), now);
             self.outcomes.push_front(outcome);

@@ -319,3 +319,78 @@ fn an_accepted_session_rules_out_a_clean_one_only_for_that_broker_and_client_id(
         assert_eq!(open(&mut session, 0), (5, is_clean));
     }
 }
+
+/// Opens a connection that resumes the session after `login` microseconds. Returns its first outcomes, and the
+/// body of its SUBSCRIBE.
+fn resume(session: &mut Session, login: u64) -> (Vec<Outcome>, Option<Vec<u8>>) {
+    open(session, 0);
+    let outcomes = receive(session, &[0x20, 3, 1, 0, 0], login);
+    (outcomes, written(session).pop().map(|(_, body)| body))
+}
+
+fn answer(session: &mut Session, subscribe: &[u8], codes: &[u8]) {
+    let head = [0x90, 3 + codes.len() as u8, subscribe[0], subscribe[1], 0];
+    receive(session, &[&head, codes].concat(), 0);
+}
+
+fn rejected_filters(outcomes: &[Outcome]) -> Vec<&str> {
+    let filters = outcomes.iter().filter_map(|outcome| match outcome {
+        Outcome::FilterRefused { filter, .. } => Some(filter.as_str()),
+        _ => None,
+    });
+    filters.collect()
+}
+
+#[test]
+fn closes_within_a_second_of_a_rejection_count_against_the_first_rejected_filter_if_they_are_in_a_row() {
+    let just_before = SECOND - 1;
+    for (closes, left_out) in
+        [(&[just_before; 2][..], &["down/1"][..]), (&[SECOND; 20], &[]), (&[0, SECOND, 0], &[])]
+    {
+        for sends_disconnect in [false, true] {
+            let mut session = Session::new(config(3));
+            for at in closes {
+                let (_, subscribe) = resume(&mut session, 0);
+                answer(&mut session, &subscribe.unwrap(), &[1, 0x87, 0x87]);
+                if sends_disconnect {
+                    receive(&mut session, &[0xe0, 2, 0x87, 0], *at);
+                }
+                session.lost("closed".into(), Mono(*at));
+            }
+            let (outcomes, subscribe) = resume(&mut session, 0);
+            assert_eq!(rejected_filters(&outcomes), left_out, "{closes:?}");
+            assert!(subscribe.unwrap().ends_with(b"down/2\x1d"));
+        }
+    }
+}
+
+#[test]
+fn only_prompt_closes_are_a_rejection_and_no_closes_stop_the_messages_for_ever() {
+    for (what, login, close, was_granted, connections, is_rejected) in [
+        ("a forbidden filter", 0, 0, false, 2, true),
+        ("the same over a satellite", 2 * SECOND, 5 * SECOND, false, 2, true),
+        ("a right that was withdrawn", 0, 0, true, 4, true),
+        ("cuts", 0, 2 * SECOND, true, 8, false),
+        ("cuts on the first day", 0, 2 * SECOND, false, 8, false),
+    ] {
+        let mut session = Session::new(config(1));
+        if was_granted {
+            let (_, subscribe) = resume(&mut session, 0);
+            answer(&mut session, &subscribe.unwrap(), &[1]);
+        }
+        for _ in 0..connections {
+            let (outcomes, subscribe) = resume(&mut session, login);
+            assert!(subscribe.is_some() && rejected_filters(&outcomes).is_empty(), "{what}");
+            session.lost("closed".into(), Mono(close));
+        }
+        let (outcomes, _) = resume(&mut session, 0);
+        assert!(outcomes.contains(&Outcome::Ready), "{what}");
+        assert_eq!(rejected_filters(&outcomes).len(), usize::from(is_rejected), "{what}");
+
+        let later = RETRY_MILLIS * 1000 + close;
+        session.handle_timeout(Mono(later));
+        let reconnects = receive(&mut session, &[], later).contains(&Outcome::LoginOutdated);
+        assert_eq!(reconnects, !is_rejected, "{what}");
+        assert!(resume(&mut session, later).1.is_some(), "{what}: it asks again");
+    }
+}

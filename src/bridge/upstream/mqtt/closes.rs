@@ -1,0 +1,65 @@
+//! Tells a central broker that rejects a request by closing the connection from an uplink that fails. Sans-IO.
+//!
+//! RabbitMQ 3.10 closes in place of a SUBACK, RabbitMQ 4.2 right after it, and AWS IoT Core at a forbidden
+//! state message. The bridge must leave such a request out, or it never forwards a message.
+//!
+//! A broker closes when its answer is due, and an uplink fails at any time. So only *prompt* closes in a row
+//! count as a rejection. Many *late* ones blame nobody, but the request is left out too: a broker may be slow
+//! to ask its ACL, and a weak uplink may never last until the answer.
+
+use std::time::Duration;
+
+use tidegate_model::Mono;
+
+/// How long a broker may take to close the connection, once it has decided to.
+const CLOSE_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Prompt closes in a row that count as a rejection.
+const PROMPT_MAX: u8 = 2;
+/// The same for a request that the session has been granted, so that only a changed ACL can forbid it.
+const PROMPT_MAX_IF_GRANTED: u8 = 4;
+/// Closes in a row, prompt or late, after which a request is left out.
+pub(super) const CLOSES_MAX: u8 = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Close {
+    Prompt,
+    Late,
+}
+
+impl Close {
+    /// Classifies a close at `now`, if the broker's answer was due by `answer_due`.
+    pub(super) fn at(now: Mono, answer_due: Mono) -> Self {
+        if now < answer_due + CLOSE_DELAY_MAX { Self::Prompt } else { Self::Late }
+    }
+}
+
+/// Why a request is left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Rejected,
+    /// The cause may be the broker or the uplink.
+    Unanswered,
+}
+
+/// The connections in a row that have ended at one request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Closes {
+    all: u8,
+    prompt: u8,
+}
+
+impl Closes {
+    /// Counts a close. `None`: the request is to be made again.
+    pub(super) fn count(&mut self, close: Close, was_granted: bool) -> Option<Verdict> {
+        self.all = self.all.saturating_add(1);
+        self.prompt = match close {
+            Close::Prompt => self.prompt.saturating_add(1),
+            Close::Late => 0,
+        };
+        let prompt_max = if was_granted { PROMPT_MAX_IF_GRANTED } else { PROMPT_MAX };
+        if self.prompt >= prompt_max {
+            return Some(Verdict::Rejected);
+        }
+        (self.all >= CLOSES_MAX).then_some(Verdict::Unanswered)
+    }
+}
