@@ -10,10 +10,11 @@ use super::window::Entry;
 use super::{Link, Notice};
 use crate::orders::{Cause, Refused, Tag};
 
-const WAITS_FOR_SUBSCRIBER: &str = "the central broker has no subscriber since the reconnect (PUBACK 0x10): \
-                                    messages stay queued until there is one, or until subscriber_wait has passed";
+const WAITS_FOR_SUBSCRIBER: &str = "a message has had no subscriber since the reconnect (PUBACK 0x10): \
+                                    messages stay queued until one has, or until the wait has ended";
 const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it \
-                              discards all but retained ones. Give their consumer a persistent session or a queue";
+                              discards all but retained ones. Give their consumer a persistent session or a queue, or \
+                              add their topics to exclude of the bridge";
 const NO_UNPACKER: &str = "no unpacker subscribes to the pack topic (PUBACK 0x10): messages stay queued until there \
                            is one, or until subscriber_wait has passed";
 const OVER_RATE_LIMIT: &str =
@@ -62,6 +63,10 @@ impl Link {
         if entry.is_pack() {
             return self.on_unrouted_pack(tag, is_narrow, now);
         }
+        if entry.is_resent_value() {
+            return self.on_acknowledged(tag, true, now);
+        }
+        self.subscribers.set_unread_topic(entry.message().topic());
         let Unrouted::Held { is_first } = self.subscribers.unrouted(is_narrow, now.mono) else {
             return self.on_discarded(tag, now);
         };

@@ -81,7 +81,7 @@ impl Link {
             (holds(self.connector.clearance()), "it is stopping"),
             (holds(self.rate_limit.clearance(now)), "rate_max or bytes_per_second_max is reached"),
             (self.inbound.wants_resend() || self.connector.wants_to_leave(), "it is about to reconnect"),
-            (self.subscribers.is_holding(), "nobody subscribes to them at the central broker"),
+            (self.subscribers.is_holding(), "those tried so far had no subscriber at the central broker"),
             (budget_hold.is_some_and(|hold| hold.next_bytes > 0), BUDGET),
             (self.subscribers.is_waiting(), "it tests whether the central broker has a subscriber"),
             (follows_subscribe, "an earlier subscription must reach the central broker first"),

@@ -103,7 +103,7 @@ impl Link {
         }
         let Some(id) = delivery.id else { return self.qos0.push(priority, delivery) };
         self.subscribers.delivered(priority, || delivery.message.topic().into());
-        let entry = Entry::new(priority, id, delivery.message, delivery.retain, delivery.duplicate);
+        let entry = Entry::of(priority, id, delivery);
         self.rejections.admit(entry, &mut self.window);
         self.act_on_rejections();
     }

@@ -4,6 +4,7 @@
 use tidegate_model::api::Account;
 use tidegate_model::link::is_answer;
 use tidegate_model::link::ledger::Inflow;
+use tidegate_model::link::retained::RESENT_VALUE;
 use tidegate_model::{ClientEvent, DeliveryOptions, DropCause, Message, Now, Outflow, Qos, SessionKey};
 
 use super::Dispatcher;
@@ -137,7 +138,8 @@ impl Dispatcher {
                 continue;
             }
             let copy = if slice.packs { self.ids.resent_copy(&value) } else { value.clone() };
-            let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids: None };
+            let subscription_ids = Some([RESENT_VALUE].into());
+            let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids };
             let has_room = match key {
                 Some(key) => self.enqueue_retained(key, &copy, options, now),
                 // No rule forwards the topic, so the value counts as done.

@@ -304,12 +304,14 @@ pub struct LinkProgress {
     /// The rate limit that the bridge has set itself because the central broker accepted no more, in messages
     /// a minute.
     pub throttled_per_min: Option<u64>,
-    /// Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.
+    /// Time left of the wait for a subscriber, while messages stay queued because nobody subscribes to them.
     pub subscriber_wait_ms: Option<u64>,
     /// Set if the last acknowledgement was PUBACK 0x10, no matching subscribers.
     pub no_subscribers: Option<NoSubscribers>,
     /// The topic, at the central broker, of the last message that left the queue without a subscriber.
     pub no_subscribers_topic: Option<String>,
+    /// The local topic of the last message that had no subscriber, whether it stays queued or not.
+    pub no_subscribers_local_topic: Option<String>,
     /// The longest time until the bridge subscribes to the `in` filters that it delays while it waits for a
     /// subscriber.
     pub subscribe_delay_ms: Option<u64>,

@@ -119,3 +119,39 @@ fn a_backlog_waits_for_the_consumer_through_a_restart_until_a_reload_turns_the_w
         (&READINGS.into(), &(2 * READINGS).into())
     );
 }
+
+#[test]
+fn resent_values_that_nobody_reads_hold_up_no_reading_and_are_no_unread_topic() {
+    let Some(tools) = Tools::find() else { return };
+    for stamp in ["", ", id_property = 'id'"] {
+        let mut central = Upstream::start(&tools);
+        let mut first = consumer(&central);
+        first.subscribe("descriptions/#", 0).unwrap();
+        let config = format!(
+            "[[bridge]]\nname = 'dc'\nurl = 'mqtt://{}'\nclient_id = 'gateway'\nbackoff_min = '50ms'\n\
+             backoff_max = '200ms'\nout = [{{ filter = '#'{stamp} }}]\n",
+            central.address()
+        );
+        let gateway = GatewayOptions::new().config(&config).start();
+        let await_ledger = |term: &str| {
+            gateway.await_status(term, |status| {
+                (status["bridges"][0]["ledger"][term].as_u64() >= Some(READINGS)).then_some(())
+            })
+        };
+        let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+        let descriptions = (0..READINGS).map(|n| Message::retained(&format!("descriptions/{n}"), "{}", 1));
+        device.publish_all(descriptions, 20).unwrap();
+        await_ledger("acknowledged");
+
+        // The lost session begins a wait of ten minutes.
+        central.stop();
+        std::fs::remove_file(central.folder.path().join("mosquitto.db")).unwrap();
+        central.restart();
+        assert!(gateway.run(&["retained", "resend"]).status.success());
+        await_ledger("no_subscribers");
+        let mut second = consumer(&central);
+        device.publish(&Message::new("plant/level", "reading", 1)).unwrap();
+        assert_eq!(second.message().unwrap().text(), "reading");
+        assert!(!gateway.status().to_string().contains("\"no_subscribers_topic\":\""));
+    }
+}

@@ -10,10 +10,13 @@
 //!    session that it was asked to keep, or is another broker. Or all messages had subscribers: there was no
 //!    discard for `subscriber_wait`.
 //! 3. During a wait, a message that gets 0x10 stays queued, and only a few are sent (`tries`). The first
-//!    0x00 ends the wait, and so does `subscriber_wait`.
+//!    0x00 ends the wait, and so does `subscriber_wait`. A wait on the second sign alone is *short* (`wait`):
+//!    after a restart, devices announce themselves on topics that nobody reads, and readings wait behind them.
 //! 4. Mosquitto answers 0x00 for the bridge's own subscription, in spite of No Local. So the first sign,
 //!    with a backlog, defers the `in` filters that cover a whole `out` rule, for at most [`DEFERRAL_MILLIS`].
 //!    A *narrow* filter, which covers none, is subscribed at once, and 0x00 on its topics shows nothing.
+//! 5. The broker keeps a retained value that the bridge resends, so its 0x10 neither holds it nor is a discard.
+//!    Any other message with RETAIN may be a reading that a consumer needs.
 //!
 //! All these times run only while the link is connected (`stopwatch`), and outlast a restart (`note`).
 //!
@@ -26,6 +29,7 @@ mod stopwatch;
 #[cfg(test)]
 mod tests;
 mod tries;
+mod wait;
 
 use tidegate_model::api::Note;
 use tidegate_model::status::{LinkProgress, NoSubscribers};
@@ -40,6 +44,7 @@ use crate::orders::SessionPresence;
 use note::SubscribersNote;
 use stopwatch::Stopwatch;
 use tries::Tries;
+use wait::{Length, Wait};
 
 /// The longest time for which the bridge delays its own subscriptions, so that the central broker does not
 /// count it as the subscriber that a backlog waits for. Incoming messages are missed meanwhile.
@@ -66,6 +71,8 @@ pub(super) struct Subscribers {
     has_deferrable_filters: bool,
     /// Whether `session_expiry` is 0, so that each login finds a new session.
     is_always_clean: bool,
+    /// Whether the link sends packs without receipts, whose 0x10 always means that the unpacker is missing.
+    needs_unpacker: bool,
     history: History,
     /// The time since the last discard. `None`: there was none for `subscriber_wait`.
     since_discard: Option<Stopwatch>,
@@ -101,6 +108,8 @@ pub(super) struct Subscribers {
     had_subscribers: bool,
     /// The remote topic of the last discard. For the status.
     discarded_topic: Option<String>,
+    /// The local topic of the last message that was held or discarded. For the status.
+    unread_topic: Option<String>,
 }
 
 /// What the central broker's PUBACKs so far say about whether it has subscribers.
@@ -116,16 +125,6 @@ enum History {
     Unrouted(Stopwatch),
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Wait {
-    waited: Stopwatch,
-    /// Whether a message has stayed queued during this wait because its PUBACK said "no matching
-    /// subscribers".
-    has_held: bool,
-    /// Whether filters have been deferred ever since the session was lost.
-    defers_filters: bool,
-}
-
 // Connections.
 impl Subscribers {
     /// Starts with no known subscribers.
@@ -134,6 +133,7 @@ impl Subscribers {
             wait_millis: if config.tells_of_subscribers() { config.subscriber_wait_millis } else { 0 },
             has_deferrable_filters: Overlap::new(config).has_deferrable_filters(),
             is_always_clean: config.session_expiry_secs == 0,
+            needs_unpacker: config.pack.as_ref().is_some_and(|pack| !pack.receipts),
             ..Self::default()
         }
     }
@@ -151,8 +151,12 @@ impl Subscribers {
             };
             self.had_subscribers = note.unrouted_millis.is_some();
             let waited = note.waited_millis.map(Stopwatch::stopped_at);
-            self.wait =
-                waited.map(|waited| Wait { waited, has_held: false, defers_filters: note.defers_filters });
+            self.wait = waited.map(|waited| Wait {
+                length: note.length,
+                waited,
+                has_held: false,
+                defers_filters: note.defers_filters,
+            });
             self.since_discard = note.since_discard_millis.map(Stopwatch::stopped_at);
         }
         self.stored = Some(note);
@@ -173,14 +177,15 @@ impl Subscribers {
         has_backlog: bool,
         now: Mono,
     ) {
-        let expects_session = !self.is_always_clean && !self.was_session_clean;
-        let is_session_lost = expects_session && presence == SessionPresence::New;
-        self.was_session_clean = presence == SessionPresence::Unwanted;
+        let is_session_lost = self.expects_session() && presence == SessionPresence::New;
+        let is_clean = presence == SessionPresence::Unwanted;
+        let length = if is_clean { Length::Full } else { self.second_sign_length() };
+        self.was_session_clean = is_clean;
         if is_session_lost || central != self.central {
             let are_subscribers_known = !matches!(self.history, History::Unknown);
             self.wait = are_subscribers_known.then(|| Wait { defers_filters: true, ..Wait::default() });
-        } else if self.waits_after_any_outage() {
-            self.wait = Some(Wait::default());
+        } else if self.second_sign_begins_wait(length, now) {
+            self.wait = Some(Wait { length, ..Wait::default() });
         }
         if central != self.central {
             self.central = central;
@@ -194,13 +199,23 @@ impl Subscribers {
         self.save(now);
     }
 
-    /// The second sign: all messages had subscribers, so a 0x10 after an outage means that a consumer is
-    /// late. A wait that holds messages or defers filters is only resumed, so that reconnects cannot prolong
-    /// it.
-    fn waits_after_any_outage(&self) -> bool {
+    /// Whether the next login shows if the broker has lost the session.
+    fn expects_session(&self) -> bool {
+        !self.is_always_clean && !self.was_session_clean
+    }
+
+    /// The length of a wait that the next login begins on the second sign. A link without a session cannot
+    /// see the first sign, so the second has to stand in for it.
+    fn second_sign_length(&self) -> Length {
+        if self.expects_session() && !self.needs_unpacker { Length::Short } else { Length::Full }
+    }
+
+    /// The second sign: all messages had subscribers, so a 0x10 after an outage means that a consumer may be
+    /// late. A wait that holds messages is only resumed, so that reconnects cannot prolong it.
+    fn second_sign_begins_wait(&self, length: Length, now: Mono) -> bool {
         matches!(self.history, History::Routed)
             && self.since_discard.is_none()
-            && !self.wait.is_some_and(|wait| wait.defers_filters)
+            && self.wait.is_none_or(|wait| wait.yields_to(length, self.wait_millis, now))
     }
 
     /// Resumes a pending wait for a subscriber, and the timing of how long none was seen, once the bridge is
@@ -216,8 +231,9 @@ impl Subscribers {
         }
         if let Some(wait) = &mut self.wait {
             wait.waited.start(now);
-            let until = wait.waited.reaches(self.wait_millis).unwrap_or(now);
-            self.tries = Some(Box::new(Tries::new(until, self.wait_millis)));
+            let millis = wait.length.millis(self.wait_millis);
+            let until = wait.waited.reaches(millis).unwrap_or(now);
+            self.tries = Some(Box::new(Tries::new(until, millis)));
         }
         self.expire(now);
     }
@@ -310,7 +326,7 @@ impl Subscribers {
         }
     }
 
-    /// Ends the wait for a subscriber if `subscriber_wait` has passed. While the bridge delays its own
+    /// Ends the wait for a subscriber if its time has passed. While the bridge delays its own
     /// subscriptions, that is left to [`handle_timeout`](Self::handle_timeout), after which the caller
     /// subscribes.
     fn expire(&mut self, now: Mono) {
@@ -351,6 +367,9 @@ impl Subscribers {
         self.expire(now);
         match &mut self.tries {
             Some(tries) if tries.passes_narrow_topics() && window.peek().is_some_and(is_narrow) => {
+                Clearance::Now
+            }
+            Some(tries) if !tries.has_begun() && window.peek().is_some_and(Entry::is_resent_value) => {
                 Clearance::Now
             }
             Some(tries) => tries.select(window, &mut self.rotation, progress_at, now),
@@ -439,6 +458,11 @@ impl Subscribers {
         self.discarded_topic = topic;
     }
 
+    /// Sets the local topic that the status offers to exclude.
+    pub(super) fn set_unread_topic(&mut self, topic: &str) {
+        topic.clone_into(self.unread_topic.get_or_insert_default());
+    }
+
     /// Times how long each PUBACK has said "no matching subscribers". After `subscriber_wait`, the broker
     /// counts as one without subscribers, so that a lost session no longer makes messages wait.
     fn count_unrouted(&mut self, now: Mono) {
@@ -465,7 +489,8 @@ impl Subscribers {
             History::Unrouted(unrouted) => Some(unrouted.millis(now)),
         };
         // A wait that the next login begins anyway is not stored, so an ordinary reconnect writes nothing.
-        let wait = if self.waits_after_any_outage() { None } else { self.wait };
+        let begins_anyway = self.second_sign_begins_wait(self.second_sign_length(), now);
+        let wait = if begins_anyway { None } else { self.wait };
         // The running time would cause writes for as long as one topic is unread.
         let since_discard_millis = self.since_discard.map(|since| since.millis_at_last_stop());
         let note = SubscribersNote {
@@ -473,6 +498,7 @@ impl Subscribers {
             unrouted_millis,
             since_discard_millis: unrouted_millis.and(since_discard_millis),
             waited_millis: wait.map(|wait| wait.waited.millis(now)),
+            length: wait.map(|wait| wait.length).unwrap_or_default(),
             defers_filters: wait.is_some_and(|wait| wait.defers_filters),
         };
         let is_due = self.stored.is_some_and(|stored| note.outdates(&stored, self.wait_millis));
@@ -492,8 +518,8 @@ impl Subscribers {
     fn write_note(&mut self, note: SubscribersNote, outbox: &mut LinkOutbox) {
         outbox.push_link(LinkCommand::Remember { about: Note::Subscribers, texts: note.texts() });
         // No later login would show that the session was lost, so that must be durable at once.
-        let had_wait = self.stored.is_some_and(|stored| stored.waited_millis.is_some());
-        if note.waited_millis.is_some() && !had_wait {
+        let had_full_wait = self.stored.is_some_and(|stored| stored.has_full_wait());
+        if note.has_full_wait() && !had_full_wait {
             outbox.sync();
         }
         self.stored = self.unstored.take();
@@ -511,6 +537,7 @@ impl Subscribers {
         progress.subscribe_delay_ms = self.deferral_end().map(|end| end.millis_since(now));
         progress.no_subscribers = self.no_subscribers(now);
         progress.no_subscribers_topic.clone_from(&self.discarded_topic);
+        progress.no_subscribers_local_topic.clone_from(&self.unread_topic);
     }
 
     /// The status of the missing subscribers, if the last acknowledgement was PUBACK 0x10.

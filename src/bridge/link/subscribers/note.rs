@@ -1,8 +1,10 @@
 //! What the local broker stores about a link's subscribers, so that a restart of the gateway changes nothing.
 //!
 //! The note's texts are `at` with the central broker's identifier in hexadecimal; `subscribed`, `discarded`
-//! and `waiting`, each with a number of milliseconds; and `deferring`. The note of a link that knows nothing
-//! is empty.
+//! and `waiting`, each with a number of milliseconds; `short` and `deferring`. The note of a link that knows
+//! nothing is empty.
+
+use super::wait::Length;
 
 /// How often within `subscriber_wait` the time without a subscriber is written to disk. Seldom, to limit
 /// wear.
@@ -17,6 +19,7 @@ pub(super) struct SubscribersNote {
     pub unrouted_millis: Option<u64>,
     /// How long the current wait for a subscriber has run. `None`: there is no wait.
     pub waited_millis: Option<u64>,
+    pub length: Length,
     /// Whether that wait defers `in` filters.
     pub defers_filters: bool,
     /// The time since the last discard. `None`: there was none for `subscriber_wait`.
@@ -33,6 +36,7 @@ impl SubscribersNote {
                 ["at", central] => note.central = identifier(central),
                 ["subscribed", millis] => note.unrouted_millis = millis.parse().ok(),
                 ["waiting", millis] => note.waited_millis = millis.parse().ok(),
+                ["short"] => note.length = Length::Short,
                 ["deferring"] => note.defers_filters = true,
                 ["discarded", millis] => note.since_discard_millis = millis.parse().ok(),
                 // Earlier releases have stored one text for each address.
@@ -58,6 +62,7 @@ impl SubscribersNote {
             Some(format!("at {:x}", self.central)),
             self.unrouted_millis.map(|millis| format!("subscribed {millis}")),
             self.waited_millis.map(|millis| format!("waiting {millis}")),
+            (self.length == Length::Short).then(|| "short".to_owned()),
             self.defers_filters.then(|| "deferring".to_owned()),
             self.since_discard_millis.map(|millis| format!("discarded {millis}")),
         ];
@@ -65,14 +70,20 @@ impl SubscribersNote {
     }
 
     /// Whether this state is worth a disk write in place of `stored`: the broker has changed, or a time has
-    /// started, ended or entered another tenth of `wait_millis`.
+    /// started, ended or entered another tenth of its limit.
     pub(super) fn outdates(&self, stored: &Self, wait_millis: u64) -> bool {
         let step = |millis: u64| millis / (wait_millis / STEPS).max(1);
+        let wait_step = |millis: u64| millis / (self.length.millis(wait_millis) / STEPS).max(1);
         (self.central != stored.central && !self.is_empty())
             || self.unrouted_millis.map(step) != stored.unrouted_millis.map(step)
-            || self.waited_millis.map(step) != stored.waited_millis.map(step)
+            || self.waited_millis.map(wait_step) != stored.waited_millis.map(wait_step)
+            || self.length != stored.length
             || self.defers_filters != stored.defers_filters
             || self.since_discard_millis.map(step) != stored.since_discard_millis.map(step)
+    }
+
+    pub(super) fn has_full_wait(&self) -> bool {
+        self.waited_millis.is_some() && self.length == Length::Full
     }
 
     fn is_empty(&self) -> bool {

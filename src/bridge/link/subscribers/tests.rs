@@ -110,7 +110,7 @@ fn a_discard_turns_the_second_sign_off_for_the_connected_time_of_a_wait_through_
 fn reconnects_write_nothing_and_an_unread_topic_writes_when_it_begins_and_ends() {
     let mut subscribers = recalled(&["at abc", "subscribed 0"], at(0));
     let mut notes = Vec::new();
-    for memory in [SessionPresence::Kept, SessionPresence::New, SessionPresence::Unwanted] {
+    for memory in [SessionPresence::Kept, SessionPresence::Unwanted, SessionPresence::Unwanted] {
         connect(&mut subscribers, memory, at(1));
         notes.extend(written(&mut subscribers));
         subscribers.routed(|| false, at(1).mono);
@@ -216,4 +216,32 @@ fn a_try_that_is_never_answered_holds_up_only_its_own_topic() {
     assert_eq!(subscribers.select(window, |_| false, sent_at, at(6).mono), Clearance::At(at(15).mono));
     assert_eq!(subscribers.select(window, |_| false, sent_at, at(15).mono), Clearance::Now);
     assert_eq!(window.shown().unwrap().delivery().get(), 3);
+}
+
+#[test]
+fn a_lost_session_is_stored_at_once_even_during_a_short_wait() {
+    for note in [&["at abc", "subscribed 0"][..], &["at abc", "subscribed 0", "waiting 0", "short"]] {
+        let mut subscribers = recalled(note, at(0));
+        connect(&mut subscribers, SessionPresence::New, at(0));
+        assert_eq!(written(&mut subscribers), Some(("at abc, subscribed 0, waiting 0".to_owned(), true)));
+    }
+}
+
+#[test]
+fn a_wait_is_short_only_if_the_login_shows_a_kept_session_and_no_longer_wait_is_left() {
+    use SessionPresence::{Kept, New, Unwanted};
+    for (first, second, second_at, secs) in [
+        (Kept, Kept, 10, 30),
+        (Kept, New, 10, 600),
+        (New, Kept, 10, 590),
+        (New, Kept, 590, 30),
+        (Kept, Unwanted, 10, 600),
+        (Unwanted, New, 10, 600),
+    ] {
+        let mut subscribers = recalled(&["at abc", "subscribed 0"], at(0));
+        connect(&mut subscribers, first, at(0));
+        connect(&mut subscribers, second, at(second_at));
+        subscribers.unrouted(false, at(second_at).mono);
+        assert_eq!(subscribers.holds_until(), Some(at(second_at + secs).mono), "{first:?}, {second:?}");
+    }
 }

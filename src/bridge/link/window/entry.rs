@@ -1,6 +1,7 @@
 //! One delivery in the window.
 
-use tidegate_model::{DeliveryId, Message, MessageHead, Mono, Priority};
+use tidegate_model::link::retained::RESENT_VALUE;
+use tidegate_model::{Delivery, DeliveryId, Message, MessageHead, Mono, Priority};
 
 use super::adaptive::Flight;
 use crate::link::rejections::{Kind, State};
@@ -13,6 +14,7 @@ pub struct Entry {
     pub(super) message: Message,
     pub(super) retain: bool,
     pub(super) is_pack: bool,
+    pub(super) is_resent_value: bool,
     /// Whether the central broker may have received the message before.
     pub(super) duplicate: bool,
     pub(super) is_in_flight: bool,
@@ -42,6 +44,7 @@ impl Entry {
             retain,
             duplicate,
             is_pack: false,
+            is_resent_value: false,
             is_in_flight: false,
             sent_at: Mono::default(),
             sequence: 0,
@@ -49,6 +52,16 @@ impl Entry {
             flight: Flight::default(),
             stream_end: 0,
             state: State::Normal,
+        }
+    }
+
+    /// The entry for `delivery`, which the local broker has queued under `id`.
+    #[inline]
+    pub(crate) fn of(priority: Priority, id: DeliveryId, delivery: Delivery) -> Self {
+        let is_resent_value = delivery.subscription_ids.is_some_and(|ids| ids.contains(&RESENT_VALUE));
+        Self {
+            is_resent_value,
+            ..Self::new(priority, id, delivery.message, delivery.retain, delivery.duplicate)
         }
     }
 
@@ -78,6 +91,11 @@ impl Entry {
     /// The RETAIN flag of the delivery.
     pub fn retain(&self) -> bool {
         self.retain
+    }
+
+    /// Whether the entry is a copy of a retained value that the central broker may lack, and no publication.
+    pub(crate) fn is_resent_value(&self) -> bool {
+        self.is_resent_value
     }
 
     /// Whether the entry is a pack, or the placeholder of one.

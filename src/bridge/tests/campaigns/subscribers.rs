@@ -322,3 +322,34 @@ fn a_backlog_on_the_topics_of_narrow_filters_leaves_at_full_speed() {
     run_for(&mut world, 12 * SECOND);
     assert_eq!(world.cloud.order, Vec::from_iter(0..=50));
 }
+
+#[test]
+fn unread_topics_hold_up_a_kept_session_for_half_a_minute_of_connected_time_through_cuts_and_kills() {
+    let mut world = known(config(100, 0));
+    world.looks(Looks::Alone);
+    abandon(&mut world, 300, false);
+    world.cloud.subscribed = Some("out/300");
+    run_for(&mut world, 13 * SECOND);
+    assert!(world.status().progress.no_subscribers_local_topic.unwrap().starts_with("out/"));
+    world.cut(20 * MINUTE);
+    run_for(&mut world, 20 * MINUTE);
+    world.kill();
+    run_for(&mut world, 11 * SECOND);
+    assert_eq!(world.unrouted, 0);
+    world.kill();
+    run_for(&mut world, 12 * SECOND);
+    assert_eq!(world.cloud.order, [0, 300]);
+}
+
+#[test]
+fn retained_readings_without_a_session_and_packs_without_receipts_keep_the_full_wait() {
+    for config in [LinkConfig { session_expiry_secs: 0, ..config(100, 0) }, packing()] {
+        let mut world = known(config);
+        world.retain();
+        abandon(&mut world, 100, false);
+        run_for(&mut world, 9 * MINUTE);
+        world.cloud.subscribed = Some("");
+        run_for(&mut world, MINUTE);
+        assert_eq!(world.cloud.order, Vec::from_iter(0..=100));
+    }
+}

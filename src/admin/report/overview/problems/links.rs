@@ -35,7 +35,7 @@ pub(super) enum LinkFault<'a> {
     ShortLived,
     /// The central broker rejects the fleet reports on this topic.
     ReportsRejected(&'a str),
-    /// The bridge keeps its messages, because the central broker has lost its subscribers.
+    /// The bridge keeps its messages, because those that it has tried had no subscriber.
     AwaitsSubscriber {
         left_ms: u64,
     },
@@ -247,7 +247,9 @@ impl LinkFault<'_> {
             .remedy("Another client probably uses the same client ID. Give each gateway a unique client_id."),
             Self::AwaitsSubscriber { left_ms } => {
                 let left = span(left_ms.div_ceil(1000));
-                let mut why = format!("The central broker has had no subscriber since the reconnect and would discard the messages, so they stay queued for up to {left} more.");
+                let tried = link.progress.no_subscribers_local_topic.as_ref();
+                let example = tried.map(|tried| format!(", such as {},", topic(tried))).unwrap_or_default();
+                let mut why = format!("The topics tried since the reconnect{example} had no subscriber at the central broker. Messages stay queued for up to {left} more.");
                 why.extend(subscribe_delay(link));
                 Diagnosis::new("link_awaits_subscriber", Warn, Blocked, format!("Waiting for a subscriber at {shown}"))
                     .cause(why)
