@@ -148,3 +148,27 @@ fn a_reload_turns_the_packets_of_a_connected_client_on_and_off() {
     }
     assert!(!gateway.log().contains("unseen"));
 }
+
+#[test]
+fn below_trace_a_bridge_logs_no_line_for_each_message_and_counts_them_all() {
+    const ROUNDS: usize = 100;
+    let central = Gateway::start();
+    let mut reader = Login::fresh(Version::V5, "reader").open(central.address()).unwrap();
+    reader.subscribe("a", 0).unwrap();
+    // Each message fills the window, and each large one becomes a dead letter.
+    let keys = "window = 1\npacket_max = \"1KiB\"\nout = [{ filter = \"a\" }]";
+    let mut gateway =
+        with_bridge(&format!("mqtt://{}", central.address()), keys).set("log.level=debug").start();
+    gateway.await_line(&["the bridge is connected"]);
+    let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
+    let before = gateway.log_bytes();
+    for _ in 0..ROUNDS {
+        pump.publish(&Message::new("a", vec![0; 2_000], 1)).unwrap();
+        pump.publish(&Message::new("a", "small", 1)).unwrap();
+        reader.message().unwrap();
+    }
+    let log = gateway.log_from(before);
+    assert!(log.lines().count() < 20 && log.matches("becomes a dead letter").count() == 1, "{log}");
+    gateway.stop();
+    gateway.await_line(&["becomes a dead letter", &format!("and {} more", ROUNDS - 2)]);
+}

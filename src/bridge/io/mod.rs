@@ -12,6 +12,7 @@ mod credentials;
 pub mod diagnose;
 mod dial;
 mod error;
+mod log;
 mod logins;
 pub(crate) mod meter;
 mod nats_tls;
@@ -35,13 +36,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::{READ_EVERY_MILLIS, SystemClock};
-use tidegate_model::{ClientEvent, CloseReason, Mono, Now, Priority, Timeline};
+use tidegate_model::{ClientEvent, Mono, Now, Priority, Timeline};
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep, sleep_until, timeout};
-use tracing::{debug, error, info, warn};
+use tracing::debug;
 
 use crate::config::LinkConfig;
-use crate::link::{Detached, HoldLog, Notice, Transport};
+use crate::link::{Detached, HoldLog, Transport};
 use crate::orders::Outcome;
 use crate::status::{LinkStage, LinkState, LinkStatus};
 use crate::uplink::Uplink;
@@ -191,7 +192,7 @@ impl LinkTask {
             let Some(open) = open else { break };
             match self.attached(open, &mut shutdown).await {
                 Ended::Stopped => break,
-                Ended::Detached(why) => self.log_detached(why),
+                Ended::Detached(why) => log::detached(&self.config.name, why),
             }
             tokio::select! {
                 () = sleep(Duration::from_millis(ATTACH_PAUSE_MILLIS)) => {}
@@ -252,8 +253,9 @@ impl LinkTask {
 
     /// Sets the timer to the link's next deadline. An earlier setting may stay: waking for nothing is
     /// harmless and rarer than deadlines that move.
-    fn arm(&self, mut timer: Pin<&mut Sleep>, stop_by: Option<Instant>) {
-        let link = Mono::earliest([self.uplink.next_deadline(), self.meter_reader.next_deadline()]);
+    fn arm(&mut self, mut timer: Pin<&mut Sleep>, stop_by: Option<Instant>) {
+        let log = self.uplink.link.message_notices().next_deadline();
+        let link = Mono::earliest([self.uplink.next_deadline(), self.meter_reader.next_deadline(), log]);
         let link = link.map(|at| self.clock.instant(at));
         let far = Instant::now() + Duration::from_secs(3600);
         let wanted = link.into_iter().chain(stop_by).fold(far, Instant::min).into();
@@ -396,9 +398,7 @@ impl LinkTask {
             }
         }
         ports.commands.tell(|| self.uplink.link.poll_local());
-        while let Some(notice) = self.uplink.link.poll_notice() {
-            self.log(notice);
-        }
+        log::notices(&mut self.uplink.link, now.mono);
         self.hold_log.follow(&self.uplink.link, now.mono);
         self.report(now);
     }
@@ -481,80 +481,6 @@ impl LinkTask {
             snapshot.token_since = token.map(|token| token.from).filter(|from| *from > 0);
             snapshot.token_expires = token.map(|token| token.until);
         });
-    }
-
-    fn log_detached(&self, why: Option<Detached>) {
-        let bridge = self.config.name.as_str();
-        match why {
-            None | Some(Detached::Closed(CloseReason::ShuttingDown)) => {
-                debug!(bridge, "the local session ended")
-            }
-            Some(Detached::Closed(reason)) => {
-                warn!(bridge, ?reason, "the local broker ended the bridge's session")
-            }
-            Some(Detached::Refused(refusal)) => {
-                error!(bridge, ?refusal, "the local broker rejects the bridge's session")
-            }
-        }
-    }
-
-    fn log(&self, notice: Notice) {
-        let bridge = self.config.name.as_str();
-        match notice {
-            Notice::Up => info!(bridge, "the bridge is connected"),
-            Notice::Moved { why: Some(why) } => {
-                let address = self.config.url(self.uplink.link.address()).unwrap_or_default();
-                warn!(bridge, "failed over to {address}, because the primary address does not work: {why}");
-            }
-            Notice::Moved { why: None } => {
-                info!(bridge, "failed back: the primary address works again")
-            }
-            Notice::Down { why, pause_millis, repeated: false } => {
-                warn!(bridge, pause_millis, "the bridge is offline: {why}");
-            }
-            Notice::Down { why, pause_millis, .. } => {
-                debug!(bridge, pause_millis, "the bridge is still offline: {why}")
-            }
-            Notice::Alarm => error!(
-                bridge,
-                client_id = self.config.client_id,
-                "connections end soon after the central broker accepted them: does another client use the same client_id?"
-            ),
-            Notice::Held { topic, why } => {
-                warn!(bridge, topic, "a message is held after repeated failures: {why}")
-            }
-            Notice::DeadLetter { topic, bytes, why } => {
-                warn!(bridge, topic, bytes, "a message becomes a dead letter, if there is room: {why}");
-            }
-            Notice::FilterRefused { filter, why } => {
-                warn!(
-                    bridge,
-                    filter,
-                    "the central broker rejects the subscription, so nothing is received for this filter: {why}"
-                );
-            }
-            Notice::Remark(text) => warn!(bridge, "{text}"),
-            Notice::LocalFilterRefused { filter } => {
-                error!(
-                    bridge,
-                    filter,
-                    "the local broker rejects the subscription, so nothing is forwarded for this filter"
-                );
-            }
-            Notice::NotLetIn { topic } => {
-                debug!(
-                    bridge,
-                    topic, "a message from the central broker is dropped: no `in` rule matches its topic"
-                );
-            }
-            Notice::InboundHeld { topic } => {
-                warn!(
-                    bridge,
-                    topic, "messages from the central broker are held: a queue or the disk is full"
-                );
-            }
-            Notice::Loop { topic } => debug!(bridge, topic, "a message came back and is dropped"),
-        }
     }
 }
 

@@ -7,7 +7,7 @@ use super::rejections::{Action, SOON_MILLIS};
 use super::subscribers::Unrouted;
 use super::timeouts::TcpProgress;
 use super::window::Entry;
-use super::{Link, Notice};
+use super::{Link, MessageNotice, Notice};
 use crate::orders::{Cause, Refused, Tag};
 
 const WAITS_FOR_SUBSCRIBER: &str = "a message has had no subscriber since the reconnect (PUBACK 0x10): \
@@ -172,7 +172,9 @@ impl Link {
         while let Some(action) = self.rejections.poll_action() {
             match action {
                 Action::Report { topic, why } => self.outbox.note_refusal(&topic, &why),
-                Action::Log { topic, why } => self.outbox.notice(Notice::Held { topic, why }),
+                Action::Log { topic, why } => {
+                    self.outbox.message_notices.push(MessageNotice::Held { topic, why })
+                }
                 Action::RestoreRate => self.rate_probe.restore_rate(),
                 Action::KeepRate => self.rate_probe.keep(),
                 Action::DeadLetter { entry, why, is_denied } => {
@@ -197,7 +199,7 @@ impl Link {
 
     fn report_dead_letter(&mut self, entry: &Entry, why: &str, is_denied: bool) {
         self.outbox.note_refusal(entry.message().topic(), why);
-        self.outbox.notice(Notice::dead_letter(entry.message(), why));
+        self.outbox.message_notices.push(MessageNotice::dead_letter(entry.message(), why));
         self.outbox.dead_letter(entry, &self.config.url(self.address()).unwrap_or_default(), why, is_denied);
     }
 

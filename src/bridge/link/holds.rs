@@ -1,7 +1,10 @@
-//! Logs each change of the reason for which a link holds messages back, at `debug`.
+//! Logs each change of the reason for which a link holds messages back, at `debug`. A reason can come and go
+//! with each message, as with packs, so below `trace` its repeats are counted (`log_pace`).
 //!
 //! The reason is read from the link's parts after a turn; of several, the first in a list counts. So the
 //! way of a message pays nothing for it, and the log cannot change what the link does.
+
+use std::collections::BTreeMap;
 
 use tidegate_model::{Mono, Priority};
 use tracing::debug;
@@ -9,14 +12,18 @@ use tracing::level_filters::LevelFilter;
 
 use super::Link;
 use super::clearance::Clearance;
+use super::log_pace::LogPace;
 
 const HOLDS: &str = "tidegate_bridge::holds";
 const BUDGET: &str = "its data budget, which is spread over the month, cannot pay for the next one yet";
 
-/// Remembers the reason that was logged last.
+/// Remembers the present reason, and how often each one was logged.
 #[derive(Debug, Default)]
 pub(crate) struct HoldLog {
     reason: Option<&'static str>,
+    /// Whether the last line says that messages are held back.
+    is_hold_logged: bool,
+    paces: BTreeMap<&'static str, LogPace>,
 }
 
 impl HoldLog {
@@ -25,9 +32,9 @@ impl HoldLog {
     pub(crate) fn follow(&mut self, link: &Link, now: Mono) {
         if LevelFilter::current() >= LevelFilter::DEBUG {
             self.log_change(link, now);
-        } else {
+        } else if !self.paces.is_empty() {
             // A reload that turns the log on is to show a wait that has begun before.
-            self.reason = None;
+            *self = Self::default();
         }
     }
 
@@ -40,13 +47,23 @@ impl HoldLog {
         }
         let bridge = link.config.name.as_str();
         let Some(reason) = reason else {
-            debug!(target: HOLDS, bridge, "the bridge holds no message back any more");
+            if std::mem::take(&mut self.is_hold_logged) {
+                debug!(target: HOLDS, bridge, "the bridge holds no message back any more");
+            }
             return;
         };
+        let pace = self.paces.entry(reason).or_default();
+        pace.count_event();
+        if LevelFilter::current() == LevelFilter::TRACE {
+            pace.end_pause();
+        }
+        let Some(count) = pace.take_line(now) else { return };
+        self.is_hold_logged = true;
         let budget = if reason == BUDGET { link.budget.status() } else { None };
         debug!(
             target: HOLDS,
             bridge,
+            count,
             in_flight = link.window.in_flight(),
             budget_bytes = budget.map(|budget| budget.total_bytes()),
             available_bytes = budget.map(|budget| budget.saved_bytes),

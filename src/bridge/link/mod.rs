@@ -32,6 +32,7 @@ mod holds;
 mod inbound;
 mod live_first;
 mod local;
+mod log_pace;
 mod mapper;
 mod outbox;
 mod outflow;
@@ -70,6 +71,7 @@ pub use local::Detached;
 use mapper::Mapper;
 use outbox::LinkOutbox;
 pub use outbox::Notice;
+pub(crate) use outbox::{MessageNotice, MessageNotices};
 use packing::Packer;
 use primary_state::PrimaryState;
 use qos0::Qos0Queue;
@@ -310,6 +312,11 @@ impl Link {
         self.outbox.poll_notice()
     }
 
+    /// The link's events of single messages, for the log.
+    pub(crate) fn message_notices(&mut self) -> &mut MessageNotices {
+        &mut self.outbox.message_notices
+    }
+
     /// Whether the link has room for more input from the central broker.
     pub fn wants_read(&self) -> bool {
         !self.inbound.pauses_reading() && !self.outbox.is_full()
@@ -390,6 +397,7 @@ impl Link {
         for priority in self.config.priorities() {
             self.outbox.push(priority, ClientCommand::Disconnect { with_will: false, expiry: None });
         }
+        self.outbox.message_notices.end_pauses();
         self.connector.stop(Some(if for_good { Order::Leave { forget: true } } else { Order::Goodbye }));
     }
 }

@@ -17,7 +17,7 @@ use super::clearance::Clearance;
 use super::packing::{Made, PackLimits, Route};
 use super::rejections::{Kind, State};
 use super::window::Entry;
-use super::{Link, Notice};
+use super::{Link, MessageNotice};
 use crate::config::stamps::QueuePosition;
 use crate::orders::{Order, OutMessage, Tag};
 
@@ -80,7 +80,7 @@ impl Link {
             (Route::Forbidden, Some(id)) => {
                 let why =
                     "its topic at the central broker is the bridge's pack topic, or that of its receipts";
-                self.outbox.notice(Notice::dead_letter(message, why));
+                self.outbox.message_notices.push(MessageNotice::dead_letter(message, why));
                 self.dead_letter(&Entry::new(priority, id, delivery.message, false, false), why);
             }
         }

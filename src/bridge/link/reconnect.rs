@@ -46,8 +46,10 @@ impl Link {
         self.fail(Cause::LoginRefused, why, now);
     }
 
-    /// Ends the pause before the next connection attempt, because the configuration was reloaded.
+    /// Ends the pause before the next connection attempt, because the configuration was reloaded. The log's
+    /// pauses end too, since its level may have changed.
     pub fn handle_reload(&mut self, now: Now) {
+        self.outbox.message_notices.end_pauses();
         self.connector.end_pause(true, now.mono);
     }
 

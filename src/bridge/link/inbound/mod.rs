@@ -27,7 +27,7 @@ use tidegate_model::{Message, Mono, PublishOutcome, ReplyTag};
 
 use crate::config::Rule;
 use crate::config::rules::{Direction, RuleSet};
-use crate::link::outbox::{LinkOutbox, Notice};
+use crate::link::outbox::{LinkOutbox, MessageNotice};
 use crate::orders::{AckHandle, OutMessage};
 use pack_receipts::PackReceipts;
 use stall::Stall;
@@ -271,7 +271,7 @@ impl Inbound {
     pub(super) fn note_no_room(&mut self, reply: ReplyTag, outbox: &mut LinkOutbox, now: Mono) {
         let open = self.by_tag.get(&reply.0).and_then(|number| self.open.get(number));
         if let Some(open) = open.filter(|open| self.stall.refused(open.message.topic(), now)) {
-            outbox.notice(Notice::InboundHeld { topic: open.message.topic().into() });
+            outbox.message_notices.push(MessageNotice::InboundHeld { topic: open.message.topic().into() });
         }
     }
 

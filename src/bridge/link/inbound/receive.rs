@@ -6,7 +6,7 @@ use tidegate_model::{LinkCommand, Message, MessageHead, Mono, Now, PublishOutcom
 
 use super::Inbound;
 use crate::config::rules::{Path, path};
-use crate::link::outbox::{LinkOutbox, Notice};
+use crate::link::outbox::{LinkOutbox, MessageNotice};
 use crate::orders::{AckHandle, InMessage};
 
 const LOST: &str = "messages from the central broker are lost: they found no room here, and it keeps no session \
@@ -27,7 +27,7 @@ impl Inbound {
         let Some((topic, rule)) = self.rules.map(&message.topic).filter(|(topic, _)| may_enter(topic)) else {
             outbox.counters.inbound_refused += 1;
             self.due_acks.extend(message.ack_handle);
-            return outbox.notice(Notice::NotLetIn { topic: message.topic });
+            return outbox.message_notices.push(MessageNotice::NotLetIn { topic: message.topic });
         };
         let replay = match (path(&message.properties, via_id), replay) {
             (Path::Fresh, replay) if rule.retain => replay,
@@ -67,7 +67,7 @@ impl Inbound {
     fn drop_loop(&mut self, message: InMessage, outbox: &mut LinkOutbox) {
         outbox.counters.loops_dropped += 1;
         self.due_acks.extend(message.ack_handle);
-        outbox.notice(Notice::Loop { topic: message.topic });
+        outbox.message_notices.push(MessageNotice::Loop { topic: message.topic });
     }
 
     /// Acknowledges an incoming message that the link handles itself and does not publish locally, such as a

@@ -4,6 +4,7 @@
 //! Bounds: [`NOTICES_MAX`] notices, and [`LOCAL_COMMANDS_HIGH`] commands plus what one read brings.
 
 mod ledger;
+mod message_notices;
 mod notice;
 mod remarks;
 
@@ -15,6 +16,7 @@ use tidegate_model::status::LastRefusal;
 use tidegate_model::{ClientCommand, LinkCommand, Message, Priority, ReplyTag};
 
 use crate::status::{LinkCounters, LinkSnapshot};
+pub(crate) use message_notices::{MessageNotice, MessageNotices};
 pub use notice::Notice;
 use remarks::Remarks;
 
@@ -33,6 +35,7 @@ pub(super) struct LinkOutbox {
     /// The number of requests to write the link's state to disk that the local broker has not yet confirmed.
     syncs: u32,
     notices: Box<Deque<Notice, NOTICES_MAX>>,
+    pub message_notices: MessageNotices,
     remarks: Remarks,
     /// The central broker's most recent rejection of a message, for the status.
     last_refusal: Option<LastRefusal>,

@@ -1,0 +1,110 @@
+//! The log lines for what a link reports.
+
+use tidegate_model::{CloseReason, Mono};
+use tracing::{debug, error, info, warn};
+
+use crate::link::{Detached, Link, MessageNotice, Notice};
+use crate::upstream::packet_log;
+
+/// The target of these lines, by which log filters select them.
+const IO: &str = "tidegate_bridge::io";
+
+/// Logs all that is due.
+pub(super) fn notices(link: &mut Link, now: Mono) {
+    while let Some(notice) = link.poll_notice() {
+        of_link(link, notice);
+    }
+    if packet_log::is_on() {
+        link.message_notices().end_pauses();
+    }
+    while let Some((notice, count)) = link.message_notices().poll(now) {
+        of_messages(&link.config().name, notice, count);
+    }
+}
+
+pub(super) fn detached(bridge: &str, why: Option<Detached>) {
+    match why {
+        None | Some(Detached::Closed(CloseReason::ShuttingDown)) => {
+            debug!(target: IO, bridge, "the local session ended")
+        }
+        Some(Detached::Closed(reason)) => {
+            warn!(target: IO, bridge, ?reason, "the local broker ended the bridge's session")
+        }
+        Some(Detached::Refused(refusal)) => {
+            error!(target: IO, bridge, ?refusal, "the local broker rejects the bridge's session")
+        }
+    }
+}
+
+fn of_link(link: &Link, notice: Notice) {
+    let config = link.config();
+    let bridge = config.name.as_str();
+    match notice {
+        Notice::Up => info!(target: IO, bridge, "the bridge is connected"),
+        Notice::Moved { why: Some(why) } => {
+            let address = config.url(link.address()).unwrap_or_default();
+            warn!(target: IO, bridge, "failed over to {address}, because the primary address does not work: {why}");
+        }
+        Notice::Moved { why: None } => {
+            info!(target: IO, bridge, "failed back: the primary address works again")
+        }
+        Notice::Down { why, pause_millis, repeated: false } => {
+            warn!(target: IO, bridge, pause_millis, "the bridge is offline: {why}");
+        }
+        Notice::Down { why, pause_millis, .. } => {
+            debug!(target: IO, bridge, pause_millis, "the bridge is still offline: {why}")
+        }
+        Notice::Alarm => error!(
+            target: IO,
+            bridge,
+            client_id = config.client_id,
+            "connections end soon after the central broker accepted them: does another client use the same client_id?"
+        ),
+        Notice::FilterRefused { filter, why } => {
+            warn!(
+                target: IO,
+                bridge,
+                filter,
+                "the central broker rejects the subscription, so nothing is received for this filter: {why}"
+            );
+        }
+        Notice::Remark(text) => warn!(target: IO, bridge, "{text}"),
+        Notice::LocalFilterRefused { filter } => {
+            error!(
+                target: IO,
+                bridge,
+                filter,
+                "the local broker rejects the subscription, so nothing is forwarded for this filter"
+            );
+        }
+    }
+}
+
+/// Logs `notice`, the first of `count` of its kind since the last such line.
+fn of_messages(bridge: &str, notice: MessageNotice, count: u64) {
+    let more =
+        if count > 1 { format!(" (and {} more since the last such line)", count - 1) } else { String::new() };
+    match notice {
+        MessageNotice::Held { topic, why } => {
+            warn!(target: IO, bridge, topic, count, "a message is held after repeated failures: {why}{more}");
+        }
+        MessageNotice::DeadLetter { topic, bytes, why } => warn!(
+            target: IO,
+            bridge, topic, bytes, count,
+            "a message becomes a dead letter, if there is room: {why}{more}"
+        ),
+        MessageNotice::NotLetIn { topic } => debug!(
+            target: IO,
+            bridge, topic, count,
+            "a message from the central broker is dropped: no `in` rule matches its topic{more}"
+        ),
+        MessageNotice::InboundHeld { topic } => warn!(
+            target: IO,
+            bridge, topic, count,
+            "messages from the central broker are held: a queue or the disk is full{more}"
+        ),
+        MessageNotice::Loop { topic } => {
+            debug!(target: IO, bridge, topic, count, "a message came back and is dropped{more}");
+        }
+    }
+}
