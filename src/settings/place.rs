@@ -141,6 +141,16 @@ impl Origins {
         }
     }
 
+    /// An error about the value `index` of the array `key`, with that value's line.
+    pub(crate) fn error_in_array(&self, key: &str, index: usize, what: impl ToString) -> SettingsError {
+        let place = match self.of(key) {
+            KeySource::Line(..) => self.of(&format!("{key}.{index}")),
+            // A variable or a flag has replaced the array of a file.
+            other => other,
+        };
+        SettingsError::new(place, key, what)
+    }
+
     /// An error about `key`, with its source.
     pub(crate) fn error(&self, key: &str, what: impl ToString) -> SettingsError {
         SettingsError::new(self.of(key), key, what)

@@ -12,7 +12,7 @@ use crate::load::Environment;
 use crate::place::{KeySource, Origins, SettingsError};
 
 /// The keys whose values hold placeholders: identifiers, topics and files.
-pub(crate) const KEYS: [&str; 34] = [
+pub(crate) const KEYS: [&str; 35] = [
     "access.acl_file",
     "access.password_file",
     "admin.cert_file",
@@ -23,6 +23,7 @@ pub(crate) const KEYS: [&str; 34] = [
     "bridge.ca_file",
     "bridge.cert_file",
     "bridge.client_id",
+    "bridge.exclude",
     GATEWAY_ID,
     "bridge.in.filter",
     "bridge.in.local_prefix",

@@ -93,6 +93,9 @@ fn remedy(line: &str) -> Option<&'static str> {
     }
 }
 
+/// The most values of an array whose lines are recorded. An error in a later one names the line of its key.
+const VALUE_LINES_MAX: usize = 256;
+
 struct Walk<'a> {
     file: &'a Path,
     /// The offset of each line feed.
@@ -119,7 +122,7 @@ impl Walk<'_> {
             let child = join(schema, name);
             self.origins.set(full.clone(), place.clone());
             match keys::section(&child) {
-                None => {}
+                None => self.values(item, &full),
                 Some(Section::Table(_)) => match item.as_table_like() {
                     Some(inner) => self.table(inner, &full, &child)?,
                     None => {
@@ -134,6 +137,15 @@ impl Walk<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Records the line of each value of an array.
+    fn values(&mut self, item: &Item, path: &str) {
+        let spans = item.as_array().into_iter().flatten().filter_map(|value| value.span());
+        for (index, span) in spans.take(VALUE_LINES_MAX).enumerate() {
+            let place = KeySource::Line(self.file.into(), line_of(self.line_ends, span.start));
+            self.origins.set(format!("{path}.{index}"), place);
+        }
     }
 
     fn list(

@@ -88,6 +88,8 @@ fn in_rules(bridge: &RawBridge, is_mqtt: bool) -> Vec<(String, String)> {
     let out = out.enumerate().map(|(index, rule)| (format!("out[{index}]"), rule));
     let inbound = inbound.enumerate().map(|(index, rule)| (format!("in[{index}]"), rule));
     let mut found = Vec::new();
+    let stars = bridge.exclude.iter().filter_map(|filter| star(filter));
+    found.extend(stars.map(|what| ("exclude".to_owned(), what)));
     for (at, (filter, local_prefix, remote_prefix)) in out.chain(inbound) {
         let filter = filter.as_deref().unwrap_or_default();
         let slips = [

@@ -5,6 +5,7 @@ mod budget;
 mod commands;
 #[cfg(target_arch = "x86_64")]
 mod dates;
+mod exclude;
 mod loops;
 mod on_demand;
 mod one_topic;

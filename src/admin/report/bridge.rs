@@ -34,6 +34,8 @@ pub struct BridgeDetails {
     pub dropped_topics: BTreeMap<String, String>,
     /// The `out` rules and then the `in` rules, each in the order of the configuration.
     pub rules: Vec<RuleView>,
+    /// The filters of the local topics that are never forwarded.
+    pub exclude: Vec<String>,
     /// The connection to each central broker; empty for a bridge that was removed.
     pub links: Vec<LinkDetails>,
 }
@@ -147,6 +149,7 @@ pub struct LinkSetup {
     pub name: String,
     settings: LinkSettings,
     rules: Vec<RuleView>,
+    exclude: Vec<String>,
 }
 
 impl BridgeEnvelope {
@@ -170,6 +173,7 @@ impl BridgeEnvelope {
             dropped_topics: bridge.dropped_topics.clone(),
             // The central brokers of a bridge share its rules.
             rules: links().find_map(setup).map(|setup| setup.rules.clone()).unwrap_or_default(),
+            exclude: links().find_map(setup).map(|setup| setup.exclude.clone()).unwrap_or_default(),
             links: links().map(details).collect(),
         };
         Some(Self { api: 1, now: status.started_wall + status.uptime_ms, bridge })
@@ -195,7 +199,7 @@ impl From<&LinkConfig> for LinkSetup {
         };
         let out = config.out.iter().map(|rule| RuleView::new("out", rule));
         let rules = out.chain(config.inbound.iter().map(|rule| RuleView::new("in", rule))).collect();
-        Self { name: config.name.clone(), settings, rules }
+        Self { name: config.name.clone(), settings, rules, exclude: config.exclude.clone() }
     }
 }
 

@@ -16,7 +16,7 @@ pub mod template;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use tidegate_model::Qos;
+use tidegate_model::{Qos, topic};
 
 use address::Address;
 use kind::Kind;
@@ -149,6 +149,8 @@ pub struct LinkConfig {
     pub ended_pack: Option<String>,
     /// The rules for the topics that are forwarded.
     pub out: Vec<Rule>,
+    /// Filters for the local topics whose messages join no queue of the bridge, whatever `out` says.
+    pub exclude: Vec<String>,
     /// Queues that no rule uses any more, and in which messages wait.
     pub leftover: Vec<Priority>,
     /// The rules for the topics that are received.
@@ -211,6 +213,7 @@ impl Default for LinkConfig {
             pack: None,
             budget: None,
             out: Vec::new(),
+            exclude: Vec::new(),
             leftover: Vec::new(),
             inbound: Vec::new(),
             asked_before: Vec::new(),
@@ -241,6 +244,11 @@ impl LinkConfig {
     /// Whether the protocol reports that a message had no subscribers (PUBACK 0x10).
     pub(crate) fn tells_of_subscribers(&self) -> bool {
         self.kind == Kind::Mqtt && self.protocol == Protocol::V5
+    }
+
+    /// The first filter of `exclude` that matches this local topic.
+    pub fn exclusion_of(&self, local: &str) -> Option<&str> {
+        self.exclude.iter().map(String::as_str).find(|filter| topic::matches(filter, local))
     }
 
     /// Most messages that are ever in flight.

@@ -50,6 +50,20 @@ impl LinkConfig {
         fnv(self.url(address).unwrap_or_default().as_bytes())
     }
 
+    /// The first rule that matches decides, so the exclusions come first.
+    fn retained_rules(&self) -> Vec<RetainedRule> {
+        let exclusion = |filter: &String| RetainedRule {
+            filter: filter.as_str().into(),
+            prefix: "".into(),
+            target: None,
+        };
+        self.exclude
+            .iter()
+            .map(exclusion)
+            .chain(self.out.iter().map(|rule| self.retained_rule(rule)))
+            .collect()
+    }
+
     fn retained_rule(&self, rule: &Rule) -> RetainedRule {
         // The filter decides whether a topic is forwarded, not where to.
         let destination = Rule { filter: String::new(), ..rule.clone() };
@@ -79,7 +93,7 @@ pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
             });
         bridges.push(RetainedBridge {
             name: first.bridge().into(),
-            rules: first.out.iter().map(|rule| first.retained_rule(rule)).collect(),
+            rules: first.retained_rules(),
             links: of_bridge.collect(),
         });
     }

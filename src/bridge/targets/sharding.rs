@@ -282,6 +282,8 @@ pub struct Destination {
     pub bridge: String,
     /// The topic at the central broker. `None`: no rule forwards it.
     pub topic: Option<String>,
+    /// The filter of `exclude` that keeps the topic here in spite of the rules.
+    pub exclusion: Option<String>,
     /// The topic's shard, then the standbys in the order in which this gateway tries them. Empty: the bridge
     /// is not sharded.
     pub brokers: Vec<String>,
@@ -292,6 +294,7 @@ pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
     let one = |bridge: Vec<&LinkConfig>| {
         let first = bridge[0];
         let list = brokers(&bridge);
+        let exclusion = first.exclusion_of(topic).map(str::to_owned);
         let carried = RuleSet::new(Direction::Out, &first.out).map(topic).map(|(remote, rule)| {
             let key = key_of(&remote, rule);
             let gateway = fnv(first.via_id().as_bytes());
@@ -302,7 +305,7 @@ pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
         let brokers = own.map_or_else(Vec::new, |own| {
             [vec![own.broker().to_owned()], standby_shards(&bridge, own)].concat()
         });
-        Destination { bridge: first.bridge().to_owned(), topic, brokers }
+        Destination { bridge: first.bridge().to_owned(), topic, exclusion, brokers }
     };
     bridges(links).into_iter().map(one).collect()
 }

@@ -82,6 +82,7 @@ impl Broker {
         self.dispatcher.timers.set_session_end(key, session, None);
         if session.client_id().starts_with(LINK_PREFIX) {
             self.links.notes.remove_all(session.client_id(), &mut self.dispatcher.journal);
+            self.dispatcher.router.set_exclusions(key, &[]);
         }
         // From here on a restart knows nothing of the session. Its other rows may not fit into one record.
         session.delete(&mut self.dispatcher.journal);

@@ -111,6 +111,9 @@ impl Dispatcher {
     /// Sends one retained message to a new subscription. Returns `false` if the client's queue is half full:
     /// the other half is kept for new messages.
     fn send_retained(&mut self, key: SessionKey, message: &Message, job: &RetainedJob, now: Now) -> bool {
+        if self.router.excludes(key, message.topic()) {
+            return true;
+        }
         // Of a bridge's queues with the same new filter only one gets the values: that of normal priority.
         if !self.may_deliver_as(key, message, || false) {
             return true;

@@ -67,7 +67,7 @@ pub struct LinkSession {
     /// The session's subscriptions, each filter once.
     pub filters: Vec<SubscribeFilter>,
     /// Messages that match these filters do not join the session's queue.
-    pub others: Vec<Box<str>>,
+    pub exclusions: Vec<String>,
     /// Set if the bridge's rules have other priorities than the session's.
     pub priority: Option<PriorityFilter>,
     /// If set, the session gets new messages only while the bridge's last

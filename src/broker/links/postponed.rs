@@ -84,7 +84,7 @@ impl Links {
 }
 
 /// Whether the dead-letter queue `name` has its share of the disk. The messages of the link `key` that wait
-/// for room in it count too, or they would fill the disk when `max_queued_messages` limits that queue.
+/// for room in it count too, or they would fill the disk if that queue has a limit of its own.
 fn has_used_share(dispatcher: &Dispatcher, key: SessionKey, name: &str) -> bool {
     let Some(room) = dispatcher.disk().room() else { return false };
     let group = dispatcher.groups.by_name().get(&*format!("{QUEUE_PREFIX}{name}"));

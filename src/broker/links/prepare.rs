@@ -10,13 +10,14 @@ use tidegate_model::api::{Note, RetainHandling, SubscribeFilter};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::retained::RetainedBridge;
 use tidegate_model::link::sharding::ShardingConfig;
-use tidegate_model::{CloseReason, Now, Priority, SessionExpiry, SessionKey, SharedSort};
+use tidegate_model::{CloseReason, Now, Priority, SessionExpiry, SessionKey, SharedSort, topic};
 
 use super::unmatched::{has_unmatched, out_filters};
 use super::{Abandoned, LinkSession};
 use crate::Broker;
 use crate::clients::connect::create_session;
 use crate::dispatch::{Dispatcher, Timer};
+use crate::session::RetainedJob;
 use crate::session::share::Share;
 use crate::session::table::Sessions;
 
@@ -92,6 +93,7 @@ impl Broker {
         let session = &mut self.dispatcher.sessions[key];
         session.assign_to_bridge(link.keep_qos0.clone());
         never_expire(&mut self.dispatcher, key, known.is_none());
+        self.follow_exclusions(key, link);
         for mut asked in link.filters.iter().cloned() {
             let sessions = &self.dispatcher.sessions;
             let has_it = |other: SessionKey| {
@@ -107,6 +109,31 @@ impl Broker {
             let _logged_by_the_link = self.subscribe_one(key, None, &asked);
         }
         key
+    }
+
+    /// Applies the session's exclusions, before its new subscriptions. Topics that are no longer excluded are
+    /// like those of a new rule: if the retained sync does not cover them, their values are forwarded once.
+    fn follow_exclusions(&mut self, key: SessionKey, link: &LinkSession) {
+        let Dispatcher { router, sessions, journal, .. } = &mut self.dispatcher;
+        router.set_exclusions(key, &link.exclusions);
+        let mut lifted = self.links.notes.of(Note::Exclusions, &link.client_id);
+        lifted.retain(|filter| !link.exclusions.contains(filter));
+        self.links.notes.renew(Note::Exclusions, &link.client_id, &link.exclusions, journal);
+        for asked in &link.filters {
+            let is_new = !sessions[key].subscriptions().contains_key(&asked.filter);
+            if is_new || asked.options.retain_handling == RetainHandling::Skip {
+                continue;
+            }
+            for filter in lifted.iter().filter_map(|lifted| topic::intersection(lifted, &asked.filter)) {
+                let qos = asked.options.qos;
+                sessions[key].plan_retained(RetainedJob {
+                    filter: filter.into(),
+                    after: None,
+                    qos,
+                    ids: None,
+                });
+            }
+        }
     }
 
     fn abandon_link(&mut self, client_id: Arc<str>, now: Now) -> Option<Abandoned> {
@@ -145,9 +172,8 @@ fn never_expire(dispatcher: &mut Dispatcher, key: SessionKey, is_new: bool) {
 /// Says which messages the session leaves to the other queues of its link.
 fn set_share(sessions: &mut Sessions, key: SessionKey, link: &LinkSession) {
     let main = Priority::split(&link.client_id).and_then(|(link, _)| sessions.of_client(link)).unwrap_or(key);
-    let others = link.others.clone();
     let priority = link.priority.clone();
     let live = link.live;
-    let is_shared = main != key || !others.is_empty() || priority.is_some() || live.is_some();
-    sessions[key].configure_share(is_shared.then(|| Share { others, priority, live, ..Share::of(main) }));
+    let is_shared = main != key || priority.is_some() || live.is_some();
+    sessions[key].configure_share(is_shared.then(|| Share { priority, live, ..Share::of(main) }));
 }

@@ -28,7 +28,7 @@ type NoteKey = (Note, Box<str>);
 #[derive(Debug, Default)]
 pub struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
-const NOTES: [Note; 10] = [
+const NOTES: [Note; 11] = [
     Note::Subscriptions,
     Note::SeparateSessions,
     Note::SessionIdentity,
@@ -39,6 +39,7 @@ const NOTES: [Note; 10] = [
     Note::Usage,
     Note::Packs,
     Note::Logins,
+    Note::Exclusions,
 ];
 
 /// The prefix of the row keys for this kind of note.
@@ -54,6 +55,7 @@ fn prefix(note: Note) -> &'static str {
         Note::Usage => "usage/",
         Note::Packs => "packs/",
         Note::Logins => "logins/",
+        Note::Exclusions => "exclusions/",
     }
 }
 

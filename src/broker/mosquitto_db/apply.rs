@@ -153,7 +153,9 @@ fn of_bridge(
         return publish(dispatcher, publisher, &message, now);
     }
     let target = Target { name, sharding: &links.sharding };
-    let queue = target.queue_of_link(dispatcher, name, &message).map_err(|_| LeftOut::NoRule)?;
+    // The message waits already, so the bridge's `exclude` does not apply.
+    let key = target.session_of_link(dispatcher, name, &message).map_err(|_| LeftOut::NoRule)?;
+    let queue = dispatcher.sessions[key].queue();
     let options = DeliveryOptions { retain: found.retain, ..DeliveryOptions::default() };
     dispatcher.join_from_elsewhere(queue, &message, &options, now);
     dispatcher.note_absence(queue, now);

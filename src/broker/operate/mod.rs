@@ -77,7 +77,10 @@ pub enum OperateError {
     #[error("there is no bridge of that name any more: name a queue to move the messages to")]
     NoSuchLink,
     /// The bridge that a message is to go to does not carry its topic.
-    #[error("no `out` rule of that bridge matches the topic of a message: add one, or name another queue")]
+    #[error(
+        "no `out` rule of that bridge matches the topic of a message, or its `exclude` does: change that, \
+         or name another queue"
+    )]
     NotCovered,
     /// The queue belongs to a bridge that is configured.
     #[error(

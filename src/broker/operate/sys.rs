@@ -148,7 +148,9 @@ fn answer_sys(dispatcher: &mut Dispatcher, ask: &SysRequest, message: &Message) 
     let Some(session) = dispatcher.sessions.get(ask.session) else { return };
     let is_subscribed =
         session.conn() == Some(ask.conn) && session.subscriptions().contains_key(&*ask.filter);
-    if is_subscribed && topic::matches(&ask.filter, message.topic()) && session.may_receive(message) {
+    let is_wanted = topic::matches(&ask.filter, message.topic())
+        && !dispatcher.router.excludes(ask.session, message.topic());
+    if is_subscribed && is_wanted && session.may_receive(message) {
         let options =
             DeliveryOptions { qos: Qos::AtMostOnce, retain: true, subscription_ids: ask.ids.clone() };
         dispatcher.deliver_unqueued(ask.session, message, options);

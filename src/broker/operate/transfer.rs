@@ -138,7 +138,11 @@ impl Target<'_> {
         message: &Message,
     ) -> Result<QueueKey, OperateError> {
         if let Some(link) = self.link(dispatcher.session_queues(), from) {
-            return self.queue_of_link(dispatcher, &link, message);
+            let key = self.session_of_link(dispatcher, &link, message)?;
+            if dispatcher.router.excludes(key, message.topic()) {
+                return Err(OperateError::NotCovered);
+            }
+            return Ok(dispatcher.sessions[key].queue());
         }
         let topic = format!("{QUEUE_PREFIX}{}", self.name);
         let key = dispatcher.named_queue(&topic).map_err(|_| OperateError::TargetFull)?;
@@ -158,14 +162,14 @@ impl Target<'_> {
             .then(|| link.map_or_else(|| name.to_owned(), |bridge| format!("{LINK_PREFIX}{}", bridge.link)))
     }
 
-    /// The queue of a bridge that takes the message under today's rules. That need not be the one called
+    /// The session of a bridge whose rules take the message today. That need not be the one called
     /// `name`: a rule's priority may have changed since the message left it.
-    pub(crate) fn queue_of_link(
+    pub(crate) fn session_of_link(
         &self,
         dispatcher: &Dispatcher,
         name: &str,
         message: &Message,
-    ) -> Result<QueueKey, OperateError> {
+    ) -> Result<SessionKey, OperateError> {
         let link = Priority::split(name).map_or(name, |(link, _)| link);
         let bridge = bridge_of(link);
         // Since the message left, the bridge may have got more central brokers, or other ones.
@@ -178,8 +182,7 @@ impl Target<'_> {
         let takes = |key: &SessionKey| {
             all[*key].subscribes_to(message.topic()) && dispatcher.may_deliver(*key, message)
         };
-        let key = sessions.find(takes).ok_or(OperateError::NotCovered)?;
-        Ok(dispatcher.sessions[key].queue())
+        sessions.find(takes).ok_or(OperateError::NotCovered)
     }
 }
 

@@ -3,7 +3,8 @@
 //! A *sink* is what a matching message is put into: a session, or the group of a shared subscription. The
 //! [`Router`] holds every subscription in a trie and the routes of the topics published lately in a cache, so
 //! that a publish to a known topic costs one look-up however many subscriptions there are. The rules of the
-//! configuration for topics lie in the same trie, so the same look-up says which one decides.
+//! configuration for topics lie in the same trie, so the same look-up says which one decides. So do the
+//! *exclusions* of a session: the filters of topics that it does not get, whatever it subscribes to.
 //!
 //! Invariants: a route holds each sink once, in ascending order; the cache holds no route that a change since
 //! has made wrong and stays within both of its limits; nothing of a removed subscription stays in the trie.
@@ -18,6 +19,7 @@ mod retained;
 mod tests;
 mod trie;
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -53,6 +55,8 @@ enum Subscriber {
     Sink(Sink),
     /// A topic rule: it decides how the messages are treated. Lower numbers come first.
     Rule(u8),
+    /// An exclusion: this session does not get the messages.
+    Exclusion(SessionKey),
 }
 
 /// The topic rule that applies to a topic, if any.
@@ -104,6 +108,12 @@ struct Terms {
     retain_as_published: bool,
 }
 
+impl Terms {
+    /// For a filter that is no subscription.
+    const NONE: Self =
+        Self { subscription_id: 0, qos: Qos::AtMostOnce, no_local: false, retain_as_published: false };
+}
+
 /// An index of all subscriptions and topic rules, by topic filter.
 #[derive(Debug)]
 pub struct Router {
@@ -112,6 +122,7 @@ pub struct Router {
     nowhere: Rc<[Route]>,
     scratch: Vec<(Subscriber, Terms)>,
     rules: usize,
+    exclusions: BTreeMap<SessionKey, Vec<String>>,
     /// The memory of the trie.
     charge: Charge,
 }
@@ -136,6 +147,7 @@ impl Router {
             nowhere: Rc::from([]),
             scratch: Vec::new(),
             rules: 0,
+            exclusions: BTreeMap::new(),
             charge: Charge::default(),
         }
     }
@@ -154,10 +166,8 @@ impl Router {
     /// Adds the filters of the topic rules, the most specific one first. Call it once, before any
     /// subscription.
     pub fn set_rules<'a>(&mut self, filters: impl Iterator<Item = &'a str>) {
-        let terms =
-            Terms { subscription_id: 0, qos: Qos::AtMostOnce, no_local: false, retain_as_published: false };
         for (number, filter) in (0..RuleIndex::NONE.0).zip(filters) {
-            self.trie.insert(filter, Subscriber::Rule(number), terms);
+            self.trie.insert(filter, Subscriber::Rule(number), Terms::NONE);
             self.rules += 1;
         }
     }
@@ -194,6 +204,25 @@ impl Router {
         existed
     }
 
+    /// Replaces the exclusions of `session`. Call it without filters before the session ends.
+    pub(crate) fn set_exclusions(&mut self, session: SessionKey, filters: &[String]) {
+        for filter in self.exclusions.remove(&session).unwrap_or_default() {
+            self.trie.remove(&filter, Subscriber::Exclusion(session));
+            self.changed(&filter);
+        }
+        for filter in filters {
+            if self.trie.insert(filter, Subscriber::Exclusion(session), Terms::NONE) == Inserted::New {
+                self.exclusions.entry(session).or_default().push(filter.clone());
+                self.changed(filter);
+            }
+        }
+    }
+
+    /// Whether an exclusion of `session` matches. For messages that are not routed, such as retained values.
+    pub(crate) fn excludes(&self, session: SessionKey, name: &str) -> bool {
+        self.exclusions.get(&session).is_some_and(|all| all.iter().any(|filter| topic::matches(filter, name)))
+    }
+
     /// The sinks that want messages on `topic`, in ascending order, each once.
     pub fn route(&mut self, topic: &str) -> Rc<[Route]> {
         self.route_and_rule(topic).0
@@ -219,7 +248,11 @@ impl Router {
         let mut found = std::mem::take(&mut self.scratch);
         self.trie.collect(topic, &mut found);
         found.sort_unstable_by_key(|(subscriber, _)| *subscriber);
-        // Rules stand behind all sinks.
+        // Rules stand behind all sinks, and exclusions last.
+        while let Some(&(Subscriber::Exclusion(session), _)) = found.last() {
+            found.pop();
+            found.retain(|(subscriber, _)| *subscriber != Subscriber::Sink(Sink::Session(session)));
+        }
         let sinks = found.partition_point(|(subscriber, _)| matches!(subscriber, Subscriber::Sink(_)));
         let rule_index = match found.get(sinks) {
             Some((Subscriber::Rule(number), _)) => RuleIndex(*number),
@@ -234,7 +267,8 @@ impl Router {
 
     /// Subscriptions: pairs of a sink and a filter.
     pub fn subscriptions(&self) -> usize {
-        self.trie.subscriptions() - self.rules
+        let exclusions: usize = self.exclusions.values().map(Vec::len).sum();
+        self.trie.subscriptions() - self.rules - exclusions
     }
 
     /// Estimated memory in bytes, the cache included.

@@ -1,15 +1,13 @@
 //! How a bridge's messages are divided among its sessions: by priority, and by central broker.
 
 use tidegate_model::link::priority::PriorityFilter;
-use tidegate_model::{Seq, SessionKey, topic};
+use tidegate_model::{Seq, SessionKey};
 
 /// The part of a bridge's messages that one of its several sessions gets.
 #[derive(Clone, Debug)]
 pub struct Share {
     /// The session that publishes the link's inbound messages. No session of the bridge gets those back.
     pub main_session: SessionKey,
-    /// Messages on topics that one of these filters matches do not join the session's queue.
-    pub others: Vec<Box<str>>,
     /// Set if the link's rules have other priorities than the session's.
     pub priority: Option<PriorityFilter>,
     /// If set, the session gets messages only while this equals [`leads`](Self::leads) of the main session.
@@ -29,7 +27,6 @@ impl Share {
     pub fn of(main_session: SessionKey) -> Self {
         Self {
             main_session,
-            others: Vec::new(),
             priority: None,
             live: None,
             leads: false,
@@ -43,7 +40,6 @@ impl Share {
     /// share. `was_high` says whether the message had high priority in its pack.
     pub fn has(&self, topic: &str, leads: bool, was_high: bool) -> bool {
         self.live.is_none_or(|live| live == leads)
-            && !self.others.iter().any(|filter| topic::matches(filter, topic))
             && self.priority.as_ref().is_none_or(|filter| filter.admits(topic, was_high))
     }
 }

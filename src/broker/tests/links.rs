@@ -3,6 +3,9 @@ mod removed_rules;
 
 use std::sync::Arc;
 
+use tidegate_model::Priority;
+use tidegate_model::link::priority::{PriorityFilter, PriorityRule, PriorityRules};
+
 use super::*;
 use crate::links::{Abandoned, LinkSession};
 use crate::operate::{Condition, OperateError, Progress, SearchAction, SearchRange};
@@ -21,7 +24,7 @@ fn session(name: &str, filters: &[&str]) -> LinkSession {
     LinkSession {
         client_id: name.into(),
         filters: filters.iter().map(asked).collect(),
-        others: vec![],
+        exclusions: vec![],
         live: None,
         keep_qos0: None,
         sends_ids: false,
@@ -276,10 +279,23 @@ fn a_client_may_tell_whether_its_own_connection_is_up_and_no_other() {
     assert!(rig.payloads(watcher).is_empty());
 }
 
+/// The filter of the normal queue beside a rule of high priority.
+pub(super) fn all_but_urgent(filter: &str) -> Option<PriorityFilter> {
+    let rule = PriorityRule {
+        filter: filter.into(),
+        priority: Priority::High,
+        keeps_high: false,
+        yields_to: vec![],
+    };
+    Some(PriorityFilter { rules: PriorityRules([rule].into()), own: Priority::Normal })
+}
+
 /// The sessions of a bridge whose rule for `b/#` is urgent.
 fn with_urgent() -> [LinkSession; 2] {
-    let others = vec!["b/#".into()];
-    [LinkSession { others, ..session(UP, &["#"]) }, session("$bridge/up:high", &["b/#"])]
+    [
+        LinkSession { priority: all_but_urgent("b/#"), ..session(UP, &["#"]) },
+        session("$bridge/up:high", &["b/#"]),
+    ]
 }
 
 #[test]

@@ -176,7 +176,7 @@ fn a_bridge_gets_the_backlog_of_this_host_or_else_of_the_newest_one() {
         let link = LinkSession {
             client_id: "$bridge/up".into(),
             filters: vec![SubscribeFilter { filter: "t/#".into(), options }],
-            others: vec![],
+            exclusions: vec![],
             live: None,
             keep_qos0: None,
             sends_ids: false,

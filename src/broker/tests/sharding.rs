@@ -74,18 +74,21 @@ impl Rig {
                 ..SubscribeOptions::default()
             },
         };
-        let session = |client_id: String, wanted: &str, others: Vec<Box<str>>| LinkSession {
+        let session = |client_id: String, wanted: &str, priority| LinkSession {
             client_id: client_id.into(),
             filters: vec![filter(wanted)],
-            others,
+            exclusions: vec![],
             live: None,
             keep_qos0: None,
             sends_ids: false,
-            priority: None,
+            priority,
         };
         let of_broker = |name: &str| {
             let own = queue(name);
-            [session(own.clone(), "#", vec!["alarm/#".into()]), session(own + ":high", "alarm/#", vec![])]
+            [
+                session(own.clone(), "#", super::links::all_but_urgent("alarm/#")),
+                session(own + ":high", "alarm/#", None),
+            ]
         };
         let sessions: Vec<LinkSession> = names.iter().flat_map(|name| of_broker(name)).collect();
         let now = self.now();

@@ -152,7 +152,7 @@ fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
             true => Vec::new(),
             false => link.local_subscriptions(priority),
         },
-        others: rules.uncovered_topics().collect(),
+        exclusions: rules.uncovered_topics().map(String::from).chain(link.exclude.clone()).collect(),
         priority: rules.priority_filter(priority),
         live: match priority {
             Priority::Live => Some(true),

@@ -23,4 +23,6 @@ pub enum Note {
     Packs,
     /// Which central brokers have accepted a persistent session, and which MQTT 5.0.
     Logins,
+    /// The filters of the topics that a session of the link does not get.
+    Exclusions,
 }

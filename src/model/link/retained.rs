@@ -10,13 +10,13 @@ pub const RESENT_VALUE: u32 = 1;
 pub struct RetainedBridge {
     /// The bridge's name.
     pub name: Box<str>,
-    /// All `out` rules of the bridge. The first one that matches decides.
+    /// The exclusions and `out` rules of the bridge. The first one that matches decides.
     pub rules: Vec<RetainedRule>,
     /// The link to each central broker.
     pub links: Vec<RetainedLink>,
 }
 
-/// An `out` rule.
+/// An `out` rule, or a filter of `exclude`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainedRule {
     /// The local topic filter.

@@ -67,6 +67,8 @@ keys! {
         pub state_topic: Option<String>,
         pub state_at: String = "here".into(),
         pub live_first: bool => live_first,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub exclude: Vec<String> => exclude,
         pub pack: Option<RawPack>,
         pub budget: Option<RawBudget>,
         #[serde(skip_serializing_if = "Vec::is_empty")]

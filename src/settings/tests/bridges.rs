@@ -345,3 +345,18 @@ fn a_pack_topic_beside_all_rules_gets_a_warning() {
     let loaded = Case::new(&packing("mqtt://h", "pack = { topic = 'site/17/pack' }")).load().unwrap();
     assert!(loaded.warnings.concat().contains("no out rule forwards to a topic below site/17/"));
 }
+
+#[test]
+fn exclude_takes_placeholders_and_a_bad_filter_is_named_with_its_own_line() {
+    let case = |last: &str| Case::new(&format!("{BRIDGE}exclude = [\n  'a/#',\n  {last},\n]\n{OUT}"));
+    assert_eq!(case("'%h/+'").machine("pump", "").settings().bridges[0].exclude, ["a/#", "pump/+"]);
+    for bad in ["''", "'a/#/b'", "'a+'", "'$share/group/a'"] {
+        let said = case(bad).complaint();
+        assert!(said.starts_with("t.toml:7: bridge[0].exclude: the filter"), "{said}");
+    }
+    let said = case("'b'").set("bridge.up.exclude=a+").complaint();
+    assert!(said.starts_with("flag "), "{said}");
+    let said = case(&["'b'"; 256].join(",")).complaint();
+    assert!(said.starts_with("t.toml:5: ") && said.contains("at most 256"), "{said}");
+    assert!(case("'b/*'").load().unwrap().warnings.concat().contains("* is not a wildcard"));
+}

@@ -15,7 +15,7 @@ use crate::interop::tools::Tools;
 
 /// Twice what Mosquitto holds for a consumer with 1,000 messages in flight and its default queue.
 const MESSAGES_DEFAULT: usize = 4_000;
-const GATEWAY: &str = "--name site --listen mqtt://127.0.0.1:1 --user meter";
+pub(super) const GATEWAY: &str = "--name site --listen mqtt://127.0.0.1:1 --user meter";
 
 fn parameter(name: &str) -> Option<usize> {
     std::env::var(format!("TIDEGATE_BACKLOG_{name}")).ok().map(|text| text.parse().expect("a number"))
@@ -30,14 +30,14 @@ fn set_up(flags: &str, url: &str) -> (TempDir, String) {
     (folder, said(&done))
 }
 
-fn start(flags: &str, mosquitto: &Upstream, options: GatewayOptions) -> Gateway {
+pub(super) fn start(flags: &str, mosquitto: &Upstream, options: GatewayOptions) -> Gateway {
     let (folder, _) = set_up(flags, &format!("mqtt://{}", mosquitto.address()));
     let config = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
     options.config(&config).set("admin.http=off").start_in(folder)
 }
 
 /// The lines for Mosquitto that `init` prints with these flags.
-fn printed_lines(flags: &str) -> String {
+pub(super) fn printed_lines(flags: &str) -> String {
     let (_, printed) = set_up(flags, "mqtt://127.0.0.1:2");
     let after = printed.split_once("Mosquitto needs:\n").expect(&printed).1;
     after.lines().map_while(|line| line.strip_prefix("  ")).map(|line| format!("{line}\n")).collect()

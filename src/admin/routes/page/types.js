@@ -113,7 +113,7 @@
  * @property {number | null} drain_s
  * @property {DataUsage | null} usage
  */
-/** @typedef {BridgeView & { dropped_topics: Record<string, string>, rules: RuleView[], links: LinkDetails[] }} BridgeDetails */
+/** @typedef {BridgeView & { dropped_topics: Record<string, string>, rules: RuleView[], exclude: string[], links: LinkDetails[] }} BridgeDetails */
 
 /**
  * @typedef {object} RuleView

@@ -349,7 +349,7 @@ pub fn remote_topic(link: &LinkConfig, local: &str) -> Option<String> {
 }
 
 /// A topic at the central broker that the bridge may write and that no real message uses. `None`: the rules
-/// have only fixed topics, whose consumers would take a test message for data.
+/// have only fixed topics, whose consumers would take a test message for data, or `exclude` matches.
 pub fn test_topic(link: &LinkConfig) -> Option<String> {
     // A consumer of alarms could take the test message for one, so their rules come last.
     let is_for_alarms = |rule: &&Rule| rule.priority == Priority::High;
@@ -358,7 +358,9 @@ pub fn test_topic(link: &LinkConfig) -> Option<String> {
     let filters = rules.map(|rule| format!("{}{}", rule.local_prefix, rule.filter));
     filters
         .filter(|filter| !filter.starts_with('$'))
-        .filter_map(|filter| remote_topic(link, &filter.replace(['+', '#'], TEST_LEVEL)))
+        .map(|filter| filter.replace(['+', '#'], TEST_LEVEL))
+        .filter(|local| link.exclusion_of(local).is_none())
+        .filter_map(|local| remote_topic(link, &local))
         .find(|remote| remote.contains(TEST_LEVEL))
 }
 

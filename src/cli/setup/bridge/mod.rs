@@ -69,6 +69,12 @@ fn sentence(destination: &Destination) -> String {
     let Some(topic) = &destination.topic else {
         return format!("{bridge}: no `out` rule matches this topic\n");
     };
+    if let Some(filter) = &destination.exclusion {
+        return format!(
+            "{bridge}: not forwarded, because exclude has \"{}\"\n",
+            plain(filter, TOPIC_BYTES_MAX)
+        );
+    }
     let there = plain(topic, TOPIC_BYTES_MAX);
     match destination.brokers.split_first() {
         None => format!("{bridge}: goes to the central broker as {there}\n"),
@@ -136,7 +142,12 @@ mod tests {
     fn the_answer_is_a_sentence_for_each_bridge() {
         let destination = |topic: Option<&str>, brokers: &[&str]| {
             let brokers = brokers.iter().map(|name| (*name).to_owned()).collect();
-            sentence(&Destination { bridge: "dc".into(), topic: topic.map(str::to_owned), brokers })
+            sentence(&Destination {
+                bridge: "dc".into(),
+                topic: topic.map(str::to_owned),
+                exclusion: None,
+                brokers,
+            })
         };
         assert_eq!(destination(None, &[]), "dc: no `out` rule matches this topic\n");
         assert_eq!(destination(Some("s/a"), &[]), "dc: goes to the central broker as s/a\n");

@@ -99,6 +99,9 @@ pub fn run(
     printed?;
     match &result {
         Ok(()) if sends => {}
+        Ok(()) if !link.exclude.is_empty() => {
+            say(&line("skipped", label(Step::Publish), "out and exclude leave no test topic; give --topic"))?
+        }
         Ok(()) => say(&line("skipped", label(Step::Publish), "no out rule has a wildcard; give --topic"))?,
         Err(failure) => say(&failed(failure, &diagnosis))?,
     }
@@ -177,6 +180,10 @@ fn topic_of(
     let Some(local) = local else { return Ok(test_topic(link)) };
     let wrong = |what: String| SettingsError::whole(format!("--topic: \"{}\" {what}", name(local)));
     topic::check_name(local, &settings.limits).map_err(|error| wrong(error.to_string()))?;
+    if let Some(filter) = link.exclusion_of(local) {
+        let what = format!("matches \"{}\" in exclude of bridge {}", name(filter), link.bridge());
+        return Err(wrong(format!("{what}; choose another topic")));
+    }
     let remote = remote_topic(link, local);
     remote.map(Some).ok_or_else(|| wrong(format!("matches no out rule of bridge {}", link.bridge())))
 }

@@ -72,6 +72,11 @@ const NO_LOOP_DETECTION: &str = "\
 mark_path = false
 ";
 
+const EXCLUDE: &str = "\
+# Local topics that are never forwarded.
+#exclude = [\"homeassistant/#\", \"+/debug/#\"]
+";
+
 const OUT_RULE: &str = "
 # What is forwarded: every topic, with the gateway's name in front.
 [[bridge.out]]
@@ -171,6 +176,7 @@ fn bridge(bridge: &Bridge, name: Option<&str>, alarms: &str) -> String {
     let mut text =
         "\n# The bridge to the central broker. What cannot be sent waits on the disk.\n".to_owned();
     text += &connection(bridge, "datacenter", name);
+    text += EXCLUDE;
     // A pack carries one mark for all its messages. It needs that as soon as an `in` rule is added, because
     // No Local does not cover what the unpacker publishes.
     if Kind::of(&bridge.url) == Kind::Mqtt && !bridge.is_metered {

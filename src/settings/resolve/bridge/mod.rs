@@ -18,7 +18,7 @@ use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::template::Template;
 use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig};
 use tidegate_model::text::units::{Count, Size, Span, SpanOrAuto};
-use tidegate_model::{BrokerConfig, Priority, Qos, pack, topic};
+use tidegate_model::{BrokerConfig, Priority, Qos, pack, text, topic};
 
 use super::{Check, fleet};
 use crate::Listener;
@@ -27,6 +27,8 @@ use crate::raw::{RawBridge, RawIn, RawOut, Section};
 
 /// The most `[[bridge]]` sections of a gateway.
 const BRIDGES_MAX: usize = 16;
+/// The most filters in a bridge's `exclude`.
+const EXCLUSIONS_MAX: usize = 256;
 
 /// What the links are checked against.
 pub struct BridgeContext<'a> {
@@ -54,6 +56,7 @@ pub fn bridges(
         bridge.packet_max = bridge.packet_max.or(Some(Size(context.limits.packet_bytes_max.into())));
         bridge.keep_alive = bridge.keep_alive.or(Some(default_keep_alive(bridge)));
         absolute_paths(bridge, &at, context.check);
+        check_exclusions(&bridge.exclude, &format!("{at}.exclude"), context)?;
         let mut own = upstreams::links(bridge, &at, context.check)?;
         for rule in own.iter_mut().flat_map(|link| &mut link.out) {
             rule.keeps_high = !rule.names_priority && forwards_unpacked(rule, context.limits);
@@ -80,6 +83,28 @@ pub fn bridges(
         links.extend(own);
     }
     Ok(links)
+}
+
+fn check_exclusions(filters: &[String], key: &str, context: &BridgeContext<'_>) -> Result<(), SettingsError> {
+    if filters.len() > EXCLUSIONS_MAX {
+        let what = format!(
+            "expected at most {EXCLUSIONS_MAX} filters, found {}; join some with + or #",
+            filters.len()
+        );
+        return context.check.fail(key, what);
+    }
+    for (index, filter) in filters.iter().enumerate() {
+        let mistake = match topic::Filter::parse(filter, context.limits) {
+            Ok(parsed) if parsed.is_shared() => "is a shared subscription".to_owned(),
+            Ok(_) => continue,
+            Err(error) => error.to_string(),
+        };
+        let shown = text::topic(filter);
+        let what =
+            format!("the filter \"{shown}\" {mistake}; write one for local topics, such as \"debug/#\"");
+        return Err(context.check.origins.error_in_array(key, index, what));
+    }
+    Ok(())
 }
 
 /// The default of `keep_alive`: "auto" for a bridge with a data budget, except over STOMP; else a fixed time.

@@ -1,6 +1,7 @@
 //! A gateway that runs from a mosquitto.conf follows each of its lines, or warns of it.
 
 mod disk;
+mod exclude;
 mod lines;
 mod remedies;
 mod user;

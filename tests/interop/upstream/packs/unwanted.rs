@@ -69,3 +69,20 @@ fn after_the_subscriber_wait_of_either_side_the_pack_is_a_dead_letter_that_queue
         assert_readings_arrive(&mut reader);
     }
 }
+
+#[test]
+fn what_the_unpacker_excludes_stays_at_the_gateway_like_a_message_without_a_rule() {
+    let Some(tools) = Tools::find() else { return };
+    let mosquitto = Upstream::start(&tools);
+    let mut reader = reader_of(mosquitto.address(), "reader", "sites/17/sensors/#");
+    let unpacker = start_unpacker(&mosquitto);
+    edit_and_reload(&unpacker, "ships/#", "sites/#");
+    edit_and_reload(&unpacker, "[[bridge.in]]", "exclude = ['sites/+/sensors/#']\n[[bridge.in]]");
+    let gateway = site(mosquitto.address(), PACK);
+    publish_readings(&gateway);
+    await_problem(&gateway, "no out rule");
+    assert_eq!(gateway.status()["links"][0]["queue_messages"], 5);
+
+    edit_and_reload(&unpacker, "exclude", "#exclude");
+    assert_readings_arrive(&mut reader);
+}

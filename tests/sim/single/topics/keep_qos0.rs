@@ -34,7 +34,7 @@ pub fn bridge_session() -> LinkSession {
     LinkSession {
         client_id: name(BRIDGE).into(),
         filters: vec![SubscribeFilter { filter: BRIDGE_FILTER.into(), options }],
-        others: Vec::new(),
+        exclusions: Vec::new(),
         live: None,
         keep_qos0: KeepQos0::new([(BRIDGE_FILTER, true)]),
         sends_ids: false,

@@ -6,8 +6,8 @@ use tidegate_model::status::{BridgeStatus, LastRefusal, Status};
 use tidegate_model::text::{counted, messages, name, span, topic, waiting};
 
 use super::Rank::{Backlog, Blocked, DataAtRisk, Listed, NoRule, NothingMatches, Unreliable};
-use super::links::{self, LATE_MILLIS, last_rejection};
-use super::{Diagnosis, Fault, allowed_wait_ms, argument, budget};
+use super::links::{self, LATE_MILLIS, exclusion_advice, last_rejection};
+use super::{Diagnosis, Fault, allowed_wait_ms, argument, budget, join};
 use crate::report::overview::Severity::{Bad, Info, Warn};
 use crate::report::overview::trend::{Change, DROPS_MILLIS, Published};
 use crate::report::overview::{Facts, Watch};
@@ -17,8 +17,8 @@ const NO_MATCH_MILLIS: u64 = 3_600_000;
 /// The most filters that a sentence names.
 const FILTERS_NAMED_MAX: usize = 4;
 const DENIED_BEYOND_SHARE: &str = "What the central ACL rejects is dropped while dead letters take a tenth of the \
-                                   disk. Allow the topic there, or leave it out of the bridge's topic lines. \
-                                   To delete the dead letters: tidegate queue purge dead-letters";
+                                   disk. To delete them: tidegate queue purge dead-letters. Allow the topic in that \
+                                   ACL.";
 const QUEUE_QOS0: &str = "Add this line to mosquitto.conf, and reload: queue_qos0_messages true";
 
 #[derive(Debug)]
@@ -112,7 +112,8 @@ fn own_remedy(cause: DropCause, bridge: &BridgeStatus, facts: &Facts) -> Option<
         return Some(format!("Check the rules in {}.", path.display()));
     }
     if cause == DropCause::Refused && facts.config_lines.is_mosquitto_conf() {
-        return Some(DENIED_BEYOND_SHARE.to_owned());
+        let last = bridge.dropped_topics.get(cause.code()).map(String::as_str);
+        return Some(join([DENIED_BEYOND_SHARE, &exclusion_advice(last)]));
     }
     if !is_unqueued(cause) {
         return None;

@@ -247,13 +247,13 @@ impl LinkFault<'_> {
             .remedy("Another client probably uses the same client ID. Give each gateway a unique client_id."),
             Self::AwaitsSubscriber { left_ms } => {
                 let left = span(left_ms.div_ceil(1000));
-                let tried = link.progress.no_subscribers_local_topic.as_ref();
+                let tried = link.progress.no_subscribers_local_topic.as_deref();
                 let example = tried.map(|tried| format!(", such as {},", topic(tried))).unwrap_or_default();
                 let mut why = format!("The topics tried since the reconnect{example} had no subscriber at the central broker. Messages stay queued for up to {left} more.");
                 why.extend(subscribe_delay(link));
                 Diagnosis::new("link_awaits_subscriber", Warn, Blocked, format!("Waiting for a subscriber at {shown}"))
                     .cause(why)
-                    .remedy("Start the consumer. To wait longer, raise subscriber_wait of the bridge and reload.")
+                    .remedy(join(["If a consumer is missing, start it.", &exclusion_advice(tried)]))
                     .count(link.queue_messages)
             }
             Self::NoUnpacker(pack) => {
@@ -280,9 +280,11 @@ impl LinkFault<'_> {
             }
             Self::Rejects { last, blocks } => {
                 let (severity, rank) = if blocks { (Warn, Blocked) } else { (Info, SomeRejected) };
+                let is_pack = link.progress.pack.as_ref().is_some_and(|pack| pack.topic == last.topic);
+                let exclusion = exclusion_advice((!is_pack).then_some(&last.topic));
                 Diagnosis::new("link_refused", severity, rank, format!("{shown} rejects messages"))
                     .cause(last_rejection(last))
-                    .remedy("Check the ACL, the quotas and the size limit of the central broker.")
+                    .remedy(join(["Check the ACL, the quotas and the size limit of the central broker.", &exclusion]))
                     .count(link.parked)
             }
             Self::Stuck { millis, by } => {
@@ -302,7 +304,7 @@ impl LinkFault<'_> {
                     format!("Messages from {shown} have been held for {}", span(held.age_ms / 1000));
                 Diagnosis::new("link_inbound_held", Warn, Blocked, headline)
                     .cause(format!("There is no room here for the one on {}, and later ones wait at the central broker.", topic(&held.topic)))
-                    .remedy("Make room in the full queue, on the disk or among the retained values. To find it: tidegate queue list")
+                    .remedy("Make room in the full queue, on the disk or among the retained values. To find a full session: tidegate session list. For the other queues: tidegate queue list")
                     .count(held.messages)
                     .since(now.saturating_sub(held.age_ms))
             }
@@ -327,13 +329,26 @@ impl LinkFault<'_> {
             Self::NoSubscribers { count, age_ms, had_subscribers } => {
                 let severity = if had_subscribers { Warn } else { Info };
                 let ago = span(age_ms / 1000);
+                let exclusion = exclusion_advice(link.progress.no_subscribers_local_topic.as_deref());
                 Diagnosis::new("link_no_subscribers", severity, NoSubscribers, format!("Nobody subscribes at {shown}"))
                     .cause(format!("The central broker acknowledges messages with \"no matching subscribers\", the last one {ago} ago. It discards them, unless they are retained or its own rules consume them."))
-                    .remedy("Start the consumer with a persistent session, and compare its filter with the bridge's remote topics.")
+                    .remedy(join(["Start the consumer with a persistent session, and compare its filter with the bridge's remote topics.", &exclusion]))
                     .count(count)
             }
         }
     }
+}
+
+/// The sentence on how to stop forwarding the `local` topic. Empty without one.
+pub(super) fn exclusion_advice(local: Option<&str>) -> String {
+    let Some(local) = local else { return String::new() };
+    let is_shown_whole = *topic(local) == *local && !local.contains('…');
+    // A percent sign would begin a placeholder. JSON's quoting is valid in TOML.
+    let filter = if is_shown_whole { local.replace('%', "%%") } else { "TOPIC".to_owned() };
+    let filter = serde_json::Value::from(filter);
+    format!(
+        "If nobody needs the topic there, add it to this list in [[bridge]], and reload: exclude = [{filter}]"
+    )
 }
 
 /// The sentence to append while the bridge delays `in` filters.
@@ -441,5 +456,20 @@ fn remedy_without_files(failed_stage: Option<LinkStage>) -> &'static str {
             "The central broker accepts the login but does not acknowledge the subscriptions. Check its log."
         }
         _ => "Messages are queued, and the bridge reconnects automatically.",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advised_exclusion_is_the_very_topic_or_a_placeholder() {
+        let long = "a".repeat(5_000);
+        for (local, list) in
+            [(r#"a "b"\%h"#, r#"["a \"b\"\\%%h"]"#), ("a\nb", r#"["TOPIC"]"#), (&long, r#"["TOPIC"]"#)]
+        {
+            assert_eq!(exclusion_advice(Some(local)).split_once("exclude = ").unwrap().1, list);
+        }
     }
 }

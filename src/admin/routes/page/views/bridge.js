@@ -40,7 +40,7 @@ export async function loadBridge({ name }) {
       bridge.links.flatMap((one) => one.remarks).map((remark) => note(sentence(remark))),
       actions(h('a', { class: 'button', href: `#queues?empty=1&find=$bridge/${bridge.name}` }, 'Show its queues'))),
     columns(
-      [rules(bridge.rules), bridge.links.map((one) => [
+      [rules(bridge), bridge.links.map((one) => [
         section('outages', titled('Outages since the start', one), outages(one)),
         section('connection', titled('Connection', one), connection(one, now))])],
       [(bridge.usage || bridge.links.length > 0) && section('usage', 'Data usage',
@@ -107,8 +107,8 @@ export function ledger({ ledger: terms }, title, topics = {}) {
       minor('Moved out', terms.moved_out), drops)));
 }
 
-/** @param {RuleView[]} all */
-function rules(all) {
+/** @param {BridgeDetails} bridge */
+function rules({ rules: all, exclude }) {
   const options = (/** @type {RuleView} */ rule) => [
     rule.priority !== 'normal' && `${rule.priority} priority`,
     rule.keep_qos0 && 'queues QoS 0',
@@ -119,7 +119,9 @@ function rules(all) {
     { title: 'Direction', style: 'text', cell: (rule) => (rule.direction === 'out' ? 'out →' : '← in') },
     { title: 'Remote topics', style: 'text wrap', cell: (rule) => topicText(rule.remote) },
     { title: 'QoS', cell: (rule) => String(rule.qos) },
-  ], all));
+  ], all),
+  exclude.length > 0 && h('p', {}, 'Never forwarded (exclude): ',
+    exclude.map((filter, at) => [at > 0 && ', ', h('b', {}, topicText(filter))])));
 }
 
 /** @param {LinkDetails} one */

@@ -1,0 +1,76 @@
+//! Topics that a bridge leaves out, on each way into its queue and in the commands.
+
+use super::{link, nowhere, waiting};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
+
+fn excluding(config: &str, filters: &str) -> String {
+    config.replacen("[[bridge.out]]", &format!("exclude = [{filters}]\n[[bridge.out]]"), 1)
+}
+
+#[test]
+fn an_excluded_message_is_not_stored_and_neither_a_full_queue_nor_a_move_concerns_it() {
+    let config = excluding(&link(nowhere(), &["#"]), "'debug/#', 'debug/#'") + "keep_qos0 = true\n";
+    let queues = "[[queue_rule]]\nclient = '$bridge/central'\nmessages_max = 1\noverflow = 'reject'\n";
+    let gateway = GatewayOptions::new().config(&(config + queues)).start();
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish(&Message::new("level", "7", 1)).unwrap();
+    let commits = || gateway.status()["store"]["commits"].as_u64().unwrap();
+    let before = commits();
+    for _ in 0..50 {
+        device.publish(&Message::new("debug/a", "x", 0)).unwrap();
+        assert_eq!(device.publish(&Message::new("debug/a", "x", 1)).unwrap(), 0x10);
+    }
+    assert_eq!(commits(), before);
+
+    assert!(gateway.run(&["queue", "purge", "central"]).status.success());
+    let file = gateway.folder().join("messages");
+    std::fs::write(&file, r#"{"topic":"debug/a","payload":"x"}"#).unwrap();
+    let said = gateway.run(&["queue", "import", "central", file.to_str().unwrap()]).output;
+    assert!(said.contains("`exclude`") && waiting(&gateway.status()) == 0, "{said}");
+}
+
+#[test]
+fn commands_come_down_on_an_excluded_topic_and_a_rule_without_retain_forwards_its_values_when_it_is_lifted() {
+    let central = Gateway::start();
+    let mut operator = Login::fresh(Version::V5, "operator").open(central.address()).unwrap();
+    operator.publish(&Message::retained("a/valve", "open", 1)).unwrap();
+    operator.subscribe("+/state", 1).unwrap();
+    let mut gateway = Gateway::start();
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    for name in ["a", "b", "c"] {
+        device.publish(&Message::retained(&format!("{name}/state"), name, 1)).unwrap();
+    }
+    let config = link(central.address(), &["#"]) + "retain = false\n[[bridge.in]]\nfilter = 'a/valve'\n";
+    for (filters, forwarded) in [("'a/#', 'b/#'", "c"), ("'a/#'", "b")] {
+        gateway.stop();
+        gateway.use_config(&excluding(&config, filters));
+        gateway.restart();
+        assert_eq!(operator.message().unwrap().text(), forwarded);
+        let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+        device.subscribe("a/valve", 1).unwrap();
+        assert_eq!(device.message().unwrap().text(), "open");
+        device.publish(&Message::new("z/state", "last", 1)).unwrap();
+        assert_eq!(operator.message().unwrap().text(), "last");
+        gateway.await_status("an empty queue", |status| (waiting(status) == 0).then_some(()));
+    }
+}
+
+#[test]
+fn where_and_the_api_name_the_filter_and_a_test_message_avoids_it() {
+    let central = Gateway::start();
+    let mut reader = Login::fresh(Version::V5, "reader").open(central.address()).unwrap();
+    reader.subscribe("#", 1).unwrap();
+    let config = excluding(&link(central.address(), &["a/#", "b/#"]), "'a/+'");
+    let gateway = GatewayOptions::new().config(&config).start();
+    let file = gateway.folder().join("tidegate.toml").display().to_string();
+    let bridge = |words: &[&str]| {
+        crate::harness::run_program(&[&["bridge"], words, &["--config", &file]].concat(), gateway.folder())
+    };
+    assert_eq!(bridge(&["where", "a/1"]).output, "central: not forwarded, because exclude has \"a/+\"\n");
+    assert!(bridge(&["where", "a/1/2"]).output.contains("goes to"));
+    assert!(gateway.get("/api/v1/bridges/central").1.contains(r#""exclude":["a/+"]"#));
+    let refused = bridge(&["test", "--topic", "a/1"]);
+    assert!(!refused.status.success() && refused.output.contains("exclude"), "{refused:?}");
+    assert!(bridge(&["test"]).status.success());
+    assert!(reader.message().unwrap().topic.starts_with("b/"));
+}
