@@ -41,6 +41,6 @@ pub use limits::{AckHold, BrokerConfig, Durability, Overflow, QueueDef, QueueLim
 pub use link::ledger::{DropCause, Outflow};
 pub use link::priority::Priority;
 pub use message::{DeliveryOptions, Message, MessageHead, Properties, Qos};
-pub use sort::SharedSort;
+pub use sort::{SharedSort, natural_order};
 pub use storage::{Capacity, Page, PageRequest, QueueId, Recovered, Seq, StoreEvent};
 pub use time::{Calendar, Mono, Now, Timeline, Wall};

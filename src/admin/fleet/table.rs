@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidegate_bridge::io::diagnose::TEST_PAYLOAD;
 use tidegate_bridge::presence::REPORT_BYTES_MAX;
-use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::{SharedSort, natural_order};
 
 use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
 
@@ -126,9 +126,8 @@ impl Table {
     /// All gateways, the worst state first, and within a state the one that entered it earliest.
     pub fn worst_first(&self) -> Vec<(&str, &Gateway)> {
         let mut all: Vec<_> = self.gateways.iter().map(|(name, gateway)| (&**name, gateway)).collect();
-        all.shared_sort_by_key(|(name, gateway)| {
-            (gateway.state(), gateway.since().unwrap_or(u64::MAX), *name)
-        });
+        let rank = |gateway: &Gateway| (gateway.state(), gateway.since().unwrap_or(u64::MAX));
+        all.shared_sort_by(|a, b| rank(a.1).cmp(&rank(b.1)).then_with(|| natural_order(a.0, b.0)));
         all
     }
 

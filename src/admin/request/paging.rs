@@ -1,9 +1,9 @@
-//! Pages of a list that is ordered by a rank and then by name.
+//! Pages of a list that is ordered by a rank and then by name, in [`natural_order`].
 //!
 //! A page begins behind a cursor, which is the last name of the page before, or at an offset. A cursor visits
 //! each entry once while entries come and go. An offset suits ranks that change all the time, such as rates.
 
-use tidegate_model::SharedSort;
+use tidegate_model::{SharedSort, natural_order};
 
 /// The rank and the name of an entry. The lowest rank comes first.
 pub type Key<'a> = (u64, &'a str);
@@ -33,7 +33,10 @@ pub struct Page<'a> {
 /// The `window` of the entries behind `cursor`. Holds at most twice `offset + limit` keys at a time, however
 /// many there are.
 pub fn page<'a>(keys: impl Iterator<Item = Key<'a>>, cursor: Option<Key<'_>>, window: Window) -> Page<'a> {
-    let order = |one: &Key<'_>, other: &Key<'_>| if window.reverse { other.cmp(one) } else { one.cmp(other) };
+    let order = |one: &Key<'_>, other: &Key<'_>| {
+        let ascending = one.0.cmp(&other.0).then_with(|| natural_order(one.1, other.1));
+        if window.reverse { ascending.reverse() } else { ascending }
+    };
     let end = window.offset.saturating_add(window.limit);
     let trim = |kept: &mut Vec<Key<'a>>| {
         kept.shared_sort_by(|one, other| order(one, other));

@@ -22,6 +22,7 @@ use tidegate_access::users::check_name;
 use tidegate_files::edit;
 use tidegate_files::password_files::PasswordFiles;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::{SharedSort, natural_order};
 use tracing::info;
 
 use crate::http::authorize::{Actor, name, refuse};
@@ -77,7 +78,9 @@ async fn list(State(routes): State<UserRoutes>, Query(page): Query<Page>) -> Res
     let limit = page.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
     let mut found = users.names();
     found.retain(|name| wanted.is_empty() || name.to_lowercase().contains(&wanted));
-    let from = page.after.map_or(0, |after| found.partition_point(|name| *name <= &*after));
+    found.shared_sort_by(|one, other| natural_order(one, other));
+    let from =
+        page.after.map_or(0, |after| found.partition_point(|name| natural_order(name, &after).is_le()));
     let shown = &found[from..found.len().min(from + limit)];
     let has_more = from + limit < found.len();
     let next = if has_more { shown.last() } else { None };

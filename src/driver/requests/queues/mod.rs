@@ -16,7 +16,7 @@ use tidegate_model::api::{Note, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::topic::QUEUE_PREFIX;
-use tidegate_model::{Calendar, Message, MessageHead, Now, Properties, Qos, SharedSort, Wall};
+use tidegate_model::{Calendar, Message, MessageHead, Now, Properties, Qos, SharedSort, Wall, natural_order};
 use tokio::task::spawn_local;
 
 use crate::links::tasks::Links;
@@ -155,7 +155,7 @@ fn queues(broker: &Broker) -> Vec<QueueLine> {
             })
         })
         .collect();
-    lines.shared_sort_by(|a, b| a.name.cmp(&b.name));
+    lines.shared_sort_by(|a, b| natural_order(&a.name, &b.name));
     lines
 }
 

@@ -10,7 +10,7 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::status::{QueueStatus, QueueTotals};
 use tidegate_model::topic::QUEUE_PREFIX;
-use tidegate_model::{SharedSort, Wall};
+use tidegate_model::{SharedSort, Wall, natural_order};
 
 pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
     let mut largest = LargestQueues::new(most);
@@ -125,7 +125,7 @@ impl LargestQueues {
     /// The largest ones, largest first; equal ones by name.
     fn into_vec(self) -> Vec<QueueStatus> {
         let mut queues = self.kept;
-        queues.shared_sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| a.name.cmp(&b.name)));
+        queues.shared_sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| natural_order(&a.name, &b.name)));
         queues
     }
 }

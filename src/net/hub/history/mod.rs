@@ -20,7 +20,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tidegate_access::Identity;
 use tidegate_broker::Broker;
-use tidegate_model::{ConnId, Mono, Now, SharedSort, Wall};
+use tidegate_model::{ConnId, Mono, Now, SharedSort, Wall, natural_order};
 
 pub use ending::Ending;
 use log::ClientLog;
@@ -97,7 +97,7 @@ impl History {
             Some((client, for_s, every_s))
         });
         let mut silent: Vec<_> = silent.collect();
-        silent.shared_sort_by_key(|(client, for_s, _)| (*for_s, *client));
+        silent.shared_sort_by(|a, b| a.1.cmp(&b.1).then_with(|| natural_order(a.0, b.0)));
         silent
     }
 
@@ -106,7 +106,7 @@ impl History {
         let lost = self.named().filter_map(|(client, record)| Some((client, record.lost_at()?, record)));
         let mut lost: Vec<_> =
             lost.filter(|(_, at, _)| VANISHED_MILLIS.contains(&now.millis_since(*at))).collect();
-        lost.shared_sort_by_key(|(client, at, _)| (*at, *client));
+        lost.shared_sort_by(|a, b| a.1.cmp(&b.1).then_with(|| natural_order(a.0, b.0)));
         let groups = lost.chunk_by(|one, next| next.1.millis_since(one.1) <= TOGETHER_MILLIS);
         let is_sudden = |group: &&[(&str, Wall, &ClientRecord)]| {
             let mut runs = group.windows(VANISHED_MIN);

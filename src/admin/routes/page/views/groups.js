@@ -20,7 +20,7 @@ const REASONS = {
 
 /** @type {Record<string, ((one: Group, other: Group) => number) | undefined>} */
 const ORDERS = {
-  topic: (one, other) => one.topic.localeCompare(other.topic),
+  topic: (one, other) => one.topic.localeCompare(other.topic, undefined, { numeric: true }),
   messages: (one, other) => other.messages - one.messages,
   last: (one, other) => other.last - one.last,
 };
