@@ -1,7 +1,7 @@
 //! The Unix socket: its file mode, and replacing a stale one.
 
 use std::fs::{self, Permissions};
-use std::io;
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,6 +13,11 @@ const ANSWER_MILLIS_MAX: u64 = 1000;
 
 /// The socket's file mode: access for its owner only.
 const MODE: u32 = 0o600;
+
+/// The kernel's list of Unix sockets. A line ends with the path to which its socket was bound, if any.
+const SOCKET_LIST: &str = "/proc/net/unix";
+/// The fields of such a line before the path.
+const FIELDS_BEFORE_PATH: usize = 7;
 
 /// Listens on `path`, for the owner of the process only. Replaces a stale socket.
 ///
@@ -53,17 +58,41 @@ async fn refuse_if_taken(path: &Path) -> io::Result<()> {
         Ok(_) => {}
     }
     let connect = UnixStream::connect(path);
-    match tokio::time::timeout(Duration::from_millis(ANSWER_MILLIS_MAX), connect).await {
-        Ok(Err(error))
-            if matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound) =>
-        {
-            Ok(())
-        }
-        Ok(Err(error)) => Err(error),
-        Ok(Ok(_)) | Err(_) => {
-            Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens on this socket"))
-        }
+    let is_taken = match tokio::time::timeout(Duration::from_millis(ANSWER_MILLIS_MAX), connect).await {
+        Ok(Err(error)) => match error.kind() {
+            io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => false,
+            // The socket of another user, such as root, denies access whether its process lives or not.
+            io::ErrorKind::PermissionDenied => is_listed(path),
+            _ => return Err(error),
+        },
+        Ok(Ok(_)) | Err(_) => true,
+    };
+    if is_taken {
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens on this socket"));
     }
+    Ok(())
+}
+
+/// Whether a process in this network namespace has bound a socket to `path`, or to its temporary path: the
+/// kernel's list does not follow a rename.
+fn is_listed(path: &Path) -> bool {
+    let real = |path: &Path| Some(path.with_file_name(".").canonicalize().ok()?.join(path.file_name()?));
+    let Some(path) = real(path) else { return false };
+    let Ok(list) = fs::File::open(SOCKET_LIST) else { return false };
+    let wanted = [temporary_path(&path), path];
+    BufReader::new(list).split(b'\n').map_while(Result::ok).any(|line| {
+        let line = String::from_utf8_lossy(&line);
+        bound_path(&line).and_then(real).is_some_and(|bound| wanted.contains(&bound))
+    })
+}
+
+/// The path in a line of [`SOCKET_LIST`]. It may have blanks.
+fn bound_path(line: &str) -> Option<&Path> {
+    let mut rest = line;
+    for _ in 0..FIELDS_BEFORE_PATH {
+        rest = rest.trim_start().split_once(' ')?.1;
+    }
+    Some(Path::new(rest))
 }
 
 /// A temporary path in the socket's folder. It is no longer than `path`, because the system limits the length
@@ -130,6 +159,18 @@ mod tests {
             fs::write(&path, "precious").unwrap();
             assert_eq!(bind(&path).await.unwrap_err().kind(), io::ErrorKind::AlreadyExists);
             assert_eq!(fs::read_to_string(&path).unwrap(), "precious");
+        });
+    }
+
+    #[test]
+    fn a_served_socket_is_told_from_a_stale_one_without_connecting() {
+        run(async {
+            let dir = tempfile::Builder::new().prefix("two words").tempdir().unwrap();
+            let path = dir.path().join("admin.sock");
+            let listener = bind(&path).await.unwrap();
+            assert!(is_listed(&path));
+            drop(listener);
+            assert!(!is_listed(&path));
         });
     }
 }
