@@ -65,14 +65,11 @@ pub(super) fn name(text: &str, out: &mut String) {
 /// Appends a name as one shell word. `unknown` replaces a name that is empty, truncated or sanitized, or
 /// that could be taken for the start or the end of a command within a text.
 pub fn word(text: &str, unknown: &str, out: &mut String) {
-    let is_safe = |c: char| c.is_ascii_alphanumeric() || "._-:/@+%=".contains(c);
     if text.is_empty() || text.contains(['…', '?']) || ["\\u{", ": ", ". "].iter().any(|it| text.contains(it))
     {
         out.push_str(unknown);
-    } else if text.chars().all(is_safe) && !text.starts_with('-') {
-        out.push_str(text);
     } else {
-        let _ = write!(out, "'{}'", text.replace('\'', r"'\''"));
+        out.push_str(&crate::text::shell::quoted(text));
     }
 }
 

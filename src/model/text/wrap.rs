@@ -1,7 +1,11 @@
 //! Line wrapping for terminals. Widths are terminal columns.
 //!
-//! A command behind a colon can be pasted: it stays on one line, or else continues with a backslash.
+//! A command behind a colon, or on an indented line of its own, can be pasted: it stays on one line, or else
+//! continues with a backslash. So can `key = value`, which stays on one line.
 
+use std::ops::Range;
+
+use super::shell;
 use super::table::width;
 
 /// The width of a standard terminal.
@@ -21,21 +25,45 @@ enum LongWords {
     Split,
 }
 
-/// A paragraph of at most [`COLUMNS`], indented by `indent` spaces. A longer word stays whole, for `grep`.
+/// Paragraphs of at most [`COLUMNS`], indented by `indent` spaces. A longer word stays whole, for `grep`.
 pub fn wrapped(text: &str, indent: usize) -> String {
     let indent = " ".repeat(indent);
-    fill(&format!("{indent}{text}"), &indent, COLUMNS, LongWords::Keep)
+    text.split('\n')
+        .map(|line| fill(&format!("{indent}{line}"), &indent, COLUMNS, LongWords::Keep, false))
+        .collect()
 }
 
 /// `text` with no line wider than `columns`. A line continues below its indent, or behind a label such as
 /// `store     `.
 pub fn fitted(text: &str, columns: usize) -> String {
-    text.lines().map(|line| hanging(line, &" ".repeat(continuation(line)), columns)).collect()
+    let mut out = String::new();
+    let mut continues_command = false;
+    for line in text.lines() {
+        if width(line) <= columns {
+            out.extend([line, "\n"]);
+        } else {
+            out += &fill(line, &" ".repeat(continuation(line)), columns, LongWords::Split, continues_command);
+        }
+        continues_command = line.ends_with(CONTINUED);
+    }
+    out
 }
 
 /// One line as lines of at most `columns`. All but the first begin with `prefix`.
 pub fn hanging(line: &str, prefix: &str, columns: usize) -> String {
-    if width(line) <= columns { format!("{line}\n") } else { fill(line, prefix, columns, LongWords::Split) }
+    if width(line) <= columns {
+        format!("{line}\n")
+    } else {
+        fill(line, prefix, columns, LongWords::Split, false)
+    }
+}
+
+/// The sentences of `line` and the command with which it ends, if it does.
+pub fn split_off_command(line: &str) -> Option<(String, String)> {
+    let words = shell::words(line);
+    let last = commands(&words, false).pop()?;
+    let is_end = last.end == words.len() && !line.ends_with(shell::CLAUSE_ENDS);
+    is_end.then(|| (words[..last.start].join(" "), words[last].join(" ")))
 }
 
 /// The column at which the wrapped rest of `line` continues: after its label, or else a little beyond its
@@ -47,62 +75,120 @@ fn continuation(line: &str) -> usize {
     behind_label.filter(|column| *column <= LABEL_COLUMNS_MAX).unwrap_or(indented)
 }
 
-fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords) -> String {
-    let words = words_of(line);
-    let mut out = String::new();
-    let mut column = 0;
-    let mut gap = 0;
-    let mut command_end = 0;
+/// With `continues_command`, the line begins within a command of the line above.
+fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords, continues_command: bool) -> String {
+    let words = shell::words(line);
+    let commands = commands(&words, continues_command);
+    let mut lines = Lines { out: String::new(), column: 0, gap: 0, prefix, columns };
+    let mut setting_end = 0;
     for (at, word) in words.iter().enumerate() {
+        if at < setting_end {
+            continue;
+        }
         if at > 0 {
-            gap += 1;
+            lines.gap += 1;
         }
-        let is_in_command = at < command_end;
-        // Columns that this word needs behind it.
-        let mut behind = 0;
-        if !is_in_command && let Some(command) = command_at(&words, at) {
-            command_end = at + command.len();
-            behind = command[1..].iter().map(|word| 1 + width(word)).sum();
-        } else if at + 1 < command_end {
-            behind = CONTINUED.len();
-        }
-        let is_split = long_words == LongWords::Split && width(prefix) + width(word) > columns;
-        for piece in word.split_inclusive(|_: char| is_split) {
-            if column > 0 && column + gap + width(piece) + behind > columns {
-                out.extend([if is_in_command && gap > 0 { CONTINUED } else { "" }, "\n", prefix]);
-                column = width(prefix);
-                gap = 0;
+        let is_split =
+            |behind: usize| long_words == LongWords::Split && width(prefix) + width(word) + behind > columns;
+        let Some(command) = commands.iter().find(|command| command.contains(&at)) else {
+            if let Some(setting) = setting_at(&words, at, columns.saturating_sub(width(prefix))) {
+                setting_end = at + setting.len();
+                let setting = setting.join(" ");
+                lines.make_room(width(&setting), "");
+                lines.push(&setting);
+                continue;
             }
-            out.extend(std::iter::repeat_n(" ", gap).chain([piece]));
-            column = column + gap + width(piece);
-            gap = 0;
+            let is_split = is_split(0);
+            for piece in word.split_inclusive(|_: char| is_split) {
+                lines.make_room(width(piece), "");
+                lines.push(piece);
+            }
+            continue;
+        };
+        let behind = if at + 1 < command.end { CONTINUED.len() } else { 0 };
+        if at == command.start {
+            lines.make_room(width(&words[command.clone()].join(" ")), "");
+        } else {
+            lines.make_room(width(word) + behind, CONTINUED);
+        }
+        if is_split(behind) {
+            lines.push_long_argument(word);
+        } else {
+            lines.push(word);
         }
     }
-    out + "\n"
+    lines.out + "\n"
 }
 
-/// The parts between spaces. What is quoted for a shell is one part: a line end would change it.
-fn words_of(line: &str) -> Vec<&str> {
-    let mut words = Vec::new();
-    let mut rest = line;
-    loop {
-        let closing = rest.strip_prefix('\'').and_then(|inside| inside.find("' ").or(inside.rfind('\'')));
-        let quoted = closing.map_or(0, |at| at + 1);
-        let end = rest[quoted..].find(' ').map_or(rest.len(), |at| quoted + at);
-        words.push(&rest[..end]);
-        let Some(next) = rest.get(end + 1..) else { return words };
-        rest = next;
+fn commands(words: &[&str], continues_command: bool) -> Vec<Range<usize>> {
+    let indent = words.iter().take_while(|word| word.is_empty()).count();
+    shell::commands(words, |at| {
+        let is_set_off = at > 0 && (at == indent || words[at - 1].ends_with(':'));
+        (is_set_off && PROGRAMS.contains(&words[at])) || (continues_command && at == indent)
+    })
+}
+
+/// The words of the `key = value` that begins at word `at`, if it is to stay on one line. One that is wider
+/// than `room` does so only if it is a list that ends the text: that is for pasting, and a terminal wraps it
+/// without a line end.
+fn setting_at<'a>(words: &'a [&'a str], at: usize, room: usize) -> Option<&'a [&'a str]> {
+    let [key, "=", value @ ..] = &words[at..] else { return None };
+    let is_list = value.first()?.starts_with("[\"");
+    let mut marks = 0;
+    let last = value.iter().position(|word| {
+        marks += shell::quotation_marks(word);
+        marks.is_multiple_of(2) && (!is_list || word.trim_end_matches(shell::CLAUSE_ENDS).ends_with(']'))
+    })?;
+    let setting = &words[at..=at + 2 + last];
+    let is_for_pasting = is_list && last + 1 == value.len();
+    (!key.is_empty() && (is_for_pasting || width(&setting.join(" ")) <= room)).then_some(setting)
+}
+
+/// Lines that are being filled.
+struct Lines<'a> {
+    out: String,
+    /// The width of the last line so far.
+    column: usize,
+    /// The spaces before the next word, which a line end replaces.
+    gap: usize,
+    prefix: &'a str,
+    columns: usize,
+}
+
+impl Lines<'_> {
+    /// Ends the line with `ending`, unless it has `needed` columns left.
+    fn make_room(&mut self, needed: usize, ending: &str) {
+        if self.column > 0 && self.column + self.gap + needed > self.columns {
+            self.out.extend([ending, "\n", self.prefix]);
+            self.column = width(self.prefix);
+            self.gap = 0;
+        }
     }
-}
 
-/// The words of the shell command that begins at word `at`, if one does. A command follows a colon outside
-/// quotation marks, and ends with its clause.
-fn command_at<'a>(words: &'a [&'a str], at: usize) -> Option<&'a [&'a str]> {
-    let (before, rest) = words.split_at(at);
-    let is_command = PROGRAMS.contains(&rest[0])
-        && before.last()?.ends_with(':')
-        && before.concat().matches('"').count().is_multiple_of(2);
-    is_command.then(|| rest.split_inclusive(|word| word.ends_with(['.', ',', ';'])).next())?
+    fn push(&mut self, text: &str) {
+        self.out.extend(std::iter::repeat_n(" ", self.gap).chain([text]));
+        self.column += self.gap + width(text);
+        self.gap = 0;
+    }
+
+    /// Spreads a word of a command over lines that a shell joins again: they have no indent, and their
+    /// backslashes stand outside quotes.
+    fn push_long_argument(&mut self, word: &str) {
+        let mut is_quoted = false;
+        let mut rest = word;
+        while let Some(first) = rest.chars().next() {
+            let is_escape = !is_quoted && rest.starts_with(r"\'");
+            let (piece, behind) = rest.split_at(if is_escape { 2 } else { first.len_utf8() });
+            if self.column + self.gap + width(piece) + CONTINUED.len() > self.columns {
+                let quote = if is_quoted { "'" } else { "" };
+                self.out.extend([quote, "\\\n", quote]);
+                self.column = quote.len();
+            }
+            self.push(piece);
+            is_quoted ^= piece == "'";
+            rest = behind;
+        }
+    }
 }
 
 #[cfg(test)]
@@ -153,6 +239,16 @@ mod tests {
             let lines = fitted(&text, columns);
             assert!(lines.lines().all(|line| width(line) <= columns), "{lines}");
             assert_eq!(visible(&lines), visible(&text));
+        }
+    }
+
+    #[test]
+    fn a_key_stays_on_one_line_with_its_value() {
+        let list = r#"exclude = ["hall 1/a\"] b", "hall 2/temperature"]"#;
+        let text = format!("Either set name = \"a b\" there, or add this and reload: {list}");
+        for columns in 16..100 {
+            let lines = fitted(&hanging(&text, "  ", columns), columns);
+            assert!(lines.contains("name = \"a b\"") && lines.contains(list), "{lines}");
         }
     }
 }
