@@ -283,8 +283,8 @@ impl Settings {
             policy,
             rules,
             listeners,
-            password_file: access.password_file.as_ref().map(|path| path.display().to_string().into()),
-            acl_file: access.acl_file.as_ref().map(|path| path.display().to_string().into()),
+            password_file: access.password_file.as_deref().map(for_remedies),
+            acl_file: access.acl_file.as_deref().map(for_remedies),
             roles: Arc::clone(&access.roles),
         })
     }
@@ -327,4 +327,9 @@ fn bytes(path: &Path) -> Result<Vec<u8>, SettingsError> {
         return Err(error(format!("is larger than {ACCESS_FILE_BYTES_MAX} bytes")));
     }
     Ok(bytes)
+}
+
+/// A path as remedies name it. They are followed in other working directories than that of the gateway.
+fn for_remedies(path: &Path) -> Arc<str> {
+    std::path::absolute(path).as_deref().unwrap_or(path).display().to_string().into()
 }

@@ -39,7 +39,8 @@ impl UnpackFault<'_> {
                     .cause(format!("{}.", failing(first)))
                     .remedy(
                         "Start the consumer, add an out rule, make room, or correct the ACL or the limit. \
-                         tidegate status lists the sites under \"unpack\". \
+                         To list the sites: tidegate status --all. \
+                         To find a full session: tidegate session list. \
                          To unpack dead letters afterwards: tidegate queue move dead-letters",
                     )
                     .count(count)
