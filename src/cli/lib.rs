@@ -6,6 +6,7 @@
 //! | `setup` | commands that write or check a configuration |
 //! | `remote`, `top`, `support` | commands that query a running gateway through its admin interface |
 //! | `lookup` | which configuration a command uses without `--config` |
+//! | `advice` | fits a gateway's remedies to the flags of whoever asks |
 //! | `import` | the conversion of a Mosquitto configuration |
 //! | `demo` | the demo, with child processes of this program |
 //! | `help`, `manual` | the help in groups; manual pages and completions for packages |
@@ -17,6 +18,7 @@
 //! only crate that uses `anyhow`.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod advice;
 mod demo;
 mod failure;
 mod help;
@@ -33,6 +35,7 @@ mod support;
 mod text;
 mod top;
 
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,6 +65,7 @@ Examples:
   tidegate init                     write a configuration and test its bridge
   tidegate run                      serve MQTT and STOMP on localhost
   tidegate run --config FILE        run with a configuration
+  tidegate -c mosquitto.conf        the same, as Mosquitto is started
   tidegate import-mosquitto FILE    convert a mosquitto.conf
   tidegate status                   see what is forwarded and what waits
   tidegate why pump-3               see why a device cannot connect
@@ -198,8 +202,10 @@ pub fn main() -> ExitCode {
     if let Some(folder) = manual::requested() {
         return finish(manual::write(&folder).map(|()| ExitCode::SUCCESS).map_err(Into::into));
     }
-    let cli = help::command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
-    let cli = cli.unwrap_or_else(|error| exit_with_usage(&error));
+    let line: Vec<OsString> = std::env::args_os().collect();
+    let cli = help::command().try_get_matches_from(&line).and_then(|matches| Cli::from_arg_matches(&matches));
+    let cli =
+        cli.unwrap_or_else(|error| implied_run(&line).unwrap_or_else(|| exit_with_usage(&error, &line)));
     let done = match cli.command {
         Command::Run(args) => run::run(&args),
         Command::Check(args) => setup::check::check(&args),
@@ -229,8 +235,15 @@ pub fn main() -> ExitCode {
     finish(done)
 }
 
+/// `tidegate -c FILE` stands for `run`, so that a move from Mosquitto changes only the program's name.
+fn implied_run(line: &[OsString]) -> Option<Cli> {
+    let (program, flags) = line.split_first()?;
+    let cli = Cli::try_parse_from([program, &"run".into()].into_iter().chain(flags)).ok()?;
+    matches!(&cli.command, Command::Run(args) if args.settings.config.is_some()).then_some(cli)
+}
+
 /// Prints the help, the version or a usage error, and ends the process.
-fn exit_with_usage(error: &clap::Error) -> ! {
+fn exit_with_usage(error: &clap::Error, line: &[OsString]) -> ! {
     let text = error.render().to_string();
     // clap wraps its help, but not its errors.
     if error.use_stderr() && text.lines().any(|line| width(line) > COLUMNS) {
@@ -238,7 +251,7 @@ fn exit_with_usage(error: &clap::Error) -> ! {
     } else {
         let _nobody_reads = error.print();
     }
-    if let Some(hint) = suggestions::hint(error) {
+    if let Some(hint) = suggestions::hint(error).or_else(|| suggestions::how_to_start(error, line)) {
         output::note(&hint);
     }
     std::process::exit(error.exit_code())
@@ -305,5 +318,25 @@ mod tests {
         let args = SettingsArgs { set: vec!["limits.nonsense=1".into()], ..SettingsArgs::default() };
         assert_eq!(exit_code(&args.load().unwrap_err().into()), ExitCode::from(EXIT_USAGE));
         assert_eq!(exit_code(&anyhow::anyhow!("disk on fire")), ExitCode::from(EXIT_FAILURE));
+    }
+
+    #[test]
+    fn only_flags_with_a_configuration_imply_run() {
+        let runs = |flags: &str| {
+            let line: Vec<OsString> = format!("tidegate {flags}").split(' ').map(Into::into).collect();
+            implied_run(&line).is_some()
+        };
+        assert_eq!(["-c m.conf", "-c m.conf -v", "-v -c m.conf"].map(runs), [true; 3]);
+        for flags in [
+            "-v",
+            "-c",
+            "-c m.conf status",
+            "-c m.conf run",
+            "-c m.conf -d",
+            "-c m.conf -h",
+            "start -c m.conf",
+        ] {
+            assert!(!runs(flags), "{flags}");
+        }
     }
 }

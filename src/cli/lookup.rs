@@ -36,6 +36,12 @@ pub(crate) fn is_installed() -> bool {
     Path::new(CONFIGURATION).try_exists().unwrap_or(true)
 }
 
+/// The flags with which the gateway behind `socket` was started; `None` if it does not tell.
+pub(crate) fn started_with(socket: &Path) -> Option<SettingsArgs> {
+    let arguments: Vec<String> = serde_json::from_str(&client::get(socket, "/arguments").ok()?).ok()?;
+    Some(Started::try_parse_from(arguments).ok()?.settings)
+}
+
 /// Whether the socket and its folder belong to this user or root, so that nobody else can have made it.
 fn is_trusted(socket: &Path) -> bool {
     let owners = [0, rustix::process::geteuid().as_raw()];
@@ -144,8 +150,7 @@ impl SettingsArgs {
         if !may_ask(&socket) {
             return None;
         }
-        let arguments: Vec<String> = serde_json::from_str(&client::get(&socket, "/arguments").ok()?).ok()?;
-        let started = Started::try_parse_from(arguments).ok()?.settings;
+        let started = started_with(&socket)?;
         Some(Self {
             config: started.config,
             data_dir: folder.data_dir.or(started.data_dir),
@@ -158,7 +163,8 @@ impl SettingsArgs {
         self.config.is_none() && self.data_dir.is_none() && File::open(CONFIGURATION).is_ok()
     }
 
-    fn installed(&self) -> Self {
+    /// These flags with the installed configuration.
+    pub(crate) fn installed(&self) -> Self {
         Self { config: Some(CONFIGURATION.into()), ..self.clone() }
     }
 }

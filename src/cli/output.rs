@@ -1,10 +1,11 @@
 //! Output for people. On a terminal every line fits the width; in a pipe lines stay whole, for `grep`.
 //!
-//! JSON, and text that must be copied unchanged, goes through [`say`] instead.
+//! Text that must be copied unchanged goes through [`say`] instead, and JSON through [`safe_json`] first.
 
 use std::io::{self, BufRead};
 use std::os::fd::AsFd;
 
+use tidegate_model::refusals::text::is_unprintable;
 use tidegate_model::text::table::width;
 use tidegate_model::text::without_errno;
 use tidegate_model::text::wrap::{COLUMNS, fitted, hanging};
@@ -67,6 +68,26 @@ pub(crate) fn show_toml(text: &str) -> anyhow::Result<()> {
         Some(screen) => say(&text.lines().map(|line| toml_line(line, screen.columns)).collect::<String>()),
         None => say(text),
     }
+}
+
+/// Escapes what JSON allows in a string and a terminal would obey: C1 controls, direction marks and line
+/// separators. The values stay the same.
+pub(crate) fn safe_json(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    for c in json.chars() {
+        // A line end can only be layout, since JSON escapes those in strings.
+        if is_unprintable(c) && !c.is_ascii_whitespace() {
+            out += &format!("\\u{:04x}", u32::from(c));
+        } else {
+            out.push(c);
+        }
+    }
+    out
+}
+
+/// Writes JSON and a line end to standard output.
+pub(crate) fn show_json(json: &str) -> anyhow::Result<()> {
+    say(&(safe_json(json.trim_end()) + "\n"))
 }
 
 /// Writes lines to standard error.

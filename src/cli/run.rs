@@ -12,7 +12,7 @@ use tidegate_settings::{Environment, Listener, Loaded, Settings, SettingsError, 
 
 use crate::import::STATE_DIRECTORY;
 use crate::import::conf_texts::ConfTexts;
-use crate::process::{disk, files, user};
+use crate::process::{disk, files, installed, user};
 use crate::{EXIT_FAILURE, SettingsArgs, lookup};
 
 /// Invalid lines of the password file that are logged one by one.
@@ -38,6 +38,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let args = &args.settings;
     let texts = ConfTexts::default();
     let mut loaded = args.load_with(&Environment::of_this_process(), &texts)?;
+    installed::refuse_store_without_bridge(args, &loaded)?;
     user::give_up_root(&mut loaded)?;
     files::leave_out_unwritable(&mut loaded);
     let mut wrong = Vec::new();
@@ -166,9 +167,6 @@ fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
         data_dir = %loaded.settings.data_dir.display(),
         "starting"
     );
-    for (part, bytes) in &parts {
-        tracing::debug!(part, bytes, "memory bound");
-    }
     tracing::info!(
         mib = memory_sum(&parts) >> 20,
         machine_mib = loaded.memory_bytes.map(|bytes| bytes >> 20),

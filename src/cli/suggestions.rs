@@ -1,7 +1,15 @@
-//! Hints that clap's errors lack: how to name a configuration file, and which commands work only locally.
+//! Hints that clap's errors lack: how to start the gateway, how to name a configuration file, and which
+//! commands work only locally.
+
+use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use tidegate_model::text::shell::quoted;
 
+use crate::lookup::CONFIGURATION;
+
+/// Flags that name the configuration, here or in Mosquitto.
+const CONFIG_FLAGS: [&str; 3] = ["-c", "--config", "--config-file"];
 /// Flags that select a remote gateway.
 const FLAGS: [&str; 2] = ["--gateway", "--via"];
 
@@ -19,6 +27,74 @@ pub fn hint(error: &clap::Error) -> Option<String> {
          These work remotely: status, top, why, log, queue list and queue peek.\n"
             .to_owned()
     })
+}
+
+/// The hint for a command `line` that follows the habits of Mosquitto or of a service manager, if it does.
+pub fn how_to_start(error: &clap::Error, line: &[OsString]) -> Option<String> {
+    if !matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
+        return None;
+    }
+    let mut words = line.iter().skip(1).map(|word| word.to_str()).collect::<Option<Vec<&str>>>()?;
+    let first = *words.first()?;
+    if !first.starts_with('-') && !["run", "start"].contains(&first) {
+        return None;
+    }
+    let file = take_value(&mut words, &CONFIG_FLAGS).filter(|file| !file.is_empty());
+    let config = file.map_or_else(String::new, |file| format!(" --config {}", quoted(file)));
+    let port = take_value(&mut words, &["-p", "--port"]);
+    let verbose = if take_flag(&mut words, &["-v", "--verbose"]) { " -v" } else { "" };
+    let is_daemon = take_flag(&mut words, &["-d", "--daemon"]);
+    let run = format!("tidegate run{config}{verbose}");
+    let hint = match (words.first().copied(), port) {
+        (None | Some("run" | "start"), Some(port)) => {
+            let port = port.parse::<u16>().map_or_else(|_| "PORT".to_owned(), |port| port.to_string());
+            format!(
+                "A port is part of a listener's URL. To serve only this one:\n  \
+                 {run} --listen mqtt://127.0.0.1:{port}"
+            )
+        }
+        (next, _) if is_daemon || next == Some("start") => format!(
+            "The gateway runs in the foreground:\n  {run}\n\
+             For the background, use a service. That of the package reads {CONFIGURATION}:\n  \
+             sudo systemctl start tidegate"
+        ),
+        _ if first == "run" => return None,
+        (None | Some("run"), _) if file.is_some() => format!("To run the gateway:\n  {run}"),
+        (None | Some("run"), _) => format!(
+            "To run the gateway, with the defaults or with a configuration:\n  {run}\n  {run} --config FILE\n\
+             For the version:\n  tidegate --version"
+        ),
+        (Some(command), _) => {
+            crate::command().find_subcommand(command)?;
+            let typed: Vec<String> = words.iter().map(|word| as_typed(word)).collect();
+            format!("Flags follow the command:\n  tidegate {}{config}", typed.join(" "))
+        }
+    };
+    Some(format!("\n{hint}\n"))
+}
+
+/// Removes the first of `flags` and its value from `words`, and returns the value, which may be empty.
+fn take_value<'a>(words: &mut Vec<&'a str>, flags: &[&str]) -> Option<&'a str> {
+    let at =
+        words.iter().position(|word| word.split('=').next().is_some_and(|flag| flags.contains(&flag)))?;
+    match words.remove(at).split_once('=') {
+        Some((_, value)) => Some(value),
+        None if at < words.len() => Some(words.remove(at)),
+        None => Some(""),
+    }
+}
+
+/// Removes `flags` from `words`, and returns whether there was one.
+fn take_flag(words: &mut Vec<&str>, flags: &[&str]) -> bool {
+    let before = words.len();
+    words.retain(|word| !flags.contains(word));
+    words.len() < before
+}
+
+/// A word for a shell, where a flag needs no quotes.
+fn as_typed(word: &str) -> String {
+    let name = word.trim_start_matches('-');
+    format!("{}{}", &word[..word.len() - name.len()], quoted(name))
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! The commands, the scripts of the packages and the manual, as an operator runs them.
 
 pub mod init;
+mod machine;
 mod manual;
+mod names;
 mod packages;
 mod screen;
 mod support;

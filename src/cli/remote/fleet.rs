@@ -237,7 +237,7 @@ fn json(table: &Table, now: u64) -> anyhow::Result<String> {
     });
     let gateways: Vec<_> = gateways.collect();
     let answer = json!({ "api": 1, "now": now.saturating_mul(1000), "gateways": gateways });
-    Ok(super::watch::safe(&serde_json::to_string(&answer).context("cannot encode the JSON output")?) + "\n")
+    Ok(output::safe_json(&serde_json::to_string(&answer).context("cannot encode the JSON output")?) + "\n")
 }
 
 /// Follows the gateways' reports and serves them as Prometheus metrics, until Ctrl-C.

@@ -12,7 +12,7 @@ use tidegate_model::text::instant;
 use super::decode;
 use super::local::LocalArgs;
 use super::via_upstream::RemoteArgs;
-use crate::output::{Screen, time_column};
+use crate::output::{Screen, safe_json, time_column};
 use crate::say;
 
 /// Polling interval of `--follow`.
@@ -56,7 +56,7 @@ fn shown(found: &Lines, json: bool, screen: Option<Screen>) -> anyhow::Result<St
     }
     for line in &found.lines {
         out += &match screen {
-            _ if json => serde_json::to_string(line)? + "\n",
+            _ if json => safe_json(&serde_json::to_string(line)?) + "\n",
             Some(screen) => log_line::render(line.at, &line.level, &line.text, screen.columns),
             None => written(line) + "\n",
         };

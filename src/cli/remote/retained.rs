@@ -18,8 +18,8 @@ use tidegate_model::topic::has_wildcard;
 
 use super::decode;
 use super::local::LocalArgs;
-use super::watch::{payload, safe};
-use crate::output::{Screen, confirm, show, time_column};
+use super::watch::payload;
+use crate::output::{Screen, confirm, safe_json, show, time_column};
 use crate::say;
 
 /// Messages per request.
@@ -139,7 +139,7 @@ fn shown(messages: &[RetainedMessage], json: bool, screen: Option<Screen>) -> an
     let mut out = String::new();
     for message in messages {
         if json {
-            out += &safe(&serde_json::to_string(message)?);
+            out += &safe_json(&serde_json::to_string(message)?);
             out.push('\n');
             continue;
         }

@@ -73,7 +73,7 @@ pub fn session(args: &SessionArgs) -> anyhow::Result<ExitCode> {
         },
     };
     match (args.json, read(&body)?) {
-        (true, _) => say(&format!("{body}\n"))?,
+        (true, _) => output::show_json(&body)?,
         (false, ClientResponse::Clients(clients)) => {
             show_with_verdict(&table(&clients, output::columns()), &total(&clients))?;
         }

@@ -14,12 +14,13 @@ use tidegate_admin::{Overview, Status};
 use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::text::table::{cut, cut_middle};
-use tidegate_model::text::wrap::{fitted, hanging};
+use tidegate_model::text::wrap::{fitted, hanging, split_off_command};
 use tidegate_model::text::{counted, instant, span, volume};
 
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
-use crate::output::{Screen, show, show_with_verdict};
+use crate::advice::Advice;
+use crate::output::{Screen, show, show_json, show_with_verdict};
 use crate::{say, text};
 
 /// The exit code when a condition of `--alert` is met.
@@ -60,24 +61,31 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         None => args.far.reach(&args.here.settings())?,
     };
     if args.json {
-        say(&reach.get("/status")?)?;
+        show_json(&reach.get("/status")?)?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.overview {
-        say(&format!("{}\n", reach.get("/api/v1/overview")?))?;
+        show_json(&reach.get("/api/v1/overview")?)?;
         return Ok(ExitCode::SUCCESS);
     }
     if !args.alert.is_empty() {
         return alert(&args.alert, &ask(&reach)?.context("the running gateway is too old for --alert")?);
     }
     let figures = || super::decode::<Status>(&reach.get("/status")?);
-    let Some(overview) = ask(&reach)? else {
+    let Some(mut overview) = ask(&reach)? else {
         show(&table::render(&figures()?))?;
         return Ok(ExitCode::SUCCESS);
     };
+    let advice = match &args.socket {
+        Some(socket) => Advice::of_socket(socket),
+        None => Advice::new(&args.here.settings(), &reach),
+    };
+    for problem in &mut overview.health.problems {
+        problem.hint = advice.remedy(&problem.text, &problem.hint);
+    }
     let verdict = format!("{}.\n", overview.health.headline);
     match (Screen::stdout(), &reach) {
-        (Some(screen), _) if !args.all => say(&summary(&overview, screen))?,
+        (Some(screen), _) if !args.all => say(&summary(&overview, &advice, screen))?,
         // The figures of many queues are more than a slow uplink should carry.
         (_, AdminClient::Remote(_)) => show_with_verdict(&tell(&overview), &verdict)?,
         _ => show_with_verdict(&(tell(&overview) + "\n" + &table::figures(&figures()?)), &verdict)?,
@@ -106,19 +114,29 @@ fn alert(alerts: &[Alert], overview: &Overview) -> anyhow::Result<ExitCode> {
 }
 
 /// The verdict, as many problems as fit, and the main figures, on one screen.
-fn summary(overview: &Overview, Screen { columns, lines }: Screen) -> String {
+fn summary(overview: &Overview, advice: &Advice, Screen { columns, lines }: Screen) -> String {
     let health = &overview.health;
-    let verdict: String = verdict(overview).iter().map(|line| hanging(line, "", columns)).collect();
+    let indented = |text: &str, indent: &str| -> String {
+        text.split('\n').map(|line| hanging(&format!("{indent}{line}"), indent, columns)).collect()
+    };
+    let footer = |hidden: u64| {
+        let more = match hidden {
+            0 => "All figures".to_owned(),
+            _ => format!("{} and all figures", counted(hidden, "more problem", "more problems")),
+        };
+        indented(&advice.commands(&format!("{more}: tidegate status --all")), "")
+    };
+    let verdict = indented(&verdict(overview).join("\n"), "");
     let figures = fitted(&main_figures(overview), columns);
-    // Without the last line, and the empty one above the figures.
-    let room = lines.saturating_sub(figures.lines().count() + 2);
-    let mut out = first_lines(&verdict, room, columns);
     let others = other_problems(health);
     let mut hidden = others.len() as u64;
+    // An empty line stands above the figures.
+    let room = lines.saturating_sub(1 + figures.lines().count() + footer(hidden).lines().count());
+    let mut out = first_lines(&verdict, room, columns);
     for (at, (problem, hint)) in others.into_iter().enumerate() {
         let heading = if at == 0 { "\nPROBLEMS\n" } else { "" };
-        let text = hanging(&format!("  {}", problem.text), "  ", columns);
-        let hint = hint.map(|hint| hanging(&format!("    {hint}"), "    ", columns));
+        let text = indented(&problem.text, "  ");
+        let hint = hint.map(|hint| indented(hint, "    "));
         let longer = format!("{out}{heading}{text}{}", hint.unwrap_or_default());
         if longer.lines().count() > room {
             break;
@@ -126,11 +144,7 @@ fn summary(overview: &Overview, Screen { columns, lines }: Screen) -> String {
         out = longer;
         hidden -= 1;
     }
-    let more = match hidden {
-        0 => "All figures".to_owned(),
-        _ => format!("{} and all figures", counted(hidden, "more problem", "more problems")),
-    };
-    format!("{out}\n{figures}{more}: tidegate status --all\n")
+    format!("{out}\n{figures}{}", footer(hidden))
 }
 
 /// The title, the headline, its text and its remedy.
@@ -256,19 +270,13 @@ fn tell(overview: &Overview) -> String {
     out + &outages(overview).map_or_else(String::new, |chart| format!("\nOUTAGES  {chart}\n"))
 }
 
-/// Wraps a remedy. A command at its end gets a line of its own, for copying. Text in quotes, such as a client
-/// ID, is never treated as a command.
-fn with_command(sentences: &str, indent: usize) -> String {
-    let is_command = |before: &str, command: &str| {
-        let is_outside_quotes = before.matches('"').count().is_multiple_of(2);
-        is_outside_quotes && !command.contains(". ")
+/// Wraps a remedy. A command at the end of a line gets a line of its own, for copying.
+fn with_command(remedy: &str, indent: usize) -> String {
+    let wrap = |line: &str| match split_off_command(line) {
+        Some((before, command)) => format!("{}{:indent$}  {command}\n", text::wrapped(&before, indent), ""),
+        None => text::wrapped(line, indent),
     };
-    match sentences.rsplit_once(": tidegate ") {
-        Some((before, command)) if is_command(before, command) => {
-            format!("{}{:indent$}  tidegate {command}\n", text::wrapped(&format!("{before}:"), indent), "")
-        }
-        _ => text::wrapped(sentences, indent),
-    }
+    remedy.split('\n').map(wrap).collect()
 }
 
 /// A chart of when bridges were offline in the last 24 hours; `None` if they never were.
@@ -302,7 +310,11 @@ mod tests {
         let budget = Some(BudgetStatus { bytes: 20_000_000, ..BudgetStatus::default() });
         let bridges =
             vec![bridge("sim", false, budget), bridge("dsl", false, None), bridge("sat", true, None)];
-        let shown = summary(&Overview { bridges, ..Overview::default() }, Screen { columns: 80, lines: 23 });
+        let shown = summary(
+            &Overview { bridges, ..Overview::default() },
+            &Advice::default(),
+            Screen { columns: 80, lines: 23 },
+        );
         let lines: Vec<&str> = shown.lines().filter_map(|line| line.strip_prefix("data      ")).collect();
         assert_eq!(
             lines,
@@ -355,7 +367,9 @@ mod tests {
         let problems = vec![problem("dc is offline.", true), problem("cloud is offline.", false)];
         let health = HealthView { headline: "dc is offline".into(), problems, ..HealthView::default() };
         let overview = Overview { health, ..Overview::default() };
-        for text in [tell(&overview), summary(&overview, Screen { columns: 80, lines: 23 })] {
+        for text in
+            [tell(&overview), summary(&overview, &Advice::default(), Screen { columns: 80, lines: 23 })]
+        {
             for part in ["dc is offline", "cloud is offline", "Check the uplink"] {
                 assert_eq!(text.matches(part).count(), 1, "{part} in\n{text}");
             }
@@ -377,7 +391,7 @@ mod tests {
                 ..HealthView::default()
             };
             let overview = Overview { health, links: vec![bridge.clone(); 9], ..Overview::default() };
-            let shown = summary(&overview, Screen { columns: 80, lines: 23 });
+            let shown = summary(&overview, &Advice::default(), Screen { columns: 80, lines: 23 });
             let lines: Vec<&str> = shown.lines().collect();
             assert!(lines.len() <= 23 && lines.iter().all(|line| line.chars().count() <= 80), "{shown}");
             assert!(lines[2] == "The disk is full." && lines[lines.len() - 1].starts_with(last), "{shown}");

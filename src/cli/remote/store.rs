@@ -25,10 +25,10 @@ use tidegate_store::{
     PasswordFile, Store, StoreError, StoreOptions, StoreTools, panic_is_caught, restore, verify_file,
 };
 
-use crate::output::{Screen, complain, show};
+use crate::output::{Screen, complain, show, show_json};
 use crate::process::user;
 use crate::setup::service;
-use crate::{EXIT_FAILURE, SettingsArgs, say};
+use crate::{EXIT_FAILURE, SettingsArgs};
 
 /// How often a running job is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -92,7 +92,7 @@ pub fn store(args: &StoreArgs) -> anyhow::Result<ExitCode> {
         other => other?,
     };
     if args.json || Screen::stdout().is_none() {
-        say(&format!("{}\n", serde_json::to_string_pretty(&result)?))?;
+        show_json(&serde_json::to_string_pretty(&result)?)?;
     } else {
         show(&describe(what, &result))?;
     }

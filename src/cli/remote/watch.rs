@@ -12,8 +12,7 @@ use tidegate_model::text::url::encode_segment;
 
 use super::decode;
 use super::local::LocalArgs;
-use crate::output::{Screen, complain, show, time_column};
-use crate::say;
+use crate::output::{Screen, complain, show, show_json, time_column};
 
 /// Bytes of a payload that are printed.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -61,22 +60,13 @@ pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
                 return Ok(ExitCode::SUCCESS);
             }
             if args.json {
-                say(&(safe(data) + "\n"))?;
+                show_json(data)?;
             } else {
                 show(&shown(&event, data, Screen::stdout())?)?;
             }
         }
     }
     anyhow::bail!("the gateway has stopped")
-}
-
-/// JSON with escapes for the control characters, direction marks and line separators that JSON itself allows.
-pub(crate) fn safe(json: &str) -> String {
-    let safe = |c: char| match tidegate_model::refusals::text::is_unprintable(c) {
-        true => format!("\\u{:04x}", c as u32),
-        false => c.to_string(),
-    };
-    json.chars().map(safe).collect()
 }
 
 /// The start of a payload on one line.
@@ -107,6 +97,7 @@ fn shown(event: &str, data: &str, screen: Option<Screen>) -> anyhow::Result<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::safe_json;
 
     #[test]
     fn a_message_is_one_line_whatever_it_holds() {
@@ -121,8 +112,8 @@ mod tests {
         let json = serde_json::to_string(&message).unwrap();
         let line = shown("message", &json, None).unwrap();
         assert_eq!(line, "09:35:02Z  pump-3  a/?b  9000 B  {  \"t\": 21.5?[2J}\n");
-        assert!(json.contains('\u{9b}') && !safe(&json).contains('\u{9b}'));
-        assert_eq!(serde_json::from_str::<WatchedMessage>(&safe(&json)).unwrap(), message);
+        assert!(json.contains('\u{9b}') && !safe_json(&json).contains('\u{9b}'));
+        assert_eq!(serde_json::from_str::<WatchedMessage>(&safe_json(&json)).unwrap(), message);
         assert_eq!(shown("skipped", "{\"skipped\":7}", None).unwrap(), "skipped: 7\n");
     }
 }

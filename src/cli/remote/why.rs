@@ -15,8 +15,8 @@ use tidegate_model::text::{duration, instant};
 use super::decode;
 use super::local::LocalArgs;
 use super::via_upstream::RemoteArgs;
-use crate::output::{Screen, show_with_verdict};
-use crate::say;
+use crate::advice::Advice;
+use crate::output::{Screen, show_json, show_with_verdict};
 use crate::text::{counted, times, wrapped};
 
 /// Filters and rules that are shown.
@@ -47,11 +47,12 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
         None => reach.get("/api/v1/refused")?,
     };
     if args.json {
-        say(&format!("{body}\n"))?;
+        show_json(&body)?;
         return Ok(ExitCode::SUCCESS);
     }
     let envelope: ClientEnvelope = decode(&body)?;
     let now = envelope.now;
+    let advice = Advice::new(&args.local.settings(), &reach);
     let (text, verdict) = match (envelope.answer, &args.name) {
         (ClientResponse::Refused(mut refused), _) => {
             if Screen::stdout().is_some() {
@@ -59,10 +60,9 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
                 refused.reverse();
             }
             let count = counted(refused.len() as u64, "entry", "entries");
-            (
-                lately(&refused, now),
-                format!("{count}, the most recent last. For one client: tidegate why NAME\n"),
-            )
+            advice.fit_rejections(&mut refused);
+            let more = advice.commands("For one client: tidegate why NAME");
+            (lately(&refused, now), format!("{count}, the most recent last. {more}\n"))
         }
         (ClientResponse::Client(mut known), Some(name)) => {
             let mut name = name.clone();
@@ -78,7 +78,8 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
                 refused.retain(|refused| refused.client != name);
                 known.refused.extend(refused);
             }
-            (about(&name, &known, now), verdict(&plain(&name, TEXT_BYTES_MAX), &known, now))
+            advice.fit_rejections(&mut known.refused);
+            (about(&name, &known, &advice, now), verdict(&plain(&name, TEXT_BYTES_MAX), &known, now))
         }
         _ => bail!("unexpected response from the gateway"),
     };
@@ -148,7 +149,7 @@ fn connection(one: &Connection, now: u64) -> String {
 }
 
 /// The other clients of the user `name`.
-fn user_clients(name: &str, known: &ClientDetails, now: u64) -> String {
+fn user_clients(name: &str, known: &ClientDetails, advice: &Advice, now: u64) -> String {
     let line = |client: &Client| {
         let state = match (client.connected, client.away_since) {
             (true, _) => "connected".to_owned(),
@@ -163,10 +164,11 @@ fn user_clients(name: &str, known: &ClientDetails, now: u64) -> String {
         0 => String::new(),
         more => format!("  and {more} more\n"),
     };
-    format!("\nThese clients log in as {name}. For one of them: tidegate why CLIENT\n{lines}{more}")
+    let details = advice.commands("For one of them: tidegate why CLIENT");
+    format!("\nThese clients log in as {name}. {details}\n{lines}{more}")
 }
 
-pub(crate) fn about(name: &str, known: &ClientDetails, now: u64) -> String {
+pub(crate) fn about(name: &str, known: &ClientDetails, advice: &Advice, now: u64) -> String {
     let name = plain(name, TEXT_BYTES_MAX);
     let is_user = !known.user_clients.is_empty();
     if !is_client(known) && !is_user && known.refused.is_empty() && known.topics.is_empty() {
@@ -179,7 +181,7 @@ pub(crate) fn about(name: &str, known: &ClientDetails, now: u64) -> String {
     }
     let mut out = verdict(&name, known, now);
     if is_user {
-        out += &user_clients(&name, known, now);
+        out += &user_clients(&name, known, advice, now);
     }
     if !known.connections.is_empty() {
         out += "\nIts last connections:\n";
@@ -303,7 +305,7 @@ mod tests {
             refused,
             ..ClientDetails::default()
         };
-        let text = about("pump-3", &known, 61_000);
+        let text = about("pump-3", &known, &Advice::default(), 61_000);
         for part in [
             "pump-3 has been offline for 1 min. Its session is kept until it is deleted.",
             "3,404 messages wait for it (2.0 KiB).",
@@ -318,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_device_that_never_came_is_told_from_one_that_was_rejected() {
-        let text = about("pump-4", &ClientDetails::default(), 0);
+        let text = about("pump-4", &ClientDetails::default(), &Advice::default(), 0);
         assert!(text.contains("pump-4 is unknown") && text.contains("firewall"), "{text}");
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
     }

@@ -10,7 +10,7 @@ use tidegate_access::explain::{AclQuery, Explanation, explain, unusable_rules};
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_settings::Settings;
 
-use crate::{EXIT_FAILURE, SettingsArgs, say};
+use crate::{EXIT_FAILURE, SettingsArgs};
 
 /// The arguments of `tidegate acl`.
 #[derive(Clone, Debug, Args)]
@@ -68,7 +68,7 @@ pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
             "text": explanation.text,
             "notes": notes,
         });
-        say(&format!("{}\n", serde_json::to_string_pretty(&answer)?))?;
+        crate::output::show_json(&serde_json::to_string_pretty(&answer)?)?;
     } else {
         let notes: String = notes.iter().map(|note| format!("  note: {note}\n")).collect();
         crate::output::show(&(explanation.text + &notes))?;

@@ -4,7 +4,7 @@ use tidegate_admin::report::table::bytes;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::status::HealthState;
 use tidegate_model::text::table::{cut, cut_middle};
-use tidegate_model::text::wrap::fitted;
+use tidegate_model::text::wrap::{fitted, hanging};
 use tidegate_model::text::{counted, span, time_of_day};
 
 use super::screen::{List, Snapshot, SnapshotQuery};
@@ -63,7 +63,7 @@ enum Mode {
     /// An action waits for confirmation.
     Confirming(TopAction, String),
     /// A text is shown.
-    Reading(Vec<String>),
+    Reading(String),
 }
 
 #[derive(Debug, Default)]
@@ -119,7 +119,7 @@ impl App {
     /// Shows a text in place of the list.
     pub fn read(&mut self, text: &str) {
         self.note.clear();
-        self.mode = Mode::Reading(fitted(text, ONCE_COLUMNS).lines().map(str::to_owned).collect());
+        self.mode = Mode::Reading(text.to_owned());
     }
 
     /// Handles a key press.
@@ -248,7 +248,7 @@ impl App {
     pub fn once(&self, rows_max: usize) -> String {
         let mut lines = self.figures();
         lines.push(String::new());
-        lines.extend(self.list(ONCE_COLUMNS, rows_max).into_iter().map(|line| line.text));
+        lines.extend(self.list(ONCE_COLUMNS, rows_max, usize::MAX).into_iter().map(|line| line.text));
         lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
     }
 
@@ -256,8 +256,12 @@ impl App {
     pub fn screen(&self, columns: usize, lines: usize) -> Vec<Line> {
         let plain = |text: String| Line { text: cut(&text, columns), style: Style::Plain };
         if let Mode::Reading(text) = &self.mode {
-            let mut shown: Vec<Line> =
-                text.iter().take(lines.saturating_sub(2)).cloned().map(plain).collect();
+            let mut shown: Vec<Line> = fitted(text, columns)
+                .lines()
+                .take(lines.saturating_sub(2))
+                .map(str::to_owned)
+                .map(plain)
+                .collect();
             shown.extend([Line::default(), plain("Press any key to go back.".to_owned())]);
             shown.truncate(lines);
             return shown;
@@ -265,7 +269,7 @@ impl App {
         let rows_max = lines.saturating_sub(OTHER_LINES).max(1);
         let mut screen: Vec<Line> = self.figures().into_iter().map(plain).collect();
         screen.extend([Line::default(), plain(self.tabs())]);
-        screen.extend(self.list(columns, rows_max));
+        screen.extend(self.list(columns, rows_max, rows_max));
         let bottom = Line { text: cut(&self.bottom(), columns), style: Style::Plain };
         screen.truncate(lines.saturating_sub(2));
         screen.resize(lines.saturating_sub(1), Line::default());
@@ -293,8 +297,9 @@ impl App {
         tabs.collect()
     }
 
-    /// The headings and up to `rows_max` rows, scrolled so that the selected row is visible.
-    fn list(&self, width: usize, rows_max: usize) -> Vec<Line> {
+    /// The headings and up to `rows_max` rows, scrolled so that the selected row and its remark end within
+    /// `lines_max`.
+    fn list(&self, width: usize, rows_max: usize, lines_max: usize) -> Vec<Line> {
         let columns = self.view.columns();
         let fitting = fit(columns, width);
         let head = line(columns, &fitting, |at| columns[at].name);
@@ -305,10 +310,17 @@ impl App {
             lines.push(Line { text: cut(text, width), style: Style::Plain });
         }
         let chosen = self.place(&rows);
-        let first = (chosen + 1).saturating_sub(rows_max);
+        let remark = |row: &Row| match &row.remark {
+            Some(text) => hanging(&format!("  {text}"), "  ", width),
+            None => String::new(),
+        };
+        let height = |rows: &[Row]| rows.iter().map(|row| 1 + remark(row).lines().count()).sum::<usize>();
+        let first = (0..chosen).find(|first| height(&rows[*first..=chosen]) <= lines_max).unwrap_or(chosen);
         for (at, row) in rows.iter().enumerate().skip(first).take(rows_max) {
             let text = line(columns, &fitting, |at| &row.cells[at].text);
             lines.push(Line { text, style: if at == chosen { Style::Reverse } else { Style::Plain } });
+            lines
+                .extend(remark(row).lines().map(|text| Line { text: cut(text, width), style: Style::Plain }));
         }
         lines
     }

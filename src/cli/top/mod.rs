@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
+use crate::advice::Advice;
 use crate::output::{Screen, show};
 use crate::remote::local::LocalArgs;
 use crate::remote::via_upstream::{AdminClient, RemoteArgs};
@@ -67,7 +68,8 @@ pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
     let admin = args.remote.reach(&args.local.settings())?;
     let every =
         if matches!(admin, AdminClient::Local(_)) { REFRESH_INTERVAL } else { REMOTE_REFRESH_INTERVAL };
-    let mut source = Source::new(admin);
+    let advice = Advice::new(&args.local.settings(), &admin);
+    let mut source = Source::new(admin, advice);
     let mut app = App::new(args.view);
     // Fails before the terminal is changed if no gateway runs.
     app.take(source.snapshot(&app.query(ONCE_ROWS))?);

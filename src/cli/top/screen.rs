@@ -18,6 +18,7 @@ use tidegate_model::text::url::encode_segment;
 
 use super::app::{Subject, TopAction};
 use super::views::View;
+use crate::advice::Advice;
 use crate::remote::decode;
 use crate::remote::via_upstream::AdminClient;
 use crate::remote::why;
@@ -145,13 +146,14 @@ impl QueueCounters {
 #[derive(Debug)]
 pub struct Source {
     admin: AdminClient,
+    advice: Advice,
     history: RateWindow,
     counted: QueueCounters,
 }
 
 impl Source {
-    pub fn new(admin: AdminClient) -> Self {
-        Self { admin, history: RateWindow::default(), counted: QueueCounters::default() }
+    pub fn new(admin: AdminClient, advice: Advice) -> Self {
+        Self { admin, advice, history: RateWindow::default(), counted: QueueCounters::default() }
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
@@ -187,10 +189,12 @@ impl Source {
             }
             View::Topics => List::Topics(self.get::<Topics>("/api/v1/topics")?.topics),
             View::Refused => {
-                let ClientResponse::Refused(refused) = self.get::<ClientEnvelope>("/api/v1/refused")?.answer
+                let ClientResponse::Refused(mut refused) =
+                    self.get::<ClientEnvelope>("/api/v1/refused")?.answer
                 else {
                     anyhow::bail!("unexpected response from the gateway")
                 };
+                self.advice.fit_rejections(&mut refused);
                 List::Refused(refused)
             }
         };
@@ -209,10 +213,11 @@ impl Source {
 
     fn client(&self, name: &str) -> anyhow::Result<String> {
         let envelope: ClientEnvelope = self.get(&format!("/api/v1/clients/{}", encode_segment(name)))?;
-        let ClientResponse::Client(known) = envelope.answer else {
+        let ClientResponse::Client(mut known) = envelope.answer else {
             anyhow::bail!("unexpected response from the gateway")
         };
-        Ok(why::about(name, &known, envelope.now))
+        self.advice.fit_rejections(&mut known.refused);
+        Ok(why::about(name, &known, &self.advice, envelope.now))
     }
 
     fn messages(&self, name: &str) -> anyhow::Result<String> {

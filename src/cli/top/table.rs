@@ -2,10 +2,10 @@
 
 use std::cmp::Ordering;
 
-use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::table::Column::{Left, Right};
 use tidegate_model::text::table::{cut, cut_middle};
+use tidegate_model::{SharedSort, natural_order};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -68,7 +68,7 @@ impl Cell {
     fn compare(&self, other: &Self) -> Ordering {
         match (self.weight, other.weight) {
             (Some(a), Some(b)) => b.total_cmp(&a),
-            _ => self.text.cmp(&other.text),
+            _ => natural_order(&self.text, &other.text),
         }
     }
 }
@@ -88,6 +88,8 @@ pub struct Row {
     pub subject: String,
     /// One for each column.
     pub cells: Vec<Cell>,
+    /// A text that must not be cut, and so gets the lines below the cells. It is free of control characters.
+    pub remark: Option<Box<str>>,
 }
 
 /// Sorts the rows by `column`, and ties by the first column.

@@ -224,3 +224,21 @@ fn rates_are_the_difference_of_two_looks() {
     let found = counted.rates(&status(3000, 10));
     assert_eq!((found[0].name.as_str(), found[0].in_per_s), ("orders", Some(3.0)));
 }
+
+#[test]
+fn the_cause_of_an_outage_is_whole_at_any_width_and_for_any_selected_bridge() {
+    let cause =
+        |number| format!("{}reason {number}", "the certificate is not valid for this name: ".repeat(8));
+    let link =
+        |number| LinkView { name: format!("dc-{number}"), error: Some(cause(number)), ..LinkView::default() };
+    let overview = Overview { links: (1..=12).map(link).collect(), ..Overview::default() };
+    let mut app = App::new(View::Links);
+    app.take(Snapshot { overview, ..Snapshot::default() });
+    for number in 1..=12 {
+        for shown in [app.once(20), text(&app.screen(40, 24)), text(&app.screen(80, 24))] {
+            let joined = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(joined.contains(&cause(number)), "{number}: {shown}");
+        }
+        app.press(Key::Down);
+    }
+}

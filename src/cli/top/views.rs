@@ -8,7 +8,7 @@ use tidegate_admin::request::clients::Client;
 use tidegate_admin::request::messages::Topic;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::span;
+use tidegate_model::text::{cause, span};
 
 use super::app::{Subject, TopAction};
 use super::screen::{List, Snapshot};
@@ -62,12 +62,11 @@ const REFUSED: [Column; 5] = [
     Column::number("TIMES", 7, 4),
     Column::number("LAST", 11, 2),
 ];
-const LINKS: [Column; 5] = [
+const LINKS: [Column; 4] = [
     Column::text("BRIDGE", 16, 0),
     Column::text("STATE", 9, 1),
     Column::number("FOR", 11, 2),
     Column::number("WAITING", 11, 3),
-    Column::text("CAUSE", 24, 4),
 ];
 
 impl View {
@@ -168,6 +167,7 @@ fn device(client: &Client, now: u64) -> Row {
             Cell::count(client.waiting),
             ago(last),
         ],
+        remark: None,
     }
 }
 
@@ -182,13 +182,14 @@ fn queue(queue: &QueueView) -> Row {
             Cell::rate(queue.out_per_s),
             Cell::count(queue.consumers),
         ],
+        remark: None,
     }
 }
 
 fn topic(topic: &Topic) -> Row {
     let cells =
         vec![Cell::text(&topic.topic), Cell::rate(Some(topic.per_s)), Cell::rate(Some(topic.bytes_per_s))];
-    Row { subject: topic.topic.clone(), cells }
+    Row { subject: topic.topic.clone(), cells, remark: None }
 }
 
 /// The best name for a rejected client: its client ID, else its user name, else its address.
@@ -213,6 +214,7 @@ fn refused(refused: &Refused, now: u64) -> Row {
             Cell::count(refused.count),
             ago(Some(now.saturating_sub(refused.last))),
         ],
+        remark: None,
     }
 }
 
@@ -224,8 +226,8 @@ fn link(link: &LinkView, now: u64) -> Row {
             Cell::text(state_of(link)),
             age(Some(now.saturating_sub(link.since))),
             Cell::count(link.waiting),
-            Cell::text(link.error.as_deref().unwrap_or("")),
         ],
+        remark: link.error.as_deref().map(cause),
     }
 }
 
@@ -264,7 +266,7 @@ fn about_link(link: &LinkView, now: u64) -> String {
     };
     if let Some(error) = &link.error {
         let stage = link.stage.as_deref().map_or_else(String::new, |stage| format!(" at {}", step(stage)));
-        out += &wrapped(&format!("It fails{stage}: {}.", plain(error, 300)), 0);
+        out += &wrapped(&format!("It fails{stage}: {}.", cause(error)), 0);
     }
     if let Some(next) = link.next_try_ms {
         out += &wrapped(

@@ -12,8 +12,13 @@ use tidegate_admin::client;
 use tidegate_admin::http::login::Opened;
 
 use super::local::LocalArgs;
+use super::via_upstream::AdminClient;
+use crate::advice::{Advice, Configuration, path_word};
 use crate::remote::decode;
 use crate::{EXIT_FAILURE, say, text};
+
+/// The address that is advised for the web UI.
+const USUAL_ADDRESS: &str = "127.0.0.1:9883";
 
 /// The gateway whose web UI is opened.
 #[derive(Clone, Debug, Args)]
@@ -28,15 +33,47 @@ pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
     let answer = client::post(&socket, "/api/v1/open")?;
     let opened: Opened = decode(&answer)?;
     let Some(url) = &opened.url else {
-        say("The web UI is disabled, or its port is in use.\n\
-             Add this to the configuration and restart the gateway:\n\n  \
-             [admin]\n  http = \"127.0.0.1:9883\"\n")?;
+        let advice = Advice::new(&args.local.settings(), &AdminClient::Local(socket));
+        say(&how_to_enable(advice.configuration()))?;
         return Ok(ExitCode::from(EXIT_FAILURE));
     };
     let place = UiAddress::of(url).context("the gateway's response is not compatible with this version")?;
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     say(&told(&opened, &place, &lan::addresses(), &host))?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn how_to_enable(configuration: &Configuration) -> String {
+    let section = format!("[admin]\n  http = \"{USUAL_ADDRESS}\"");
+    let (step, lines) = match configuration {
+        Configuration::Defaults => {
+            ("Restart the gateway with this flag:".to_owned(), format!("--set admin.http={USUAL_ADDRESS}"))
+        }
+        Configuration::Toml(file) => {
+            let file = path_word(file, "the configuration");
+            (
+                format!(
+                    "Add this to {file}, or set the key if it has that section, and restart the gateway:"
+                ),
+                section,
+            )
+        }
+        Configuration::Mosquitto { conf_d } => {
+            let file = path_word(&conf_d.join("admin.toml"), "conf.d/admin.toml");
+            let place = "Its keys go into conf.d/*.toml, not into the mosquitto.conf.";
+            (
+                format!(
+                    "{place} Write these lines to {file} (create the folder if needed), \
+                     and restart the gateway:"
+                ),
+                section,
+            )
+        }
+    };
+    format!(
+        "The web UI is disabled, or its port is in use (then choose another).\n{}\n  {lines}\n",
+        text::wrapped(&step, 0)
+    )
 }
 
 /// Where the web UI is served.

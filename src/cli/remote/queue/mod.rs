@@ -335,7 +335,7 @@ impl CommonArgs {
     /// `verb` says what was done to the messages that the response counts.
     fn print_as(&self, verb: &str, answer: &QueueResponse) -> anyhow::Result<ExitCode> {
         if self.json {
-            say(&(super::watch::safe(&serde_json::to_string(answer)?) + "\n"))?;
+            output::show_json(&serde_json::to_string(answer)?)?;
         } else {
             show::print(answer, verb)?;
         }

@@ -10,7 +10,7 @@ use tidegate_admin::routes::transfer;
 use tidegate_model::text::url::encode_segment;
 
 use super::{CommonArgs, STUCK_AFTER, after};
-use crate::output::complain;
+use crate::output::{complain, safe_json};
 use crate::{EXIT_FAILURE, EXIT_USAGE, say};
 
 /// The pause before a search request that made no progress is repeated.
@@ -141,7 +141,7 @@ impl CommonArgs {
                 lines.push_str(&transfer::line(message));
                 lines.push('\n');
             }
-            say(&lines)?;
+            say(&safe_json(&lines))?;
             missing = missing.take().or(part.missing);
             Ok(true)
         })?;

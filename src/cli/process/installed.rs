@@ -1,0 +1,73 @@
+//! Keeps a `run` without a configuration off the store of the installed gateway.
+//!
+//! Root's default folder is that of the service. Without the service's bridges, the gateway would acknowledge
+//! messages that are never forwarded, and report the backlog as that of a removed bridge.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use tidegate_model::text::shell::quoted;
+use tidegate_settings::{Environment, Loaded, Settings, SettingsError};
+
+use crate::SettingsArgs;
+use crate::advice::path_word;
+use crate::import::STATE_DIRECTORY;
+use crate::lookup::CONFIGURATION;
+use crate::setup::service::{self, Account, Unit};
+
+/// Passes whoever has chosen a configuration, a data folder or a bridge.
+///
+/// # Errors
+/// If the installed configuration loads, has a bridge, and uses the store of `loaded`.
+pub(crate) fn refuse_store_without_bridge(args: &SettingsArgs, loaded: &Loaded) -> Result<(), SettingsError> {
+    if args.config.is_some() || loaded.is_set("store.data_dir") || !loaded.settings.bridges.is_empty() {
+        return Ok(());
+    }
+    let unit = Unit::installed(&service::root());
+    let Some(installed) = settings_of_service(unit.as_ref()) else { return Ok(()) };
+    if installed.bridges.is_empty() || real_store(&installed) != real_store(&loaded.settings) {
+        return Ok(());
+    }
+    let sudo = sudo(&installed, unit.as_ref());
+    // Outside the service, its user has another default folder.
+    let folder = path_word(&installed.data_dir, "DIR");
+    Err(SettingsError::whole(format!(
+        "not started: {folder} holds the store of the installed gateway, and without its configuration no \
+         bridge would forward the messages.\n\
+         To log each packet of the service, set log.level (level = \"trace\" under [log]) in \
+         {CONFIGURATION}, and run:\n  \
+         sudo tidegate reload\n\
+         Or stop the service, and run it in this terminal:\n  \
+         {sudo} tidegate run --config {CONFIGURATION} --data-dir {folder} -v\n\
+         For a separate gateway, name another folder with --data-dir."
+    )))
+}
+
+/// The installed configuration with the store that the service has, whoever asks.
+fn settings_of_service(unit: Option<&Unit>) -> Option<Settings> {
+    let mut environment = Environment { root: true, ..Environment::of_this_process() };
+    environment.variables.retain(|name, _| name != STATE_DIRECTORY && !name.starts_with("TIDEGATE__STORE__"));
+    if let Some(folder) = unit.and_then(Unit::state_folder) {
+        environment.variables.insert(STATE_DIRECTORY.to_owned(), folder);
+    }
+    Some(SettingsArgs::default().installed().load_in(&environment).ok()?.settings)
+}
+
+/// The store's path without the links that lead to its folder. The store need not exist yet.
+fn real_store(settings: &Settings) -> PathBuf {
+    match (settings.data_dir.canonicalize(), settings.store_path.file_name()) {
+        (Ok(folder), Some(name)) => folder.join(name),
+        _ => settings.store_path.clone(),
+    }
+}
+
+/// The `sudo` that changes to the service's user, if the store is that user's.
+fn sudo(settings: &Settings, unit: Option<&Unit>) -> String {
+    let found = settings.store_path.metadata().or_else(|_| settings.data_dir.metadata());
+    match (Account::of_service(unit, &service::root()), found) {
+        (Some(account), Ok(found)) if found.uid() == account.uid.as_raw() => {
+            format!("sudo -u {}", quoted(&account.name))
+        }
+        _ => "sudo".to_owned(),
+    }
+}
