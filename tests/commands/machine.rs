@@ -82,6 +82,8 @@ impl Machine {
         command.args(["--mount", "sh", "-ec", enter]).arg(program());
         command.args(["sudo", "-u", &user.to_string(), "sh", "-c", line]);
         command.env_clear().env("HOME", self.path("home")).env("SHELL", "/bin/sh");
+        // An emulator finds its libraries by these.
+        command.envs(std::env::vars().filter(|(name, _)| name.starts_with("QEMU_")));
         command.env("PATH", format!("{}:/usr/bin:/bin", self.path("bin").display()));
         command.current_dir(self.folder.path()).stdin(Stdio::null());
         command
