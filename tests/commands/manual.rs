@@ -69,7 +69,7 @@ fn completed(text: &str) -> String {
     const NEEDED: [(&str, &str); 4] = [
         ("name", "\"datacenter\""),
         ("url", "\"mqtts://broker.example.com\""),
-        ("client_id", "\"gateway-17\""),
+        ("client_id", "\"site-7\""),
         ("out", "[{ filter = \"sensors/#\" }]"),
     ];
     let keys = match text.strip_prefix("[[bridge]]\n") {

@@ -61,21 +61,21 @@ http = "127.0.0.1:9883"
 [[bridge]]
 name = "datacenter"
 url = "mqtt://127.0.0.1:1"
-client_id = "gateway-17"
+client_id = "site-7"
 budget = { bytes = "20MB" }
 out = [{ filter = "sensors/#" }]
 
 [[bridge]]
 name = "OTHER"
 url = "mqtt://127.0.0.1:1"
-client_id = "gateway-17-other"
+client_id = "site-7-other"
 out = [{ filter = "sensors/#" }]
 
 # OLD: a bridge that is taken out again.
 [[bridge]]
 name = "OLD"
 url = "mqtt://127.0.0.1:1"
-client_id = "gateway-17-old"
+client_id = "site-7-old"
 out = [{ filter = "sensors/#" }]
 "#;
 const RULES: &str = "allow all #\nallow all $queue/#\nallow all $SYS/#\n";

@@ -59,7 +59,7 @@ const SERVICES: [Service; 6] = [
     Service {
         name: "Azure Event Grid",
         level: None,
-        username: Some("gateway-17"),
+        username: Some("site-7"),
         password: None,
         wants_certificate: true,
         // Maximum QoS 1, no RETAIN, packets of up to 512 KiB, 10 topic aliases, a keep alive of 1160 s.
@@ -72,11 +72,11 @@ const SERVICES: [Service; 6] = [
     Service {
         name: "Azure IoT Hub",
         level: Some(4),
-        username: Some("HUB.azure-devices.net/gateway-17/?api-version=2021-04-12"),
-        password: Some("SharedAccessSignature sr=HUB.azure-devices.net%2Fdevices%2Fgateway-17&sig="),
+        username: Some("HUB.azure-devices.net/site-7/?api-version=2021-04-12"),
+        password: Some("SharedAccessSignature sr=HUB.azure-devices.net%2Fdevices%2Fsite-7&sig="),
         wants_certificate: false,
         told: &[],
-        topics: "devices/gateway-17/messages/events/",
+        topics: "devices/site-7/messages/events/",
         slashes_max: usize::MAX,
         payload_max: 256 << 10,
         takes_retain: true,
@@ -84,7 +84,7 @@ const SERVICES: [Service; 6] = [
     Service {
         name: "HiveMQ Cloud",
         level: None,
-        username: Some("gateway-17"),
+        username: Some("site-7"),
         password: Some("secret"),
         wants_certificate: false,
         // Receive Maximum 10.
@@ -97,7 +97,7 @@ const SERVICES: [Service; 6] = [
     Service {
         name: "EMQX Cloud",
         level: None,
-        username: Some("gateway-17"),
+        username: Some("site-7"),
         password: Some("secret"),
         wants_certificate: false,
         // Packets of up to 1 MiB.
@@ -216,7 +216,7 @@ impl Service {
         let username = (flags & 0x80 != 0).then(|| body.text());
         let password = (flags & 0x40 != 0).then(|| body.text());
         let faults = [
-            (client != "gateway-17", format!("client identifier {client}")),
+            (client != "site-7", format!("client identifier {client}")),
             (username.as_deref() != self.username, format!("user {username:?}")),
             (!self.accepts(password.as_deref()), format!("password {password:?}")),
             (self.wants_certificate && !has_certificate, "no certificate".to_owned()),
