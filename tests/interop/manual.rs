@@ -14,7 +14,7 @@ use crate::harness::{Page, moved, pages, program, words};
 use crate::interop::tools;
 
 /// Commands that are not run here, by their first word, and why.
-const ELSEWHERE: [(&str, &str); 20] = [
+const ELSEWHERE: [(&str, &str); 21] = [
     ("cross/", "builds or emulates; cross/README.md says how it is tested"),
     ("tests/run", "runs this test"),
     ("cargo", "builds"),
@@ -34,12 +34,14 @@ const ELSEWHERE: [(&str, &str); 20] = [
     ("ansible-playbook", "goes to other machines"),
     ("aws", "goes to a cloud"),
     ("az", "goes to a cloud"),
+    ("certbot", "goes to a certificate authority"),
     ("rabbitmqctl", "needs a central broker; the tests of bridges have one"),
 ];
 
 /// Where the folder has what the commands name.
-const PLACES: [(&str, &str); 4] = [
+const PLACES: [(&str, &str); 5] = [
     ("/etc/mosquitto", "etc"),
+    ("/etc/letsencrypt", "etc"),
     ("/etc/fstab", "etc/fstab"),
     ("/var/lib/tidegate", "data"),
     ("/mnt/", "mnt/"),
@@ -88,7 +90,8 @@ fn commands(text: &str) -> Vec<String> {
     for line in text.lines() {
         open.push_str(line);
         open.push('\n');
-        let is_writing = open.contains("<<'END'") && line != "END";
+        let is_writing =
+            ["END", "EOF"].iter().any(|end| open.contains(&format!("<<'{end}'")) && line != *end);
         if !is_writing && !line.ends_with(['\\', '|']) {
             commands.push(std::mem::take(&mut open));
         }

@@ -104,7 +104,8 @@ fn init_gives_only_stomp_listeners_the_line_feed_that_php_needs() {
 fn each_recipe_works_with_its_acl_lines_and_needs_them() {
     let page = pages().into_iter().find(|page| page.name == "docs/devices.md").unwrap();
     let recipes = recipes(&page);
-    assert_eq!(page.text.matches("\n## ").count(), 1 + recipes.len(), "a recipe has no test");
+    // The first section is about QoS 0, and the last one about libraries.
+    assert_eq!(page.text.matches("\n## ").count(), 2 + recipes.len(), "a recipe has no test");
     let folder = tempfile::tempdir().unwrap();
     let users = recipes.each_ref().map(|recipe| recipe.user).join(",");
     let done =
