@@ -31,7 +31,7 @@ pub use gateway::{Gateway, GatewayOptions, Stopped, program, run_program};
 pub use ledger::{Ledger, Taken};
 pub use login::{Login, Will};
 pub use packet::{Connack, Message, Packet};
-pub use pages::{Block, Page, central_mosquitto_lines, moved, pages, words, written};
+pub use pages::{Block, Page, central_mosquitto_lines, manual_block, moved, pages, words, written};
 pub use pki::Ca;
 pub use ports::free_port;
 pub use proxy::{Proxy, Witness};

@@ -58,6 +58,13 @@ impl Page {
     }
 }
 
+/// The text of the first block of a page that contains `part`.
+pub fn manual_block(name: &str, part: &str) -> String {
+    let page = pages().into_iter().find(|page| page.name == name).expect("the page");
+    let block = page.blocks().find(|block| block.text.contains(part));
+    block.unwrap_or_else(|| panic!("{name}: no block has {part}")).text.to_owned()
+}
+
 /// The lines that the manual gives a central Mosquitto, each with its line end.
 pub fn central_mosquitto_lines() -> String {
     let page = pages().into_iter().find(|page| page.name == "docs/central-brokers.md").expect("the page");

@@ -4,6 +4,8 @@
 //! Each has a network and processes of its own, and the files of two machines. There `broker.example.com` is
 //! 127.0.0.1. `walk.sh` runs the steps, and stands in for `sudo`, `apt` and `systemctl`.
 
+mod how_to;
+
 use std::ffi::OsStr;
 use std::fs;
 use std::path::Path;
@@ -238,6 +240,15 @@ fn walk(steps: Vec<Step>, passwords: &[&str], python: &OsStr) -> Option<Walked> 
     Some(Walked { folder, steps })
 }
 
+/// Sets up both machines of the tutorial, and goes on with the steps of `text`.
+fn walk_on_the_tutorials_site(text: &str) {
+    let tutorial = page(TUTORIAL);
+    let mut all = steps(tutorial.section("1. Set up the central broker"));
+    all.extend(steps(tutorial.section("2. Set up the gateway")));
+    all.extend(steps(text));
+    walk(all, &["wrong", "SITE_SECRET"], no_python());
+}
+
 /// For the pages that have no Python program.
 fn no_python() -> &'static OsStr {
     OsStr::new("false")
@@ -266,11 +277,7 @@ fn the_tutorial_leads_a_reading_to_its_consumer_through_an_outage_and_a_kill() {
 fn the_gateway_of_the_tutorial_raises_a_fleet_alert_while_it_is_unseen_and_when_it_dies() {
     let fleet = page("docs/fleet.md");
     let acl = fleet.blocks().find(|block| block.text.contains("pattern write")).unwrap();
-    let tutorial = page(TUTORIAL);
-    let mut all = steps(tutorial.section("1. Set up the central broker"));
-    all.extend(steps(tutorial.section("2. Set up the gateway")));
-    all.extend(steps(&TO_AN_ALERT.replace("ACL_LINES", acl.text)));
-    walk(all, &["wrong", "SITE_SECRET"], no_python());
+    walk_on_the_tutorials_site(&TO_AN_ALERT.replace("ACL_LINES", acl.text));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! RabbitMQ. It speaks MQTT 3.1.1 and hangs up at a forbidden topic, and at a forbidden filter.
 
+mod rights;
+
 use std::process::Command;
 use std::time::Duration;
 
