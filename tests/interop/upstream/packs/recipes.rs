@@ -27,6 +27,7 @@ pub(super) fn adapted(example: &str, broker: SocketAddr) -> String {
         .replace("\nusername", "\n#username")
         .replace("\npassword_file", "\n#password_file")
         .replace("\"site-7/", "\"sites/17/")
+        .replace("\"site-7\"", "\"gateway-17\"")
         .replace("\"+/pack\"", "\"sites/+/pack\"")
 }
 
@@ -50,7 +51,7 @@ fn forward(gateway: &Gateway, mosquitto: &Upstream) -> Vec<Message> {
     reader.subscribe_all(None, &filters.map(|filter| Filter::new(filter, 1).retain_as_published())).unwrap();
     let sent: Vec<_> = (0..500).map(|n| publication(n, &mut random)).collect();
     publish(gateway, sent.clone());
-    assert_arrive(&mut reader, &sent, &["site-7", "unpacker"])
+    assert_arrive(&mut reader, &sent, &["gateway-17", "unpacker"])
 }
 
 #[test]
