@@ -5,6 +5,7 @@ mod acl;
 mod authentication;
 mod backlogs;
 mod backpressure;
+mod bridge_login;
 mod bridges;
 mod disk;
 mod expiry;

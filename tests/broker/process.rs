@@ -12,10 +12,10 @@ use crate::harness::{
 };
 
 #[test]
-fn a_stop_says_goodbye_to_clients_and_ends_with_success() {
+fn a_stop_says_goodbye_to_bridges_and_ends_with_success() {
     for_both_versions(|version| {
         let mut gateway = Gateway::start();
-        let mut client = Login::fresh(version, "client").open(gateway.address()).unwrap();
+        let mut client = Login::fresh(version, "bridge").like_a_bridge().open(gateway.address()).unwrap();
         gateway.signal_stop();
         let reason = client.closed_because().unwrap();
         assert_eq!(reason, version.is_v5().then_some(ReasonCode::ServerShuttingDown.byte()));

@@ -308,7 +308,7 @@ fn a_longer_keep_alive_than_allowed_is_replaced_and_the_client_told() {
         let login = Login::fresh(Version::V5, "client").keep_alive(asked);
         let mut client = login.open(gateway.address()).unwrap();
         assert_eq!(client.connack.keep_alive, Some(1), "asked for {asked}");
-        assert_eq!(client.closed_because().unwrap(), Some(ReasonCode::KeepAliveTimeout.byte()));
+        assert_eq!(client.closed_because().unwrap(), None);
     }
     let client = Login::fresh(Version::V5, "client").keep_alive(1).open(gateway.address()).unwrap();
     assert_eq!(client.connack.keep_alive, None);

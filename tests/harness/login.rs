@@ -116,6 +116,11 @@ impl Login {
         Self { aliases: Some(count), ..self }
     }
 
+    /// With the properties by which a gateway recognizes the bridge of another.
+    pub fn like_a_bridge(self) -> Self {
+        self.receive_max(100).packet_max(1 << 20)
+    }
+
     /// A user name and a password, or a token.
     pub fn user(self, user: &str, password: impl AsRef<[u8]>) -> Self {
         Self { user: Some(user.into()), password: Some(password.as_ref().to_vec()), ..self }

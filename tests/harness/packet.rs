@@ -21,6 +21,7 @@ pub struct Connack {
     pub response_information: Option<String>,
     pub auth_method: Option<String>,
     pub auth_data: Option<Vec<u8>>,
+    pub user: Vec<(String, String)>,
 }
 
 /// A PUBLISH in either direction.
@@ -112,9 +113,13 @@ impl Message {
             content_type: properties.content_type().map(Into::into),
             response_topic: properties.response_topic().map(Into::into),
             correlation: properties.correlation_data().map(Into::into),
-            user: properties.user_properties().map(|(name, value)| (name.into(), value.into())).collect(),
+            user: user_properties(properties),
         }
     }
+}
+
+fn user_properties(properties: &Properties<'_>) -> Vec<(String, String)> {
+    properties.user_properties().map(|(name, value)| (name.into(), value.into())).collect()
 }
 
 /// A packet from the broker.
@@ -175,6 +180,7 @@ impl From<Decoded<'_>> for Packet {
                 response_information: connack.properties.response_information().map(Into::into),
                 auth_method: connack.properties.authentication_method().map(Into::into),
                 auth_data: connack.properties.authentication_data().map(Into::into),
+                user: user_properties(&connack.properties),
             }),
             Decoded::Publish(publish) => Self::Publish(Message::received(publish)),
             Decoded::Puback(packet) => Self::puback(ack(packet)),

@@ -84,7 +84,7 @@ impl Hub {
         Some(slot.id)
     }
 
-    /// Tells every client that the process stops, and ends all connections.
+    /// Ends all connections, because the process stops.
     pub fn shutdown(&mut self, now: Now) {
         self.broker.shutdown(now);
         self.finish_turn(now);

@@ -14,6 +14,7 @@ use tidegate_mqtt::packet::{
 };
 use tidegate_mqtt::{PacketId, Properties as Wire, ReasonCode};
 
+use super::bridge_login::is_bridge_login;
 use super::{Adapter, qos_in, tag};
 use crate::adapter::{Credentials, Step};
 use crate::traffic::Traffic;
@@ -101,6 +102,7 @@ impl Adapter {
             (false, false) => SessionExpiry::Never,
         };
         self.requested_expiry = expiry;
+        self.has_bridge_login = is_bridge_login(connect);
         // A keep-alive of 0 means none, which is longer than any limit.
         let exceeds_max = connect.keep_alive == 0 || connect.keep_alive > self.keep_alive_max;
         self.server_keep_alive = (self.keep_alive_max > 0 && exceeds_max).then_some(self.keep_alive_max);

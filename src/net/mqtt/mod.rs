@@ -5,6 +5,7 @@
 //! identifier is a [`ReplyTag`] on the way in and a [`DeliveryId`](tidegate_model::DeliveryId) on the
 //! way out.
 
+mod bridge_login;
 mod inbound;
 mod malformed_topic;
 mod outbound;
@@ -49,6 +50,8 @@ pub(crate) struct Adapter {
     server_keep_alive: Option<u16>,
     /// The client's mistake that ended the connection.
     misbehavior: Option<Box<Misbehavior>>,
+    /// Whether the client has logged in as the bridge of a gateway does: see [`bridge_login`].
+    has_bridge_login: bool,
     aliases: Charge,
     pub(crate) tcp_ack: TcpAck,
 }
@@ -80,6 +83,7 @@ impl Adapter {
             keep_alive_max,
             server_keep_alive: None,
             misbehavior: None,
+            has_bridge_login: false,
             aliases: pool.charge(),
             tcp_ack: TcpAck::default(),
         }
@@ -210,7 +214,16 @@ impl Adapter {
 
     /// Ends the protocol after a keep-alive or login timeout, and appends any last packet to `answers`.
     pub(crate) fn expire(&mut self, answers: &mut Vec<u8>) {
-        self.connection.reject(answers, &Violation::Timeout);
+        if self.closes_silently() {
+            self.connection.close();
+        } else {
+            self.connection.reject(answers, &Violation::Timeout);
+        }
+    }
+
+    /// Whether a stop or a timeout ends the connection without a last packet.
+    fn closes_silently(&self) -> bool {
+        self.is_open() && !self.has_bridge_login
     }
 
     /// Sends a message of an extended authentication; `is_last` ends a re-authentication. `false` if it is

@@ -3,7 +3,8 @@
 use tidegate_model::api::Connected;
 use tidegate_model::link::{UNPACK_PROPERTY, VIA_PROPERTY};
 use tidegate_model::{
-    ClientCommand, ClientEvent, Delivery, Now, Properties, PublishOutcome, Qos, ReplyTag, SessionExpiry, Wall,
+    ClientCommand, ClientEvent, CloseReason, Delivery, Now, Properties, PublishOutcome, Qos, ReplyTag,
+    SessionExpiry, Wall,
 };
 use tidegate_mqtt::connection::{Acceptance, SendError};
 use tidegate_mqtt::property::PropertyIter;
@@ -62,6 +63,10 @@ impl Adapter {
                 self.connection.refuse(out, reason, reason_texts::text(text));
                 Ok(())
             }
+            ClientEvent::Close(CloseReason::ShuttingDown) if self.closes_silently() => {
+                self.connection.close();
+                Ok(())
+            }
             ClientEvent::Close(reason) => {
                 let (reason, text) = reason_texts::close(reason);
                 self.connection.disconnect(out, reason, reason_texts::text(text));
@@ -84,9 +89,8 @@ impl Adapter {
     fn connected(&mut self, connected: &Connected, now: Now, out: &mut Vec<u8>) -> Result<(), SendError> {
         let unreleased = connected.unreleased.iter().filter_map(|tag| PacketId::new(tag.0));
         self.connection.seed_inbound(unreleased);
-        let gateway = connected.gateway.as_deref().map(|name| (VIA_PROPERTY, name));
-        let unpacks = connected.unpack_filters.iter().map(|filter| (UNPACK_PROPERTY, &**filter));
-        let user_properties: Vec<_> = gateway.into_iter().chain(unpacks).collect();
+        let user_properties =
+            if self.has_bridge_login { properties_for_bridge(connected) } else { Vec::new() };
         let acceptance = Acceptance {
             session_present: connected.session_present,
             session_expiry: (connected.expiry != self.requested_expiry)
@@ -172,6 +176,13 @@ impl Adapter {
             }
         }
     }
+}
+
+/// The user properties of a bridge's CONNACK: this gateway's name, and the filters whose packs it unpacks.
+fn properties_for_bridge(connected: &Connected) -> Vec<(&str, &str)> {
+    let gateway = connected.gateway.as_deref().map(|name| (VIA_PROPERTY, name));
+    let unpacks = connected.unpack_filters.iter().map(|filter| (UNPACK_PROPERTY, &**filter));
+    gateway.into_iter().chain(unpacks).collect()
 }
 
 fn header<P>(delivery: &Delivery, properties: P) -> PublishHeader<'_, P> {

@@ -78,11 +78,11 @@ fn acknowledged_messages_of_every_transport_survive_a_kill() {
 }
 
 #[test]
-fn a_stop_says_goodbye_over_every_transport() {
+fn a_stop_says_goodbye_to_bridges_over_every_transport() {
     let mut world = World::new();
     let tunnels = world.tunnels();
     let open = |(_, tunnel): &(&str, crate::harness::Tunnel)| {
-        Login::fresh(Version::V5, "").open(tunnel.address()).unwrap()
+        Login::fresh(Version::V5, "").like_a_bridge().open(tunnel.address()).unwrap()
     };
     let clients: Vec<_> = tunnels.iter().map(open).collect();
     assert!(world.gateway.stop().success());

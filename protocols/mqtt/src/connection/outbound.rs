@@ -160,6 +160,11 @@ impl Connection {
         self.phase = Phase::Closed;
     }
 
+    /// Ends the conversation without a last packet.
+    pub fn close(&mut self) {
+        self.phase = Phase::Closed;
+    }
+
     /// Writes a PUBLISH up to its payload, which the caller sends behind it with exactly `payload_len` bytes.
     /// A topic alias takes the topic's place where the client allows it and it fits; `header.properties` must
     /// not hold one.
