@@ -62,6 +62,7 @@ use tidegate_model::{
 };
 
 use clients::admission::ClientIds;
+use clients::disconnect::Departure;
 use dispatch::Dispatcher;
 use dispatch::backpressure::MayWait;
 use durable_subscriptions::DurableSubscriptions;
@@ -224,7 +225,7 @@ impl Broker {
             C::Unsubscribe { tag, filters } => self.unsubscribe(key, tag, &filters, now),
             C::Select { selector } => dispatcher.select(key, selector.as_deref()),
             C::Disconnect { with_will, expiry } => self.disconnect(key, with_will, expiry, now),
-            C::Lost | C::Connect(_) => self.drop_connection(key, now),
+            C::Lost | C::Connect(_) => self.drop_connection(key, Departure::Abrupt, now),
 
             C::Settle { delivery, accepted: true } => {
                 self.acknowledge(key, now, |d| d.settle(key, delivery, Outflow::Acknowledged, now))
@@ -235,6 +236,7 @@ impl Broker {
             C::Reject { delivery, requeue } => {
                 self.acknowledge(key, now, |d| d.reject(key, delivery, requeue, now))
             }
+            C::Unsent { delivery } => dispatcher.requeue_unsent(key, delivery, now),
             C::Received { delivery } => self.acknowledge(key, now, |d| d.received(key, delivery, now)),
             C::Completed { delivery } => self.acknowledge(key, now, |d| d.completed(key, delivery, now)),
 
@@ -420,7 +422,7 @@ impl Broker {
     fn close(&mut self, key: SessionKey, reason: CloseReason, now: Now) -> bool {
         let Some(conn) = self.dispatcher.sessions[key].conn() else { return false };
         self.dispatcher.effects.push(Effect::Client(conn, ClientEvent::Close(reason)));
-        self.drop_connection(key, now);
+        self.drop_connection(key, Departure::Abrupt, now);
         true
     }
 }

@@ -14,6 +14,7 @@ mod framing;
 mod headers;
 mod heart_beats;
 mod hostile;
+mod leaving;
 mod memory;
 mod prepared;
 mod sending;

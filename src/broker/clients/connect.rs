@@ -7,6 +7,7 @@ use tidegate_model::api::{Connected, Note, SessionKind};
 use tidegate_model::refusals::Cause;
 use tidegate_model::{ClientEvent, CloseReason, ConnId, ConnectRequest, Now, SessionExpiry, SessionKey};
 
+use super::disconnect::Departure;
 use super::{admission, verbose};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::Handled;
@@ -140,7 +141,7 @@ impl Broker {
         self.dispatcher.stats.takeovers += 1;
         self.dispatcher.effects.push(Effect::Client(conn, ClientEvent::Close(CloseReason::TakenOver)));
         let due = self.wills.delay_secs(client_id).is_some_and(|delay| delay == 0 || clean_start);
-        self.detach(key, now);
+        self.detach(key, Departure::Abrupt, now);
         if due {
             self.wills.publish(&mut self.dispatcher, client_id, now);
         }

@@ -9,8 +9,17 @@ use super::admission::granted_expiry;
 use super::verbose;
 use crate::dispatch::Dispatcher;
 use crate::journal::Moment;
+use crate::session::ServedQueues;
 use crate::session::rows::qos2_key;
 use crate::{Broker, Phase};
+
+/// How a client has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Departure {
+    /// With a DISCONNECT that reports no error.
+    Orderly,
+    Abrupt,
+}
 
 impl Broker {
     /// Handles a client's DISCONNECT.
@@ -30,13 +39,14 @@ impl Broker {
             let granted = granted_expiry(asked, &self.dispatcher.limits);
             self.dispatcher.sessions[key].revise_expiry(granted);
         }
-        self.drop_connection(key, now);
+        let departure = if with_will { Departure::Abrupt } else { Departure::Orderly };
+        self.drop_connection(key, departure, now);
     }
 
     /// Ends the session's connection. Its will, if any, is published now or after its delay.
-    pub(crate) fn drop_connection(&mut self, key: SessionKey, now: Now) {
+    pub(crate) fn drop_connection(&mut self, key: SessionKey, departure: Departure, now: Now) {
         let client_id = self.dispatcher.sessions[key].client_id().clone();
-        self.detach(key, now);
+        self.detach(key, departure, now);
         if self.phase == Phase::Running {
             self.wills.connection_lost(&mut self.dispatcher, &client_id, now);
         }
@@ -45,12 +55,12 @@ impl Broker {
 
     /// Takes the connection off the session. Unsettled deliveries wait again: in the session's own queue
     /// under their identifiers, in a shared subscription's queue for other members. A transient session ends.
-    pub(super) fn detach(&mut self, key: SessionKey, now: Now) {
+    pub(super) fn detach(&mut self, key: SessionKey, departure: Departure, now: Now) {
         self.dispatcher.sessions.disconnect(key, now.wall);
         self.links.forget_rejected(key);
         self.dispatcher.queues[self.dispatcher.sessions[key].queue()].drop_unreported();
         self.transactions.abort_all(&mut self.dispatcher, key);
-        let touched = return_deliveries(&mut self.dispatcher, key, now);
+        let touched = return_deliveries(&mut self.dispatcher, key, departure, now);
         let session = &mut self.dispatcher.sessions[key];
         if session.expiry() == SessionExpiry::WithConnection {
             self.end_session(key, now);
@@ -115,8 +125,19 @@ impl Broker {
 
 /// Returns the deliveries in flight to their queues. The result lists the groups that may now have messages
 /// to deliver.
-fn return_deliveries(dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> SmallVec<[GroupKey; 1]> {
+fn return_deliveries(
+    dispatcher: &mut Dispatcher,
+    key: SessionKey,
+    departure: Departure,
+    now: Now,
+) -> SmallVec<[GroupKey; 1]> {
     let mut touched = dispatcher.sessions[key].groups().clone();
+    // A worker that does some jobs and exits is sent one more after its last acknowledgement. One that has
+    // acknowledged nothing may be giving up at its first job, which must become a dead letter in the end.
+    let excused = match departure {
+        Departure::Orderly => dispatcher.sessions[key].take_served(),
+        Departure::Abrupt => ServedQueues::default(),
+    };
     dispatcher.end_consumers(key);
     let session = &mut dispatcher.sessions[key];
     let own = session.queue();
@@ -132,7 +153,7 @@ fn return_deliveries(dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> 
             of_groups.push(slot);
         }
     }
-    touched.extend(dispatcher.give_back_all(of_groups, now));
+    touched.extend(dispatcher.give_back_all(of_groups, &excused, now));
     let queue = &mut dispatcher.queues[own];
     if queue.is_lasting() {
         queue.rewind(first, &mut dispatcher.budget);

@@ -6,7 +6,7 @@
 mod acks;
 pub(crate) mod admission;
 pub(crate) mod connect;
-mod disconnect;
+pub(crate) mod disconnect;
 mod logins;
 mod publish;
 mod replay;

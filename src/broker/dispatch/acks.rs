@@ -191,7 +191,9 @@ impl Dispatcher {
             queue.lag.on_settle(slot.published, now.wall);
         }
         let is_write_cancelled = self.settle_in_queue(&slot, outflow);
-        self.groups.free_consumer(key, &slot, &self.queues);
+        if slot.held.is_some() {
+            self.finish_at_consumer(key, &slot, outflow == Outflow::Acknowledged);
+        }
         if is_write_cancelled {
             self.release_waiters(now);
         }

@@ -12,6 +12,7 @@ use crate::queue::expiry::Pass;
 use crate::queue::group::named::Attempt;
 use crate::queue::window::Entry;
 use crate::queue::{Load, Owner, Queue};
+use crate::session::ServedQueues;
 use crate::session::inflight::Slot;
 
 impl Dispatcher {
@@ -49,14 +50,21 @@ impl Dispatcher {
     }
 
     /// Returns the deliveries of consumers that leave to their queues. A consumer works in order, so only its
-    /// oldest has failed. Returns the groups whose deliveries the caller must resume.
-    pub(crate) fn give_back_all(&mut self, oldest_first: Vec<Slot>, now: Now) -> Vec<GroupKey> {
+    /// oldest has failed, and none in the `excused` queues. Returns the groups whose deliveries the caller must
+    /// resume.
+    pub(crate) fn give_back_all(
+        &mut self,
+        oldest_first: Vec<Slot>,
+        excused: &ServedQueues,
+        now: Now,
+    ) -> Vec<GroupKey> {
         let mut consumers = HashSet::new();
         let mut groups = Vec::new();
         for slot in oldest_first {
             let consumer = slot.held.as_ref().and_then(|held| held.consumer);
             let is_oldest = consumers.insert((slot.queue.key, consumer));
-            let attempt = if is_oldest { Attempt::Failed } else { Attempt::Untried };
+            let has_failed = is_oldest && !excused.contains(slot.queue);
+            let attempt = if has_failed { Attempt::Failed } else { Attempt::Untried };
             groups.extend(self.give_back(slot, attempt, now));
         }
         groups

@@ -5,8 +5,8 @@
 //! survives restarts. A *transient* one lives and dies with its connection and nothing of it is stored.
 //!
 //! The fields are private. Their transitions are in `connection` (connect, open, disconnect, expire),
-//! `subscriptions`, `outgoing` and `deliveries` (send, acknowledge, resend), `access`, `bridge` and
-//! `restore`.
+//! `subscriptions`, `consumers`, `outgoing` and `deliveries` (send, acknowledge, resend), `access`, `bridge`
+//! and `restore`.
 //!
 //! Invariants: `resend` names exactly the deliveries that wait to be resent; no delivery is in flight without
 //! a connection, except those that wait for PUBCOMP.
@@ -18,6 +18,7 @@
 pub(crate) mod access;
 mod bridge;
 mod connection;
+mod consumers;
 mod copies;
 mod deliveries;
 mod inbound;
@@ -37,7 +38,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tidegate_model::api::{ConsumerId, SessionKind};
+use tidegate_model::api::SessionKind;
 use tidegate_model::memory::Charge;
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::Space;
@@ -46,6 +47,8 @@ use tidegate_model::{ConnId, DeliveryId, GroupKey, Mono, Qos, QueueId, QueueKey,
 use crate::journal::{HoldCredit, Journal, Moment};
 use crate::pools::Pools;
 use access::{SessionAccess, identity_bytes};
+use consumers::Consumers;
+pub(crate) use consumers::ServedQueues;
 use inbound::Inbound;
 use inflight::InFlight;
 pub(crate) use outgoing::Outgoing;
@@ -106,9 +109,8 @@ pub struct Session {
     /// When the rows of a durable STOMP subscription's selector and owner are durable.
     selected_at: Moment,
     groups: SmallVec<[GroupKey; 1]>,
-    /// The named queue of each consumer. Allocated for the first consumer.
-    #[allow(clippy::box_collection, reason = "one word for the many sessions that have none")]
-    consumers: Option<Box<BTreeMap<ConsumerId, GroupKey>>>,
+    /// Allocated when the connection first consumes a named queue.
+    consumers: Option<Box<Consumers>>,
     /// Whether `groups` had their turn before `queue` when the window was last filled.
     groups_first: bool,
     retained_jobs: VecDeque<RetainedJob>,

@@ -1,10 +1,9 @@
-//! The sources of a session's messages: subscriptions, groups, consumers and retained values.
+//! The sources of a session's messages: subscriptions, groups and retained values.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tidegate_model::api::ConsumerId;
 use tidegate_model::selector::Selector;
 use tidegate_model::{GroupKey, Qos, SubscribeOptions, topic};
 
@@ -129,34 +128,6 @@ impl Session {
 
     pub(crate) fn detach_memory_group(&mut self) -> Option<GroupKey> {
         self.memory_group.take()
-    }
-
-    pub(crate) fn consumer_count(&self) -> usize {
-        self.consumers.as_ref().map_or(0, |consumers| consumers.len())
-    }
-
-    /// The named queue from which the consumer `id` reads.
-    pub(crate) fn group_of_consumer(&self, id: ConsumerId) -> Option<GroupKey> {
-        self.consumers.as_ref()?.get(&id).copied()
-    }
-
-    /// The named queue of each consumer.
-    pub(crate) fn consumed_groups(&self) -> impl Iterator<Item = GroupKey> {
-        self.consumers.iter().flat_map(|consumers| consumers.values().copied())
-    }
-
-    pub(crate) fn start_consumer(&mut self, id: ConsumerId, group: GroupKey) {
-        self.consumers.get_or_insert_default().insert(id, group);
-    }
-
-    /// Removes a consumer, and returns its named queue.
-    pub(crate) fn end_consumer(&mut self, id: ConsumerId) -> Option<GroupKey> {
-        self.consumers.as_mut()?.remove(&id)
-    }
-
-    /// Removes all consumers, and returns them with their named queues.
-    pub(crate) fn end_consumers(&mut self) -> Option<BTreeMap<ConsumerId, GroupKey>> {
-        self.consumers.take().map(|consumers| *consumers)
     }
 
     /// The subscriptions that still wait for retained messages, in the order in which they are served.

@@ -434,7 +434,7 @@ fn store_parts(
             }
             Action::Settle { delivery, how, .. } => {
                 let Some(slot) = dispatcher.sessions[key].withdraw_delivery(delivery) else { continue };
-                dispatcher.groups.free_consumer(key, &slot, &dispatcher.queues);
+                dispatcher.finish_at_consumer(key, &slot, how == Settlement::Accept);
                 let queue = &mut dispatcher.queues[slot.queue.key];
                 queue.keep_out_of_turn(slot.seq);
                 if let Some(id) = queue.id()

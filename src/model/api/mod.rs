@@ -238,6 +238,12 @@ pub enum ClientCommand {
         /// redeliveries, it becomes a dead letter.
         requeue: bool,
     },
+    /// Requeues a delivery of a named queue whose consumer ended before it could be sent. That is no failure
+    /// of the message.
+    Unsent {
+        /// The delivery to requeue.
+        delivery: DeliveryId,
+    },
     /// Starts a consumer. Answered with `Consuming`, before its first delivery.
     Consume(Box<ConsumeRequest>),
     /// Ends a consumer. Answered with `Cancelled`, after its last delivery.

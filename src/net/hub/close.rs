@@ -4,6 +4,7 @@
 use tidegate_model::refusals::Cause;
 use tidegate_model::{ClientCommand, ClientEvent, CloseReason, ConnId, Now};
 
+use super::peer::Peer;
 use super::{ConnectionLimit, Ending, Hub, choose_displaced, verbose};
 use crate::detect::wrong_port;
 use crate::origin::PeerAddress;
@@ -114,7 +115,7 @@ impl Hub {
         }
     }
 
-    /// Stops reading the connection, and tells the broker that it is lost.
+    /// Stops reading the connection, and tells the broker that it has ended.
     pub(super) fn end_as_lost(&mut self, key: usize, now: Now) {
         let id = self.slots[key].id;
         self.note_end(key, Ending::Closed, now);
@@ -123,7 +124,7 @@ impl Hub {
         self.logins.forget(id);
         self.await_last_bytes(key, now);
         if std::mem::take(&mut self.slots[key].attached) {
-            self.broker.handle(id, ClientCommand::Lost, now);
+            self.broker.handle(id, last_command(&mut self.slots[key].peer), now);
         }
     }
 
@@ -131,9 +132,7 @@ impl Hub {
     #[cold]
     pub(super) fn note_end(&mut self, key: usize, ending: Ending, now: Now) {
         let slot = &mut self.slots[key];
-        // A STOMP DISCONNECT is no command: the connection stays until its receipt is sent.
-        let is_clean = slot.peer.stomp().is_some_and(|adapter| adapter.has_disconnected());
-        let ending = if is_clean { Ending::Clean } else { ending };
+        let ending = if has_disconnected(&mut slot.peer) { Ending::Clean } else { ending };
         verbose::ended(slot, ending);
         self.history.note_end(slot.id, ending, slot.rates.get().published_s(), now);
     }
@@ -178,9 +177,24 @@ impl Hub {
         self.was_read(id);
         self.outboxes.remove(&mut self.slots[key]);
         self.traffic.closed += 1;
-        if self.slots.remove(id).is_some_and(|slot| slot.attached) {
-            self.broker.handle(id, ClientCommand::Lost, now);
+        if let Some(mut slot) = self.slots.remove(id).filter(|slot| slot.attached) {
+            self.broker.handle(id, last_command(&mut slot.peer), now);
             self.finish_turn(now);
         }
     }
+}
+
+/// The command that tells the broker of a connection's end.
+fn last_command(peer: &mut Peer) -> ClientCommand {
+    if has_disconnected(peer) {
+        ClientCommand::Disconnect { with_will: false, expiry: None }
+    } else {
+        ClientCommand::Lost
+    }
+}
+
+/// Whether a STOMP client has sent DISCONNECT. The broker learns of that only at the end, because the
+/// connection stays until its receipt is sent.
+fn has_disconnected(peer: &mut Peer) -> bool {
+    peer.stomp().is_some_and(|adapter| adapter.has_disconnected())
 }

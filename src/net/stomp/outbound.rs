@@ -150,11 +150,11 @@ impl Adapter {
         let Some(id) = delivery.id else { return };
         let command = if sent > 0 {
             return self.tables.settling.sent(handle, waiting, to.outbox.len());
-        } else if delivery.consumer.is_some() {
-            // The consumer's subscription has ended, so the message is requeued. A message that cannot be
-            // encoded becomes a dead letter.
-            ClientCommand::Reject { delivery: id, requeue: !failed }
+        } else if delivery.consumer.is_some() && !failed {
+            // The consumer's subscription has ended.
+            ClientCommand::Unsent { delivery: id }
         } else {
+            // A named queue's message that cannot be encoded becomes a dead letter.
             ClientCommand::Settle { delivery: id, accepted: !failed }
         };
         self.tables.commands.push_back((branch, command));

@@ -13,6 +13,7 @@ use crate::journal::Moment;
 use crate::queue::group::named::Attempt;
 use crate::queue::group::table::group_bytes;
 use crate::queue::group::{Consumer, Member};
+use crate::session::ServedQueues;
 use crate::session::inflight::{Awaits, Slot};
 
 impl Dispatcher {
@@ -108,7 +109,7 @@ impl Dispatcher {
                 for slot in &slots {
                     self.sessions[key].withdraw_delivery(slot.id);
                 }
-                self.give_back_all(slots, now);
+                self.give_back_all(slots, &ServedQueues::default(), now);
             }
             self.leave_group(key, group, Some(id), now);
             self.delete_unused_queues();
@@ -133,6 +134,16 @@ impl Dispatcher {
         self.subscription_bytes.release(consumer.map_or(0, |consumer| consumer.memory()));
     }
 
+    /// Frees the room of an ended delivery in its consumer's window. An acknowledgement also marks its named
+    /// queue as served by this connection.
+    #[inline(never)]
+    pub(crate) fn finish_at_consumer(&mut self, key: SessionKey, slot: &Slot, is_acknowledged: bool) {
+        self.groups.free_consumer(key, slot, &self.queues);
+        if is_acknowledged && self.groups.named_queue_of(slot, &self.queues).is_some() {
+            self.sessions[key].note_served(slot.queue);
+        }
+    }
+
     /// Handles a client's rejection of a delivery. A message of a named queue or shared subscription returns
     /// to its queue with `requeue`, or if the dead-letter queue is full. Otherwise the message is removed,
     /// and becomes a dead letter if so configured.
@@ -148,12 +159,24 @@ impl Dispatcher {
         if !returns {
             return self.settle(key, id, Outflow::settled(false), now);
         }
-        let Some(slot) = self.sessions[key].withdraw_delivery(id) else { return AckOutcome::Other };
+        self.requeue(key, id, Attempt::Failed, now);
+        AckOutcome::Other
+    }
+
+    /// Returns a delivery that never reached its consumer to its named queue.
+    pub(crate) fn requeue_unsent(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
+        if self.sessions[key].inflight().get(id).is_some_and(|slot| slot.held.is_some()) {
+            self.requeue(key, id, Attempt::Untried, now);
+        }
+    }
+
+    /// Returns a delivery to its group's queue, and resumes the deliveries.
+    fn requeue(&mut self, key: SessionKey, id: DeliveryId, attempt: Attempt, now: Now) {
+        let Some(slot) = self.sessions[key].withdraw_delivery(id) else { return };
         self.groups.free_consumer(key, &slot, &self.queues);
-        if let Some(group) = self.give_back(slot, Attempt::Failed, now) {
+        if let Some(group) = self.give_back(slot, attempt, now) {
             self.pump_group(group, now);
         }
         self.pump_session(key, now);
-        AckOutcome::Other
     }
 }

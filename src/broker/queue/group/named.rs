@@ -43,7 +43,7 @@ const MARK_AHEAD: Seq = 256;
 /// What a consumer has done with a message that returns to its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
-    /// It has rejected the message, or has left while this was the oldest that it held.
+    /// It has rejected the message, or has crashed or given up while this was the oldest that it held.
     Failed,
     /// The message was only sent ahead. That does not count towards `redeliveries_max`.
     Untried,
