@@ -72,6 +72,7 @@ pub fn listeners<'a>(
     }
     connections_of_listeners(connections_total, &mut draft.limits);
     aliases(source, draft, report);
+    assigned_aliases(source, draft, report);
     if draft.listeners.is_empty() {
         let text = "no listener could be carried over, so there is the default one, without anonymous clients: \
                     mqtt://127.0.0.1:1883";
@@ -175,6 +176,21 @@ fn aliases(source: &Source, draft: &mut Draft, report: &mut Report) {
         }
     }
     draft.limits.set("topic_aliases_max", most, "the maximum of all listeners");
+}
+
+/// Converts `max_topic_alias_broker`. A 0 on one listener applies to all, because an alias can break a
+/// client, and its absence cannot.
+fn assigned_aliases(source: &Source, draft: &mut Draft, report: &mut Report) {
+    for line in source.listeners.iter().filter_map(|section| section.get("max_topic_alias_broker")) {
+        match value::integer_in(&line.value, 0..=65_535) {
+            Ok(0) => {
+                report.carried(line.id, "mqtt.assign_topic_aliases = false, for all listeners");
+                draft.mqtt.set("assign_topic_aliases", false, report.origin(line));
+            }
+            Ok(_) => report.differs(line.id, "only 0 is obeyed; otherwise limits.topic_aliases_max applies"),
+            Err(what) => report.dropped(line.id, what),
+        }
+    }
 }
 
 /// Why one of Mosquitto's listeners cannot be imported.
@@ -474,8 +490,7 @@ impl<'a> Listener<'a> {
         }
     }
 
-    /// Reports the listener's options for QoS, topic aliases and MQTT versions, which tidegate has no setting
-    /// for.
+    /// Reports the listener's options for QoS and MQTT versions, which tidegate has no setting for.
     fn report_fixed_options(&mut self) {
         if let Some(line) = self.get("max_qos") {
             match value::integer_in(&line.value, 0..=2) {
@@ -483,9 +498,6 @@ impl<'a> Listener<'a> {
                 Ok(_) => self.report.dropped(line.id, "every QoS may be used"),
                 Err(what) => self.report.dropped(line.id, what),
             }
-        }
-        if let Some(line) = self.get("max_topic_alias_broker") {
-            self.report.same(line.id, "topic aliases towards clients are not configurable");
         }
         if let Some(line) = self.get("accept_protocol_versions") {
             let given: Vec<_> = line.value.split([',', ' ']).filter(|part| !part.is_empty()).collect();

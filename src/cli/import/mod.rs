@@ -235,6 +235,7 @@ impl Paths<'_> {
 struct Draft {
     target: Target,
     listeners: Vec<Table>,
+    mqtt: Table,
     store: Table,
     limits: Table,
     queue: Table,
@@ -250,9 +251,13 @@ struct Draft {
 
 impl Draft {
     fn new(target: Target) -> Self {
+        let mut mqtt = Table::section("mqtt");
+        mqtt.set("copy_per_subscription_id", true, "as Mosquitto does");
+        mqtt.set("reject_control_characters", true, "as Mosquitto does");
         Self {
             target,
             listeners: Vec::new(),
+            mqtt,
             store: Table::section("store"),
             limits: Table::section("limits"),
             queue: Table::section("queue"),
@@ -307,10 +312,7 @@ impl Draft {
             }));
         }
         let mut tables = self.listeners;
-        let mut mqtt = Table::section("mqtt");
-        mqtt.set("copy_per_subscription_id", true, "as Mosquitto does");
-        mqtt.set("reject_control_characters", true, "as Mosquitto does");
-        tables.extend([mqtt, self.store, self.limits, self.queue]);
+        tables.extend([self.mqtt, self.store, self.limits, self.queue]);
         tables.extend(self.queue_rules);
         tables.push(self.access);
         tables.extend(self.bridges);

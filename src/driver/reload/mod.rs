@@ -206,12 +206,13 @@ impl Reloader {
         let old = &self.started_with;
         let open = |settings: &Settings| -> Vec<_> { settings.listeners.iter().map(fixed_part).collect() };
         let place = |settings: &Settings| (settings.data_dir.clone(), settings.store_path.clone());
+        let mqtt = |limits: &BrokerConfig| (limits.copy_per_subscription_id, limits.assign_topic_aliases);
         let before = &old.limits;
         let now = &new.limits;
         let sections = [
             ("listener", open(old) != open(new)),
             ("store", place(old) != place(new) || store_settings(before) != store_settings(now)),
-            ("mqtt", before.copy_per_subscription_id != now.copy_per_subscription_id),
+            ("mqtt", mqtt(before) != mqtt(now)),
             ("durability", before.hold != now.hold),
             ("topic_rule", before.topic_rules != now.topic_rules),
             ("backlog", before.backlogs != now.backlogs),
@@ -269,6 +270,7 @@ fn without_sections(limits: &BrokerConfig) -> BrokerConfig {
         store_linger_millis: plain.store_linger_millis,
         hold: plain.hold,
         copy_per_subscription_id: plain.copy_per_subscription_id,
+        assign_topic_aliases: plain.assign_topic_aliases,
         hash_memory_bytes_max: plain.hash_memory_bytes_max,
         ..limits.clone()
     }

@@ -198,6 +198,8 @@ pub struct BrokerConfig {
     pub receive_max: u16,
     /// Whether an MQTT client gets a copy of a message for each subscription identifier that it matches.
     pub copy_per_subscription_id: bool,
+    /// Whether messages to an MQTT 5.0 client get topic aliases, if it accepts them.
+    pub assign_topic_aliases: bool,
     /// The most unsettled deliveries to one client, even if its Receive Maximum is higher.
     pub inflight_messages_max: u16,
     /// Bytes of unsettled deliveries to one client (one message is always allowed).
@@ -329,6 +331,7 @@ impl Default for BrokerConfig {
             publisher_wait_millis_max: 300_000,
             receive_max: 1000,
             copy_per_subscription_id: false,
+            assign_topic_aliases: true,
             inflight_messages_max: 1000,
             inflight_bytes_max: 1 << 20,
             queue_memory_bytes_max: 8 * MIB,

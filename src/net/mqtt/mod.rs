@@ -73,7 +73,7 @@ impl Adapter {
             unreleased_publishes_max: limits.receive_max.saturating_mul(UNRELEASED_FACTOR),
             inbound_aliases_max: if has_room { limits.topic_aliases_max } else { 0 },
             inbound_alias_bytes_max: ALIAS_BYTES_MAX,
-            outbound_aliases_max: limits.topic_aliases_max,
+            outbound_aliases_max: if limits.assign_topic_aliases { limits.topic_aliases_max } else { 0 },
             outbound_alias_bytes_max: ALIAS_BYTES_MAX,
             v31_short_client_ids: false,
         };

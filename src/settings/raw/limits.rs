@@ -83,5 +83,6 @@ keys! {
     pub struct RawMqtt for BrokerConfig {
         pub copy_per_subscription_id: bool => copy_per_subscription_id,
         pub reject_control_characters: bool = false,
+        pub assign_topic_aliases: bool => assign_topic_aliases,
     }
 }

@@ -475,3 +475,15 @@ fn the_report_begins_with_the_lines_to_change_and_leaves_out_what_follows_from_t
     assert!(lines[2].ends_with("(the same at 2 lines)"), "{report}");
     assert!(lines.len() < 10 && !report.contains("pid_file") && !report.contains("max_qos"), "{report}");
 }
+
+#[test]
+fn one_listener_without_assigned_aliases_turns_them_off() {
+    for (text, assigns) in [
+        ("max_topic_alias_broker 0", false),
+        ("listener 1\nmax_topic_alias_broker 0\nlistener 2\nmax_topic_alias_broker 5", false),
+        ("listener 1\nmax_topic_alias_broker 5", true),
+        ("listener 1\nmax_topic_alias_broker none", true),
+    ] {
+        assert_eq!(imported(text).1.settings.limits.assign_topic_aliases, assigns, "{text}");
+    }
+}

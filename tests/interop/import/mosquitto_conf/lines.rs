@@ -244,3 +244,16 @@ fn the_data_of_the_sqlite_plugin_stops_a_new_store_and_is_a_warning_beside_one_i
     let _gateway = site.run();
     assert!(site.read("stderr").contains("mosquitto.sqlite3 is not taken over"), "{}", site.read("stderr"));
 }
+
+#[test]
+fn with_max_topic_alias_broker_0_only_clients_set_aliases() {
+    let site = Site::new(&format!("{OPEN}listener {} 127.0.0.1\nmax_topic_alias_broker 0\n", free_port()));
+    let _gateway = site.run();
+    let mut device = Login::fresh(Version::V5, "device").aliases(5).open(site.address).unwrap();
+    device.subscribe("#", 1).unwrap();
+    for topic in ["plant/press/level", "", ""] {
+        device.publish(&Message { alias: Some(1), ..Message::new(topic, "7", 1) }).unwrap();
+        let message = device.message().unwrap();
+        assert_eq!((message.topic.as_str(), message.alias), ("plant/press/level", None));
+    }
+}
