@@ -276,9 +276,11 @@ impl<'a> General<'a> {
         }
     }
 
-    /// Converts the `log_type` lines to one `log.level`.
+    /// Converts the `log_type` lines to one `log.level`. None means `trace`: many files have `log_type all`
+    /// for good, and our lines for each packet would fill a small disk.
     fn log(&mut self) {
         let mut level: Option<(u8, &Line)> = None;
+        let mut asking_for_packets = Vec::new();
         for line in self.options.all("log_type") {
             let kind = line.value.split_whitespace().next().unwrap_or_default();
             let rank = match kind {
@@ -286,20 +288,24 @@ impl<'a> General<'a> {
                 "error" => 1,
                 "warning" => 2,
                 "notice" | "information" | "websockets" => 3,
-                "subscribe" | "unsubscribe" => 4,
-                "debug" | "internal" | "all" => 5,
+                "subscribe" | "unsubscribe" | "debug" | "internal" | "all" => 4,
                 _ => {
                     self.report.dropped(line.id, format!("\"{}\" is not a log type", value::shown(kind)));
                     continue;
                 }
             };
+            match kind {
+                "debug" | "all" => asking_for_packets.push(line),
+                "none" => asking_for_packets.clear(),
+                _ => {}
+            }
             // Mosquitto lists types, and tidegate has one level: the most verbose type decides. `none`
             // cancels the lines before it.
             if level.is_none_or(|(known, _)| rank == 0 || known < rank) {
                 level = Some((rank, line));
             }
         }
-        const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+        const LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
         if let Some((rank, decisive)) = level {
             let level = LEVELS[usize::from(rank)];
             let origin = self.report.origin(decisive);
@@ -307,6 +313,9 @@ impl<'a> General<'a> {
                 self.report.carried(line.id, format!("log.level = \"{level}\""));
             }
             self.draft.log.set("level", level, origin);
+        }
+        for line in asking_for_packets {
+            self.report.warns(line.id, "packets are logged only with -v, because they would fill the disk");
         }
     }
 

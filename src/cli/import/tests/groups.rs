@@ -176,7 +176,8 @@ fn a_bridge_names_the_session_in_which_mosquitto_keeps_its_backlog() {
 fn the_most_talkative_type_of_log_message_decides_the_level() {
     for (text, level) in [
         ("log_type error\nlog_type warning", "warn"),
-        ("log_type all\nlog_type error", "trace"),
+        ("log_type all\nlog_type error", "debug"),
+        ("log_type debug", "debug"),
         ("log_type subscribe\nlog_type notice", "debug"),
         ("log_type all\nlog_type none", "off"),
         ("log_dest none", "off"),

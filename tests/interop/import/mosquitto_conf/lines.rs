@@ -257,3 +257,20 @@ fn with_max_topic_alias_broker_0_only_clients_set_aliases() {
         assert_eq!((message.topic.as_str(), message.alias), ("plant/press/level", None));
     }
 }
+
+#[test]
+fn log_type_all_logs_no_message_and_names_the_flag_that_does() {
+    for is_verbose in [false, true] {
+        let site = Site::new(&format!("{OPEN}log_type all\n"));
+        let mut command = Command::new(program());
+        command.arg("run").args(is_verbose.then_some("-v")).arg("--config").arg(site.path("mosquitto.conf"));
+        let gateway = Process::start(&mut command, &site.path("stderr"));
+        site.await_text("stderr", ": ready");
+        site.client("device").publish(&Message::new("plant/level", "7", 1)).unwrap();
+        gateway.stop();
+        let log = site.read("stderr");
+        assert_eq!(log.contains("plant/level"), is_verbose, "{log}");
+        let warning = log.lines().find(|line| line.contains("mosquitto.conf:4: log_type")).expect(&log);
+        assert!(warning.contains("WARN") && warning.contains(" -v"), "{warning}");
+    }
+}
