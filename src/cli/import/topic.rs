@@ -58,6 +58,10 @@ impl ImportedRule {
 }
 
 impl Rules {
+    pub(crate) fn has_inbound(&self) -> bool {
+        !self.inbound.is_empty()
+    }
+
     /// Whether the line's `in` rule overlaps an `out` rule, so that forwarded messages could come back.
     pub(crate) fn comes_back(&self, line: LineId) -> bool {
         let mut own = self.inbound.iter().filter(|inbound| inbound.line == line);

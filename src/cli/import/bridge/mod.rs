@@ -228,6 +228,9 @@ impl<'a> Bridge<'a, '_> {
     /// Sets the bridge's `protocol` to MQTT 5.0, which can report that nobody subscribes, unless the
     /// mosquitto.conf names an older version. A bridge with topics that go both ways always gets 5.0, whose
     /// No Local option prevents echoes.
+    ///
+    /// So does a bridge with an `in` topic and `try_private`. With that extension of 3.1.1, which tidegate's
+    /// bridge lacks, live messages come down with their RETAIN flag. MQTT 5.0 keeps the flag too.
     fn protocol(&mut self, rules: &Rules) {
         let mut is_old = self.names_old_protocol();
         let both_ways: Vec<_> = self.section.all("topic").filter(|line| rules.comes_back(line.id)).collect();
@@ -237,8 +240,19 @@ impl<'a> Bridge<'a, '_> {
                         messages can cause local duplicates";
             self.report.differs(line.id, what);
         }
+        let version = self.get("bridge_protocol_version");
+        let try_private = self.parsed("try_private", value::boolean);
+        let loses_retain = is_old && rules.has_inbound();
+        if loses_retain && let Some((line, false)) = try_private {
+            self.report.carried(line.id, "the bridge stays with MQTT 3.1.1");
+        } else if loses_retain && let Some(line) = version {
+            is_old = false;
+            let what = "MQTT 5.0 is tried first, so that incoming messages keep their RETAIN flag (for a \
+                        central broker without 5.0, `try_private false` skips that)";
+            self.report.warns(line.id, what);
+        }
         let protocol: i64 = if is_old { 4 } else { 5 };
-        match self.get("bridge_protocol_version") {
+        match version {
             Some(line) => self.set(line, "protocol", protocol),
             None => self.table.set("protocol", protocol, "MQTT 5.0, with a fallback to 3.1.1"),
         }
@@ -402,7 +416,7 @@ impl<'a> Bridge<'a, '_> {
     /// `[[bridge]]`.
     fn other_options(&mut self) {
         self.notifications();
-        if let Some((line, _)) = self.parsed("try_private", value::boolean) {
+        if let Some(line) = self.get("try_private").filter(|line| !self.report.is_settled(line.id)) {
             self.report.same(line.id, "loops are prevented without it, by No Local of MQTT 5.0");
         }
         if let Some((line, address)) = self.parsed("bridge_bind_address", value::ip_address) {

@@ -140,6 +140,11 @@ fn the_version_that_a_bridge_is_said_to_speak_is_the_one_that_it_speaks() {
         ("topic a out", "mqttv50", 5),
         ("topic a both", "mqttv31", 5),
         ("topic a both", "mqttv311", 5),
+        ("topic a both\ntry_private false", "mqttv311", 5),
+        ("topic a in", "mqttv31", 5),
+        ("topic a in\ntry_private true", "mqttv311", 5),
+        ("topic a in\ntry_private false", "mqttv311", 4),
+        ("topic a in\ntry_private false", "mqttv50", 5),
     ] {
         let text = format!("connection c\naddress h\nbridge_protocol_version {given}\n{topics}");
         let (import, _) = imported(&text);

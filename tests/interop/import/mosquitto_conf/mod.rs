@@ -1,5 +1,6 @@
 //! A gateway that runs from a mosquitto.conf follows each of its lines, or warns of it.
 
+mod bridges;
 mod disk;
 mod exclude;
 mod lines;

@@ -1,0 +1,30 @@
+//! Lines whose plain meaning would leave a bridge worse off than Mosquitto's.
+
+use super::*;
+use crate::harness::Message;
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
+
+#[test]
+fn with_mqttv311_a_live_change_or_deletion_of_a_setpoint_is_retained() {
+    let Some(tools) = Tools::find() else { return };
+    let central = Upstream::with(&tools, "");
+    let mut office = Login::fresh(Version::V311, "office").open(central.address()).unwrap();
+    office.publish(&Message::retained("set/pump", "on", 1)).unwrap();
+    let site = Site::new(&format!(
+        "{OPEN}connection dc\naddress {}\nbridge_protocol_version mqttv311\ntopic set/# in 1\n",
+        central.address()
+    ));
+    let _gateway = site.run();
+    site.await_text("stderr", "mosquitto.conf:6: bridge_protocol_version: MQTT 5.0 is tried first");
+    let mut panel = site.client("panel");
+    panel.subscribe("set/#", 1).unwrap();
+    panel.messages_until("on").unwrap();
+    office.publish(&Message::retained("set/pump", "", 1)).unwrap();
+    office.publish(&Message::retained("set/speed", "40", 1)).unwrap();
+    panel.messages_until("40").unwrap();
+    let mut device = site.client("device");
+    device.subscribe("set/pump", 1).unwrap();
+    device.subscribe("set/speed", 1).unwrap();
+    assert_eq!(device.messages_until("40").unwrap(), []);
+}
