@@ -86,6 +86,11 @@ impl Loaded {
         self.origins.is_set(key)
     }
 
+    /// The line, variable or flag that has set `key`, or else its section.
+    pub fn source(&self, key: &str) -> KeySource {
+        self.origins.of(key)
+    }
+
     /// An error about `key`, with the line, variable or flag that has set it.
     pub fn error(&self, key: &str, what: String) -> SettingsError {
         self.origins.error(key, what)

@@ -13,7 +13,7 @@ use super::command::Disk;
 use super::conf_texts::ConfTexts;
 use super::process::Process;
 use super::report::{LineOutcome, Report};
-use super::{Files, STATE_DIRECTORY, Target, import_for_store, options, sizes, store_folder};
+use super::{Files, STATE_DIRECTORY, Target, dead_letters, import_for_store, options, sizes, store_folder};
 use crate::setup::service::{self, Account};
 
 /// The most lines that the error names when a mosquitto.conf is refused.
@@ -93,6 +93,7 @@ fn load_for_store(
     loaded.settings.admin.pid_file = process.pid_file;
     loaded.settings.admin.is_mosquitto_conf = true;
     loaded.settings.limits.bounds_denied_messages = true;
+    dead_letters::exempt_in_settings(&mut loaded);
     let is_lossy = |link: &&LinkConfig| link.out.iter().any(|rule| !rule.keep_qos0);
     let lossy = &mut loaded.settings.lossy_bridges;
     lossy.extend(loaded.settings.bridges.iter().filter(is_lossy).map(|link| link.bridge().to_owned()));

@@ -7,7 +7,7 @@ use tidegate_model::BrokerConfig;
 use super::report::Report;
 use super::source::{Line, Section, Source};
 use super::toml::Table;
-use super::{Draft, Paths, value};
+use super::{Draft, Paths, dead_letters, value};
 
 /// Mosquitto's default for messages in flight to one client.
 const INFLIGHT_DEFAULT: u64 = 20;
@@ -162,7 +162,8 @@ impl<'a> General<'a> {
         }
     }
 
-    /// Exempts bridges from the queue limits, so that an outage drops no acknowledged message.
+    /// Exempts bridges and their dead letters from the queue limits, so that an outage drops no acknowledged
+    /// message.
     fn exempt_bridges(&mut self) {
         if !self.has_bridges {
             return;
@@ -173,10 +174,11 @@ impl<'a> General<'a> {
         rule.set("bytes_max", "unlimited", "");
         rule.set("overflow", "reject", "");
         self.draft.queue_rules.push(rule);
+        dead_letters::exempt_in_draft(self.draft);
         for name in ["max_queued_messages", "max_queued_bytes"] {
             if let Some(line) = self.get(name) {
                 let what = "it applies to clients; Mosquitto drops what a bridge cannot send in an outage too, and here a bridge keeps it: \
-                            see [[queue_rule]]";
+                            see [[queue_rule]], and [[queue_def]] for its dead letters";
                 self.report.differs(line.id, what);
             }
         }

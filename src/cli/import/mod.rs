@@ -17,6 +17,7 @@
 //! | `process` | the user, the PID file and the log |
 //! | `access`, `passwords`, `rights`, `acl` | who may connect, and do what |
 //! | `bridge`, `address`, `topic`, `qos0` | what is written for bridges |
+//! | `dead_letters` | the exemption of the dead-letter queue from the limits of queues |
 //! | `persistence` | the keys for the takeover of `mosquitto.db` |
 //! | `toml` | the text of the configuration |
 //! | `error` | why a file, line or section is not imported |
@@ -30,6 +31,7 @@ mod address;
 mod bridge;
 pub(crate) mod command;
 pub(crate) mod conf_texts;
+mod dead_letters;
 pub(crate) mod direct;
 mod error;
 mod general;
@@ -240,6 +242,7 @@ struct Draft {
     limits: Table,
     queue: Table,
     queue_rules: Vec<Table>,
+    queue_def: Table,
     access: Table,
     bridges: Vec<Table>,
     admin: Table,
@@ -262,6 +265,7 @@ impl Draft {
             limits: Table::section("limits"),
             queue: Table::section("queue"),
             queue_rules: Vec::new(),
+            queue_def: Table::element("queue_def"),
             access: Table::section("access"),
             bridges: Vec::new(),
             admin: Table::section("admin"),
@@ -314,7 +318,7 @@ impl Draft {
         let mut tables = self.listeners;
         tables.extend([self.mqtt, self.store, self.limits, self.queue]);
         tables.extend(self.queue_rules);
-        tables.push(self.access);
+        tables.extend([self.queue_def, self.access]);
         tables.extend(self.bridges);
         tables.extend([self.admin, self.log]);
         let lines = document(&head, &tables);

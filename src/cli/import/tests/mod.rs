@@ -2,6 +2,7 @@
 
 mod access;
 mod bridge_options;
+mod dead_letters;
 mod groups;
 mod samples;
 
@@ -57,17 +58,18 @@ impl Files for Memory {
     }
 }
 
+fn written(folder: &Path, name: &str, content: &str) -> tempfile::NamedTempFile {
+    let mut file = tempfile::Builder::new().prefix(name).rand_bytes(0).tempfile_in(folder).unwrap();
+    file.write_all(content.as_bytes()).unwrap();
+    file
+}
+
 /// Writes what came out into a folder and loads it as `tidegate check` does.
 pub(super) fn checked(import: &Import) -> Result<Loaded, SettingsError> {
     let folder = tempfile::tempdir().unwrap();
-    let written = |name: &str, content: &str| {
-        let mut file =
-            tempfile::Builder::new().prefix(name).rand_bytes(0).tempfile_in(folder.path()).unwrap();
-        file.write_all(content.as_bytes()).unwrap();
-        file
-    };
-    let _files: Vec<_> = import.files.iter().map(|file| written(&file.name, &file.content)).collect();
-    let _config = written(CONFIG_NAME, &import.config);
+    let _files: Vec<_> =
+        import.files.iter().map(|file| written(folder.path(), &file.name, &file.content)).collect();
+    let _config = written(folder.path(), CONFIG_NAME, &import.config);
     let config = folder.path().join(CONFIG_NAME);
     let loaded = load(Some(&config), &Environment::default(), &Overrides::default())?;
     loaded.settings.read_access()?;

@@ -28,3 +28,28 @@ fn with_mqttv311_a_live_change_or_deletion_of_a_setpoint_is_retained() {
     device.subscribe("set/speed", 1).unwrap();
     assert_eq!(device.messages_until("40").unwrap(), []);
 }
+
+#[test]
+fn rejected_messages_leave_the_queue_of_a_bridge_whatever_limits_other_queues() {
+    let central = Site::new(&format!("{OPEN}acl_file acl\n"));
+    central.write("acl", "topic readwrite plant/#\n");
+    let _central = central.run();
+    let site = Site::new(&format!(
+        "{OPEN}max_queued_messages 5\nmax_queued_bytes 2000\n\
+         connection dc\naddress {}\nnotifications false\ntopic # out 1\n",
+        central.address
+    ));
+    let _gateway = site.run();
+    let mut reader = central.client("reader");
+    reader.subscribe("plant/#", 1).unwrap();
+    let mut device = site.client("device");
+    for topic in ["debug/dump"; 60].into_iter().chain(["plant/level"]) {
+        device.publish(&Message::new(topic, [1; 100], 1)).unwrap();
+    }
+    reader.message().unwrap();
+    // A message that is not acknowledged keeps its room in the queue.
+    device.subscribe("$queue/dead-letters", 1).unwrap();
+    for _ in 0..60 {
+        device.take().unwrap();
+    }
+}

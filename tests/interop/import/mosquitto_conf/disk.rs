@@ -1,7 +1,7 @@
 //! Lines that cost Mosquitto no disk space do not fill the gateway's disk.
 
 use super::*;
-use crate::harness::{Disk, Message};
+use crate::harness::{Disk, Message, Random};
 
 const GENEROUS: &str = "message_size_limit 268435455\n";
 
@@ -59,15 +59,18 @@ fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_a_te
     central.write("acl", "topic readwrite plant/#\n");
     let _central = central.run();
     let bridge = format!("connection dc\naddress {}\nbridge_protocol_version mqttv50\n", central.address);
-    let site = Site::new(&format!("{OPEN}{bridge}notifications false\ntopic # out 1\n"));
+    let site =
+        Site::new(&format!("{OPEN}max_queued_messages 1\n{bridge}notifications false\ntopic # out 1\n"));
     fs::create_dir(site.path("conf.d")).unwrap();
     site.write("conf.d/disk.toml", "[store]\ndisk_max = \"56MiB\"\n");
     let _gateway = site.run();
     let mut reader = central.client("reader");
     reader.subscribe("plant/#", 1).unwrap();
     let mut device = site.client("device");
+    // Dumps that compress would stay below the tenth after a checkpoint.
+    let mut random = Random::for_test("dumps");
     for _ in 0..60 {
-        assert_eq!(device.publish(&Message::new("debug/dump", vec![1; 50_000], 1)).unwrap(), 0);
+        assert_eq!(device.publish(&Message::new("debug/dump", random.bytes(50_000), 1)).unwrap(), 0);
     }
     device.publish(&Message::new("plant/level", "7", 1)).unwrap();
     assert_eq!(reader.message().unwrap().text(), "7");
