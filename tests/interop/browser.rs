@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::harness::{Client, Login, Message, PATIENCE, Version};
+use crate::harness::{Client, Gateway, Login, Message, PATIENCE, Version, eventually};
 use crate::interop::tools::{Clients, bundle, chromium};
 use crate::interop::transports::Webbed;
 
@@ -19,6 +19,13 @@ client.on('connect', () => client.subscribe('to/page', { qos: 1 }, () => client.
 client.on('message', (topic, payload) => {
   client.publish('from/page', 'echo ' + payload.toString(), { qos: 2 })
 })
+</script></body></html>"#;
+
+/// Its sessions are clean, so each subscription shows a connected client.
+const RETURNING_PAGE: &str = r#"<!DOCTYPE html><html><body><script src="library.js"></script><script>
+for (const [protocolId, protocolVersion] of [['MQIsdp', 3], ['MQTT', 4], ['MQTT', 5]]) {
+  mqtt.connect('ADDRESS', { protocolId, protocolVersion }).subscribe('to/page')
+}
 </script></body></html>"#;
 
 /// Each answer is sent in a transaction, of which every other one is rolled back before.
@@ -113,4 +120,23 @@ fn a_page_publishes_and_receives_over_wss() {
 #[test]
 fn a_page_speaks_stomp_over_websocket_with_transactions() {
     page_echoes(STOMP_PAGE, "@stomp/stompjs", "bundles/stomp.umd.min.js", |webbed| webbed.ws.clone());
+}
+
+#[test]
+fn a_page_returns_after_a_restart_with_each_version_of_mqtt() {
+    let (Some(clients), Some(browser)) = (Clients::find(), chromium()) else { return };
+    let mut webbed = Webbed::start();
+    let library = bundle(&clients.node, "mqtt", "dist/mqtt.min.js");
+    let page = RETURNING_PAGE.replace("ADDRESS", &webbed.wss);
+    let _browser = Browser::open(browser, webbed.files.path(), &library, &page);
+    let await_page = |gateway: &Gateway| {
+        eventually("three subscriptions", PATIENCE.saturating_mul(2), || {
+            let count = gateway.status()["subscriptions"].clone();
+            if count == 3 { Ok(()) } else { Err(count.to_string()) }
+        });
+    };
+    await_page(&webbed.gateway);
+    assert!(webbed.gateway.stop().success());
+    webbed.gateway.restart();
+    await_page(&webbed.gateway);
 }

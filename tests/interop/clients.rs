@@ -18,7 +18,7 @@ use crate::interop::device::Device;
 use crate::interop::tools::{self, Clients};
 
 /// Ended with the test.
-struct Process(Child);
+pub struct Process(pub Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -117,7 +117,7 @@ fn eclipse_paho_for_c_publishes_and_subscribes() {
     }
 }
 
-fn source(name: &str) -> PathBuf {
+pub fn source(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests", "interop", name].iter().collect()
 }
 
@@ -145,16 +145,21 @@ fn ask(client: &mut Client, text: &str, qos: u8) {
 #[test]
 fn a_node_red_flow_subscribes_publishes_and_reconnects() {
     let Some(node) = tools::node_red() else { return };
-    for (level, qos) in [("4", 1), ("5", 2)] {
+    for (level, qos) in [("3", 1), ("4", 1), ("5", 2)] {
         let mut gateway = Gateway::start();
         let folder = tempfile::tempdir().unwrap();
         let _flow = flow(&node, &gateway, folder.path(), level, qos);
-        for round in 0..2 {
+        let answers = |gateway: &Gateway, text| {
             let mut client = Login::fresh(Version::V5, "tester").open(gateway.address()).unwrap();
             client.subscribe("node-red/out/#", 2).unwrap();
-            ask(&mut client, &format!("round {round}"), qos);
-            kill_and_restart(&mut gateway);
-        }
+            ask(&mut client, text, qos);
+        };
+        answers(&gateway, "at first");
+        kill_and_restart(&mut gateway);
+        answers(&gateway, "after a kill");
+        assert!(gateway.stop().success());
+        gateway.restart();
+        answers(&gateway, "after a stop");
     }
 }
 

@@ -15,6 +15,7 @@ mod manual;
 mod mosquitto_db;
 mod reader;
 mod refusals;
+mod restarts;
 mod stomp;
 pub mod tools;
 mod transports;

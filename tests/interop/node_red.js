@@ -1,6 +1,6 @@
 // A Node-RED process whose flow takes messages with an MQTT node, changes them, and publishes them with another one.
 //
-// Arguments: port, folder for its files, MQTT level (4 or 5), QoS. It runs until it is killed.
+// Arguments: port, folder for its files, MQTT level (3 to 5), QoS. It runs until it is killed.
 'use strict'
 
 const fs = require('fs')

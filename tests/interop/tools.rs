@@ -49,6 +49,10 @@ pub fn mosquitto() -> Option<[PathBuf; 2]> {
     needs::mosquitto(|| Ok([program("mosquitto")?, program("mosquitto_pub")?]))
 }
 
+pub fn mosquitto_sub() -> Option<PathBuf> {
+    needs::mosquitto(|| program("mosquitto_sub"))
+}
+
 /// That node has the old package `stompjs`. Its parser needs no optional dependency, unlike its main file.
 pub fn has_stompjs(clients: &Clients) -> bool {
     let require = "require('stompjs/lib/stomp.js')";
