@@ -58,6 +58,7 @@ pub use listener::{
 };
 pub use load::{Environment, Loaded, Overrides, load, load_converted};
 pub use log::{CRATE_PREFIX, DirectiveError, LogFormat, LogSettings, TARGET_PREFIX};
+pub use machine::container_memory_bytes;
 pub use mosquitto_conf::MosquittoConf;
 pub use place::{KeySource, SettingsError};
 pub use show::{memory_parts, memory_sum, memory_table};

@@ -28,6 +28,23 @@ pub fn memory_bytes() -> Option<u64> {
     Some(limit.map_or(machine, |limit| limit.min(machine)))
 }
 
+/// The memory limit of the container that this process runs in, in bytes.
+///
+/// The defaults do not shrink to it: an upgrade would lower the limits of gateways that work.
+pub fn container_memory_bytes() -> Option<u64> {
+    container_limit(Path::new(GROUPS))
+}
+
+/// A container sees its own control group as the root, with the file of version 2 or of version 1. Without a
+/// limit, the first holds `max` and the second a number beyond any memory.
+fn container_limit(root: &Path) -> Option<u64> {
+    ["memory.max", "memory/memory.limit_in_bytes"].iter().find_map(|file| limit_in(&root.join(file)))
+}
+
+fn limit_in(file: &Path) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
 /// The machine's memory in `/proc/meminfo`, in bytes.
 fn installed(text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
@@ -43,8 +60,7 @@ fn own_group(text: &str) -> Option<&str> {
 fn group_limit(root: &Path, name: &str) -> Option<u64> {
     let inside = root.join(name);
     let groups = inside.ancestors().take_while(|group| *group != root);
-    let limit = |group: &Path| std::fs::read_to_string(group.join("memory.max")).ok()?.trim().parse().ok();
-    groups.filter_map(limit).min()
+    groups.filter_map(|group| limit_in(&group.join("memory.max"))).min()
 }
 
 #[cfg(test)]

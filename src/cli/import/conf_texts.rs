@@ -10,6 +10,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use tidegate_files::rights::remedy;
 
 use super::Files;
@@ -31,6 +33,12 @@ impl ConfTexts {
         self.lock().contains_key(file)
     }
 
+    /// A warning for each of the files and folders that this process may no longer read.
+    pub(crate) fn closed_warnings(&self) -> Vec<String> {
+        let is_closed = |path: &&PathBuf| access(*path, Access::READ_OK) == Err(Errno::ACCESS);
+        self.lock().keys().filter(is_closed).map(|path| closed_warning(path)).collect()
+    }
+
     pub(super) fn reader(&self) -> Reader<'_> {
         Reader { texts: self, closed: RefCell::default() }
     }
@@ -43,12 +51,13 @@ impl ConfTexts {
 impl Reader<'_> {
     /// A warning for each file or folder that could not be read again.
     pub(super) fn warnings(&self) -> Vec<String> {
-        let warning = |path: &PathBuf| {
-            let remedy = remedy(path, false);
-            format!("{} cannot be read again, so changes in it need a restart: {remedy}", path.display())
-        };
-        self.closed.borrow().iter().map(warning).collect()
+        self.closed.borrow().iter().map(|path| closed_warning(path)).collect()
     }
+}
+
+fn closed_warning(path: &Path) -> String {
+    let remedy = remedy(path, false);
+    format!("{} cannot be read again at a reload, so changes in it need a restart: {remedy}", path.display())
 }
 
 impl Files for Reader<'_> {

@@ -21,11 +21,13 @@ use tidegate_bridge::config::LinkConfig;
 use tidegate_files::rights;
 use tidegate_settings::certificates::{link_findings, listener_certificate_warnings, server_config};
 use tidegate_settings::{
-    Endpoint, Environment, Loaded, Settings, SettingsError, effective_toml, memory_parts, memory_sum,
-    memory_table,
+    Endpoint, Environment, Loaded, Settings, SettingsError, container_memory_bytes, effective_toml,
+    memory_parts, memory_sum, memory_table,
 };
 
 use super::service::{self, Account, Unit};
+use crate::import::STATE_DIRECTORY;
+use crate::import::conf_texts::ConfTexts;
 use crate::import::direct::is_mosquitto_conf;
 use crate::process::{disk, files, user};
 use crate::{EXIT_USAGE, SettingsArgs, output};
@@ -104,14 +106,45 @@ fn check_as_configured_user(args: &CheckArgs) -> Result<Option<Findings>, Settin
     if !is_mosquittos || args.user.is_some() || !geteuid().is_root() {
         return Ok(None);
     }
-    let mut loaded = args.settings.load()?;
+    let texts = ConfTexts::default();
+    let mut loaded = args.settings.load_with(&Environment::of_this_process(), &texts)?;
     let Some(account) = user::configured(&mut loaded)? else { return Ok(None) };
     files::assume_run_folder(&mut loaded);
     let cannot_change =
         |error| SettingsError::whole(format!("cannot change to user {}: {error}", account.name));
     account.assume().map_err(cannot_change)?;
     // Root hands the store over before it changes, so its owner does not matter.
-    check_all_but_store(&mut loaded, None).map(Some)
+    let mut found = check_all_but_store(&mut loaded, None)?;
+    found.warnings.extend(texts.closed_warnings());
+    if !found.faults.is_empty() {
+        // A file that stops the start is reported already.
+        return Ok(Some(found));
+    }
+    for obstacle in reload_obstacles(&args.settings, &loaded, &texts) {
+        found.warnings.push(format!("a reload fails, because it reads as user {}: {obstacle}", account.name));
+    }
+    Ok(Some(found))
+}
+
+/// Why this user cannot load again what root has loaded for the start.
+fn reload_obstacles(args: &SettingsArgs, started: &Loaded, texts: &ConfTexts) -> Vec<String> {
+    let Err(error) = load_again(args, started, texts) else { return Vec::new() };
+    // The importer's error for a password or ACL file lacks the command that opens it to this user.
+    let mut closed = Vec::new();
+    for file in &started.settings.access.converted {
+        if let Err(error) = std::fs::File::open(&file.path) {
+            closed.push(format!("{} {}", file.path.display(), rights::cannot_read(&file.path, &error)));
+        }
+    }
+    if closed.is_empty() { vec![error.to_string()] } else { closed }
+}
+
+/// Loads the configuration as a reload does.
+fn load_again(args: &SettingsArgs, started: &Loaded, texts: &ConfTexts) -> Result<Loaded, SettingsError> {
+    let mut environment = Environment::of_this_process();
+    let folder = started.settings.data_dir.display().to_string();
+    environment.variables.insert(STATE_DIRECTORY.to_owned(), folder);
+    args.load_with(&environment, texts)
 }
 
 /// The account whose permissions are checked. `None` means those of this process.
@@ -206,6 +239,8 @@ fn has_gateways_user(loaded: &Loaded, unit: Option<&Unit>) -> bool {
 fn check_all_but_store(loaded: &mut Loaded, unit: Option<&Unit>) -> Result<Findings, SettingsError> {
     files::leave_out_unwritable(loaded);
     loaded.warnings.extend(loaded.exposed_files(has_gateways_user(loaded, unit)));
+    let container_bytes = container_memory_bytes();
+    loaded.memory_bytes = loaded.memory_bytes.map(|bytes| bytes.min(container_bytes.unwrap_or(bytes)));
     let settings = &loaded.settings;
     let access = settings.read_access();
     let mut parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
@@ -213,6 +248,7 @@ fn check_all_but_store(loaded: &mut Loaded, unit: Option<&Unit>) -> Result<Findi
     let text = shown(loaded, &parts)?;
     let summary = summary(loaded, &parts);
     let mut found = Findings { text, summary, warnings: loaded.warnings.clone(), ..Findings::default() };
+    found.warnings.extend(container_bytes.and_then(|limit| small_container(limit, memory_sum(&parts))));
     found.faults.extend(access.as_ref().err().map(ToString::to_string));
     endpoints(settings, unit, &mut found);
     found.faults.extend(disk::refuse_oversized_store(loaded).err().map(|error| error.to_string()));
@@ -224,6 +260,18 @@ fn check_all_but_store(loaded: &mut Loaded, unit: Option<&Unit>) -> Result<Findi
         found.faults.push(format!("{} cannot be taken over; {remedy}", file.display()));
     }
     Ok(found)
+}
+
+/// A warning if the memory `limit` of a container is below the `need` of the gateway, both in bytes.
+fn small_container(limit: u64, need: u64) -> Option<String> {
+    (limit < need).then(|| {
+        format!(
+            "this container's memory limit is {} MiB, and the gateway may need {} MiB, so it can be killed \
+             under load; raise the container's limit, or lower some in [limits] (--show lists the parts)",
+            limit >> 20,
+            need.div_ceil(1 << 20)
+        )
+    })
 }
 
 /// The warnings of `check` for a gateway that reloads its configuration.

@@ -1,13 +1,16 @@
-//! Warnings of `tidegate check` and of a reload about bridges and packs. Each of these settings is right in
-//! some installations, so a start does not log them.
+//! Warnings of `tidegate check` and of a reload about bridges, packs and secrets. Each of these settings is
+//! right in some installations, so a start does not log them.
+
+use std::path::Path;
 
 use tidegate_admin::client;
 use tidegate_bridge::config::kind::Kind;
 use tidegate_bridge::config::rules::remote_filters_overlap;
-use tidegate_bridge::config::{LinkConfig, Protocol, Rule};
+use tidegate_bridge::config::{LinkConfig, Protocol, Rule, Secret};
+use tidegate_files::text;
 use tidegate_model::status::Status;
 use tidegate_model::{pack, topic};
-use tidegate_settings::Settings;
+use tidegate_settings::{ACCESS_FILE_BYTES_MAX, Settings};
 
 pub(super) fn warnings(settings: &Settings) -> Vec<String> {
     let links = &settings.bridges;
@@ -23,7 +26,54 @@ pub(super) fn warnings(settings: &Settings) -> Vec<String> {
         }
         warnings.extend(missing_loop_detection(&bridge[0], links));
     }
+    for warning in links.iter().flat_map(padded_passwords).chain(padded_token_secret(settings)) {
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
     warnings
+}
+
+/// A warning for each password of a link that ends in white space.
+fn padded_passwords(link: &LinkConfig) -> impl Iterator<Item = String> {
+    let own = padded_password("password", link.password.as_ref(), link.password_file.as_deref());
+    let proxy = link.proxy.as_ref().and_then(|proxy| {
+        padded_password("proxy_password", proxy.password.as_ref(), proxy.password_file.as_deref())
+    });
+    own.into_iter().chain(proxy).map(|what| format!("bridge \"{}\": {what}", link.bridge()))
+}
+
+/// A login strips all line ends from a password file, so empty lines there do no harm.
+fn padded_password(key: &str, inline: Option<&Secret>, file: Option<&Path>) -> Option<String> {
+    let Some(file) = file else { return padding(key, &inline?.0) };
+    padding(&format!("{key}_file {}", file.display()), secret_text(file)?.trim_end_matches(['\r', '\n']))
+}
+
+/// An HS256 secret may be any bytes, so only one line end is stripped from it.
+fn padded_token_secret(settings: &Settings) -> Option<String> {
+    let jwt = settings.access.jwt.as_ref().filter(|jwt| jwt.algorithm == "HS256")?;
+    let text = secret_text(&jwt.key_file)?;
+    let secret = text.strip_suffix('\n').unwrap_or(&text);
+    let secret = secret.strip_suffix('\r').unwrap_or(secret);
+    padding(&format!("jwt.key_file {}", jwt.key_file.display()), secret)
+}
+
+/// A warning if `secret` ends in white space, which an editor or a paste adds unseen.
+fn padding(place: &str, secret: &str) -> Option<String> {
+    let what = match &secret[secret.trim_end().len()..] {
+        "" => return None,
+        end if end.starts_with(['\r', '\n']) => "an empty line",
+        _ => "a blank",
+    };
+    Some(format!(
+        "{place}: ends with {what}, which counts as part of the secret; remove it unless it belongs there"
+    ))
+}
+
+/// The text of a regular file. A pipe is not read, because that would take the secret from the gateway.
+fn secret_text(file: &Path) -> Option<String> {
+    file.metadata().ok().filter(|found| found.is_file() && found.len() <= ACCESS_FILE_BYTES_MAX)?;
+    text::decode(&std::fs::read(file).ok()?).ok()
 }
 
 fn unforwarded_packs(filter: &str, links: &[LinkConfig]) -> Option<String> {
