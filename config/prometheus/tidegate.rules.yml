@@ -136,7 +136,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.gateway }} is full in {{ $value | humanizeDuration }}"
+          summary: "The disk of {{ $labels.gateway }} is {{ if $value }}full in {{ $value | humanizeDuration }}{{ else }}nearly full{{ end }}"
       - alert: TidegateGatewayDiskFull
         expr: tidegate_gateway_problem{problem="disk_full"} == 1
         labels: { severity: critical }

@@ -57,12 +57,14 @@ use tracing::{info, warn};
 use background_thread::BackgroundParts;
 use links::RunningLinks;
 use listen::accept::Listeners;
+use mosquitto_db::Decision;
 use opening::{Opened, Startup};
 use reactor::admission::Gate;
 use reactor::{Clock, Reactor};
 use reload::Reloader;
 use requests::SerialTasks;
-use requests::certificate_expiry::{CertificateExpiries, LinkFiles};
+use requests::certificates::CertificateWatch;
+use requests::observer::ObservedFiles;
 use signals::Signals;
 use transport::tls::ListenerCertificates;
 
@@ -154,12 +156,16 @@ async fn serve(
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
     let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
     let history = requests::status::stored_history(&recovered);
-    let takeover = mosquitto_db::pending(&settings, &recovered)?;
+    let decision = mosquitto_db::decide(&settings, &recovered)?;
+    let left_out_mosquitto_db = match decision {
+        Decision::LeaveOut => settings.mosquitto_db.clone(),
+        Decision::Nothing | Decision::TakeOver(_) => None,
+    };
     broker.restore(recovered, clock.now()).map_err(|error| RunError::Restore(error.into()))?;
     links::recall(&broker, &mut settings.bridges);
     links::prepare(&mut broker, &mut settings.bridges, clock.now());
     info!(queues, messages = waiting, millis = started.elapsed().as_millis() as u64, "store open");
-    if let Some(takeover) = takeover {
+    if let Decision::TakeOver(takeover) = decision {
         tokio::select! {
             name = signals.wait_for_stop(&hangups) => {
                 info!(signal = name, "stopped: the next start continues the takeover");
@@ -191,9 +197,7 @@ async fn serve(
     if let Some(web_ui) = &web_ui {
         certificates.add(web_ui);
     }
-    let link_files = LinkFiles::default();
-    link_files.note(&settings.bridges);
-    let ends = CertificateExpiries::new(certificates.clone(), link_files.clone());
+    let certificate_watch = CertificateWatch::new(certificates.clone(), &settings.bridges);
     let store = tools.clone();
     let parts = BackgroundParts {
         ports: port_tx,
@@ -210,7 +214,12 @@ async fn serve(
     let running = RunningLinks::start(links.clone(), settings.bridges.clone()).await;
     let for_clients = descriptors.map(|all| all.saturating_sub(OWN_DESCRIPTORS));
     let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits, for_clients));
-    let reporter = Rc::new(Reporter::new(&settings, links.clone(), Some(store), Arc::clone(&gate), commit));
+    let files = ObservedFiles {
+        store: Some(store.clone()),
+        certificates: certificate_watch.clone(),
+        left_out_mosquitto_db,
+    };
+    let reporter = Rc::new(Reporter::new(&settings, links.clone(), files, Arc::clone(&gate), commit));
     reporter.restore_history(history, reactor.calendar().date(clock.now().wall));
 
     spawn_local(reactor::flush::run(Rc::clone(&reactor)));
@@ -223,10 +232,12 @@ async fn serve(
     let configured = settings.listeners.clone();
     spawn_local(requests::serve(Rc::clone(&reactor), links.clone(), configured, serial, admin_requests));
     let ports = spawn_local(requests::serve_ports(Rc::clone(&reactor), port_rx));
-    spawn_local(requests::disk::watch(Rc::clone(&reactor)));
+    spawn_local(requests::disk::watch(Rc::clone(&reactor), store));
+    spawn_local(requests::queue_ages::read(Rc::clone(&reactor)));
+    spawn_local(certificate_watch.run());
     spawn_local(requests::status::serve(Rc::clone(&reactor), Rc::clone(&reporter), status_rx));
     spawn_local(requests::remote::serve(Rc::clone(&reactor), settings.admin.socket.clone()));
-    spawn_local(requests::status::sample_each_minute(Rc::clone(&reactor), Rc::clone(&reporter), ends));
+    spawn_local(requests::status::sample_each_minute(Rc::clone(&reactor), Rc::clone(&reporter)));
     if let Some(interval) = settings.admin.sys_interval {
         spawn_local(requests::sys::run(Rc::clone(&reactor), Rc::clone(&reporter), interval));
     }
@@ -238,7 +249,6 @@ async fn serve(
         requests,
         hangups: hangups_of_reloader,
         certificates,
-        link_files,
         started_with: settings,
         links: running,
         reporter,

@@ -45,6 +45,15 @@ pub enum TakeoverError {
     StoreFull,
 }
 
+/// What a start does with Mosquitto's file.
+pub enum Decision {
+    /// There is nothing to take over.
+    Nothing,
+    /// The file is not read, because the store is in use already.
+    LeaveOut,
+    TakeOver(Box<Pending>),
+}
+
 /// A takeover that has to begin or continue.
 pub struct Pending {
     path: PathBuf,
@@ -74,12 +83,12 @@ impl Source for OpenFile {
     }
 }
 
-/// Compares the file with what the store remembers of it. `None`: there is nothing to take over.
+/// Compares the file with what the store remembers of it.
 ///
 /// # Errors
 /// If starting would lose what the file holds.
-pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pending>, RunError> {
-    let Some(path) = &settings.mosquitto_db else { return Ok(None) };
+pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, RunError> {
+    let Some(path) = &settings.mosquitto_db else { return Ok(Decision::Nothing) };
     let failed = |error| RunError::MosquittoDb(path.clone(), error);
     let file = path.display();
     let store = settings.store_path.display();
@@ -95,7 +104,7 @@ pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pend
                 return Err(unreadable(path, &ReadError::Sqlite));
             }
             warn!("{file} is not taken over, because it is an SQLite database. Move the file away");
-            return Ok(None);
+            return Ok(Decision::Nothing);
         }
         (Some(stored), found) if stored.is_finished => {
             if matches!(found, Some(Ok((_, digest))) if digest != stored.digest) {
@@ -104,7 +113,7 @@ pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pend
                      remove the store {store} with all that it holds to take the file over anew"
                 );
             }
-            return Ok(None);
+            return Ok(Decision::Nothing);
         }
         (None, None) => {
             if mosquitto_db::is_unused(recovered) {
@@ -113,18 +122,18 @@ pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pend
                      store.mosquitto_db before clients connect"
                 );
             }
-            return Ok(None);
+            return Ok(Decision::Nothing);
         }
         (None, Some(Ok((source, _)))) if source.size == 0 => {
             warn!("{file} is empty, so nothing is taken over");
-            return Ok(None);
+            return Ok(Decision::Nothing);
         }
         (None, Some(_)) if !mosquitto_db::is_unused(recovered) => {
             warn!(
                 "{file} is not taken over, because the store is in use already. Move the file away, or \
                  remove the store {store} with all that it holds to take the file over"
             );
-            return Ok(None);
+            return Ok(Decision::LeaveOut);
         }
         (_, Some(Err(error))) => {
             return Err(failed(TakeoverError::Unreadable(rights::cannot_read(path, &error))));
@@ -138,11 +147,8 @@ pub fn pending(settings: &Settings, recovered: &Recovered) -> Result<Option<Pend
     };
     let size = source.size;
     let takeover = Takeover::new(source, plan(settings), progress, &settings.limits);
-    Ok(Some(Pending {
-        path: path.clone(),
-        size,
-        takeover: takeover.map_err(|error| unreadable(path, &error))?,
-    }))
+    let takeover = takeover.map_err(|error| unreadable(path, &error))?;
+    Ok(Decision::TakeOver(Box::new(Pending { path: path.clone(), size, takeover })))
 }
 
 impl Pending {

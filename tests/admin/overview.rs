@@ -2,22 +2,24 @@
 
 mod central;
 mod details;
+mod early_warnings;
 mod headline;
 mod history;
 mod ledger;
 mod site;
 
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
 /// A gateway that knows that its central broker is not there.
-fn cut_off() -> Gateway {
+fn cut_off(folder: TempDir) -> Gateway {
     let config = format!(
         "[[bridge]]\nname = \"central\"\nurl = \"mqtt://127.0.0.1:{}\"\nclient_id = \"gateway\"\n[[bridge.out]]\nfilter = \"plant/#\"\n",
         free_port()
     );
-    let gateway = GatewayOptions::new().config(&config).start();
+    let gateway = GatewayOptions::new().config(&config).set("store.disk_reserve=1MiB").start_in(folder);
     gateway.await_failed_link("central");
     gateway
 }
@@ -30,7 +32,7 @@ fn overview(gateway: &Gateway) -> Value {
 
 #[test]
 fn an_outage_is_one_sentence_for_people_and_a_condition_for_scripts() {
-    let gateway = cut_off();
+    let gateway = cut_off(tempfile::tempdir().unwrap());
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
     for number in 0..5 {
         device.publish(&Message::new("plant/1", number.to_string(), 1)).unwrap();
@@ -41,7 +43,11 @@ fn an_outage_is_one_sentence_for_people_and_a_condition_for_scripts() {
         found["health"]["headline"].as_str().unwrap().starts_with("No connection to central for "),
         "{found}"
     );
-    assert!(text.contains("5 messages wait on disk") && !text.contains("Since the start"), "{text}");
+    let place = if tidegate_store::volatile(gateway.folder()).is_some() { "in RAM" } else { "on disk" };
+    assert!(
+        text.contains(&format!("5 messages wait {place}")) && !text.contains("Since the start"),
+        "{text}"
+    );
     assert_eq!((&found["flow"]["waiting"], &found["flow"]["devices"]), (&5.into(), &1.into()));
     let problem = &found["health"]["problems"][0];
     assert_eq!((&problem["code"], &problem["subject"]), (&"link_away".into(), &"central".into()));
@@ -61,4 +67,42 @@ fn an_outage_is_one_sentence_for_people_and_a_condition_for_scripts() {
     assert_eq!((silent.status.code(), silent.output.lines().count()), (Some(0), 1), "{}", silent.output);
     let wrong = gateway.run(&["status", "--alert", "away=15"]).output;
     assert!(wrong.contains("15 needs a unit"), "{wrong}");
+}
+
+#[test]
+fn messages_in_a_tmpfs_wait_in_ram_which_is_no_problem() {
+    let gateway = cut_off(tempfile::tempdir_in("/dev/shm").unwrap());
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish(&Message::new("plant/1", "21.5", 1)).unwrap();
+    let health = &overview(&gateway)["health"];
+    assert!(health["text"].as_str().unwrap().contains("1 message waits in RAM"), "{health}");
+    assert_eq!(health["problems"].as_array().unwrap().len(), 1, "only the outage: {health}");
+}
+
+#[test]
+fn named_queues_keep_their_age_and_their_messages_across_a_restart() {
+    let names: Vec<_> = (0..20).map(|number| format!("$queue/jobs-{number}")).collect();
+    let mut gateway = Gateway::start();
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    for job in ["first", "second"] {
+        device.publish_all(names.iter().map(|name| Message::new(name, job, 1)), 20).unwrap();
+    }
+    let least_age = |status: &Value| {
+        let queues = status["queues"].as_array().unwrap().iter().filter(|queue| queue["messages"] == 2);
+        let ages: Vec<_> = queues.filter_map(|queue| queue["oldest_age_ms"].as_u64()).collect();
+        assert_eq!(ages.len(), names.len(), "each queue has an age at all times");
+        ages.into_iter().min().unwrap()
+    };
+    gateway.await_status("the jobs to age", |status| (least_age(status) >= 1000).then_some(()));
+    gateway.kill();
+    gateway.restart();
+    let is_older_than_process =
+        |status: &Value| least_age(status) >= status["uptime_ms"].as_u64().unwrap() + 900;
+    gateway.await_status("the real ages", |status| is_older_than_process(status).then_some(()));
+
+    let mut worker = Login::fresh(Version::V5, "worker").open(gateway.address()).unwrap();
+    worker.subscribe(&names[0], 1).unwrap();
+    for job in ["first", "second"] {
+        assert_eq!(worker.message().unwrap().payload, job.as_bytes());
+    }
 }

@@ -31,7 +31,7 @@ pub(super) fn full_status() -> Status {
         "traffic": { "dropped": some, "denied": some, "refused_connections": some, "events": some },
         "queues": [{ "name": "NAME", "oldest_age_ms": 1, "dropped": some }],
         "work": { "transactions": some },
-        "store": { "syncs": some, "bytes_written": some, "backlogs": [{}] },
+        "store": { "syncs": some, "bytes_written": some, "room_bytes": 1, "backlogs": [{}] },
         "bridges": [{ "name": "bridge", "ledger": { "dropped": some } }],
         "links": [{ "name": "bridge/broker", "handovers": some, "counters": some, "usage": { "budget": {} } }],
         "upstreams": [{}],

@@ -25,6 +25,9 @@ fn holds(alert: Alert, gateway: &Gateway, now: u64) -> Option<String> {
             Some(format!("has been offline for {}", span(seconds)))
         }
         Alert::Full(_) if report?.is_disk_full() => Some("has a full disk".to_owned()),
+        Alert::Full(_) if report?.full_in_d == Some(0) => {
+            Some("may have a full disk within a day".to_owned())
+        }
         Alert::Full(least) => {
             let seconds = report?.full_in_d?.saturating_mul(DAY_SECS);
             (seconds <= least).then(|| format!("will have a full disk in {}", span(seconds)))
@@ -89,6 +92,8 @@ mod tests {
             line(&[Alert::Offline(900), Alert::Waiting(50)], &table, 2000).unwrap(),
             "2 of 6 gateways: g4 has been offline for 16 min; g5 has been offline for 16 min and has 50 messages waiting"
         );
+        let nearly_full = line(&[Alert::Full(60)], &table, 2000).unwrap();
+        assert_eq!(nearly_full, "1 of 6 gateways: g0 may have a full disk within a day");
         assert!(line(&[Alert::Full(7 * DAY_SECS)], &table, 2000).unwrap().ends_with("; and others"));
     }
 }

@@ -55,7 +55,7 @@ pub struct Report {
     pub bridges: BTreeMap<String, BTreeMap<String, u64>>,
     /// Messages lost to damage of the store; `None`: an unknown number.
     pub lost: Option<u64>,
-    /// Days until the disk is full, at the rate of the last hour.
+    /// Days until the disk is full, at the rate of the last hour. Also 0 if other files have filled it.
     pub full_in_d: Option<u64>,
     /// Megabytes written to the disk in the last 24 hours.
     pub written_mb_d: u64,

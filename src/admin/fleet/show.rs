@@ -55,11 +55,13 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
         Some(report) if !is_offline => grouped(report.waiting),
         _ => "?".to_owned(),
     };
+    let stale = if is_offline { " *" } else { "" };
     let full = report.map_or_else(
         || "?".to_owned(),
         |report| match report.full_in_d.filter(|days| *days <= FORECAST_DAYS_MAX) {
             _ if report.is_disk_full() => "full".to_owned(),
-            Some(days) => span(days.saturating_mul(86_400)) + if is_offline { " *" } else { "" },
+            Some(0) => format!("< 1 day{stale}"),
+            Some(days) => span(days.saturating_mul(86_400)) + stale,
             None => "-".to_owned(),
         },
     );

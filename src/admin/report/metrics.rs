@@ -261,6 +261,7 @@ families! {
     "store_ring_size" GAUGE BYTES, "Size of the write-ahead log", |s, out| out.one(s.store.ring_size_bytes);
     "store_checkpoints" COUNTER None, "Checkpoints, which move waiting messages out of the write-ahead log", |s, out| out.one(s.store.checkpoints);
     "store_file" GAUGE BYTES, "Disk space used by the store", |s, out| out.one(s.store.file_bytes);
+    "store_room" GAUGE BYTES, "Disk space that is left for messages", store_room;
     "store_full" GAUGE None, "1 when the store is full", |s, out| out.flag(s.store.capacity == StoreCapacity::Full);
     "store_set_aside" GAUGE None, "1 when a damaged store was renamed and replaced, until an operator acknowledges that", |s, out| out.flag(s.store.set_aside.is_some());
     "store_damaged" GAUGE None, "1 after any damage of the store, until an operator acknowledges that", |s, out| out.flag(s.store.loss.is_some());
@@ -346,6 +347,12 @@ fn bridge_drops(status: &Status, out: &mut Samples) {
 fn bridge_ages(status: &Status, out: &mut Samples) {
     for bridge in &status.bridges {
         out.with([("bridge", &bridge.name)], seconds(bridge.oldest_ms.unwrap_or(0)));
+    }
+}
+
+fn store_room(status: &Status, out: &mut Samples) {
+    if let Some(bytes) = status.store.room_bytes {
+        out.one(bytes);
     }
 }
 
@@ -439,6 +446,7 @@ mod tests {
         status.links.push(LinkSnapshot { name: "two/a".into(), acked: 7, ..Default::default() });
         status.upstreams.push(UpstreamsStatus { bridge: "two".into(), paused_ms: 500, ..Default::default() });
         status.store.backlogs.push(BacklogSnapshot { name: "usb".into(), ..Default::default() });
+        status.store.room_bytes = Some(10);
         status.store.syncs.insert("commit".into(), 9);
         status.store.bytes_written.insert("ring".into(), 4096);
         status.traffic.refused_connections.insert("address_full".into(), 3);
@@ -455,6 +463,7 @@ mod tests {
         }
         for line in [
             "tidegate_uptime_seconds 1.5",
+            "tidegate_store_room_bytes 10",
             r#"tidegate_received_messages_total{qos="1"} 2"#,
             r#"tidegate_dropped_messages_total{cause="expired"} 4"#,
             r#"tidegate_denied_total{action="login"} 5"#,

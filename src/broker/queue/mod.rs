@@ -201,6 +201,11 @@ impl Queue {
         }
     }
 
+    /// Counts the age of recovered messages from `start`, until the first of them is read.
+    pub(crate) fn wait_at_least_since(&mut self, start: Wall) {
+        self.spilled_since = start;
+    }
+
     /// The session or group that consumes the queue.
     pub fn owner(&self) -> Owner {
         self.owner

@@ -12,7 +12,7 @@ use tidegate_model::message::BadRecord;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{FROM_BACKUP_KEY, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use tidegate_model::topic::Filter;
-use tidegate_model::{BrokerConfig, Message, Now, QueueKey, Recovered};
+use tidegate_model::{BrokerConfig, Message, Now, QueueId, QueueKey, Recovered};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;
@@ -104,6 +104,14 @@ impl Broker {
             self.dispatcher.note_absence(key, now);
         }
         Ok(())
+    }
+
+    /// Asks for the oldest message of a restored queue, whose age is only a lower bound until then. If the
+    /// store is busy, the queue's first search for expired messages reads it later.
+    pub fn read_age(&mut self, queue: QueueId) {
+        if let Some(&key) = self.dispatcher.queues.by_id().get(&queue) {
+            self.dispatcher.load_oldest(key);
+        }
     }
 
     /// Restores a row that owns no queue.

@@ -89,6 +89,7 @@ impl QueueOwners {
         }
         let key = dispatcher.groups.next_key();
         let queue = self.queue(dispatcher, id, Owner::Group(key), topic)?;
+        dispatcher.queues[queue].wait_at_least_since(self.now.wall);
         let group = dispatcher.named_group(topic, queue, mark);
         dispatcher.groups.insert(group, &mut dispatcher.router);
         Ok(())

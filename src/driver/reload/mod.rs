@@ -21,7 +21,6 @@ use tracing::{error, info, warn};
 use crate::links::RunningLinks;
 use crate::logging::LevelSwitch;
 use crate::reactor::Reactor;
-use crate::requests::certificate_expiry::LinkFiles;
 use crate::requests::status::Reporter;
 use crate::transport::tls::{Certificates, Renewal};
 
@@ -50,8 +49,6 @@ pub struct Reloader {
     pub hangups: Rc<Notify>,
     /// The TLS certificates of the listeners.
     pub certificates: Certificates,
-    /// The client certificate files of the bridges.
-    pub link_files: LinkFiles,
     /// What the process was started with.
     pub started_with: Settings,
     pub links: RunningLinks,
@@ -165,7 +162,6 @@ impl Reloader {
         report.waiting = waiting;
         reactor.flush.wake();
         self.links.end_pauses();
-        self.link_files.note(&settings.bridges);
         self.reporter.note_reload(settings);
         report.unmatched = unmatched::counted(reactor).await;
         Ok(report)

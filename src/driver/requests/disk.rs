@@ -2,15 +2,17 @@
 
 use std::cmp::Reverse;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tidegate_admin::report::overview::StalledSession;
+use tidegate_admin::report::overview::problems::scarce_disk;
 use tidegate_admin::report::table::bytes;
 use tidegate_broker::{Broker, FILLING_PERCENT, QueueSummary, SCARCE_PERCENT};
 use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::{owner, plain, word};
 use tidegate_model::storage::Room;
 use tidegate_model::text::messages;
+use tidegate_store::StoreTools;
 use tracing::{info, warn};
 
 use crate::reactor::Reactor;
@@ -23,6 +25,8 @@ const NAMED_MAX: usize = 3;
 const NAME_BYTES_MAX: usize = 48;
 /// How often the disk level is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A shortage of free space that returns within this time is not logged again: the log may be its cause.
+const SHORTAGE_GAP: Duration = Duration::from_secs(3600);
 
 /// How full the disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,13 +60,21 @@ impl Level {
     }
 }
 
-/// Logs every change of level.
-pub async fn watch(reactor: Rc<Reactor>) {
+/// Logs every change of level, and when other files fill the disk.
+pub async fn watch(reactor: Rc<Reactor>, store: StoreTools) {
+    let mut last_shortage: Option<Instant> = None;
     let mut level = Level::Normal;
     let mut logged = Level::Normal;
     let mut stalled = Vec::new();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        if let Some(free_bytes) = store.scarce_free_bytes() {
+            if last_shortage.is_none_or(|at| at.elapsed() >= SHORTAGE_GAP) {
+                let problem = scarce_disk(free_bytes);
+                warn!("{} {}", problem.text, problem.hint);
+            }
+            last_shortage = Some(Instant::now());
+        }
         let hub = reactor.hub.borrow();
         let broker = hub.broker();
         let Some(room) = broker.disk().room() else { continue };

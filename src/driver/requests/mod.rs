@@ -4,16 +4,17 @@
 //! No request blocks the next one. Whatever waits for the disk, a password hash or a reload runs in a task of
 //! its own. Bounds: the slots of each [`Kind`](tidegate_admin::request::Kind), [`TURN_COMMANDS_MAX`].
 
-pub(crate) mod certificate_expiry;
+pub(crate) mod certificates;
 mod clients;
 pub(crate) mod disk;
-mod observer;
-mod overlays;
+pub(crate) mod observer;
 mod publish;
+pub(crate) mod queue_ages;
 mod queues;
 pub(crate) mod remote;
 pub(crate) mod status;
 pub(crate) mod sys;
+mod volatile_files;
 mod watch;
 
 use std::rc::Rc;

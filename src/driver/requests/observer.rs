@@ -2,13 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tidegate_admin::report::bridge::{BridgeEnvelope, LinkSetup};
 use tidegate_admin::report::overview::{
-    self, BridgeFiles, CertificateEnd, ConfigLines, DiskUsage, Facts, Overview, RECENT_MILLIS,
-    RejectedClient, Row, SENDERS_SHOWN_MAX, Sender, Silent, Watch,
+    self, BridgeFiles, ConfigLines, DiskUsage, Facts, Overview, RECENT_MILLIS, RejectedClient, Row,
+    SENDERS_SHOWN_MAX, Sender, Silent, Watch,
 };
 use tidegate_admin::request::clients::UserNames;
 use tidegate_bridge::status::LinkStatus;
@@ -21,28 +22,39 @@ use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{AckHold, Mono, Now, SharedSort};
 use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
+use tidegate_store::StoreTools;
 
-use super::overlays::Overlays;
+use super::certificates::CertificateWatch;
+use super::volatile_files::VolatileFiles;
 use super::{clients, disk};
+
+/// The files of a running gateway that can have a problem. A simulation has none.
+#[derive(Debug, Default)]
+pub(crate) struct ObservedFiles {
+    pub store: Option<StoreTools>,
+    pub certificates: CertificateWatch,
+    /// Mosquitto's file, if the start has left it out because the store was in use.
+    pub left_out_mosquitto_db: Option<PathBuf>,
+}
 
 #[derive(Debug)]
 pub(crate) struct Observer {
+    files: ObservedFiles,
     watch: RefCell<Watch>,
     /// How long a regular device may be silent, in seconds; `None`: for ever.
     silent_after_s: Option<u32>,
-    certificates: RefCell<Vec<CertificateEnd>>,
     lossy_bridges: RefCell<Vec<String>>,
     is_local_only: bool,
     config_lines: Arc<ConfigLines>,
     bridge_files: RefCell<Arc<[BridgeFiles]>>,
-    overlays: RefCell<Overlays>,
+    volatile_files: RefCell<VolatileFiles>,
     gateway: String,
     title: String,
     dead_letters: Vec<Box<str>>,
 }
 
 impl Observer {
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings, files: ObservedFiles) -> Self {
         let of_links = settings.bridges.first().map(|link| link.via_id().to_owned());
         let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         let defined = settings.limits.queue_defs.iter().filter_map(|queue| queue.dead_letter.clone());
@@ -52,7 +64,7 @@ impl Observer {
         Self {
             watch: RefCell::default(),
             silent_after_s: settings.admin.silent_after.map(|after| after.as_secs() as u32),
-            certificates: RefCell::default(),
+            files,
             lossy_bridges: RefCell::new(settings.lossy_bridges.clone()),
             is_local_only: settings.is_local_only,
             config_lines: Arc::new(ConfigLines::new(
@@ -61,7 +73,7 @@ impl Observer {
                 settings.admin.is_mosquitto_conf,
             )),
             bridge_files: RefCell::new(settings.bridges.iter().map(BridgeFiles::of).collect()),
-            overlays: RefCell::new(Overlays::new(&settings.store_path)),
+            volatile_files: RefCell::new(VolatileFiles::new(&settings.store_path)),
             title: settings.admin.name.clone(),
             gateway: of_links.filter(|name| !name.is_empty()).unwrap_or_else(host),
             dead_letters,
@@ -69,6 +81,7 @@ impl Observer {
     }
 
     pub(crate) fn note_reload(&self, settings: &Settings) {
+        self.files.certificates.note_links(&settings.bridges);
         self.lossy_bridges.replace(settings.lossy_bridges.clone());
         self.bridge_files.replace(settings.bridges.iter().map(BridgeFiles::of).collect());
     }
@@ -134,6 +147,9 @@ impl Observer {
         let vanished = hub.history().vanished(now.wall).into_iter();
         let vanished: Vec<_> =
             vanished.map(|(client, at)| (client.to_owned(), broker.calendar().date(at).0)).collect();
+        let mut volatile_files = self.volatile_files.borrow_mut();
+        volatile_files.note(&status.store.backlogs);
+        let left_out = self.files.left_out_mosquitto_db.as_ref().filter(|file| file.exists());
         Facts {
             refused_more: refused.len() >= ENTRIES_MAX,
             refused,
@@ -145,7 +161,10 @@ impl Observer {
             clock: clock(broker),
             devices: status.sessions.connected.saturating_sub(attached),
             crowding: crowding(broker),
-            overlaid_files: self.overlays.borrow_mut().files(&status.store.backlogs),
+            scarce_free_bytes: self.files.store.as_ref().and_then(StoreTools::scarce_free_bytes),
+            overlaid_files: volatile_files.overlaid(),
+            medium: volatile_files.medium(),
+            left_out_mosquitto_db: left_out.map(|file| file.display().to_string()),
             stalled: disk::stalled_sessions(broker),
             prepared_since: broker
                 .prepared_transactions()
@@ -161,7 +180,8 @@ impl Observer {
             cpu_ms: cpu_millis(),
             silent: self.silent(hub, &vanished, now.mono),
             vanished,
-            certificates: self.certificates.borrow().clone(),
+            certificates: self.files.certificates.ends(),
+            unusable_certificates: self.files.certificates.unusable(),
         }
     }
 
@@ -174,11 +194,6 @@ impl Observer {
             .filter(|(client, ..)| !vanished.contains(client))
             .map(|(client, for_s, every_s)| Silent { client: client.to_owned(), for_s, every_s })
             .collect()
-    }
-
-    /// Records the validity periods of the certificates in use.
-    pub(crate) fn note_certificates(&self, ends: Vec<CertificateEnd>) {
-        self.certificates.replace(ends);
     }
 
     fn dead_letters(&self, broker: &Broker) -> Vec<(Box<str>, u64)> {

@@ -7,6 +7,7 @@
 
 pub(crate) mod stream;
 pub(crate) mod tls;
+pub(crate) mod tls_files;
 pub(crate) mod tls_machine;
 
 use std::io::{self, ErrorKind, IoSlice};

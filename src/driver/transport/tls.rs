@@ -1,21 +1,19 @@
 //! TLS of listeners: rustls with ring.
 //!
-//! Renewed certificate, key, CA and CRL files are taken up without a reload: their metadata is compared when
-//! a client connects, and once a minute. Files that cannot be used leave the previous ones in force. Open
-//! connections keep what they began with.
+//! Renewed certificate, key, CA and CRL files are taken up without a reload: their metadata is compared
+//! every few seconds. Files that cannot be used leave the previous ones in force. Open connections keep what
+//! they began with.
 
 use std::fmt::Write;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tidegate_admin::http::listener::Certificate;
-use tidegate_admin::report::overview::CertificateEnd;
+use tidegate_admin::report::overview::{CertificateEnd, CertificateOwner, UnusableCertificate};
 use tidegate_files::certificates::validity;
 use tidegate_files::validity::Validity;
 use tidegate_settings::certificates::{TlsSetupError, listener_certificate_warnings, server_config};
@@ -26,10 +24,10 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::AttributeTypeAndValue;
 
+use super::tls_files::{CHECK_INTERVAL, FileVersions, LoadFailure};
+
 /// Longest user name that a certificate may give, in bytes.
 const USER_BYTES_MAX: usize = 1024;
-/// Connections cause at most one check of the files in this time.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The files of the listener with this URL cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -61,27 +59,19 @@ struct Current {
     validity: Option<Validity>,
     /// The versions of the files just before they were last read.
     versions: FileVersions,
-    /// Whether the files were unusable when they were last read.
-    has_failed: bool,
+    /// Set if the files were unusable when they were last read.
+    failure: Option<LoadFailure>,
     checked_at: Instant,
 }
 
-/// Inode, size and time of the last change of each file, behind symbolic links.
-type FileVersions = [Option<(u64, u64, i64, i64)>; 5];
-
 fn versions(files: &ListenerTls) -> FileVersions {
-    let version = |path: Option<&PathBuf>| {
-        let metadata = path?.metadata().ok()?;
-        Some((metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec()))
-    };
-    [
+    FileVersions::of([
         Some(&files.cert_file),
         Some(&files.key_file),
         files.chain_file.as_ref(),
         files.client_ca_file.as_ref(),
         files.client_crl_file.as_ref(),
-    ]
-    .map(version)
+    ])
 }
 
 impl Current {
@@ -89,11 +79,11 @@ impl Current {
         let versions = versions(files);
         let config = Arc::new(server_config(files)?);
         let validity = validity(&files.cert_file);
-        Ok(Self { config, validity, versions, has_failed: false, checked_at: Instant::now() })
+        Ok(Self { config, validity, versions, failure: None, checked_at: Instant::now() })
     }
 
     /// A configuration without a certificate, with which every handshake fails.
-    fn none(files: &ListenerTls) -> Self {
+    fn none(files: &ListenerTls, error: &TlsSetupError) -> Self {
         let provider = tidegate_files::certificates::crypto_provider();
         let builder = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -101,7 +91,8 @@ impl Current {
         let config = builder.with_no_client_auth().with_cert_resolver(Arc::new(NoCertificate));
         let config = Arc::new(config);
         let versions = versions(files);
-        Self { config, validity: None, versions, has_failed: true, checked_at: Instant::now() }
+        let failure = Some(LoadFailure::new(error, None, Instant::now()));
+        Self { config, validity: None, versions, failure, checked_at: Instant::now() }
     }
 }
 
@@ -136,7 +127,7 @@ impl ListenerCertificates {
             }
             Err(what) => {
                 error!("listener {url} rejects all clients until this is fixed: {what}");
-                Current::none(files)
+                Current::none(files, &what)
             }
         };
         Arc::new(Self { url, files: files.clone(), current: RwLock::new(current) })
@@ -155,7 +146,7 @@ impl ListenerCertificates {
         let before = self.snapshot();
         let versions = versions(&self.files);
         let is_changed = versions != before.versions;
-        let read = (is_changed || before.has_failed).then(|| Current::read(&self.files));
+        let read = (is_changed || before.failure.is_some()).then(|| Current::read(&self.files));
         let url = &self.url;
         match &read {
             Some(Ok(_)) if before.validity.is_none() => {
@@ -168,13 +159,27 @@ impl ListenerCertificates {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         match read {
             Some(Ok(renewed)) => *current = renewed,
-            Some(Err(_)) => {
+            Some(Err(error)) => {
                 current.versions = versions;
-                current.has_failed = true;
+                let failure = LoadFailure::new(&error, current.failure.as_ref(), Instant::now());
+                current.failure = Some(failure);
             }
             None => {}
         }
         current.checked_at = Instant::now();
+    }
+
+    /// The listener's URL, if it has no certificate and so fails every handshake.
+    pub(crate) fn url_without_certificate(&self) -> Option<&str> {
+        self.snapshot().validity.is_none().then_some(&self.url)
+    }
+
+    fn unusable(&self) -> Option<UnusableCertificate> {
+        let Current { failure, validity, .. } = self.snapshot();
+        let is_serving = validity.is_some();
+        let failure = failure.filter(|failure| failure.is_lasting() || !is_serving)?;
+        let owner = CertificateOwner::Listener { url: self.url.clone(), is_serving };
+        Some(UnusableCertificate { owner, files: failure.files, error: failure.error })
     }
 
     fn snapshot(&self) -> Current {
@@ -215,6 +220,15 @@ impl Certificates {
         for listener in &self.0 {
             listener.refresh();
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The listeners whose files cannot be loaded, except during a renewal.
+    pub(crate) fn unusable(&self) -> impl Iterator<Item = UnusableCertificate> {
+        self.0.iter().filter_map(|listener| listener.unusable())
     }
 
     /// The validity periods of the certificates in use.
@@ -514,6 +528,7 @@ mod tests {
             assert!(Arc::ptr_eq(&before, &listener.current()), "before {file}");
             std::fs::rename(next.path().join(file), folder.path().join(file)).unwrap();
             listener.refresh();
+            assert_eq!(listener.unusable(), None, "after {file}");
         }
         assert!(!Arc::ptr_eq(&before, &listener.current()));
     }

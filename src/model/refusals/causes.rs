@@ -41,7 +41,7 @@ impl Cause {
             || matches!(self, LoginEnded | OtherUser | ClientId | WillDenied | WillRefused | Full | Silent)
             || matches!(self, PlainOnTls | TlsOnPlain | OtherProtocol | ProxyHeader | NoLogin | Tls | TlsLeft)
             || matches!(self, TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate)
-            || matches!(self, WebSocketPath | WebSocketProtocol | WebSocketRequest)
+            || matches!(self, TlsListener | WebSocketPath | WebSocketProtocol | WebSocketRequest)
     }
 
     /// Whether the details of this cause are names, such as topics, and not sentences.
@@ -153,6 +153,10 @@ causes! {
         "{who} is rejected: it sends no certificate, and this listener requires one."
         "Install a certificate and its key in the device, or set client_cert = \"optional\" for the \
          listener.";
+    /// The listener has no certificate, because its files cannot be loaded.
+    TlsListener "tls_listener"
+        "{who} is rejected: the listener {detail} could not load its TLS files."
+        "The device is not at fault. For the file and the remedy: tidegate status";
     /// Another failure of TLS.
     Tls "tls"
         "{who} is rejected: TLS failed, {detail}."

@@ -65,6 +65,12 @@ impl StoreTools {
         self.shared.cold.region().space().release()
     }
 
+    /// The free bytes of the main file's disk, if they were below half of `disk_reserve` at the last check.
+    /// Does not block.
+    pub fn scarce_free_bytes(&self) -> Option<u64> {
+        self.shared.cold.region().space().scarce_free_bytes()
+    }
+
     /// All counters and gauges.
     pub fn stats(&self) -> Vec<(&'static str, u64)> {
         self.backlogs.check_capacity(&self.shared);

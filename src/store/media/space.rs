@@ -83,7 +83,8 @@ pub struct Space {
     pages_max: AtomicU64,
     /// Set when `pages` is out of date; the next commit updates it.
     is_stale: AtomicBool,
-    was_nearly_full: AtomicBool,
+    /// The disk's free bytes at the last poll.
+    polled_free: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -136,7 +137,7 @@ impl Space {
             pages: AtomicU64::new(0),
             pages_max: AtomicU64::new(0),
             is_stale: AtomicBool::new(true),
-            was_nearly_full: AtomicBool::new(false),
+            polled_free: AtomicU64::new(u64::MAX),
         };
         let held = space.find_ballast();
         let taken = space.media.occupied().unwrap_or(0).saturating_sub(held);
@@ -153,7 +154,12 @@ impl Space {
     /// As [`is_nearly_full`](Self::is_nearly_full), at the last [`poll`](Self::poll). Does not touch the
     /// disk.
     pub(crate) fn was_nearly_full(&self) -> bool {
-        self.was_nearly_full.load(Ordering::Relaxed)
+        self.scarce_free_bytes().is_some()
+    }
+
+    /// The disk's free bytes, if it [was nearly full](Self::was_nearly_full).
+    pub(crate) fn scarce_free_bytes(&self) -> Option<u64> {
+        Some(self.polled_free.load(Ordering::Relaxed)).filter(|free| self.is_scarce(*free))
     }
 
     /// The bytes of free pages that the file keeps at its end when it shrinks. On a nearly full disk they
@@ -243,7 +249,7 @@ impl Space {
         let mut state = self.state();
         let Ok(mut disk) = self.measure(&mut state, scratch_bytes) else { return };
         self.pages_max.store(self.usable_bytes(disk, state.held), Ordering::Relaxed);
-        self.was_nearly_full.store(self.is_scarce(disk.free), Ordering::Relaxed);
+        self.polled_free.store(disk.free, Ordering::Relaxed);
         if self.allocate_headroom(&mut state, disk, need) {
             disk = self.measure(&mut state, scratch_bytes).unwrap_or(disk);
         }

@@ -72,7 +72,7 @@ const SITUATIONS: &[Situation] = &[
     },
     Situation {
         name: "an outage", bridge: RULE, make: |site| site.cut().publish("plant/a", 1, 5),
-        says: &["No connection to dc for ", "Cause: ", "5 messages wait on disk"], never: &[FORWARDING, LOSSES],
+        says: &["No connection to dc for ", "Cause: ", "5 messages wait "], never: &[FORWARDING, LOSSES],
     },
     Situation {
         name: "QoS 0 in an outage", bridge: RULE,

@@ -64,6 +64,7 @@ impl Alert {
             Self::Full(_) if overview.health.problems.iter().any(Problem::is_disk_full) => {
                 Some("the disk is full".to_owned())
             }
+            Self::Full(_) if overview.disk.full_in_s == Some(0) => Some("the disk is nearly full".to_owned()),
             Self::Full(seconds) => {
                 let full_in = overview.disk.full_in_s.filter(|full_in| *full_in <= seconds)?;
                 Some(format!("the disk will be full in {}", span(full_in)))

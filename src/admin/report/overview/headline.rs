@@ -13,7 +13,7 @@ use tidegate_model::status::{Status, UnpackStatus};
 use tidegate_model::text::{cause, counted, messages, name, span, topic, waiting};
 
 use super::problems::{Diagnosis, Found, LATE_MILLIS, Rank, allowed_wait_ms, join, rejections_headline};
-use super::{BridgeView, Facts, LinkView, Overview, Severity, losses};
+use super::{BridgeView, Facts, LinkView, Medium, Overview, Severity, losses};
 
 /// The age from which waiting messages count as a backlog, and not just as in flight.
 const BACKLOG_MILLIS: u64 = 2000;
@@ -164,7 +164,8 @@ impl Evidence<'_> {
         let in_memory: u64 = self.status.bridges.iter().map(|bridge| bridge.in_memory).sum();
         let place = match in_memory {
             _ if self.status.bridges.is_empty() => " for local consumers".to_owned(),
-            _ if !self.facts.overlaid_files.is_empty() => String::new(),
+            _ if self.facts.medium == Medium::Ram => " in RAM".to_owned(),
+            _ if self.facts.medium == Medium::Mixed => String::new(),
             0 => " on disk".to_owned(),
             some => format!(" ({} in memory only)", tidegate_model::refusals::text::grouped(some)),
         };

@@ -13,6 +13,7 @@ mod bridge_files;
 mod config_lines;
 mod connections;
 mod day;
+mod facts;
 mod headline;
 mod hours;
 mod losses;
@@ -23,22 +24,20 @@ mod trend;
 mod uplinks;
 mod watch;
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 use tidegate_model::status::{
-    BridgeStatus, DataUsage, HealthState, QueueStatus, Status, Terms, UnpackStatus, dropped_when_full,
+    BridgeStatus, DataUsage, HealthState, QueueStatus, Status, StoreCapacity, Terms, UnpackStatus,
+    dropped_when_full,
 };
 
 pub use bridge_files::BridgeFiles;
 pub use config_lines::ConfigLines;
-pub use problems::{CertificateEnd, StalledSession, health, problems};
+pub use facts::{DiskUsage, Facts, Medium, RejectedClient, Silent};
+pub use problems::{CertificateEnd, CertificateOwner, StalledSession, UnusableCertificate, health, problems};
 pub use watch::Watch;
 
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::topic::QUEUE_PREFIX;
-
-use super::refused::Refused;
 
 /// The most queues that the overview shows. The largest are chosen.
 pub const QUEUES_SHOWN_MAX: usize = 8;
@@ -51,91 +50,6 @@ pub const FORECAST_DAYS_MAX: u64 = 365;
 
 /// Key and value of a row that the history keeps in the store.
 pub type Row = (Box<[u8]>, Box<[u8]>);
-
-/// What the overview needs beside a [`Status`].
-#[derive(Clone, Debug, Default)]
-pub struct Facts {
-    /// The name of this gateway among gateways.
-    pub gateway: String,
-    /// The display name; empty: the same as `gateway`.
-    pub title: String,
-    /// `ntp`, or `unset` if the clock was never set; `None`: unknown.
-    pub clock: Option<String>,
-    /// Clients with a connection, bridges not counted.
-    pub devices: u64,
-    /// Set while the disk is filling.
-    pub crowding: Option<DiskUsage>,
-    /// The paths of the store and the backlog files that an overlay keeps in RAM.
-    pub overlaid_files: Vec<String>,
-    /// Stalled sessions that fill the disk.
-    pub stalled: Vec<StalledSession>,
-    /// Clients that were rejected recently and have not logged in since, the latest first.
-    pub refused: Vec<RejectedClient>,
-    /// Whether more clients were rejected than `refused` remembers.
-    pub refused_more: bool,
-    /// The busiest topic that no `out` rule matches.
-    pub busiest_unforwarded: Option<Box<str>>,
-    /// The topic filters that cause most of the writes, each with its share in percent, the largest first.
-    pub write_shares: Vec<(String, u8)>,
-    /// Whether `durability.hold` is `"0ms"`.
-    pub hold_is_off: bool,
-    /// Since when the oldest prepared transaction waits for a decision.
-    pub prepared_since: Option<u64>,
-    /// The dead-letter queues, each with its number of messages.
-    pub dead_letters: Vec<(Box<str>, u64)>,
-    /// Bridges whose connections do not last.
-    pub short_lived: Vec<String>,
-    /// Bridges of a mosquitto.conf that drop messages in an outage.
-    pub lossy_bridges: Vec<String>,
-    /// The lines of the configuration that remedies name.
-    pub config_lines: Arc<ConfigLines>,
-    /// The files of each bridge, for remedies.
-    pub bridge_files: Arc<[BridgeFiles]>,
-    /// Whether the gateway runs from a mosquitto.conf without a listener.
-    pub is_local_only: bool,
-    /// The clients that publish most.
-    pub senders: Vec<Sender>,
-    /// Processor time of this process so far, in milliseconds.
-    pub cpu_ms: u64,
-    /// Devices that were regular and have fallen silent, the latest first.
-    pub silent: Vec<Silent>,
-    /// Devices that were lost together and are still offline, each with the time of its loss, the earliest
-    /// first.
-    pub vanished: Vec<(String, u64)>,
-    /// The certificates that this gateway presents to its peers.
-    pub certificates: Vec<CertificateEnd>,
-}
-
-/// A recently rejected client.
-#[derive(Clone, Debug, Default)]
-pub struct RejectedClient {
-    /// The client and the cause of its rejection.
-    pub refused: Refused,
-    /// Whether the client is connected now.
-    pub is_here: bool,
-}
-
-/// A device that used to send regularly and is silent.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Silent {
-    /// Client identifier.
-    pub client: String,
-    /// Seconds of silence.
-    pub for_s: u32,
-    /// The usual interval between the device's messages, in seconds.
-    pub every_s: u32,
-}
-
-/// How full the disk is, once it is filling.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DiskUsage {
-    /// The used percentage of the disk space for messages.
-    pub percent: u64,
-    /// Whether the remaining space is reserved for bridges and for consumers that acknowledge their messages.
-    pub refuses: bool,
-    /// The owners of the largest backlogs, as text for a person.
-    pub owners: String,
-}
 
 /// Whether the data is safe and gets out, and the figures behind that.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -303,7 +217,7 @@ pub struct Disk {
     /// The free part of the disk space for messages.
     pub room_bytes: Option<u64>,
     /// Seconds until the disk is full at the current rate; `None`: it is not filling, or the rate is not
-    /// known yet.
+    /// known yet. 0: less than half of `store.disk_reserve` is free.
     pub full_in_s: Option<u64>,
     /// Bytes written in the last 24 hours, or since the start: what wears a card.
     pub written_day_bytes: u64,
@@ -313,9 +227,9 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Seconds until the disk is full, unless that is more than [`FORECAST_DAYS_MAX`] days away.
+    /// Seconds until the disk is full, if that is a forecast of at most [`FORECAST_DAYS_MAX`] days.
     pub fn shown_full_in_s(&self) -> Option<u64> {
-        self.full_in_s.filter(|seconds| *seconds <= FORECAST_DAYS_MAX * 86_400)
+        self.full_in_s.filter(|seconds| (1..=FORECAST_DAYS_MAX * 86_400).contains(seconds))
     }
 }
 
@@ -468,7 +382,7 @@ impl Overview {
             disk: Disk {
                 used_bytes: status.store.used_bytes,
                 room_bytes: status.store.room_bytes,
-                full_in_s: watch.full_in_s(status.store.room_bytes),
+                full_in_s: full_in_s(status, facts, watch),
                 written_day_bytes: watch.written_of_day(status.store.bytes_written_total()),
                 written_per_day_bytes: watch.written_per_day(),
             },
@@ -497,6 +411,12 @@ impl Overview {
         }
         overview
     }
+}
+
+/// See [`Disk::full_in_s`]. The value 0 makes every alert on a forecast hold, also at an older fleet watcher.
+fn full_in_s(status: &Status, facts: &Facts, watch: &Watch) -> Option<u64> {
+    let is_nearly_full = facts.scarce_free_bytes.is_some() && status.store.capacity == StoreCapacity::Free;
+    if is_nearly_full { Some(0) } else { watch.full_in_s(status.store.room_bytes) }
 }
 
 /// Messages that wait, and their bytes; see [`Flow::waiting`].

@@ -4,6 +4,7 @@ use tidegate_model::status::{
 };
 
 use super::*;
+use crate::report::refused::Refused;
 
 const START: u64 = 1_700_000_000_000;
 const MINUTE: u64 = 60_000;

@@ -27,6 +27,9 @@ pub(crate) struct PageSize {
 }
 
 impl PageSize {
+    /// One message of any size.
+    pub(super) const SINGLE: Self = Self { bytes_max: 1, messages_max: 1 };
+
     fn of(bytes_max: u32) -> Self {
         Self { bytes_max, messages_max: PAGE_MESSAGES_MAX.min(bytes_max / PAGE_ENTRY_BYTES as u32) }
     }
@@ -83,7 +86,7 @@ impl Loads {
     /// other read is pending. `None`: the queue must wait.
     pub(super) fn fitting(&self, full: PageSize, budget: &MemoryBudget) -> Option<PageSize> {
         let small = PageSize { bytes_max: full.bytes_max / 8, messages_max: (full.messages_max / 8).max(1) };
-        let single = (self.in_flight == 0).then_some(PageSize { bytes_max: 1, messages_max: 1 });
+        let single = (self.in_flight == 0).then_some(PageSize::SINGLE);
         [full, small].into_iter().find(|page| budget.has_room(page.memory())).or(single)
     }
 

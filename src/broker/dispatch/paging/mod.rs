@@ -81,6 +81,17 @@ impl Dispatcher {
         }
     }
 
+    /// Requests the first message of a queue that is only on disk, if memory and the store have room to spare.
+    /// A queue above its limit is left alone, because a read would make it drop messages.
+    pub(crate) fn load_oldest(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        let is_unread = queue.is_spilled() && queue.window_len() == 0 && queue.load() == Load::Idle;
+        let has_room = self.loads.has_spare_room(PageSize::SINGLE, LOADS_MAX / 2, &self.budget);
+        if is_unread && has_room && !queue.is_over_bound() {
+            self.ask(key, PageSize::SINGLE, None);
+        }
+    }
+
     /// Requests the queue's next messages from the store, now or when there is memory for them. With `scan`,
     /// the read starts at the position of a browser or a consumer with a selector.
     pub(super) fn load(&mut self, key: QueueKey, scan: Option<ScanPage>) {

@@ -64,7 +64,7 @@ impl Handshaker {
         }
         has_sent.set(true);
         let mut carrier = match &self.certificates {
-            Some(certificates) => Carrier::secure(stream, certificates.current()).await?,
+            Some(certificates) => secure(stream, certificates).await?,
             None => Carrier::plain(stream),
         };
         let user = match &self.certificates {
@@ -102,6 +102,15 @@ impl Handshaker {
             origin,
         })
     }
+}
+
+/// The TLS handshake. If the listener has no certificate, its failure says nothing about the client.
+async fn secure(stream: Stream, certificates: &ListenerCertificates) -> Result<Carrier, Fault> {
+    let secured = Carrier::secure(stream, certificates.current()).await;
+    secured.map_err(|fault| match (fault, certificates.url_without_certificate()) {
+        (Fault::Diagnosed(Cause::Tls, _), Some(url)) => Fault::Diagnosed(Cause::TlsListener, url.to_owned()),
+        (fault, _) => fault,
+    })
 }
 
 async fn proxy_header(stream: &mut Stream) -> Result<Option<std::net::SocketAddr>, Fault> {

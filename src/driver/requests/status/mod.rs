@@ -26,8 +26,7 @@ use tidegate_store::{Counters, StoreTools};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use super::certificate_expiry::CertificateExpiries;
-use super::observer::Observer;
+use super::observer::{ObservedFiles, Observer};
 use crate::links::tasks::Links;
 use crate::reactor::Reactor;
 use crate::reactor::admission::Gate;
@@ -64,14 +63,15 @@ impl Reporter {
     pub(crate) fn new(
         settings: &Settings,
         links: Links,
-        store: Option<StoreTools>,
+        files: ObservedFiles,
         gate: Arc<Gate>,
         commit: Option<&'static str>,
     ) -> Self {
         let parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
         let worst_case_bytes = memory_sum(&parts);
         let store_path = settings.store_path.clone();
-        let observer = Observer::new(settings);
+        let store = files.store.clone();
+        let observer = Observer::new(settings, files);
         Self { commit, worst_case_bytes, links, store, gate, store_path, observer }
     }
 
@@ -82,7 +82,13 @@ impl Reporter {
 
     /// Creates a reporter for a hub without listeners and without a store file, as in a simulation.
     pub fn without_io(settings: &Settings, links: Links) -> Self {
-        Self::new(settings, links, None, Arc::new(Gate::new(&[], &settings.limits, None)), None)
+        Self::new(
+            settings,
+            links,
+            ObservedFiles::default(),
+            Arc::new(Gate::new(&[], &settings.limits, None)),
+            None,
+        )
     }
 
     /// Samples the bridges, so that trends and times do not depend on when a status is requested. Returns the
@@ -298,19 +304,14 @@ pub async fn serve(
     }
 }
 
-/// Samples the clients, the certificates and the status for the history, once a minute and for ever.
-pub(crate) async fn sample_each_minute(
-    reactor: Rc<Reactor>,
-    reporter: Rc<Reporter>,
-    ends: CertificateExpiries,
-) {
+/// Samples the clients and the status for the history, once a minute and for ever.
+pub(crate) async fn sample_each_minute(reactor: Rc<Reactor>, reporter: Rc<Reporter>) {
     tokio::task::spawn_local(sample(Rc::clone(&reactor), Rc::clone(&reporter)));
     let mut minutes = tokio::time::interval(MINUTE);
     minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         minutes.tick().await;
         reactor.hub.borrow_mut().sample_history(reactor.now());
-        reporter.observer.note_certificates(ends.refresh().await);
         let rows = snapshot(&reactor, &reporter, |reporter, hub, counters, now| {
             reporter.observer.note_minute(&reporter.figures(hub, counters, QUEUES_SHOWN_MAX, now))
         });

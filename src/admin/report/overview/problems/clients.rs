@@ -89,7 +89,7 @@ impl<'a> Rejection<'a> {
             TooManyTries | LoginEnded | OtherUser | ClientId => ("login_refused", true),
             SameClientId => ("same_client_id", false),
             PlainOnTls | TlsOnPlain => ("not_tls", true),
-            TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate | Tls => {
+            TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate | TlsListener | Tls => {
                 ("tls_failed", true)
             }
             TooLarge | PayloadTooLarge => ("too_large", false),

@@ -6,6 +6,7 @@
 
 mod bridges;
 mod budget;
+mod certificates;
 mod clients;
 mod clock;
 mod links;
@@ -23,14 +24,15 @@ use tidegate_model::text::url::encode_segment;
 use bridges::BridgeFault;
 use budget::BudgetFault;
 pub(super) use budget::allowed_wait_ms;
+pub use certificates::{CertificateOwner, UnusableCertificate};
 use clients::ClientFault;
 pub(super) use clients::rejections_headline;
 pub use clock::CertificateEnd;
 use clock::ClockFault;
 pub(super) use links::LATE_MILLIS;
 use links::LinkFault;
-pub use store::StalledSession;
 use store::StoreFault;
+pub use store::{StalledSession, scarce_disk};
 use unpack::UnpackFault;
 
 use super::{Action, Facts, Problem, Severity, Watch};
@@ -50,6 +52,7 @@ enum Fault<'a> {
     Bridge(&'a BridgeStatus, BridgeFault<'a>),
     Budget(&'a BridgeStatus, Box<BudgetFault>),
     Unpack(UnpackFault<'a>),
+    Certificate(&'a UnusableCertificate),
     Client(ClientFault<'a>),
     Clock(ClockFault<'a>),
 }
@@ -71,9 +74,11 @@ pub(super) enum Rank {
     Backlog,
     /// Messages may be lost that nobody has acknowledged.
     Unreliable,
-    /// Many devices were lost at once.
+    /// Many devices were lost at once, or a listener rejects all of them.
     DevicesLost,
     ClientsRejected,
+    /// All works now, and will not in the next outage or after the next restart.
+    FailsLater,
     NothingMatches,
     /// Never makes the headline.
     #[default]
@@ -117,6 +122,7 @@ pub(super) fn find<'a>(status: &'a Status, facts: &'a Facts, watch: &mut Watch) 
     faults.extend(links::find_disconnected(status, facts, watch));
     faults.extend(status.bridges.iter().flat_map(|bridge| bridges::find(bridge, status, facts, watch)));
     faults.extend(unpack::find(status).map(Fault::Unpack));
+    faults.extend(certificates::find(status, facts).map(Fault::Certificate));
     faults.extend(clients::find(status, facts).map(Fault::Client));
     faults.extend(clock::find(status, facts).into_iter().map(Fault::Clock));
     let describe = |fault: Fault<'a>| {
@@ -158,6 +164,7 @@ impl Fault<'_> {
             Self::Bridge(bridge, fault) => fault.describe(bridge).subject(&bridge.name),
             Self::Budget(bridge, fault) => fault.describe(bridge, status.now()).subject(&bridge.name),
             Self::Unpack(fault) => fault.describe(status.now()),
+            Self::Certificate(unusable) => unusable.describe(),
             Self::Client(fault) => fault.describe(status.now()),
             Self::Clock(fault) => fault.describe(status),
         }

@@ -5,11 +5,12 @@ use tidegate_model::status::{BacklogSnapshot, Status, StoreCapacity, StoreStatus
 use tidegate_model::text::{counted, messages, name, span, topic};
 use tidegate_model::topic::QUEUE_PREFIX;
 
-use super::Rank::{DataAtRisk, DataLost, Listed, Unreliable};
+use super::Rank::{DataAtRisk, DataLost, FailsLater, Listed, Unreliable};
 use super::{DISK_FULL, Diagnosis, join};
 use crate::report::overview::Severity::{Bad, Info, Warn};
 use crate::report::overview::losses::local_drops;
 use crate::report::overview::{DiskUsage, Facts, Problem, Watch};
+use crate::report::table::bytes;
 
 /// A disk that will be full within this time is reported.
 const FULL_SOON_S: u64 = 7 * 86_400;
@@ -24,6 +25,10 @@ const LEAVE_OVERLAY: &str = "Put the file on a disk outside of the overlay. The 
                              overlayroot=tmpfs:recurse=0.";
 const MAKE_ROOM: &str =
     "Use a larger disk, or raise store.disk_max if it is set. To find unused sessions: tidegate session list";
+const QOS2_WEAR: &str = "No hold or topic rule helps with QoS 2 to a persistent subscriber. A clean session \
+                         does, but misses messages while it is offline.";
+const FREE_THE_DISK: &str = "Delete other files on the disk of store.data_dir, such as logs. If the disk is too \
+                             small for the reserve, lower store.disk_reserve and restart the gateway.";
 
 /// A session that is offline or acknowledges nothing, and fills a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,10 +51,20 @@ pub(super) enum StoreFault<'a> {
     Damaged(&'a Status),
     /// An overlay keeps the file with this path in RAM.
     Overlaid(&'a str),
-    DiskFull(Option<&'a DiskUsage>),
+    /// See [`Facts::left_out_mosquitto_db`].
+    MosquittoDbLeftOut(&'a str),
+    DiskFull {
+        usage: Option<&'a DiskUsage>,
+        remedy: &'static str,
+    },
+    /// See [`Facts::scarce_free_bytes`].
+    DiskScarce {
+        free_bytes: u64,
+    },
     DiskFilling {
         usage: &'a DiskUsage,
         full_in_s: Option<u64>,
+        remedy: &'static str,
     },
     DiskFullSoon {
         full_in_s: u64,
@@ -57,6 +72,8 @@ pub(super) enum StoreFault<'a> {
     Wear {
         bytes_per_day: u64,
         facts: &'a Facts,
+        /// Whether a subscriber has received messages with QoS 2.
+        delivers_qos2: bool,
     },
     Stalled(&'a StalledSession),
     BacklogUnavailable {
@@ -81,6 +98,7 @@ pub(super) fn find<'a>(
     let store = &status.store;
     let damaged = (store.loss.is_some() || store.set_aside.is_some()).then_some(StoreFault::Damaged(status));
     let wear = watch.written_per_day().filter(|bytes| *bytes > WRITTEN_PER_DAY_BYTES_MAX);
+    let delivers_qos2 = status.traffic.messages_out[2] > 0;
     let backlog = |backlog: &'a BacklogSnapshot| match &backlog.away {
         Some(why) => Some(StoreFault::BacklogUnavailable { backlog, why }),
         None => backlog.is_full().then_some(StoreFault::BacklogFull(backlog)),
@@ -89,7 +107,8 @@ pub(super) fn find<'a>(
         .into_iter()
         .chain(disk(store, facts, watch))
         .chain(facts.overlaid_files.iter().map(|file| StoreFault::Overlaid(file)))
-        .chain(wear.map(|bytes_per_day| StoreFault::Wear { bytes_per_day, facts }))
+        .chain(facts.left_out_mosquitto_db.as_deref().map(StoreFault::MosquittoDbLeftOut))
+        .chain(wear.map(|bytes_per_day| StoreFault::Wear { bytes_per_day, facts, delivers_qos2 }))
         .chain(facts.stalled.iter().map(StoreFault::Stalled))
         .chain(store.backlogs.iter().filter_map(backlog))
         .chain(queue_drops(status, facts, watch))
@@ -97,10 +116,16 @@ pub(super) fn find<'a>(
 
 fn disk<'a>(store: &StoreStatus, facts: &'a Facts, watch: &Watch) -> Option<StoreFault<'a>> {
     let full_in_s = watch.full_in_s(store.room_bytes).filter(|seconds| *seconds < FULL_SOON_S);
-    match (store.capacity, &facts.crowding) {
-        (StoreCapacity::Full, usage) => Some(StoreFault::DiskFull(usage.as_ref())),
-        (StoreCapacity::Free, Some(usage)) => Some(StoreFault::DiskFilling { usage, full_in_s }),
-        (StoreCapacity::Free, None) => full_in_s.map(|full_in_s| StoreFault::DiskFullSoon { full_in_s }),
+    let usage = facts.crowding.as_ref();
+    let remedy = if facts.scarce_free_bytes.is_some() { FREE_THE_DISK } else { MAKE_ROOM };
+    if store.capacity == StoreCapacity::Full {
+        return Some(StoreFault::DiskFull { usage, remedy });
+    }
+    let rejects_messages = usage.is_some_and(|usage| usage.refuses);
+    match (facts.scarce_free_bytes, usage) {
+        (Some(free_bytes), _) if !rejects_messages => Some(StoreFault::DiskScarce { free_bytes }),
+        (_, Some(usage)) => Some(StoreFault::DiskFilling { usage, full_in_s, remedy }),
+        (_, None) => full_in_s.map(|full_in_s| StoreFault::DiskFullSoon { full_in_s }),
     }
 }
 
@@ -141,11 +166,23 @@ impl StoreFault<'_> {
             Self::Overlaid(file) => Diagnosis::new("store_in_ram", Warn, DataAtRisk, "Stored messages are only in RAM")
                 .cause(format!("{file} is in an overlay file system, so a reboot or a power cut loses them."))
                 .remedy(LEAVE_OVERLAY),
-            Self::DiskFull(usage) => show_queues(Diagnosis::new(DISK_FULL, Bad, DataAtRisk, "The disk is full"))
+            Self::MosquittoDbLeftOut(file) => {
+                let headline = format!("{file} was not taken over, because the store was in use already");
+                Diagnosis::new("mosquitto_db_left_out", Info, Listed, headline).remedy(
+                    "If you do not need its sessions and messages, move the file away. To take it over, stop \
+                     the gateway and remove the store, which loses all that the store holds.",
+                )
+            }
+            Self::DiskFull { usage, remedy } => show_queues(Diagnosis::new(DISK_FULL, Bad, DataAtRisk, "The disk is full"))
                 .cause("New messages for long queues are rejected or dropped. Rejected QoS 1 and 2 messages stay with their publishers.")
                 .text("The disk or the disk budget is full: messages for long queues are rejected or dropped. Delivery continues.")
-                .remedy(join([&usage.map(owners).unwrap_or_default(), MAKE_ROOM])),
-            Self::DiskFilling { usage, full_in_s } => {
+                .remedy(join([&usage.map(owners).unwrap_or_default(), remedy])),
+            Self::DiskScarce { free_bytes } => {
+                Diagnosis::new("disk_soon", Warn, FailsLater, format!("The disk has only {} free", bytes(free_bytes)))
+                    .cause("That leaves little room for messages in an outage.")
+                    .remedy(FREE_THE_DISK)
+            }
+            Self::DiskFilling { usage, full_in_s, remedy } => {
                 let (severity, rank, effect) = match usage.refuses {
                     true => (Bad, DataAtRisk, ", and messages for long queues without a consumer are rejected"),
                     false => (Warn, Listed, ""),
@@ -153,7 +190,7 @@ impl StoreFault<'_> {
                 let headline = format!("The disk is {} % full{effect}", usage.percent);
                 let soon = full_in_s.map(|seconds| format!("At this rate it will be full in {}.", span(seconds)));
                 show_queues(Diagnosis::new("disk_soon", severity, rank, headline))
-                    .remedy(join([&owners(usage), &soon.unwrap_or_default(), MAKE_ROOM]))
+                    .remedy(join([&owners(usage), &soon.unwrap_or_default(), remedy]))
             }
             Self::DiskFullSoon { full_in_s } => {
                 let severity = if full_in_s < FULL_NOW_S { Warn } else { Info };
@@ -161,10 +198,13 @@ impl StoreFault<'_> {
                 show_queues(Diagnosis::new("disk_soon", severity, Listed, headline)).remedy(MAKE_ROOM)
             }
             // Only a notice, since the disk may be an SSD, which endures far more writes.
-            Self::Wear { bytes_per_day, facts } => {
+            Self::Wear { bytes_per_day, facts, delivers_qos2 } => {
                 let gb = bytes_per_day as f64 / 1e9;
                 let headline = format!("{gb:.1} GB a day are written to the disk, which wears out an SD card");
-                Diagnosis::new("disk_wear", Info, Listed, headline).cause(wear_cause(facts)).remedy(wear_remedy(facts))
+                let qos2 = if delivers_qos2 { QOS2_WEAR } else { "" };
+                Diagnosis::new("disk_wear", Info, Listed, headline)
+                    .cause(wear_cause(facts))
+                    .remedy(join([&wear_remedy(facts), qos2]))
             }
             Self::Stalled(session) => {
                 let state = if session.is_connected { "acknowledges nothing" } else { "is offline" };
@@ -214,6 +254,11 @@ impl StoreFault<'_> {
     }
 }
 
+/// The problem of a disk that has only `free_bytes`, and its remedy.
+pub fn scarce_disk(free_bytes: u64) -> Problem {
+    StoreFault::DiskScarce { free_bytes }.describe().problem
+}
+
 impl StalledSession {
     /// The problem and its remedy.
     pub fn problem(&self) -> Problem {
@@ -244,10 +289,53 @@ fn wear_remedy(facts: &Facts) -> String {
             .to_owned();
     }
     let filter = facts.write_shares.first().map_or_else(|| "#".into(), |(filter, _)| topic(filter));
+    let filter = filter.replace('\\', r"\\").replace('"', "\\\"");
     format!(
         "If the publishers keep sending without acknowledgements, add a [[topic_rule]] with \
-         filter = \"{filter}\", durability = \"group\" and within = \"250ms\". If they wait for each PUBACK \
-         or RECEIPT, or allow few messages in flight (lwIP, Paho Java), use durability = \"relaxed\" and \
-         within = \"10s\": a power cut may then lose the last 10 seconds. Or put store.data_dir on an SSD."
+         filter = \"{filter}\", durability = \"group\" and within = \"250ms\". In an outage each can then \
+         send only its window of messages in flight per 250 ms: 80 a second with paho-python, 40 with Paho \
+         Java, 16 with lwIP. If they send more, also in a burst, or wait for each PUBACK or RECEIPT, use \
+         durability = \"relaxed\" and within = \"10s\": a power cut may then lose the last 10 seconds. Or put \
+         store.data_dir on an SSD."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::overview::Overview;
+
+    #[test]
+    fn little_free_space_does_not_hide_that_messages_are_rejected() {
+        for (capacity, refuses, expected) in [
+            (StoreCapacity::Free, false, ("disk_soon", Warn, Some(0))),
+            (StoreCapacity::Free, true, ("disk_soon", Bad, Some(0))),
+            (StoreCapacity::Full, true, ("disk_full", Bad, None)),
+        ] {
+            let mut status = Status::default();
+            status.store.capacity = capacity;
+            let crowding = Some(DiskUsage { refuses, ..DiskUsage::default() });
+            let facts = Facts { scarce_free_bytes: Some(4096), crowding, ..Facts::default() };
+            let Overview { health, disk, .. } = Overview::new(&status, &facts, &mut Watch::default());
+            let [problem] = &health.problems[..] else { panic!("{health:?}") };
+            assert_eq!((&*problem.code, problem.severity, disk.full_in_s), expected);
+            assert!(problem.hint.contains("Delete other files"), "{}", problem.hint);
+        }
+    }
+
+    #[test]
+    fn a_topic_stays_within_the_quotes_of_the_advised_rule() {
+        let facts = Facts { write_shares: vec![(r#"a\"b"#.to_owned(), 90)], ..Facts::default() };
+        assert!(wear_remedy(&facts).contains(r#"filter = "a\\\"b","#));
+    }
+
+    #[test]
+    fn the_remedy_for_wear_names_the_price_of_a_hold_and_qos_2_only_where_it_is_used() {
+        for delivers_qos2 in [false, true] {
+            let wear = StoreFault::Wear { bytes_per_day: 1 << 32, facts: &Facts::default(), delivers_qos2 };
+            let hint = wear.describe().problem.hint;
+            assert!(hint.contains("80 a second with paho-python"), "{hint}");
+            assert_eq!(hint.contains("clean session"), delivers_qos2, "{hint}");
+        }
+    }
 }

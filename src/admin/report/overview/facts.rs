@@ -1,0 +1,112 @@
+//! What the driver knows of a gateway beyond its status. None of it is part of the API.
+
+use std::sync::Arc;
+
+use super::{BridgeFiles, CertificateEnd, ConfigLines, Sender, StalledSession, UnusableCertificate};
+use crate::report::refused::Refused;
+
+/// What the overview needs beside a status.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The name of this gateway among gateways.
+    pub gateway: String,
+    /// The display name; empty: the same as `gateway`.
+    pub title: String,
+    /// `ntp`, or `unset` if the clock was never set; `None`: unknown.
+    pub clock: Option<String>,
+    /// Clients with a connection, bridges not counted.
+    pub devices: u64,
+    /// Set while the disk is filling.
+    pub crowding: Option<DiskUsage>,
+    /// The disk's free bytes, while they are below half of `store.disk_reserve`. The store stops at that
+    /// reserve, so other files have filled the disk, or it is too small for the reserve.
+    pub scarce_free_bytes: Option<u64>,
+    /// The paths of the store and the backlog files that an overlay keeps in RAM.
+    pub overlaid_files: Vec<String>,
+    /// Where stored messages are.
+    pub medium: Medium,
+    /// The path of a mosquitto.db that was not taken over because the store was in use, while it exists.
+    pub left_out_mosquitto_db: Option<String>,
+    /// Stalled sessions that fill the disk.
+    pub stalled: Vec<StalledSession>,
+    /// Clients that were rejected recently and have not logged in since, the latest first.
+    pub refused: Vec<RejectedClient>,
+    /// Whether more clients were rejected than `refused` remembers.
+    pub refused_more: bool,
+    /// The busiest topic that no `out` rule matches.
+    pub busiest_unforwarded: Option<Box<str>>,
+    /// The topic filters that cause most of the writes, each with its share in percent, the largest first.
+    pub write_shares: Vec<(String, u8)>,
+    /// Whether `durability.hold` is `"0ms"`.
+    pub hold_is_off: bool,
+    /// Since when the oldest prepared transaction waits for a decision.
+    pub prepared_since: Option<u64>,
+    /// The dead-letter queues, each with its number of messages.
+    pub dead_letters: Vec<(Box<str>, u64)>,
+    /// Bridges whose connections do not last.
+    pub short_lived: Vec<String>,
+    /// Bridges of a mosquitto.conf that drop messages in an outage.
+    pub lossy_bridges: Vec<String>,
+    /// The lines of the configuration that remedies name.
+    pub config_lines: Arc<ConfigLines>,
+    /// The files of each bridge, for remedies.
+    pub bridge_files: Arc<[BridgeFiles]>,
+    /// Whether the gateway runs from a mosquitto.conf without a listener.
+    pub is_local_only: bool,
+    /// The clients that publish most.
+    pub senders: Vec<Sender>,
+    /// Processor time of this process so far, in milliseconds.
+    pub cpu_ms: u64,
+    /// Devices that were regular and have fallen silent, the latest first.
+    pub silent: Vec<Silent>,
+    /// Devices that were lost together and are still offline, each with the time of its loss, the earliest
+    /// first.
+    pub vanished: Vec<(String, u64)>,
+    /// The certificates that this gateway presents to its peers.
+    pub certificates: Vec<CertificateEnd>,
+    /// The TLS files that cannot be loaded.
+    pub unusable_certificates: Vec<UnusableCertificate>,
+}
+
+/// What holds the store and its backlog files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Medium {
+    /// All are on a disk.
+    #[default]
+    Disk,
+    /// All are in a tmpfs or a RAM overlay.
+    Ram,
+    /// Some are in RAM.
+    Mixed,
+}
+
+/// A recently rejected client.
+#[derive(Clone, Debug, Default)]
+pub struct RejectedClient {
+    /// The client and the cause of its rejection.
+    pub refused: Refused,
+    /// Whether the client is connected now.
+    pub is_here: bool,
+}
+
+/// A device that used to send regularly and is silent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Silent {
+    /// Client identifier.
+    pub client: String,
+    /// Seconds of silence.
+    pub for_s: u32,
+    /// The usual interval between the device's messages, in seconds.
+    pub every_s: u32,
+}
+
+/// How full the disk is, once it is filling.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskUsage {
+    /// The used percentage of the disk space for messages.
+    pub percent: u64,
+    /// Whether the remaining space is reserved for bridges and for consumers that acknowledge their messages.
+    pub refuses: bool,
+    /// The owners of the largest backlogs, as text for a person.
+    pub owners: String,
+}
