@@ -16,7 +16,7 @@ pub struct Difference {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// It reached a consumer only behind Mosquitto.
+    /// It reached a consumer only behind Mosquitto, or is too late behind tidegate.
     Missing,
     /// It arrived after a later message of its topic, and behind Mosquitto before it.
     Overtaken,
@@ -35,14 +35,17 @@ pub struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    pub fn differences(&self) -> Vec<Difference> {
+    pub fn of_arrivals(&self) -> Vec<Difference> {
         let keys: BTreeSet<_> = self.mosquitto.arrived.keys().chain(self.tidegate.arrived.keys()).collect();
-        let of_arrivals = keys.into_iter().flat_map(|key| self.of_arrivals(key));
-        of_arrivals.chain(Side::BOTH.into_iter().flat_map(|side| self.of_retained(side))).collect()
+        keys.into_iter().flat_map(|key| self.of_topic(key)).collect()
+    }
+
+    pub fn of_retained(&self) -> Vec<Difference> {
+        Side::BOTH.into_iter().flat_map(|side| self.of_retained_at(side)).collect()
     }
 
     /// For one consumer and topic.
-    fn of_arrivals(&self, key: &(usize, String)) -> Vec<Difference> {
+    fn of_topic(&self, key: &(usize, String)) -> Vec<Difference> {
         let side = self.site.consumers[key.0].side;
         let [theirs, ours] = [self.mosquitto, self.tidegate].map(|record| {
             let numbers = record.arrived.get(key).into_iter().flatten().copied();
@@ -81,7 +84,7 @@ impl Comparison<'_> {
         !(is_refused || crosses_with_qos0 && sent.in_outage)
     }
 
-    fn of_retained(&self, side: Side) -> Vec<Difference> {
+    fn of_retained_at(&self, side: Side) -> Vec<Difference> {
         let mut found = Vec::new();
         for (topic, &newest) in &self.mosquitto.newest {
             let key = (side, self.site.topic(side, topic));

@@ -1,9 +1,12 @@
-//! The differences that `docs/mosquitto.md` lists under "What differs". No other is excused.
+//! The differences that `docs/mosquitto.md` lists under "What differs", and rare ones of the reference. No
+//! other is excused.
+
+use tidegate_mqtt::ReasonCode;
 
 use super::compare::{Difference, Kind};
 use super::record::{Ending, Record};
 use super::site::{Device, Setup, Side, Site, WillKind};
-use crate::harness::pages;
+use crate::harness::{Packet, pages};
 
 /// Words from the manual's sentence.
 pub type Excuse = &'static str;
@@ -12,20 +15,21 @@ const WILL_AT_TAKEOVER: Excuse = "takes over its own persistent session";
 const WILL_AT_SESSION_END: Excuse = "A will's delay ends with its session";
 const WILL_AT_STOP: Excuse = "A restart of the gateway publishes no will";
 const HOURLY_REPLAY: Excuse = "asks for retained values at most once an hour";
-const RETAIN_WITH_311: Excuse = "a live message comes down without its RETAIN flag";
 const NOT_SENT_BACK: Excuse = "never sends back a retained value that came down";
 const HOURLY_RESEND: Excuse = "resends the site's retained values at most once an hour";
+const DISCONNECT_AT_TAKEOVER: Excuse = "gets DISCONNECT 0x8E";
 pub const LATE_SUBSCRIPTION: Excuse = "subscribes to its `both` topics up to 60 seconds late";
+pub const SECOND_LOGIN: Excuse = "tries the configured login once more";
 
-const ALL: &[Excuse] = &[
+const WHAT_DIFFERS: &[Excuse] = &[
     WILL_AT_TAKEOVER,
     WILL_AT_SESSION_END,
     WILL_AT_STOP,
     HOURLY_REPLAY,
-    RETAIN_WITH_311,
     NOT_SENT_BACK,
     HOURLY_RESEND,
     LATE_SUBSCRIPTION,
+    DISCONNECT_AT_TAKEOVER,
 ];
 
 pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excuse> {
@@ -33,15 +37,7 @@ pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excu
     if let Some((device, ending)) = sent.will {
         return for_will(&site.devices[device], ending, difference.kind);
     }
-    let speaks_311 = site.bridge.speaks_311();
     match (difference.kind, sent.from, difference.side) {
-        // A consumer that subscribes later does not find it.
-        (Kind::Missing, Side::Central, Side::Local) if speaks_311 && sent.met_cut && !sent.in_outage => {
-            sent.retain.then_some(RETAIN_WITH_311)
-        }
-        (Kind::NotRetained, Side::Central, Side::Local) if speaks_311 && !sent.replayable => {
-            Some(RETAIN_WITH_311)
-        }
         (Kind::Missing | Kind::NotRetained, Side::Central, Side::Central) => {
             (sent.retain && sent.forgotten).then_some(NOT_SENT_BACK)
         }
@@ -63,6 +59,12 @@ pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excu
     }
 }
 
+/// For a packet of a kind that only tidegate has sent.
+pub fn for_packet(packet: &Packet) -> Option<Excuse> {
+    let at_takeover = Packet::Disconnect { reason: ReasonCode::SessionTakenOver.byte() };
+    (*packet == at_takeover).then_some(DISCONNECT_AT_TAKEOVER)
+}
+
 fn for_will(device: &Device, ending: Ending, kind: Kind) -> Option<Excuse> {
     let is_delayed = device.will == Some(WillKind::Delayed);
     match (kind, ending) {
@@ -76,7 +78,13 @@ fn for_will(device: &Device, ending: Ending, kind: Kind) -> Option<Excuse> {
 #[test]
 fn each_excuse_is_a_sentence_of_the_manual() {
     let page = pages().into_iter().find(|page| page.name == "docs/mosquitto.md").unwrap();
-    for excuse in ALL {
+    for excuse in WHAT_DIFFERS {
         assert!(page.section("What differs").contains(excuse), "the manual lacks: {excuse}");
     }
+    let reference =
+        pages().into_iter().find(|page| page.name == "docs/reference/forwarding-details.md").unwrap();
+    assert!(
+        reference.section("Fallbacks of the login").contains(SECOND_LOGIN),
+        "the reference lacks: {SECOND_LOGIN}"
+    );
 }

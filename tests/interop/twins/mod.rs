@@ -4,12 +4,15 @@
 //! The gateway of the second is tidegate. After each step it waits until its clients have seen as much. A
 //! difference that stays fails the seed, unless the manual lists it: then it is *excused*, and counted.
 //!
-//! `TIDEGATE_TWIN_SEEDS=1..201` or `=7,19` runs other seeds than the suite's. Only then do devices refuse a
-//! reading at a full window, since that depends on time. `TIDEGATE_TWIN_SITES` run side by side.
+//! `TIDEGATE_TWIN_SEEDS=1..201` or `=7,19` runs a *campaign* in place of the suite's seeds. Only then do
+//! devices refuse a reading at a full window, since that depends on time. And only then does a bridge that
+//! keeps its session have the default `subscriber_wait`, so that a needless wait shows as a delay.
+//! `TIDEGATE_TWIN_SITES` run side by side.
 
 mod clients;
 mod compare;
 mod excuses;
+mod packets;
 mod process;
 mod record;
 mod site;
@@ -22,29 +25,38 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::tools::Tools;
-use crate::harness::{Deadline, PATIENCE, Random, needs};
+use crate::harness::{PATIENCE, Random, needs};
 use compare::{Comparison, Difference};
 use excuses::Excuse;
+use packets::PacketLog;
+use process::SubscriberWait;
 use record::Record;
-use site::Site;
+use site::{Setup, Site};
 use steps::Step;
 use twin::{Program, Twin};
 
 /// Each of these seeds has found a fault.
 const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79];
-/// A site mostly waits.
+/// A site mostly waits. With twice as many on two busy cores, logins time out and windows fill.
 const SITES_DEFAULT: usize = 32;
 /// One slow sync can fill a window. So refusals fail a seed only if they come in so many plays in a row.
 const REFUSING_PLAYS: usize = 2;
 /// The pause between two looks at tidegate's twin grows by this much each time.
 const POLL_STEP: Duration = Duration::from_millis(30);
+/// With the default `subscriber_wait`, a message may be so much later than behind Mosquitto.
+const DELAY_MAX: Duration = Duration::from_secs(60);
+/// Packs trade time for bytes, so only a message that has outlasted the default `subscriber_wait` is missing.
+const PACKED_DELAY_MAX: Duration = Duration::from_secs(660);
 
 /// What one seed has shown.
 #[derive(Default)]
 struct Verdict {
     faults: Vec<String>,
     excused: BTreeMap<Difference, Excuse>,
-    late_subscriptions: usize,
+    /// For differences that are about no message.
+    other_excuses: Vec<Excuse>,
+    /// The most that a step has taken longer than behind Mosquitto.
+    delay: Duration,
     arrivals: usize,
     /// Readings that devices have refused, beyond their number behind Mosquitto.
     refusals: usize,
@@ -59,6 +71,14 @@ struct Play<'a> {
     site: Site,
     steps: Vec<Step>,
     devices_refuse: bool,
+    wait: SubscriberWait,
+}
+
+/// Mosquitto's twin after a step.
+struct Baseline {
+    record: Record,
+    /// Until all had arrived.
+    took: Duration,
 }
 
 #[test]
@@ -92,11 +112,14 @@ fn parse_seeds(text: &str) -> Vec<u64> {
 }
 
 /// Plays a seed on a thread of its own, so that a panic names the seed and ends no other.
-fn judge(tools: &Tools, seed: u64, devices_refuse: bool) -> Verdict {
+fn judge(tools: &Tools, seed: u64, is_campaign: bool) -> Verdict {
     let mut random = Random::from_seed(seed);
-    let site = Site::draw(&mut random);
-    let steps = steps::draw(&mut random, &site);
-    let play = Play { tools, site, steps, devices_refuse };
+    let mut site = Site::draw(&mut random);
+    let steps = steps::draw(&mut random, &mut site);
+    // Without its session a bridge rightly waits for ten minutes.
+    let keeps_default = is_campaign && steps::keep_the_session(&steps, &site);
+    let wait = if keeps_default { SubscriberWait::Default } else { SubscriberWait::Short };
+    let play = Play { tools, site, steps, devices_refuse: is_campaign, wait };
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let ended = std::thread::scope(|scope| thread.spawn_scoped(scope, || play.both()).unwrap().join());
     let verdict =
@@ -111,11 +134,10 @@ fn judge(tools: &Tools, seed: u64, devices_refuse: bool) -> Verdict {
 
 fn conclude(verdicts: &BTreeMap<u64, Verdict>) {
     let sum = |count: fn(&Verdict) -> usize| verdicts.values().map(count).sum::<usize>();
-    let mut excused =
-        BTreeMap::from([(excuses::LATE_SUBSCRIPTION, sum(|verdict| verdict.late_subscriptions))]);
+    let mut excused = BTreeMap::<Excuse, usize>::new();
     let mut failed = BTreeSet::new();
     for (seed, verdict) in verdicts {
-        for excuse in verdict.excused.values() {
+        for excuse in verdict.excused.values().chain(&verdict.other_excuses) {
             *excused.entry(*excuse).or_default() += 1;
         }
         for fault in &verdict.faults {
@@ -125,6 +147,9 @@ fn conclude(verdicts: &BTreeMap<u64, Verdict>) {
     }
     for (excuse, count) in excused {
         eprintln!("excused {count} times: {excuse}");
+    }
+    if let Some((seed, slowest)) = verdicts.iter().max_by_key(|(_, verdict)| verdict.delay) {
+        eprintln!("the longest delay is {:.1?}, with seed {seed}", slowest.delay);
     }
     let arrivals = sum(|verdict| verdict.arrivals);
     let repeats = sum(|verdict| verdict.repeats);
@@ -136,78 +161,115 @@ fn conclude(verdicts: &BTreeMap<u64, Verdict>) {
     assert!(arrivals > 0, "nothing was compared");
 }
 
+impl Baseline {
+    /// How much longer the same step has taken at the other twin so far.
+    fn delay_of(&self, twin: &Twin<'_>) -> Duration {
+        twin.began_at.elapsed().saturating_sub(self.took)
+    }
+}
+
+impl Verdict {
+    fn compare_packets(&mut self, mosquitto: &PacketLog, tidegate: &PacketLog) {
+        for packets::Received { client, packet } in tidegate.beyond(mosquitto) {
+            match excuses::for_packet(&packet) {
+                Some(excuse) => self.other_excuses.push(excuse),
+                None => self.faults.push(format!("{client} gets {packet:02x?} only from tidegate")),
+            }
+        }
+        for property in tidegate.unlisted_connack_properties() {
+            self.faults.push(format!("CONNACK has {property:?}"));
+        }
+    }
+}
+
 impl Play<'_> {
     fn both(&self) -> Verdict {
-        let records = self.on_mosquitto();
-        let mut verdict = self.on_tidegate(&records);
+        let (baselines, packets) = self.on_mosquitto();
+        let mut verdict = self.on_tidegate(&baselines, &packets);
         while verdict.refusals > 0 && verdict.faults.is_empty() {
             let plays = verdict.repeats + 1;
             if plays == REFUSING_PLAYS {
                 verdict.faults.push(format!("devices refuse {} readings more", verdict.refusals));
             } else {
-                verdict = Verdict { repeats: plays, ..self.on_tidegate(&records) };
+                verdict = Verdict { repeats: plays, ..self.on_tidegate(&baselines, &packets) };
             }
         }
         verdict
     }
 
-    /// Returns the record after each step.
-    fn on_mosquitto(&self) -> Vec<Record> {
+    fn on_mosquitto(&self) -> (Vec<Baseline>, PacketLog) {
         let mut twin = Twin::start(self.tools, &self.site, Program::Mosquitto, self.devices_refuse);
-        let mut records = Vec::new();
+        let mut baselines = Vec::new();
         for &step in &self.steps {
             twin.play(step);
             twin.flush_bridge();
-            twin.observe();
-            records.push(twin.record.clone());
+            twin.observe_arrivals();
+            twin.observe_retained();
+            baselines.push(Baseline { record: twin.record.clone(), took: twin.began_at.elapsed() });
         }
-        records
+        (baselines, twin.packets)
     }
 
     /// Ends at the first step that leaves a difference without an excuse.
-    fn on_tidegate(&self, records: &[Record]) -> Verdict {
-        let mut twin = Twin::start(self.tools, &self.site, Program::Tidegate, self.devices_refuse);
+    fn on_tidegate(&self, baselines: &[Baseline], packets: &PacketLog) -> Verdict {
+        let mut twin = Twin::start(self.tools, &self.site, Program::Tidegate(self.wait), self.devices_refuse);
         let mut verdict = Verdict::default();
-        for (index, (&step, mosquitto)) in self.steps.iter().zip(records).enumerate() {
+        for (index, (&step, baseline)) in self.steps.iter().zip(baselines).enumerate() {
+            let mosquitto = &baseline.record;
             twin.play(step);
             let mut unexcused = Vec::new();
-            for difference in self.catch_up(&mut twin, mosquitto) {
+            for difference in self.catch_up(&mut twin, baseline) {
                 match self.excuse(difference, mosquitto) {
                     Some(excuse) => verdict.excused.extend([(difference, excuse)]),
                     None => unexcused.push(difference),
                 }
             }
+            let delay = baseline.delay_of(&twin);
+            verdict.delay = verdict.delay.max(delay);
             verdict.arrivals = mosquitto.arrived.values().map(Vec::len).sum();
             verdict.refusals = twin.record.refusals().saturating_sub(mosquitto.refusals());
             if let Some((first, more)) = unexcused.split_first() {
                 let sent = &mosquitto.sent[first.number];
-                verdict
-                    .faults
-                    .push(format!("step {index}, {step:?}: {first:?}, {sent:?}, {} more", more.len()));
+                let when = format!("step {index}, {step:?}, {delay:.0?} after Mosquitto");
+                verdict.faults.push(format!("{when}: {first:?}, {sent:?}, {} more", more.len()));
                 break;
             }
         }
-        verdict.late_subscriptions = twin.late_subscriptions;
+        verdict.compare_packets(packets, &twin.packets);
+        verdict.other_excuses.extend(&twin.excused);
         verdict.log = twin.log();
         verdict.faults.extend(verdict.log.lines().filter(|line| line.contains("ERROR ")).map(str::to_owned));
         verdict
     }
 
-    /// Waits until each difference has an excuse, or the patience ends. Returns the differences.
-    fn catch_up(&self, twin: &mut Twin<'_>, mosquitto: &Record) -> Vec<Difference> {
-        let deadline = Deadline::after(PATIENCE);
+    /// Waits until each difference has an excuse, or the twin is too late. Returns the differences.
+    fn catch_up(&self, twin: &mut Twin<'_>, baseline: &Baseline) -> Vec<Difference> {
+        let site = &self.site;
+        let mosquitto = &baseline.record;
+        let is_excused = |difference: &Difference| self.excuse(*difference, mosquitto).is_some();
         let mut pause = Duration::ZERO;
         loop {
-            twin.observe();
-            let differences =
-                Comparison { site: &self.site, mosquitto, tidegate: &twin.record }.differences();
-            let are_excused =
-                differences.iter().all(|difference| self.excuse(*difference, mosquitto).is_some());
-            if are_excused || deadline.is_over() {
+            let left = self.delay_max().saturating_sub(baseline.delay_of(twin));
+            twin.observe_arrivals();
+            let mut differences = Comparison { site, mosquitto, tidegate: &twin.record }.of_arrivals();
+            // Not sooner, or the test's own subscription would end the wait that it measures.
+            if differences.iter().all(is_excused) {
+                twin.observe_retained();
+                differences.extend(Comparison { site, mosquitto, tidegate: &twin.record }.of_retained());
+            }
+            if differences.iter().all(is_excused) || left.is_zero() {
                 return differences;
             }
             pause += POLL_STEP;
-            std::thread::sleep(pause);
+            std::thread::sleep(pause.min(left));
+        }
+    }
+
+    fn delay_max(&self) -> Duration {
+        match (self.wait, self.site.setup) {
+            (SubscriberWait::Short, _) => PATIENCE,
+            (SubscriberWait::Default, Setup::InitMetered) => PACKED_DELAY_MAX,
+            (SubscriberWait::Default, Setup::Init | Setup::MosquittoConf) => DELAY_MAX,
         }
     }
 

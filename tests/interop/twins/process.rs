@@ -17,7 +17,7 @@ pub const USER: &str = "device";
 pub const PASSWORD: &str = "secret";
 
 /// Waits of minutes are shortened to seconds. All other keys are as a user has them.
-const SUBSCRIBER_WAIT: &str = "--set=bridge[0].subscriber_wait=6s";
+const SHORT_SUBSCRIBER_WAIT: &str = "--set=bridge[0].subscriber_wait=6s";
 const BACKOFF: &str = "--set=bridge[0].backoff_max=1s";
 const PACK_WAIT: &str = "--set=bridge[0].pack.within=1s";
 /// Sites that run side by side cannot share the port of the web UI.
@@ -26,6 +26,13 @@ const NO_WEB_UI: &str = "--set=admin.http=off";
 /// The manual's advice for large messages.
 const PICTURES: &str =
     "[[bridge.out]]\nfilter = \"pictures/#\"\nremote_prefix = \"%g/\"\npriority = \"low\"\n";
+
+/// The `subscriber_wait` of tidegate's bridges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubscriberWait {
+    Default,
+    Short,
+}
 
 pub struct Process {
     command: Command,
@@ -45,10 +52,10 @@ impl Process {
         Self::start(command, folder)
     }
 
-    pub fn tidegate(site: &Site, listener: SocketAddr, uplink: SocketAddr) -> Self {
+    pub fn tidegate(site: &Site, wait: SubscriberWait, listener: SocketAddr, uplink: SocketAddr) -> Self {
         if site.setup == Setup::MosquittoConf {
             let folder = write_mosquitto_conf(&site.bridge, listener, uplink);
-            return Self::start(run(folder.path(), "mosquitto.conf"), folder);
+            return Self::start(run(folder.path(), "mosquitto.conf", wait), folder);
         }
         let is_metered = site.setup == Setup::InitMetered;
         let metered = if is_metered { "--metered" } else { "" };
@@ -57,14 +64,14 @@ impl Process {
         let file = folder.path().join("tidegate.toml");
         let written = fs::read_to_string(&file).unwrap();
         fs::write(file, format!("{written}\n{PICTURES}\n{}\n", recipe_for_commands())).unwrap();
-        let mut command = run(folder.path(), "tidegate.toml");
+        let mut command = run(folder.path(), "tidegate.toml", wait);
         command.args([NO_WEB_UI, BACKOFF]).args(is_metered.then_some(PACK_WAIT));
         Self::start(command, folder)
     }
 
-    pub fn unpacker(uplink: SocketAddr) -> Self {
+    pub fn unpacker(wait: SubscriberWait, uplink: SocketAddr) -> Self {
         let folder = run_init("--unpacker", uplink);
-        let mut command = run(folder.path(), "tidegate.toml");
+        let mut command = run(folder.path(), "tidegate.toml", wait);
         command.args([NO_WEB_UI, BACKOFF]);
         Self::start(command, folder)
     }
@@ -96,10 +103,18 @@ impl Process {
     }
 
     pub fn reload(&self) {
-        let mentions = || self.log().to_lowercase().matches("reload").count();
-        let before = mentions();
+        let before = self.mentions("reload");
         kill_process(Pid::from_child(&self.child), Signal::HUP).unwrap();
-        eventually("the reload", PATIENCE, || (mentions() > before).then_some(()).ok_or_else(String::new));
+        self.await_mention("reload", before);
+    }
+
+    /// How often its log has these words, which are in lower case.
+    pub fn mentions(&self, words: &str) -> usize {
+        self.log().to_lowercase().matches(words).count()
+    }
+
+    pub fn await_mention(&self, words: &str, before: usize) {
+        eventually(words, PATIENCE, || (self.mentions(words) > before).then_some(()).ok_or_else(String::new));
     }
 
     pub fn log(&self) -> String {
@@ -152,9 +167,9 @@ fn recipe_for_commands() -> String {
     recipe.expect("the manual has a recipe for commands").to_owned()
 }
 
-fn run(folder: &Path, config: &str) -> Command {
+fn run(folder: &Path, config: &str, wait: SubscriberWait) -> Command {
     let mut command = Command::new(program());
-    command.args(["run", SUBSCRIBER_WAIT]);
+    command.arg("run").args((wait == SubscriberWait::Short).then_some(SHORT_SUBSCRIBER_WAIT));
     command.arg("--config").arg(folder.join(config));
     command.arg("--data-dir").arg(folder.join("data"));
     command

@@ -17,8 +17,10 @@ pub struct Record {
     pub retained: BTreeMap<(Side, String), usize>,
     /// How often the central broker has lost all its data.
     pub central_losses: usize,
-    /// Those of them before it had resumed a session of this gateway.
+    /// This gateway's reconnects without a session, before the central broker had ever resumed one. With
+    /// `cleansession true` that is each reconnect.
     pub losses_before_resume: usize,
+    has_logged_in: bool,
     has_session: bool,
     has_resumed: bool,
 }
@@ -38,8 +40,6 @@ pub struct Sent {
     pub forgotten: bool,
     /// The gateway was replaced since.
     pub replaced: bool,
-    /// The bridge has logged in since, before the central broker forgot it.
-    pub replayable: bool,
     /// The device's window was full, so it never left.
     pub refused: bool,
     /// For a will: whose connection has ended, and how.
@@ -70,7 +70,6 @@ impl Record {
 
     pub fn note_central_loss(&mut self) {
         self.central_losses += 1;
-        self.losses_before_resume += usize::from(!self.has_resumed);
         self.has_session = false;
         for sent in &mut self.sent {
             sent.forgotten = true;
@@ -78,6 +77,9 @@ impl Record {
     }
 
     pub fn note_replacement(&mut self) {
+        self.losses_before_resume = 0;
+        self.has_logged_in = false;
+        self.has_resumed = false;
         for sent in &mut self.sent {
             sent.replaced = true;
         }
@@ -85,10 +87,9 @@ impl Record {
 
     pub fn note_login(&mut self, clean_session: bool) {
         self.has_resumed |= self.has_session;
+        self.losses_before_resume += usize::from(self.has_logged_in && !self.has_resumed);
+        self.has_logged_in = true;
         self.has_session = !clean_session;
-        for sent in &mut self.sent {
-            sent.replayable |= !sent.forgotten;
-        }
     }
 
     pub fn refusals(&self) -> usize {

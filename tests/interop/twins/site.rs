@@ -7,6 +7,7 @@ use crate::harness::{Random, Version};
 pub const COMMANDS: &str = "+/commands/#";
 const READINGS: &str = "+/data/#";
 const STATES: &str = "+/state/#";
+const FIRST_DEVICE: &str = "device0/#";
 
 #[derive(Debug)]
 pub struct Site {
@@ -91,7 +92,11 @@ impl Site {
             consumers.push(Consumer::draw(random, Side::Local, &["#", READINGS, STATES]));
         }
         for _ in 0..random.pick(&[0, 1, 1, 2]) {
-            consumers.push(Consumer::draw(random, Side::Central, &["#", "#", READINGS, STATES, "device0/#"]));
+            consumers.push(Consumer::draw(
+                random,
+                Side::Central,
+                &["#", "#", READINGS, STATES, FIRST_DEVICE],
+            ));
         }
         Self {
             setup,
@@ -101,6 +106,23 @@ impl Site {
             setpoint_qos: random.pick(&[0, 1]),
             devices: (0..random.between(1, 3)).map(|_| Device::draw(random)).collect(),
             consumers,
+        }
+    }
+
+    /// Whether the central broker has consumers of readings, and none of announcements.
+    pub fn reads_only_readings(&self) -> bool {
+        let central = || self.consumers.iter().filter(|consumer| consumer.side == Side::Central);
+        central().next().is_some() && central().all(|consumer| !["#", STATES].contains(&consumer.filter))
+    }
+
+    /// At a site that [reads only readings](Self::reads_only_readings), a device no longer publishes its
+    /// online state at each login unless the central broker has a consumer for it.
+    pub fn leave_out_unread_states(&mut self) {
+        let is_first_read = self.consumers.iter().any(|consumer| consumer.filter == FIRST_DEVICE);
+        for device in self.devices.iter_mut().skip(usize::from(is_first_read)) {
+            if device.will == Some(WillKind::Retained) {
+                device.will = Some(WillKind::Plain);
+            }
         }
     }
 
@@ -163,12 +185,6 @@ impl Bridge {
     pub fn filters_from(&self, side: Side) -> impl Iterator<Item = &'static str> {
         let opposite = if side == Side::Local { "in" } else { "out" };
         self.rules.iter().filter(move |rule| rule.direction != opposite).map(|rule| rule.filter)
-    }
-
-    /// Where the two directions overlap, tidegate tries MQTT 5.0 whatever the file says.
-    pub fn speaks_311(&self) -> bool {
-        let overlaps = self.has_both() || self.filters_from(Side::Local).any(|filter| filter == "#");
-        self.protocol == Some("mqttv311") && !overlaps
     }
 
     pub fn has_both(&self) -> bool {

@@ -29,6 +29,10 @@ pub enum Step {
     DeleteState {
         device: usize,
     },
+    /// A device describes itself in retained values on a hundred topics, as for Home Assistant.
+    Announce {
+        device: usize,
+    },
     Commands {
         device: usize,
         from: Side,
@@ -46,6 +50,8 @@ pub enum Step {
     TakeOver {
         device: usize,
     },
+    /// One more client logs in, and is silent until its keep-alive has run out.
+    FallSilent,
     Leave {
         consumer: usize,
     },
@@ -54,13 +60,18 @@ pub enum Step {
     },
     Cut,
     Mend,
+    /// The uplink passes so many more bytes, is cut with readings and commands in flight, and is mended.
+    CutInFlight {
+        device: usize,
+        bytes: usize,
+    },
     Restart(Side),
     /// The gateway restarts without its data.
     Replace,
     Reload,
 }
 
-pub fn draw(random: &mut Random, site: &Site) -> Vec<Step> {
+pub fn draw(random: &mut Random, site: &mut Site) -> Vec<Step> {
     let mut steps = vec![Step::Setpoint { device: 0 }];
     steps.extend(traffic(random, site));
     for _ in 0..3 {
@@ -68,10 +79,43 @@ pub fn draw(random: &mut Random, site: &Site) -> Vec<Step> {
         steps.push(Step::Commands { device: 0, from: Side::Central, count: 2 });
         steps.extend(traffic(random, site));
     }
+    add_rare_incidents(&mut steps, random, site);
     // A surplus copy of an earlier message would arrive before these.
     steps.push(Step::Readings { device: 0, count: 1, pause: Duration::ZERO });
     steps.push(Step::Commands { device: 0, from: Side::Central, count: 1 });
     steps
+}
+
+/// Whether the bridge has a session at the central broker, and these steps leave it there.
+pub fn keep_the_session(steps: &[Step], site: &Site) -> bool {
+    let central_restarts = steps.iter().any(|step| matches!(step, Step::Restart(Side::Central)));
+    !site.bridge.clean_session && (site.central_recipe || !central_restarts)
+}
+
+/// They are drawn last, so that one more kind leaves the other steps of each seed as they are.
+fn add_rare_incidents(steps: &mut Vec<Step>, random: &mut Random, site: &mut Site) {
+    if random.chance(40) {
+        let device = random.below(site.devices.len() as u64) as usize;
+        steps.push(Step::CutInFlight { device, bytes: random.between(10, 400) as usize });
+    }
+    if random.chance(10) {
+        steps.push(Step::FallSilent);
+    }
+    // Unread announcements hold readings up only at a bridge whose messages have all had a subscriber. That
+    // is likeliest at the start.
+    if site.reads_only_readings() && random.chance(80) {
+        site.leave_out_unread_states();
+        steps.splice(..0, announcement(random));
+    } else if random.chance(10) {
+        steps.extend(announcement(random));
+    }
+}
+
+/// An outage in which a device announces itself ahead of its readings.
+fn announcement(random: &mut Random) -> Vec<Step> {
+    let readings = Step::Readings { device: 0, count: 3, pause: Duration::ZERO };
+    let occasion = random.pick(&[Step::Restart(Side::Local), Step::Reload]);
+    vec![readings, Step::Cut, occasion, Step::Announce { device: 0 }, readings, Step::Mend]
 }
 
 fn incident(random: &mut Random, site: &Site) -> Vec<Step> {

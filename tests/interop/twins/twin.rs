@@ -2,32 +2,40 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::clients::{self, Publisher, Subscriber};
-use super::process::{Process, free_address};
+use super::clients::{self, Connection, Publisher, Subscriber};
+use super::excuses::{self, Excuse};
+use super::packets::PacketLog;
+use super::process::{Process, SubscriberWait, free_address};
 use super::record::{self, Ending, Record, Sent};
 use super::site::{Setup, Side, Site, WillKind};
 use super::steps::Step;
 use super::uplink::Uplink;
-use crate::harness::{Client, Filter, Message, PATIENCE, Will};
+use crate::harness::{Client, Filter, Login, Message, PATIENCE, Version, Will};
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
 
 /// A bridge that has not subscribed so long after its login gets commands all the same. It is shorter than
 /// the wait for a subscriber, so that a subscription which is held back loses them.
 const SUBSCRIBE_GRACE: Duration = Duration::from_secs(4);
+/// In the log of tidegate.
+const CONNECTED: &str = "the bridge is connected";
 const PICTURE_BYTES: usize = 30_000;
 const WILL_DELAY_SECS: u32 = 3600;
+const ANNOUNCED_TOPICS: usize = 100;
+/// With their acknowledgements, they have more bytes than an uplink passes before it stalls.
+const READINGS_IN_FLIGHT: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     Mosquitto,
-    Tidegate,
+    Tidegate(SubscriberWait),
 }
 
 pub struct Twin<'a> {
     site: &'a Site,
+    program: Program,
     /// Without it all devices wait at a full window.
     devices_refuse: bool,
     gateway: Process,
@@ -45,8 +53,12 @@ pub struct Twin<'a> {
     wills: BTreeMap<usize, usize>,
     consumers: BTreeMap<usize, Subscriber>,
     pub record: Record,
-    /// How often a step has waited for a subscription that the bridge may hold back.
-    pub late_subscriptions: usize,
+    /// Of the gateway's clients.
+    pub packets: PacketLog,
+    /// The start of the last step, or the bridge's reconnect in it. Delays count from here.
+    pub began_at: Instant,
+    /// One for each time that a step has waited for the bridge.
+    pub excused: Vec<Excuse>,
 }
 
 impl<'a> Twin<'a> {
@@ -56,14 +68,18 @@ impl<'a> Twin<'a> {
         let listener = free_address();
         let gateway = match program {
             Program::Mosquitto => Process::mosquitto(tools, site, listener, uplink.address()),
-            Program::Tidegate => Process::tidegate(site, listener, uplink.address()),
+            Program::Tidegate(wait) => Process::tidegate(site, wait, listener, uplink.address()),
         };
-        let unpacker = (program == Program::Tidegate && site.setup == Setup::InitMetered).then(|| {
-            let network = Uplink::to(central.address());
-            (Process::unpacker(network.address()), network)
-        });
+        let unpacker = match program {
+            Program::Tidegate(wait) if site.setup == Setup::InitMetered => {
+                let network = Uplink::to(central.address());
+                Some((Process::unpacker(wait, network.address()), network))
+            }
+            _ => None,
+        };
         let mut twin = Self {
             site,
+            program,
             devices_refuse,
             gateway,
             listener,
@@ -77,7 +93,9 @@ impl<'a> Twin<'a> {
             wills: BTreeMap::new(),
             consumers: BTreeMap::new(),
             record: Record::default(),
-            late_subscriptions: 0,
+            packets: PacketLog::default(),
+            began_at: Instant::now(),
+            excused: Vec::new(),
         };
         twin.connect_central_clients();
         twin.connect_local_clients();
@@ -86,6 +104,7 @@ impl<'a> Twin<'a> {
     }
 
     pub fn play(&mut self, step: Step) {
+        self.began_at = Instant::now();
         match step {
             Step::Readings { device, count, pause } => self.send_readings(device, count, pause),
             Step::Alarm { device } => {
@@ -106,13 +125,8 @@ impl<'a> Twin<'a> {
                 self.send(device, Message::retained(&topic, "", self.site.devices[device].qos));
                 self.record.newest.insert(state_topic(device), None);
             }
-            Step::Commands { device, from, count } => {
-                let topic = format!("device{device}/commands/valve");
-                for _ in 0..count {
-                    let command = self.message(from, &topic, self.site.command_qos);
-                    self.operate(from, &command);
-                }
-            }
+            Step::Announce { device } => self.announce(device),
+            Step::Commands { device, from, count } => self.send_commands(device, from, count),
             Step::Setpoint { device } => {
                 let topic = format!("device{device}/commands/setpoint");
                 let setpoint = self.retained(Side::Central, &topic, self.site.setpoint_qos);
@@ -120,21 +134,25 @@ impl<'a> Twin<'a> {
             }
             Step::Reconnect { device } => {
                 self.note_ending(device, Ending::Lost);
-                self.device(device).break_off();
+                self.devices.remove(&device).unwrap().break_off();
                 self.connect_device(device);
             }
             Step::TakeOver { device } => {
                 self.note_ending(device, Ending::TakenOver);
                 self.connect_device(device);
             }
+            Step::FallSilent => {
+                let login = clients::login(Version::V5, "silent", false).keep_alive(1);
+                self.open(&login, Side::Local).await_end();
+            }
             Step::Leave { consumer } => self.disconnect_consumer(consumer),
             Step::Return { consumer } => self.connect_consumer(consumer),
             Step::Cut => {
                 self.uplink.cut();
-                self.is_cut = true;
-                self.record.note_cut();
+                self.begin_outage();
             }
             Step::Mend => self.mend(),
+            Step::CutInFlight { device, bytes } => self.cut_in_flight(device, bytes),
             Step::Restart(Side::Central) => self.restart_central(),
             Step::Restart(Side::Local) => self.restart_gateway(|_| {}),
             Step::Replace => {
@@ -164,11 +182,14 @@ impl<'a> Twin<'a> {
         }
     }
 
-    /// Brings the record up to date.
-    pub fn observe(&mut self) {
+    pub fn observe_arrivals(&mut self) {
         for (consumer, subscriber) in &mut self.consumers {
             self.record.note_arrivals(*consumer, subscriber.drain());
         }
+    }
+
+    /// This subscribes for a moment, which can end a bridge's wait for a subscriber.
+    pub fn observe_retained(&mut self) {
         self.record.retained.clear();
         for side in Side::BOTH {
             self.read_retained(side);
@@ -197,7 +218,7 @@ impl<'a> Twin<'a> {
     fn send_readings(&mut self, device: usize, count: u64, pause: Duration) {
         let drawn = &self.site.devices[device];
         for _ in 0..count {
-            let reading = self.message(Side::Local, &format!("device{device}/data/value"), drawn.qos);
+            let reading = self.reading(device);
             if self.devices_refuse && drawn.refuses && !self.device(device).has_room(drawn.window) {
                 self.record.sent.last_mut().unwrap().refused = true;
             } else {
@@ -207,6 +228,41 @@ impl<'a> Twin<'a> {
             self.device(device).pause(pause);
         }
         self.device(device).flush();
+    }
+
+    fn send_commands(&mut self, device: usize, from: Side, count: u64) {
+        let topic = format!("device{device}/commands/valve");
+        for _ in 0..count {
+            let command = self.message(from, &topic, self.site.command_qos);
+            self.operate(from, &command);
+        }
+    }
+
+    fn announce(&mut self, device: usize) {
+        let topics = (0..ANNOUNCED_TOPICS).map(|entity| format!("config/state/device{device}/{entity}"));
+        let announcements = topics.map(|topic| self.retained(Side::Local, &topic, 1)).collect();
+        self.send_all(device, announcements);
+    }
+
+    /// It is one step, because the twins pass different messages before their uplinks stall.
+    fn cut_in_flight(&mut self, device: usize, bytes: usize) {
+        self.begin_outage();
+        self.uplink.stall_after(bytes);
+        let readings = (0..READINGS_IN_FLIGHT).map(|_| self.reading(device)).collect();
+        self.send_all(device, readings);
+        self.uplink.await_stall();
+        self.send_commands(device, Side::Central, 2);
+        self.uplink.cut();
+        self.mend();
+    }
+
+    fn begin_outage(&mut self) {
+        self.is_cut = true;
+        self.record.note_cut();
+    }
+
+    fn reading(&mut self, device: usize) -> Message {
+        self.message(Side::Local, &format!("device{device}/data/value"), self.site.devices[device].qos)
     }
 
     /// Makes the next message, and records it as sent.
@@ -221,7 +277,6 @@ impl<'a> Twin<'a> {
             met_cut: self.is_cut,
             forgotten: false,
             replaced: false,
-            replayable: false,
             refused: false,
             will: None,
         });
@@ -237,7 +292,15 @@ impl<'a> Twin<'a> {
     }
 
     fn send(&mut self, device: usize, message: Message) {
-        self.device(device).send(message);
+        self.send_all(device, vec![message]);
+    }
+
+    fn send_all(&mut self, device: usize, messages: Vec<Message>) {
+        let window = self.site.devices[device].window;
+        for message in messages {
+            self.device(device).await_room(window);
+            self.device(device).send(message);
+        }
         self.device(device).flush();
     }
 
@@ -261,10 +324,21 @@ impl<'a> Twin<'a> {
         let filters = bridge.filters_from(Side::Central).map(|filter| self.site.topic(Side::Central, filter));
         let filters: Vec<String> = filters.collect();
         let may_hold_back = self.central_forgot && !bridge.clean_session && bridge.has_both();
+        let connections = self.gateway.mentions(CONNECTED);
         self.uplink.mend();
+        match self.uplink.await_use() {
+            0 => {}
+            1 => self.excused.push(excuses::SECOND_LOGIN),
+            unused => panic!("the bridge leaves {unused} logins unused"),
+        }
+        self.began_at = Instant::now();
         if !self.uplink.subscribes(&filters, SUBSCRIBE_GRACE) && may_hold_back {
             assert!(self.uplink.subscribes(&filters, PATIENCE), "the bridge never subscribes");
-            self.late_subscriptions += 1;
+            self.excused.push(excuses::LATE_SUBSCRIPTION);
+        }
+        // It drops QoS 0 until it has read the answers to its login, which the wire does not show.
+        if self.program != Program::Mosquitto {
+            self.gateway.await_mention(CONNECTED, connections);
         }
         self.record.note_login(bridge.clean_session);
         self.is_cut = false;
@@ -323,9 +397,9 @@ impl<'a> Twin<'a> {
         self.disconnect_consumer(consumer);
         let drawn = &self.site.consumers[consumer];
         let login = clients::login(drawn.version, &format!("consumer{consumer}"), drawn.persistent);
-        let mut client = login.open(self.address(drawn.side)).expect("the consumer is admitted");
-        client.subscribe(&self.site.topic(drawn.side, drawn.filter), drawn.qos).unwrap();
-        self.consumers.insert(consumer, Subscriber::new(client));
+        let connection = self.open(&login, drawn.side);
+        let filter = self.site.topic(drawn.side, drawn.filter);
+        self.consumers.insert(consumer, Subscriber::new(connection, &filter, drawn.qos));
         self.record.note_cut();
     }
 
@@ -349,10 +423,19 @@ impl<'a> Twin<'a> {
             let delay = (kind == WillKind::Delayed).then_some(WILL_DELAY_SECS);
             login = login.will(Will { retain, delay, ..Will::new(&offline.topic, offline.payload, 1) });
         }
-        self.devices.insert(device, Publisher::connect(&login, self.listener));
+        let publisher = Publisher::new(self.open(&login, Side::Local));
+        if let Some(old) = self.devices.insert(device, publisher) {
+            old.await_end();
+        }
         if let Some(online) = online {
             self.send(device, online);
         }
+    }
+
+    fn open(&self, login: &Login, side: Side) -> Connection {
+        // The central broker is Mosquitto in both twins.
+        let log = if side == Side::Local { self.packets.clone() } else { PacketLog::default() };
+        Connection::open(login, self.address(side), log)
     }
 
     fn address(&self, side: Side) -> SocketAddr {

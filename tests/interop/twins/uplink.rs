@@ -8,8 +8,11 @@ use std::time::Duration;
 use crate::harness::{PATIENCE, Proxy, Witness};
 
 const CONNACK: u8 = 0x20;
+const PUBACK: u8 = 0x40;
 const SUBSCRIBE: u8 = 0x82;
 const SUBACK: u8 = 0x90;
+/// A bridge that has sent nothing for so long holds its messages back. It is longer than a pack waits.
+const SEND_GRACE: Duration = Duration::from_secs(2);
 
 pub struct Uplink {
     proxy: Proxy,
@@ -18,17 +21,21 @@ pub struct Uplink {
 
 #[derive(Default)]
 struct Shared {
-    handshake: Mutex<Handshake>,
+    progress: Mutex<Progress>,
     changed: Condvar,
 }
 
 /// How far the newest connection has come.
 #[derive(Default)]
-struct Handshake {
-    accepted: bool,
+struct Progress {
+    /// Accepted logins since the uplink was mended.
+    logins: usize,
+    has_puback: bool,
     /// The body of each SUBSCRIBE, in which its filters stand as text.
     subscribes: Vec<String>,
     subacks: usize,
+    /// Until the uplink stalls, in both directions together.
+    bytes_left: usize,
 }
 
 impl Uplink {
@@ -49,43 +56,66 @@ impl Uplink {
         self.proxy.cut();
     }
 
+    /// Passes so many more bytes, and then loses all without telling either end.
+    pub fn stall_after(&self, bytes: usize) {
+        self.shared.progress.lock().unwrap().bytes_left = bytes;
+        self.proxy.swallow_after(bytes);
+    }
+
+    /// Returns when nothing passes any more, also if the bridge sends fewer bytes than were left.
+    pub fn await_stall(&self) {
+        self.reaches(SEND_GRACE, |progress| progress.bytes_left == 0);
+        self.proxy.swallow();
+    }
+
     /// Returns when the bridge has logged in.
     pub fn mend(&self) {
-        *self.shared.handshake.lock().unwrap() = Handshake::default();
+        *self.shared.progress.lock().unwrap() = Progress::default();
         self.proxy.mend();
-        assert!(self.reaches(PATIENCE, |handshake| handshake.accepted), "the bridge does not log in");
+        assert!(self.reaches(PATIENCE, |progress| progress.logins > 0), "the bridge does not log in");
+    }
+
+    /// Returns when the bridge uses a login: its online state or a subscription is acknowledged. The result
+    /// is the number of logins that it has left unused.
+    pub fn await_use(&self) -> usize {
+        let is_used = self.reaches(PATIENCE, |progress| progress.has_puback || progress.subacks > 0);
+        assert!(is_used, "the bridge does not use its login");
+        self.shared.progress.lock().unwrap().logins - 1
     }
 
     /// Whether the central broker confirms all these filters within `wait`.
     pub fn subscribes(&self, filters: &[String], wait: Duration) -> bool {
-        self.reaches(wait, |handshake| {
-            let confirmed = || handshake.subscribes.iter().take(handshake.subacks);
+        self.reaches(wait, |progress| {
+            let confirmed = || progress.subscribes.iter().take(progress.subacks);
             filters.iter().all(|filter| confirmed().any(|body| body.contains(filter)))
         })
     }
 
-    fn reaches(&self, wait: Duration, goal: impl Fn(&Handshake) -> bool) -> bool {
-        let handshake = self.shared.handshake.lock().unwrap();
-        let (handshake, _) =
-            self.shared.changed.wait_timeout_while(handshake, wait, |now| !goal(now)).unwrap();
-        goal(&handshake)
+    fn reaches(&self, wait: Duration, goal: impl Fn(&Progress) -> bool) -> bool {
+        let progress = self.shared.progress.lock().unwrap();
+        let (progress, _) = self.shared.changed.wait_timeout_while(progress, wait, |now| !goal(now)).unwrap();
+        goal(&progress)
     }
 }
 
 fn witness(shared: Arc<Shared>) -> Witness {
     let mut unread = Vec::new();
     Box::new(move |bytes| {
+        let mut progress = shared.progress.lock().unwrap();
+        progress.bytes_left = progress.bytes_left.saturating_sub(bytes.len());
         unread.extend_from_slice(bytes);
         while let Some((first_byte, body)) = take_packet(&mut unread) {
-            let mut handshake = shared.handshake.lock().unwrap();
             match first_byte {
-                CONNACK => *handshake = Handshake { accepted: body[1] == 0, ..Handshake::default() },
-                SUBSCRIBE => handshake.subscribes.push(String::from_utf8_lossy(&body).into_owned()),
-                SUBACK => handshake.subacks += 1,
-                _ => continue,
+                CONNACK if body[1] == 0 => {
+                    *progress = Progress { logins: progress.logins + 1, ..Progress::default() }
+                }
+                PUBACK => progress.has_puback = true,
+                SUBSCRIBE => progress.subscribes.push(String::from_utf8_lossy(&body).into_owned()),
+                SUBACK => progress.subacks += 1,
+                _ => {}
             }
-            shared.changed.notify_all();
         }
+        shared.changed.notify_all();
     })
 }
 
