@@ -15,7 +15,7 @@ use crate::kit::scripted::Protocol;
 
 /// The headline of a gateway that sees neither a fault nor a backlog begins so.
 const FORWARDING: &str = "Forwarding to";
-/// Longer than a message waits for a pack and is in flight.
+/// Longer than a message waits for a pack and is in flight. One that can expire does so sooner.
 const OVERDUE: u64 = 30 * SECOND;
 /// Time to notice a dead connection, and for the pauses and reconnects of each hop, and a failback.
 const RECOVERY: u64 = 120 * SECOND;
@@ -60,7 +60,9 @@ impl World {
             }
             let since_start = self.sites[index].ended_at + SECOND..now.saturating_sub(OVERDUE);
             let is_overdue = |message: &Message| {
-                (message.site == index && message.kind != Kind::Command && !message.has_crossed)
+                (message.site == index
+                    && !matches!(message.kind, Kind::Command | Kind::Expiring)
+                    && !message.has_crossed)
                     && message.sent_at.is_some_and(|at| since_start.contains(&at))
                     && message.acknowledged_at.is_some_and(|at| since_start.contains(&at))
             };
@@ -159,7 +161,7 @@ impl World {
         self.come_to_rest()
     }
 
-    fn come_to_rest(&mut self) -> CheckResult {
+    pub fn come_to_rest(&mut self) -> CheckResult {
         let since = self.net.now;
         let mut busy_at = self.net.now;
         while self.net.now < busy_at + QUIET {
@@ -200,52 +202,42 @@ impl World {
         waiting_in(&self.gateways[gateway].process.as_ref().unwrap().overview(&self.net))
     }
 
-    /// Each acknowledged message has arrived, is a dead letter, or is counted in a ledger.
+    /// Each acknowledged message has arrived, or is a dead letter or counted in a ledger, with a cause.
     pub fn check_losses(&mut self) -> CheckResult {
-        let mut waiting = 0;
         for index in 0..self.gateways.len() {
-            let status = self.gateways[index].process.as_ref().unwrap().overview(&self.net);
-            self.count_ledgers(&status);
-            waiting += waiting_in(&status);
             for letter in self.read_at(self.gateways[index].host, "$queue/dead-letters")? {
-                self.on_dead_letter(&letter);
+                self.check_dead_letter(index, &letter)?;
             }
         }
-        let mut counted = self.counted;
-        for (number, message) in self.model.owed().filter(|(_, message)| !message.is_dead_letter) {
-            let (term, name) = match message.no_subscriber {
-                Some(true) if counted.no_subscriber > 0 => {
-                    (&mut counted.no_subscriber, "messages without a subscriber")
-                }
-                _ if message.kind == Kind::Forbidden && waiting > 0 => {
-                    (&mut waiting, "forbidden messages that wait")
-                }
-                _ => (&mut counted.dropped, "messages dropped and counted"),
-            };
-            *term =
-                term.checked_sub(1).ok_or_else(|| format!("lost: {number} is in no ledger: {message:?}"))?;
-            self.tally.count(name, 1);
-        }
-        Ok(())
+        self.check_entries()
     }
 
-    /// forwarding.md: a rejected retained value becomes a dead letter, and is not retried.
-    fn on_dead_letter(&mut self, letter: &Publish) {
-        let messages = &self.model.messages;
-        if letter.payload.is_empty() {
-            let deletions = messages.iter().filter(|message| message.kind == Kind::Deletion);
-            self.model.may_differ.extend(deletions.map(Message::remote_topic));
-        } else if let Some(number) = self.model.identify(&letter.payload) {
-            let message = &mut self.model.messages[number];
-            message.is_dead_letter = true;
-            self.model.may_differ.insert(message.remote_topic());
-            let name = if message.kind == Kind::Forbidden {
-                "dead letters: forbidden"
-            } else {
-                "dead letters: others"
-            };
-            self.tally.count(name, 1);
+    /// Only what a central broker has rejected, or would reject, becomes a dead letter.
+    fn check_dead_letter(&mut self, machine: usize, letter: &Publish) -> CheckResult {
+        if letter.topic.ends_with("/pack") {
+            return self.check_dead_pack(letter);
         }
+        let prefix = if machine < self.sites.len() { format!("sites/{machine}/") } else { String::new() };
+        let topic = format!("{prefix}{}", letter.topic);
+        let number = self.model.identify(&letter.payload);
+        let name = match number.map(|number| &self.model.messages[number]) {
+            Some(message) if message.kind == Kind::Forbidden => "dead letters: forbidden",
+            // forwarding-details.md: a full broker that accepts a message now and then gets a good one blamed.
+            Some(message) if message.was_rejected => "dead letters: others",
+            None if letter.payload.is_empty() && self.model.rejected_deletions.contains(&topic) => {
+                "dead letters: deletions"
+            }
+            other => {
+                return Err(format!("dead letter: nobody has rejected {number:?} on {topic}: {other:?}"));
+            }
+        };
+        self.tally.count(name, 1);
+        if let Some(number) = number {
+            self.model.messages[number].is_dead_letter = true;
+        }
+        // forwarding.md: a rejected retained value is not retried.
+        self.model.may_differ.insert(topic);
+        Ok(())
     }
 
     /// Reads what has come out of the unpacker.
@@ -284,7 +276,7 @@ impl World {
                 let broker = self.broker_of(index, variant)?;
                 let here = here.get(&format!("state/{variant}"));
                 let there = self.retained_at(broker, &topic)?.remove(&topic);
-                // backup.md: the gateway cannot delete a topic that is not in its backup.
+                // forwarding.md: the gateway cannot delete a topic that is not in its backup.
                 let is_unknown = here.is_none() && self.sites[index].was_restored;
                 if here != there.as_ref() && !is_unknown && !self.model.may_differ.contains(&topic) {
                     return Ok(Some(format!(
@@ -313,7 +305,7 @@ impl World {
             .ok_or_else(|| format!("slow: {number} does not arrive at rest"))
     }
 
-    fn retained_at(&mut self, host: Host, filter: &str) -> Result<BTreeMap<String, usize>, String> {
+    pub fn retained_at(&mut self, host: Host, filter: &str) -> Result<BTreeMap<String, usize>, String> {
         let values = self.read_at(host, filter)?.into_iter().filter(|value| value.retain);
         Ok(values.map(|value| (value.topic, model::number(&value.payload).unwrap())).collect())
     }

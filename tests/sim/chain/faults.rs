@@ -1,7 +1,7 @@
 //! What happens to the world, one second at a time: traffic, faults, and the work of operators.
 
 use super::model::{Excuses, Kind};
-use super::setup::{Brokers, Unpacker};
+use super::setup::{Bridge, Brokers, Unpacker};
 use super::world::{Role, World};
 use crate::kit::gateway::{self, Clock, End};
 use crate::kit::scripted::Protocol;
@@ -91,7 +91,11 @@ impl World {
                 "fault: uplink cut"
             }
             Fault::BlackHole => {
-                self.net.black_hole(host, micros, self.random.chance(2));
+                let forgets = self.random.chance(2);
+                self.net.black_hole(host, micros, forgets);
+                if !forgets {
+                    self.sites[site].replay_pause.note_stall(self.net.now..until);
+                }
                 "fault: black hole"
             }
             Fault::GatewayEnds => self.end(
@@ -114,8 +118,7 @@ impl World {
                 let broker = self.scripted.get_mut(broker)?;
                 broker.restart(micros / 2, false, &mut self.net);
                 broker.end_session("consumer");
-                self.clients.get_mut(&consumer)?.go_offline(until, &mut self.net);
-                self.unsubscribed_at.get_or_insert(self.net.now);
+                self.unsubscribe(consumer, until);
                 "fault: consumer is late without its session"
             }
             Fault::BrokerRestarts => {
@@ -127,9 +130,8 @@ impl World {
                     return None;
                 }
                 self.scripted.get_mut(broker)?.restart(SECOND, true, &mut self.net);
-                self.clients.get_mut(&consumer)?.go_offline(until, &mut self.net);
+                self.unsubscribe(consumer, until);
                 self.forgot_at.get_or_insert(self.net.now);
-                self.unsubscribed_at.get_or_insert(self.net.now);
                 "fault: broker forgets"
             }
             Fault::BrokerIsFull => {
@@ -145,6 +147,9 @@ impl World {
             Fault::ConsumerIsOffline | Fault::ActuatorIsOffline => {
                 let role = if fault == Fault::ConsumerIsOffline { consumer } else { Role::Actuator(site) };
                 self.clients.get_mut(&role)?.go_offline(until, &mut self.net);
+                if role != consumer && self.setup.sites[site].has_small_inbox {
+                    self.sites[site].replay_pause.note_stall(self.net.now..until);
+                }
                 "fault: subscriber offline"
             }
             Fault::Reload => self.reload(site),
@@ -184,21 +189,36 @@ impl World {
         Some(names[name])
     }
 
+    /// A consumer has lost its session, and stays offline.
+    pub fn unsubscribe(&mut self, consumer: Role, until: u64) {
+        self.clients.get_mut(&consumer).unwrap().go_offline(until, &mut self.net);
+        self.was_unsubscribed = true;
+        for wait in self.waits.values_mut() {
+            wait.on_unsubscribed();
+        }
+    }
+
+    /// Writes the file of a site anew, and reloads it.
+    pub fn reconfigure(&mut self, index: usize) {
+        let bridge = &self.sites[index].bridge;
+        trace(self.net.now, self.gateways[index].host, format_args!("is configured: {bridge:?}"));
+        self.gateways[index].reload(gateway::load(&self.setup.gateway_config(index, bridge)));
+    }
+
     fn reload(&mut self, index: usize) -> &'static str {
-        let new = self.setup.draw_bridge(&mut self.random);
+        let exclude = self.sites[index].bridge.exclude.clone();
+        let new = Bridge { exclude, ..self.setup.draw_bridge(&mut self.random) };
+        let old = std::mem::replace(&mut self.sites[index].bridge, new.clone());
+        self.reconfigure(index);
         let host = self.setup.sites[index].host;
-        let config = self.setup.gateway_config(index, &new);
-        trace(self.net.now, host, format_args!("is configured: {new:?}"));
-        self.gateways[index].reload(gateway::load(&config));
         let site = &mut self.sites[index];
-        let old = std::mem::replace(&mut site.bridge, new.clone());
         let is_sharded = |brokers| matches!(brokers, Brokers::Sharded(_));
         // The bridge has another client ID.
         let changes_session = is_sharded(old.brokers) != is_sharded(new.brokers);
         site.had_two_sessions |= changes_session;
         site.was_sharded |= is_sharded(old.brokers) || is_sharded(new.brokers);
         if changes_session || new.keys.contains(&"protocol = 4") {
-            self.had_subscribers.retain(|client| !client.starts_with(host));
+            self.waits.retain(|client, _| !client.starts_with(host));
         }
         // packs.md: without receipts, an older value that is still with the unpacker can replace a newer one.
         let is_beside = self.setup.unpacker == Some(Unpacker::Beside);

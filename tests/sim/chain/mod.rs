@@ -2,21 +2,27 @@
 //! `../README.md`.
 //!
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
-//! `unpacker`). Then all is healthy, and `checks` compares what has arrived with what was promised (`model`).
+//! `unpacker`, `exclude`). Then all is healthy, and `checks` compares what has arrived with what was promised
+//! (`model`, `waits`) and with what was counted (`ledgers`).
 
 mod budget;
 mod checks;
 mod copies;
+mod exclude;
 mod faults;
+mod ledgers;
 mod model;
 mod pack_off;
+mod planted;
 mod setpoints;
 mod setup;
 mod unpacker;
+mod waits;
 mod world;
 
+use exclude::Excluder;
 use faults::Fault;
-use model::Kind;
+use model::{Exclusion, Kind};
 use unpacker::Operator;
 use world::{Role, World};
 
@@ -31,7 +37,7 @@ const SECONDS: u64 = 240;
 const BACKLOG: u64 = 120;
 
 impl World {
-    fn play(&mut self, mut operator: Operator, mut setpoints: Random) -> CheckResult {
+    fn play(&mut self, mut operator: Operator, mut excluder: Excluder, mut setpoints: Random) -> CheckResult {
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.chance(3)).collect();
@@ -58,6 +64,7 @@ impl World {
             }
             self.run(SECOND - delay)?;
             healthy_at = healthy_at.max(operator.work(self));
+            healthy_at = healthy_at.max(excluder.work(self));
             if second % 5 == 0 {
                 self.check_headlines()?;
             }
@@ -76,10 +83,12 @@ impl World {
         self.check_nats()?;
         self.send_many_commands()?;
         self.check_losses()?;
+        self.end_excludes()?;
         self.check_unpacker()?;
         operator.excuse_lost_values(self);
         self.check_retained()?;
         self.check_setpoints()?;
+        self.check_excluded_values(&excluder)?;
         self.check_resend()
     }
 
@@ -107,10 +116,12 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Tally, String> {
     }
     trace(0, "world", format_args!("{:?}", world.setup));
     let operator = Operator::new(seed, &world.setup);
-    let played = seeds::catch(|| world.play(operator, Random(seed ^ (23 << 32))));
+    let played = seeds::catch(|| world.play(operator, Excluder::new(seed), Random(seed ^ (23 << 32))));
     played.map_err(|what| format!("chain, seed {seed}, at {} s: {what}", world.net.now / SECOND))?;
     let arrived = world.model.messages.iter().filter(|message| message.arrived_at.is_some());
     world.tally.count("messages arrived", arrived.count() as u64);
+    let excluded = world.model.messages.iter().filter(|message| message.exclusion == Exclusion::Excluded);
+    world.tally.count("messages excluded", excluded.count() as u64);
     for cause in world.model.excused_losses() {
         world.tally.count(format!("messages excused: {cause:?}"), 1);
     }
@@ -148,6 +159,15 @@ fn every_acknowledged_message_goes_the_whole_way() {
         "fresh messages that can expire",
         "packs with receipts lost",
         "NAT: interval found",
+        "messages counted: Expired",
+        "messages counted: QueueFull",
+        "messages counted: NoSubscriber",
+        "messages excluded",
+        "exclude: reload",
+        "exclude: restart",
+        "exclude: plain backlog in an outage",
+        "exclude: packed backlog in an outage",
+        "exclude: retained values left alone",
         "sharding",
         "failover",
         "budget: holds messages",

@@ -12,6 +12,8 @@ use crate::kit::{CheckResult, Random};
 
 /// A message's number lies within so many bytes at the start of its payload.
 const HEAD_BYTES: usize = 80;
+/// Of a [`Kind::Expiring`].
+pub const LIFETIME_SECS: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -39,12 +41,21 @@ pub enum Kind {
 pub enum Loss {
     /// A deletion has no number, so its arrival cannot be seen.
     Unnumbered,
-    Expired,
     Qos0BeforeCrash,
     NotInBackup,
     /// A scripted broker has acknowledged it with success, and not passed it on.
     LostByBroker,
     InDiscardedStore,
+}
+
+/// What the bridge's `exclude` means for a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exclusion {
+    Forwarded,
+    /// It must not arrive.
+    Excluded,
+    /// It has met a change of the list.
+    Either,
 }
 
 /// The guarantees that do not hold for a message.
@@ -69,10 +80,13 @@ pub struct Message {
     pub acknowledged_at: Option<u64>,
     pub arrived_at: Option<u64>,
     pub excuses: Excuses,
+    pub exclusion: Exclusion,
     /// The first broker behind the uplink has taken it.
     pub has_crossed: bool,
     /// A scripted broker has rejected it.
     pub was_rejected: bool,
+    /// A scripted broker has lost it, or a piece of it.
+    pub is_lost_by_broker: bool,
     /// A scripted broker has answered 0x10, and whether the bridge could settle it then.
     pub no_subscriber: Option<bool>,
     pub is_dead_letter: bool,
@@ -92,6 +106,8 @@ pub struct Model {
     pub messages: Vec<Message>,
     /// Retained topics, as the central broker names them, on which the two sides may differ.
     pub may_differ: BTreeSet<String>,
+    /// The same of those whose deletion a scripted broker has rejected.
+    pub rejected_deletions: BTreeSet<String>,
     /// Messages that a consumer has got again.
     pub repeats: Vec<usize>,
     received: BTreeMap<&'static str, Received>,
@@ -120,16 +136,12 @@ impl Model {
             qos: if kind == Kind::Qos0 { 0 } else { 1 + u8::from(kind == Kind::Qos2) },
             retain: matches!(kind, Kind::State | Kind::Deletion | Kind::Event),
             properties: if kind == Kind::Expiring {
-                mqtt::seconds(mqtt::MESSAGE_EXPIRY, 20)
+                mqtt::seconds(mqtt::MESSAGE_EXPIRY, LIFETIME_SECS)
             } else {
                 Vec::new()
             },
         };
-        let loss = match kind {
-            Kind::Deletion => Some(Loss::Unnumbered),
-            Kind::Expiring => Some(Loss::Expired),
-            _ => None,
-        };
+        let loss = (kind == Kind::Deletion).then_some(Loss::Unnumbered);
         self.messages.push(Message {
             site,
             kind,
@@ -139,8 +151,10 @@ impl Model {
             acknowledged_at: None,
             arrived_at: None,
             excuses: Excuses { loss, ..Excuses::default() },
+            exclusion: Exclusion::Forwarded,
             has_crossed: false,
             was_rejected: false,
+            is_lost_by_broker: false,
             no_subscriber: None,
             is_dead_letter: false,
         });
@@ -148,7 +162,7 @@ impl Model {
     }
 
     /// The messages of a site that their publishers have sent.
-    pub fn sent(&mut self, site: usize) -> impl Iterator<Item = &mut Message> {
+    pub fn sent(&mut self, site: usize) -> impl DoubleEndedIterator<Item = &mut Message> {
         self.messages.iter_mut().filter(move |message| message.site == site && message.sent_at.is_some())
     }
 
@@ -208,6 +222,9 @@ impl Model {
         if publish.topic != message.remote_topic() {
             return Err(format!("misrouted: {number} has come on {}: {message:?}", publish.topic));
         }
+        if message.exclusion == Exclusion::Excluded {
+            return Err(format!("excluded: {subscriber} has got {number}: {message:?}"));
+        }
         // A broker sends a retained value to a new subscription out of turn.
         if publish.retain {
             return Ok(Some((number, true)));
@@ -247,6 +264,7 @@ impl Model {
             message.acknowledged_at.is_some()
                 && message.arrived_at.is_none()
                 && message.excuses.loss.is_none()
+                && message.exclusion == Exclusion::Forwarded
         };
         self.messages.iter().enumerate().filter(move |(_, message)| is_owed(message))
     }

@@ -42,7 +42,7 @@ impl World {
         self.run(micros).unwrap();
     }
 
-    fn set_pack(&mut self, is_on: bool) {
+    pub fn set_pack(&mut self, is_on: bool) {
         let bridge = Bridge {
             brokers: Brokers::One,
             pack: is_on.then_some((0, 32_768)),
@@ -51,11 +51,12 @@ impl World {
             window: None,
             rate_max: None,
             bytes_per_second_max: None,
+            exclude: Vec::new(),
             keys: Vec::new(),
             rule_keys: Vec::new(),
         };
-        self.gateways[GATEWAY].reload(gateway::load(&self.setup.gateway_config(0, &bridge)));
         self.sites[0].bridge = bridge;
+        self.reconfigure(GATEWAY);
         // packs.md: plain messages may overtake a pack.
         for message in self.model.sent(0) {
             message.excuses.order = true;

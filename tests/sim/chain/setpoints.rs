@@ -3,6 +3,7 @@
 //! They are states, so the model does not follow them as messages. Only the values at rest count.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::setup::Brokers;
 use super::world::{Role, World};
@@ -18,6 +19,29 @@ const TOPICS: u64 = 12;
 const VALUES: u64 = 3;
 const RECONNECT: u64 = 120 * SECOND;
 const HOUR_AND_MORE: u64 = 3_700 * SECOND;
+/// The most that a replay takes if nothing holds it up.
+const QUICK_REPLAY: u64 = 5 * SECOND;
+
+/// forwarding-details.md: after a slow replay, the next request waits ten times as long. A site has so few
+/// setpoints that only a *stall* makes a replay slow: a time in which its bridge is connected and cannot read.
+#[derive(Default)]
+pub struct ReplayPause {
+    /// The last stall, joined with those that it follows closely.
+    stall: Range<u64>,
+    /// The latest end of a pause.
+    until: u64,
+}
+
+impl ReplayPause {
+    pub fn note_stall(&mut self, stall: Range<u64>) {
+        if stall.start > self.stall.end + QUICK_REPLAY {
+            self.stall.start = stall.start;
+        }
+        self.stall.end = self.stall.end.max(stall.end);
+        let last_copy_at = self.stall.end + QUICK_REPLAY;
+        self.until = self.until.max(last_copy_at + 10 * (last_copy_at - self.stall.start));
+    }
+}
 
 impl World {
     /// One second's changes. `random` is a stream of its own, so the other draws stay as they are.
@@ -60,6 +84,11 @@ impl World {
             if may_be_late && self.wrong_setpoint(index)?.is_some() {
                 self.tally.count("setpoints compared again after an hour", 1);
                 self.run(HOUR_AND_MORE)?;
+            }
+            let pause = (self.sites[index].replay_pause.until + QUICK_REPLAY).saturating_sub(self.net.now);
+            if pause > 0 && self.wrong_setpoint(index)?.is_some() {
+                self.tally.count("setpoints compared again after a slow replay", 1);
+                self.run(pause)?;
             }
             self.wrong_setpoint(index)?.map_or(Ok(()), Err)?;
         }

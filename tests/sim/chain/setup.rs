@@ -66,12 +66,15 @@ pub struct Bridge {
     pub window: Option<u64>,
     pub rate_max: Option<u64>,
     pub bytes_per_second_max: Option<u64>,
+    pub exclude: Vec<&'static str>,
     /// Keys of the bridge that the model need not know.
     pub keys: Vec<&'static str>,
     /// The same of its `out` rules.
     pub rule_keys: Vec<&'static str>,
 }
 
+/// `messages_max` of a bridge whose queues are bounded.
+pub const BOUNDED_MESSAGES: u64 = 150;
 const KEYS: [&str; 5] = [
     "inbound_window = 3",
     "protocol = 4",
@@ -149,7 +152,7 @@ impl Setup {
             window: maybe(random, 4, &[4, 30]),
             rate_max: maybe(random, 6, &[10, 50]),
             bytes_per_second_max: maybe(random, 8, &[4_000, 50_000]),
-
+            exclude: Vec::new(),
             rule_keys: RULE_KEYS.into_iter().filter(is_valid).filter(|_| random.chance(5)).collect(),
             keys,
         }
@@ -165,7 +168,7 @@ impl Setup {
             ));
         };
         if let Some(overflow) = site.overflow {
-            bound("$bridge/*", 150, overflow);
+            bound("$bridge/*", BOUNDED_MESSAGES, overflow);
         }
         site.has_small_inbox.then(|| bound("actuator", 5, "reject"));
         lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
@@ -179,6 +182,9 @@ impl Setup {
             lines.push("inbound_window = 12".to_owned());
         }
         lines.push(format!("live_first = {}", bridge.live_first));
+        if !bridge.exclude.is_empty() {
+            lines.push(format!("exclude = {:?}", bridge.exclude));
+        }
         lines.extend(site.budget.map(|megabytes| format!("budget = {{ bytes = \"{megabytes}MB\" }}")));
         let numbers = [
             ("window", bridge.window),

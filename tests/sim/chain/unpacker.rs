@@ -1,9 +1,12 @@
 //! What operators do to the unpacker: they back it up, restore it, empty it, reload it and set its date.
 
+use tidegate_model::pack;
+
 use super::model::{self, Kind, Loss};
 use super::setup::{Setup, Unpacker};
 use super::world::World;
 use crate::kit::gateway::{self, End};
+use crate::kit::mqtt::Publish;
 use crate::kit::{CheckResult, Random, SECOND, trace};
 
 /// Seeds of `seeds.txt` that failed before the unpacker had an operator. They stay the runs that they were.
@@ -34,7 +37,6 @@ pub struct Operator {
     /// The kinds of work in this run.
     works: Vec<Work>,
     has_backup: bool,
-    has_replaced_store: bool,
 }
 
 impl Operator {
@@ -45,7 +47,7 @@ impl Operator {
             let all = [Work::BackUpOrRestore, Work::Empty, Work::Reload, Work::SetDate];
             works.extend(all.into_iter().filter(|_| random.chance(2)));
         }
-        Self { random, works, has_backup: false, has_replaced_store: false }
+        Self { random, works, has_backup: false }
     }
 
     /// One second's work, if there is any. Returns when the unpacker runs again.
@@ -90,19 +92,21 @@ impl Operator {
         now + downtime
     }
 
-    /// unpacker.md, "Retained values": an unpacker cannot resend the values of a store that it has lost.
+    /// forwarding.md, "Retained values": an unpacker cannot resend the values of a store that it has lost.
     /// Gateways that connect to it do not see that the central broker needs them.
     pub fn excuse_lost_values(&self, world: &mut World) {
         let broker_forgets = world.forgot_at.is_some()
             || world.setup.behaviour.is_some_and(|behaviour| !behaviour.keeps_sessions);
-        if self.has_replaced_store && world.setup.unpacker == Some(Unpacker::Central) && broker_forgets {
+        if world.store_replaced_at.is_some()
+            && world.setup.unpacker == Some(Unpacker::Central)
+            && broker_forgets
+        {
             world.excuse_all_values();
         }
     }
 
     fn replace_store(&mut self, world: &mut World, store: Store) -> u64 {
         let downtime = self.random.below(DOWNTIME_MAX);
-        self.has_replaced_store = true;
         world.replace_store_of_unpacker(store, downtime);
         downtime
     }
@@ -125,13 +129,14 @@ impl World {
     pub fn replace_store_of_unpacker(&mut self, store: Store, micros: u64) {
         let index = self.unpacker_index();
         self.excuse_what_only_the_unpacker_has(index);
+        self.store_replaced_at = Some(self.net.now);
         let unpacker = &mut self.gateways[index];
         unpacker.end(End::Kill, micros, &self.net);
         unpacker.restores = store == Store::Backup;
         unpacker.empties = store == Store::Empty;
         if store == Store::Empty {
             // forwarding-details.md: a bridge waits only for subscribers that it knows of.
-            self.had_subscribers.remove("unpacker");
+            self.waits.remove("unpacker");
         }
     }
 
@@ -165,6 +170,24 @@ impl World {
         for site in 0..self.sites.len() {
             self.model.may_differ.extend((0..4).map(|variant| format!("sites/{site}/state/{variant}")));
         }
+    }
+
+    /// Only a piece without receipts is a dead letter, and only if a fault can have taken a piece before it.
+    /// That excuses no loss of its picture.
+    pub fn check_dead_pack(&mut self, letter: &Publish) -> CheckResult {
+        let is_piece = pack::read(&letter.payload).is_ok_and(|pack| pack.piece.is_some());
+        let (numbers, _) = self.model.contents(letter);
+        let may_lack_piece = numbers.iter().map(|number| &self.model.messages[*number]).any(|picture| {
+            picture.is_lost_by_broker
+                || picture.was_rejected
+                || picture.no_subscriber == Some(true)
+                || self.store_replaced_at >= picture.sent_at
+        });
+        if self.setup.receipts || !is_piece || !may_lack_piece {
+            return Err(format!("dead letter: a pack with {numbers:?} had no cause"));
+        }
+        self.tally.count("dead letters: pieces", 1);
+        Ok(())
     }
 
     /// With receipts a fresh message that can expire arrives, whatever the dates of gateway and unpacker are.

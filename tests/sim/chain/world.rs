@@ -1,11 +1,14 @@
 //! The machines of a run, and the loop that tells the model what their clients see.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use tidegate_admin::Overview;
+use tidegate_bridge::status::LinkState;
 
-use super::model::{Excuses, Kind, Loss, Model};
+use super::ledgers::Ledgers;
+use super::model::{Exclusion, Excuses, Kind, Loss, Model};
+use super::setpoints::ReplayPause;
 use super::setup::{Bridge, Setup, Unpacker};
+use super::waits::Wait;
 use crate::kit::client::{Client, Seen};
 use crate::kit::gateway::{self, Clock, Gateway};
 use crate::kit::mqtt::Publish;
@@ -48,6 +51,9 @@ pub struct Site {
     pub bridge: Bridge,
     /// The excuses of messages that are sent during a reload, and when that ends.
     pub changing: (Excuses, u64),
+    /// Earlier lists of `exclude` that may still be in force.
+    pub old_excludes: Vec<Vec<&'static str>>,
+    pub replay_pause: ReplayPause,
     pub backed_up_at: Option<u64>,
     pub is_restoring: bool,
     pub was_restored: bool,
@@ -59,13 +65,6 @@ pub struct Site {
     pub ended_at: u64,
     /// QoS 0 messages of this connection that no later acknowledgement has confirmed.
     unconfirmed: Vec<usize>,
-}
-
-/// What the ledgers of all processes have counted.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Counted {
-    pub dropped: u64,
-    pub no_subscriber: u64,
 }
 
 pub struct World {
@@ -80,21 +79,21 @@ pub struct World {
     pub clients: BTreeMap<Role, Client>,
     pub sites: Vec<Site>,
     pub model: Model,
-    pub counted: Counted,
+    pub ledgers: Ledgers,
     pub tally: Tally,
     /// What the [`Role::Reader`] has got.
     pub read: Vec<Publish>,
-    /// The client IDs of the bridges that have seen subscribers before the first fault, at any broker.
-    pub had_subscribers: BTreeSet<String>,
+    /// By client ID, the bridges that have seen subscribers before the first fault, at any broker.
+    pub waits: BTreeMap<String, Wait>,
     pub is_warming_up: bool,
+    /// When the store of the unpacker was last replaced.
+    pub store_replaced_at: Option<u64>,
     /// When a scripted broker first forgot its sessions.
     pub forgot_at: Option<u64>,
     /// Whether a restart of a scripted broker ends the consumer's session, while it keeps those of bridges.
     pub has_clean_consumer: bool,
-    /// When a consumer first lost its session.
-    pub unsubscribed_at: Option<u64>,
-    /// For how long each machine has had no process since then.
-    downtimes: BTreeMap<Host, u64>,
+    /// Whether a consumer has ever lost its session.
+    pub was_unsubscribed: bool,
 }
 
 impl World {
@@ -121,15 +120,15 @@ impl World {
             clients: BTreeMap::new(),
             sites: Vec::new(),
             model: Model::default(),
-            counted: Counted::default(),
+            ledgers: Ledgers::default(),
             tally: Tally::default(),
             read: Vec::new(),
-            had_subscribers: BTreeSet::new(),
+            waits: BTreeMap::new(),
             is_warming_up: true,
+            store_replaced_at: None,
             forgot_at: None,
             has_clean_consumer: false,
-            unsubscribed_at: None,
-            downtimes: BTreeMap::new(),
+            was_unsubscribed: false,
         };
         for index in 0..setup.sites.len() {
             world.add_site(index);
@@ -172,6 +171,8 @@ impl World {
         self.sites.push(Site {
             bridge,
             changing: Default::default(),
+            old_excludes: Vec::new(),
+            replay_pause: ReplayPause::default(),
             backed_up_at: None,
             is_restoring: false,
             was_restored: false,
@@ -213,8 +214,7 @@ impl World {
                 .chain(self.clients.values().map(Client::next_deadline))
                 .fold(self.net.next_arrival(), u64::min);
             if next > until {
-                self.advance_to(until);
-                return Ok(());
+                return self.advance_to(until);
             }
             steps_at_once = if next > self.net.now { 0 } else { steps_at_once + 1 };
             if steps_at_once > STEPS_AT_ONCE_MAX {
@@ -224,18 +224,33 @@ impl World {
                     stuck.map(|gateway| gateway.host)
                 ));
             }
-            self.advance_to(self.net.now.max(next));
+            self.advance_to(self.net.now.max(next))?;
             self.step(false)?;
         }
     }
 
-    fn advance_to(&mut self, time: u64) {
-        if self.unsubscribed_at.is_some() {
-            for gateway in self.gateways.iter().filter(|gateway| gateway.process.is_none()) {
-                *self.downtimes.entry(gateway.host).or_default() += time - self.net.now;
-            }
+    fn advance_to(&mut self, time: u64) -> CheckResult {
+        self.read_clocks();
+        if time / SECOND > self.net.now / SECOND {
+            self.read_ledgers()?;
+        }
+        if self.was_unsubscribed {
+            self.advance_waits(time - self.net.now);
         }
         self.net.now = time;
+        Ok(())
+    }
+
+    fn advance_waits(&mut self, micros: u64) {
+        let processes = self.gateways.iter().filter_map(|gateway| gateway.process.as_ref());
+        for driver in processes.flat_map(|process| &process.links) {
+            if driver.uplink.link.state() == LinkState::Up
+                && let Some(wait) = self.waits.get_mut(&driver.config.client_id)
+            {
+                wait.on_connected(micros);
+            }
+        }
+        self.excuse_discards();
     }
 
     fn step(&mut self, wakes_all: bool) -> CheckResult {
@@ -245,8 +260,9 @@ impl World {
         for index in 0..self.gateways.len() {
             if is_due(self.gateways[index].host, self.gateways[index].next_deadline()) {
                 self.gateways[index].step(&mut self.net);
-                for last in &std::mem::take(&mut self.gateways[index].last_statuses) {
-                    self.on_end(index, last);
+                for last in &std::mem::take(&mut self.gateways[index].last_counters) {
+                    self.enter(index, last)?;
+                    self.on_end(index);
                 }
             }
         }
@@ -255,6 +271,11 @@ impl World {
             if is_due(broker.host, broker.next_deadline()) {
                 broker.step(&mut self.net);
                 let host = broker.host;
+                for (client, has_session) in std::mem::take(&mut broker.logins) {
+                    if let Some(wait) = self.waits.get_mut(&client) {
+                        wait.on_login(host, has_session);
+                    }
+                }
                 let outcomes = std::mem::take(&mut broker.outcomes);
                 for (sender, publish, outcome) in outcomes {
                     self.on_outcome(host, &sender, &publish, &outcome)
@@ -290,12 +311,15 @@ impl World {
     }
 
     fn on_sent(&mut self, number: usize) {
+        let message = &self.model.messages[number];
+        let exclusion = self.exclusion_of(message.site, &message.topic.clone());
         let message = &mut self.model.messages[number];
         let site = &mut self.sites[message.site];
         let keep_qos0 = self.setup.sites[message.site].keep_qos0;
         let changing = if self.net.now < site.changing.1 { site.changing.0 } else { Excuses::default() };
         let is_command = message.kind == Kind::Command;
         let is_qos0 = message.kind == Kind::Qos0;
+        message.exclusion = exclusion;
         message.sent_at = Some(self.net.now);
         // forwarding.md: order is kept, except with `live_first`.
         // several-brokers.md: commands may overtake while the bridge changes its session.
@@ -325,10 +349,13 @@ impl World {
         }
     }
 
-    /// A process has ended with this status.
-    fn on_end(&mut self, index: usize, last: &Overview) {
-        self.count_ledgers(last);
+    /// A process has ended.
+    fn on_end(&mut self, index: usize) {
         let now = self.net.now;
+        let gateway = &self.gateways[index];
+        for (_, wait) in self.waits.iter_mut().filter(|(client, _)| client.starts_with(gateway.host)) {
+            wait.on_end(gateway.restores, now);
+        }
         let Some(site) = self.sites.get_mut(index) else { return };
         let is_restored = site.backed_up_at.is_some() && std::mem::take(&mut site.is_restoring);
         let backed_up_at = if is_restored { site.backed_up_at } else { None };
@@ -348,16 +375,11 @@ impl World {
                 }
                 message.excuses.order |=
                     !is_in_backup || matches!(message.kind, Kind::State | Kind::Expiring);
+                // The backup's retained event leaves for the first time once its filter is taken out.
+                message.excuses.order |=
+                    message.kind == Kind::Event && message.exclusion != Exclusion::Forwarded;
                 message.excuses.order |= self.setup.sites[index].overflow.is_some();
             }
-        }
-    }
-
-    pub fn count_ledgers(&mut self, status: &Overview) {
-        for bridge in &status.bridges {
-            let dropped = bridge.ledger.dropped.iter().filter(|(cause, _)| !cause.starts_with("qos0_"));
-            self.counted.dropped += dropped.map(|(_, count)| count).sum::<u64>();
-            self.counted.no_subscriber += bridge.ledger.no_subscribers;
         }
     }
 
@@ -377,19 +399,10 @@ impl World {
             Outcome::Rejected => (false, false),
         };
         let is_accepted = matches!(outcome, Outcome::Accepted { .. }) && !has_no_subscriber;
-        if self.is_warming_up
-            && is_accepted
-            && matches!(outcome, Outcome::Accepted { has_reason_code: true, .. })
-        {
-            self.had_subscribers.insert(sender.to_owned());
+        self.follow_wait(broker, sender, publish, outcome);
+        if matches!(outcome, Outcome::Rejected) && publish.payload.is_empty() {
+            self.model.rejected_deletions.insert(publish.topic.clone());
         }
-        let site = self.setup.sites.iter().find(|site| sender.starts_with(site.host));
-        let wait = site.map_or(SUBSCRIBER_WAIT, |site| site.subscriber_wait());
-        // forwarding-details.md: all topics had a subscriber, so each reconnect begins a wait, whatever has
-        // become of the bridge's session. It runs only while the bridge is connected.
-        let downtime = self.downtimes.get(site.map_or(sender, |site| site.host)).copied().unwrap_or(0);
-        let may_settle = self.unsubscribed_at.is_some_and(|at| at + downtime + wait <= now)
-            || !self.had_subscribers.contains(sender);
         let (numbers, retained) = self.model.contents(publish);
         // packs.md, "Receipts": whatever the broker does to such a pack excuses nothing.
         if self.setup.receipts && publish.topic.ends_with("/pack") {
@@ -398,19 +411,64 @@ impl World {
             }
             return self.tally.count("packs with receipts lost", u64::from(is_lost));
         }
-        self.model
-            .may_differ
-            .extend(retained.into_iter().filter(|_| is_lost || has_no_subscriber && may_settle));
+        self.model.may_differ.extend(retained.into_iter().filter(|_| is_lost));
         for number in numbers {
             let message = &mut self.model.messages[number];
             message.has_crossed |= is_accepted;
             message.was_rejected |= matches!(outcome, Outcome::Rejected);
-            message.no_subscriber = message.no_subscriber.max(has_no_subscriber.then_some(may_settle));
+            message.no_subscriber = message.no_subscriber.max(has_no_subscriber.then_some(false));
             if is_lost {
+                message.is_lost_by_broker = true;
                 message.excuse_loss(Loss::LostByBroker);
             }
             // forwarding.md, "Dead letters": others go on while the central broker rejects a message.
-            message.excuses.order |= is_lost || message.was_rejected || has_no_subscriber && may_settle;
+            message.excuses.order |= is_lost || message.was_rejected;
+        }
+    }
+
+    fn follow_wait(&mut self, broker: Host, sender: &str, publish: &Publish, outcome: &Outcome) {
+        if let Some(wait) = self.waits.get_mut(sender) {
+            wait.on_publish(broker, self.net.now);
+        }
+        let is_forwarded = publish.topic.starts_with("sites/") && !publish.topic.contains("/pack/");
+        let is_routed = match outcome {
+            _ if !is_forwarded => return,
+            Outcome::Accepted { receivers, has_reason_code: true } => !receivers.is_empty(),
+            // A pack that the broker has acknowledged and dropped.
+            Outcome::Lost(_) if !sender.is_empty() => true,
+            _ => return,
+        };
+        match self.waits.get_mut(sender) {
+            Some(wait) if is_routed => wait.on_routed(),
+            Some(wait) => wait.on_unrouted(publish),
+            None if !is_routed => self.excuse_discard(publish),
+            None if self.is_warming_up => {
+                let site = self.setup.sites.iter().find(|site| sender.starts_with(site.host));
+                let mut wait = Wait::new(site.map_or(SUBSCRIBER_WAIT, |site| site.subscriber_wait()));
+                wait.on_publish(broker, self.net.now);
+                self.waits.insert(sender.to_owned(), wait);
+            }
+            None => {}
+        }
+        self.excuse_discards();
+    }
+
+    fn excuse_discards(&mut self) {
+        while let Some(publish) = self.waits.values_mut().find_map(Wait::poll_discard) {
+            self.excuse_discard(&publish);
+        }
+    }
+
+    /// The bridge may have taken the 0x10 for this PUBLISH as an acknowledgement.
+    fn excuse_discard(&mut self, publish: &Publish) {
+        if self.setup.receipts && publish.topic.ends_with("/pack") {
+            return;
+        }
+        let (numbers, retained) = self.model.contents(publish);
+        self.model.may_differ.extend(retained);
+        for number in numbers {
+            self.model.messages[number].no_subscriber = Some(true);
+            self.model.messages[number].excuses.order = true;
         }
     }
 

@@ -1,8 +1,9 @@
 //! A machine that runs the real program: its disk, its clock and its configuration, across restarts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidegate_admin::Overview;
+use tidegate_model::status::Terms;
 use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
 use tidegate_model::{Message, Mono, Wall};
 use tidegate_settings::{Environment, Overrides, Settings};
@@ -44,12 +45,43 @@ pub enum Clock {
     Unmarked,
 }
 
+/// The system's date minus the true one, in one boot of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DateError {
+    pub boot: u64,
+    pub millis: i64,
+}
+
+/// What a process has counted since its start.
+#[derive(Default)]
+pub struct Counters {
+    /// Of its first bridge.
+    pub ledger: Terms,
+    /// Messages that have expired in any queue, link or pack.
+    pub expired: u64,
+    pub expired_by_queue: BTreeMap<String, u64>,
+}
+
+impl Counters {
+    pub fn of(process: &Process, net: &Net) -> Self {
+        let hub = process.hub();
+        let broker = hub.broker();
+        let bridge = broker.bridges(process.now(net).wall).next();
+        let by_queue = broker.queues().map(|queue| (queue.name.to_string(), queue.counters.expired));
+        Self {
+            ledger: bridge.map(|bridge| bridge.ledger).unwrap_or_default(),
+            expired: broker.stats().dropped_expired + broker.stats().expired_in_bridge,
+            expired_by_queue: by_queue.collect(),
+        }
+    }
+}
+
 pub struct Gateway {
     pub host: Host,
     /// `None`: it is down.
     pub process: Option<Process>,
-    /// The status of each process at its end, until somebody takes it.
-    pub last_statuses: Vec<Overview>,
+    /// Those of each process at its end, until somebody takes them.
+    pub last_counters: Vec<Counters>,
     pub faults: LinkFaults,
     /// The last backup is restored before the next process starts.
     pub restores: bool,
@@ -77,7 +109,7 @@ impl Gateway {
         Self {
             host,
             process: None,
-            last_statuses: Vec::new(),
+            last_counters: Vec::new(),
             faults: LinkFaults::default(),
             settings,
             disks,
@@ -112,6 +144,10 @@ impl Gateway {
     pub fn set_date(&mut self, error_millis: i64) {
         self.date_error = error_millis;
         self.is_synchronized = true;
+    }
+
+    pub fn date_error(&self) -> DateError {
+        DateError { boot: self.boots, millis: self.date_error }
     }
 
     /// Ends a process that [is running](Self::is_running). The next one starts `micros` later.
@@ -207,7 +243,8 @@ impl Gateway {
         if how == End::Orderly {
             process.finish_stop(net);
         }
-        self.last_statuses.push(process.overview(net));
+        process.hub().broker().check();
+        self.last_counters.push(Counters::of(&process, net));
         net.stop(self.host, process.sockets().collect::<Vec<_>>(), !matches!(how, End::PowerCut(_)));
         if how == End::Orderly {
             assert!(process.store.close().unwrap(), "the disk has room");

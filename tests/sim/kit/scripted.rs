@@ -114,6 +114,8 @@ pub struct Scripted {
     pub clean_starts: u64,
     /// Each message with its publisher and its outcome, until the simulation takes them.
     pub outcomes: Vec<(String, Publish, Outcome)>,
+    /// The client of each accepted login, and whether it had a session, until the simulation takes them.
+    pub logins: Vec<(String, bool)>,
     down_until: Option<u64>,
     connections: BTreeMap<Socket, Connection>,
     sessions: BTreeMap<String, Session>,
@@ -135,6 +137,7 @@ impl Scripted {
             loses_packs: None,
             clean_starts: 0,
             outcomes: Vec::new(),
+            logins: Vec::new(),
             down_until: Some(0),
             connections: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -296,6 +299,7 @@ impl Scripted {
             self.end_session(&client);
         }
         let is_present = self.sessions.contains_key(&client);
+        self.logins.push((client.clone(), is_present));
         let expires_later = properties.first() == Some(&mqtt::SESSION_EXPIRY) && properties[1..5] != [0; 4];
         let session = self.sessions.entry(client.clone()).or_default();
         session.is_persistent = if version == 5 { expires_later } else { flags & 2 == 0 }
