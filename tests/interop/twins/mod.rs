@@ -22,6 +22,7 @@ mod uplink;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use super::tools::Tools;
@@ -37,8 +38,8 @@ use twin::{Program, Twin};
 
 /// Each of these seeds has found a fault.
 const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79];
-/// A site mostly waits. With twice as many on two busy cores, logins time out and windows fill.
-const SITES_DEFAULT: usize = 32;
+/// A site mostly waits. With many more on two busy cores, logins time out and windows fill.
+const SITES_DEFAULT: usize = 28;
 /// One slow sync can fill a window. So refusals fail a seed only if they come in so many plays in a row.
 const REFUSING_PLAYS: usize = 2;
 /// The pause between two looks at tidegate's twin grows by this much each time.
@@ -75,6 +76,7 @@ struct Play<'a> {
 }
 
 /// Mosquitto's twin after a step.
+#[derive(Clone)]
 struct Baseline {
     record: Record,
     /// Until all had arrived.
@@ -183,42 +185,57 @@ impl Verdict {
 }
 
 impl Play<'_> {
+    /// The twins play at the same time, Mosquitto's ahead.
     fn both(&self) -> Verdict {
-        let (baselines, packets) = self.on_mosquitto();
-        let mut verdict = self.on_tidegate(&baselines, &packets);
+        let packets = &PacketLog::default();
+        let mut baselines = Vec::new();
+        let mut verdict = std::thread::scope(|scope| {
+            let (sender, receiver) = sync_channel(self.steps.len());
+            scope.spawn(move || self.on_mosquitto(&sender, packets));
+            self.on_tidegate(receiver.iter().inspect(|baseline| baselines.push(baseline.clone())), packets)
+        });
         while verdict.refusals > 0 && verdict.faults.is_empty() {
             let plays = verdict.repeats + 1;
             if plays == REFUSING_PLAYS {
                 verdict.faults.push(format!("devices refuse {} readings more", verdict.refusals));
             } else {
-                verdict = Verdict { repeats: plays, ..self.on_tidegate(&baselines, &packets) };
+                verdict = Verdict { repeats: plays, ..self.on_tidegate(baselines.iter().cloned(), packets) };
             }
         }
         verdict
     }
 
-    fn on_mosquitto(&self) -> (Vec<Baseline>, PacketLog) {
-        let mut twin = Twin::start(self.tools, &self.site, Program::Mosquitto, self.devices_refuse);
-        let mut baselines = Vec::new();
+    fn on_mosquitto(&self, baselines: &SyncSender<Baseline>, packets: &PacketLog) {
+        let mut twin =
+            Twin::start(self.tools, &self.site, Program::Mosquitto, self.devices_refuse, packets.clone());
         for &step in &self.steps {
             twin.play(step);
             twin.flush_bridge();
             twin.observe_arrivals();
             twin.observe_retained();
-            baselines.push(Baseline { record: twin.record.clone(), took: twin.began_at.elapsed() });
+            let baseline = Baseline { record: twin.record.clone(), took: twin.began_at.elapsed() };
+            // The other twin has ended at a fault.
+            if baselines.send(baseline).is_err() {
+                return;
+            }
         }
-        (baselines, twin.packets)
     }
 
     /// Ends at the first step that leaves a difference without an excuse.
-    fn on_tidegate(&self, baselines: &[Baseline], packets: &PacketLog) -> Verdict {
-        let mut twin = Twin::start(self.tools, &self.site, Program::Tidegate(self.wait), self.devices_refuse);
+    fn on_tidegate(&self, baselines: impl Iterator<Item = Baseline>, packets: &PacketLog) -> Verdict {
+        let mut twin = Twin::start(
+            self.tools,
+            &self.site,
+            Program::Tidegate(self.wait),
+            self.devices_refuse,
+            PacketLog::default(),
+        );
         let mut verdict = Verdict::default();
         for (index, (&step, baseline)) in self.steps.iter().zip(baselines).enumerate() {
             let mosquitto = &baseline.record;
             twin.play(step);
             let mut unexcused = Vec::new();
-            for difference in self.catch_up(&mut twin, baseline) {
+            for difference in self.catch_up(&mut twin, &baseline) {
                 match self.excuse(difference, mosquitto) {
                     Some(excuse) => verdict.excused.extend([(difference, excuse)]),
                     None => unexcused.push(difference),

@@ -62,7 +62,13 @@ pub struct Twin<'a> {
 }
 
 impl<'a> Twin<'a> {
-    pub fn start(tools: &Tools, site: &'a Site, program: Program, devices_refuse: bool) -> Self {
+    pub fn start(
+        tools: &Tools,
+        site: &'a Site,
+        program: Program,
+        devices_refuse: bool,
+        packets: PacketLog,
+    ) -> Self {
         let central = if site.central_recipe { Upstream::start(tools) } else { Upstream::with(tools, "") };
         let uplink = Uplink::to(central.address());
         let listener = free_address();
@@ -93,7 +99,7 @@ impl<'a> Twin<'a> {
             wills: BTreeMap::new(),
             consumers: BTreeMap::new(),
             record: Record::default(),
-            packets: PacketLog::default(),
+            packets,
             began_at: Instant::now(),
             excused: Vec::new(),
         };
