@@ -104,6 +104,9 @@ impl Link {
         let Some(id) = delivery.id else { return self.qos0.push(priority, delivery) };
         self.subscribers.delivered(priority, || delivery.message.topic().into());
         let entry = Entry::of(priority, id, delivery);
+        if entry.is_resent_value() {
+            self.subscribers.delivered_resent_value(&entry);
+        }
         self.rejections.admit(entry, &mut self.window);
         self.act_on_rejections();
     }

@@ -349,7 +349,16 @@ impl Subscribers {
         if let Some(tries) = &mut self.tries
             && priority == Priority::High
         {
-            tries.add_alarm(topic());
+            tries.try_at_once((priority, topic()));
+        }
+    }
+
+    /// Lets a new entry with a resent value pass the messages that are held.
+    pub(super) fn delivered_resent_value(&mut self, entry: &Entry) {
+        if let Some(tries) = &mut self.tries
+            && tries.has_begun()
+        {
+            tries.try_at_once((entry.priority(), entry.message().topic().into()));
         }
     }
 

@@ -1,7 +1,8 @@
 //! Which messages one connection sends while the bridge waits for a subscriber.
 //!
 //! Until the first 0x10, messages go in their order, one at a time. From then on they go in *rounds*: the
-//! next message in order, and then those of a few other topics, in rotation. An alarm needs no round.
+//! next message in order, and then those of a few other topics, in rotation. An alarm needs no round, and
+//! neither does a resent retained value, which would otherwise hide the readings behind it.
 //!
 //! A try is always the oldest message of its topic and priority, so a subscriber that appears at any moment
 //! gets each topic in order. One that appears between two rounds gets everything in order. The exception:
@@ -24,9 +25,8 @@ const PAUSE_DIVISOR: u64 = 12;
 const PAUSE_MILLIS_MAX: u64 = 30_000;
 /// How long an unanswered message that tests for a subscriber delays the next one. Its PUBACK may never come.
 const ANSWER_MILLIS_MAX: u64 = 10_000;
-/// The most topics of new alarms that are queued for an immediate test for a subscriber. Further ones wait
-/// for the periodic tests.
-const ALARMS_MAX: usize = 256;
+/// The most topics that are queued to be tried at once. Further ones wait for a round.
+const IMMEDIATE_MAX: usize = 256;
 
 /// The messages of one priority on one topic.
 type Stream = (Priority, Box<str>);
@@ -45,7 +45,8 @@ pub(super) struct Tries {
     is_head_tried: bool,
     /// The priorities and topics that the current round has yet to test for a subscriber.
     round: VecDeque<Stream>,
-    alarms: VecDeque<Box<str>>,
+    /// The priorities and topics of new alarms and resent values.
+    immediate: VecDeque<Stream>,
     /// Whether a message on the topic of a narrow filter has got 0x00.
     is_narrow_topic_routed: bool,
 }
@@ -60,7 +61,7 @@ impl Tries {
             round_at: None,
             is_head_tried: true,
             round: VecDeque::new(),
-            alarms: VecDeque::new(),
+            immediate: VecDeque::new(),
             is_narrow_topic_routed: false,
         }
     }
@@ -92,15 +93,15 @@ impl Tries {
         self.round_at = self.round_at.map(|_| now);
     }
 
-    pub(super) fn add_alarm(&mut self, topic: Box<str>) {
-        if self.alarms.len() < ALARMS_MAX && !self.alarms.contains(&topic) {
-            self.alarms.push_back(topic);
+    pub(super) fn try_at_once(&mut self, stream: Stream) {
+        if self.immediate.len() < IMMEDIATE_MAX && !self.immediate.contains(&stream) {
+            self.immediate.push_back(stream);
         }
     }
 
     /// Selects in `window` the next message to send as a test for a subscriber, and returns when it may
-    /// leave. New alarms go first, and then the topics of the periodic round. `progress_at` is when the
-    /// messages in flight last made progress.
+    /// leave. Alarms and resent values go first, and then the topics of the periodic round. `progress_at` is
+    /// when the messages in flight last made progress.
     pub(super) fn select(
         &mut self,
         window: &mut Window,
@@ -110,12 +111,12 @@ impl Tries {
     ) -> Clearance {
         let Some(is_pack) = window.peek().map(|next| next.is_pack()) else { return Clearance::OnEvent };
         while self.has_begun()
-            && let Some(topic) = self.alarms.front()
+            && let Some((priority, topic)) = self.immediate.front()
         {
-            if let Some(tag) = window.oldest_on(Priority::High, topic) {
+            if let Some(tag) = window.oldest_on(*priority, topic) {
                 return Clearance::now_if(window.peek_at(tag).is_some());
             }
-            self.alarms.pop_front();
+            self.immediate.pop_front();
         }
         // One test is in flight at a time, unless its answer is overdue.
         let overdue_at = progress_at.plus_millis(ANSWER_MILLIS_MAX);
@@ -132,6 +133,7 @@ impl Tries {
         };
         if self.round.is_empty() && round_at <= now {
             self.plan_round(window, rotation, now);
+            return self.select(window, rotation, progress_at, now);
         }
         while let Some((priority, topic)) = self.round.front() {
             if let Some(tag) = window.oldest_on(*priority, topic) {
@@ -154,7 +156,15 @@ impl Tries {
         };
         // A consumer may subscribe to only some topics, so the oldest message alone might never find it.
         let all = Priority::ALL.into_iter().flat_map(|priority| window.of_priority(priority));
-        let mut others: BTreeSet<_> = all.map(|entry| (entry.priority(), entry.message().topic())).collect();
+        let mut others = BTreeSet::new();
+        for entry in all {
+            let topic = entry.message().topic();
+            if entry.is_resent_value() {
+                self.try_at_once((entry.priority(), topic.into()));
+            } else {
+                others.insert((entry.priority(), topic));
+            }
+        }
         others.remove(&(head.0, &*head.1));
         let count = others.len().min(ROUND_MESSAGES_MAX - 1);
         let start = rotation.checked_rem(others.len()).unwrap_or(0);
@@ -168,7 +178,7 @@ impl Tries {
 
     /// Moves on to the next topic to test for a subscriber, after the selected message was sent or skipped.
     pub(super) fn advance(&mut self) {
-        if self.has_begun() && self.alarms.pop_front().is_none() {
+        if self.has_begun() && self.immediate.pop_front().is_none() {
             self.round.pop_front();
         }
     }

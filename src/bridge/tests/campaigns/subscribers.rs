@@ -353,3 +353,19 @@ fn retained_readings_without_a_session_and_packs_without_receipts_keep_the_full_
         assert_eq!(world.cloud.order, Vec::from_iter(0..=100));
     }
 }
+
+#[test]
+fn resent_values_leave_at_full_speed_also_behind_a_held_message_which_stays_queued() {
+    for resent_values in [1..1_001, 2..1_002] {
+        let mut world = known(config(100, 0));
+        world.looks(Looks::Alone);
+        world.latency = 100_000;
+        world.resent_values = resent_values;
+        abandon(&mut world, 1_001, true);
+        run_for(&mut world, 6 * SECOND);
+        assert_eq!((world.unrouted, world.status().progress.no_subscribers_topic), (1_000, None));
+        world.cloud.subscribed = Some("");
+        run_for(&mut world, 6 * SECOND);
+        assert_eq!((world.is_done(), world.cloud.order.len()), (true, 2));
+    }
+}

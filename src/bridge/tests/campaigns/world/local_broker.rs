@@ -1,6 +1,7 @@
 //! The simulated local broker: answers the link's commands, and delivers from its queues.
 
 use tidegate_model::api::{Account, Connected, Note, SubscribeOutcome};
+use tidegate_model::link::retained::RESENT_VALUE;
 use tidegate_model::message::dead_letter::DETAIL;
 use tidegate_model::{ClientCommand, ClientEvent, DeliveryId, LinkCommand, Outflow, Priority, Qos};
 
@@ -76,6 +77,11 @@ impl World {
         while let Some(deliveries) = self.queue(priority).hand_out() {
             for mut delivery in deliveries {
                 delivery.retain |= self.retains;
+                let number = u32::from_be_bytes(*delivery.message.payload().first_chunk().unwrap());
+                if self.resent_values.contains(&number) {
+                    delivery.retain = true;
+                    delivery.subscription_ids = Some([RESENT_VALUE].into());
+                }
                 self.uplink.handle_event(priority, ClientEvent::Deliver(delivery), now).unwrap();
             }
         }

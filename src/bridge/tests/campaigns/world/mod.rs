@@ -62,6 +62,8 @@ pub struct World {
     /// New messages of normal priority join the queue of what is live.
     is_live: bool,
     retains: bool,
+    /// The numbers of the messages that are resent retained values.
+    pub resent_values: std::ops::Range<u32>,
     /// Number and detail of each dead letter.
     pub dead: Vec<(u32, String)>,
     /// Messages that were settled with PUBACK 0x10.
@@ -138,6 +140,7 @@ impl World {
             queues,
             is_live: false,
             retains: false,
+            resent_values: 0..0,
             dead: Vec::new(),
             unrouted: 0,
             notes: Vec::new(),
