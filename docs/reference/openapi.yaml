@@ -1131,7 +1131,7 @@ components:
     BridgeDetails:
       description: "All that is known of one bridge."
       type: "object"
-      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s", "usage", "sends_packs", "dropped_topics", "rules", "links"]
+      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s", "usage", "sends_packs", "dropped_topics", "rules", "exclude", "links"]
       properties:
         name: {"description": "The bridge's name in the configuration.", "type": "string"}
         ledger: {"description": "What became of the bridge's messages since the gateway started.", "$ref": "#/components/schemas/Terms"}
@@ -1142,6 +1142,7 @@ components:
         sends_packs: {"description": "Whether the bridge has a `pack` key.", "type": "boolean"}
         dropped_topics: {"description": "The topic of the last dropped message, by cause.", "type": "object", "additionalProperties": {"type": "string"}}
         rules: {"description": "The `out` rules and then the `in` rules, each in the order of the configuration.", "type": "array", "items": {"$ref": "#/components/schemas/RuleView"}}
+        exclude: {"description": "The filters of the local topics that are never forwarded.", "type": "array", "items": {"type": "string"}}
         links: {"description": "The connection to each central broker; empty for a bridge that was removed.", "type": "array", "items": {"$ref": "#/components/schemas/LinkDetails"}}
     BridgeEnvelope:
       description: "The response of `GET /api/v1/bridges/NAME`."
@@ -1292,7 +1293,7 @@ components:
       properties:
         used_bytes: {"description": "The used part of the disk space for messages.", "type": "integer"}
         room_bytes: {"description": "The free part of the disk space for messages.", "type": ["integer", "null"]}
-        full_in_s: {"description": "Seconds until the disk is full at the current rate; `null`: it is not filling, or the rate is not known yet.", "type": ["integer", "null"]}
+        full_in_s: {"description": "Seconds until the disk is full at the current rate; `null`: it is not filling, or the rate is not known yet. 0: less than half of `store.disk_reserve` is free.", "type": ["integer", "null"]}
         written_day_bytes: {"description": "Bytes written in the last 24 hours, or since the start: what wears a card.", "type": "integer"}
         written_per_day_bytes: {"description": "Bytes written in a day, extrapolated from the last 24 hours or the time since the start. `null`: not known yet.", "type": ["integer", "null"]}
     FailingSite:
@@ -1511,7 +1512,7 @@ components:
     LinkSnapshot:
       description: "The state of a bridge's connection to one central broker."
       type: "object"
-      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "failed_stage", "rejected", "ping_interval_s", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "no_subscribers_topic", "subscribe_delay_ms", "inbound_held", "pack", "high_priority_overrun", "rejected_report", "usage", "counters"]
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "failed_stage", "rejected", "ping_interval_s", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "throttled_per_min", "subscriber_wait_ms", "no_subscribers", "no_subscribers_topic", "no_subscribers_local_topic", "subscribe_delay_ms", "inbound_held", "pack", "high_priority_overrun", "rejected_report", "usage", "counters"]
       properties:
         name: {"description": "The bridge's name. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
         state: {"description": "The state of the connection.", "$ref": "#/components/schemas/LinkState"}
@@ -1548,9 +1549,10 @@ components:
         transmitted_ms: {"description": "Time since bytes of the oldest message in flight last reached the peer, if that message is slow to cross.", "type": ["integer", "null"]}
         receive_maximum: {"description": "The central broker's Receive Maximum, if it has held a backlog up on this connection.", "type": ["integer", "null"]}
         throttled_per_min: {"description": "The rate limit that the bridge has set itself because the central broker accepted no more, in messages a minute.", "type": ["integer", "null"]}
-        subscriber_wait_ms: {"description": "Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.", "type": ["integer", "null"]}
+        subscriber_wait_ms: {"description": "Time left of the wait for a subscriber, while messages stay queued because nobody subscribes to them.", "type": ["integer", "null"]}
         no_subscribers: {"description": "Set if the last acknowledgement was PUBACK 0x10, no matching subscribers.", "anyOf": [{"$ref": "#/components/schemas/NoSubscribers"}, {"type": "null"}]}
         no_subscribers_topic: {"description": "The topic, at the central broker, of the last message that left the queue without a subscriber.", "type": ["string", "null"]}
+        no_subscribers_local_topic: {"description": "The local topic of the last message that had no subscriber, whether it stays queued or not.", "type": ["string", "null"]}
         subscribe_delay_ms: {"description": "The longest time until the bridge subscribes to the `in` filters that it delays while it waits for a subscriber.", "type": ["integer", "null"]}
         inbound_held: {"description": "Set if a message of an `in` rule has waited several seconds for room at this gateway.", "anyOf": [{"$ref": "#/components/schemas/InboundHeld"}, {"type": "null"}]}
         pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}
