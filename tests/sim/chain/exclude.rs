@@ -15,6 +15,8 @@ use crate::kit::{CheckResult, Random, SECOND, mqtt};
 const SEEDS_WITHOUT_EXCLUDE: [u64; 12] = [108, 174, 203, 297, 349, 1064, 1067, 1079, 1177, 1492, 1829, 1885];
 const FILTERS: [&str; 7] =
     ["sensors/0", "+/1", "sensors/qos0", "sensors/picture", "state/#", "logs/#", "events/+"];
+/// A bridge has queued the existing retained values so long after a filter was taken out.
+const RESEND: u64 = 2 * SECOND;
 const OUTAGE: u64 = 15 * SECOND;
 /// The list changes so long after the start of an outage.
 const CHANGE_AFTER: u64 = 5 * SECOND;
@@ -102,6 +104,9 @@ impl World {
     /// Of a message that a device sends now.
     pub fn exclusion_of(&mut self, index: usize, topic: &str) -> Exclusion {
         let site = &mut self.sites[index];
+        if site.old_excludes.iter().any(|old| excludes(old, "events/door")) {
+            site.resends_event_until = self.net.now + RESEND;
+        }
         if self.gateways[index].process.as_ref().is_some_and(|process| !process.is_reloading()) {
             site.old_excludes.clear();
         }

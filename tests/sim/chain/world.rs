@@ -53,6 +53,8 @@ pub struct Site {
     pub changing: (Excuses, u64),
     /// Earlier lists of `exclude` that may still be in force.
     pub old_excludes: Vec<Vec<&'static str>>,
+    /// Until then the bridge may still queue the retained event, after its filter was taken out.
+    pub resends_event_until: u64,
     pub replay_pause: ReplayPause,
     pub backed_up_at: Option<u64>,
     pub is_restoring: bool,
@@ -172,6 +174,7 @@ impl World {
             bridge,
             changing: Default::default(),
             old_excludes: Vec::new(),
+            resends_event_until: 0,
             replay_pause: ReplayPause::default(),
             backed_up_at: None,
             is_restoring: false,
@@ -326,6 +329,8 @@ impl World {
         message.excuses.order |=
             if is_command { site.had_two_sessions } else { changing.order || site.bridge.live_first };
         message.excuses.repeat |= changing.repeat || site.bridge.pack.is_none() || is_qos0 && !keep_qos0;
+        // packs-details.md: a resent retained value has a new ID.
+        message.excuses.repeat |= message.kind == Kind::Event && self.net.now < site.resends_event_until;
         site.unconfirmed.extend((is_qos0 && keep_qos0).then_some(number));
     }
 
