@@ -94,6 +94,7 @@ pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
         bridges.push(RetainedBridge {
             name: first.bridge().into(),
             rules: first.retained_rules(),
+            exclusions: first.exclude.len(),
             links: of_bridge.collect(),
         });
     }

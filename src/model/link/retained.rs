@@ -12,6 +12,8 @@ pub struct RetainedBridge {
     pub name: Box<str>,
     /// The exclusions and `out` rules of the bridge. The first one that matches decides.
     pub rules: Vec<RetainedRule>,
+    /// How many of the first `rules` are exclusions.
+    pub exclusions: usize,
     /// The link to each central broker.
     pub links: Vec<RetainedLink>,
 }

@@ -29,6 +29,8 @@ const SWEEP_SKIPS_MAX: usize = 32_768;
 pub(super) struct Bridge {
     pub(super) name: Box<str>,
     pub(super) rules: Vec<RetainedRule>,
+    /// How many of the first `rules` are exclusions.
+    pub(super) exclusions: usize,
     /// The list of central brokers that the bridge last sharded its topics over. When the list in force
     /// differs, the retained values of the moved topics are resent.
     pub(super) list: BrokerList,
@@ -268,6 +270,11 @@ impl Bridge {
     /// Whether the bridge's rules forward the topic with RETAIN.
     pub(super) fn forwards(&self, topic: &str) -> bool {
         target_of(&self.rules, topic).is_some()
+    }
+
+    /// Whether the bridge would forward the topic with RETAIN if it excluded nothing.
+    pub(super) fn has_rule(&self, topic: &str) -> bool {
+        target_of(self.rules.get(self.exclusions..).unwrap_or_default(), topic).is_some()
     }
 
     /// Whether the bridge keeps the topic's value in sync: it forwards the topic, and the present value did

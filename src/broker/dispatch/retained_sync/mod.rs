@@ -158,7 +158,8 @@ impl RetainedSync {
             let bridge = &mut self.bridges[at];
             let is_forwarded = bridge.forwards(topic);
             let is_inbound = source.is_some_and(|source| source.bridge == at);
-            bridge.set_inbound(topic, is_forwarded && is_inbound && is_kept, cx);
+            // An excluded setpoint must not be sent back when its filter is taken out.
+            bridge.set_inbound(topic, is_inbound && is_kept && bridge.has_rule(topic), cx);
             let has_own_value = is_forwarded && is_stored && !is_inbound && is_kept;
             let hash = fnv(topic.as_bytes());
             // Whether the topic had a stored, locally published value before this change.
@@ -219,7 +220,7 @@ impl RetainedSync {
         }
         let bridge = &self.bridges[at.bridge];
         let topic = message.topic();
-        if is_present_value(values, message) || !bridge.syncs(topic) {
+        if is_present_value(values, message) || !bridge.has_rule(topic) || bridge.inbound.contains(topic) {
             return true;
         }
         // After a restart an unpacker cannot recognize a duplicate without an ID, but it drops the duplicates

@@ -45,7 +45,7 @@ impl RetainedSync {
         self.divide_gap_memory();
         let without_rules: Vec<usize> =
             (0..self.bridges.len()).filter(|at| !is_wanted(&self.bridges[*at])).collect();
-        for RetainedBridge { name, rules, links } in wanted {
+        for RetainedBridge { name, rules, exclusions, links } in wanted {
             let at = self.bridge_named(&name);
             let bridge = &mut self.bridges[at];
             bridge.set_links(links, cx);
@@ -56,6 +56,7 @@ impl RetainedSync {
                 }
                 exists
             });
+            bridge.exclusions = exclusions;
             bridge.follow_placement(Some(rules), cx);
         }
         for at in without_rules {
@@ -184,7 +185,9 @@ impl Bridge {
                 let change = Change { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
                 let has_room = self.has_room_for_gap(cx);
                 for (central, _) in self.gaps.centrals().collect::<Vec<_>>() {
-                    self.open(central, topic, change, has_room, cx.journal);
+                    // The queued changes of an excluded topic still leave, in their order.
+                    let queue = self.gaps.get(central, topic).and_then(|gap| gap.queue());
+                    self.open(central, topic, Change { queue, ..change }, has_room, cx.journal);
                 }
             } else if self.syncs(topic)
                 && (before != target || has_other_broker())

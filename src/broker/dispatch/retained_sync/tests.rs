@@ -45,9 +45,15 @@ impl Rig {
     }
 
     fn configure(&mut self, filter: &str) {
+        self.configure_excluding(filter, &[]);
+    }
+
+    fn configure_excluding(&mut self, filter: &str, exclude: &[&str]) {
+        let rule = |filter: &str, target| RetainedRule { filter: filter.into(), prefix: "".into(), target };
         let bridge = RetainedBridge {
             name: "dc".into(),
-            rules: vec![RetainedRule { filter: filter.into(), prefix: "".into(), target: Some(1) }],
+            rules: exclude.iter().map(|filter| rule(filter, None)).chain([rule(filter, Some(1))]).collect(),
+            exclusions: exclude.len(),
             links: vec![RetainedLink {
                 client_id: LINK.into(),
                 primary: 1,
@@ -159,4 +165,32 @@ fn a_sweep_resends_a_confirmed_value() {
     rig.confirm(value);
     assert_eq!(rig.call(|sync, cx| sync.sweep(None, cx)), ["dc"]);
     assert_eq!(rig.first_resent(), Some(b"1".to_vec()));
+}
+
+#[test]
+fn an_overtaken_value_of_an_excluded_topic_leaves_without_retain() {
+    for newer in [&b"2"[..], b""] {
+        let mut rig = Rig::new();
+        let old = rig.publish("t/a", b"1");
+        let new = rig.publish("t/a", newer);
+        rig.confirm(new);
+        rig.configure_excluding("t/#", &["t/a"]);
+        let session = &rig.tables.0[rig.link];
+        assert!(!rig.sync.keeps_retain(session, &old, &rig.values, &BrokerConfig::default()));
+    }
+}
+
+#[test]
+fn a_value_that_came_down_while_it_was_excluded_is_not_sent_back() {
+    let mut rig = Rig::new();
+    rig.publish("t/a", b"own");
+    rig.configure_excluding("t/#", &["t/a"]);
+    let setpoint = rig.publish("t/a", b"setpoint");
+    let link = rig.link;
+    rig.call(|sync, cx| {
+        let sessions = cx.queues.sessions;
+        sync.note_change(&setpoint, Some(&sessions[link]), std::iter::empty(), cx);
+    });
+    rig.configure("t/#");
+    assert_eq!(rig.first_resent(), None);
 }
