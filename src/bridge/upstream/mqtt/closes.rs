@@ -15,7 +15,7 @@ use tidegate_model::Mono;
 const CLOSE_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Prompt closes in a row that count as a rejection.
 const PROMPT_MAX: u8 = 2;
-/// The same for a request that the session has been granted, so that only a changed ACL can forbid it.
+/// The same for a request that the session has probably been granted, so that only a changed ACL can forbid it.
 const PROMPT_MAX_IF_GRANTED: u8 = 4;
 /// Closes in a row, prompt or late, after which a request is left out.
 pub(super) const CLOSES_MAX: u8 = 8;
@@ -36,7 +36,8 @@ impl Close {
 /// Why a request is left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    Rejected,
+    /// `is_confirmed`: a later try has ended in the same way, so it was no run of bad luck.
+    Rejected { is_confirmed: bool },
     /// The cause may be the broker or the uplink.
     Unanswered,
 }
@@ -58,7 +59,7 @@ impl Closes {
         };
         let prompt_max = if was_granted { PROMPT_MAX_IF_GRANTED } else { PROMPT_MAX };
         if self.prompt >= prompt_max {
-            return Some(Verdict::Rejected);
+            return Some(Verdict::Rejected { is_confirmed: self.prompt > prompt_max });
         }
         (self.all >= CLOSES_MAX).then_some(Verdict::Unanswered)
     }

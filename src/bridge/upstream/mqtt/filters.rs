@@ -41,6 +41,8 @@ struct Filter {
     is_deferred: bool,
     /// Whether the central broker has the subscription.
     is_subscribed: bool,
+    /// Whether an earlier run has asked this session for the filter, and this run has no answer yet.
+    is_inherited: bool,
     /// Whether the filter needs a SUBSCRIBE of its own, because one that contained it has ended a connection.
     goes_alone: bool,
     closes: Closes,
@@ -56,6 +58,7 @@ impl Filter {
             is_asked: false,
             is_deferred: false,
             is_subscribed: false,
+            is_inherited: false,
             goes_alone: false,
             closes: Closes::default(),
             left_out: None,
@@ -69,9 +72,9 @@ impl Filter {
 
     /// Counts a close against the filter. Returns its name if that shows a rejection.
     fn count_close(&mut self, close: Close, now: Mono) -> Option<String> {
-        let verdict = self.closes.count(close, self.is_subscribed)?;
+        let verdict = self.closes.count(close, self.is_subscribed || self.is_inherited)?;
         self.left_out = Some((now, verdict));
-        (verdict == Verdict::Rejected).then(|| self.name.clone())
+        (verdict != Verdict::Unanswered).then(|| self.name.clone())
     }
 }
 
@@ -101,7 +104,11 @@ impl Filters {
     /// Begins with `filters` to subscribe to. Those in `before` may still be subscribed from before a
     /// restart.
     pub(crate) fn new(filters: &[(String, Qos)], before: &[String]) -> Self {
-        let all = filters.iter().map(|(name, qos)| Filter::new(name, *qos)).collect();
+        let filter = |(name, qos): &(String, Qos)| Filter {
+            is_inherited: before.contains(name),
+            ..Filter::new(name, *qos)
+        };
+        let all = filters.iter().map(filter).collect();
         let mut new = Self {
             all,
             asked: Vec::new(),
@@ -169,6 +176,7 @@ impl Filters {
         for filter in &mut self.all {
             filter.is_asked = false;
             filter.is_subscribed &= is_resumed;
+            filter.is_inherited &= is_resumed;
             // The ACL may have changed, so the filter gets another try. Its closes still count.
             filter.left_out.take_if(|(at, _)| now.millis_since(*at) >= RETRY_MILLIS);
         }
@@ -268,6 +276,7 @@ impl Filters {
             if let Some(filter) = self.all.iter_mut().find(|filter| filter.name == name) {
                 filter.goes_alone = false;
                 filter.is_subscribed = *code < FAILURE;
+                filter.is_inherited = false;
                 let closes = std::mem::take(&mut filter.closes);
                 if *code >= FAILURE && !self.has_just_rejected(now) {
                     self.rejection = Some(Rejection { name: name.clone(), at: now, closes });
@@ -363,7 +372,7 @@ mod tests {
         assert!(connections <= 9, "{connections}");
         assert_eq!(
             filters.begin(true, Mono(0)),
-            ["f/9", "f/10", "f/19"].map(|name| (name.to_owned(), Verdict::Rejected))
+            ["f/9", "f/10", "f/19"].map(|name| (name.to_owned(), Verdict::Rejected { is_confirmed: false }))
         );
         assert!(filters.begin(true, Mono(0).plus_millis(RETRY_MILLIS)).is_empty(), "they are tried again");
         assert_eq!(subscribe(&mut filters, &[]).1.len(), 20);

@@ -70,16 +70,16 @@ impl Session {
 
     /// Reports a filter that this connection does not ask for.
     fn leave_out(&mut self, filter: String, verdict: Verdict, now: Mono) {
+        if !matches!(verdict, Verdict::Rejected { is_confirmed: true }) {
+            // If the uplink was the cause, this connection may last for weeks.
+            self.relogin_at = Mono::earliest([self.relogin_at, Some(now.plus_millis(RETRY_MILLIS))]);
+        }
         let outcome = match verdict {
-            Verdict::Rejected => Outcome::FilterRefused { filter, why: CLOSES_CONNECTION.to_owned() },
-            Verdict::Unanswered => {
-                // If the uplink was the cause, this connection may last for weeks.
-                self.relogin_at = Mono::earliest([self.relogin_at, Some(now.plus_millis(RETRY_MILLIS))]);
-                Outcome::Remark(format!(
-                    "{CLOSES_MAX} connections in a row have ended before the SUBACK for {filter}: messages \
+            Verdict::Rejected { .. } => Outcome::FilterRefused { filter, why: CLOSES_CONNECTION.to_owned() },
+            Verdict::Unanswered => Outcome::Remark(format!(
+                "{CLOSES_MAX} connections in a row have ended before the SUBACK for {filter}: messages \
                      are forwarded anyway, and the bridge asks again within an hour"
-                ))
-            }
+            )),
         };
         self.outcomes.push_back(outcome);
     }

@@ -387,10 +387,27 @@ fn only_prompt_closes_are_a_rejection_and_no_closes_stop_the_messages_for_ever()
         assert!(outcomes.contains(&Outcome::Ready), "{what}");
         assert_eq!(rejected_filters(&outcomes).len(), usize::from(is_rejected), "{what}");
 
-        let later = RETRY_MILLIS * 1000 + close;
-        session.handle_timeout(Mono(later));
-        let reconnects = receive(&mut session, &[], later).contains(&Outcome::LoginOutdated);
-        assert_eq!(reconnects, !is_rejected, "{what}");
-        assert!(resume(&mut session, later).1.is_some(), "{what}: it asks again");
+        let hour = RETRY_MILLIS * 1000 + close;
+        assert!(reconnects_at(&mut session, hour), "{what}");
+        open(&mut session, hour);
+        receive(&mut session, &[0x20, 3, 1, 0, 0], hour + login);
+        assert_eq!(written(&mut session).len(), 1, "{what}: it asks again");
+        session.lost("closed".into(), Mono(hour + close));
+        resume(&mut session, hour + close);
+        assert_eq!(reconnects_at(&mut session, 3 * hour), !is_rejected, "{what}");
+    }
+}
+
+fn reconnects_at(session: &mut Session, now: u64) -> bool {
+    session.handle_timeout(Mono(now));
+    receive(session, &[], now).contains(&Outcome::LoginOutdated)
+}
+
+#[test]
+fn two_prompt_cuts_after_a_restart_do_not_count_against_a_filter_of_the_session() {
+    let mut session = Session::new(LinkConfig { asked_before: vec!["down/0".into()], ..config(1) });
+    for _ in 0..3 {
+        assert!(resume(&mut session, 0).1.is_some());
+        lose(&mut session);
     }
 }
