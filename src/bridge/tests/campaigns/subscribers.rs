@@ -362,6 +362,8 @@ fn resent_values_leave_at_full_speed_also_behind_a_held_message_which_stays_queu
         world.latency = 100_000;
         world.resent_values = resent_values;
         abandon(&mut world, 1_001, true);
+        // Messages that were in flight at a close would first go one by one.
+        world.kill();
         run_for(&mut world, 6 * SECOND);
         assert_eq!((world.unrouted, world.status().progress.no_subscribers_topic), (1_000, None));
         world.cloud.subscribed = Some("");
