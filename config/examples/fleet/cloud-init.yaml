@@ -52,6 +52,8 @@ write_files:
       client_id = "%g"
       username = "%g"
       password_file = "datacenter.password"
+      # Local topics that are never forwarded.
+      #exclude = ["homeassistant/#", "+/debug/#"]
       # A one-way bridge needs no loop detection, which makes each message longer.
       # Remove this line when you add an `in` rule, or a rule without remote_prefix.
       mark_path = false

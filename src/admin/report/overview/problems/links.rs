@@ -20,6 +20,8 @@ const REJECTION_MILLIS: u64 = 600_000;
 const SHORT_PAUSE_MILLIS: u64 = 60_000;
 /// Acknowledgements without a subscriber are reported for this long after the last one.
 const NO_SUBSCRIBERS_MILLIS: u64 = 3_600_000;
+/// The longest quoted filter whose line of `exclude` fits a terminal. A wrapped one could not be pasted.
+const EXCLUSION_BYTES_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) enum LinkFault<'a> {
@@ -342,12 +344,17 @@ impl LinkFault<'_> {
 /// The sentence on how to stop forwarding the `local` topic. Empty without one.
 pub(super) fn exclusion_advice(local: Option<&str>) -> String {
     let Some(local) = local else { return String::new() };
-    let is_shown_whole = *topic(local) == *local && !local.contains('…');
-    // A percent sign would begin a placeholder. JSON's quoting is valid in TOML.
-    let filter = if is_shown_whole { local.replace('%', "%%") } else { "TOPIC".to_owned() };
-    let filter = serde_json::Value::from(filter);
+    // JSON's quoting is valid in TOML.
+    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+    // A percent sign would begin a placeholder.
+    let filter = quoted(&local.replace('%', "%%"));
+    let shown = topic(local);
+    let (subject, filter) = match *shown == *local && filter.len() <= EXCLUSION_BYTES_MAX {
+        true => ("the topic".to_owned(), filter),
+        false => (quoted(&shown), quoted("TOPIC")),
+    };
     format!(
-        "If nobody needs the topic there, add it to this list in [[bridge]], and reload: exclude = [{filter}]"
+        "If nobody needs {subject} there, add it to this list in [[bridge]], and reload: exclude = [{filter}]"
     )
 }
 
@@ -465,7 +472,7 @@ mod tests {
 
     #[test]
     fn the_advised_exclusion_is_the_very_topic_or_a_placeholder() {
-        let long = "a".repeat(5_000);
+        let long = "a".repeat(EXCLUSION_BYTES_MAX);
         for (local, list) in
             [(r#"a "b"\%h"#, r#"["a \"b\"\\%%h"]"#), ("a\nb", r#"["TOPIC"]"#), (&long, r#"["TOPIC"]"#)]
         {
