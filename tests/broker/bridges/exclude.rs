@@ -1,7 +1,9 @@
 //! Topics that a bridge leaves out, on each way into its queue and in the commands.
 
+use std::time::Duration;
+
 use super::{link, nowhere, waiting};
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
 
 fn excluding(config: &str, filters: &str) -> String {
     config.replacen("[[bridge.out]]", &format!("exclude = [{filters}]\n[[bridge.out]]"), 1)
@@ -9,18 +11,24 @@ fn excluding(config: &str, filters: &str) -> String {
 
 #[test]
 fn an_excluded_message_is_not_stored_and_neither_a_full_queue_nor_a_move_concerns_it() {
+    const LINGER: Duration = Duration::from_millis(100);
+    let store = format!("[store]\nlinger = '{}ms'\n", LINGER.as_millis());
     let config = excluding(&link(nowhere(), &["#"]), "'debug/#', 'debug/#'") + "keep_qos0 = true\n";
     let queues = "[[queue_rule]]\nclient = '$bridge/central'\nmessages_max = 1\noverflow = 'reject'\n";
-    let gateway = GatewayOptions::new().config(&(config + queues)).start();
+    let gateway = GatewayOptions::new().config(&(config + queues + &store)).start();
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
     device.publish(&Message::new("level", "7", 1)).unwrap();
     let commits = || gateway.status()["store"]["commits"].as_u64().unwrap();
-    let before = commits();
-    for _ in 0..50 {
-        device.publish(&Message::new("debug/a", "x", 0)).unwrap();
-        assert_eq!(device.publish(&Message::new("debug/a", "x", 1)).unwrap(), 0x10);
-    }
-    assert_eq!(commits(), before);
+    // What the bridge notes at its start is written later, and may fall into a round.
+    eventually("a round without a write", PATIENCE, || {
+        let before = commits();
+        for _ in 0..50 {
+            device.publish(&Message::new("debug/a", "x", 0)).unwrap();
+            assert_eq!(device.publish(&Message::new("debug/a", "x", 1)).unwrap(), 0x10);
+        }
+        std::thread::sleep(2 * LINGER);
+        if commits() == before { Ok(()) } else { Err(format!("{} commits", commits() - before)) }
+    });
 
     assert!(gateway.run(&["queue", "purge", "central"]).status.success());
     let file = gateway.folder().join("messages");
