@@ -51,9 +51,9 @@ pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excu
             let needs_replay = sent.retain && sent.in_outage && (sent.qos == 0 || record.central_losses > 0);
             (site.setup == Setup::InitMetered && needs_replay).then_some(HOURLY_REPLAY)
         }
+        (Kind::Missing | Kind::NotRetained, Side::Local, _) if sent.missed_resend => Some(HOURLY_RESEND),
         (Kind::Missing | Kind::NotRetained, Side::Local, Side::Central) => {
-            let needs_resend = sent.retain && sent.forgotten;
-            (needs_resend && record.losses_before_resume > 1).then_some(HOURLY_RESEND)
+            (sent.needs_resend() && record.is_resend_late()).then_some(HOURLY_RESEND)
         }
         _ => None,
     }

@@ -19,7 +19,7 @@ pub struct Record {
     pub central_losses: usize,
     /// This gateway's reconnects without a session, before the central broker had ever resumed one. With
     /// `cleansession true` that is each reconnect.
-    pub losses_before_resume: usize,
+    losses_before_resume: usize,
     has_logged_in: bool,
     has_session: bool,
     has_resumed: bool,
@@ -40,10 +40,18 @@ pub struct Sent {
     pub forgotten: bool,
     /// The gateway was replaced since.
     pub replaced: bool,
+    /// It was replaced while this value waited for the hourly resend.
+    pub missed_resend: bool,
     /// The device's window was full, so it never left.
     pub refused: bool,
     /// For a will: whose connection has ended, and how.
     pub will: Option<(usize, Ending)>,
+}
+
+impl Sent {
+    pub fn needs_resend(&self) -> bool {
+        self.retain && self.forgotten
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,12 +85,19 @@ impl Record {
     }
 
     pub fn note_replacement(&mut self) {
+        let is_resend_late = self.is_resend_late();
+        for sent in &mut self.sent {
+            sent.replaced = true;
+            sent.missed_resend |= is_resend_late && sent.needs_resend();
+        }
         self.losses_before_resume = 0;
         self.has_logged_in = false;
         self.has_resumed = false;
-        for sent in &mut self.sent {
-            sent.replaced = true;
-        }
+    }
+
+    /// Whether an earlier reconnect has used up the resend of this hour.
+    pub fn is_resend_late(&self) -> bool {
+        self.losses_before_resume > 1
     }
 
     pub fn note_login(&mut self, clean_session: bool) {

@@ -283,6 +283,7 @@ impl<'a> Twin<'a> {
             met_cut: self.is_cut,
             forgotten: false,
             replaced: false,
+            missed_resend: false,
             refused: false,
             will: None,
         });
