@@ -17,6 +17,11 @@ impl World {
             let process = self.gateways[index].process.as_mut().unwrap();
             let is_held = process.links.iter().any(|link| link.status.snapshot().usage.held().is_some());
             self.tally.count("budget: holds messages", u64::from(is_held));
+            // several-brokers.md: a change of the list waits only some minutes for a backlog that stands still.
+            let changed_at = self.sites[index].list_changed_at.filter(|_| is_held);
+            for message in self.model.sent(index).filter(|message| message.sent_at < changed_at) {
+                message.excuses.order = true;
+            }
             let now = process.now(&self.net);
             let (usage, _) = process.links[0].status.account().grant(PLENTY_BYTES, now.wall).unwrap();
             for driver in &mut process.links {

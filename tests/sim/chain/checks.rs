@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tidegate_admin::Overview;
 
-use super::model::{self, Kind, Message};
+use super::model::{self, Exclusion, Kind, Message};
 use super::world::{Role, World};
 use crate::kit::CheckResult;
 use crate::kit::SECOND;
@@ -77,7 +77,8 @@ impl World {
 
     /// From now on all is healthy: the backlog leaves at the speed of the link.
     pub fn check_drain(&mut self) -> CheckResult {
-        let pause = if self.sites.iter().any(|site| site.was_sharded) { LIST_CHANGE } else { 0 };
+        let pause =
+            if self.sites.iter().any(|site| site.list_changed_at.is_some()) { LIST_CHANGE } else { 0 };
         let has_receipts = self.setup.receipts && self.setup.unpacker.is_some();
         let pause = pause + if has_receipts { RECEIPT_PAUSE } else { 0 };
         let healthy_at = self.net.now;
@@ -295,6 +296,10 @@ impl World {
             return Ok("a");
         }
         let (number, message) = self.model.create(site, Kind::State, variant, 0);
+        // It replaces no value, so one that was excluded may still be resent behind it.
+        for earlier in self.model.sent(site).filter(|earlier| earlier.topic == message.topic) {
+            earlier.excuses.order |= earlier.exclusion == Exclusion::Either;
+        }
         self.clients
             .get_mut(&Role::Device(site))
             .unwrap()

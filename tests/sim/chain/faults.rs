@@ -1,6 +1,6 @@
 //! What happens to the world, one second at a time: traffic, faults, and the work of operators.
 
-use super::model::{Excuses, Kind};
+use super::model::{Excuses, Kind, Loss};
 use super::setup::{Bridge, Brokers, Unpacker};
 use super::world::{Role, World};
 use crate::kit::gateway::{self, Clock, End};
@@ -216,7 +216,12 @@ impl World {
         // The bridge has another client ID.
         let changes_session = is_sharded(old.brokers) != is_sharded(new.brokers);
         site.had_two_sessions |= changes_session;
-        site.was_sharded |= is_sharded(old.brokers) || is_sharded(new.brokers);
+        site.changed_session_offline |= changes_session && !self.net.passes(host);
+        let loses_session = changes_session && self.gateways[index].restores;
+        site.has_unknown_session |= loses_session;
+        if is_sharded(old.brokers) || is_sharded(new.brokers) {
+            site.list_changed_at = Some(self.net.now);
+        }
         if changes_session || new.keys.contains(&"protocol = 4") {
             self.waits.retain(|client, _| !client.starts_with(host));
         }
@@ -235,6 +240,9 @@ impl World {
         for message in self.model.sent(index) {
             message.excuses.order |= if message.kind == Kind::Command { changes_session } else { order };
             message.excuses.repeat |= repeat;
+            if loses_session && message.kind == Kind::Command {
+                message.excuse_loss(Loss::InUnknownSession);
+            }
         }
         "operator: reload"
     }

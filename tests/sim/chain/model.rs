@@ -43,6 +43,8 @@ pub enum Loss {
     Unnumbered,
     Qos0BeforeCrash,
     NotInBackup,
+    /// A command waits at the central broker under a client ID that a restored gateway does not know.
+    InUnknownSession,
     /// A scripted broker has acknowledged it with success, and not passed it on.
     LostByBroker,
     InDiscardedStore,

@@ -73,7 +73,10 @@ impl World {
                 continue;
             }
             // forwarding-details.md: with MQTT 3.1.1 a live change is retained only at the next connection.
-            if bridge.keys.contains(&"protocol = 4") || self.version_of(self.setup.first_hop()) == 4 {
+            let is_mqtt_311 =
+                bridge.keys.contains(&"protocol = 4") || self.version_of(self.setup.first_hop()) == 4;
+            // several-brokers.md: the old session's setpoint can come last, and stays until the next one too.
+            if is_mqtt_311 || self.sites[index].changed_session_offline {
                 self.net.cut(site.host, SECOND);
                 self.run(RECONNECT + site.nat.unwrap_or(0) * SECOND)?;
             }

@@ -61,8 +61,12 @@ pub struct Site {
     pub was_restored: bool,
     /// A reload has replaced one `url` by a list of brokers, or the reverse.
     pub had_two_sessions: bool,
-    /// A reload has found or made a list of brokers.
-    pub was_sharded: bool,
+    /// That happened in an outage, so the old session has older setpoints than the new one.
+    pub changed_session_offline: bool,
+    /// That happened during a restore, and no command has come through the new session yet.
+    pub has_unknown_session: bool,
+    /// When a reload last found or made a list of brokers.
+    pub list_changed_at: Option<u64>,
     /// When its last process ended.
     pub ended_at: u64,
     /// QoS 0 messages of this connection that no later acknowledgement has confirmed.
@@ -180,7 +184,9 @@ impl World {
             is_restoring: false,
             was_restored: false,
             had_two_sessions: false,
-            was_sharded: false,
+            changed_session_offline: false,
+            has_unknown_session: false,
+            list_changed_at: None,
             ended_at: 0,
             unconfirmed: Vec::new(),
         });
@@ -308,9 +314,18 @@ impl World {
             (Role::Reader, Seen::Message(publish)) => self.read.push(publish),
             (Role::Auditor, Seen::Message(publish)) => self.model.audit(&publish)?,
             (Role::Consumer(host), Seen::Message(publish)) => self.model.arrive(host, &publish, now)?,
-            (_, Seen::Message(publish)) => self.model.arrive("actuator", &publish, now)?,
+            (_, Seen::Message(publish)) => self.on_command(&publish)?,
         }
         Ok(())
+    }
+
+    fn on_command(&mut self, publish: &Publish) -> CheckResult {
+        let command = self.model.identify(&publish.payload).map(|number| &self.model.messages[number]);
+        if let Some(command) = command.filter(|command| command.excuses.loss == Some(Loss::InUnknownSession))
+        {
+            self.sites[command.site].has_unknown_session = false;
+        }
+        self.model.arrive("actuator", publish, self.net.now)
     }
 
     fn on_sent(&mut self, number: usize) {
@@ -331,6 +346,10 @@ impl World {
         message.excuses.repeat |= changing.repeat || site.bridge.pack.is_none() || is_qos0 && !keep_qos0;
         // packs-details.md: a resent retained value has a new ID.
         message.excuses.repeat |= message.kind == Kind::Event && self.net.now < site.resends_event_until;
+        // backup.md: a restored gateway does not know the sessions that it had after the backup.
+        if is_command && site.has_unknown_session {
+            message.excuse_loss(Loss::InUnknownSession);
+        }
         site.unconfirmed.extend((is_qos0 && keep_qos0).then_some(number));
     }
 
@@ -380,6 +399,9 @@ impl World {
                 }
                 message.excuses.order |=
                     !is_in_backup || matches!(message.kind, Kind::State | Kind::Expiring);
+                // It may have gone to another central broker, so that the repeat is new to this one.
+                let has_left = message.has_crossed || message.arrived_at.is_some();
+                message.excuses.order |= has_left && self.setup.brokers.len() > 1;
                 // The backup's retained event leaves for the first time once its filter is taken out.
                 message.excuses.order |=
                     message.kind == Kind::Event && message.exclusion != Exclusion::Forwarded;
