@@ -43,6 +43,7 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
     let Some(program) = chromium() else { return };
     let config = format!(
         "[[bridge]]\nname = 'dc'\nurl = 'mqtt://127.0.0.1:{}'\nclient_id = 'gateway'\n\
+         exclude = ['plant/debug/#', 'plant/<i>']\n\
          budget = {{ bytes = '20MB' }}\n[[bridge.out]]\nfilter = 'plant/#'\nremote_prefix = 'site/'\n",
         free_port()
     );
@@ -91,6 +92,7 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
     for text in ["This period", "Budget\n20 MB, ", "other programs"] {
         shows(&mut browser, text);
     }
+    shows(&mut browser, "Never forwarded (exclude): plant/debug/#, plant/<i>");
     show(&mut browser, "bridge");
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
 }
