@@ -215,7 +215,10 @@ pub enum Outcome {
     /// A message has arrived that is such a copy, or may be one.
     Replayed(InMessage, ReplayKind),
     /// All copies have arrived.
-    ReplayEnded,
+    ReplayEnded {
+        /// Whether this connection will still ask for a replay, as after the rest of an earlier one.
+        is_request_pending: bool,
+    },
     /// The link is to reconnect once nothing is in flight, because a better login may work.
     LoginOutdated,
     /// A message has arrived that counts as the link's own, in a protocol without No Local.

@@ -200,8 +200,8 @@ impl Link {
                 self.inbound.receive(message, Some(kind), self.config.via_id(), outbox, now)
             }
             Outcome::ReplayStarted => self.on_replay_started(),
-            Outcome::ReplayEnded => {
-                self.inbound.replay_ended();
+            Outcome::ReplayEnded { is_request_pending } => {
+                self.inbound.replay_ended(is_request_pending);
                 self.retained.report(RetainedReport::ReplayEnded, outbox);
             }
             Outcome::LoginOutdated => self.begin_renewal(),

@@ -37,7 +37,7 @@ use steps::Step;
 use twin::{Program, Twin};
 
 /// Each of these seeds has found a fault.
-const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79, 30028];
+const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79, 30028, 40003, 40053];
 /// A site mostly waits. With many more on two busy cores, logins time out and windows fill.
 const SITES_DEFAULT: usize = 28;
 /// One slow sync can fill a window. So refusals fail a seed only if they come in so many plays in a row.

@@ -85,16 +85,23 @@ fn a_reconnect_brings_only_changed_values_and_a_live_repeat_always_arrives() {
 #[test]
 fn a_replaced_gateway_gets_the_values_although_it_resumes_the_session() {
     let Some(tools) = Tools::find() else { return };
-    let mut site = Site::start(&tools);
-    retain(site.gateway.address(), &[("mode", "night", 1)]);
-    assert_eq!(subscriber(site.central.address()).message().unwrap().text(), "night");
-    retain(site.central.address(), &[("heat", "21", 0)]);
-    assert!(site.gateway.stop().success());
-    let replacement = gateway(&site.uplink);
-    let mut device = subscriber(replacement.address());
-    let mut values = [(); 2].map(|()| device.message().unwrap().text());
-    values.sort();
-    assert_eq!(values, ["21", "night"]);
+    for has_setpoint_in_flight in [false, true] {
+        let mut site = Site::start(&tools);
+        retain(site.gateway.address(), &[("mode", "night", 1)]);
+        assert_eq!(subscriber(site.central.address()).message().unwrap().text(), "night");
+        retain(site.central.address(), &[("heat", "21", 0)]);
+        assert!(site.gateway.stop().success());
+        if has_setpoint_in_flight {
+            retain(site.central.address(), &[("heat", "21", 1)]);
+            // The broker sends it into this connection, and marks it as a duplicate in the next.
+            drop(Login::persistent(Version::V5, "gateway").open(site.central.address()).unwrap());
+        }
+        let replacement = gateway(&site.uplink);
+        let mut device = subscriber(replacement.address());
+        let mut values = [(); 2].map(|()| device.message().unwrap().text());
+        values.sort();
+        assert_eq!(values, ["21", "night"]);
+    }
 }
 
 #[test]

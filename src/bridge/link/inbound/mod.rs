@@ -112,8 +112,9 @@ impl Inbound {
         Self { takes_own_values: earlier.is_empty(), ..self }
     }
 
-    pub(super) fn replay_ended(&mut self) {
-        self.takes_own_values = false;
+    /// What a session resends before the request looks like a replay too, but does not count as the first.
+    pub(super) fn replay_ended(&mut self, is_request_pending: bool) {
+        self.takes_own_values &= is_request_pending;
     }
 
     /// Sets how many incoming messages may wait for the local broker.

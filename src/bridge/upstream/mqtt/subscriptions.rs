@@ -149,7 +149,8 @@ impl Session {
     fn report_replay(&mut self) {
         let is_running = self.replay.is_running();
         if std::mem::replace(&mut self.is_replay_reported, is_running) != is_running {
-            self.outcomes.push_back(if is_running { Outcome::ReplayStarted } else { Outcome::ReplayEnded });
+            let ended = Outcome::ReplayEnded { is_request_pending: self.replay.is_request_pending() };
+            self.outcomes.push_back(if is_running { Outcome::ReplayStarted } else { ended });
         }
     }
 

@@ -296,7 +296,7 @@ fn a_resumed_session_asks_for_retained_values_and_pings_until_they_have_arrived(
         assert_eq!(body.last(), Some(&options));
         assert_eq!(receive(&mut session, &[0x90, 4, body[0], body[1], 0, 1], 0), outcomes);
     }
-    for outcomes in [&[][..], &[Outcome::ReplayEnded]] {
+    for outcomes in [&[][..], &[Outcome::ReplayEnded { is_request_pending: false }]] {
         assert_eq!(written(&mut session), [(0xc0, vec![])]);
         assert_eq!(receive(&mut session, &[0xd0, 0], 0), outcomes);
     }

@@ -160,6 +160,10 @@ impl Replay {
         self.connection.running.is_some()
     }
 
+    pub(super) fn is_request_pending(&self) -> bool {
+        self.connection.request != Request::Never
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Mono> {
         (self.connection.request == Request::AfterPause).then_some(self.paused_until)
     }
