@@ -10,6 +10,8 @@ use super::hold::World;
 const CONSUMER: ConnId = ConnId(2);
 const CAREFUL: ConnId = ConnId(9);
 const FLOOD: u16 = 500;
+/// A flood begins at an amount of memory, and a message takes less of it with pointers of 32 bits.
+const EARLY_MAX: u16 = if usize::BITS == 32 { 300 } else { 250 };
 
 impl World {
     fn after_an_alarm() -> Self {
@@ -42,7 +44,7 @@ fn a_flood_is_acknowledged_in_order_with_the_next_commit() {
     for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
         let mut world = World::after_an_alarm();
         let early = world.flood(qos);
-        assert!((50..FLOOD / 2).contains(&early), "{early}");
+        assert!((50..EARLY_MAX).contains(&early), "{early}");
         world.alarm();
         assert_eq!(world.published(), Vec::from_iter(early + 1..=FLOOD));
     }
