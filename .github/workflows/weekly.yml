@@ -20,6 +20,9 @@ jobs:
       # As in the workflow `tests`.
       image: rust:1.95-bookworm
       options: --privileged --init
+      volumes: ["/dev:/dev"]
+    env:
+      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v6
         with:
