@@ -1,4 +1,4 @@
-//! The differences that `docs/mosquitto.md` lists under "What differs", and rare ones of the reference. No
+//! The differences that `docs/reference/mosquitto-differences.md` lists, and a rare one of the login. No
 //! other is excused.
 
 use tidegate_mqtt::ReasonCode;
@@ -77,9 +77,10 @@ fn for_will(device: &Device, ending: Ending, kind: Kind) -> Option<Excuse> {
 
 #[test]
 fn each_excuse_is_a_sentence_of_the_manual() {
-    let page = pages().into_iter().find(|page| page.name == "docs/mosquitto.md").unwrap();
+    let page =
+        pages().into_iter().find(|page| page.name == "docs/reference/mosquitto-differences.md").unwrap();
     for excuse in WHAT_DIFFERS {
-        assert!(page.section("What differs").contains(excuse), "the manual lacks: {excuse}");
+        assert!(page.text.contains(excuse), "the manual lacks: {excuse}");
     }
     let reference =
         pages().into_iter().find(|page| page.name == "docs/reference/forwarding-details.md").unwrap();
