@@ -13,12 +13,13 @@ from .gateways import Mosquitto, NatsLeaf
 from .record import Record
 from .system import ROOT, SCRATCH, NotMeasured, run
 from .table import Bench, Table
-from .tables import card, drain, memory, power_cut, speed, traffic
+from .tables import card, drain, home, memory, power_cut, speed, traffic
 
 # In the order of measuring: those that count come before those that take times.
 TABLES: dict[str, Callable[[Bench], Table]] = {
     "card": card.measure,
     "power-cut": power_cut.measure,
+    "home": home.measure,
     "memory": memory.measure,
     "drain": drain.measure,
     "speed": speed.measure,
@@ -56,6 +57,9 @@ def measure(bench: Bench, names: list[str], record: Record, saved: Path) -> None
     if "traffic" in steps:
         # It runs beside the others. Only its idle gateways are left when times are taken.
         steps["traffic"] = traffic.start(bench)
+    if "home" in steps:
+        # It takes long, but hardly any processor time.
+        steps["home"] = home.start(bench)
     for name, step in steps.items():
         try:
             record.tables[name] = step()

@@ -1,4 +1,4 @@
-"""A subscriber at the gateway that reads everything, with a persistent session."""
+"""A subscriber at the gateway that reads everything."""
 
 from collections.abc import Iterable
 from contextlib import ExitStack
@@ -12,10 +12,12 @@ from .system import Process, run, wait_for
 class Dashboard:
     """Runs in the network of the calling thread, until `cleanup` ends."""
 
-    def __init__(self, folder: Path, cleanup: ExitStack, qos: int) -> None:
+    def __init__(self, folder: Path, cleanup: ExitStack, qos: int, persistent: bool) -> None:
         self._output = folder / "dashboard"
         client = ["-h", "127.0.0.1", "-p", str(PORT), "-u", USER, "-P", PASSWORD, "-q", str(qos)]
-        session = ["-i", "dashboard", "-c", "-t", f"{BRANCH}/#"]
+        session = ["-i", "dashboard", "-t", f"{BRANCH}/#"]
+        if persistent:
+            session.append("-c")
         subscriber = Process(self._output, "mosquitto_sub", *client, *session, "-v")
         cleanup.callback(subscriber.kill)
         probe = Reading(f"{BRANCH}/dashboard", "subscribed")

@@ -61,7 +61,7 @@ class Client:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._input = self._socket.makefile("rb")
         login = [] if how.anonymous else [USER, PASSWORD]
-        will = [f"{BRANCH}/{client_id}/state", "offline"] if how.will else []
+        will = [will_topic(client_id), "offline"] if how.will else []
         flags = LOGIN if login else 0
         flags |= RETAINED_WILL_OF_QOS_1 if will else 0
         flags |= 0 if how.persistent else CLEAN_SESSION
@@ -232,6 +232,10 @@ class Devices:
 
     def _note(self, reading: Reading, sent_at: float) -> None:
         self.acknowledged.append(Acknowledged(reading, sent_at, time.monotonic() - sent_at))
+
+
+def will_topic(client_id: str) -> str:
+    return f"{BRANCH}/{client_id}/state"
 
 
 def _string(text: str) -> bytes:

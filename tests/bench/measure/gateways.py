@@ -99,11 +99,17 @@ class Tidegate(NamedTuple):
     anonymous: bool = False
     # It has a STOMP listener too.
     stomp: bool = False
+    # It is started like `Mosquitto` instead, and the other options do not apply.
+    mosquitto_conf: bool = False
 
     def title(self) -> str:
+        if self.mosquitto_conf:
+            return "tidegate on a `mosquitto.conf`"
         return "tidegate, `--metered`" if self.metered else "tidegate"
 
     def configure(self, folder: Path, data: Path, ca: Path) -> Configured:
+        if self.mosquitto_conf:
+            return Mosquitto(self.program).configure(folder, data, ca)
         packs = ["--metered"] if self.metered else []
         local = [f"--name={NAME}", f"--user={USER}", f"--listen=mqtt://127.0.0.1:{PORT}"]
         central = [f"--upstream=mqtts://{CENTRAL_ADDRESS}", f"--upstream-ca={ca}", "--no-test"]

@@ -1,4 +1,4 @@
-"""Writes tables between the markers of a page: `<!-- measured: NAME -->` and `<!-- end -->`."""
+"""Writes tables and figures between the markers of a page: `<!-- measured: NAME -->` and `<!-- end -->`."""
 
 import re
 from pathlib import Path
@@ -10,6 +10,7 @@ from .tables.card import HEADLINE_LOADS
 MEASUREMENTS = "docs/measurements.md"
 README = "README.md"
 HEADLINES = ("power-cut", "card")
+QUOTES = ("home", "mixed-site", "heavy-load", "memory")
 
 
 def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder: Path) -> None:
@@ -18,7 +19,9 @@ def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder
     columns = [column for name in HEADLINES for column in tables[name].headlines]
     head, *rows = zip(["broker", *gateways], *columns, strict=True)
     headlines = f"{markdown(head, rows)}\n\n{HEADLINE_LOADS}"
-    texts = {MEASUREMENTS: _filled(MEASUREMENTS, parts), README: _filled(README, {"headlines": headlines})}
+    quotes = dict(quote for table in tables.values() for quote in table.quotes)
+    readme = {"headlines": headlines} | {name: quotes[name] for name in QUOTES}
+    texts = {MEASUREMENTS: _filled(MEASUREMENTS, parts), README: _filled(README, readme)}
     for page, text in texts.items():
         (folder / page).parent.mkdir(parents=True, exist_ok=True)
         (folder / page).write_text(text, encoding="utf-8")
@@ -27,7 +30,7 @@ def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder
 
 def check_markers(tables: list[str]) -> None:
     _filled(MEASUREMENTS, dict.fromkeys(["conditions", *tables], ""))
-    _filled(README, {"headlines": ""})
+    _filled(README, dict.fromkeys(["headlines", *QUOTES], ""))
 
 
 def _filled(page: str, parts: dict[str, str]) -> str:
@@ -36,6 +39,8 @@ def _filled(page: str, parts: dict[str, str]) -> str:
         begin, end = f"<!-- measured: {name} -->", "<!-- end -->"
         old = re.search(f"{begin}.*?{end}", text, re.DOTALL)
         if not old:
-            raise NotMeasured(f"{page} lacks the lines `{begin}` and `{end}`")
-        text = text.replace(old[0], f"{begin}\n\n{part}\n\n{end}")
+            raise NotMeasured(f"{page} lacks the markers `{begin}` and `{end}`")
+        # Markers on one line are within a sentence.
+        gap = "\n\n" if "\n" in old[0] else ""
+        text = text.replace(old[0], f"{begin}{gap}{part}{gap}{end}")
     return text

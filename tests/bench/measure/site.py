@@ -50,8 +50,8 @@ class Site:
             return Sleeper(client_id, how)
         return nats.Client() if self._speaks_nats else Client(client_id, how or Publishing())
 
-    def dashboard(self, qos: int) -> Dashboard:
-        return Dashboard(self._folder, self._cleanup, qos)
+    def dashboard(self, qos: int, persistent: bool = True) -> Dashboard:
+        return Dashboard(self._folder, self._cleanup, qos, persistent)
 
     def connect(self) -> None:
         add_route(CENTRAL_ADDRESS)

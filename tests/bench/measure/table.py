@@ -46,6 +46,8 @@ class Table(NamedTuple):
     markdown: str
     # Its columns in README. Each has a heading, and a cell for tidegate and for each of `Bench.peers`.
     headlines: Sequence[Sequence[str]] = ()
+    # Its figures in the sentences of README: the name of a marker, and the text.
+    quotes: Sequence[tuple[str, str]] = ()
 
 
 def markdown(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

@@ -43,6 +43,9 @@ SLEEPING = Publishing(will=True, sleeps=True, anonymous=True)
 # The cases in which the peers are measured too.
 OUTAGE = Case(SENSORS, None)
 MIXED_OUTAGE = Case(MIXED, None)
+# The cases that README compares.
+MIXED_HEALTHY = Case(MIXED, LTE)
+HEAVY = Case(alike("QoS 2 to a persistent subscriber", QOS_2, dashboard_qos=2), LTE)
 CASES = [
     Case(SENSORS, LTE),
     Case(SENSORS, SATELLITE),
@@ -52,7 +55,7 @@ CASES = [
     Case(QOS_0, LTE),
     Case(QOS_0, None),
     Case(alike("QoS 2, persistent sessions", QOS_2), LTE),
-    Case(alike("QoS 2 to a persistent subscriber", QOS_2, dashboard_qos=2), LTE),
+    HEAVY,
     Case(alike("QoS 1, sleepers with a will", SLEEPING), LTE),
     Case(BURSTS, LTE),
     Case(BURSTS, None),
@@ -62,7 +65,7 @@ CASES = [
     Case(STREAM, None),
     Case(alike("QoS 1, one publisher of 40 a second that waits", Publishing(per_second=40), devices=1), LTE),
     Case(alike("STOMP with receipts", Publishing(stomp=True)), LTE),
-    Case(MIXED, LTE),
+    MIXED_HEALTHY,
     MIXED_OUTAGE,
 ]
 # README has this below its table.
@@ -95,7 +98,19 @@ def measure(bench: Bench) -> Table:
         ["written for each reading, mixed site", *map(_kilobytes, at_mixed_site)],
         [f"acknowledged after, {sensors}", *map(_wait, in_outage)],
     ]
-    return Table(markdown(head, rows), headlines)
+    return Table(markdown(head, rows), headlines, _quotes(wears))
+
+
+def gigabytes(count: float) -> str:
+    return figure(round(count / 1e9, 2))
+
+
+def _quotes(wears: list[Wear]) -> list[tuple[str, str]]:
+    """`wears` begins with those of `CASES`."""
+    mixed = wears[CASES.index(MIXED_HEALTHY)].bytes_per_day
+    ratio = wears[CASES.index(HEAVY)].bytes_per_day / mixed
+    times = "over ten" if ratio > 10 else figure(ratio)
+    return [("mixed-site", f"{gigabytes(mixed)} GB"), ("heavy-load", f"{times} times")]
 
 
 def _tidegate(bench: Bench, case: Case) -> Tidegate:
@@ -113,7 +128,7 @@ def _row(gateway: Gateway, case: Case, wear: Wear) -> list[str]:
         case.load.title,
         case.link.name if case.link else "down",
         figure(round(wear.bytes_per_reading)),
-        figure(round(wear.bytes_per_day / 1e9, 2)),
+        gigabytes(wear.bytes_per_day),
         _wait(wear),
     ]
 

@@ -57,7 +57,11 @@ def measure(bench: Bench) -> Table:
         [title, *(_mebibytes(use.memory_bytes) for use in uses), _mebibytes(uses[0].disk_bytes)]
         for title, uses in zip(titles, zip(*columns))
     ]
-    return Table(markdown(["", *(gateway.title() for gateway in gateways), "tidegate's files"], rows))
+    head = ["", *(gateway.title() for gateway in gateways), "tidegate's files"]
+    own, *others = (_mebibytes(uses[-1].memory_bytes) for uses in columns)
+    peers = " and ".join(f"{peak} for {peer.title()}" for peer, peak in zip(gateways[1:], others))
+    quote = f"{own} with {most:,} waiting readings, beside {peers}"
+    return Table(markdown(head, rows), quotes=[("memory", quote)])
 
 
 def _uses(gateway: Gateway, counts: list[int]) -> list[Use]:
