@@ -3,7 +3,8 @@
 use tidegate_mqtt::{PacketType, ReasonCode};
 
 use crate::harness::{
-    Client, Filter, Gateway, Login, Message, Packet, Random, Version, for_all_versions, for_both_versions,
+    Client, Filter, Gateway, GatewayOptions, Login, Message, Packet, Random, Version, for_all_versions,
+    for_both_versions, manual_block,
 };
 
 #[test]
@@ -320,4 +321,38 @@ fn a_subscriber_may_refuse_a_message_and_gets_the_next() {
         subscriber.ack_with(kind, message.id, ReasonCode::ImplementationSpecificError).unwrap();
     }
     assert_eq!(subscriber.message().unwrap().text(), "taken");
+}
+
+/// Whether a device gets a flow's answer to one of its readings before that reading's PUBACK.
+fn an_answer_overtakes_a_puback(config: &str) -> bool {
+    // Well beyond the first commits of a gateway, which have no hold.
+    const READINGS: u16 = 100;
+    let gateway = GatewayOptions::new().config(config).start();
+    let subscriber = |login: Login, topic: &str, qos: u8| {
+        let mut client = login.open(gateway.address()).unwrap();
+        client.subscribe(topic, qos).unwrap();
+        client
+    };
+    // Like a bridge on a slow uplink, it acknowledges late.
+    let mut archive = subscriber(Login::persistent(Version::V311, "archive"), "room/temperature", 1);
+    let mut flow = subscriber(Login::fresh(Version::V311, "flow"), "room/temperature", 0);
+    let mut device = subscriber(Login::fresh(Version::V311, "thermostat"), "room/set", 0);
+    for id in 1..=READINGS {
+        device.send(&Message { id, ..Message::new("room/temperature", "21.5", 1) }).unwrap();
+        flow.message().unwrap();
+        flow.publish(&Message::new("room/set", "off", 0)).unwrap();
+        match [device.packet().unwrap(), device.packet().unwrap()] {
+            [Packet::Publish(_), Packet::Puback { .. }] => return true,
+            [Packet::Puback { .. }, Packet::Publish(_)] => {}
+            other => panic!("reading {id} was answered by {other:?}"),
+        }
+        archive.message().unwrap();
+    }
+    false
+}
+
+#[test]
+fn with_the_manuals_relaxed_rule_a_puback_comes_before_the_answer_to_its_reading() {
+    assert!(an_answer_overtakes_a_puback("# defaults"), "this site does not need the rule");
+    assert!(!an_answer_overtakes_a_puback(&manual_block("docs/devices.md", "\"relaxed\"")));
 }

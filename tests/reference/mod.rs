@@ -7,6 +7,7 @@ mod commands;
 mod http_api;
 mod keys;
 mod metrics;
+mod problem_codes;
 mod protocols;
 mod sys_topics;
 
