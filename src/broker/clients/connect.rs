@@ -94,6 +94,8 @@ impl Broker {
             self.dispatcher.effects.push(Effect::Client(conn, event.clone()));
             return Handled::Refused(Box::new(event));
         }
+        // A client whose ID has a will is known by that ID, and says nothing about others on its topic.
+        let may_have_new_id = request.will.is_some() && self.wills.of(&client_id).is_none();
         self.take_over(&client_id, request.clean_start, now);
         if request.clean_start
             && let Some(key) = self.dispatcher.sessions.of_client(&client_id)
@@ -125,6 +127,9 @@ impl Broker {
             && self.wills.keep(&mut self.dispatcher, key, will)
         {
             after = self.dispatcher.journal.moment();
+        }
+        if may_have_new_id {
+            self.wills.withdraw_former(&mut self.dispatcher, &client_id);
         }
         self.dispatcher.stats.connects += 1;
         self.dispatcher.stats.connected_max =

@@ -219,6 +219,20 @@ fn a_member_that_may_no_longer_read_a_shared_subscription_is_passed_over() {
 }
 
 #[test]
+fn a_denied_will_withdraws_no_restored_one() {
+    for drops_denied_wills in [false, true] {
+        let mut rig = Rig::new();
+        let with_will = |request: &mut ConnectRequest| request.will = Some(will("w", 0));
+        rig.login_with(Some("ann"), "a", false, with_will);
+        rig.kill_and_restart(1);
+        rig.broker.set_access(AccessRules { drops_denied_wills, ..rules("allow all w user ann") }, rig.now());
+        rig.login_with(Some("bob"), "b", false, with_will);
+        rig.advance_secs(30);
+        assert_eq!(rig.broker.stats().wills, 1);
+    }
+}
+
+#[test]
 fn a_will_needs_the_right_to_publish_when_it_is_left_and_when_it_is_published() {
     let mut rig = Rig::new();
     rig.set_rules("allow all w user ann\nallow read # user bob");

@@ -218,3 +218,55 @@ fn a_will_that_finds_the_store_full_is_published_later() {
     rig.advance_secs(5);
     assert_eq!(rig.drain(observer), ["gone"]);
 }
+
+/// A login with a clean session, written as `ID TOPIC PAYLOAD` of its will.
+fn log_in(rig: &mut Rig, login: &str) -> ConnId {
+    let words: Vec<_> = login.split(' ').collect();
+    rig.connect_with(words[0], |request| {
+        request.will = Some(Will { payload: words[2].as_bytes().to_vec().into(), ..will(words[1], 0) });
+        request.expiry = SessionExpiry::WithConnection;
+    })
+}
+
+/// The payloads of the wills that follow a kill between these logins.
+fn wills_after_kill(before: &[&str], after: &[&str]) -> Vec<String> {
+    let mut rig = Rig::new();
+    for login in before {
+        log_in(&mut rig, login);
+    }
+    rig.kill_and_restart(1);
+    let watcher = watcher(&mut rig);
+    for login in after {
+        log_in(&mut rig, login);
+    }
+    rig.advance_secs(30);
+    assert_eq!(rig.store.durable.rows_of(Space::Will), after.len(), "each connected client keeps its will");
+    rig.drain(watcher)
+}
+
+#[test]
+fn a_device_that_is_back_under_a_new_id_withdraws_its_restored_wills() {
+    assert!(wills_after_kill(&["old w offline"], &["new w offline"]).is_empty());
+    assert!(wills_after_kill(&[" w offline"], &[" w offline"]).is_empty());
+    assert!(wills_after_kill(&["old w since-monday"], &["new w since-friday"]).is_empty());
+    assert!(wills_after_kill(&["half-open w offline", "old w offline"], &["new w offline"]).is_empty());
+    assert!(wills_after_kill(&["fixed w lost", "old w lost"], &["fixed w lost", "new w lost"]).is_empty());
+}
+
+#[test]
+fn a_dead_device_is_reported_beside_those_that_are_back() {
+    assert_eq!(wills_after_kill(&["a w lost"], &["new other lost"]), ["lost"]);
+    assert_eq!(wills_after_kill(&["a w lost", "b w lost"], &["b w lost"]), ["lost"]);
+    assert_eq!(wills_after_kill(&["a w pump", "b w fan"], &["new w fan", "stranger w lamp"]), ["pump"]);
+}
+
+#[test]
+fn a_new_id_leaves_a_delayed_will_of_this_run_alone() {
+    let mut rig = Rig::new();
+    let watcher = watcher(&mut rig);
+    let old = with_will(&mut rig, "old", 10, SessionExpiry::Never);
+    rig.lose(old);
+    log_in(&mut rig, "new w gone");
+    rig.advance_secs(10);
+    assert_eq!(rig.drain(watcher), ["gone"]);
+}

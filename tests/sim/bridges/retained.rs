@@ -169,7 +169,10 @@ impl Run {
             expiry_secs: None,
             delay_secs: 0,
         };
-        let conn = world.connect(&topic, Some(will));
+        // The device of the first tree makes up an ID for each connection.
+        let client_id =
+            if topic.starts_with(TREES[0]) { format!("new-{}", self.writes) } else { topic.clone() };
+        let conn = world.connect(&client_id, Some(will));
         world.publish(conn, &topic, "Online", MessageHead { retain: true, ..MessageHead::default() });
         self.devices_with_will.insert(topic, conn);
     }

@@ -6,6 +6,11 @@
 //!
 //! Many connections can end at once, and no client can be made to wait for that. So a will that is due while
 //! the broker is saturated is *deferred* to a timer. It is still published before its client's next session.
+//!
+//! A will that the start has *restored* waits for `limits.will_grace`. It is discarded if its client is back
+//! by then, also [under a new ID](restored).
+
+mod restored;
 
 use std::sync::Arc;
 
@@ -21,6 +26,7 @@ use crate::recovery::RestoreError;
 use crate::session::access::WillOwner;
 use crate::session::owner_rows;
 use crate::session::rows::{decode_will, encode_will, will_message};
+use restored::RestoredWills;
 
 /// Milliseconds after which a will that found the store full is tried again.
 const WILL_RETRY_MILLIS: u64 = 5_000;
@@ -43,6 +49,12 @@ struct PendingWill {
     charge: Charge,
 }
 
+impl PendingWill {
+    fn is_restored(&self) -> bool {
+        self.grace_until.is_some()
+    }
+}
+
 /// The memory of a will. It may outlive its session, so it counts for its client's names and token too.
 pub(crate) fn will_bytes(client_id: &str, will: &Will, identity: Option<&Identity>) -> usize {
     // Its place in a hash table that may be half empty, and its timer.
@@ -58,6 +70,7 @@ pub(crate) fn will_bytes(client_id: &str, will: &Will, identity: Option<&Identit
 #[derive(Debug, Default)]
 pub(crate) struct Wills {
     pending: HashMap<Arc<str>, PendingWill>,
+    restored: RestoredWills,
 }
 
 impl Wills {
@@ -71,8 +84,26 @@ impl Wills {
         self.remove(dispatcher, client_id);
     }
 
+    /// Discards the restored wills that a client has left under other IDs. Call it after
+    /// [`keep`](Self::keep), so that a power cut in between leaves the client with a will.
+    pub(crate) fn withdraw_former(&mut self, dispatcher: &mut Dispatcher, client_id: &str) {
+        let Some(new) = self.pending.get(client_id) else { return };
+        let Some(former_ids) = self.restored.take_former_ids(&new.will) else { return };
+        // Equal hashes are not enough: the ACL has allowed the client only this topic.
+        let topic = new.will.topic.clone();
+        for former_id in former_ids {
+            if self.pending.get(&former_id).is_some_and(|old| old.is_restored() && old.will.topic == topic) {
+                self.remove(dispatcher, &former_id);
+                dispatcher.journal.split_point();
+            }
+        }
+    }
+
     fn remove(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
         let Some(pending) = self.pending.remove(client_id) else { return };
+        if pending.is_restored() {
+            self.restored.note_end();
+        }
         if let Some(at) = pending.due {
             dispatcher.timers.cancel(at, Timer::Will(client_id.clone()));
         }
@@ -178,6 +209,7 @@ impl Wills {
         let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
         let mut charge = dispatcher.pools.clients.charge();
         charge.set(will_bytes(&client_id, &will, None));
+        self.restored.add(client_id.clone(), &will);
         let pending = PendingWill {
             will,
             owner,
@@ -225,6 +257,13 @@ impl Wills {
 
     pub(crate) fn count(&self) -> usize {
         self.pending.len()
+    }
+
+    /// Asserts that the index counts the restored wills.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn check_restored(&self) {
+        let restored = self.pending.values().filter(|pending| pending.is_restored()).count();
+        assert_eq!(restored, self.restored.pending(), "I4: restored wills");
     }
 
     /// The timers that wills have set.
