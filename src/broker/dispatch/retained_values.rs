@@ -1,6 +1,7 @@
 //! The retained values with their rows in the store, and when they expire.
 
-use tidegate_model::limits::RETAINED_DEFER_MILLIS;
+use std::time::Duration;
+
 use tidegate_model::storage::Space;
 use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, Wall, topic};
 
@@ -9,6 +10,9 @@ use crate::router::{Retained, SetOutcome};
 
 /// The most values that expire in one round of the event loop.
 const EXPIRED_PER_TURN_MAX: usize = 1024;
+/// A topic whose last value is younger than this is taken for a sensor's, which soon replaces a value that a
+/// power cut has lost. A setting that changes rarely would stay lost.
+const SENSOR_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The retained message of each topic, kept in memory and written to the store.
 #[derive(Debug)]
@@ -67,13 +71,12 @@ impl RetainedValues {
 
     /// Makes the message its topic's retained value. Returns `false` if there is no room for it.
     pub(super) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
-        let is_recent =
-            |last: &Message| message.published().millis_since(last.published()) < RETAINED_DEFER_MILLIS;
-        // A sensor that retains a QoS 0 reading every second would otherwise wear the card with commits that
-        // nobody waits for.
+        let age = |last: &Message| Duration::from_millis(message.published().millis_since(last.published()));
+        // Sensors that retain each reading with QoS 0, as ESPHome does, would otherwise wear the card with
+        // commits that nobody waits for.
         let is_deferred = write == Write::MayDefer
             && message.qos() == Qos::AtMostOnce
-            && self.values.get(message.topic()).is_some_and(is_recent);
+            && self.values.get(message.topic()).is_some_and(|last| age(last) < SENSOR_INTERVAL_MAX);
         if write != Write::Never && self.is_too_large(message) {
             return false;
         }

@@ -10,6 +10,7 @@
 //!   later.
 //! - A settlement waits for up to [`SETTLEMENT_MILLIS_MAX`]; its loss only repeats a message. To write it
 //!   sooner would write the messages in flight too, whose settlements follow, and so on without end.
+//!   Deferred rows have no settlements, so a batch that only they hold is due with its first settlement.
 //!
 //! Bound: one deadline for each operation of the batch.
 
@@ -112,6 +113,9 @@ impl BatchHolds {
     #[inline]
     pub(super) fn until(&self) -> Option<Mono> {
         let until = Mono::earliest([self.first(), self.deferred_until])?;
+        if self.has_settlements && !self.has_deadlines() {
+            return None;
+        }
         Some(self.limit.map_or(until, |limit| limit.min(until)))
     }
 

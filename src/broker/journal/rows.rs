@@ -1,7 +1,7 @@
 //! Rows, and those that are outdated before they are written.
 //!
-//! A retained QoS 0 value that changes every second would cost a commit each `store.linger`, though nobody
-//! waits for it. Such a row is *deferred*: it holds the open batch for up to [`RETAINED_DEFER_MILLIS`], and
+//! The retained QoS 0 readings of sensors would cost a commit each `store.linger`, though nobody
+//! waits for them. Such a row is *deferred*: it holds the open batch for up to [`RETAINED_DEFER_MILLIS`], and
 //! only its latest value is written. It stays in the one batch, so it is durable together with what belongs
 //! to it, and any other commit takes it along.
 

@@ -262,3 +262,40 @@ fn a_removal_is_acknowledged_after_an_earlier_one_of_the_same_topic_is_durable()
     rig.retain(second, "t", "", Qos::AtLeastOnce);
     assert_eq!(rig.heard(second).len(), 1, "there is nothing to wait for");
 }
+
+/// A gateway with the default hold, and a device whose retained state is `age_secs` old.
+fn with_state(age_secs: u64) -> (Rig, ConnId) {
+    let mut rig = Rig::with(BrokerConfig { hold: AckHold::Auto, ..BrokerConfig::default() });
+    let (device, _) = rig.durable("device");
+    rig.retain(device, "state", "old", Qos::AtMostOnce);
+    rig.advance_secs(age_secs);
+    (rig, device)
+}
+
+#[test]
+fn a_value_with_qos_0_waits_ten_seconds_for_its_write_if_its_topic_had_one_in_a_quarter_of_an_hour() {
+    for (age_secs, killed_after_secs, kept) in
+        [(60, 9, "old"), (899, 9, "old"), (899, 10, "new"), (900, 0, "new")]
+    {
+        let (mut rig, device) = with_state(age_secs);
+        rig.retain(device, "state", "new", Qos::AtMostOnce);
+        rig.advance_secs(killed_after_secs);
+        rig.kill_and_restart(1);
+        let reader = rig.transient("reader");
+        rig.subscribe(reader, "state", Qos::AtMostOnce);
+        assert_eq!(rig.payloads(reader), [kept], "{age_secs} s old, killed after {killed_after_secs} s");
+    }
+}
+
+#[test]
+fn a_value_that_waits_for_its_write_keeps_no_acknowledgement_of_a_command_back() {
+    let (mut rig, device) = with_state(1);
+    rig.subscribe(device, "command", Qos::AtLeastOnce);
+    let button = rig.transient("button");
+    rig.publish(button, "command", "toggle", Qos::AtLeastOnce, 1);
+    rig.advance_secs(1);
+    rig.retain(device, "state", "new", Qos::AtMostOnce);
+    assert_eq!(rig.drain(device), ["toggle"]);
+    rig.kill_and_restart(1);
+    assert_eq!(rig.queue("device").messages, 0);
+}
