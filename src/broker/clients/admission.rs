@@ -6,7 +6,6 @@ use tidegate_model::link::{is_own_state, is_state};
 use tidegate_model::{BrokerConfig, ConnectRequest, SessionExpiry};
 
 use crate::dispatch::Dispatcher;
-use crate::session::Session;
 use crate::session::access::identity_bytes;
 use crate::session::table::Sessions;
 use crate::wills::{Wills, will_bytes};
@@ -64,7 +63,6 @@ pub(super) fn check(
 }
 
 fn check_request(dispatcher: &Dispatcher, request: &ConnectRequest, client_id: &str) -> Result<(), Refusal> {
-    let is_persistent = request.expiry != SessionExpiry::WithConnection;
     if client_id.len() > usize::from(dispatcher.limits.client_id_bytes_max) {
         return Err(Refusal::ClientIdInvalid);
     }
@@ -76,20 +74,9 @@ fn check_request(dispatcher: &Dispatcher, request: &ConnectRequest, client_id: &
     if request.will.as_ref().is_some_and(|will| dispatcher.limits.rejects_payload(&will.payload)) {
         return Err(Refusal::WillTooLarge);
     }
-    let old = dispatcher.sessions.by_client().get(client_id).map(|key| &dispatcher.sessions[*key]);
-    // A resumed session needs no more room, so its client may connect even at the limits.
-    if old.is_some_and(|session| session.is_durable() && !request.clean_start) {
-        return Ok(());
-    }
-    let mut other_sessions = dispatcher.sessions.len();
-    if old.is_some() {
-        other_sessions -= 1;
-    }
-    if other_sessions >= dispatcher.limits.sessions_max as usize && request.kind.has_client_limits() {
-        return Err(Refusal::QuotaExceeded);
-    }
-    let adds_stored_session = is_persistent && !old.is_some_and(Session::is_durable);
-    if adds_stored_session && dispatcher.disk().store_is_full() {
+    let Dispatcher { sessions, limits, .. } = dispatcher;
+    let lacks_disk = dispatcher.disk().store_is_full() && sessions.would_store_another(request);
+    if lacks_disk || !sessions.has_room_for(request, limits) {
         return Err(Refusal::QuotaExceeded);
     }
     Ok(())

@@ -247,7 +247,7 @@ impl Dispatcher {
                 let bytes = request.will.as_ref().map_or(0, |will| will.payload.len());
                 (Cause::PayloadTooLarge, format!("a will of {bytes} bytes"))
             }
-            Refusal::QuotaExceeded if self.sessions.len() >= self.limits.sessions_max as usize => {
+            Refusal::QuotaExceeded if !self.sessions.has_room_for(request, &self.limits) => {
                 let max = self.limits.sessions_max;
                 (Cause::Full, format!("there are {max} sessions, as many as limits.sessions_max allows"))
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tidegate_model::api::table::Table;
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::{BrokerConfig, ConnId, ConnectRequest, Seq, SessionKey, Wall};
+use tidegate_model::{BrokerConfig, ConnId, ConnectRequest, Seq, SessionExpiry, SessionKey, Wall};
 
 use super::Session;
 use crate::queue::Owner;
@@ -62,6 +62,29 @@ impl Sessions {
 
     pub(crate) fn of_client(&self, client_id: &str) -> Option<SessionKey> {
         self.by_client.get(client_id).copied()
+    }
+
+    /// Whether the login adds a session to the store.
+    pub(crate) fn would_store_another(&self, request: &ConnectRequest) -> bool {
+        let is_stored = |key| self.table[key].is_durable();
+        request.expiry != SessionExpiry::WithConnection
+            && !self.of_client(&request.client_id).is_some_and(is_stored)
+    }
+
+    /// Whether `limits.sessions_max` admits the login. Offline sessions count only against one that adds a
+    /// stored session, or a device that leaves one behind at each connection would lock all others out.
+    pub(crate) fn has_room_for(&self, request: &ConnectRequest, limits: &BrokerConfig) -> bool {
+        let old = self.of_client(&request.client_id).map(|key| &self.table[key]);
+        let resumes = old.is_some_and(Session::is_durable) && !request.clean_start;
+        if resumes || !request.kind.has_client_limits() {
+            return true;
+        }
+        let others = if self.would_store_another(request) {
+            self.len() - usize::from(old.is_some())
+        } else {
+            self.by_conn.len() - usize::from(old.and_then(Session::conn).is_some())
+        };
+        others < limits.sessions_max as usize
     }
 
     /// The session of the bridge whose queue is called `name`.

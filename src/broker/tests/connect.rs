@@ -176,6 +176,25 @@ fn sessions_are_bounded_and_known_clients_still_get_in() {
 }
 
 #[test]
+fn offline_sessions_keep_out_only_a_client_that_would_store_another() {
+    let mut rig = Rig::with(BrokerConfig { sessions_max: 2, ..BrokerConfig::default() });
+    for client in ["a", "b"] {
+        let (conn, _) = rig.durable(client);
+        rig.lose(conn);
+    }
+    let persistent = rig.connect_with("c", |_| {});
+    assert_eq!(refusal(&mut rig, persistent), Refusal::QuotaExceeded);
+    rig.transient("lamp");
+    let afresh = rig.connect_with("a", |request| request.clean_start = true);
+    assert!(matches!(rig.heard(afresh)[..], [ClientEvent::Connected(_)]));
+
+    let third = rig.connect_with("fan", |request| request.expiry = SessionExpiry::WithConnection);
+    assert_eq!(refusal(&mut rig, third), Refusal::QuotaExceeded);
+    rig.transient("lamp");
+    assert!(rig.durable("b").1);
+}
+
+#[test]
 fn a_second_connect_on_a_connection_ends_it() {
     let mut rig = Rig::new();
     let (conn, _) = rig.durable("a");

@@ -426,17 +426,29 @@ impl BrokerConfig {
         2 * (PAGES_EXCESS_BYTES_HIGH + u64::from(self.packet_bytes_max) + MESSAGE_EXTRA_BYTES)
     }
 
-    /// The parts of [`memory_worst_case`](Self::memory_worst_case) with the names of their keys.
-    pub fn memory_parts(&self) -> [(&'static str, u64); 18] {
+    /// The memory of the clean sessions that may be connected while offline ones fill `sessions_max`, in bytes.
+    pub fn extra_sessions_bytes_max(&self) -> u64 {
+        let (_, session_bytes) = self.session_part();
+        u64::from(self.connections_max.min(self.sessions_max)) * session_bytes
+    }
+
+    /// The name of the sessions' part of the memory, and the bytes of one session.
+    fn session_part(&self) -> (&'static str, u64) {
         let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));
-        let (sessions, session_bytes) = match self.topic_rules.iter().any(is_memory) {
+        match self.topic_rules.iter().any(is_memory) {
             true => ("sessions (3.5 KiB each)", SESSION_BYTES + MEMORY_QUEUE_BYTES),
             false => ("sessions (2.5 KiB each)", SESSION_BYTES),
-        };
+        }
+    }
+
+    /// The parts of [`memory_worst_case`](Self::memory_worst_case) with the names of their keys.
+    pub fn memory_parts(&self) -> [(&'static str, u64); 19] {
+        let (sessions, session_bytes) = self.session_part();
         let logins = if self.hash_memory_bytes_max == 0 { 0 } else { LOGINS_BYTES };
         [
             ("connections (2 KiB each)", u64::from(self.connections_max) * CONNECTION_BYTES),
             (sessions, u64::from(self.sessions_max) * session_bytes),
+            ("clean sessions beyond those", self.extra_sessions_bytes_max()),
             ("session state", self.session_state_bytes_max),
             ("subscriptions and named queues", self.subscriptions_bytes_max),
             ("retained messages", self.retained_bytes_max),

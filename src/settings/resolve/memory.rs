@@ -170,17 +170,20 @@ fn halved(steps: u32) -> BrokerConfig {
 /// not keep the gateway from starting after an upgrade.
 fn counted_later(limits: &BrokerConfig, listeners: &[Listener]) -> u64 {
     let none = BrokerConfig { sessions_max: 0, session_state_bytes_max: 0, ..limits.clone() };
-    let sessions = limits.memory_worst_case() - none.memory_worst_case();
+    // The extra sessions are in `not_fitted`.
+    let sessions = limits.memory_worst_case() - none.memory_worst_case() - limits.extra_sessions_bytes_max();
     let fixed =
         BASE_BYTES + limits.read_caches_bytes() + limits.answers_bytes_max() + not_fitted(limits, listeners);
     fixed + sessions - u64::from(limits.sessions_max) * FIRST_SESSION_BYTES
 }
 
 /// The bytes of the memory sum that fitting the defaults ignores: what queued messages may use beyond
-/// `limits.queue_memory_max`, an unpacker's state for a large fleet, and handshakes.
+/// `limits.queue_memory_max`, clean sessions beyond `limits.sessions_max`, an unpacker's state for a large
+/// fleet, and handshakes.
 fn not_fitted(limits: &BrokerConfig, listeners: &[Listener]) -> u64 {
     let handshakes = u64::from(limits.handshakes_max) * handshake_bytes(listeners);
-    limits.overshoot_bytes_max() + limits.pages_excess_bytes_max() + limits.large_fleet_bytes() + handshakes
+    let messages = limits.overshoot_bytes_max() + limits.pages_excess_bytes_max();
+    messages + limits.extra_sessions_bytes_max() + limits.large_fleet_bytes() + handshakes
 }
 
 /// Refuses limits that exceed the budget, if there is one. See also [`warning`].

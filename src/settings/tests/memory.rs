@@ -19,7 +19,8 @@ fn the_sum_of_the_defaults_takes_at_most_half_of_a_small_machine() {
     let defaults = BrokerConfig::default().memory_worst_case();
     for memory in [180, 256, 427, 512, 680].map(|mib| mib * MIB) {
         let limits = Case::new("").memory(memory).settings().limits;
-        assert!(limits.memory_worst_case() <= memory / 2, "{memory}: {}", limits.memory_worst_case());
+        let fitted = limits.memory_worst_case() - limits.extra_sessions_bytes_max();
+        assert!(fitted <= memory / 2, "{memory}: {fitted}");
         assert!(limits.memory_worst_case() < defaults);
         assert_eq!(limits.wal_bytes, BrokerConfig::default().wal_bytes);
     }
@@ -45,6 +46,7 @@ fn a_pi_with_one_gibibyte_holds_three_listeners_and_a_bridge() {
         assert_eq!(settings.limits.handshakes_max, 1024);
         let lasting = BrokerConfig { handshakes_max: 0, ..settings.limits };
         memory_sum(&memory_parts(&lasting, &settings.bridges, &settings.listeners))
+            - lasting.extra_sessions_bytes_max()
     };
     // What such a machine has, and what the systemd unit leaves of it.
     for memory in [925 * MIB, 925 * MIB / 4 * 3] {

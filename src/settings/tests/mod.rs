@@ -352,7 +352,7 @@ fn a_memory_sum_above_the_budget_is_refused_part_by_part() {
     // The sum that the first releases stated for the defaults: what started then starts now.
     let limits = BrokerConfig::default();
     let added = u64::from(limits.sessions_max) * 1280 + limits.session_state_bytes_max;
-    let released = sum - added - (13 << 20) - (256 << 10);
+    let released = sum - added - limits.extra_sessions_bytes_max() - (13 << 20) - (256 << 10);
     assert!(is_warned(released));
     Case::new(&format!("limits.memory_budget = {}", released - 1)).complaint();
 }
