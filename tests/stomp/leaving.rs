@@ -83,6 +83,42 @@ fn the_job_fails_at_which_a_worker_gives_up_or_crashes() {
 }
 
 #[test]
+fn a_job_fails_that_a_worker_skips() {
+    let gateway = with_two_jobs();
+    let mut worker = Stomp::open(stomp(&gateway));
+    worker.subscribe("w", "jobs", "client-individual");
+    let jobs = worker.messages(2);
+    worker.ack(&jobs[1]);
+    worker.disconnect();
+    assert_has(stomp(&gateway), "dead-letters", ["first"]);
+}
+
+#[test]
+fn a_returned_job_counts_by_when_it_was_sent_and_not_by_its_place_in_the_queue() {
+    for skips in [false, true] {
+        let gateway = with_two_jobs();
+        let mut leaving = Stomp::open(stomp(&gateway));
+        leaving.subscribe_to("w", "/queue/jobs", "ack:client-individual\n");
+        let early = leaving.messages(2);
+        leaving.ack(&early[0]);
+        let mut worker = Stomp::open(stomp(&gateway));
+        worker.subscribe_to("w", "/queue/jobs", "ack:client-individual\nexclusive:true\n");
+        leaving.put("jobs", "third");
+        leaving.put("jobs", "fourth");
+        for job in worker.messages(2).iter().skip(usize::from(skips)) {
+            worker.ack(job);
+        }
+        leaving.disconnect();
+        assert_eq!(worker.message().text(), "second");
+        worker.disconnect();
+        assert_has(stomp(&gateway), "jobs", ["second"]);
+        if skips {
+            assert_has(stomp(&gateway), "dead-letters", ["third"]);
+        }
+    }
+}
+
+#[test]
 fn a_job_that_was_done_for_another_queue_excuses_nothing() {
     let gateway = with_two_jobs();
     let mut worker = Stomp::open(stomp(&gateway));

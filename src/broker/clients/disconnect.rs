@@ -133,7 +133,8 @@ fn return_deliveries(
 ) -> SmallVec<[GroupKey; 1]> {
     let mut touched = dispatcher.sessions[key].groups().clone();
     // A worker that does some jobs and exits is sent one more after its last acknowledgement. One that has
-    // acknowledged nothing may be giving up at its first job, which must become a dead letter in the end.
+    // acknowledged nothing, or only later jobs, may have given up at a job, which must become a dead letter
+    // in the end.
     let excused = match departure {
         Departure::Orderly => dispatcher.sessions[key].take_served(),
         Departure::Abrupt => ServedQueues::default(),

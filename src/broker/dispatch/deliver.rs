@@ -238,7 +238,7 @@ impl Dispatcher {
         self.stats.dropped_expired += 1;
         let redeliveries = owner.group().map_or(0, |group| self.groups[group].returns(seq));
         let size = message.size();
-        let held = Held { message, options, consumer: None, redeliveries };
+        let held = Held { message, options, consumer: None, redeliveries, number: 0 };
         if self.enqueue_dead(queue, &held, Reason::Expired, now) == DeadLetter::Enqueued {
             self.queues[key].settle_stored_in(&mut self.journal, seq, size);
         } else {

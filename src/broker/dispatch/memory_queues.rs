@@ -134,7 +134,13 @@ impl Dispatcher {
             return;
         };
         let redeliveries = if seq < handed_to { 1 } else { 0 };
-        let held = Held { message: message.clone(), options: options.clone(), consumer: None, redeliveries };
+        let held = Held {
+            message: message.clone(),
+            options: options.clone(),
+            consumer: None,
+            redeliveries,
+            number: 0,
+        };
         self.budget.add_unsettled(held.memory());
         let held = Some(Box::new(held));
         let after = self.queues[key].joined(seq);

@@ -50,8 +50,7 @@ impl Dispatcher {
     }
 
     /// Returns the deliveries of consumers that leave to their queues. A consumer works in order, so only its
-    /// oldest has failed, and none in the `excused` queues. Returns the groups whose deliveries the caller must
-    /// resume.
+    /// oldest that is not `excused` has failed. Returns the groups whose deliveries the caller must resume.
     pub(crate) fn give_back_all(
         &mut self,
         oldest_first: Vec<Slot>,
@@ -62,8 +61,8 @@ impl Dispatcher {
         let mut groups = Vec::new();
         for slot in oldest_first {
             let consumer = slot.held.as_ref().and_then(|held| held.consumer);
-            let is_oldest = consumers.insert((slot.queue.key, consumer));
-            let has_failed = is_oldest && !excused.contains(slot.queue);
+            let is_excused = excused.excuses(slot.queue, slot.number());
+            let has_failed = !is_excused && consumers.insert((slot.queue.key, consumer));
             let attempt = if has_failed { Attempt::Failed } else { Attempt::Untried };
             groups.extend(self.give_back(slot, attempt, now));
         }

@@ -21,22 +21,32 @@ pub(super) struct Consumers {
 
 /// The named queues of which a connection has acknowledged a message, also by consumers that have ended.
 #[derive(Debug, Default)]
-pub(crate) struct ServedQueues(Vec<QueueRef>);
+pub(crate) struct ServedQueues(Vec<Served>);
+
+#[derive(Debug)]
+struct Served {
+    queue: QueueRef,
+    /// The highest [number](super::inflight::Held::number) of an acknowledged delivery.
+    acknowledged: u64,
+}
 
 impl ServedQueues {
-    pub(crate) fn contains(&self, queue: QueueRef) -> bool {
-        self.0.contains(&queue)
+    /// Whether the delivery `number` was sent after all that the connection has acknowledged of `queue`. The
+    /// worker may then never have looked at it, while it has skipped an earlier one.
+    pub(crate) fn excuses(&self, queue: QueueRef, number: u64) -> bool {
+        self.0.iter().any(|served| served.queue == queue && served.acknowledged < number)
     }
 
-    /// Adds `queue`. At the bound, the one that was added first is forgotten.
-    fn insert(&mut self, queue: QueueRef) {
-        if self.contains(queue) {
+    /// Records an acknowledged delivery. At the bound, the queue that was added first is forgotten.
+    fn insert(&mut self, queue: QueueRef, number: u64) {
+        if let Some(served) = self.0.iter_mut().find(|served| served.queue == queue) {
+            served.acknowledged = served.acknowledged.max(number);
             return;
         }
         if self.0.len() == SERVED_QUEUES_MAX {
             self.0.remove(0);
         }
-        self.0.push(queue);
+        self.0.push(Served { queue, acknowledged: number });
     }
 }
 
@@ -69,9 +79,9 @@ impl Session {
         self.consumers.take().map(|consumers| consumers.groups)
     }
 
-    /// Records that the client has acknowledged a message of the named queue `queue`.
-    pub(crate) fn note_served(&mut self, queue: QueueRef) {
-        self.consumers.get_or_insert_default().served.insert(queue);
+    /// Records that the client has acknowledged the delivery `number` of the named queue `queue`.
+    pub(crate) fn note_served(&mut self, queue: QueueRef, number: u64) {
+        self.consumers.get_or_insert_default().served.insert(queue, number);
     }
 
     pub(crate) fn take_served(&mut self) -> ServedQueues {
@@ -92,8 +102,8 @@ mod tests {
         let last = u32::try_from(SERVED_QUEUES_MAX).unwrap();
         let mut served = ServedQueues::default();
         for serial in (0..=last).chain([last]) {
-            served.insert(queue(serial));
+            served.insert(queue(serial), 1);
         }
-        assert_eq!([0, 1, last].map(|serial| served.contains(queue(serial))), [false, true, true]);
+        assert_eq!([0, 1, last].map(|serial| served.excuses(queue(serial), 2)), [false, true, true]);
     }
 }

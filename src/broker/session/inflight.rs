@@ -47,6 +47,9 @@ pub struct Held {
     pub consumer: Option<ConsumerId>,
     /// How often the message has failed before; at least 1 if it was delivered before.
     pub redeliveries: u32,
+    /// The delivery's number among those of its group, from 1; 0 if no group has sent it in this run. A
+    /// message that has returned keeps its early place in the queue, but gets a late number.
+    pub number: u64,
 }
 
 impl Held {
@@ -75,6 +78,13 @@ pub struct Slot {
     pub stored_at: Moment,
     /// The message itself, if it comes from a group's queue and may have to be returned.
     pub held: Option<Box<Held>>,
+}
+
+impl Slot {
+    /// See [`Held::number`].
+    pub(crate) fn number(&self) -> u64 {
+        self.held.as_ref().map_or(0, |held| held.number)
+    }
 }
 
 /// The unsettled deliveries of one session, in an open-addressing table by packet identifier.

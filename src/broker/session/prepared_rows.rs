@@ -112,7 +112,7 @@ pub(crate) fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
             let seq = take_varint(&mut input).ok_or(BadRow("transaction's place"))?;
             let redeliveries = take_u32(&mut input)?;
             let options = DeliveryOptions::decode(&mut input).map_err(|bad| BadRow(bad.0))?;
-            let held = Held { message: message(input)?, options, consumer: None, redeliveries };
+            let held = Held { message: message(input)?, options, consumer: None, redeliveries, number: 0 };
             Ok(StoredPart::Settle(*how, QueueId(queue), seq, held))
         }
         [PUBLISHES_QUEUE, input @ ..] => {
@@ -182,6 +182,7 @@ mod tests {
             options: DeliveryOptions::default(),
             consumer: None,
             redeliveries: 3,
+            number: 0,
         };
         let rows = [
             head_row("xid", Wall(7)),

@@ -140,7 +140,7 @@ impl Dispatcher {
     pub(crate) fn finish_at_consumer(&mut self, key: SessionKey, slot: &Slot, is_acknowledged: bool) {
         self.groups.free_consumer(key, slot, &self.queues);
         if is_acknowledged && self.groups.named_queue_of(slot, &self.queues).is_some() {
-            self.sessions[key].note_served(slot.queue);
+            self.sessions[key].note_served(slot.queue, slot.number());
         }
     }
 

@@ -115,6 +115,8 @@ pub struct Group {
     is_ranked: bool,
     /// The number of members that [scan] the queue.
     scanners: usize,
+    /// The [number](Held::number) of the latest delivery.
+    last_delivery: u64,
     named: Option<Box<Named>>,
 }
 
@@ -131,6 +133,7 @@ impl Group {
             qos_max: Qos::AtMostOnce,
             is_ranked: false,
             scanners: 0,
+            last_delivery: 0,
             named: None,
         }
     }
@@ -319,7 +322,9 @@ impl Group {
         let after = self.advance_mark(entry.seq, queue, journal).and(queue.joined(entry.seq));
         let message = entry.message.clone();
         let options = entry.options.clone();
-        (Box::new(Held { message, options, consumer, redeliveries: self.returns(entry.seq) }), after)
+        let redeliveries = self.returns(entry.seq);
+        self.last_delivery += 1;
+        (Box::new(Held { message, options, consumer, redeliveries, number: self.last_delivery }), after)
     }
 }
 
