@@ -3,6 +3,7 @@
 mod central;
 mod details;
 mod early_warnings;
+mod habits;
 mod headline;
 mod history;
 mod ledger;

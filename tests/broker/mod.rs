@@ -31,6 +31,6 @@ mod state;
 mod strings;
 mod subscriptions;
 mod sys;
-mod transports;
+pub mod transports;
 mod verbose_log;
 mod wills;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tidegate_admin::report::bridge::{BridgeEnvelope, LinkSetup};
 use tidegate_admin::report::overview::{
-    self, BridgeFiles, ConfigLines, DiskUsage, Facts, Overview, RECENT_MILLIS, RejectedClient, Row,
-    SENDERS_SHOWN_MAX, Sender, Silent, Watch,
+    self, BridgeFiles, ConfigLines, DiskUsage, Facts, LimitUsage, Overview, RECENT_MILLIS, RejectedClient,
+    Row, SENDERS_SHOWN_MAX, Sender, Silent, Watch,
 };
 use tidegate_admin::request::clients::UserNames;
 use tidegate_bridge::status::LinkStatus;
@@ -176,6 +176,14 @@ impl Observer {
             is_local_only: self.is_local_only,
             bridge_files: Arc::clone(&self.bridge_files.borrow()),
             config_lines: Arc::clone(&self.config_lines),
+            offline_sessions: LimitUsage {
+                used: status.sessions.disconnected,
+                max: broker.limits().sessions_max.into(),
+            },
+            subscription_memory: LimitUsage {
+                used: broker.pools().subscriptions.used() as u64,
+                max: broker.limits().subscriptions_bytes_max,
+            },
             senders: senders(hub),
             cpu_ms: cpu_millis(),
             silent: self.silent(hub, &vanished, now.mono),
@@ -226,7 +234,8 @@ fn hundredth(rate: f32) -> f64 {
 fn refused(hub: &Hub, now: u64) -> Vec<RejectedClient> {
     let calendar = hub.broker().calendar();
     let recent = clients::refused(hub, UserNames::Known, |entry| {
-        entry.ended.is_none() && now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS
+        let is_recent = now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS;
+        is_recent && entry.ended.is_none() && !entry.is_harmless
     });
     let is_here = |client: &str| !client.is_empty() && hub.broker().connection_of(client).is_some();
     recent.into_iter().map(|refused| RejectedClient { is_here: is_here(&refused.client), refused }).collect()

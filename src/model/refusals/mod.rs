@@ -20,6 +20,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 pub use causes::Cause;
+pub use takeovers::TakeoverPattern;
 
 use crate::SharedSort;
 use crate::time::{Mono, Now, Wall};
@@ -61,6 +62,8 @@ pub struct Rejection<'a> {
     pub who: Who<'a>,
     /// Whether the gateway knows the client's user name.
     pub is_user_known: bool,
+    /// See [`Entry::is_harmless`].
+    pub is_harmless: bool,
     /// What was refused.
     pub detail: &'a str,
     /// The number of rejections to record.
@@ -89,6 +92,9 @@ pub struct Entry {
     /// When the rejection was resolved: a later login of the client was accepted, or a new ACL allowed what
     /// was denied.
     pub ended: Option<Wall>,
+    /// Whether an ordinary habit of the client explains the last rejection. The entry is then logged and
+    /// listed, but is no problem of the gateway's health.
+    pub is_harmless: bool,
     /// The number of rejections.
     pub count: u64,
     seen: Mono,
@@ -141,12 +147,12 @@ impl Refusals {
         count: u64,
         now: Now,
     ) -> Option<Line<'_>> {
-        self.record(Rejection { cause, who, is_user_known: true, detail, count }, now)
+        self.record(Rejection { cause, who, is_user_known: true, is_harmless: false, detail, count }, now)
     }
 
     /// Records a rejection. Returns a line for the log if one is due.
     pub fn record(&mut self, rejection: Rejection<'_>, now: Now) -> Option<Line<'_>> {
-        let Rejection { cause, who, is_user_known, detail, count } = rejection;
+        let Rejection { cause, who, is_user_known, is_harmless, detail, count } = rejection;
         let client = plain(who.client.unwrap_or_default(), CLIENT_BYTES_MAX);
         let address = who.address.map(|address| address.to_canonical());
         let is_same =
@@ -163,6 +169,7 @@ impl Refusals {
                 first: now.wall,
                 last: now.wall,
                 ended: None,
+                is_harmless,
                 count: 0,
                 seen: now.mono,
                 logged: None,
@@ -175,6 +182,7 @@ impl Refusals {
         entry.last = now.wall;
         entry.seen = now.mono;
         entry.ended = None;
+        entry.is_harmless = is_harmless;
         entry.sent_user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
         entry.user = if is_user_known { entry.sent_user.clone() } else { Box::default() };
         entry.files = Arc::clone(&self.files);
@@ -218,9 +226,9 @@ impl Refusals {
         }
     }
 
-    /// Records a session takeover. Returns whether the client is taken over repeatedly.
-    pub fn note_takeover(&mut self, client: &str, now: Now) -> bool {
-        self.takeovers.note(client, now.mono)
+    /// Records a session takeover. `is_same_address` compares the old connection with the new one.
+    pub fn note_takeover(&mut self, client: &str, is_same_address: bool, now: Now) -> TakeoverPattern {
+        self.takeovers.note(client, is_same_address, now.mono)
     }
 
     /// All entries, the latest first.

@@ -6,7 +6,7 @@ use tidegate_access::policy::Access;
 use tidegate_access::{Denied, KnownUsers};
 use tidegate_broker::Broker;
 use tidegate_model::Now;
-use tidegate_model::refusals::{Cause, Entry, Line, Refusals, Rejection, Who};
+use tidegate_model::refusals::{Cause, Entry, Line, Refusals, Rejection, TakeoverPattern, Who};
 use tidegate_model::topic::{Filter, is_queue};
 use tracing::info;
 
@@ -38,7 +38,7 @@ impl Rejections {
     /// Records a rejection. If `who` has a user name, its login was accepted.
     pub(super) fn note(&mut self, cause: Cause, who: Who<'_>, detail: &str, count: u64, now: Now) {
         let is_user_known = who.user.is_none_or(|user| self.known_users.knows_accepted(user));
-        self.record(Rejection { cause, who, is_user_known, detail, count }, now);
+        self.record(Rejection { cause, who, is_user_known, is_harmless: false, detail, count }, now);
     }
 
     fn record(&mut self, mut rejection: Rejection<'_>, now: Now) {
@@ -97,7 +97,10 @@ impl Rejections {
             Denied::Busy => (Cause::Busy, String::new()),
         };
         let is_user_known = who.user.is_none_or(|user| self.known_users.lists(user));
-        self.record(Rejection { cause, who, is_user_known, detail: &detail, count: 1 }, now);
+        self.record(
+            Rejection { cause, who, is_user_known, is_harmless: false, detail: &detail, count: 1 },
+            now,
+        );
     }
 
     /// Records a keep-alive timeout or a login timeout.
@@ -116,11 +119,14 @@ impl Rejections {
 
     /// Records repeated takeovers of a session, which suggest two devices with one client identifier.
     pub(super) fn note_takeover(&mut self, client: &str, addresses: [Option<IpAddr>; 2], now: Now) {
-        if !self.recent.note_takeover(client, now) {
-            return;
-        }
+        let addresses = addresses.map(|address| address.map(|address| address.to_canonical()));
+        let is_harmless = match self.recent.note_takeover(client, addresses[0] == addresses[1], now) {
+            TakeoverPattern::Occasional => return,
+            TakeoverPattern::Sleeper => true,
+            TakeoverPattern::SharedId => false,
+        };
         let [one, other] = addresses.map(|address| match address {
-            Some(address) => address.to_canonical().to_string(),
+            Some(address) => address.to_string(),
             None => "this machine".to_owned(),
         });
         let detail = if one == other {
@@ -128,7 +134,12 @@ impl Rejections {
         } else {
             format!("from {} and from {}", (&one).min(&other), (&one).max(&other))
         };
-        self.note(Cause::SameClientId, Who { client: Some(client), ..Who::default() }, &detail, 1, now);
+        let cause = Cause::SameClientId;
+        let who = Who { client: Some(client), ..Who::default() };
+        self.record(
+            Rejection { cause, who, is_user_known: true, is_harmless, detail: &detail, count: 1 },
+            now,
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use crate::harness::{
 };
 
 /// The overview's `health`, once it has exactly the problems with these codes.
-fn await_problems(gateway: &Gateway, codes: &[&str]) -> Value {
+pub(super) fn await_problems(gateway: &Gateway, codes: &[&str]) -> Value {
     eventually(&format!("the problems {codes:?}"), PATIENCE, || {
         let health = overview(gateway)["health"].take();
         let found: Vec<_> =

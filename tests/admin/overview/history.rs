@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::overview;
 use crate::broker::access::{Place, passwd, reload};
+use crate::broker::transports::crowding::connect_from;
 use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, Will, eventually, program};
 
 fn get(gateway: &Gateway, path: &str) -> Value {
@@ -137,7 +138,12 @@ fn each_end_of_a_connection_is_recorded_with_its_reason() {
 #[test]
 fn devices_that_vanish_together_make_the_headline_until_they_are_back() {
     let gateway = Gateway::start();
-    let open = |n: u32| Login::fresh(Version::V311, &format!("meter-{n}")).open(gateway.address()).unwrap();
+    let open = |n: u8| {
+        let mut meter = connect_from(10 + n, gateway.address().port());
+        meter.write_all(&Login::fresh(Version::V311, &format!("meter-{n}")).encode()).unwrap();
+        meter.read_exact(&mut [0; 4]).unwrap();
+        meter
+    };
     drop((0..6).map(open).collect::<Vec<_>>());
     // They have ten seconds to reconnect.
     eventually("the headline", PATIENCE + Duration::from_secs(10), || {

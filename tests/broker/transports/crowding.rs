@@ -10,7 +10,7 @@ use super::websocket::{ASKS, MQTT, head};
 use crate::harness::{Far, Gateway, GatewayOptions, Login, PATIENCE, Tunnel, Version, free_port};
 
 /// Connects from the address 127.0.0.`host`, and sends nothing.
-fn connect_from(host: u8, port: u16) -> TcpStream {
+pub fn connect_from(host: u8, port: u16) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).unwrap();
     socket.connect(&SocketAddr::from(([127, 0, 0, 1], port)).into()).unwrap();

@@ -2,7 +2,7 @@
 
 mod before_login;
 mod carry;
-mod crowding;
+pub mod crowding;
 mod memory;
 mod messages;
 mod names;

@@ -53,6 +53,10 @@ pub struct Facts {
     pub bridge_files: Arc<[BridgeFiles]>,
     /// Whether the gateway runs from a mosquitto.conf without a listener.
     pub is_local_only: bool,
+    /// The offline sessions, against `limits.sessions_max`.
+    pub offline_sessions: LimitUsage,
+    /// The bytes of subscriptions and named queues, against `limits.subscriptions_memory_max`.
+    pub subscription_memory: LimitUsage,
     /// The clients that publish most.
     pub senders: Vec<Sender>,
     /// Processor time of this process so far, in milliseconds.
@@ -66,6 +70,15 @@ pub struct Facts {
     pub certificates: Vec<CertificateEnd>,
     /// The TLS files that cannot be loaded.
     pub unusable_certificates: Vec<UnusableCertificate>,
+}
+
+/// How much of a limit is used.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LimitUsage {
+    /// The amount in use, in the unit of the limit.
+    pub used: u64,
+    /// The limit.
+    pub max: u64,
 }
 
 /// What holds the store and its backlog files.

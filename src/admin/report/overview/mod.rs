@@ -32,7 +32,7 @@ use tidegate_model::status::{
 
 pub use bridge_files::BridgeFiles;
 pub use config_lines::ConfigLines;
-pub use facts::{DiskUsage, Facts, Medium, RejectedClient, Silent};
+pub use facts::{DiskUsage, Facts, LimitUsage, Medium, RejectedClient, Silent};
 pub use problems::{CertificateEnd, CertificateOwner, StalledSession, UnusableCertificate, health, problems};
 pub use watch::Watch;
 

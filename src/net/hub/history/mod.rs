@@ -103,9 +103,8 @@ impl History {
 
     /// The latest group of devices that were lost together and are still offline, in the order of their loss.
     pub fn vanished(&self, now: Wall) -> Vec<(&str, Wall)> {
-        let lost = self.named().filter_map(|(client, record)| Some((client, record.lost_at()?, record)));
-        let mut lost: Vec<_> =
-            lost.filter(|(_, at, _)| VANISHED_MILLIS.contains(&now.millis_since(*at))).collect();
+        let mut lost = self.lost_devices();
+        lost.retain(|(_, at, _)| VANISHED_MILLIS.contains(&now.millis_since(*at)));
         lost.shared_sort_by(|a, b| a.1.cmp(&b.1).then_with(|| natural_order(a.0, b.0)));
         let groups = lost.chunk_by(|one, next| next.1.millis_since(one.1) <= TOGETHER_MILLIS);
         let is_sudden = |group: &&[(&str, Wall, &ClientRecord)]| {
@@ -190,6 +189,20 @@ impl History {
         self.all().filter(|(client, _)| !Broker::is_assigned(client))
     }
 
+    /// The lost clients that each stand for a device, with the times of their loss. Short connections that
+    /// share their address do not: a web page or a sleeper leaves one under each ID that it makes up. So devices
+    /// behind one NAT are missed if they fail soon after their login.
+    fn lost_devices(&self) -> Vec<(&str, Wall, &ClientRecord)> {
+        let lost = self.named().filter_map(|(client, record)| Some((client, record.lost_at()?, record)));
+        let mut lost: Vec<_> = lost.collect();
+        let mut losses_by_address: HashMap<_, usize> = HashMap::new();
+        for (.., record) in &lost {
+            *losses_by_address.entry(record.address()).or_default() += 1;
+        }
+        lost.retain(|(.., record)| !record.was_brief() || losses_by_address[&record.address()] == 1);
+        lost
+    }
+
     /// The `lost` clients without those that have returned under another ID. A device that makes up an ID for
     /// each connection counts as returned if a new client has connected with its address and user.
     fn without_renamed<'a>(&self, lost: &[(&'a str, Wall, &ClientRecord)]) -> Vec<(&'a str, Wall)> {
@@ -260,10 +273,16 @@ impl ClientRecord {
 
     /// Whether the client connected once, briefly, and disconnected normally, as a script does.
     pub fn is_one_off(&self) -> bool {
-        let [PastConnection { since, end: Some((until, Ending::Clean)), .. }] = self.connections[..] else {
+        matches!(self.connections[..], [PastConnection { end: Some((_, Ending::Clean)), .. }])
+            && self.was_brief()
+    }
+
+    /// Whether the client's last connection has ended within [`AWAKE_MILLIS_MAX`].
+    fn was_brief(&self) -> bool {
+        let Some(PastConnection { since, end: Some((until, _)), .. }) = self.connections.last() else {
             return false;
         };
-        until.millis_since(since) < AWAKE_MILLIS_MAX
+        until.millis_since(*since) < AWAKE_MILLIS_MAX
     }
 
     /// When the client's last connection was lost. `None` if it was not, or if the client seems to be a
@@ -273,8 +292,7 @@ impl ClientRecord {
         let mut connections = self.connections();
         let latest = connections.next()?;
         let (at, _) = loss(latest)?;
-        let sleeps =
-            at.millis_since(latest.since) < AWAKE_MILLIS_MAX && connections.next().and_then(loss).is_some();
+        let sleeps = self.was_brief() && connections.next().and_then(loss).is_some();
         (!sleeps).then_some(at)
     }
 }

@@ -99,6 +99,17 @@ fn devices_that_leave_sleep_fail_one_by_one_or_change_their_names_have_not_vanis
 }
 
 #[test]
+fn short_connections_count_as_lost_devices_only_with_an_address_of_their_own() {
+    for (addresses, connected_s, vanished) in [(1, 599, 0), (3, 20, 0), (6, 20, 6), (1, 600, 6)] {
+        let mut site = Site::default();
+        for n in 0..6 {
+            site.visit(&format!("d{n}"), n % addresses, [0, connected_s], Ending::Lost);
+        }
+        assert_eq!(site.vanished(HOUR), vanished, "{addresses} addresses, {connected_s} s");
+    }
+}
+
+#[test]
 fn a_regular_device_that_stops_is_silent_after_a_while_and_an_irregular_one_never_is() {
     let site = Site::after(
         600,

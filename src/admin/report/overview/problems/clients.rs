@@ -1,4 +1,5 @@
-//! Problems of local clients: rejections, dead letters, undecided transactions, silent and lost devices.
+//! Problems of local clients: rejections, dead letters, undecided transactions, silent and lost devices, and
+//! limits that forgotten sessions fill.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use tidegate_model::text::{counted, name, span};
 use super::Rank::{ClientsRejected, DevicesLost, Listed};
 use super::{Diagnosis, argument};
 use crate::report::overview::Severity::{Info, Warn};
-use crate::report::overview::{Facts, RejectedClient, Silent};
+use crate::report::overview::{Facts, LimitUsage, RejectedClient, Silent};
 use crate::report::refused::Refused;
 
 /// The most rejected clients that are listed as problems.
@@ -24,6 +25,9 @@ const SILENT_MAX: usize = 3;
 const VANISHED_MILLIS: u64 = 3_600_000;
 /// The remedy when many devices fail together.
 const COMMON_CAUSE: &str = "Check what they share, such as a switch, a power supply or an access point.";
+/// The remedy when sessions fill a limit.
+const FORGOTTEN_SESSIONS: &str = "Delete the sessions that nobody will resume (see \"Forgotten sessions\" in \
+                                  docs/limits.md), or raise the limit. To list them: tidegate session list";
 
 #[derive(Debug)]
 pub(super) enum ClientFault<'a> {
@@ -42,6 +46,8 @@ pub(super) enum ClientFault<'a> {
     ManySilent(&'a [Silent]),
     /// See [`Facts::vanished`]; never empty.
     Vanished(&'a [(String, u64)]),
+    ManySessions(LimitUsage),
+    ManySubscriptions,
     LocalOnly,
 }
 
@@ -75,7 +81,17 @@ pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item 
         .chain(undecided.map(|since| ClientFault::Undecided { count, since }))
         .chain((!facts.vanished.is_empty()).then_some(ClientFault::Vanished(&facts.vanished)))
         .chain(silent)
+        .chain(
+            is_above_half(facts.offline_sessions)
+                .then_some(ClientFault::ManySessions(facts.offline_sessions)),
+        )
+        .chain(is_above_half(facts.subscription_memory).then_some(ClientFault::ManySubscriptions))
         .chain(facts.is_local_only.then_some(ClientFault::LocalOnly))
+}
+
+/// A limit that fills steadily is announced while as much time is left as has passed.
+fn is_above_half(usage: LimitUsage) -> bool {
+    usage.used > usage.max / 2
 }
 
 impl<'a> Rejection<'a> {
@@ -142,6 +158,26 @@ impl ClientFault<'_> {
                     .subject(queue)
                     .count(count)
                     .button("Details", "queue", queue)
+            }
+            Self::ManySessions(LimitUsage { used, .. }) => {
+                let sessions = counted(used, "offline session uses", "offline sessions use");
+                let headline = format!("{sessions} more than half of limits.sessions_max");
+                Diagnosis::new("many_sessions", Info, Listed, headline)
+                    .cause(
+                        "At the limit, new persistent sessions are rejected. A device may ask for one under a \
+                         new client ID each time.",
+                    )
+                    .remedy(FORGOTTEN_SESSIONS)
+                    .count(used)
+                    .button("Show devices", "devices?connected=false&sort=last", "")
+            }
+            Self::ManySubscriptions => {
+                let headline = "Subscriptions use more than half of limits.subscriptions_memory_max";
+                Diagnosis::new("many_subscriptions", Info, Listed, headline)
+                    .cause(
+                        "Near the limit, new ones are rejected. Offline sessions and named queues count too.",
+                    )
+                    .remedy(FORGOTTEN_SESSIONS)
             }
             Self::LocalOnly => {
                 Diagnosis::new("local_only", Info, Listed, "Devices on other machines cannot connect")

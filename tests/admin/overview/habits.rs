@@ -1,0 +1,63 @@
+//! What the status makes of devices that sleep, or that leave sessions behind.
+
+use std::process::Command;
+use std::time::Duration;
+
+use super::early_warnings::await_problems;
+use crate::harness::{Gateway, Login, Version, manual_block, needs};
+
+#[test]
+fn a_sleeper_that_finds_its_old_connection_open_is_no_problem_but_two_programs_with_its_id_are() {
+    let gateway = Gateway::start();
+    let log_in = || Login::fresh(Version::V311, "pico").open(gateway.address()).unwrap();
+    let mut connections = vec![log_in(), log_in()];
+    for _ in 0..2 {
+        std::thread::sleep(Duration::from_millis(8100));
+        connections.push(log_in());
+    }
+    gateway.await_line(&["pico is used twice"]);
+    assert!(gateway.run(&["why", "pico"]).output.contains("pico is used twice"));
+    await_problems(&gateway, &[]);
+    assert!(!gateway.get("/health").1.contains("degraded"));
+
+    connections.extend((0..8).map(|_| log_in()));
+    await_problems(&gateway, &["same_client_id"]);
+}
+
+#[test]
+fn subscriptions_are_announced_before_one_is_rejected() {
+    let gateway = Gateway::with(&["limits.subscriptions_memory_max=1MiB"]);
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    await_problems(&gateway, &[]);
+    let is_announced = (0..1000).any(|number| {
+        device.subscribe(&format!("{number}/{}", "x".repeat(900)), 1).unwrap();
+        gateway.get("/api/v1/overview").1.contains("many_subscriptions")
+    });
+    assert!(is_announced);
+    device.disconnect().unwrap();
+    await_problems(&gateway, &[]);
+}
+
+#[test]
+fn forgotten_sessions_are_announced_and_the_manuals_pipeline_ends_only_them() {
+    let Some(_) = needs::peer(|| needs::program("curl").and(needs::program("jq"))) else { return };
+    let gateway = Gateway::with(&["limits.sessions_max=4000"]);
+    let log_in = |id: &str| Login::persistent(Version::V311, id).open(gateway.address()).unwrap();
+    let forgotten = (0..2500).map(|number| format!("grafana_{number}"));
+    let others = ["grafana_'\" {a,b}[1]/../pump?#", "my-grafana_1", "pump"].map(str::to_owned);
+    for id in forgotten.chain(others) {
+        log_in(&id).disconnect().unwrap();
+    }
+    let _connected = log_in("grafana_now");
+    await_problems(&gateway, &["many_sessions"]);
+    assert!(!gateway.get("/health").1.contains("degraded"));
+
+    let data = gateway.folder().join("data").display().to_string();
+    let pipeline = manual_block("docs/limits.md", "prefix=").replace("/var/lib/tidegate", &data);
+    let done = Command::new("sh").args(["-c", &pipeline.replace("sudo ", "")]).output().unwrap();
+    assert!(done.status.success() && done.stderr.is_empty(), "{done:?}");
+    let left = gateway.run(&["session", "list"]).output;
+    let left: Vec<_> = left.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(left, ["grafana_now", "my-grafana_1", "pump"]);
+    await_problems(&gateway, &[]);
+}
