@@ -7,6 +7,7 @@ mod certificates;
 mod check_warnings;
 mod clock;
 mod config_mistakes;
+mod library_defaults;
 mod piped;
 mod receipts;
 mod recipes;

@@ -20,6 +20,9 @@ use rustls::{Error, ServerConfig};
 const INCOMING_BYTES_MAX: usize = 64 << 10;
 /// The bytes allowed for the overhead of a TLS record. The buffer grows if that is too little.
 const RECORD_EXTRA_BYTES: usize = 128;
+/// The most application data in a record for a client that names no limit. Modems such as the nRF9160 take
+/// records of only 2 kB, and many small packets would share a larger one.
+const RECORD_BYTES_DEFAULT: usize = 2000;
 
 /// The server's side of a connection.
 pub struct TlsMachine {
@@ -48,11 +51,11 @@ impl TlsMachine {
     /// When rustls rejects the configuration.
     pub fn new(config: Arc<ServerConfig>) -> Result<Self, Error> {
         let connection = UnbufferedServerConnection::new(config)?;
-        Ok(Self { connection, incoming: Vec::new(), record_bytes_max: usize::MAX, over: false })
+        Ok(Self { connection, incoming: Vec::new(), record_bytes_max: RECORD_BYTES_DEFAULT, over: false })
     }
 
-    /// Bounds the records of application data. rustls' own bound would cut the handshake too, and mbedTLS
-    /// before 3.6.3 cannot join a handshake message.
+    /// Sets the client's own limit for records of application data. rustls' bound would cut the handshake too,
+    /// and mbedTLS before 3.6.3 cannot join a handshake message.
     pub(crate) fn limit_records(&mut self, bytes_max: usize) {
         self.record_bytes_max = bytes_max.max(1);
     }

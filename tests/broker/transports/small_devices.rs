@@ -34,14 +34,17 @@ impl Drop for Device {
 }
 
 #[test]
-fn no_record_after_the_handshake_is_longer_than_the_hello_asks_for() {
+fn no_record_after_the_handshake_is_longer_than_the_hello_asks_for_or_else_than_2000_bytes() {
     let Some(_) = tools::openssl() else { return };
     let world = World::new();
     let mut home = Login::fresh(Version::V311, "home").open(world.gateway.address()).unwrap();
     home.publish(&Message::retained("a", [b'x'; 10_000], 1)).unwrap();
-    for version in ["-tls1_2", "-tls1_3"] {
+    let limits = [(&["-maxfraglen", "512"][..], 512), (&[], 2000)];
+    for (version, (asked, bytes_max)) in
+        limits.into_iter().flat_map(|limit| [("-tls1_2", limit), ("-tls1_3", limit)])
+    {
         let tap = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut device = Device::connect(tap.local_addr().unwrap().port(), &[version, "-maxfraglen", "512"]);
+        let mut device = Device::connect(tap.local_addr().unwrap().port(), &[&[version], asked].concat());
         let subscribe = b"\x82\x06\0\x01\0\x01a\0";
         let packets = [&Login::fresh(Version::V311, "plug").encode()[..], subscribe].concat();
         device.0.stdin.as_mut().unwrap().write_all(&packets).unwrap();
@@ -57,7 +60,7 @@ fn no_record_after_the_handshake_is_longer_than_the_hello_asks_for() {
             let mut header = [0; 5];
             far.read_exact(&mut header).unwrap();
             let mut record = vec![0; usize::from(u16::from_be_bytes([header[3], header[4]]))];
-            if header[0] == APPLICATION_DATA && record.len() > 512 + RECORD_OVERHEAD_BYTES {
+            if header[0] == APPLICATION_DATA && record.len() > bytes_max + RECORD_OVERHEAD_BYTES {
                 long.push(received);
             }
             far.read_exact(&mut record).unwrap();
@@ -72,7 +75,7 @@ fn no_record_after_the_handshake_is_longer_than_the_hello_asks_for() {
 #[test]
 fn a_refused_handshake_names_its_true_cause() {
     let Some(_) = tools::openssl() else { return };
-    // The listener's key is of P-256.
+    // The listener's key is an ECDSA key.
     let world = World::new();
     for (options, cause) in [
         (&["-tls1_2", "-cipher", "ECDHE-RSA-AES128-GCM-SHA256"][..], "its ciphers need an RSA key"),

@@ -10,11 +10,11 @@ use x509_parser::extensions::GeneralName;
 
 use super::{files, init, said};
 use crate::harness::{
-    Ca, Gateway, GatewayOptions, PATIENCE, eventually, free_port, moved, pages, program, run_program,
+    Ca, Gateway, GatewayOptions, PATIENCE, eventually, free_port, manual_block, moved, program, run_program,
 };
 use crate::interop::tools;
 
-fn initialized() -> TempDir {
+pub(super) fn initialized() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--yes", "--name", "a", "--tls-names", "gw,192.0.2.7", "--devices", "pump-1"];
     let done = init(folder.path(), &flags, "");
@@ -23,7 +23,7 @@ fn initialized() -> TempDir {
 }
 
 /// `tidegate cert` with `folder` as the CA's folder and the working directory.
-fn cert(folder: &Path, arguments: &str) -> (bool, String) {
+pub(super) fn cert(folder: &Path, arguments: &str) -> (bool, String) {
     let mut command = Command::new(program());
     command.arg("cert").args(arguments.split(' ')).args(["--dir", "."]).current_dir(folder);
     let done = command.output().unwrap();
@@ -43,7 +43,7 @@ fn dns_names(folder: &Path) -> Vec<String> {
 }
 
 /// A gateway on the files in `folder`, with a TLS listener that has these keys; its port.
-fn serving(folder: TempDir, keys: &str) -> (Gateway, u16) {
+pub(super) fn serving(folder: TempDir, keys: &str) -> (Gateway, u16) {
     let port = free_port();
     let keys = moved(keys, folder.path());
     let url = format!("mqtts://127.0.0.1:{port}");
@@ -53,13 +53,21 @@ fn serving(folder: TempDir, keys: &str) -> (Gateway, u16) {
     (GatewayOptions::new().config(&config).listen(&url).start_in(folder), port)
 }
 
+/// Runs commands of the manual, and serves the certificate whose keys they print.
+fn serving_after(folder: TempDir, commands: &str) -> (Gateway, u16) {
+    let commands = moved(commands, folder.path()).replace("sudo tidegate", "\"$0\"").replace("sudo ", "");
+    let done = Command::new("sh").args(["-ec", &commands]).arg(program()).output().unwrap();
+    assert!(done.status.success(), "{}", said(&done));
+    serving(folder, &printed_keys(&said(&done)))
+}
+
 /// The configuration keys that a command has printed.
 fn printed_keys(said: &str) -> String {
     said.lines().filter(|line| line.contains(" = \"")).map(|line| format!("{line}\n")).collect()
 }
 
 /// A TLS handshake that verifies the gateway.
-fn handshake(folder: &Path, port: u16, flags: &str) -> Result<(), String> {
+pub(super) fn handshake(folder: &Path, port: u16, flags: &str) -> Result<(), String> {
     let mut command = Command::new("openssl");
     command.args([
         "s_client",
@@ -72,7 +80,8 @@ fn handshake(folder: &Path, port: u16, flags: &str) -> Result<(), String> {
     if done.status.success() { Ok(()) } else { Err(said(&done)) }
 }
 
-const SERVER_KEYS: &str = "cert_file = '/etc/tidegate/server.pem'\nkey_file = '/etc/tidegate/server.key'\n";
+pub(super) const SERVER_KEYS: &str =
+    "cert_file = '/etc/tidegate/server.pem'\nkey_file = '/etc/tidegate/server.key'\n";
 
 #[test]
 fn addresses_are_dns_names_too_and_earlier_names_stay_unless_they_are_dropped() {
@@ -129,12 +138,7 @@ fn a_device_logs_in_with_its_certificate_and_gets_its_own_topics() {
 fn the_manuals_commands_serve_firmware_that_knows_only_rsa() {
     let Some(_) = tools::openssl() else { return };
     let folder = initialized();
-    let page = pages().into_iter().find(|page| page.name == "docs/routine.md").unwrap();
-    let commands = page.blocks().find(|block| block.text.contains("RSA")).unwrap().text;
-    let commands = moved(commands, folder.path()).replace("sudo tidegate", "\"$0\"").replace("sudo ", "");
-    let done = Command::new("sh").args(["-ec", &commands]).arg(program()).output().unwrap();
-    assert!(done.status.success(), "{}", said(&done));
-    let (gateway, port) = serving(folder, &printed_keys(&said(&done)));
+    let (gateway, port) = serving_after(folder, &manual_block("docs/routine.md", "RSA"));
     let only_rsa =
         "-tls1_2 -sigalgs RSA+SHA256 -cipher ECDHE-RSA-AES128-GCM-SHA256 -CAfile rsa/devices-ca.pem";
     handshake(gateway.folder(), port, only_rsa).unwrap();
@@ -145,6 +149,30 @@ fn the_manuals_commands_serve_firmware_that_knows_only_rsa() {
         pem.parse_x509().unwrap().signature_algorithm.algorithm.to_id_string(),
         "1.2.840.113549.1.1.11"
     );
+}
+
+#[test]
+fn keys_on_p_384_stay_and_the_manuals_second_ca_serves_a_device_with_only_p_256() {
+    let Some(_) = tools::openssl() else { return };
+    let folder = initialized();
+    let mut old_keys = Vec::new();
+    for stem in ["devices-ca", "server"] {
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap().serialize_pem();
+        let file = folder.path().join(format!("{stem}.key"));
+        fs::remove_file(file.with_extension("pem")).unwrap();
+        fs::write(&file, &key).unwrap();
+        old_keys.push((file, key));
+    }
+    for job in ["server --new-ca", "server 192.0.2.8", "device pump-9"] {
+        let (is_done, told) = cert(folder.path(), job);
+        assert!(is_done, "{told}");
+    }
+    let (gateway, port) = serving_after(folder, &manual_block("docs/upgrade.md", "--new-ca"));
+    let only_p_256 = "-tls1_2 -curves P-256 -sigalgs ECDSA+SHA256 -CAfile p256/devices-ca.pem";
+    handshake(gateway.folder(), port, only_p_256).unwrap();
+    for (file, key) in old_keys {
+        assert_eq!(fs::read_to_string(file).unwrap(), key);
+    }
 }
 
 #[test]

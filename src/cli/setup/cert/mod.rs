@@ -161,7 +161,7 @@ fn is_missing(path: &Path) -> bool {
 
 /// The key in this file; a new one if there is no file.
 fn key_at(path: &Path) -> anyhow::Result<KeyPair> {
-    if is_missing(path) { Ok(KeyPair::generate()?) } else { pki::read_key(path) }
+    if is_missing(path) { Ok(pki::new_key()?) } else { pki::read_key(path) }
 }
 
 /// Writes a key of [`key_at`] if it is new, and returns whether it was.

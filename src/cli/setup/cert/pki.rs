@@ -1,5 +1,5 @@
-//! A CA for the devices of one gateway, and the certificates that it signs. New keys are ECDSA P-256. RSA
-//! keys that another program has made are used as they are.
+//! A CA for the devices of one gateway, and the certificates that it signs. Existing keys are used as they
+//! are, also RSA keys that another program has made.
 //!
 //! All certificates are valid from 1970, because a device may start without a clock.
 
@@ -119,11 +119,16 @@ impl Ca {
     }
 }
 
+/// A key on P-256, the only curve of many small TLS stacks and secure elements. rcgen's default is another.
+pub(super) fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// The files of `init`: a new server certificate for `names`, and the CA. An existing CA in `folder` is kept,
 /// so that devices still trust the gateway.
 pub fn files(names: &[String], folder: &Path) -> anyhow::Result<[OutFile; 4]> {
-    let ca = Ca::read(folder).or_else(|_| Ca::new(KeyPair::generate()?))?;
-    let key = KeyPair::generate()?;
+    let ca = Ca::read(folder).or_else(|_| Ca::new(new_key()?))?;
+    let key = new_key()?;
     let server = ca.sign_server(names, &key)?;
     let contents =
         [(CA, ca.pem), (CA_KEY, ca.key.serialize_pem()), (SERVER, server), (SERVER_KEY, key.serialize_pem())];

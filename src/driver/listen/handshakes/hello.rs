@@ -18,7 +18,7 @@ const RECORD_SIZE_LIMIT: u16 = 28;
 pub(crate) struct Hello {
     /// The offered cipher suites.
     pub suites: Vec<u16>,
-    /// The longest record content that the client accepts, in bytes, if it has named a limit.
+    /// The longest record content that the client accepts, in bytes, if it has named a limit below 16 KiB.
     pub record_bytes_max: Option<usize>,
 }
 
@@ -49,11 +49,14 @@ impl Hello {
         loop {
             let bytes = match (take_number(&mut rest)?, take_long(&mut rest)?) {
                 (MAX_FRAGMENT_LENGTH, [exponent @ 1..=4]) => 256 << exponent,
-                // In TLS 1.3 the content type counts.
-                (RECORD_SIZE_LIMIT, &[high, low]) => usize::from(u16::from_be_bytes([high, low]).max(64)) - 1,
+                (RECORD_SIZE_LIMIT, &[high, low]) => match usize::from(u16::from_be_bytes([high, low])) {
+                    RECORD_BYTES_MAX.. => continue,
+                    // In TLS 1.3 the content type counts.
+                    limit => limit.max(64) - 1,
+                },
                 _ => continue,
             };
-            if bytes < self.record_bytes_max.unwrap_or(RECORD_BYTES_MAX) {
+            if self.record_bytes_max.is_none_or(|other| bytes < other) {
                 self.record_bytes_max = Some(bytes);
             }
         }
@@ -113,6 +116,7 @@ mod tests {
             (&[0, 23, 0, 0, 0, 1, 0, 1, 2], Some(1024)),
             (&[0, 1, 0, 1, 4, 0, 28, 0, 2, 2, 1], Some(512)),
             (&[0, 28, 0, 2, 0, 0], Some(63)),
+            (&[0, 28, 0, 2, 0x40, 0], None),
             (&[0, 28, 0, 2, 0x40, 1], None),
             (&[0, 1, 0, 1, 5], None),
         ] {
