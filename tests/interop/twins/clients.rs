@@ -39,7 +39,11 @@ impl Connection {
     pub fn open(login: &Login, broker: SocketAddr, log: PacketLog) -> Self {
         let mut client = Client::dial(broker, login.version, None).unwrap();
         client.raw(&login.encode()).unwrap();
-        log.note_connack(peek_connack_properties(&client));
+        let mut properties = peek_connack_properties(&client);
+        if login.id.is_empty() {
+            properties.retain(|property| *property != PropertyId::AssignedClientIdentifier);
+        }
+        log.note_connack(properties);
         client.await_connack().unwrap();
         assert_eq!(client.connack.reason, 0, "{} is not admitted", login.id);
         Self { client, id: login.id.clone(), log }

@@ -22,7 +22,8 @@ pub enum Kind {
     Overtaken,
     /// Without a cut, it arrived so many times more.
     Surplus(usize),
-    /// It is the newest value of its topic, and only Mosquitto's twin retains it.
+    /// It is the newest value of its topic, and tidegate's twin does not retain it. Mosquitto's does, or it
+    /// says that a connected device is online.
     NotRetained,
     /// It was deleted, and only tidegate's twin still retains it.
     NotDeleted,
@@ -89,7 +90,8 @@ impl Comparison<'_> {
         for (topic, &newest) in &self.mosquitto.newest {
             let key = (side, self.site.topic(side, topic));
             let [theirs, ours] = [self.mosquitto, self.tidegate].map(|twin| twin.retained.get(&key).copied());
-            if theirs == newest && ours != newest {
+            let is_birth = newest.is_some_and(|number| self.tidegate.births.contains(&number));
+            if (theirs == newest || is_birth) && ours != newest {
                 let kind = if newest.is_some() { Kind::NotRetained } else { Kind::NotDeleted };
                 found.extend(newest.or(ours).map(|number| Difference { kind, side, number }));
             }

@@ -4,8 +4,8 @@
 use tidegate_mqtt::ReasonCode;
 
 use super::compare::{Difference, Kind};
-use super::record::{Ending, Record};
-use super::site::{Device, Setup, Side, Site, WillKind};
+use super::record::{Ending, Record, Sent};
+use super::site::{Setup, Side, Site, WillKind};
 use crate::harness::{Packet, pages};
 
 /// Words from the manual's sentence.
@@ -14,6 +14,8 @@ pub type Excuse = &'static str;
 const WILL_AT_TAKEOVER: Excuse = "takes over its own persistent session";
 const WILL_AT_SESSION_END: Excuse = "A will's delay ends with its session";
 const WILL_AT_STOP: Excuse = "A restart of the gateway publishes no will";
+const DELAY_AT_STOP: Excuse = "A restart does not end a will's delay";
+const PREDECESSOR: Excuse = "the values of a replaced gateway";
 const HOURLY_REPLAY: Excuse = "asks for retained values at most once an hour";
 const NOT_SENT_BACK: Excuse = "never sends back a retained value that came down";
 const HOURLY_RESEND: Excuse = "resends the site's retained values at most once an hour";
@@ -25,6 +27,8 @@ const WHAT_DIFFERS: &[Excuse] = &[
     WILL_AT_TAKEOVER,
     WILL_AT_SESSION_END,
     WILL_AT_STOP,
+    DELAY_AT_STOP,
+    PREDECESSOR,
     HOURLY_REPLAY,
     NOT_SENT_BACK,
     HOURLY_RESEND,
@@ -34,8 +38,8 @@ const WHAT_DIFFERS: &[Excuse] = &[
 
 pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excuse> {
     let sent = &record.sent[difference.number];
-    if let Some((device, ending)) = sent.will {
-        return for_will(&site.devices[device], ending, difference.kind);
+    if let Some(excuse) = for_will(site, sent, difference.kind) {
+        return Some(excuse);
     }
     match (difference.kind, sent.from, difference.side) {
         (Kind::Missing | Kind::NotRetained, Side::Central, Side::Central) => {
@@ -52,6 +56,11 @@ pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excu
             (site.setup == Setup::InitMetered && needs_replay).then_some(HOURLY_REPLAY)
         }
         (Kind::Missing | Kind::NotRetained, Side::Local, _) if sent.missed_resend => Some(HOURLY_RESEND),
+        (Kind::Missing | Kind::NotRetained, Side::Local, Side::Central)
+            if sent.forgotten_after_replacement =>
+        {
+            (sent.retain && site.bridge.has_both()).then_some(PREDECESSOR)
+        }
         (Kind::Missing | Kind::NotRetained, Side::Local, Side::Central) => {
             (sent.needs_resend() && record.is_resend_late()).then_some(HOURLY_RESEND)
         }
@@ -65,10 +74,15 @@ pub fn for_packet(packet: &Packet) -> Option<Excuse> {
     (*packet == at_takeover).then_some(DISCONNECT_AT_TAKEOVER)
 }
 
-fn for_will(device: &Device, ending: Ending, kind: Kind) -> Option<Excuse> {
+fn for_will(site: &Site, sent: &Sent, kind: Kind) -> Option<Excuse> {
+    let (device, ending) = sent.will?;
+    let device = &site.devices[device];
     let is_delayed = device.will == Some(WillKind::Delayed);
     match (kind, ending) {
         (Kind::Missing, Ending::GatewayStopped) => Some(WILL_AT_STOP),
+        (Kind::Missing, Ending::Lost) if is_delayed && device.persistent && sent.met_restart => {
+            Some(DELAY_AT_STOP)
+        }
         (Kind::Surplus(1), Ending::TakenOver) if device.persistent && !is_delayed => Some(WILL_AT_TAKEOVER),
         (Kind::Surplus(1), _) if is_delayed && !device.persistent => Some(WILL_AT_SESSION_END),
         _ => None,

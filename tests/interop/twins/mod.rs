@@ -7,7 +7,8 @@
 //! `TIDEGATE_TWIN_SEEDS=1..201` or `=7,19` runs a *campaign* in place of the suite's seeds. Only then do
 //! devices refuse a reading at a full window, since that depends on time. And only then does a bridge that
 //! keeps its session have the default `subscriber_wait`, so that a needless wait shows as a delay.
-//! `TIDEGATE_TWIN_SITES` run side by side.
+//! A campaign also has the time for kills, and for the default `will_grace`. `TIDEGATE_TWIN_SITES`
+//! run side by side.
 
 mod clients;
 mod compare;
@@ -25,23 +26,28 @@ use std::sync::Mutex;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
+use tidegate_model::BrokerConfig;
+
 use super::tools::Tools;
 use crate::harness::{PATIENCE, Random, needs};
 use compare::{Comparison, Difference};
 use excuses::Excuse;
 use packets::PacketLog;
-use process::SubscriberWait;
+use process::{SubscriberWait, Waits};
 use record::Record;
 use site::{Setup, Site};
 use steps::Step;
-use twin::{Program, Twin};
+use twin::{Program, Stalled, Twin};
 
-/// Each of these seeds has found a fault.
-const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79, 30028, 40003, 40053];
+/// Each of these seeds has found a fault, or a difference that the manual lacked.
+const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79, 8033, 30028, 40003, 40053, 60012];
 /// A site mostly waits. With many more on two busy cores, logins time out and windows fill.
 const SITES_DEFAULT: usize = 28;
 /// One slow sync can fill a window. So refusals fail a seed only if they come in so many plays in a row.
 const REFUSING_PLAYS: usize = 2;
+/// Mosquitto's own bridge sometimes stalls, which says nothing about tidegate. A seed has so many tries.
+const STALLING_PLAYS: usize = 5;
+const SHORT_WILL_GRACE: Duration = Duration::from_secs(3);
 /// The pause between two looks at tidegate's twin grows by this much each time.
 const POLL_STEP: Duration = Duration::from_millis(30);
 /// With the default `subscriber_wait`, a message may be so much later than behind Mosquitto.
@@ -63,6 +69,8 @@ struct Verdict {
     refusals: usize,
     /// Earlier plays of tidegate's twin that had refusals.
     repeats: usize,
+    /// Earlier plays in which Mosquitto's bridge stalled.
+    stalls: usize,
     log: String,
 }
 
@@ -72,7 +80,7 @@ struct Play<'a> {
     site: Site,
     steps: Vec<Step>,
     devices_refuse: bool,
-    wait: SubscriberWait,
+    waits: Waits,
 }
 
 /// Mosquitto's twin after a step.
@@ -117,13 +125,19 @@ fn parse_seeds(text: &str) -> Vec<u64> {
 fn judge(tools: &Tools, seed: u64, is_campaign: bool) -> Verdict {
     let mut random = Random::from_seed(seed);
     let mut site = Site::draw(&mut random);
-    let steps = steps::draw(&mut random, &mut site);
+    let mut steps = steps::draw(&mut random, &mut site);
+    if is_campaign {
+        steps::draw_kills(&mut steps, &mut random);
+    }
     // Without its session a bridge rightly waits for ten minutes.
     let keeps_default = is_campaign && steps::keep_the_session(&steps, &site);
-    let wait = if keeps_default { SubscriberWait::Default } else { SubscriberWait::Short };
-    let play = Play { tools, site, steps, devices_refuse: is_campaign, wait };
+    let subscriber = if keeps_default { SubscriberWait::Default } else { SubscriberWait::Short };
+    let default_grace = Duration::from_secs(BrokerConfig::default().will_grace_secs.into());
+    let will_grace = if is_campaign { default_grace } else { SHORT_WILL_GRACE };
+    let waits = Waits { subscriber, will_grace };
+    let play = Play { tools, site, steps, devices_refuse: is_campaign, waits };
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
-    let ended = std::thread::scope(|scope| thread.spawn_scoped(scope, || play.both()).unwrap().join());
+    let ended = std::thread::scope(|scope| thread.spawn_scoped(scope, || play.verdict()).unwrap().join());
     let verdict =
         ended.unwrap_or_else(|_| Verdict { faults: vec!["a panic".to_owned()], ..Verdict::default() });
     if !verdict.faults.is_empty() {
@@ -155,8 +169,10 @@ fn conclude(verdicts: &BTreeMap<u64, Verdict>) {
     }
     let arrivals = sum(|verdict| verdict.arrivals);
     let repeats = sum(|verdict| verdict.repeats);
+    let stalls = sum(|verdict| verdict.stalls);
     eprintln!(
-        "{} seeds, {arrivals} arrivals behind Mosquitto, {repeats} repeats for refusals",
+        "{} seeds, {arrivals} arrivals behind Mosquitto, {repeats} repeats for refusals, {stalls} for a \
+         stalled Mosquitto",
         verdicts.len()
     );
     assert!(failed.is_empty(), "{} seeds failed: {failed:?}", failed.len());
@@ -185,15 +201,31 @@ impl Verdict {
 }
 
 impl Play<'_> {
+    fn verdict(&self) -> Verdict {
+        for stalls in 0..STALLING_PLAYS {
+            if let Ok(verdict) = self.both() {
+                return Verdict { stalls, ..verdict };
+            }
+        }
+        panic!("Mosquitto's bridge stalls in each play");
+    }
+
     /// The twins play at the same time, Mosquitto's ahead.
-    fn both(&self) -> Verdict {
+    fn both(&self) -> Result<Verdict, Stalled> {
         let packets = &PacketLog::default();
         let mut baselines = Vec::new();
         let mut verdict = std::thread::scope(|scope| {
             let (sender, receiver) = sync_channel(self.steps.len());
-            scope.spawn(move || self.on_mosquitto(&sender, packets));
-            self.on_tidegate(receiver.iter().inspect(|baseline| baselines.push(baseline.clone())), packets)
-        });
+            let mosquitto = scope.spawn(move || self.on_mosquitto(&sender, packets));
+            let verdict = self.on_tidegate(
+                receiver.into_iter().inspect(|baseline| baselines.push(baseline.clone())),
+                packets,
+            );
+            match mosquitto.join().unwrap() {
+                Err(Stalled) if verdict.faults.is_empty() => Err(Stalled),
+                _ => Ok(verdict),
+            }
+        })?;
         while verdict.refusals > 0 && verdict.faults.is_empty() {
             let plays = verdict.repeats + 1;
             if plays == REFUSING_PLAYS {
@@ -202,23 +234,24 @@ impl Play<'_> {
                 verdict = Verdict { repeats: plays, ..self.on_tidegate(baselines.iter().cloned(), packets) };
             }
         }
-        verdict
+        Ok(verdict)
     }
 
-    fn on_mosquitto(&self, baselines: &SyncSender<Baseline>, packets: &PacketLog) {
+    fn on_mosquitto(&self, baselines: &SyncSender<Baseline>, packets: &PacketLog) -> Result<(), Stalled> {
         let mut twin =
             Twin::start(self.tools, &self.site, Program::Mosquitto, self.devices_refuse, packets.clone());
         for &step in &self.steps {
             twin.play(step);
-            twin.flush_bridge();
+            twin.flush_bridge()?;
             twin.observe_arrivals();
             twin.observe_retained();
             let baseline = Baseline { record: twin.record.clone(), took: twin.began_at.elapsed() };
             // The other twin has ended at a fault.
             if baselines.send(baseline).is_err() {
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     /// Ends at the first step that leaves a difference without an excuse.
@@ -226,7 +259,7 @@ impl Play<'_> {
         let mut twin = Twin::start(
             self.tools,
             &self.site,
-            Program::Tidegate(self.wait),
+            Program::Tidegate(self.waits),
             self.devices_refuse,
             PacketLog::default(),
         );
@@ -283,7 +316,7 @@ impl Play<'_> {
     }
 
     fn delay_max(&self) -> Duration {
-        match (self.wait, self.site.setup) {
+        match (self.waits.subscriber, self.site.setup) {
             (SubscriberWait::Short, _) => PATIENCE,
             (SubscriberWait::Default, Setup::InitMetered) => PACKED_DELAY_MAX,
             (SubscriberWait::Default, Setup::Init | Setup::MosquittoConf) => DELAY_MAX,

@@ -4,6 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
@@ -34,6 +35,13 @@ pub enum SubscriberWait {
     Short,
 }
 
+/// The waits of tidegate that a play may shorten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waits {
+    pub subscriber: SubscriberWait,
+    pub will_grace: Duration,
+}
+
 pub struct Process {
     command: Command,
     folder: TempDir,
@@ -52,10 +60,10 @@ impl Process {
         Self::start(command, folder)
     }
 
-    pub fn tidegate(site: &Site, wait: SubscriberWait, listener: SocketAddr, uplink: SocketAddr) -> Self {
+    pub fn tidegate(site: &Site, waits: Waits, listener: SocketAddr, uplink: SocketAddr) -> Self {
         if site.setup == Setup::MosquittoConf {
             let folder = write_mosquitto_conf(&site.bridge, listener, uplink);
-            return Self::start(run(folder.path(), "mosquitto.conf", wait), folder);
+            return Self::start(run(folder.path(), "mosquitto.conf", waits), folder);
         }
         let is_metered = site.setup == Setup::InitMetered;
         let metered = if is_metered { "--metered" } else { "" };
@@ -64,14 +72,14 @@ impl Process {
         let file = folder.path().join("tidegate.toml");
         let written = fs::read_to_string(&file).unwrap();
         fs::write(file, format!("{written}\n{PICTURES}\n{}\n", recipe_for_commands())).unwrap();
-        let mut command = run(folder.path(), "tidegate.toml", wait);
+        let mut command = run(folder.path(), "tidegate.toml", waits);
         command.args([NO_WEB_UI, BACKOFF]).args(is_metered.then_some(PACK_WAIT));
         Self::start(command, folder)
     }
 
-    pub fn unpacker(wait: SubscriberWait, uplink: SocketAddr) -> Self {
+    pub fn unpacker(waits: Waits, uplink: SocketAddr) -> Self {
         let folder = run_init("--unpacker", uplink);
-        let mut command = run(folder.path(), "tidegate.toml", wait);
+        let mut command = run(folder.path(), "tidegate.toml", waits);
         command.args([NO_WEB_UI, BACKOFF]);
         Self::start(command, folder)
     }
@@ -90,6 +98,11 @@ impl Process {
             self.child.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
         });
         assert!(status.success(), "the gateway ended with {status}");
+    }
+
+    pub fn kill(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
     }
 
     pub fn delete_data(&self) {
@@ -167,9 +180,10 @@ fn recipe_for_commands() -> String {
     recipe.expect("the manual has a recipe for commands").to_owned()
 }
 
-fn run(folder: &Path, config: &str, wait: SubscriberWait) -> Command {
+fn run(folder: &Path, config: &str, waits: Waits) -> Command {
     let mut command = Command::new(program());
-    command.arg("run").args((wait == SubscriberWait::Short).then_some(SHORT_SUBSCRIBER_WAIT));
+    command.arg("run").args((waits.subscriber == SubscriberWait::Short).then_some(SHORT_SUBSCRIBER_WAIT));
+    command.arg(format!("--set=limits.will_grace={}s", waits.will_grace.as_secs()));
     command.arg("--config").arg(folder.join(config));
     command.arg("--data-dir").arg(folder.join("data"));
     command

@@ -1,6 +1,6 @@
 //! What the clients of a twin have sent and seen. Each payload is a number, the same in both twins.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::site::Side;
 use crate::harness::Message;
@@ -13,6 +13,8 @@ pub struct Record {
     pub arrived: BTreeMap<(usize, String), Vec<usize>>,
     /// By topic, the last value that was published with RETAIN. `None`: it was deleted.
     pub newest: BTreeMap<String, Option<usize>>,
+    /// The "online" messages of the devices that were connected when `will_grace` had passed.
+    pub births: BTreeSet<usize>,
     /// What a new subscriber gets on each side.
     pub retained: BTreeMap<(Side, String), usize>,
     /// How often the central broker has lost all its data.
@@ -40,7 +42,11 @@ pub struct Sent {
     pub forgotten: bool,
     /// The gateway was replaced since.
     pub replaced: bool,
-    /// It was replaced while this value waited for the hourly resend.
+    /// The central broker has lost its data after that replacement.
+    pub forgotten_after_replacement: bool,
+    /// The gateway has restarted since.
+    pub met_restart: bool,
+    /// The gateway was replaced while this value waited for the hourly resend.
     pub missed_resend: bool,
     /// The device's window was full, so it never left.
     pub refused: bool,
@@ -81,6 +87,13 @@ impl Record {
         self.has_session = false;
         for sent in &mut self.sent {
             sent.forgotten = true;
+            sent.forgotten_after_replacement = sent.replaced;
+        }
+    }
+
+    pub fn note_restart(&mut self) {
+        for sent in &mut self.sent {
+            sent.met_restart = true;
         }
     }
 

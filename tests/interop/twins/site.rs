@@ -63,6 +63,26 @@ pub struct Device {
     /// With a full window its library refuses a reading. Other devices wait.
     pub refuses: bool,
     pub will: Option<WillKind>,
+    pub id: IdHabit,
+    /// A sleeper logs in for each thing that it does, and leaves without DISCONNECT.
+    pub sleep: Option<Sleep>,
+}
+
+/// The client ID of a device's connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IdHabit {
+    Fixed,
+    /// As with paho-python.
+    Empty,
+    /// Another one each time, as with many sketches.
+    New,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sleep {
+    ClosesSocket,
+    /// The gateway does not notice, so the next login finds the connection open.
+    PowersOff,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +142,22 @@ impl Site {
         for device in self.devices.iter_mut().skip(usize::from(is_first_read)) {
             if device.will == Some(WillKind::Retained) {
                 device.will = Some(WillKind::Plain);
+            }
+        }
+    }
+
+    /// Gives the devices the habits of real ones.
+    pub fn draw_habits(&mut self, random: &mut Random) {
+        let may_add_states = !self.reads_only_readings();
+        for device in &mut self.devices {
+            let may_be_empty = device.version != Version::V31 && !device.persistent;
+            let empty = if may_be_empty { IdHabit::Empty } else { IdHabit::New };
+            device.id = random.pick(&[IdHabit::Fixed, IdHabit::Fixed, IdHabit::New, empty]);
+            if random.chance(25) {
+                device.sleep = Some(random.pick(&[Sleep::ClosesSocket, Sleep::PowersOff]));
+            }
+            if random.chance(50) && may_add_states {
+                device.will.get_or_insert(WillKind::Retained);
             }
         }
     }
@@ -203,6 +239,8 @@ impl Device {
             window: random.pick(&[4, 10, 20]),
             refuses: random.chance(50),
             will: random.pick(&[None, Some(WillKind::Plain), Some(WillKind::Retained), delayed]),
+            id: IdHabit::Fixed,
+            sleep: None,
         }
     }
 }

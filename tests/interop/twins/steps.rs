@@ -66,9 +66,29 @@ pub enum Step {
         bytes: usize,
     },
     Restart(Side),
+    /// tidegate is killed once it has written all, and started again. Mosquitto would lose data, so it restarts.
+    Kill,
     /// The gateway restarts without its data.
     Replace,
     Reload,
+    /// `will_grace` passes since the last restart. From then on, each connected device must be online.
+    OutlastGrace,
+}
+
+impl Step {
+    /// The device that publishes in this step.
+    pub fn publisher(self) -> Option<usize> {
+        match self {
+            Self::Readings { device, .. }
+            | Self::Alarm { device }
+            | Self::Picture { device }
+            | Self::State { device }
+            | Self::DeleteState { device }
+            | Self::Announce { device }
+            | Self::CutInFlight { device, .. } => Some(device),
+            _ => None,
+        }
+    }
 }
 
 pub fn draw(random: &mut Random, site: &mut Site) -> Vec<Step> {
@@ -80,10 +100,22 @@ pub fn draw(random: &mut Random, site: &mut Site) -> Vec<Step> {
         steps.extend(traffic(random, site));
     }
     add_rare_incidents(&mut steps, random, site);
+    // After all other draws, so that each seed keeps its site and its steps.
+    site.draw_habits(random);
+    steps.push(Step::OutlastGrace);
     // A surplus copy of an earlier message would arrive before these.
     steps.push(Step::Readings { device: 0, count: 1, pause: Duration::ZERO });
     steps.push(Step::Commands { device: 0, from: Side::Central, count: 1 });
     steps
+}
+
+/// Turns half of the gateway's restarts into kills.
+pub fn draw_kills(steps: &mut [Step], random: &mut Random) {
+    for step in steps {
+        if matches!(step, Step::Restart(Side::Local)) && random.chance(50) {
+            *step = Step::Kill;
+        }
+    }
 }
 
 /// Whether the bridge has a session at the central broker, and these steps leave it there.
@@ -92,7 +124,7 @@ pub fn keep_the_session(steps: &[Step], site: &Site) -> bool {
     !site.bridge.clean_session && (site.central_recipe || !central_restarts)
 }
 
-/// They are drawn last, so that one more kind leaves the other steps of each seed as they are.
+/// They are drawn late, so that one more kind leaves the other steps of each seed as they are.
 fn add_rare_incidents(steps: &mut Vec<Step>, random: &mut Random, site: &mut Site) {
     if random.chance(40) {
         let device = random.below(site.devices.len() as u64) as usize;

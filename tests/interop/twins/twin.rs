@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::clients::{self, Connection, Publisher, Subscriber};
 use super::excuses::{self, Excuse};
 use super::packets::PacketLog;
-use super::process::{Process, SubscriberWait, free_address};
+use super::process::{Process, Waits, free_address};
 use super::record::{self, Ending, Record, Sent};
-use super::site::{Setup, Side, Site, WillKind};
+use super::site::{IdHabit, Setup, Side, Site, Sleep, WillKind};
 use super::steps::Step;
 use super::uplink::Uplink;
 use crate::harness::{Client, Filter, Login, Message, PATIENCE, Version, Will};
@@ -26,11 +26,16 @@ const WILL_DELAY_SECS: u32 = 3600;
 const ANNOUNCED_TOPICS: usize = 100;
 /// With their acknowledgements, they have more bytes than an uplink passes before it stalls.
 const READINGS_IN_FLIGHT: usize = 20;
+/// Longer than a retained value of QoS 0 waits for its write.
+const QUIET_BEFORE_KILL: Duration = Duration::from_secs(11);
+
+/// Mosquitto's bridge is connected, and does not forward.
+pub struct Stalled;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     Mosquitto,
-    Tidegate(SubscriberWait),
+    Tidegate(Waits),
 }
 
 pub struct Twin<'a> {
@@ -39,6 +44,8 @@ pub struct Twin<'a> {
     /// Without it all devices wait at a full window.
     devices_refuse: bool,
     gateway: Process,
+    /// When the gateway served again after its last restart.
+    restarted_at: Option<Instant>,
     listener: SocketAddr,
     uplink: Uplink,
     is_cut: bool,
@@ -48,7 +55,10 @@ pub struct Twin<'a> {
     unpacker: Option<(Process, Uplink)>,
     /// They publish commands and setpoints, and read retained values.
     operators: BTreeMap<Side, Client>,
+    /// Those whose connection is open.
     devices: BTreeMap<usize, Publisher>,
+    /// Of all devices so far. New client IDs are made of it.
+    logins: usize,
     /// By device, the number of its connection's will.
     wills: BTreeMap<usize, usize>,
     consumers: BTreeMap<usize, Subscriber>,
@@ -74,12 +84,12 @@ impl<'a> Twin<'a> {
         let listener = free_address();
         let gateway = match program {
             Program::Mosquitto => Process::mosquitto(tools, site, listener, uplink.address()),
-            Program::Tidegate(wait) => Process::tidegate(site, wait, listener, uplink.address()),
+            Program::Tidegate(waits) => Process::tidegate(site, waits, listener, uplink.address()),
         };
         let unpacker = match program {
-            Program::Tidegate(wait) if site.setup == Setup::InitMetered => {
+            Program::Tidegate(waits) if site.setup == Setup::InitMetered => {
                 let network = Uplink::to(central.address());
-                Some((Process::unpacker(wait, network.address()), network))
+                Some((Process::unpacker(waits, network.address()), network))
             }
             _ => None,
         };
@@ -88,6 +98,7 @@ impl<'a> Twin<'a> {
             program,
             devices_refuse,
             gateway,
+            restarted_at: None,
             listener,
             uplink,
             is_cut: true,
@@ -96,6 +107,7 @@ impl<'a> Twin<'a> {
             unpacker,
             operators: BTreeMap::new(),
             devices: BTreeMap::new(),
+            logins: 0,
             wills: BTreeMap::new(),
             consumers: BTreeMap::new(),
             record: Record::default(),
@@ -111,6 +123,18 @@ impl<'a> Twin<'a> {
 
     pub fn play(&mut self, step: Step) {
         self.began_at = Instant::now();
+        let site = self.site;
+        let Some(sleeper) = step.publisher().filter(|device| site.devices[*device].sleep.is_some()) else {
+            return self.act(step);
+        };
+        self.log_in_again(sleeper);
+        self.act(step);
+        if site.devices[sleeper].sleep == Some(Sleep::ClosesSocket) {
+            self.break_off(sleeper);
+        }
+    }
+
+    fn act(&mut self, step: Step) {
         match step {
             Step::Readings { device, count, pause } => self.send_readings(device, count, pause),
             Step::Alarm { device } => {
@@ -139,14 +163,10 @@ impl<'a> Twin<'a> {
                 self.operate(Side::Central, &setpoint);
             }
             Step::Reconnect { device } => {
-                self.note_ending(device, Ending::Lost);
-                self.devices.remove(&device).unwrap().break_off();
+                self.break_off(device);
                 self.connect_device(device);
             }
-            Step::TakeOver { device } => {
-                self.note_ending(device, Ending::TakenOver);
-                self.connect_device(device);
-            }
+            Step::TakeOver { device } => self.log_in_again(device),
             Step::FallSilent => {
                 let login = clients::login(Version::V5, "silent", false).keep_alive(1);
                 self.open(&login, Side::Local).await_end();
@@ -160,20 +180,29 @@ impl<'a> Twin<'a> {
             Step::Mend => self.mend(),
             Step::CutInFlight { device, bytes } => self.cut_in_flight(device, bytes),
             Step::Restart(Side::Central) => self.restart_central(),
-            Step::Restart(Side::Local) => self.restart_gateway(|_| {}),
+            Step::Restart(Side::Local) => self.restart_gateway(Process::stop),
+            Step::Kill if self.program == Program::Mosquitto => self.restart_gateway(Process::stop),
+            Step::Kill => {
+                self.pause(QUIET_BEFORE_KILL);
+                self.restart_gateway(Process::kill);
+            }
             Step::Replace => {
                 self.record.note_replacement();
-                self.restart_gateway(Process::delete_data);
+                self.restart_gateway(|gateway| {
+                    gateway.stop();
+                    gateway.delete_data();
+                });
             }
             Step::Reload => self.gateway.reload(),
+            Step::OutlastGrace => self.outlast_grace(),
         }
     }
 
     /// Sends a marker through each rule, behind all that is on its way. This is only for Mosquitto: tidegate
     /// would notice the marker's subscriber, and no site would be without consumers.
-    pub fn flush_bridge(&mut self) {
+    pub fn flush_bridge(&mut self) -> Result<(), Stalled> {
         if self.is_cut {
-            return;
+            return Ok(());
         }
         let site = self.site;
         for from in Side::BOTH {
@@ -182,10 +211,11 @@ impl<'a> Twin<'a> {
                 let target = site.topic(from.other(), &topic);
                 self.operator(from.other()).subscribe(&target, 0).unwrap();
                 self.operate(from, &Message::new(&site.topic(from, &topic), "marker", 2));
-                self.operator(from.other()).messages_until("marker").expect("Mosquitto's bridge forwards");
+                self.operator(from.other()).messages_until("marker").map_err(|_| Stalled)?;
                 self.operator(from.other()).unsubscribe(&[&target]).unwrap();
             }
         }
+        Ok(())
     }
 
     pub fn observe_arrivals(&mut self) {
@@ -283,6 +313,8 @@ impl<'a> Twin<'a> {
             met_cut: self.is_cut,
             forgotten: false,
             replaced: false,
+            forgotten_after_replacement: false,
+            met_restart: false,
             missed_resend: false,
             refused: false,
             will: None,
@@ -316,6 +348,37 @@ impl<'a> Twin<'a> {
         self.operator(side).ping().unwrap();
     }
 
+    /// Lets time pass that is no delay.
+    fn pause(&mut self, pause: Duration) {
+        std::thread::sleep(pause);
+        self.began_at = Instant::now();
+    }
+
+    fn outlast_grace(&mut self) {
+        if let (Program::Tidegate(waits), Some(restarted_at)) = (self.program, self.restarted_at) {
+            self.pause(waits.will_grace.saturating_sub(restarted_at.elapsed()));
+        }
+        for device in self.devices.keys() {
+            self.record.births.extend(self.record.newest.get(&will_topic(*device)).copied().flatten());
+        }
+    }
+
+    /// Under another ID there is no takeover. The old connection ends first, as at its keep-alive.
+    fn log_in_again(&mut self, device: usize) {
+        match self.site.devices[device].id {
+            IdHabit::Fixed => self.note_ending(device, Ending::TakenOver),
+            IdHabit::Empty | IdHabit::New => self.break_off(device),
+        }
+        self.connect_device(device);
+    }
+
+    fn break_off(&mut self, device: usize) {
+        self.note_ending(device, Ending::Lost);
+        if let Some(publisher) = self.devices.remove(&device) {
+            publisher.break_off();
+        }
+    }
+
     /// A will counts as published when its connection ends.
     fn note_ending(&mut self, device: usize, ending: Ending) {
         if let Some(number) = self.wills.remove(&device) {
@@ -323,6 +386,10 @@ impl<'a> Twin<'a> {
             sent.will = Some((device, ending));
             sent.in_outage = self.is_cut;
             sent.met_cut = self.is_cut;
+            sent.forgotten = false;
+            if sent.retain {
+                self.record.newest.insert(will_topic(device), Some(number));
+            }
         }
     }
 
@@ -352,14 +419,15 @@ impl<'a> Twin<'a> {
         self.central_forgot = false;
     }
 
-    fn restart_gateway(&mut self, meanwhile: impl FnOnce(&Process)) {
+    fn restart_gateway(&mut self, end: impl FnOnce(&mut Process)) {
         for device in 0..self.site.devices.len() {
             self.note_ending(device, Ending::GatewayStopped);
         }
-        self.gateway.stop();
-        meanwhile(&self.gateway);
+        self.record.note_restart();
+        end(&mut self.gateway);
         self.gateway.restart();
         self.connect_local_clients();
+        self.restarted_at = Some(Instant::now());
     }
 
     fn restart_central(&mut self) {
@@ -418,10 +486,16 @@ impl<'a> Twin<'a> {
 
     fn connect_device(&mut self, device: usize) {
         let drawn = &self.site.devices[device];
-        let topic = format!("device{device}/state/online");
+        let topic = will_topic(device);
         let retain = drawn.will == Some(WillKind::Retained);
         let online = retain.then(|| self.retained(Side::Local, &topic, 1));
-        let mut login = clients::login(drawn.version, &format!("device{device}"), drawn.persistent);
+        self.logins += 1;
+        let id = match drawn.id {
+            IdHabit::Fixed => format!("device{device}"),
+            IdHabit::Empty => String::new(),
+            IdHabit::New => format!("device{device}-{}", self.logins),
+        };
+        let mut login = clients::login(drawn.version, &id, drawn.persistent);
         if let Some(kind) = drawn.will {
             let number = self.record.sent.len();
             let offline = self.message(Side::Local, &topic, 1);
@@ -463,4 +537,8 @@ impl<'a> Twin<'a> {
 
 fn state_topic(device: usize) -> String {
     format!("device{device}/state/mode")
+}
+
+fn will_topic(device: usize) -> String {
+    format!("device{device}/state/online")
 }
