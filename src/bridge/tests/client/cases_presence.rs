@@ -54,6 +54,34 @@ async fn the_upstream_hears_of_the_gateway_before_the_backlog_and_at_its_end() {
     }
 }
 
+#[tokio::test]
+async fn after_an_accepted_online_state_it_takes_four_closes_to_leave_it_out_and_messages_flow_either_way() {
+    for (closes, says_online) in [(3, true), (4, false)] {
+        let upstream = Upstream::start(Protocol::V4).await;
+        let link = Running::start(telling(Protocol::V4, upstream.port()));
+        let (mut peer, _) = login(&upstream).await;
+        let online = peer.publish().await;
+        peer.puback(online.id).await;
+        link.until("the connection", |link| link.state == LinkState::Up).await;
+        drop(peer);
+        for _ in 0..closes {
+            let (mut peer, _) = login(&upstream).await;
+            assert_eq!(peer.publish().await.topic, ONLINE);
+        }
+        let (mut peer, has_will) = login(&upstream).await;
+        assert_eq!(has_will, says_online);
+        if says_online {
+            let online = peer.publish().await;
+            assert_eq!((&*online.topic, &online.payload[..]), (ONLINE, &b"1"[..]));
+            peer.puback(online.id).await;
+        }
+        link.broker.enqueue_numbers(0..10);
+        peer.serve(10).await;
+        link.broker.until_settled(10).await;
+        link.stop().await;
+    }
+}
+
 /// Ways to refuse the topics.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
@@ -63,6 +91,8 @@ enum Way {
     Silent,
     /// The connection is closed at the first message on the topics.
     Close,
+    /// The online state is accepted, and the connection is closed at the health.
+    CloseAtHealth,
     /// The messages on the topics are refused.
     PubAck,
 }
@@ -76,6 +106,7 @@ async fn an_upstream_that_forbids_the_topics_gets_every_message_without_them_and
         (Protocol::V4, Way::Silent),
         (Protocol::V4, Way::Close),
         (Protocol::V5, Way::Close),
+        (Protocol::V4, Way::CloseAtHealth),
         (Protocol::V5, Way::PubAck),
     ];
     for (protocol, way) in ways {
@@ -95,6 +126,11 @@ async fn an_upstream_that_forbids_the_topics_gets_every_message_without_them_and
                 Way::Close if has_will => {
                     peer.connack(0, &[], false).await;
                     peer.publish().await;
+                }
+                Way::CloseAtHealth if has_will => {
+                    peer.connack(0, &[], false).await;
+                    let online = peer.publishes(2).await[0].id;
+                    peer.puback(online).await;
                 }
                 Way::PubAck => {
                     peer.connack(0, &[], false).await;

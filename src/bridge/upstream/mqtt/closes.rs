@@ -15,7 +15,7 @@ use tidegate_model::Mono;
 const CLOSE_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Prompt closes in a row that count as a rejection.
 const PROMPT_MAX: u8 = 2;
-/// The same for a request that the session has probably been granted, so that only a changed ACL can forbid it.
+/// The same for a request that the broker has probably granted before, so that only a changed ACL can forbid it.
 const PROMPT_MAX_IF_GRANTED: u8 = 4;
 /// Closes in a row, prompt or late, after which a request is left out.
 pub(super) const CLOSES_MAX: u8 = 8;

@@ -132,6 +132,9 @@ struct AddressState {
     rejections: SessionRejections,
     /// The connections that ended before the gateway's online state or health was acknowledged.
     closes: Closes,
+    /// Whether the central broker has accepted the online state since the bridge started. A close at it is then
+    /// more likely a cut than a changed ACL.
+    has_accepted_online: bool,
 }
 
 impl AddressState {
@@ -149,6 +152,7 @@ impl AddressState {
             since,
             rejections,
             closes: Closes::default(),
+            has_accepted_online: false,
         }
     }
 }
@@ -367,20 +371,25 @@ impl LoginFallback {
     /// turns both off if that recurs.
     pub(crate) fn closed_at_presence(&mut self, address: usize, close: Close, now: Mono) {
         let known = &mut self.known[address];
-        if known.closes.count(close, false).is_some() {
-            let rejections = known.rejections;
+        if known.closes.count(close, known.has_accepted_online).is_some() {
             *known = AddressState {
                 is_proven: true,
                 since: now,
-                rejections,
+                rejections: known.rejections,
+                has_accepted_online: known.has_accepted_online,
                 ..AddressState::new(known.login_mode.without_presence())
             };
         }
     }
 
-    /// Resets the count of connections that ended at the gateway's state messages, because the central broker
-    /// has answered one, even if with an error.
-    pub(crate) fn presence_acknowledged(&mut self, address: usize) {
+    /// Records that the central broker at `address` has accepted the gateway's online state.
+    pub(crate) fn accepted_online(&mut self, address: usize) {
+        self.known[address].has_accepted_online = true;
+    }
+
+    /// Resets the count of connections that ended at the gateway's state messages, because one has outlasted
+    /// them all. One answer is not enough: a broker may accept the online state, and close at the health.
+    pub(crate) fn passed_presence(&mut self, address: usize) {
         self.known[address].closes = Closes::default();
     }
 }
@@ -527,10 +536,25 @@ mod tests {
     }
 
     #[test]
+    fn only_the_broker_that_has_accepted_the_online_state_gets_four_tries_in_each_hour() {
+        let mut login_fallback = LoginFallback::new(TELLING, 2);
+        login_fallback.accepted_online(0);
+        for now in [Mono(0), Mono(0).plus_millis(RETRY_MILLIS)] {
+            for (address, tries) in [(0, 4), (1, 2)] {
+                for _ in 0..tries {
+                    assert_eq!(login_fallback.choose(address, now), TELLING);
+                    login_fallback.closed_at_presence(address, Close::Prompt, now);
+                }
+                assert_eq!(login_fallback.choose(address, now), WANTED);
+            }
+        }
+    }
+
+    #[test]
     fn an_upstream_that_ends_two_connections_at_the_topics_is_told_nothing_for_an_hour() {
         let mut login_fallback = LoginFallback::new(TELLING, 1);
         login_fallback.closed_at_presence(0, Close::Prompt, Mono(0));
-        login_fallback.presence_acknowledged(0);
+        login_fallback.passed_presence(0);
         login_fallback.closed_at_presence(0, Close::Late, Mono(0));
         login_fallback.closed_at_presence(0, Close::Late, Mono(0));
         login_fallback.closed_at_presence(0, Close::Prompt, Mono(0));

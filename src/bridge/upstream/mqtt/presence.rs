@@ -43,6 +43,7 @@ impl Session {
     pub(super) fn end_announcing(&mut self) {
         if self.stage == Stage::Announcing && self.presence_reporter.waits_until().is_none() {
             self.stage = Stage::Open;
+            self.login_fallback.passed_presence(self.address);
             self.outcomes.push_back(Outcome::Ready);
             self.publish_presence_updates();
         }
@@ -77,8 +78,11 @@ impl Session {
     /// Handles the PUBACK for the gateway's online state or health. A rejection is only a warning for the
     /// operator.
     pub(super) fn on_presence_ack(&mut self, about: PresenceTopic, reason: u8) {
-        self.login_fallback.presence_acknowledged(self.address);
-        if let Some(topic) = self.presence_reporter.answered(about, reason < FAILURE) {
+        let is_accepted = reason < FAILURE;
+        if is_accepted && about == PresenceTopic::Online {
+            self.login_fallback.accepted_online(self.address);
+        }
+        if let Some(topic) = self.presence_reporter.answered(about, is_accepted) {
             let text = format!(
                 "the central broker rejects the bridge's state message on {topic}: {}",
                 reason_text(reason)
