@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use config::{File, FileFormat, Source, Value, ValueKind};
 use tidegate_files::text;
+use tidegate_model::topic;
 
 use crate::ConvertedFile;
 use crate::keys::{self, Section};
@@ -29,6 +30,8 @@ pub struct Layers {
     pub overlooked: Vec<String>,
     /// The index and source of each bridge that a layer after the first file has added.
     added_bridges: Vec<(usize, KeySource)>,
+    /// Where a file has last listed each filter of `exclude`, by the bridge's index and the filter.
+    exclusions: BTreeMap<(usize, String), KeySource>,
 }
 
 /// The result of merging all layers, with placeholders expanded.
@@ -73,8 +76,34 @@ impl Layers {
             self.added_bridges.extend(new.map(|at| (*at, self.origins.of(&format!("bridge[{at}]")))));
         }
         self.tree.merge(values, &places);
+        for bridge in 0..self.tree.count("bridge") {
+            for filter in self.tree.exclusions(bridge) {
+                self.exclusions.insert((bridge, filter), self.source_of_exclude(bridge));
+            }
+        }
         self.files.push(file.to_owned());
         Ok(())
+    }
+
+    /// A warning for each filter of a file's `exclude` that the list in force does not cover. A later file adds
+    /// its rules to the earlier ones, so its author may expect that of this list too.
+    pub(crate) fn lifted_exclusions(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for ((bridge, filter), earlier) in &self.exclusions {
+            if self.tree.exclusions(*bridge).iter().any(|kept| topic::covers(kept, filter)) {
+                continue;
+            }
+            warnings.push(format!(
+                "{}: exclude replaces the list of {earlier} and lacks its {filter:?}, so those topics can \
+                 leave the site; keep all filters in one list",
+                self.source_of_exclude(*bridge)
+            ));
+        }
+        warnings
+    }
+
+    fn source_of_exclude(&self, bridge: usize) -> KeySource {
+        self.origins.of(&format!("bridge[{bridge}].exclude"))
     }
 
     /// Applies the `TIDEGATE__SECTION__KEY` variables as a layer.

@@ -150,6 +150,7 @@ fn finish(
     let files = std::mem::take(&mut layers.files);
     let deceptive = std::mem::take(&mut layers.deceptive);
     left_out.append(&mut layers.overlooked);
+    left_out.extend(layers.lifted_exclusions());
     let resolved = layers.merge(environment).and_then(|Merged { mut raw, mut origins, doubt }| {
         apply_flags(&mut raw, &mut origins, flags);
         origins.is_converted = mosquitto_conf.is_some();

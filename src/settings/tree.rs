@@ -78,6 +78,16 @@ impl Tree {
         })
     }
 
+    /// The filters in `exclude` of the bridge at `index`.
+    pub(crate) fn exclusions(&self, index: usize) -> Vec<String> {
+        match elements(self.0.get("bridge")).get(index).map(|bridge| &bridge.kind) {
+            Some(ValueKind::Table(keys)) => {
+                elements(keys.get("exclude")).iter().map(Value::to_string).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// The names of a list's elements, in their order.
     pub fn names(&self, list: &str) -> impl Iterator<Item = Option<&str>> {
         let key = name_key(list);

@@ -168,7 +168,8 @@ fn source_filter(direction: Direction, rule: &Rule) -> String {
     }
 }
 
-pub(super) fn remote_filter(rule: &Rule) -> String {
+/// The filter for the topics of `rule`, as the central broker names them.
+pub fn remote_filter(rule: &Rule) -> String {
     match &rule.remote_topic {
         Some(template) => template.filter(),
         None => format!("{}{}", rule.remote_prefix, rule.filter),

@@ -14,7 +14,7 @@ const WAITS_FOR_SUBSCRIBER: &str = "a message has had no subscriber since the re
                                     messages stay queued until one has, or until the wait has ended";
 const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it \
                               discards all but retained ones. Give their consumer a persistent session or a queue, or \
-                              add their topics to exclude of the bridge";
+                              add their topics to exclude of the bridge, all in one list";
 const NO_UNPACKER: &str = "no unpacker subscribes to the pack topic (PUBACK 0x10): messages stay queued until there \
                            is one, or until subscriber_wait has passed";
 const OVER_RATE_LIMIT: &str =

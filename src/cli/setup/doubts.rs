@@ -5,9 +5,10 @@ use std::path::Path;
 
 use tidegate_admin::client;
 use tidegate_bridge::config::kind::Kind;
-use tidegate_bridge::config::rules::remote_filters_overlap;
+use tidegate_bridge::config::rules::{remote_filter, remote_filters_overlap};
 use tidegate_bridge::config::{LinkConfig, Protocol, Rule, Secret};
 use tidegate_files::text;
+use tidegate_model::link::FLEET_PREFIX;
 use tidegate_model::status::Status;
 use tidegate_model::{pack, topic};
 use tidegate_settings::{ACCESS_FILE_BYTES_MAX, Settings};
@@ -25,6 +26,7 @@ pub(super) fn warnings(settings: &Settings) -> Vec<String> {
             warnings.push(missing_receipts(&bridge[0]));
         }
         warnings.extend(missing_loop_detection(&bridge[0], links));
+        warnings.extend(overlapping_in_filters(&bridge[0]));
     }
     for warning in links.iter().flat_map(padded_passwords).chain(padded_token_secret(settings)) {
         if !warnings.contains(&warning) {
@@ -132,6 +134,23 @@ fn missing_loop_detection(link: &LinkConfig, links: &[LinkConfig]) -> Option<Str
     Some(format!(
         "bridge \"{}\": {cause}, so a message that comes back through another broker is not recognized and can \
          loop; remove mark_path = false",
+        link.bridge()
+    ))
+}
+
+/// A warning of the first two `in` filters that match one topic at the central broker. Equal filters are one
+/// subscription there. The fleet's filter does not count: the user cannot rewrite it, and its requests only read.
+///
+/// A bridge unsubscribes only from filters that it has had itself, and its session may be Mosquitto's.
+fn overlapping_in_filters(link: &LinkConfig) -> Option<String> {
+    let rules = link.inbound.iter().filter(|rule| rule.local_prefix != FLEET_PREFIX);
+    let filters: Vec<String> = rules.map(remote_filter).collect();
+    let mut pairs = filters.iter().flat_map(|one| filters.iter().map(move |other| (one, other)));
+    let (one, other) = pairs.find(|(one, other)| one != other && topic::overlap(one, other))?;
+    Some(format!(
+        "bridge \"{}\": its in filters {one:?} and {other:?} overlap, so a central Mosquitto can send each \
+         command twice; rewrite them so that each topic matches one, with the QoS that it needs, but only once \
+         this gateway has connected, because the central session keeps the old filters otherwise",
         link.bridge()
     ))
 }

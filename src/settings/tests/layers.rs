@@ -49,6 +49,32 @@ fn rules_of_a_later_file_are_added_and_complained_about_at_their_line() {
 }
 
 #[test]
+fn a_later_exclude_wins_and_each_filter_that_no_longer_applies_is_named_with_both_places() {
+    let list = |bridge: &str, filters: &str| format!("[[bridge]]\nname = '{bridge}'\nexclude = [{filters}]");
+    let first = || case().file("conf.d/1.toml", &list("data-center.2", "'b/camera/#', 'b/debug'"));
+    let then = |filters: &str| first().file("conf.d/2.toml", &list("data-center.2", filters));
+    let warnings = |case: Case| {
+        let all = case.load().unwrap().warnings;
+        all.into_iter().filter(|warning| warning.contains("one list")).collect::<Vec<_>>()
+    };
+    assert_eq!(then("'b/debug'").settings().bridges[1].exclude.len(), 1);
+    let said = warnings(then("'b/debug'")).concat();
+    let parts = ["2.toml:3: exclude replaces", "1.toml:3 and lacks its \"b/camera/#\""];
+    assert!(parts.iter().all(|part| said.contains(part)), "{said}");
+    for (what, case, count) in [
+        ("empty", then(""), 2),
+        ("narrower", then("'b/camera/1', 'b/debug'"), 1),
+        ("a flag", first().set("bridge[1].exclude=b/debug"), 1),
+        ("longer", then("'c', 'b/debug', 'b/camera/#'"), 0),
+        ("wider", then("'b/#'"), 0),
+        ("put back", then("").file("conf.d/3.toml", &list("data-center.2", "'b/#'")), 0),
+        ("another bridge", first().file("conf.d/2.toml", &list("up", "'c'")), 0),
+    ] {
+        assert_eq!(warnings(case).len(), count, "{what}");
+    }
+}
+
+#[test]
 fn two_of_one_name_in_one_file_are_still_a_mistake() {
     let twice = "[[bridge]]\nname = 'up'\nwindow = 5\n[[bridge]]\nname = 'up'\nurl = 'mqtt://h'\nclient_id = 'x'\n[[bridge.out]]\nfilter = '#'";
     let said = case().file("conf.d/1.toml", twice).complaint();

@@ -1,4 +1,4 @@
-//! What `check` says about loop detection and packs, for the files of `init` and for later changes to them.
+//! What `check` says about bridges and packs, for the files of `init` and for later changes to them.
 
 use std::fs;
 
@@ -76,4 +76,20 @@ fn check_says_what_packs_without_receipts_risk() {
     let config = written("--name site --listen mqtt://127.0.0.1:1 --upstream mqtt://127.0.0.1:2 --metered");
     let warnings = warnings(&config.replace(", receipts = true", ""));
     assert!(warnings.contains("any subscriber at the central broker looks like an unpacker"), "{warnings}");
+}
+
+#[test]
+fn check_warns_of_in_filters_that_are_two_subscriptions_to_one_central_topic() {
+    let fleet = "[fleet]\nbridge = 'b'\nremote = 'see'";
+    let bridge = "[[bridge]]\nname = 'b'\nurl = 'mqtt://127.0.0.1:3'\nclient_id = 'b'";
+    for (rules, overlaps) in [
+        ("{ filter = 'a/+' }, { filter = 'c' }, { filter = '+/b' }", true),
+        ("{ filter = 'a/#' }, { filter = 'b', remote_prefix = 'a/' }", true),
+        ("{ filter = 'a/#' }, { filter = 'a/b', remote_prefix = 'all/' }", false),
+        ("{ filter = 'a/b' }, { filter = 'b', remote_prefix = 'a/' }", false),
+        ("{ filter = '#' }", false),
+    ] {
+        let warnings = warnings(&format!("{fleet}\n{bridge}\nin = [{rules}]"));
+        assert_eq!(warnings.contains("each command twice"), overlaps, "{rules}: {warnings}");
+    }
 }

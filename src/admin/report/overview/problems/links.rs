@@ -354,7 +354,8 @@ pub(super) fn exclusion_advice(local: Option<&str>) -> String {
         false => (quoted(&shown), quoted("TOPIC")),
     };
     format!(
-        "If nobody needs {subject} there, add it to this list in [[bridge]], and reload: exclude = [{filter}]"
+        "If nobody needs {subject} there, exclude it in [[bridge]], and reload. Keep all filters in one list: \
+         exclude = [{filter}]"
     )
 }
 
