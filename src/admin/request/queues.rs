@@ -234,6 +234,15 @@ pub enum QueueRequest {
 }
 
 impl QueueRequest {
+    /// Whether the request moves messages, with or without a search.
+    pub fn is_move(&self) -> bool {
+        match self {
+            Self::Move(..) => true,
+            Self::Search(search) => matches!(search.action, QueueAction::Move(_)),
+            _ => false,
+        }
+    }
+
     /// Whether the request changes a queue, a transaction or a data budget.
     pub fn is_change(&self) -> bool {
         match self {

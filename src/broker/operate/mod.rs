@@ -117,7 +117,7 @@ pub enum OperateError {
 
 impl OperateError {
     /// Whether the error concerns only one message, so that others of the same queue may still be moved.
-    fn is_of_one_message(self) -> bool {
+    pub fn is_of_one_message(self) -> bool {
         matches!(
             self,
             Self::NoOrigin

@@ -82,3 +82,50 @@ fn where_and_the_api_name_the_filter_and_a_test_message_avoids_it() {
     assert!(bridge(&["test"]).status.success());
     assert!(reader.message().unwrap().topic.starts_with("b/"));
 }
+
+#[test]
+fn a_move_gets_past_more_excluded_messages_than_memory_holds_and_the_route_names_that_command() {
+    let gateway = GatewayOptions::new().config(&excluding(&link(nowhere(), &["#"]), "'debug/#'")).start();
+    let line = |topic: &str| format!("{{\"topic\":\"{topic}\",\"payload\":\"{}\"}}\n", "x".repeat(1000));
+    let file = gateway.folder().join("messages");
+    std::fs::write(&file, (line("debug/a").repeat(1500) + &line("level").repeat(10)).repeat(2)).unwrap();
+    assert!(gateway.run(&["queue", "import", "aside", file.to_str().unwrap()]).status.success());
+    eventually("the error of the route", PATIENCE, || {
+        let socket = gateway.folder().join("data/admin.sock");
+        match tidegate_admin::client::post(&socket, "/queues/move?queue=aside&to=central") {
+            Err(error) if error.to_string().contains("tidegate queue move") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    let moved = gateway.run(&["queue", "move", "aside", "--to", "central"]);
+    assert!(!moved.status.success() && moved.output.contains("3000 messages remain"), "{moved:?}");
+    assert!(moved.output.contains("20 messages") && !moved.output.contains("skips"), "{moved:?}");
+    gateway.await_status("the moved messages", |status| (waiting(status) == 20).then_some(()));
+}
+
+#[test]
+fn a_move_makes_the_bridge_retry_at_once() {
+    let address = nowhere();
+    let config = link(address, &["#"]).replace("500ms", "10m").replace("50ms", "10m");
+    let gateway = GatewayOptions::new().config(&config).start();
+    gateway.await_status("a failed attempt", |status| status["links"][0]["last_error"].as_str().map(drop));
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish(&Message::new("$queue/a", "x", 1)).unwrap();
+    let central = std::net::TcpListener::bind(address).unwrap();
+    central.set_nonblocking(true).unwrap();
+    assert!(gateway.run(&["queue", "move", "a", "--to", "b"]).status.success());
+    eventually("the next attempt", PATIENCE, || central.accept().map_err(|error| error.to_string()));
+}
+
+#[test]
+fn a_reload_names_a_filter_that_a_later_list_lacks_and_in_filters_that_overlap() {
+    let gateway = GatewayOptions::new().config(&excluding(&link(nowhere(), &["#"]), "'camera/#'")).start();
+    let later =
+        "[[bridge]]\nname = 'central'\nexclude = ['debug/#']\nin = [{ filter = 'a/#' }, { filter = 'a/b' }]";
+    std::fs::create_dir(gateway.folder().join("conf.d")).unwrap();
+    std::fs::write(gateway.folder().join("conf.d/later.toml"), later).unwrap();
+    let reloaded = gateway.run(&["reload"]);
+    let is_named =
+        ["\"camera/#\"", "\"a/#\"", "\"a/b\""].iter().all(|filter| reloaded.output.contains(filter));
+    assert!(reloaded.status.success() && is_named, "{reloaded:?}");
+}

@@ -185,7 +185,8 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
         QueueJob::Move { queue, to, filter } => {
             let to = to.as_ref().map_or(String::new(), |to| format!("&to={}", encode_segment(to)));
             let path = format!("/queues/move?queue={}{to}", encode_segment(queue));
-            common.work_through("Moved", queue, &path, filter)
+            // Even without a filter: only a search gets past messages that have to stay.
+            common.work_on("Moved", &path, filter)
         }
         QueueJob::Purge { queue, yes, filter }
             if !yes && !common.json && !common.confirm_purge(queue, filter)? =>
@@ -193,12 +194,7 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
             say("nothing was deleted\n")?;
             Ok(ExitCode::SUCCESS)
         }
-        QueueJob::Purge { queue, filter, .. } => common.work_through(
-            "Deleted",
-            queue,
-            &format!("/queues/purge?queue={}", encode_segment(queue)),
-            filter,
-        ),
+        QueueJob::Purge { queue, filter, .. } => common.purge(queue, filter),
         QueueJob::Retry { queue } => {
             let answer = common.post(&format!("/queues/retry?queue={}", encode_segment(queue)))?;
             common.print(&answer)
@@ -266,19 +262,14 @@ impl CommonArgs {
         Ok(queues_named(name, lines, |line| &line.name))
     }
 
-    /// Moves or purges messages. If several queues have any, each is searched only up to its current end, so
-    /// that new arrivals in one queue cannot starve the next.
-    fn work_through(
-        &self,
-        verb: &str,
-        queue: &str,
-        path: &str,
-        filter: &FilterArgs,
-    ) -> anyhow::Result<ExitCode> {
+    /// Deletes messages. If several queues have any, each is searched only up to its current end, so that new
+    /// arrivals in one queue cannot starve the next.
+    fn purge(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
         self.socket()?;
         let filled = self.queues_named(queue)?.iter().filter(|line| line.messages > 0).count();
         let is_whole_queue = filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
-        if is_whole_queue { self.work(verb, path) } else { self.work_on(verb, path, filter) }
+        let path = format!("/queues/purge?queue={}", encode_segment(queue));
+        if is_whole_queue { self.work("Deleted", &path) } else { self.work_on("Deleted", &path, filter) }
     }
 
     /// Asks for confirmation on a terminal. Without a terminal the purge goes ahead.
@@ -304,7 +295,7 @@ impl CommonArgs {
     }
 
     /// Repeats the request until everything that was queued at the start is done, or progress stops. It
-    /// cannot wait for an empty queue: a dead letter moved back to its bridge may be rejected again.
+    /// cannot wait for an empty queue: publishers may keep filling it.
     fn work(&self, verb: &str, path: &str) -> anyhow::Result<ExitCode> {
         let mut sum = 0;
         let mut total = None;

@@ -25,11 +25,23 @@ use crate::reactor::Reactor;
 /// Characters of a payload that a peek shows.
 const TEXT_CHARS_MAX: usize = 200;
 
+/// A move without a cursor sees only the front of its queue, and all messages there have to stay.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}. The command `tidegate queue move` skips such messages, and moves any behind them")]
+struct FrontStays(OperateError);
+
 /// Handles one request. A query is answered at once and writes nothing. A change is answered when it is
 /// durable.
 pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply: Reply<QueueResponse>) {
     let now = reactor.now();
     let is_change = request.is_change();
+    // Dead letters are moved back after a central broker was fixed, so bridges retry what they had stopped
+    // sending.
+    if request.is_move() {
+        for link in &links.all() {
+            link.ask_retry();
+        }
+    }
     let mut hub = reactor.hub.borrow_mut();
     let broker = hub.broker_mut();
     let result = match request {
@@ -47,14 +59,10 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
             progress(deleted.map(|messages| (messages, 0)))
         }
-        QueueRequest::Move(name, to) => {
-            // Dead letters are moved back after a central broker was fixed, so bridges retry what they had
-            // stopped sending.
-            for link in &links.all() {
-                link.ask_retry();
-            }
-            progress(broker.move_some(&name, to.as_deref(), now).map(|part| (part.done, part.left)))
-        }
+        QueueRequest::Move(name, to) => match broker.move_some(&name, to.as_deref(), now) {
+            Err(error) if error.is_of_one_message() => Err(RequestError::rejected(FrontStays(error))),
+            moved => progress(moved.map(|part| (part.done, part.left))),
+        },
         QueueRequest::Import(name, messages) => {
             let all: Vec<_> =
                 messages.iter().map(|message| imported(message, broker.calendar(), now)).collect();
