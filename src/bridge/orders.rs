@@ -130,10 +130,12 @@ pub struct InMessage {
 /// How the central broker refuses a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// Permanently, as for an invalid topic or a message that is too large.
+    /// Permanently, as for an invalid topic.
     ForGood,
     /// Permanently, by the ACL of an MQTT broker.
     Denied,
+    /// By the size limit of an MQTT broker: permanently for a single message, while a pack can be made smaller.
+    TooLarge,
     /// With an error that does not say whether a retry may succeed.
     Perhaps,
     /// A rate limit or a quota is exceeded. That says nothing about the message.

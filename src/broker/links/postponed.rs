@@ -25,7 +25,7 @@ const DEAD_LETTERS_PART: u64 = 10;
 
 impl Links {
     /// Moves a message that a bridge can never forward to the dead-letter queue. If that is full, the message
-    /// is postponed. `is_denied`: the central broker's ACL has rejected it.
+    /// is postponed. `is_denied`: the central broker's ACL or size limit has rejected it.
     pub(crate) fn reject_poison(
         &mut self,
         dispatcher: &mut Dispatcher,

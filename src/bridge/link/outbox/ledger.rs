@@ -54,7 +54,8 @@ impl LinkOutbox {
 
     /// Has the local broker make a dead letter of `entry`, with the central broker's `url` and `why` as
     /// properties. If the dead-letter queue is full, the message stays in the bridge's queue, and is
-    /// delivered to the link again when there is room. `is_denied`: the central broker's ACL has rejected it.
+    /// delivered to the link again when there is room. `is_denied`: the central broker's ACL or size limit has
+    /// rejected it.
     pub(in crate::link) fn dead_letter(&mut self, entry: &Entry, url: &str, why: &str, is_denied: bool) {
         // The status shows this message's topic, with the reason of the most recent rejection.
         if let Some(last) = self.last_refusal.take() {

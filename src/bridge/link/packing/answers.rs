@@ -143,8 +143,9 @@ impl Packer {
         let queue = &mut self.queues[priority as usize];
         queue.failures += 1;
         // A broker with a size limit that it does not announce may give only a vague error.
+        let may_mean_size = matches!(how, Refused::TooLarge | Refused::Perhaps);
         let may_be_too_large = !self.size.is_proven(bytes) || queue.failures > FAILURES_MANY;
-        if how == Refused::Perhaps && may_be_too_large && self.size.halve(bytes) {
+        if may_mean_size && may_be_too_large && self.size.halve(bytes) {
             return false;
         }
         if how != Refused::TooMuch {

@@ -113,7 +113,7 @@ pub enum Action {
     DeadLetter {
         entry: Entry,
         why: Box<str>,
-        /// Whether the central broker's ACL has rejected the message.
+        /// Whether the central broker's ACL or size limit has rejected the message.
         is_denied: bool,
     },
     /// Leave this message queued at the local broker, and get the next one instead. See [`look_ahead`].
@@ -343,7 +343,7 @@ impl Rejections {
     /// Handles the central broker's rejection of a message in flight. A permanent one makes a dead letter.
     pub(crate) fn rejected(&mut self, tag: Tag, how: Refused, why: &str, window: &mut Window, now: Mono) {
         let Some(entry) = window.sent(tag) else { return };
-        let is_denied = how == Refused::Denied;
+        let is_denied = matches!(how, Refused::Denied | Refused::TooLarge);
         if is_denied || how == Refused::ForGood {
             self.connection.rejected = Some((entry.message().clone(), entry.kind(), now));
             let why = format!("the central broker rejected it: {why}").into();

@@ -52,6 +52,12 @@ fn bad_messages_are_found_and_the_others_flow_on_for_each_way_to_refuse() {
 }
 
 #[test]
+fn more_messages_above_a_size_limit_than_the_window_holds_delay_no_others() {
+    let bad: Vec<u32> = (10..160).collect();
+    run(Habits { refusal: Refusal::PubAck(0x95), ..Habits::default() }, 100, &bad, 3.0);
+}
+
+#[test]
 fn the_upstream_may_close_seconds_later_answer_in_batches_and_speak_the_older_version() {
     let bad = &places(messages())[0];
     for (close_millis, goes_on) in [(20, false), (400, true), (1_000, false), (3_000, false), (5_000, true)] {

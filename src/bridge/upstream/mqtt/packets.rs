@@ -135,6 +135,8 @@ pub fn refusal(reason: u8) -> Refused {
     match reason {
         0x87 => Refused::Denied,
         0x90 | 0x99 => Refused::ForGood,
+        // MQTT has "packet too large" for no PUBACK, but Mosquitto sends it at its `message_size_limit`.
+        0x95 => Refused::TooLarge,
         0x96 | 0x97 => Refused::TooMuch,
         _ => Refused::Perhaps,
     }

@@ -1,7 +1,7 @@
 //! Lines that cost Mosquitto no disk space do not fill the gateway's disk.
 
 use super::*;
-use crate::harness::{Disk, Message, Random};
+use crate::harness::{Disk, Message, Random, needs};
 
 const GENEROUS: &str = "message_size_limit 268435455\n";
 
@@ -58,6 +58,22 @@ fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_a_te
     let central = Site::new(&format!("{OPEN}acl_file acl\n"));
     central.write("acl", "topic readwrite plant/#\n");
     let _central = central.run();
+    assert_dumps_are_dropped_and_readings_arrive(&central);
+}
+
+#[test]
+fn what_exceeds_the_size_limit_of_a_central_mosquitto_has_the_same_tenth_and_holds_up_no_reading() {
+    let Some(mosquitto) = needs::mosquitto(|| needs::program("mosquitto")) else { return };
+    let central = Site::new(&format!("{OPEN}message_size_limit 10000\n"));
+    let mut command = Command::new(mosquitto);
+    let _central =
+        Process::start(command.arg("-c").arg(central.path("mosquitto.conf")), &central.path("stderr"));
+    central.await_text("stderr", " running");
+    assert_dumps_are_dropped_and_readings_arrive(&central);
+}
+
+/// A gateway with a small disk bridges to `central`, which rejects large messages on `debug/dump`.
+fn assert_dumps_are_dropped_and_readings_arrive(central: &Site) {
     let bridge = format!("connection dc\naddress {}\nbridge_protocol_version mqttv50\n", central.address);
     let site =
         Site::new(&format!("{OPEN}max_queued_messages 1\n{bridge}notifications false\ntopic # out 1\n"));

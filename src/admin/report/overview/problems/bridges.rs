@@ -16,9 +16,9 @@ use crate::report::overview::{Facts, Watch};
 const NO_MATCH_MILLIS: u64 = 3_600_000;
 /// The most filters that a sentence names.
 const FILTERS_NAMED_MAX: usize = 4;
-const DENIED_BEYOND_SHARE: &str = "What the central ACL rejects is dropped while dead letters take a tenth of the \
-                                   disk. To delete them: tidegate queue purge dead-letters. Allow the topic in that \
-                                   ACL.";
+const DENIED_BEYOND_SHARE: &str = "What the central ACL or size limit rejects is dropped while dead letters take \
+                                   a tenth of the disk. To delete them: tidegate queue purge dead-letters. Allow \
+                                   the topic in that ACL, or raise that limit.";
 const QUEUE_QOS0: &str = "Add this line to mosquitto.conf, and reload: queue_qos0_messages true";
 
 #[derive(Debug)]
