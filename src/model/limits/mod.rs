@@ -266,8 +266,9 @@ pub struct BrokerConfig {
     pub disk_reserve_bytes: u64,
     /// Whether a stalled persistent session that fills a disk misses new messages, so that others can go on.
     pub stalled_sessions_give_way: bool,
-    /// Whether messages that a central broker's ACL rejects are dropped once dead letters take a tenth of the
-    /// disk. Set for a mosquitto.conf: Mosquitto drops all of them, so its users may use that ACL as a filter.
+    /// Whether messages that a central broker's ACL or size limit rejects are dropped once dead letters take a
+    /// tenth of the disk. Set for a mosquitto.conf: Mosquitto drops all of them, so its users may use either as a
+    /// filter.
     pub bounds_denied_messages: bool,
     /// Seconds after a restart in which a client may come back before its will is published.
     pub will_grace_secs: u32,
