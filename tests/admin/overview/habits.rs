@@ -45,9 +45,17 @@ fn forgotten_sessions_are_announced_and_the_manuals_pipeline_ends_only_them() {
     let log_in = |id: &str| Login::persistent(Version::V311, id).open(gateway.address()).unwrap();
     let forgotten = (0..2500).map(|number| format!("grafana_{number}"));
     let others = ["grafana_'\" {a,b}[1]/../pump?#", "my-grafana_1", "pump"].map(str::to_owned);
-    for id in forgotten.chain(others) {
-        log_in(&id).disconnect().unwrap();
-    }
+    let ids: Vec<_> = forgotten.chain(others).collect();
+    // Side by side, the logins share their commits.
+    std::thread::scope(|scope| {
+        for part in ids.chunks(100) {
+            scope.spawn(move || {
+                for id in part {
+                    log_in(id).disconnect().unwrap();
+                }
+            });
+        }
+    });
     let _connected = log_in("grafana_now");
     await_problems(&gateway, &["many_sessions"]);
     assert!(!gateway.get("/health").1.contains("degraded"));
