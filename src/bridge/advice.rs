@@ -4,6 +4,11 @@
 //! drops them, and the gateway cannot notice. A faster backlog fills that queue sooner, so advice names the
 //! limit on messages in flight only behind the limit of the queue.
 
+/// What to do about a central broker's certificate that no CA can make good.
+pub const REPLACE_OR_PIN: &str = "Replace it at the central broker, or pin it by adding it to `ca_file`";
+/// The command that pins such a certificate.
+pub const PIN_COMMAND: &str = "openssl s_client -connect HOST:PORT </dev/null | openssl x509 >> CAFILE";
+
 /// The lines for the `mosquitto.conf` of a central Mosquitto, as in `docs/central-brokers.md`.
 ///
 /// The queue has a limit, because with `max_queued_messages 0` Mosquitto 2.0 closes the connection after each

@@ -10,6 +10,8 @@ pub mod links;
 pub mod mounts;
 pub mod password_files;
 pub mod rights;
+pub mod signatures;
+pub mod sudo;
 pub mod system_clock;
 pub mod text;
 pub mod validity;

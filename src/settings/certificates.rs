@@ -3,7 +3,7 @@
 //! A listener presents any certificate, also one of X.509 version 1: its clients decide. A certificate that
 //! must be *verified* here has to be of version 3, because rustls verifies no other.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::server::danger::ClientCertVerifier;
@@ -15,6 +15,7 @@ use tidegate_files::certificates::{
     CertificateError, ca_roots, certificates, doubts, identity, revoked, validity_warning,
 };
 use tidegate_files::chain::intermediates;
+use tidegate_files::signatures;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
@@ -82,9 +83,7 @@ pub fn listener_certificate_warnings(files: &ListenerTls) -> Vec<String> {
         doubts.push(format!("is sent without its chain: {error}"));
     }
     if let Some(file) = &files.client_ca_file {
-        let found = certificates("client_ca_file", file).unwrap_or_default();
-        let dated = found.iter().filter_map(|der| validity_warning(&X509Certificate::from_der(der).ok()?.1));
-        doubts.extend(dated.map(|doubt| format!("client_ca_file {}: {doubt}", file.display())));
+        doubts.extend(ca_warnings("client_ca_file", file).unwrap_or_default());
     }
     doubts.into_iter().map(|doubt| format!("cert_file {name}: {doubt}")).collect()
 }
@@ -93,14 +92,9 @@ pub fn listener_certificate_warnings(files: &ListenerTls) -> Vec<String> {
 pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, CertificateError>> {
     let mut found = Vec::new();
     if let Some(file) = &tls.ca_file {
-        match ca_roots("ca_file", file) {
+        match ca_warnings("ca_file", file) {
             Err(error) => found.push(Err(error)),
-            Ok(_) => {
-                let chain = certificates("ca_file", file).unwrap_or_default();
-                let dated =
-                    chain.iter().filter_map(|der| validity_warning(&X509Certificate::from_der(der).ok()?.1));
-                found.extend(dated.map(|doubt| Ok(format!("ca_file {}: {doubt}", file.display()))));
-            }
+            Ok(warnings) => found.extend(warnings.into_iter().map(Ok)),
         }
     }
     if let (Some(cert_file), Some(key_file)) = (&tls.cert_file, &tls.key_file) {
@@ -115,6 +109,14 @@ pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, CertificateError>> {
         }
     }
     found
+}
+
+/// Warnings about the CAs in `file`, which the configuration names in `key`.
+fn ca_warnings(key: &'static str, file: &Path) -> Result<Vec<String>, CertificateError> {
+    let unusable = signatures::ca_warning(&ca_roots(key, file)?).map(str::to_owned);
+    let cas = certificates(key, file)?;
+    let dated = cas.iter().filter_map(|der| validity_warning(&X509Certificate::from_der(der).ok()?.1));
+    Ok(dated.chain(unusable).map(|doubt| format!("{key} {}: {doubt}", file.display())).collect())
 }
 
 fn client_verifier(files: &ListenerTls) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsSetupError> {

@@ -20,6 +20,7 @@ mod stomp;
 pub mod tools;
 mod transports;
 mod twins;
+mod unverifiable;
 mod upstream;
 
 use crate::harness::{Gateway, GatewayOptions, PATIENCE, Proxy, Random, eventually};

@@ -14,6 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use tidegate_files::certificates::{CertificateError, ca_roots, certificates, identity};
+use tidegate_files::signatures;
 use tidegate_model::text::instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -21,12 +22,15 @@ use tracing::debug;
 
 use super::socket::Wire;
 use super::verifier::verifier;
+use crate::advice::{PIN_COMMAND, REPLACE_OR_PIN};
 use crate::config::TlsConfig;
 
 /// How long sessions are resumed before a full handshake is forced. A resumed one verifies no certificate.
 const CONFIG_AGE_MAX: Duration = Duration::from_secs(86_400);
 /// How long resumption stays off after a resumed session with a client certificate has led to no login.
 const RESUMPTION_PAUSE: Duration = Duration::from_secs(3600);
+const OLD_FORM: Distrust =
+    Distrust::Unverifiable("is X.509 version 1, has no subjectAltName, or is a CA's own");
 
 /// No TLS session was opened.
 #[derive(Debug, thiserror::Error)]
@@ -50,9 +54,9 @@ pub enum TlsError {
 pub(crate) enum Distrust {
     /// No trusted CA has signed the certificate.
     UnknownCa,
-    /// The certificate is X.509 version 1, has no subjectAltName, or is a CA's own. rustls verifies no chain
-    /// for it, so it can only be pinned.
-    OldForm,
+    /// rustls verifies no chain for the certificate, so it can only be pinned. The reason follows the words
+    /// "the certificate".
+    Unverifiable(&'static str),
 }
 
 impl TlsError {
@@ -215,11 +219,6 @@ fn system_roots(certificates: Vec<CertificateDer<'static>>) -> Result<RootCertSt
     if store.is_empty() { Err(TlsError::NoSystemRoots) } else { Ok(store) }
 }
 
-/// What to do about a server certificate that no CA can make good.
-const PIN_IT: &str = ": the central broker's certificate is X.509 version 1, has no subjectAltName, or is a \
-                        CA's own. Replace it there, or pin it by adding it to `ca_file`: openssl s_client \
-                        -connect HOST:PORT </dev/null | openssl x509 >> CAFILE";
-
 /// Whether `error` means that one side rejects the other's certificate, or what its handshake offers.
 pub(crate) fn is_rejection(error: &std::io::Error) -> bool {
     use rustls::AlertDescription::{BadRecordMac, CloseNotify, InternalError, UserCanceled};
@@ -242,20 +241,21 @@ fn distrust(error: &rustls::Error) -> Option<Distrust> {
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => Some(Distrust::UnknownCa),
         // The certificate has no subjectAltName, and rustls ignores the common name.
-        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-            Some(Distrust::OldForm)
-        }
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => Some(OLD_FORM),
         CertificateError::Other(what) => ["UnsupportedCertVersion", "CaUsedAsEndEntity"]
             .iter()
             .any(|known| format!("{what:?} {what}").contains(known))
-            .then_some(Distrust::OldForm),
-        _ => None,
+            .then_some(OLD_FORM),
+        other => signatures::unsupported(other).map(Distrust::Unverifiable),
     }
 }
 
-/// The error of a handshake as text, with dates where rustls would print seconds since 1970.
+/// The error of a handshake as text, in our words where rustls would print bytes, or seconds since 1970.
 fn describe(error: &std::io::Error) -> String {
     use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    if let Some(Distrust::Unverifiable(why)) = cause(error).and_then(distrust) {
+        return format!("the central broker's certificate {why}. {REPLACE_OR_PIN}: {PIN_COMMAND}");
+    }
     let (what, bound, now) = match cause(error) {
         Some(rustls::Error::InvalidCertificate(ExpiredContext { time, not_after })) => {
             ("expired on", not_after, time)
@@ -277,7 +277,7 @@ fn remedy(error: &std::io::Error) -> &'static str {
         Some(Distrust::UnknownCa) => {
             return ": the central broker's certificate is signed by an unknown CA; check `ca_file`";
         }
-        Some(Distrust::OldForm) => return PIN_IT,
+        Some(Distrust::Unverifiable(_)) => return "",
         None => {}
     }
     match tls {
@@ -293,12 +293,16 @@ fn remedy(error: &std::io::Error) -> &'static str {
         Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
             ": the central broker does not speak the protocol that `alpn` names on this port"
         }
+        // A server sends this alert for both causes.
+        Some(Error::AlertReceived(AlertDescription::HandshakeFailure)) => {
+            ": the central broker does not accept the client certificate, or its own key is of a kind that \
+             cannot be verified here, such as P-521; check `cert_file` and `key_file`, and its log"
+        }
         Some(Error::InvalidMessage(_)) => ": the central broker does not speak TLS on this port; check `url`",
         Some(Error::AlertReceived(
             AlertDescription::CertificateRequired
             | AlertDescription::BadCertificate
-            | AlertDescription::UnknownCA
-            | AlertDescription::HandshakeFailure,
+            | AlertDescription::UnknownCA,
         )) => ": the central broker does not accept the client certificate; check `cert_file` and `key_file`",
         _ => "",
     }

@@ -95,6 +95,8 @@ pub enum Fault {
     Offline,
     /// The central broker's certificate is not trusted. Adding the given one to `ca_file` may fix that.
     Untrusted(Box<Certificate>),
+    /// No CA can vouch for the central broker's certificate, which is given. It can only be pinned.
+    Unverifiable(Box<Certificate>),
     /// The central broker has rejected the login, the message or a subscription.
     Rejected,
     /// Nobody subscribes to the pack, or nobody answers it.
@@ -329,15 +331,14 @@ impl Diagnosis {
             // The recorder ends the handshake, so nothing is sent to a peer that is not trusted.
             drop(self.handshakes(&mut tunnel, stream, &mut |_| {}).await);
         }
-        let (certificate, why) = match distrust {
-            Distrust::UnknownCa => (recorder.top(), "the certificate is signed by an unknown CA"),
-            Distrust::OldForm => (
-                recorder.leaf(),
-                "the certificate is X.509 version 1, has no subjectAltName, or is a CA's own",
-            ),
+        let (fault, why) = match distrust {
+            Distrust::UnknownCa => {
+                (recorder.top().map(Box::new).map(Fault::Untrusted), "is signed by an unknown CA")
+            }
+            Distrust::Unverifiable(why) => (recorder.leaf().map(Box::new).map(Fault::Unverifiable), why),
         };
-        match certificate {
-            Some(it) => Failure { step, fault: Fault::Untrusted(Box::new(it)), why: why.to_owned() },
+        match fault {
+            Some(fault) => Failure { step, fault, why: format!("the certificate {why}") },
             None => failure(step, error),
         }
     }

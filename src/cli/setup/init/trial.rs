@@ -98,7 +98,7 @@ fn correct(
     prompt: &Prompt,
 ) -> anyhow::Result<bool> {
     match (&failure.fault, failure.step) {
-        (Fault::Untrusted(certificate), _) => {
+        (Fault::Untrusted(certificate) | Fault::Unverifiable(certificate), _) => {
             let Some(pem) = trusted(certificate, prompt)? else { return Ok(false) };
             bridge.ca = Some(pem);
         }

@@ -127,6 +127,9 @@ fn about_alert(alert: AlertDescription) -> (Cause, String) {
 
 /// What is wrong with the client's certificate.
 fn about_certificate(why: &CertificateError) -> (Cause, String) {
+    if let Some(what) = tidegate_files::signatures::unsupported(why) {
+        return (Cause::Tls, format!("its certificate {what}"));
+    }
     match why {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             (Cause::TlsExpired, "has expired".to_owned())
