@@ -49,7 +49,7 @@ pub enum TakeoverError {
 pub enum Decision {
     /// There is nothing to take over.
     Nothing,
-    /// The file is not read, because the store is in use already.
+    /// The file is not read, because the store was in use before the file got its content.
     LeaveOut,
     TakeOver(Box<Pending>),
 }
@@ -107,11 +107,18 @@ pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, Ru
             return Ok(Decision::Nothing);
         }
         (Some(stored), found) if stored.is_finished => {
-            if matches!(found, Some(Ok((_, digest))) if digest != stored.digest) {
+            let has_changed = match found {
+                Some(Ok((_, digest))) => digest != stored.digest,
+                // Mosquitto replaces its file with one that only its own user can read.
+                Some(Err(_)) => is_newer_than_store(path, &settings.store_path),
+                None => false,
+            };
+            if has_changed {
                 warn!(
                     "{file} has changed since it was taken over, and is not read again. Move it away, or \
                      remove the store {store} with all that it holds to take the file over anew"
                 );
+                return Ok(Decision::LeaveOut);
             }
             return Ok(Decision::Nothing);
         }
@@ -246,6 +253,14 @@ fn open(path: &Path) -> io::Result<(OpenFile, [u8; 32])> {
     }
     let digest = hash.finish().as_ref().try_into().expect("SHA-256 has 32 bytes");
     Ok((OpenFile { file, size }, digest))
+}
+
+/// Whether `file` was written after the store was created. That is assumed on a file system that records no
+/// time of creation.
+fn is_newer_than_store(file: &Path, store: &Path) -> bool {
+    let Ok(written) = file.metadata().and_then(|found| found.modified()) else { return false };
+    let created = store.metadata().and_then(|found| found.created());
+    created.ok().is_none_or(|created| created < written)
 }
 
 fn plan(settings: &Settings) -> Plan {

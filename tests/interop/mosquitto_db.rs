@@ -298,6 +298,26 @@ fn another_format_stops_the_start_a_damaged_file_does_not_and_a_used_store_takes
 }
 
 #[test]
+fn status_names_the_file_once_it_has_changed_since_its_takeover() {
+    let Some(site) = Site::new() else { return };
+    let config = site.file("mosquitto.conf").display().to_string();
+    let set = |value: &str| {
+        site.with_mosquitto(|publisher| publisher.publish(&Message::retained("mode", value, 1)).unwrap());
+    };
+    let is_named = || {
+        let gateway = site.start("mosquitto.conf");
+        site.await_line("the admin interface is up");
+        let told = run_program(&["status", "--config", &config], site.folder.path());
+        gateway.stop();
+        told.output.contains("mosquitto.db")
+    };
+    set("day");
+    assert_eq!([is_named(), is_named()], [false, false]);
+    set("night");
+    assert!(is_named());
+}
+
+#[test]
 fn a_limit_stops_the_takeover_until_it_is_raised_or_the_loss_is_accepted() {
     let Some(site) = Site::new() else { return };
     let values = [Message::retained("small", "on", 1), Message::retained("large", vec![7; 100_000], 1)];

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use rustix::process::geteuid;
-use tidegate_bridge::config::LinkConfig;
+use tidegate_bridge::config::{LinkConfig, Rule};
+use tidegate_model::link::FLEET_PREFIX;
 use tidegate_settings::{
     ConvertedFile, Environment, KeySource, Listener, Loaded, MosquittoConf, Overrides, Settings,
     SettingsError, load_converted,
@@ -94,7 +95,9 @@ fn load_for_store(
     loaded.settings.admin.is_mosquitto_conf = true;
     loaded.settings.limits.bounds_denied_messages = true;
     dead_letters::exempt_in_settings(&mut loaded);
-    let is_lossy = |link: &&LinkConfig| link.out.iter().any(|rule| !rule.keep_qos0);
+    // The fleet's rule carries only answers to remote requests, which nobody awaits after an outage.
+    let drops = |rule: &Rule| !rule.keep_qos0 && rule.local_prefix != FLEET_PREFIX;
+    let is_lossy = |link: &&LinkConfig| link.out.iter().any(drops);
     let lossy = &mut loaded.settings.lossy_bridges;
     lossy.extend(loaded.settings.bridges.iter().filter(is_lossy).map(|link| link.bridge().to_owned()));
     lossy.dedup();

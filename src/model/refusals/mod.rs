@@ -181,6 +181,10 @@ impl Refusals {
         entry.count = entry.count.saturating_add(count);
         entry.last = now.wall;
         entry.seen = now.mono;
+        if entry.ended.is_some() && Cause::DENIALS.contains(&cause) {
+            // A new ACL has allowed these.
+            entry.details.clear();
+        }
         entry.ended = None;
         entry.is_harmless = is_harmless;
         entry.sent_user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
@@ -216,12 +220,17 @@ impl Refusals {
     }
 
     /// The ACL has changed: that ends the denials whose topics or filters `allows` now lets their client use.
+    /// A denial that goes on names only what is still denied.
     pub fn note_new_acl(&mut self, allows: impl Fn(&Entry, &str) -> bool, now: Now) {
-        let is_denial = |entry: &&mut Entry| Cause::DENIALS.contains(&entry.cause);
-        for entry in self.entries.iter_mut().filter(is_denial) {
-            let is_allowed = |detail| entry.topic_in(detail).is_some_and(|topic| allows(entry, topic));
-            if entry.ended.is_none() && entry.details.iter().map(|detail| &**detail).all(is_allowed) {
+        let is_open_denial =
+            |entry: &&mut Entry| entry.ended.is_none() && Cause::DENIALS.contains(&entry.cause);
+        for entry in self.entries.iter_mut().filter(is_open_denial) {
+            let mut denied = entry.details.clone();
+            denied.retain(|detail| !entry.topic_in(detail).is_some_and(|topic| allows(entry, topic)));
+            if denied.is_empty() {
                 entry.ended = Some(now.wall);
+            } else {
+                entry.details = denied;
             }
         }
     }

@@ -167,7 +167,8 @@ impl StoreFault<'_> {
                 .cause(format!("{file} is in an overlay file system, so a reboot or a power cut loses them."))
                 .remedy(LEAVE_OVERLAY),
             Self::MosquittoDbLeftOut(file) => {
-                let headline = format!("{file} was not taken over, because the store was in use already");
+                let headline =
+                    format!("{file} was not taken over as it is now, because the store was in use");
                 Diagnosis::new("mosquitto_db_left_out", Info, Listed, headline).remedy(
                     "If you do not need its sessions and messages, move the file away. To take it over, stop \
                      the gateway and remove the store, which loses all that the store holds.",
