@@ -1,15 +1,15 @@
 //! Fits a gateway's advice to whoever asks for it on the command line.
 //!
 //! The gateway words a remedy once, for its log, JSON and the web UI. Pasted as it is, a command in it would
-//! reach the default gateway, and a key in it would make a mosquitto.conf invalid. So each command that takes
-//! them gets the flags that selected this gateway, and a key gets the place where it belongs.
+//! reach the default gateway, or lack the rights. So each command that takes them gets the flags that
+//! selected this gateway, and the `sudo` with which it was asked.
 
 use std::path::{Path, PathBuf};
 
 use tidegate_admin::report::refused::Refused;
+use tidegate_files::sudo;
 use tidegate_model::refusals::text::is_unprintable;
 use tidegate_model::text::shell::{self, CLAUSE_ENDS};
-use tidegate_settings::Settings;
 
 use crate::import::direct::is_mosquitto_conf;
 use crate::remote::via_upstream::AdminClient;
@@ -17,16 +17,16 @@ use crate::{SettingsArgs, lookup};
 
 /// The name of the admin socket in the data folder, unless `admin.socket` is set.
 const SOCKET_NAME: &str = "admin.sock";
-/// Keys that a mosquitto.conf has under the same name.
-const SHARED_KEYS: [&str; 3] = ["password_file", "acl_file", "allow_anonymous"];
 
 /// How the asker reaches a gateway, and what that runs on. The default adds no flags and names no file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Advice {
     /// The asker's `--config` and `--data-dir`, as words for a shell.
     flags: Vec<String>,
-    /// The flags for `tidegate store`, which does not search for a configuration.
-    store_flags: Vec<String>,
+    /// The flags for commands that would not find this gateway's configuration by themselves.
+    explicit_flags: Vec<String>,
+    /// See [`sudo::prefix`].
+    sudo: &'static str,
     configuration: Configuration,
 }
 
@@ -49,7 +49,7 @@ impl Advice {
         let AdminClient::Local(socket) = admin else { return Self::default() };
         let started = lookup::started_with(socket).unwrap_or_else(|| asked.clone());
         let flags = flags_of(asked);
-        let store_flags = if flags.is_empty() { flags_of(&started) } else { flags.clone() };
+        let explicit_flags = if flags.is_empty() { flags_of(&started) } else { flags.clone() };
         let configuration = match started.config {
             Some(file) if is_mosquitto_conf(&file) => {
                 Configuration::Mosquitto { conf_d: file.with_file_name("conf.d") }
@@ -57,7 +57,7 @@ impl Advice {
             Some(file) => Configuration::Toml(file),
             None => Configuration::Defaults,
         };
-        Self { flags, store_flags, configuration }
+        Self { flags, explicit_flags, sudo: sudo::prefix(), configuration }
     }
 
     /// For the gateway of `status --socket`, a flag that no other command takes.
@@ -76,28 +76,14 @@ impl Advice {
     /// Fits the remedy of each rejection.
     pub(crate) fn fit_rejections(&self, rejections: &mut [Refused]) {
         for rejection in rejections {
-            rejection.hint = self.remedy(&rejection.text, &rejection.hint);
+            rejection.hint = self.commands(&rejection.hint);
         }
     }
 
-    /// The `remedy` for a `fault`, in one or more lines. The fault may name the key that is to be changed.
-    pub(crate) fn remedy(&self, fault: &str, remedy: &str) -> String {
-        let mut out = self.commands(remedy);
-        let Configuration::Mosquitto { conf_d } = &self.configuration else { return out };
-        let lacks_place = !remedy.is_empty() && !remedy.contains("conf.d/*.toml");
-        if lacks_place && (names_key(remedy) || names_key(fault)) {
-            out += &format!(
-                "\nPut such keys into {}/*.toml, not into the mosquitto.conf.",
-                path_word(conf_d, "conf.d")
-            );
-            // These keys merge an entry with that of the main file.
-            for (list, key) in [("bridge", "name"), ("listener", "url")] {
-                if remedy.contains(list) {
-                    out += &format!(" Repeat the {key} of the [[{list}]] there.");
-                }
-            }
-        }
-        out
+    /// The sentence that follows all remedies on a mosquitto.conf, since they may name keys of our own.
+    pub(crate) fn after_remedies(&self) -> Option<String> {
+        let Configuration::Mosquitto { conf_d } = &self.configuration else { return None };
+        Some(format!("Settings that Mosquitto lacks go into {}/*.toml.", path_word(conf_d, "conf.d")))
     }
 
     /// `sentences` with the flags in their commands. A changed command follows a colon and ends its line, so
@@ -125,21 +111,32 @@ impl Advice {
         lines.join("\n")
     }
 
-    /// One command, with the flags if it takes them.
-    fn command(&self, words: &[&str]) -> String {
+    /// One command, with the asker's `sudo`, and with the flags if it takes them.
+    pub(crate) fn command(&self, words: &[&str]) -> String {
         let dashed = words.iter().position(|word| word.starts_with("'-"));
         let (front, names) = words.split_at(dashed.unwrap_or(words.len()));
         let mut out = front.to_vec();
-        if takes_flags(words) {
-            let flags = if words.get(1) == Some(&"store") { &self.store_flags } else { &self.flags };
-            out.extend(flags.iter().map(String::as_str));
+        if is_local_command(&[words, &["--config", "FILE", "--data-dir", "DIR"]].concat()) {
+            out.extend(self.flags_for(words).iter().map(String::as_str));
         }
         // The shell removes the quotes, and a client named `--yes` would then be a flag.
         if !names.is_empty() {
             out.push("--");
             out.extend(names);
         }
-        out.join(" ")
+        let sudo = if is_local_command(words) { self.sudo } else { "" };
+        format!("{sudo}{}", out.join(" "))
+    }
+
+    fn flags_for(&self, command: &[&str]) -> &[String] {
+        let is_mosquittos = matches!(self.configuration, Configuration::Mosquitto { .. });
+        match command {
+            // It does not search for a configuration.
+            [_, "store", ..] => &self.explicit_flags,
+            // These do not ask another user's gateway, and would read the installed configuration.
+            [_, "check" | "cert", ..] | [_, "bridge", "test", ..] if is_mosquittos => &self.explicit_flags,
+            _ => &self.flags,
+        }
     }
 }
 
@@ -166,23 +163,10 @@ fn begins_command(words: &[&str], at: usize) -> bool {
     }
 }
 
-/// Whether `words` are a whole command line that takes the flags. Advice for another machine, such as
+/// Whether `words` are a whole command line. Advice for another machine, such as
 /// `tidegate status at the unpacker`, is none.
-fn takes_flags(words: &[&str]) -> bool {
-    let line = words.iter().chain(&["--config", "FILE", "--data-dir", "DIR"]);
-    words.first() == Some(&"tidegate") && crate::command().try_get_matches_from(line).is_ok()
-}
-
-/// Whether `text` names a section or a key of the configuration. Many keys are common words, such as
-/// `window`, so one counts only if it is written as a key.
-fn names_key(text: &str) -> bool {
-    let words = shell::words(text);
-    words.iter().enumerate().any(|(at, word)| {
-        let name = word.trim_matches(|c: char| c.is_ascii_punctuation());
-        let is_toml = word.starts_with('[') || words.get(at + 1) == Some(&"=");
-        let is_identifier = name.contains(['.', '_']) && !SHARED_KEYS.contains(&name);
-        (is_toml || is_identifier) && name.split('.').all(Settings::is_key)
-    })
+fn is_local_command(words: &[&str]) -> bool {
+    words.first() == Some(&"tidegate") && crate::command().try_get_matches_from(words).is_ok()
 }
 
 #[cfg(test)]
@@ -192,7 +176,8 @@ mod tests {
     fn advice() -> Advice {
         Advice {
             flags: vec!["-c /a".into()],
-            store_flags: vec!["-c /b".into()],
+            sudo: "",
+            explicit_flags: vec!["-c /b".into()],
             configuration: Configuration::Mosquitto { conf_d: "/m/conf.d".into() },
         }
     }
@@ -201,7 +186,7 @@ mod tests {
     fn each_command_that_takes_the_flags_gets_them_and_ends_its_line() {
         for (given, fitted) in [
             ("Edit it and run tidegate reload. Or wait.", "Edit it and run: tidegate reload -c /a\nOr wait."),
-            ("See the memory (tidegate check).", "See the memory: tidegate check -c /a"),
+            ("See the memory (tidegate check).", "See the memory: tidegate check -c /b"),
             (
                 "Do: tidegate passwd f u && tidegate reload",
                 "Do: tidegate passwd f u && tidegate reload -c /a",
@@ -227,20 +212,16 @@ mod tests {
     }
 
     #[test]
-    fn only_our_own_keys_are_sent_to_conf_d() {
-        let is_sent = |fault, remedy| advice().remedy(fault, remedy).contains("/m/conf.d/*.toml");
-        for remedy in [
-            "Raise store.disk_max.",
-            "Set allow_anonymous = true.",
-            "Add a [[topic_rule]].",
-            "Check rate_max.",
-        ] {
-            assert!(is_sent("", remedy), "{remedy}");
-        }
-        assert!(is_sent("It exceeds limits.packet_max.", "Raise the limit."));
-        for remedy in ["Raise max_queued_messages in mosquitto.conf.", "Add a listener and a password_file."]
+    fn each_local_command_gets_the_askers_sudo() {
+        let advice = Advice { sudo: "sudo ", ..Advice::default() };
+        assert_eq!(
+            advice.commands("Do: tidegate passwd f 'a && b' && tidegate reload"),
+            "Do: sudo tidegate passwd f 'a && b' && sudo tidegate reload"
+        );
+        for text in
+            ["Run tidegate status at the unpacker.", "Do: tidegate log | less", "Do: sudo tidegate open"]
         {
-            assert!(!is_sent("", remedy), "{remedy}");
+            assert_eq!(advice.commands(text), text);
         }
     }
 }

@@ -6,6 +6,7 @@
 //! | `setup` | commands that write or check a configuration |
 //! | `remote`, `top`, `support` | commands that query a running gateway through its admin interface |
 //! | `lookup` | which configuration a command uses without `--config` |
+//! | `packaged` | whether a configuration is the package's unchanged file |
 //! | `advice` | fits a gateway's remedies to the flags of whoever asks |
 //! | `import` | the conversion of a Mosquitto configuration |
 //! | `demo` | the demo, with child processes of this program |
@@ -26,6 +27,7 @@ mod import;
 mod lookup;
 mod manual;
 mod output;
+mod packaged;
 mod process;
 mod remote;
 mod run;
@@ -206,6 +208,10 @@ pub fn main() -> ExitCode {
     let cli = help::command().try_get_matches_from(&line).and_then(|matches| Cli::from_arg_matches(&matches));
     let cli =
         cli.unwrap_or_else(|error| implied_run(&line).unwrap_or_else(|| exit_with_usage(&error, &line)));
+    // What a gateway words goes to its log, JSON and the web UI, where others read it.
+    if !matches!(cli.command, Command::Run(_)) {
+        tidegate_files::sudo::follow_environment();
+    }
     let done = match cli.command {
         Command::Run(args) => run::run(&args),
         Command::Check(args) => setup::check::check(&args),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use tidegate_driver::logging::LogFile;
-use tidegate_driver::{Load, Reload, logging};
+use tidegate_driver::{Load, Reload, RunError, logging};
 use tidegate_files::rights;
 use tidegate_settings::certificates::{link_findings, server_config};
 use tidegate_settings::{Environment, Listener, Loaded, Settings, SettingsError, memory_parts, memory_sum};
@@ -13,7 +13,7 @@ use tidegate_settings::{Environment, Listener, Loaded, Settings, SettingsError, 
 use crate::import::STATE_DIRECTORY;
 use crate::import::conf_texts::ConfTexts;
 use crate::process::{disk, files, installed, user};
-use crate::{EXIT_FAILURE, SettingsArgs, lookup};
+use crate::{EXIT_FAILURE, EXIT_USAGE, SettingsArgs, lookup};
 
 /// Invalid lines of the password file that are logged one by one.
 const WRONG_LINES_SHOWN: usize = 5;
@@ -39,6 +39,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let texts = ConfTexts::default();
     let mut loaded = args.load_with(&Environment::of_this_process(), &texts)?;
     installed::refuse_store_without_bridge(args, &loaded)?;
+    loaded.settings.is_unconfigured = installed::is_unconfigured(&loaded);
     user::give_up_root(&mut loaded)?;
     files::leave_out_unwritable(&mut loaded);
     let mut wrong = Vec::new();
@@ -76,6 +77,9 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
         log: log.level_switch(),
     };
     let folder = loaded.settings.data_dir.clone();
+    if loaded.settings.is_unconfigured && installed::bridged_gateway_runs(&loaded.settings) {
+        return Ok(stop(&RunError::ForeignStore(folder)));
+    }
     if let Some(what) = rights::cannot_write(&folder) {
         tracing::error!("stopped: {what}");
         return Ok(ExitCode::from(EXIT_FAILURE));
@@ -86,10 +90,15 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
         files::remove_pid_file(&path);
     }
     if let Err(error) = ended {
-        tracing::error!("stopped: {error:#}");
-        return Ok(ExitCode::from(EXIT_FAILURE));
+        return Ok(stop(&error));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Logs why the gateway ends. The unit starts it again, unless the code is that of a wrong configuration.
+fn stop(error: &RunError) -> ExitCode {
+    tracing::error!("stopped: {error:#}");
+    ExitCode::from(if matches!(error, RunError::ForeignStore(_)) { EXIT_USAGE } else { EXIT_FAILURE })
 }
 
 fn open_log_file(loaded: &mut Loaded) -> Option<LogFile> {

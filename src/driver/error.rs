@@ -21,6 +21,13 @@ pub enum RunError {
     OpenStore(PathBuf, StoreError),
     #[error("the store holds rows that this version cannot read: {0}")]
     Restore(Box<dyn std::error::Error + Send + Sync>),
+    #[error(
+        "the store in {0} has a bridge, and the package's unchanged configuration has none, so nothing would \
+         be forwarded. It may be the store of a gateway on a mosquitto.conf, as in mosquitto.service: \
+         restart that one instead. To serve it without its bridge, set store.data_dir to that folder in \
+         tidegate.toml"
+    )]
+    ForeignStore(PathBuf),
     #[error("{0} {1}")]
     MosquittoDb(PathBuf, TakeoverError),
     #[error(transparent)]

@@ -133,6 +133,8 @@ async fn serve(
     let hangups = Rc::new(Notify::new());
     let wake = Arc::new(Notify::new());
     let standby = startup.standby;
+    // A spare loads its settings again, and may have got a bridge while it waited.
+    let is_unconfigured = startup.settings.is_unconfigured;
     let opened = tokio::select! {
         name = signals.wait_for_stop(&hangups) => {
             info!(signal = name, "stopped before the store was open");
@@ -150,8 +152,6 @@ async fn serve(
         warn!("{warning}");
     }
     let reload = Reload { load: wal_fit::fitted(reload.load, store.wal_bytes()), ..reload };
-    // Listeners are bound only once the store is open.
-    let listeners = opening::bind(&settings.listeners, standby).await?;
     let queues = recovered.queues.len();
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
     let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
@@ -162,6 +162,12 @@ async fn serve(
         Decision::Nothing | Decision::TakeOver(_) => None,
     };
     broker.restore(recovered, clock.now()).map_err(|error| RunError::Restore(error.into()))?;
+    if is_unconfigured && settings.bridges.is_empty() && broker.has_subscribed_link() {
+        store.close().map_err(RunError::CloseStore)?;
+        return Err(RunError::ForeignStore(settings.data_dir));
+    }
+    // Listeners are bound only once the store is open, and known to be this gateway's.
+    let listeners = opening::bind(&settings.listeners, standby).await?;
     links::recall(&broker, &mut settings.bridges);
     links::prepare(&mut broker, &mut settings.bridges, clock.now());
     info!(queues, messages = waiting, millis = started.elapsed().as_millis() as u64, "store open");

@@ -16,6 +16,7 @@ use rustix::process::{getegid, geteuid, getgroups};
 use tidegate_model::refusals::text::word;
 
 use crate::mounts::MissingDisk;
+use crate::sudo::{self, run_as_root};
 
 /// The group of the packaged service.
 const SERVICE_GROUP: &str = "tidegate";
@@ -83,14 +84,14 @@ pub fn remedy(path: &Path, to_write: bool) -> String {
     if !geteuid().is_root() && group != SERVICE_GROUP && group_name(found.gid()) == SERVICE_GROUP {
         return format!("{whose}; it is the service's, so run this command with sudo");
     }
-    let command = if closed.is_some() {
+    let commands = if closed.is_some() {
         grant(shown, &found, "x")
     } else if to_write {
         hand_over(shown, &found)
     } else {
         grant(shown, &found, if found.is_dir() { "rx" } else { "r" })
     };
-    format!("{whose}; {}", as_root(&command))
+    format!("{whose}; {}", as_root(&commands))
 }
 
 /// How to close a file to other users, so that this process can still read it. `None` if it is closed.
@@ -100,15 +101,16 @@ pub fn close_to_others(path: &Path) -> Option<String> {
     let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
     let is_member = groups.any(|group| group.as_raw() == found.gid());
     let name = shell_word(&path);
+    let close = vec![format!("chmod o= {name}")];
     // Access is given first, so that nothing is closed if that fails.
-    let command = if geteuid().is_root() || geteuid().as_raw() == found.uid() || is_member {
-        format!("chmod o= {name}")
+    let commands = if geteuid().is_root() || geteuid().as_raw() == found.uid() || is_member {
+        close
     } else if may_change_group(&found) {
         grant(&path, &found, "r")
     } else {
-        format!("{} && chmod o= {name}", grant(&path, &found, "r"))
+        [grant(&path, &found, "r"), close].concat()
     };
-    Some(as_root(&command))
+    Some(as_root(&commands))
 }
 
 /// A path as one word of a shell command.
@@ -118,19 +120,20 @@ pub fn shell_word(path: &Path) -> String {
     quoted
 }
 
-fn as_root(command: &str) -> String {
-    let needs = if command.starts_with("setfacl") { "with the package acl installed, " } else { "" };
-    format!("{needs}run as root: {command}")
+fn as_root(commands: &[String]) -> String {
+    let uses_acl = commands.iter().any(|command| command.starts_with("setfacl"));
+    let needs = if uses_acl { "with the package acl installed, " } else { "" };
+    format!("{needs}{}", run_as_root(commands))
 }
 
-/// The command that gives this user the `rights`, such as `rx`, to the file or folder `found` at `path`.
-fn grant(path: &Path, found: &fs::Metadata, rights: &str) -> String {
+/// The commands that give this user the `rights`, such as `rx`, to the file or folder `found` at `path`.
+fn grant(path: &Path, found: &fs::Metadata, rights: &str) -> Vec<String> {
     let name = shell_word(path);
     let user = user_name(geteuid().as_raw());
     if may_change_group(found) {
-        format!("chgrp {user} {name} && chmod 640 {name}")
+        vec![format!("chgrp {user} {name}"), format!("chmod 640 {name}")]
     } else {
-        format!("setfacl -m u:{user}:{rights} {name}")
+        vec![format!("setfacl -m u:{user}:{rights} {name}")]
     }
 }
 
@@ -143,8 +146,8 @@ fn may_change_group(found: &fs::Metadata) -> bool {
     !needs_its_group && has_own_group(&user, getegid().as_raw(), &table("/etc/passwd"), &table("/etc/group"))
 }
 
-/// The command that lets this user write the file or folder `found` at `path`, and a store in that folder.
-fn hand_over(path: &Path, found: &fs::Metadata) -> String {
+/// The commands that let this user write the file or folder `found` at `path`, and a store in that folder.
+fn hand_over(path: &Path, found: &fs::Metadata) -> Vec<String> {
     let name = shell_word(path);
     // `chown USER:` fails for a user that has only a number.
     let owner = format!("{}:{}", user_name(geteuid().as_raw()), group_name(getegid().as_raw()));
@@ -159,7 +162,7 @@ fn hand_over(path: &Path, found: &fs::Metadata) -> String {
         commands
             .push(format!("find -H {name} -maxdepth 1 -name 'tidegate.db*' -exec chown -h {owner} {{}} +"));
     }
-    commands.join(" && ")
+    commands
 }
 
 /// Whether the folder contains a store but no key, PEM file or subfolder, so that `chown -R` is safe.
@@ -188,13 +191,16 @@ fn has_own_group(user: &str, gid: u32, passwd: &str, groups: &str) -> bool {
 /// What to do about an address that cannot be bound.
 pub fn cannot_listen(error: &Error, addr: SocketAddr) -> String {
     let port = addr.port();
+    let sudo = sudo::prefix();
     match Errno::from_io_error(error) {
         Some(Errno::ADDRINUSE) => format!(
-            "another program listens there (ss -ltnp 'sport = :{port}' names it): stop it, or choose another port"
+            "another program listens there ({sudo}ss -ltnp 'sport = :{port}' names it): stop it, or choose \
+             another port"
         ),
         Some(Errno::ACCESS) => format!(
-            "this user may not open ports below 1024: choose a higher port than {port}, or run systemctl edit tidegate and write \
-             [Service], AmbientCapabilities=CAP_NET_BIND_SERVICE and CapabilityBoundingSet=CAP_NET_BIND_SERVICE, each on its line"
+            "this user may not open ports below 1024: choose a higher port than {port}, or run \
+             {sudo}systemctl edit tidegate and write [Service], AmbientCapabilities=CAP_NET_BIND_SERVICE and \
+             CapabilityBoundingSet=CAP_NET_BIND_SERVICE, each on its line"
         ),
         Some(Errno::ADDRNOTAVAIL) => {
             "this machine does not have the address: ip address shows which ones it has".to_owned()
@@ -224,18 +230,21 @@ pub fn cannot_write(folder: &Path) -> Option<String> {
     if let Some(disk) = MissingDisk::of(&folder).filter(|disk| !disk.is_used) {
         let name = folder.display();
         let point = disk.point.display();
+        let mount = run_as_root(&[format!("mount {}", shell_word(&disk.point))]);
         return Some(format!(
-            "the disk for {point} is not mounted, and {name} belongs on it: run as root: mount {point} (if \
+            "the disk for {point} is not mounted, and {name} belongs on it: {mount} (if \
              there is no such disk any more, remove its line from /etc/fstab)"
         ));
     }
     let there = folder.ancestors().find(|part| fs::metadata(part).is_ok()).unwrap_or(Path::new("/"));
     let error = rustix::fs::access(there, Access::WRITE_OK | Access::EXEC_OK).err()?;
     let name = folder.display();
+    let sudo = sudo::prefix();
     Some(match error {
         Errno::ROFS => format!(
-            "the folder {name} cannot be written: {error}; mount its disk writable, or, if the systemd unit forbids it, run systemctl \
-             edit tidegate and write [Service] and ReadWritePaths={name}, each on its line"
+            "the folder {name} cannot be written: {error}; mount its disk writable, or, if the systemd unit \
+             forbids it, run {sudo}systemctl edit tidegate and write [Service] and ReadWritePaths={name}, \
+             each on its line"
         ),
         _ if there == folder => {
             format!("the folder {name} cannot be written: {}; {}", Error::from(error), remedy(&folder, true))
@@ -243,8 +252,9 @@ pub fn cannot_write(folder: &Path) -> Option<String> {
         _ => {
             let user = user_name(geteuid().as_raw());
             format!(
-                "the folder {name} does not exist, and user {user} may not create it: {}; run as root: install -d -o {user} {name}",
-                Error::from(error)
+                "the folder {name} does not exist, and user {user} may not create it: {}; {}",
+                Error::from(error),
+                run_as_root(&[format!("install -d -o {user} {}", shell_word(&folder))])
             )
         }
     })

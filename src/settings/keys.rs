@@ -4,7 +4,6 @@ use serde::de::value::Error as Stop;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::forward_to_deserialize_any;
 
-use crate::Settings;
 use crate::raw::{
     Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawBudget, RawClock, RawDurability, RawFleet, RawIn,
     RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule,
@@ -58,18 +57,6 @@ pub fn section(path: &str) -> Option<Section> {
         "log" => Section::Table(fields_of::<RawLog>()),
         _ => return None,
     })
-}
-
-impl Settings {
-    /// Whether a section, or a key in any section, has this name.
-    pub fn is_key(name: &str) -> bool {
-        is_below("", name)
-    }
-}
-
-fn is_below(path: &str, name: &str) -> bool {
-    let keys = section(path).map_or(&[][..], Section::keys);
-    keys.iter().any(|key| *key == name || is_below(format!("{path}.{key}").trim_start_matches('.'), name))
 }
 
 /// The keys that can be set by an environment variable or a flag: those of plain tables, as `section.key`.

@@ -120,6 +120,9 @@ pub struct Settings {
     /// Whether a mosquitto.conf names no listener, so that only this machine can connect. Set by the command
     /// line.
     pub is_local_only: bool,
+    /// Whether nobody has chosen this configuration or its store, so that a store with a bridge must be
+    /// another gateway's. Set by the command line, for the start.
+    pub is_unconfigured: bool,
     /// Authentication and authorization.
     pub access: AccessSettings,
     /// The admin interface.

@@ -47,7 +47,7 @@ fn each_section_that_waits_for_a_start_is_called_by_its_own_name() {
         std::fs::write(gateway.folder().join("tidegate.toml"), text).unwrap();
         let done = gateway.run(&["reload"]);
         assert_eq!(done.status.code(), Some(3), "{text}: {}", done.output);
-        let said = format!("a restart is needed: {section}; run: ");
+        let said = format!("a restart is needed: {section}\n");
         assert!(done.output.contains(&said), "{text}: {}", done.output);
     }
 }

@@ -1,6 +1,7 @@
 //! An operator at a machine with its own `/etc`, `/var/lib` and home folder. These tests need root.
 
 mod advice;
+mod moved;
 mod starts;
 
 use std::fs::{self, File};
@@ -25,7 +26,7 @@ const SERVICE_START: &str =
 const INSTALLED: &str = "etc/tidegate/tidegate.toml";
 /// Does what `sudo` and `sudo -u USER` do for root.
 const SUDO: &str = r#"#!/bin/sh
-[ "$1" = -u ] || exec "$@"
+[ "$1" = -u ] || exec env SUDO_USER=operator "$@"
 user=$2; shift 2
 exec setpriv --clear-groups --reuid="$user" --regid="$user" "$@"
 "#;

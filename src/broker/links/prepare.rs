@@ -22,6 +22,14 @@ use crate::session::share::Share;
 use crate::session::table::Sessions;
 
 impl Broker {
+    /// Whether the session of any link has subscriptions. That of a removed bridge has none.
+    pub fn has_subscribed_link(&self) -> bool {
+        let sessions = &self.dispatcher.sessions;
+        let mut of_links =
+            sessions.by_client().iter().filter(|(client_id, _)| client_id.starts_with(LINK_PREFIX));
+        of_links.any(|(_, key)| !sessions[*key].subscriptions().is_empty())
+    }
+
     /// Creates and updates the sessions of `links`. Call it after [`restore`](Self::restore), before any
     /// client is served. The session of a removed bridge gets no more messages: it ends if it is empty, and
     /// is returned otherwise.

@@ -68,8 +68,9 @@ pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
     if let Some(folder) = &args.output {
         let config = folder.join(CONFIG_NAME);
         let folder = folder.display();
-        let config = config.display();
-        output::note(&format!("written to {folder}; next: tidegate check --config {config}\n"));
+        let config = tidegate_files::rights::shell_word(&config);
+        let sudo = tidegate_files::sudo::prefix();
+        output::note(&format!("written to {folder}; next: {sudo}tidegate check --config {config}\n"));
     }
     Ok(if import.report.is_complete() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
 }
@@ -181,6 +182,7 @@ impl Files for Disk {
     fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, ReadError> {
         let explain = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::NotFound => ReadError::NoFolder,
+            std::io::ErrorKind::PermissionDenied => ReadError::Denied,
             _ => ReadError::Io(error),
         };
         let mut found = Vec::new();

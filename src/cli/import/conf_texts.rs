@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
@@ -83,9 +82,7 @@ impl Files for Reader<'_> {
                 texts.insert(folder.to_owned(), String::new());
                 Ok(files)
             }
-            Err(ReadError::Io(error))
-                if error.kind() == ErrorKind::PermissionDenied && self.texts.has(folder) =>
-            {
+            Err(ReadError::Denied) if self.texts.has(folder) => {
                 self.closed.borrow_mut().push(folder.to_owned());
                 Ok(self.texts.lock().keys().filter(|file| file.parent() == Some(folder)).cloned().collect())
             }

@@ -5,9 +5,11 @@
 use std::io;
 use std::ops::RangeInclusive;
 
+use rustix::process::geteuid;
 use tidegate_access::error::{HashError, UserNameError};
 use tidegate_bridge::presence::StateTopicError;
 use tidegate_files::links::LinkError;
+use tidegate_files::rights::user_name;
 use tidegate_files::text::Unreadable;
 use tidegate_model::topic::TopicError;
 
@@ -20,7 +22,11 @@ pub enum ReadError {
     NoFile,
     #[error("there is no such folder; create it or remove the line")]
     NoFolder,
-    #[error("this user may not read it; run the command as root, or change the file's group or mode")]
+    #[error(
+        "user {} may not read it; change its group or mode if the gateway runs as that user, or else use \
+         sudo",
+        user_name(geteuid().as_raw())
+    )]
     Denied,
     #[error("{0}; name the file itself")]
     Link(LinkError),

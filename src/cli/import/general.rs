@@ -255,9 +255,11 @@ impl<'a> General<'a> {
                     let folder = folder.display().to_string();
                     let origin = self.report.origin(line);
                     self.report.carried(line.id, format!("store.data_dir = \"{folder}\""));
+                    let sudo = tidegate_files::sudo::prefix();
+                    let word = tidegate_files::rights::shell_word(folder.as_ref());
                     self.report.advise(format!(
                         "give the store's folder to the service's user: \
-                         install -d -o tidegate -g tidegate {folder}"
+                         {sudo}install -d -o tidegate -g tidegate {word}"
                     ));
                     self.draft.store.set("data_dir", folder, origin);
                 }

@@ -36,9 +36,10 @@ pub fn file(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mut 
     report.carried(line.id, format!("store.mosquitto_db = \"{}\"", value::shown(&path)));
     if draft.target != Target::Memory {
         let path = tidegate_files::rights::shell_word(path.as_ref());
+        let sudo = tidegate_files::sudo::prefix();
         report.advise(format!(
-            "stop Mosquitto before the first start, and let the service read its data: chgrp tidegate \
-             {path} && chmod g+r {path}"
+            "stop Mosquitto before the first start, and let the service read its data: {sudo}chgrp \
+             tidegate {path} && {sudo}chmod g+r {path}"
         ));
     }
     draft.store.set("mosquitto_db", path, report.origin(line));

@@ -1,26 +1,29 @@
-//! Keeps a `run` without a configuration off the store of the installed gateway.
+//! Keeps a `run` without a configuration of its own off the store of a gateway that has bridges.
 //!
-//! Root's default folder is that of the service. Without the service's bridges, the gateway would acknowledge
-//! messages that are never forwarded, and report the backlog as that of a removed bridge.
+//! Root's default folder is that of the service. So a start by hand can find the service's store, and the
+//! package's unit can find that of a mosquitto.conf. Without the bridges of that store, the gateway would
+//! acknowledge messages that are never forwarded, and report the backlog as that of a removed bridge.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use tidegate_admin::client;
+use tidegate_model::status::Status;
 use tidegate_model::text::shell::quoted;
 use tidegate_settings::{Environment, Loaded, Settings, SettingsError};
 
-use crate::SettingsArgs;
 use crate::advice::path_word;
 use crate::import::STATE_DIRECTORY;
 use crate::lookup::CONFIGURATION;
 use crate::setup::service::{self, Account, Unit};
+use crate::{SettingsArgs, packaged};
 
 /// Passes whoever has chosen a configuration, a data folder or a bridge.
 ///
 /// # Errors
 /// If the installed configuration loads, has a bridge, and uses the store of `loaded`.
 pub(crate) fn refuse_store_without_bridge(args: &SettingsArgs, loaded: &Loaded) -> Result<(), SettingsError> {
-    if args.config.is_some() || loaded.is_set("store.data_dir") || !loaded.settings.bridges.is_empty() {
+    if args.config.is_some() || has_folder_or_bridge(loaded) {
         return Ok(());
     }
     let unit = Unit::installed(&service::root());
@@ -41,6 +44,21 @@ pub(crate) fn refuse_store_without_bridge(args: &SettingsArgs, loaded: &Loaded) 
          {sudo} tidegate run --config {CONFIGURATION} --data-dir {folder} -v\n\
          For a separate gateway, name another folder with --data-dir."
     )))
+}
+
+/// See [`Settings::is_unconfigured`].
+pub(crate) fn is_unconfigured(loaded: &Loaded) -> bool {
+    !has_folder_or_bridge(loaded) && packaged::is_only_file(loaded)
+}
+
+/// Whether a gateway with a bridge runs on this data folder. Its store is locked, so only it can tell.
+pub(crate) fn bridged_gateway_runs(settings: &Settings) -> bool {
+    let Ok(answer) = client::get(&settings.admin.socket, "/status") else { return false };
+    serde_json::from_str::<Status>(&answer).is_ok_and(|status| !status.links.is_empty())
+}
+
+fn has_folder_or_bridge(loaded: &Loaded) -> bool {
+    loaded.is_set("store.data_dir") || !loaded.settings.bridges.is_empty()
 }
 
 /// The installed configuration with the store that the service has, whoever asks.

@@ -6,7 +6,7 @@
 //! | `hand_over` | giving the store to that user first |
 //! | `files` | whether `pid_file` and `log_dest file` can be written |
 //! | `disk` | whether a new store fits its disk |
-//! | `installed` | whether the store is that of the installed gateway, whose bridges would be missing |
+//! | `installed` | whether the store is that of another gateway, whose bridges would be missing |
 
 pub(crate) mod disk;
 pub(crate) mod files;

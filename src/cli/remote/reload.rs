@@ -6,8 +6,11 @@ use anyhow::bail;
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::request::reload::{ReloadReport, Waiting};
+use tidegate_model::text::shell::quoted;
 use tidegate_settings::{KeySource, SettingsError};
 
+use super::via_upstream::AdminClient;
+use crate::advice::Advice;
 use crate::output::show_with_verdict;
 use crate::{EXIT_INCOMPLETE, SettingsArgs};
 
@@ -25,7 +28,8 @@ pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
                 true => "The configuration is reloaded.\n",
                 false => "Some changes need a restart.\n",
             };
-            show_with_verdict(&told(&report), verdict)?;
+            let advice = Advice::new(args, &AdminClient::Local(socket));
+            show_with_verdict(&told(&report, &advice), verdict)?;
             Ok(if report.needs_restart.is_empty() {
                 ExitCode::SUCCESS
             } else {
@@ -46,7 +50,7 @@ fn unchanged(error: SettingsError) -> SettingsError {
     SettingsError { what, ..error }
 }
 
-fn told(report: &ReloadReport) -> String {
+fn told(report: &ReloadReport, advice: &Advice) -> String {
     let mut text = String::from("reloaded:");
     match report.users {
         Some(users) => text += &format!(" {users} users,"),
@@ -60,24 +64,24 @@ fn told(report: &ReloadReport) -> String {
     for bridge in &report.bridges {
         text += &format!("bridge \"{}\" is {}\n", bridge.name, bridge.change);
     }
+    let move_or = |removal: &str, queue: &str| {
+        let queue = quoted(queue);
+        let moving = advice.command(&["tidegate", "queue", "move", &queue, "--to", "OTHER"]);
+        let removing = advice.command(&["tidegate", "queue", removal, &queue]);
+        format!("    {moving}\n    {removing}\n")
+    };
     for Waiting { queue, messages } in &report.waiting {
-        text += &format!(
-            "{messages} messages wait in {queue}, whose bridge was removed. They are kept until you move or delete them:\n    \
-             tidegate queue move '{queue}' --to OTHER\n    tidegate queue delete '{queue}'\n"
-        );
+        text += &format!("{messages} messages wait in {queue}, whose bridge was removed. ");
+        text += "They are kept until you move or delete them:\n";
+        text += &move_or("delete", queue);
     }
     for unmatched in &report.unmatched {
-        let queue = &unmatched.queue;
-        text += &format!(
-            "{unmatched}\nThey are sent when the rule is restored. To move or delete them:\n    \
-             tidegate queue move '{queue}' --to OTHER\n    tidegate queue purge '{queue}'\n"
-        );
+        text += &format!("{unmatched}\nThey are sent when the rule is restored. To move or delete them:\n");
+        text += &move_or("purge", &unmatched.queue);
     }
     if !report.needs_restart.is_empty() {
-        text += &format!(
-            "NOT applied, a restart is needed: {}; run: systemctl restart tidegate\n",
-            report.needs_restart.join(", ")
-        );
+        // No command is named: any unit, script or container may have started this gateway.
+        text += &format!("NOT applied, a restart is needed: {}\n", report.needs_restart.join(", "));
     }
     for warning in &report.warnings {
         text += &format!("warning: {warning}\n");

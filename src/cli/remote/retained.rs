@@ -108,7 +108,8 @@ fn delete_matching(socket: &Path, filter: &str, yes: bool) -> anyhow::Result<Exi
     let count = decode::<RetainedCount>(&body)?.count;
     let filter = plain(filter, TEXT_BYTES_MAX);
     if count == 0 {
-        bail!("no retained message matches {filter}; `tidegate retained list` lists them");
+        let sudo = tidegate_files::sudo::prefix();
+        bail!("no retained message matches {filter}; `{sudo}tidegate retained list` lists them");
     }
     let retained = |count| counted(count, "retained message", "retained messages");
     let found = format!("{filter} matches {}", retained(count));

@@ -99,7 +99,8 @@ fn end(socket: &Path, name: &str, yes: bool) -> anyhow::Result<Option<String>> {
     };
     let shown = plain(name, LINE_BYTES_MAX);
     let Some(found) = known.client else {
-        bail!("there is no session \"{shown}\"; `tidegate session list` lists them");
+        let sudo = tidegate_files::sudo::prefix();
+        bail!("there is no session \"{shown}\"; `{sudo}tidegate session list` lists them");
     };
     if found.waiting > 0 && !found.connected && !yes {
         let loss = format!("{} for \"{shown}\" and would be lost", waiting(found.waiting));

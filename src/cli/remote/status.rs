@@ -81,14 +81,14 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         None => Advice::new(&args.here.settings(), &reach),
     };
     for problem in &mut overview.health.problems {
-        problem.hint = advice.remedy(&problem.text, &problem.hint);
+        problem.hint = advice.commands(&problem.hint);
     }
     let verdict = format!("{}.\n", overview.health.headline);
     match (Screen::stdout(), &reach) {
         (Some(screen), _) if !args.all => say(&summary(&overview, &advice, screen))?,
         // The figures of many queues are more than a slow uplink should carry.
-        (_, AdminClient::Remote(_)) => show_with_verdict(&tell(&overview), &verdict)?,
-        _ => show_with_verdict(&(tell(&overview) + "\n" + &table::figures(&figures()?)), &verdict)?,
+        (_, AdminClient::Remote(_)) => show_with_verdict(&tell(&overview, &advice), &verdict)?,
+        _ => show_with_verdict(&(tell(&overview, &advice) + "\n" + &table::figures(&figures()?)), &verdict)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -130,8 +130,10 @@ fn summary(overview: &Overview, advice: &Advice, Screen { columns, lines }: Scre
     let figures = fitted(&main_figures(overview), columns);
     let others = other_problems(health);
     let mut hidden = others.len() as u64;
+    let closing = after_remedies(health, advice).map(|text| indented(&text, "")).unwrap_or_default();
     // An empty line stands above the figures.
-    let room = lines.saturating_sub(1 + figures.lines().count() + footer(hidden).lines().count());
+    let below = format!("{closing}\n{figures}");
+    let room = lines.saturating_sub(below.lines().count() + footer(hidden).lines().count());
     let mut out = first_lines(&verdict, room, columns);
     for (at, (problem, hint)) in others.into_iter().enumerate() {
         let heading = if at == 0 { "\nPROBLEMS\n" } else { "" };
@@ -144,7 +146,12 @@ fn summary(overview: &Overview, advice: &Advice, Screen { columns, lines }: Scre
         out = longer;
         hidden -= 1;
     }
-    format!("{out}\n{figures}{}", footer(hidden))
+    format!("{out}{below}{}", footer(hidden))
+}
+
+fn after_remedies(health: &HealthView, advice: &Advice) -> Option<String> {
+    let has_remedy = health.problems.iter().any(|problem| !problem.hint.is_empty());
+    advice.after_remedies().filter(|_| has_remedy)
 }
 
 /// The title, the headline, its text and its remedy.
@@ -252,7 +259,7 @@ fn title(overview: &Overview) -> String {
 }
 
 /// The verdict and all problems.
-fn tell(overview: &Overview) -> String {
+fn tell(overview: &Overview, advice: &Advice) -> String {
     let is_hint = |line: &String| overview.health.problems.iter().any(|problem| problem.hint == *line);
     let line = |line: &String| if is_hint(line) { with_command(line, 0) } else { text::wrapped(line, 0) };
     let mut out: String = verdict(overview).iter().map(line).collect();
@@ -264,6 +271,7 @@ fn tell(overview: &Overview) -> String {
         out += &text::wrapped(&problem.text, 2);
         out.extend(hint.map(|hint| with_command(hint, 4)));
     }
+    out.extend(after_remedies(&overview.health, advice).map(|sentence| text::wrapped(&sentence, 0)));
     if let Some(bytes) = overview.disk.written_per_day_bytes {
         out += &format!("\nDISK  {} written a day\n", table::bytes(bytes));
     }
@@ -344,7 +352,7 @@ mod tests {
             history: Some(History { step_s: 600, up: [[1; 72], [0; 72]].concat(), ..History::default() }),
             ..Overview::default()
         };
-        let text = tell(&overview);
+        let text = tell(&overview, &Advice::default());
         for part in [
             "Pier 7 (gateway-17), tidegate , up 1 h, 1970-01-01 01:00:00 UTC\n\nNo connection to datacenter for 3 h 12 min.\n",
             "PROBLEMS\n  pump-3 is rejected: wrong password.\n    28 times",
@@ -367,9 +375,10 @@ mod tests {
         let problems = vec![problem("dc is offline.", true), problem("cloud is offline.", false)];
         let health = HealthView { headline: "dc is offline".into(), problems, ..HealthView::default() };
         let overview = Overview { health, ..Overview::default() };
-        for text in
-            [tell(&overview), summary(&overview, &Advice::default(), Screen { columns: 80, lines: 23 })]
-        {
+        for text in [
+            tell(&overview, &Advice::default()),
+            summary(&overview, &Advice::default(), Screen { columns: 80, lines: 23 }),
+        ] {
             for part in ["dc is offline", "cloud is offline", "Check the uplink"] {
                 assert_eq!(text.matches(part).count(), 1, "{part} in\n{text}");
             }

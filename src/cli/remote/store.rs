@@ -118,9 +118,7 @@ fn online(socket: &Path, what: &StoreCommand) -> anyhow::Result<Value> {
         StoreCommand::Acknowledge(_) => "/store/acknowledge".to_owned(),
         StoreCommand::Restore { .. } => {
             client::get(socket, "/store/stats")?;
-            bail!(
-                "the gateway is running: stop it first (sudo systemctl stop tidegate). Nothing was replaced"
-            );
+            bail!("the gateway is running: stop it first. Nothing was replaced");
         }
         // The gateway has another working directory, so it needs an absolute path.
         StoreCommand::Backup { to, .. } => {
@@ -128,11 +126,9 @@ fn online(socket: &Path, what: &StoreCommand) -> anyhow::Result<Value> {
             let folder = folder_of(&to).map(|id| format!("&folder={id}")).unwrap_or_default();
             format!("/store/backup?to={}{folder}", encode(to.as_os_str().as_encoded_bytes()))
         }
-        StoreCommand::Forget { name, .. } => {
+        StoreCommand::Forget { .. } => {
             client::get(socket, "/store/stats")?;
-            bail!(
-                "the gateway is running: stop it first (sudo systemctl stop tidegate), run `tidegate store forget {name}`, then start it again"
-            );
+            bail!("the gateway is running: stop it first, repeat this command, then start it again");
         }
     };
     client::post(socket, &path)?;

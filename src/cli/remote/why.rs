@@ -62,7 +62,8 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
             let count = counted(refused.len() as u64, "entry", "entries");
             advice.fit_rejections(&mut refused);
             let more = advice.commands("For one client: tidegate why NAME");
-            (lately(&refused, now), format!("{count}, the most recent last. {more}\n"))
+            let text = lately(&refused, now) + &after_remedies(&refused, &advice);
+            (text, format!("{count}, the most recent last. {more}\n"))
         }
         (ClientResponse::Client(mut known), Some(name)) => {
             let mut name = name.clone();
@@ -106,6 +107,14 @@ pub(crate) fn entry(refused: &Refused, now: u64) -> String {
         None => refused.hint.clone(),
     };
     [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&hint, 2)].concat()
+}
+
+fn after_remedies(refused: &[Refused], advice: &Advice) -> String {
+    let has_remedy = refused.iter().any(|refused| refused.ended.is_none());
+    match advice.after_remedies() {
+        Some(sentence) if has_remedy => format!("\n{}", wrapped(&sentence, 0)),
+        _ => String::new(),
+    }
 }
 
 /// Whether the queried name is a client ID with a session or a recent connection.
@@ -206,7 +215,7 @@ pub(crate) fn about(name: &str, known: &ClientDetails, advice: &Advice, now: u64
         out += "\n";
         out += &entry(refused, now);
     }
-    out
+    out + &after_remedies(&known.refused, advice)
 }
 
 fn presence(name: &str, client: &Client, now: u64) -> String {

@@ -58,7 +58,7 @@ enum ActionArg {
 /// Evaluates the ACL of a configuration as a running broker would.
 pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
     let AclCommand::Explain(args) = &args.what;
-    let settings = super::load(&args.settings)?.settings;
+    let settings = args.settings.found_or_installed().load()?.settings;
     let (explanation, notes) = answer(args, &settings)?;
     let code = if explanation.allowed { 0 } else { EXIT_FAILURE };
     if args.json {

@@ -2,7 +2,7 @@
 //!
 //! Run as root, it executes itself again as the user of the service and opens what `run` would open. So file
 //! access lists and closed folders count too. For a mosquitto.conf with a `user` line it changes to that
-//! user, as `run` does.
+//! user, as `run` does. For one without, it stays root, unless our unit starts that file.
 
 use std::io::{self, IsTerminal};
 use std::net::TcpListener;
@@ -14,11 +14,11 @@ use anyhow::Context;
 use clap::Args;
 use rustix::fs::Access;
 use rustix::io::Errno;
-use rustix::process::geteuid;
+use rustix::process::{Uid, geteuid};
 use tidegate_access::policy;
 use tidegate_admin::client;
 use tidegate_bridge::config::LinkConfig;
-use tidegate_files::rights;
+use tidegate_files::{rights, sudo};
 use tidegate_settings::certificates::{link_findings, listener_certificate_warnings, server_config};
 use tidegate_settings::{
     Endpoint, Environment, Loaded, Settings, SettingsError, container_memory_bytes, effective_toml,
@@ -30,12 +30,12 @@ use crate::import::STATE_DIRECTORY;
 use crate::import::conf_texts::ConfTexts;
 use crate::import::direct::is_mosquitto_conf;
 use crate::process::{disk, files, user};
-use crate::{EXIT_USAGE, SettingsArgs, output};
+use crate::{EXIT_USAGE, SettingsArgs, output, packaged};
 
 /// The arguments of `tidegate check`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Run as root, it checks with the permissions of the service's user.
+Run as root, it checks with the permissions of the gateway's user.
 The last line is the verdict. Exit codes: 0 valid, 2 errors.")]
 pub struct CheckArgs {
     #[command(flatten)]
@@ -75,7 +75,10 @@ pub fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     }
     let root = service::root();
     let unit = Unit::installed(&root);
-    let account = account_to_check(args, unit.as_ref(), &root)?;
+    let (account, unit) = match is_started_without_unit(args, unit.as_ref()) {
+        true => (None, None),
+        false => (account_to_check(args, unit.as_ref(), &root)?, unit),
+    };
     let other = account.as_ref().filter(|account| account.uid != geteuid());
     let doubt = match other.map(|account| (account, account.run_this().map(|status| status.code()))) {
         Some((_, Ok(Some(0)))) => return Ok(ExitCode::SUCCESS),
@@ -147,6 +150,13 @@ fn load_again(args: &SettingsArgs, started: &Loaded, texts: &ConfTexts) -> Resul
     args.load_with(&environment, texts)
 }
 
+/// Whether the file is a mosquitto.conf that something else starts, such as a script or Mosquitto's unit.
+/// Then neither the user nor the sandbox of our unit applies.
+fn is_started_without_unit(args: &CheckArgs, unit: Option<&Unit>) -> bool {
+    let Some(file) = &args.settings.config else { return false };
+    args.user.is_none() && is_mosquitto_conf(file) && !unit.is_some_and(|unit| unit.starts(file))
+}
+
 /// The account whose permissions are checked. `None` means those of this process.
 fn account_to_check(args: &CheckArgs, unit: Option<&Unit>, root: &Path) -> anyhow::Result<Option<Account>> {
     let user_name = std::env::var(service::CHECKED_USER_VARIABLE).ok();
@@ -212,6 +222,8 @@ fn check_all(
     unit: Option<&Unit>,
 ) -> Result<Findings, SettingsError> {
     let mut loaded = args.load_in(environment)?;
+    let service_user = Account::of_service(unit, &service::root()).map(|account| account.uid);
+    refuse_foreign_store(&loaded, service_user.unwrap_or_else(geteuid))?;
     files::assume_run_folder(&mut loaded);
     let mut found = check_all_but_store(&mut loaded, unit)?;
     let settings = &loaded.settings;
@@ -221,7 +233,34 @@ fn check_all(
         .extend(rights::cannot_write(&folder).or_else(|| rights::cannot_write_file(&settings.store_path)));
     found.faults.extend(unit.and_then(|unit| unit.forbids(&folder)));
     found.faults.extend(user::refuse_links(&loaded).err().map(|error| error.to_string()));
+    // Any other user checks a gateway of their own.
+    let is_for_unit = geteuid().is_root() || service_user == Some(geteuid());
+    if is_for_unit && let Some(unit) = unit {
+        found.warnings.extend(super::hidden_files::warnings(&loaded, unit));
+    }
     Ok(found)
+}
+
+/// Fails if only the package's file was read, and the store is another user's. That user's gateway has
+/// another configuration, and the usual remedy would take the store away from it.
+fn refuse_foreign_store(loaded: &Loaded, service_user: Uid) -> Result<(), SettingsError> {
+    let settings = &loaded.settings;
+    let found = match settings.store_path.metadata() {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => settings.data_dir.metadata(),
+        found => found,
+    };
+    let Ok(owner) = found.map(|found| found.uid()) else { return Ok(()) };
+    let is_own = owner == service_user.as_raw() || owner == geteuid().as_raw();
+    if is_own || !packaged::is_only_file(loaded) {
+        return Ok(());
+    }
+    Err(SettingsError::whole(format!(
+        "this is the package's unchanged configuration, but the store in {} belongs to user {}. Name the \
+         file of that gateway with -c, such as: {}tidegate check -c /etc/mosquitto/mosquitto.conf",
+        settings.data_dir.display(),
+        rights::user_name(owner),
+        sudo::prefix()
+    )))
 }
 
 /// Whether the gateway will run as the user of this process, as far as that is known.
@@ -230,6 +269,7 @@ fn has_gateways_user(loaded: &Loaded, unit: Option<&Unit>) -> bool {
     let configured = loaded.mosquitto_conf.as_ref().and_then(|conf| conf.user.clone());
     let account = match std::env::var(service::CHECKED_USER_VARIABLE).ok().or(configured) {
         Some(name) => Account::find(&name, &root),
+        None if loaded.mosquitto_conf.is_some() && unit.is_none() && geteuid().is_root() => return true,
         None => Account::of_service(unit, &root),
     };
     account.is_none_or(|account| account.uid == geteuid())

@@ -6,6 +6,7 @@ mod budget;
 pub(crate) mod cert;
 pub(crate) mod check;
 mod doubts;
+mod hidden_files;
 pub(crate) mod init;
 pub(crate) mod passwd;
 pub(crate) mod service;

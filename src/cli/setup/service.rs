@@ -24,6 +24,10 @@ const UNIT: &str = "tidegate.service";
 pub(crate) const CHECKED_USER_VARIABLE: &str = "TIDEGATE_JUDGE";
 /// The user that the package makes.
 const USER: &str = "tidegate";
+/// What `ProtectHome` covers.
+const HOME_FOLDERS: [&str; 3] = ["/home", "/root", "/run/user"];
+/// What `PrivateTmp` replaces.
+const TEMPORARY_FOLDERS: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// The `[Service]` section: values of one key in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,6 +91,47 @@ impl Unit {
         self.0.get(key).into_iter().flatten().flat_map(|value| value.split_whitespace())
     }
 
+    fn is_on(&self, key: &str) -> bool {
+        matches!(self.last(key), Some("yes" | "true" | "on" | "1"))
+    }
+
+    /// Whether `path` lies in one of the paths that `key` lists. Of a bind mount, the destination counts.
+    fn lists(&self, key: &str, path: &Path) -> bool {
+        let entries = self.words(key).map(|entry| entry.trim_start_matches(['-', '+']));
+        entries.map(|entry| entry.split(':').nth(1).unwrap_or(entry)).any(|listed| path.starts_with(listed))
+    }
+
+    /// Whether the unit's command names the file `config`, directly or in a variable of the unit.
+    pub(crate) fn starts(&self, config: &Path) -> bool {
+        let folder = Path::new(self.last("WorkingDirectory").unwrap_or("/"));
+        let config = without_links(config);
+        self.words("ExecStart").chain(self.words("Environment")).any(|word| {
+            let value = word.split_once('=').map_or(word.trim_start_matches("-c"), |(_, value)| value);
+            without_links(&folder.join(value.trim_matches(['"', '\'']))) == config
+        })
+    }
+
+    /// The setting of the unit that hides `file`, or the target of that link, from the gateway.
+    pub(crate) fn hides(&self, file: &Path) -> Option<&'static str> {
+        let hides_home = self.is_on("ProtectHome") || self.last("ProtectHome") == Some("tmpfs");
+        for path in [std::path::absolute(file).ok()?, without_links(file)] {
+            let below = |roots: &[&str]| roots.iter().any(|root| path.starts_with(root));
+            if self.lists("BindPaths", &path) || self.lists("BindReadOnlyPaths", &path) {
+                continue;
+            }
+            if hides_home && below(&HOME_FOLDERS) {
+                return Some("ProtectHome");
+            }
+            if self.is_on("PrivateTmp") && below(&TEMPORARY_FOLDERS) {
+                return Some("PrivateTmp");
+            }
+            if self.lists("InaccessiblePaths", &path) {
+                return Some("InaccessiblePaths");
+            }
+        }
+        None
+    }
+
     /// The folder that `$STATE_DIRECTORY` will name.
     pub(crate) fn state_folder(&self) -> Option<String> {
         self.words("StateDirectory").next().map(|name| format!("/var/lib/{name}"))
@@ -125,23 +170,18 @@ impl Unit {
     pub(crate) fn forbids(&self, folder: &Path) -> Option<String> {
         let below = |roots: &[&str]| roots.iter().any(|root| folder.starts_with(root));
         let shown = folder.display();
-        let opened = self.words("ReadWritePaths").chain(self.words("BindPaths"));
-        let mut opened =
-            opened.map(|path| path.trim_start_matches(['-', '+']).split(':').next_back().unwrap_or_default());
-        if self.makes(folder) || opened.any(|path| folder.starts_with(path)) {
+        if self.makes(folder) || self.lists("ReadWritePaths", folder) || self.lists("BindPaths", folder) {
             return None;
         }
         let hides_home =
             matches!(self.last("ProtectHome"), Some("yes" | "true" | "on" | "1" | "tmpfs" | "read-only"));
-        if hides_home && below(&["/home", "/root", "/run/user"]) {
+        if hides_home && below(&HOME_FOLDERS) {
             return Some(format!(
                 "the systemd unit hides {shown} from the broker (ProtectHome): choose a folder outside of /home, such as one below \
                  /mnt or /srv"
             ));
         }
-        if matches!(self.last("PrivateTmp"), Some("yes" | "true" | "on" | "1"))
-            && below(&["/tmp", "/var/tmp"])
-        {
+        if self.is_on("PrivateTmp") && below(&TEMPORARY_FOLDERS) {
             return Some(format!(
                 "what lies in {shown} goes away with the service (PrivateTmp): choose another folder"
             ));
@@ -152,10 +192,11 @@ impl Unit {
             Some("yes" | "true" | "on" | "1") => below(&["/usr", "/boot", "/efi"]),
             _ => false,
         };
+        let sudo = tidegate_files::sudo::prefix();
         is_closed.then(|| {
             format!(
-                "the systemd unit does not let the broker write {shown} (ProtectSystem): run systemctl edit tidegate and write \
-                 [Service] and ReadWritePaths={shown}, each on its line"
+                "the systemd unit does not let the broker write {shown} (ProtectSystem): run {sudo}systemctl \
+                 edit tidegate and write [Service] and ReadWritePaths={shown}, each on its line"
             )
         })
     }
@@ -259,6 +300,11 @@ pub(crate) fn open_to_group(made: &File) -> io::Result<()> {
     made.set_permissions(fs::Permissions::from_mode(mode))
 }
 
+/// The real path of a file, or `path` itself if it cannot be followed.
+fn without_links(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
 fn group(name: &str, root: &Path) -> Option<Gid> {
     let groups = fs::read_to_string(root.join("etc/group")).ok()?;
     let line = groups.lines().find(|line| line.split(':').next() == Some(name))?;
@@ -334,6 +380,35 @@ mod tests {
         let variables: Vec<_> = command.get_envs().collect();
         assert!(variables.contains(&("HOME".as_ref(), Some("/".as_ref()))));
         assert!(variables.contains(&("XDG_STATE_HOME".as_ref(), None)));
+    }
+
+    #[test]
+    fn a_file_is_hidden_unless_a_drop_in_shows_it() {
+        for (drop_in, file, setting) in [
+            ("", "/home/pi/ca.crt", Some("ProtectHome")),
+            ("", "/tmp/ca.crt", Some("PrivateTmp")),
+            ("", "/homes/ca.crt", None),
+            ("ProtectHome=read-only", "/home/pi/ca.crt", None),
+            ("ProtectHome=tmpfs\nBindReadOnlyPaths=/srv:/home/pi:rbind", "/home/pi/ca.crt", None),
+            ("InaccessiblePaths=-/srv", "/srv/ca.crt", Some("InaccessiblePaths")),
+        ] {
+            let unit = Unit::installed(machine(&format!("[Service]\n{drop_in}\n")).path()).unwrap();
+            assert_eq!(unit.hides(Path::new(file)), setting, "{drop_in} {file}");
+        }
+    }
+
+    #[test]
+    fn the_unit_starts_the_file_that_it_names_and_no_other_of_that_name() {
+        for flags in [
+            "-c /a/m.conf",
+            "run --config=\"/a/m.conf\"",
+            "-cm.conf\nWorkingDirectory=/a",
+            "-c $FILE\nEnvironment=FILE=/a/m.conf",
+        ] {
+            let root = machine(&format!("[Service]\nExecStart=\nExecStart=/usr/bin/tidegate {flags}\n"));
+            let unit = Unit::installed(root.path()).unwrap();
+            assert!(unit.starts(Path::new("/a/m.conf")) && !unit.starts(Path::new("/b/m.conf")), "{flags}");
+        }
     }
 
     #[test]

@@ -195,6 +195,12 @@ impl Source {
                     anyhow::bail!("unexpected response from the gateway")
                 };
                 self.advice.fit_rejections(&mut refused);
+                if let Some(sentence) = self.advice.after_remedies() {
+                    // Each rejection has a screen of its own.
+                    for rejection in &mut refused {
+                        rejection.hint += &format!("\n{sentence}");
+                    }
+                }
                 List::Refused(refused)
             }
         };

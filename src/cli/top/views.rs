@@ -242,7 +242,8 @@ pub fn details(snapshot: &Snapshot, subject: &str) -> Subject {
         List::Topics(_) => {
             let mut word = String::new();
             tidegate_model::refusals::text::word(subject, "FILTER", &mut word);
-            Subject::Known(format!("To see its messages:\n\n  tidegate watch {word}\n"))
+            let sudo = tidegate_files::sudo::prefix();
+            Subject::Known(format!("To see its messages:\n\n  {sudo}tidegate watch {word}\n"))
         }
         List::Refused(all) => {
             let about = all.iter().filter(|refused| key(refused) == subject);

@@ -76,7 +76,8 @@ causes! {
     /// No credentials, and the listener requires some.
     Nobody "nobody"
         "{who} is rejected: it sends no user name and no token."
-        "Enter a user name and password in the device, or set allow_anonymous = true for this listener.";
+        "Enter a user name and password in the device. To admit devices without a login, see \
+         docs/troubleshooting.md.";
     /// The token is invalid.
     Token "token"
         "{who} is rejected: its token is not accepted, {detail}."

@@ -79,6 +79,7 @@ pub fn resolve(
         bridges,
         lossy_bridges: Vec::new(),
         is_local_only: false,
+        is_unconfigured: false,
         access,
         admin,
         log,

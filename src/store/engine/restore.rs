@@ -88,10 +88,9 @@ pub fn restore(
 /// Opens and locks the file at `path`; `None` if it does not exist.
 fn lock(path: &Path) -> Result<Option<RealFile>, StoreError> {
     match path.exists().then(|| RealFile::open(path)).transpose() {
-        Err(StoreError::InUse { .. }) => Err(StoreError::Options(format!(
-            "a gateway runs on {}: stop it first (sudo systemctl stop tidegate)",
-            path.display()
-        ))),
+        Err(StoreError::InUse { .. }) => {
+            Err(StoreError::Options(format!("a gateway runs on {}: stop it first", path.display())))
+        }
         other => other,
     }
 }

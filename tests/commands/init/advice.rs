@@ -145,8 +145,8 @@ fn without_a_gateway_on_the_default_folder_the_installed_configuration_counts() 
     apart.args(["sh", "-c", script]).arg(program()).env("STATE_DIRECTORY", folder.join("other"));
     let told = said(&apart.current_dir(folder).output().unwrap());
     let codes: Vec<_> = told.lines().filter_map(|line| line.strip_prefix("exit ")).collect();
-    assert_eq!(codes, ["1", "0", "0", "offline"], "{told}");
-    assert_eq!(told.matches("reading the installed configuration").count(), 2, "{told}");
+    assert_eq!(codes, ["1", "1", "0", "offline"], "{told}");
+    assert_eq!(told.matches("reading the installed configuration").count(), 3, "{told}");
 }
 
 /// The product code below `path`, without comments, and with continued strings joined.

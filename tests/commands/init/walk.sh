@@ -11,7 +11,7 @@ export WALK="$PWD" PATH="$PWD/bin:$PATH:/usr/sbin" LC_ALL=C NO_COLOR=1 SHELL=/bi
 readonly LOOKS_MAX=300
 
 # These stand in for the commands of an installed system.
-sudo() { "$@"; }
+sudo() { SUDO_USER=pi "$@"; }
 apt() { :; }
 scp() { cp "$WALK/datacenter/home/${1#*:}" "$2"; }
 journalctl() { cat /var/log/tidegate.out; }

@@ -4,7 +4,7 @@ use tidegate_model::text::shell::quoted;
 use tidegate_model::text::wrap::{fitted, hanging, wrapped};
 
 use super::*;
-use crate::harness::{Login, Message, Version};
+use crate::harness::{Login, Message, Version, pages};
 
 /// A name that needs quotes, and is wider than a terminal.
 const AWKWARD: &str = "the \"site's\" files. Run: tidegate why, $(false) and then a long way further down";
@@ -141,13 +141,31 @@ fn advice_works_on_a_mosquitto_conf() {
     let anonymous = Login::fresh(Version::V5, "plug");
     assert!(anonymous.open(site.machine.address).is_err());
     for told in ["why", "status"].iter().flat_map(|command| site.ask(command, 0)) {
-        assert!(told.contains(&format!("{path}/conf.d/*.toml")), "{told}");
+        assert_eq!(told.matches(&format!("{path}/conf.d/*.toml")).count(), 1, "{told}");
+        assert!(told.contains("troubleshooting.md") && !told.contains("allow_anonymous"), "{told}");
     }
-    let keys = format!("[[listener]]\nurl = 'mqtt://127.0.0.1:{port}'\nallow_anonymous = true\n");
-    site.machine.write(OPERATOR, "home/broker/conf.d/open.toml", &keys);
+    site.machine.write(OPERATOR, "home/broker/mosquitto.conf", &(config + &opening_line("mosquitto.conf")));
     drop(gateway);
     let _gateway = site.start();
     anonymous.open(site.machine.address).unwrap();
+}
+
+/// The line with which the manual admits devices without a login, for that kind of file.
+fn opening_line(file: &str) -> String {
+    let page = pages().into_iter().find(|page| page.name == "docs/troubleshooting.md").unwrap();
+    let row = page.text.lines().find(|line| line.starts_with(&format!("| `{file}`"))).unwrap();
+    format!("{}\n", row.rsplit('`').nth(1).unwrap())
+}
+
+#[test]
+fn the_manuals_line_opens_a_listener_of_a_toml_file() {
+    let Some(machine) = Machine::new() else { return };
+    let listener =
+        format!("[[listener]]\nurl = 'mqtt://{}'\n{}", machine.address, opening_line("tidegate.toml"));
+    machine.write(ROOT, INSTALLED, &(listener + "[access]\npassword_file = 'passwords'\n"));
+    machine.run(ROOT, "echo secret | tidegate passwd /etc/tidegate/passwords fan", 0);
+    let _gateway = machine.start(SERVICE, SERVICE_START);
+    Login::fresh(Version::V5, "plug").open(machine.address).unwrap();
 }
 
 #[test]

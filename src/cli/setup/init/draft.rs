@@ -15,11 +15,10 @@ use crate::SettingsArgs;
 use crate::import::command::{back_up, write_one};
 use crate::import::{CONFIG_NAME, OutFile};
 use crate::output::note;
+use crate::packaged::{self, settings};
 use crate::setup::service;
 use crate::text::counted;
 
-/// The configuration that the Debian package installs.
-const PACKAGED_CONFIG: &str = include_str!("../../../../cross/debian/tidegate.toml");
 /// Advice for a user who runs `init` again only to add an address or a user.
 const INSTEAD: &str = "For a new address: tidegate cert server\nFor a new user: tidegate passwd FILE USER";
 /// The start of a draft folder's name; the process ID follows.
@@ -148,14 +147,9 @@ fn loss(new: &OutFile, old: &str) -> String {
 /// Whether replacing the file could lose settings. The package's unchanged file has none to lose.
 fn has_own_settings(path: &Path) -> bool {
     match fs::read_to_string(path) {
-        Ok(text) => settings(&text).next().is_some() && settings(&text).ne(settings(PACKAGED_CONFIG)),
+        Ok(text) => settings(&text).next().is_some() && !packaged::is_unchanged(&text),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
-}
-
-/// The lines that are neither blank nor comments.
-fn settings(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
 /// Removes the drafts of runs that were interrupted, as by Ctrl-C while the central broker was silent.
