@@ -181,10 +181,6 @@ fn run(page: &Page, commands: &[String], folder: &Path, mut apart: Command) -> (
     lay(folder);
     let desk = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/desk.sh");
     let mut script = format!("DESK='{}'\nsource '{}'\n", folder.display(), desk.display());
-    if page.name.ends_with("mosquitto.md") {
-        // Whoever comes from Mosquitto has configured nothing yet.
-        script.push_str("rm \"$ETC/conf.d/site.toml\"\n");
-    }
     for (number, command) in commands.iter().enumerate() {
         let mut command = moved(command, &folder.join("etc"));
         for (there, here) in PLACES {
@@ -212,8 +208,10 @@ fn every_command_of_the_manual_that_stays_on_this_machine_works() {
         let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
         tools::apart().map(|apart| run(page, commands, folder.path(), apart))
     };
-    // The walk-throughs begin with no gateway, and have tests of their own.
-    for page in pages().into_iter().filter(|page| !walkthroughs::PAGES.contains(&page.name.as_str())) {
+    // The walk-throughs begin with no gateway, and have tests of their own. The page on Mosquitto needs
+    // systemd, so `cross/move-test` runs its commands.
+    let has_own_test = |name: &str| walkthroughs::PAGES.contains(&name) || name == "docs/mosquitto.md";
+    for page in pages().into_iter().filter(|page| !has_own_test(&page.name)) {
         let commands = to_run(&page);
         if commands.is_empty() {
             continue;

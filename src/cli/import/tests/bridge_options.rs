@@ -59,7 +59,7 @@ const OPTIONS: [(&str, &str, LineOutcome); 49] = [
 
 /// What the manual says is left out.
 fn left_out_in_the_manual() -> Vec<&'static str> {
-    let manual = include_str!("../../../../docs/mosquitto.md");
+    let manual = include_str!("../../../../docs/reference/mosquitto-options.md");
     let (_, list) =
         manual.split_once("## Options of bridges that are left out").expect("the manual has the list");
     let rows =
@@ -97,5 +97,5 @@ fn each_option_of_a_bridge_is_carried_over_or_named_with_its_remedy_and_in_the_m
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let mut manual = left_out_in_the_manual();
     manual.sort_unstable();
-    assert_eq!(manual, left_out, "docs/mosquitto.md names what is left out");
+    assert_eq!(manual, left_out, "the manual names what is left out");
 }
