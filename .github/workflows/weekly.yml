@@ -32,3 +32,15 @@ jobs:
       # The checkout belongs to the runner's user, and git refuses to read or clone it as the container's root.
       - run: git config --global --add safe.directory '*'
       - run: .ci/weekly ${{ matrix.check }}
+
+  # It boots systemd, so it runs on the runner itself, as the tests of the packages do in the workflow `release`.
+  move:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95.0
+      - run: cross/package amd64
+      - run: sudo cross/move-test target/cross/packages/tidegate_*_amd64.deb
