@@ -225,7 +225,7 @@ impl World {
             Some(message) if message.kind == Kind::Forbidden => "dead letters: forbidden",
             // forwarding-details.md: a full broker that accepts a message now and then gets a good one blamed.
             Some(message) if message.was_rejected => "dead letters: others",
-            None if letter.payload.is_empty() && self.model.rejected_deletions.contains(&topic) => {
+            None if letter.payload.is_empty() && self.model.rejected_deletions.contains_key(&topic) => {
                 "dead letters: deletions"
             }
             other => {
@@ -237,7 +237,7 @@ impl World {
             self.model.messages[number].is_dead_letter = true;
         }
         // forwarding.md: a rejected retained value is not retried.
-        self.model.may_differ.insert(topic);
+        self.model.excuse_changes(number.or(self.model.rejected_deletions.get(&topic).copied()));
         Ok(())
     }
 
@@ -279,7 +279,7 @@ impl World {
                 let there = self.retained_at(broker, &topic)?.remove(&topic);
                 // forwarding.md: the gateway cannot delete a topic that is not in its backup.
                 let is_unknown = here.is_none() && self.sites[index].was_restored;
-                if here != there.as_ref() && !is_unknown && !self.model.may_differ.contains(&topic) {
+                if here != there.as_ref() && !is_unknown && !self.model.may_differ(&topic) {
                     return Ok(Some(format!(
                         "retained: {topic} is {here:?} at the gateway, and {there:?} at {broker}"
                     )));
@@ -296,6 +296,7 @@ impl World {
             return Ok("a");
         }
         let (number, message) = self.model.create(site, Kind::State, variant, 0);
+        self.model.messages[number as usize].is_retained = false;
         // It replaces no value, so one that was excluded may still be resent behind it.
         for earlier in self.model.sent(site).filter(|earlier| earlier.topic == message.topic) {
             earlier.excuses.order |= earlier.exclusion == Exclusion::Either;

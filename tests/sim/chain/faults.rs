@@ -1,6 +1,6 @@
 //! What happens to the world, one second at a time: traffic, faults, and the work of operators.
 
-use super::model::{Excuses, Kind, Loss};
+use super::model::{Excuses, Kind};
 use super::setup::{Bridge, Brokers, Unpacker};
 use super::world::{Role, World};
 use crate::kit::gateway::{self, Clock, End};
@@ -208,6 +208,12 @@ impl World {
     fn reload(&mut self, index: usize) -> &'static str {
         let exclude = self.sites[index].bridge.exclude.clone();
         let new = Bridge { exclude, ..self.setup.draw_bridge(&mut self.random) };
+        self.change_bridge(index, new);
+        "operator: reload"
+    }
+
+    /// Reloads a site with another bridge, and notes what that excuses.
+    pub fn change_bridge(&mut self, index: usize, new: Bridge) {
         let old = std::mem::replace(&mut self.sites[index].bridge, new.clone());
         self.reconfigure(index);
         let host = self.setup.sites[index].host;
@@ -217,18 +223,15 @@ impl World {
         let changes_session = is_sharded(old.brokers) != is_sharded(new.brokers);
         site.had_two_sessions |= changes_session;
         site.changed_session_offline |= changes_session && !self.net.passes(host);
-        let loses_session = changes_session && self.gateways[index].restores;
-        site.has_unknown_session |= loses_session;
         if is_sharded(old.brokers) || is_sharded(new.brokers) {
             site.list_changed_at = Some(self.net.now);
         }
         if changes_session || new.keys.contains(&"protocol = 4") {
             self.waits.retain(|client, _| !client.starts_with(host));
         }
-        // packs.md: without receipts, an older value that is still with the unpacker can replace a newer one.
         let is_beside = self.setup.unpacker == Some(Unpacker::Beside);
         if old.pack.is_some() && new.pack.is_none() && is_beside && !self.setup.receipts {
-            self.model.may_differ.extend((0..4).map(|variant| format!("sites/{index}/state/{variant}")));
+            site.packed_until = Some(self.net.now + RELOAD_MICROS);
         }
         // packs.md: plain messages may overtake a pack, and those from before `pack` have no ID.
         let toggles_pack = old.pack.is_some() != new.pack.is_some();
@@ -240,24 +243,21 @@ impl World {
         for message in self.model.sent(index) {
             message.excuses.order |= if message.kind == Kind::Command { changes_session } else { order };
             message.excuses.repeat |= repeat;
-            if loses_session && message.kind == Kind::Command {
-                message.excuse_loss(Loss::InUnknownSession);
-            }
         }
-        "operator: reload"
+        if changes_session && self.gateways[index].restores {
+            self.excuse_unknown_session(index);
+        }
     }
 
     fn back_up_or_restore(&mut self, index: usize, micros: u64) -> Option<&'static str> {
-        let gateway = Some(&mut self.gateways[index]).filter(|one| one.is_running())?;
-        let site = &mut self.sites[index];
-        if site.backed_up_at.is_none() || self.random.chance(3) {
-            gateway.back_up();
-            site.backed_up_at = Some(self.net.now);
+        if !self.gateways[index].is_running() {
+            return None;
+        }
+        if self.sites[index].backed_up_at.is_none() || self.random.chance(3) {
+            self.back_up(index);
             return Some("operator: backup");
         }
-        gateway.end(End::Orderly, micros, &self.net);
-        gateway.restores = true;
-        site.is_restoring = true;
+        self.restore(index, micros);
         Some("operator: restore")
     }
 }

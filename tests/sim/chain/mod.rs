@@ -3,11 +3,12 @@
 //!
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
 //! `unpacker`, `exclude`). Then all is healthy, and `checks` compares what has arrived with what was promised
-//! (`model`, `waits`) and with what was counted (`ledgers`).
+//! (`model`, `ends`, `values`, `waits`) and with what was counted (`ledgers`).
 
 mod budget;
 mod checks;
 mod copies;
+mod ends;
 mod exclude;
 mod faults;
 mod ledgers;
@@ -17,6 +18,7 @@ mod planted;
 mod setpoints;
 mod setup;
 mod unpacker;
+mod values;
 mod waits;
 mod world;
 

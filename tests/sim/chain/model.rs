@@ -92,6 +92,8 @@ pub struct Message {
     /// A scripted broker has answered 0x10, and whether the bridge could settle it then.
     pub no_subscriber: Option<bool>,
     pub is_dead_letter: bool,
+    /// It was published with RETAIN, and no restore of its gateway has undone it.
+    pub is_retained: bool,
 }
 
 /// What one subscriber has got.
@@ -106,10 +108,10 @@ struct Received {
 pub struct Model {
     /// By number.
     pub messages: Vec<Message>,
-    /// Retained topics, as the central broker names them, on which the two sides may differ.
-    pub may_differ: BTreeSet<String>,
-    /// The same of those whose deletion a scripted broker has rejected.
-    pub rejected_deletions: BTreeSet<String>,
+    /// By retained topic, as the central broker names it, the newest change that it may lack: see `values`.
+    pub excused_values: BTreeMap<String, usize>,
+    /// By the same, the newest deletion that a scripted broker can have rejected.
+    pub rejected_deletions: BTreeMap<String, usize>,
     /// Messages that a consumer has got again.
     pub repeats: Vec<usize>,
     received: BTreeMap<&'static str, Received>,
@@ -159,6 +161,7 @@ impl Model {
             is_lost_by_broker: false,
             no_subscriber: None,
             is_dead_letter: false,
+            is_retained: publish.retain,
         });
         (number as u64, publish)
     }
@@ -168,9 +171,9 @@ impl Model {
         self.messages.iter_mut().filter(move |message| message.site == site && message.sent_at.is_some())
     }
 
-    /// The numbers of the messages in a PUBLISH, which may be a pack, and the retained topics that it
-    /// changes.
-    pub fn contents(&self, publish: &Publish) -> (Vec<usize>, Vec<String>) {
+    /// The numbers of the messages in a PUBLISH, which may be a pack, and the changes of retained
+    /// values in such a pack.
+    pub fn contents(&self, publish: &Publish) -> (Vec<usize>, Vec<usize>) {
         if !publish.topic.ends_with("/pack") {
             return (number(&publish.payload).into_iter().collect(), Vec::new());
         }
@@ -181,7 +184,8 @@ impl Model {
             }
             None => pack.entries.iter().filter_map(|entry| number(&entry.payload)).collect(),
         };
-        (numbers, pack.entries.into_iter().filter(|entry| entry.retain).map(|entry| entry.topic).collect())
+        let retained = pack.entries.iter().filter(|entry| entry.retain);
+        (numbers, retained.filter_map(|entry| self.change_of(&entry.topic, &entry.payload)).collect())
     }
 
     /// A consumer or an actuator has got a message.

@@ -86,7 +86,7 @@ impl World {
 
     pub fn assert_newest_values_stand(&mut self) {
         assert_eq!(self.compare_retained(), Ok(None));
-        assert!(!self.awaits_unpacker() && self.model.may_differ.is_empty());
+        assert!(!self.awaits_unpacker() && self.model.excused_values.is_empty());
     }
 }
 

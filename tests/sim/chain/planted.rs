@@ -1,11 +1,13 @@
 //! The checks can fail. In each test a machine does something for which the model knows no cause.
 
-use super::model::Kind;
+use super::model::{Kind, Loss};
 use super::pack_off::{GATEWAY, world};
+use super::setup::{Bridge, Brokers, Setup};
 use super::world::{Role, World};
+use crate::kit::gateway::End;
 use crate::kit::mqtt::{self, Publish};
 use crate::kit::scripted::Behaviour;
-use crate::kit::{SECOND, gateway};
+use crate::kit::{Random, SECOND, gateway};
 
 /// One site that does not pack.
 fn plain_world() -> World {
@@ -15,12 +17,31 @@ fn plain_world() -> World {
     world
 }
 
+/// A site that has changed from shards to one broker since its backup, and its bridge with shards.
+fn world_with_newer_session() -> (World, Bridge) {
+    let plain = plain_world();
+    let bridge = plain.sites[GATEWAY].bridge.clone();
+    let setup = Setup { brokers: vec!["a", "b"], unpacker: None, ..plain.setup };
+    let mut world = World::with(setup, Random(1), Random(2));
+    let sharded = Bridge { brokers: Brokers::Sharded(1), ..bridge.clone() };
+    world.change_bridge(GATEWAY, sharded.clone());
+    world.warm_up().unwrap();
+    world.back_up(GATEWAY);
+    world.change_bridge(GATEWAY, bridge);
+    world.wait(60 * SECOND);
+    (world, sharded)
+}
+
 impl World {
     /// Restarts the gateway with a file of which the model does not know.
     fn edit_file(&mut self, old: &str, new: &str) {
+        self.reload_edited(old, new);
+        self.stop(GATEWAY, End::Orderly, SECOND);
+    }
+
+    fn reload_edited(&mut self, old: &str, new: &str) {
         let config = self.setup.gateway_config(GATEWAY, &self.sites[GATEWAY].bridge);
         self.gateways[GATEWAY].reload(gateway::load(&config.replace(old, new)));
-        self.stop(GATEWAY, gateway::End::Orderly, SECOND);
     }
 
     fn assert_fails_with(&mut self, start: &str) {
@@ -83,4 +104,89 @@ fn an_excluded_message_that_arrives_is_noticed() {
     world.sites[0].bridge.exclude = vec!["logs/#"];
     world.publish(0, Kind::Log, 0);
     world.assert_fails_with("excluded: ");
+}
+
+#[test]
+fn qos0_that_an_orderly_stop_does_not_write_is_noticed() {
+    for (how, is_noticed) in [(End::Kill, false), (End::Orderly, true)] {
+        let mut world = plain_world();
+        world.net.cut("gateway-0", 20 * SECOND);
+        world.wait(5 * SECOND);
+        // The next process finds the store as it is now.
+        world.gateways[GATEWAY].back_up();
+        world.gateways[GATEWAY].restores = true;
+        let number = world.publish(0, Kind::Qos0, 0);
+        world.wait(SECOND / 5);
+        world.stop(GATEWAY, how, SECOND);
+        if is_noticed {
+            world.assert_fails_with(&format!("lost: {number} "));
+        } else {
+            assert_eq!(world.come_to_rest().and_then(|()| world.check_losses()), Ok(()));
+        }
+    }
+}
+
+#[test]
+fn a_restore_that_loses_a_command_at_the_central_broker_is_noticed() {
+    let mut world = plain_world();
+    world.back_up(GATEWAY);
+    let back_at = world.net.now + 10 * SECOND;
+    world.clients.get_mut(&Role::Actuator(0)).unwrap().go_offline(back_at, &mut world.net);
+    world.publish(0, Kind::Command, 0);
+    world.wait(2 * SECOND);
+    world.net.cut("gateway-0", 10 * SECOND);
+    let waiting = world.publish(0, Kind::Command, 0);
+    world.wait(2 * SECOND);
+    world.restore(GATEWAY, SECOND);
+    // As if the restored gateway logged in with Clean Start.
+    world.scripted[0].end_session("gateway-0");
+    world.scripted[0].outcomes.clear();
+    world.assert_fails_with(&format!("lost: {waiting} "));
+    assert_eq!(Vec::from_iter(world.model.excused_losses()), [Loss::NotInBackup]);
+}
+
+#[test]
+fn a_bridge_that_never_subscribes_under_its_new_client_id_is_noticed() {
+    let (mut world, sharded) = world_with_newer_session();
+    world.restore(GATEWAY, 10 * SECOND);
+    world.wait(2 * SECOND);
+    world.change_bridge(GATEWAY, sharded);
+    world.reload_edited("commands/0/#", "other/#");
+    world.publish(0, Kind::Command, 0);
+    world.wait(60 * SECOND);
+    let late = world.publish(0, Kind::Command, 0);
+    world.assert_fails_with(&format!("lost: {late} "));
+    assert_eq!(Vec::from_iter(world.model.excused_losses()), [Loss::InUnknownSession]);
+}
+
+#[test]
+fn a_session_that_the_backup_lacks_excuses_a_command_only_if_it_has_left_the_configuration() {
+    for is_removed in [false, true] {
+        let (mut world, sharded) = world_with_newer_session();
+        world.net.cut("gateway-0", 30 * SECOND);
+        let number = world.publish(0, Kind::Command, 0);
+        if is_removed {
+            world.change_bridge(GATEWAY, sharded);
+        }
+        world.wait(5 * SECOND);
+        world.restore(GATEWAY, SECOND);
+        world.wait(120 * SECOND);
+        let command = &world.model.messages[number];
+        assert_eq!(command.arrived_at.is_none(), is_removed);
+        assert_eq!(command.excuses.loss, is_removed.then_some(Loss::InUnknownSession));
+    }
+}
+
+#[test]
+fn a_value_that_is_not_retained_is_noticed_although_an_earlier_one_was_rejected() {
+    let mut world = plain_world();
+    world.scripted[0].forbidden = Some("sites/0/state/0");
+    world.set_states(1);
+    world.check_losses().unwrap();
+    assert_eq!(world.compare_retained(), Ok(None));
+    world.edit_file("filter = \"state/#\"", "filter = \"state/#\"\nretain = false");
+    world.scripted[0].forbidden = None;
+    world.set_states(1);
+    let difference = world.compare_retained().unwrap().unwrap();
+    assert!(difference.starts_with("retained: sites/0/state/0 "), "{difference}");
 }

@@ -97,11 +97,11 @@ impl Operator {
     pub fn excuse_lost_values(&self, world: &mut World) {
         let broker_forgets = world.forgot_at.is_some()
             || world.setup.behaviour.is_some_and(|behaviour| !behaviour.keeps_sessions);
-        if world.store_replaced_at.is_some()
+        if let Some(replaced_at) = world.store_replaced_at
             && world.setup.unpacker == Some(Unpacker::Central)
             && broker_forgets
         {
-            world.excuse_all_values();
+            world.model.excuse_changes_until(replaced_at);
         }
     }
 
@@ -151,7 +151,7 @@ impl World {
         }
         for stored in self.gateways[index].stored_messages(Some("auditor")) {
             if stored.topic().contains("/state/") {
-                self.model.may_differ.insert(stored.topic().to_owned());
+                self.model.excuse_changes(self.model.change_of(stored.topic(), stored.payload()));
             }
             // With receipts the pieces of an incomplete picture are asked for again.
             let number = if self.setup.receipts {
@@ -160,15 +160,8 @@ impl World {
                 model::number(stored.payload())
             };
             let Some(number) = number else { continue };
-            let message = &mut self.model.messages[number];
-            message.excuse_loss(Loss::InDiscardedStore);
-            self.model.may_differ.insert(message.remote_topic());
-        }
-    }
-
-    fn excuse_all_values(&mut self) {
-        for site in 0..self.sites.len() {
-            self.model.may_differ.extend((0..4).map(|variant| format!("sites/{site}/state/{variant}")));
+            self.model.messages[number].excuse_loss(Loss::InDiscardedStore);
+            self.model.excuse_changes([number]);
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tidegate_bridge::status::LinkState;
 
 use super::ledgers::Ledgers;
-use super::model::{Exclusion, Excuses, Kind, Loss, Model};
+use super::model::{Excuses, Kind, Loss, Model};
 use super::setpoints::ReplayPause;
 use super::setup::{Bridge, Setup, Unpacker};
 use super::waits::Wait;
@@ -19,8 +19,6 @@ use crate::kit::{SECOND, trace};
 
 /// Steps at one instant after which somebody's deadline counts as stuck.
 const STEPS_AT_ONCE_MAX: usize = 10_000;
-/// `keep_qos0` promises nothing for the last second before a crash. Two more allow for the commit.
-const QOS0_AT_RISK: u64 = 3 * SECOND;
 /// The default of `subscriber_wait`, which the unpacker has.
 const SUBSCRIBER_WAIT: u64 = 600 * SECOND;
 
@@ -57,20 +55,25 @@ pub struct Site {
     pub resends_event_until: u64,
     pub replay_pause: ReplayPause,
     pub backed_up_at: Option<u64>,
+    /// The client IDs that its bridge had then.
+    pub backed_up_sessions: Vec<String>,
     pub is_restoring: bool,
     pub was_restored: bool,
     /// A reload has replaced one `url` by a list of brokers, or the reverse.
     pub had_two_sessions: bool,
     /// That happened in an outage, so the old session has older setpoints than the new one.
     pub changed_session_offline: bool,
-    /// That happened during a restore, and no command has come through the new session yet.
-    pub has_unknown_session: bool,
+    /// A restore has forgotten the old session, and the new one may lack its subscription for so much more
+    /// connected time.
+    pub unknown_session_left: Option<u64>,
+    /// When `pack` without receipts was last turned off, with an unpacker beside the central broker.
+    pub packed_until: Option<u64>,
     /// When a reload last found or made a list of brokers.
     pub list_changed_at: Option<u64>,
     /// When its last process ended.
     pub ended_at: u64,
     /// QoS 0 messages of this connection that no later acknowledgement has confirmed.
-    unconfirmed: Vec<usize>,
+    pub unconfirmed: Vec<usize>,
 }
 
 pub struct World {
@@ -181,11 +184,13 @@ impl World {
             resends_event_until: 0,
             replay_pause: ReplayPause::default(),
             backed_up_at: None,
+            backed_up_sessions: Vec::new(),
             is_restoring: false,
             was_restored: false,
             had_two_sessions: false,
             changed_session_offline: false,
-            has_unknown_session: false,
+            unknown_session_left: None,
+            packed_until: None,
             list_changed_at: None,
             ended_at: 0,
             unconfirmed: Vec::new(),
@@ -246,6 +251,7 @@ impl World {
         if self.was_unsubscribed {
             self.advance_waits(time - self.net.now);
         }
+        self.advance_unknown_sessions(time - self.net.now);
         self.net.now = time;
         Ok(())
     }
@@ -313,7 +319,13 @@ impl World {
             (_, Seen::Disconnected) => {}
             (Role::Reader, Seen::Message(publish)) => self.read.push(publish),
             (Role::Auditor, Seen::Message(publish)) => self.model.audit(&publish)?,
-            (Role::Consumer(host), Seen::Message(publish)) => self.model.arrive(host, &publish, now)?,
+            (Role::Consumer(host), Seen::Message(publish)) => {
+                // A scripted broker tells what it takes, also while its consumer is not subscribed.
+                if self.scripted.is_empty() {
+                    self.excuse_replaced_change(&publish);
+                }
+                self.model.arrive(host, &publish, now)?;
+            }
             (_, Seen::Message(publish)) => self.on_command(&publish)?,
         }
         Ok(())
@@ -323,7 +335,7 @@ impl World {
         let command = self.model.identify(&publish.payload).map(|number| &self.model.messages[number]);
         if let Some(command) = command.filter(|command| command.excuses.loss == Some(Loss::InUnknownSession))
         {
-            self.sites[command.site].has_unknown_session = false;
+            self.sites[command.site].unknown_session_left = None;
         }
         self.model.arrive("actuator", publish, self.net.now)
     }
@@ -347,7 +359,7 @@ impl World {
         // packs-details.md: a resent retained value has a new ID.
         message.excuses.repeat |= message.kind == Kind::Event && self.net.now < site.resends_event_until;
         // backup.md: a restored gateway does not know the sessions that it had after the backup.
-        if is_command && site.has_unknown_session {
+        if is_command && site.unknown_session_left.is_some() {
             message.excuse_loss(Loss::InUnknownSession);
         }
         site.unconfirmed.extend((is_qos0 && keep_qos0).then_some(number));
@@ -373,43 +385,6 @@ impl World {
         }
     }
 
-    /// A process has ended.
-    fn on_end(&mut self, index: usize) {
-        let now = self.net.now;
-        let gateway = &self.gateways[index];
-        for (_, wait) in self.waits.iter_mut().filter(|(client, _)| client.starts_with(gateway.host)) {
-            wait.on_end(gateway.restores, now);
-        }
-        let Some(site) = self.sites.get_mut(index) else { return };
-        let is_restored = site.backed_up_at.is_some() && std::mem::take(&mut site.is_restoring);
-        let backed_up_at = if is_restored { site.backed_up_at } else { None };
-        site.ended_at = now;
-        site.was_restored = site.was_restored || backed_up_at.is_some();
-        for message in self.model.sent(index) {
-            if message.kind == Kind::Qos0 && message.sent_at >= Some(now.saturating_sub(QOS0_AT_RISK)) {
-                message.excuse_loss(Loss::Qos0BeforeCrash);
-            }
-            // backup.md: what was received after the backup is lost, and what was delivered after it comes
-            // again.
-            if let Some(at) = backed_up_at {
-                let is_in_backup =
-                    message.kind != Kind::Command && message.acknowledged_at.is_some_and(|when| when < at);
-                if !is_in_backup {
-                    message.excuse_loss(Loss::NotInBackup);
-                }
-                message.excuses.order |=
-                    !is_in_backup || matches!(message.kind, Kind::State | Kind::Expiring);
-                // It may have gone to another central broker, so that the repeat is new to this one.
-                let has_left = message.has_crossed || message.arrived_at.is_some();
-                message.excuses.order |= has_left && self.setup.brokers.len() > 1;
-                // The backup's retained event leaves for the first time once its filter is taken out.
-                message.excuses.order |=
-                    message.kind == Kind::Event && message.exclusion != Exclusion::Forwarded;
-                message.excuses.order |= self.setup.sites[index].overflow.is_some();
-            }
-        }
-    }
-
     /// Notes what a scripted broker has done with a message, and whether that allows loss or overtaking.
     fn on_outcome(&mut self, broker: Host, sender: &str, publish: &Publish, outcome: &Outcome) {
         let now = self.net.now;
@@ -427,8 +402,14 @@ impl World {
         };
         let is_accepted = matches!(outcome, Outcome::Accepted { .. }) && !has_no_subscriber;
         self.follow_wait(broker, sender, publish, outcome);
-        if matches!(outcome, Outcome::Rejected) && publish.payload.is_empty() {
-            self.model.rejected_deletions.insert(publish.topic.clone());
+        if matches!(outcome, Outcome::Rejected)
+            && publish.payload.is_empty()
+            && let Some(deletion) = self.model.change_of(&publish.topic, &[])
+        {
+            self.model.rejected_deletions.insert(publish.topic.clone(), deletion);
+        }
+        if sender == "unpacker" && matches!(outcome, Outcome::Accepted { .. }) {
+            self.excuse_replaced_change(publish);
         }
         let (numbers, retained) = self.model.contents(publish);
         // packs.md, "Receipts": whatever the broker does to such a pack excuses nothing.
@@ -438,7 +419,9 @@ impl World {
             }
             return self.tally.count("packs with receipts lost", u64::from(is_lost));
         }
-        self.model.may_differ.extend(retained.into_iter().filter(|_| is_lost));
+        if is_lost {
+            self.model.excuse_changes(retained);
+        }
         for number in numbers {
             let message = &mut self.model.messages[number];
             message.has_crossed |= is_accepted;
@@ -492,7 +475,7 @@ impl World {
             return;
         }
         let (numbers, retained) = self.model.contents(publish);
-        self.model.may_differ.extend(retained);
+        self.model.excuse_changes(retained);
         for number in numbers {
             self.model.messages[number].no_subscriber = Some(true);
             self.model.messages[number].excuses.order = true;

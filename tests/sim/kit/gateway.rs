@@ -82,6 +82,8 @@ pub struct Gateway {
     pub process: Option<Process>,
     /// Those of each process at its end, until somebody takes them.
     pub last_counters: Vec<Counters>,
+    /// How the last process has ended.
+    pub last_end: Option<End>,
     pub faults: LinkFaults,
     /// The last backup is restored before the next process starts.
     pub restores: bool,
@@ -110,6 +112,7 @@ impl Gateway {
             host,
             process: None,
             last_counters: Vec::new(),
+            last_end: None,
             faults: LinkFaults::default(),
             settings,
             disks,
@@ -167,13 +170,12 @@ impl Gateway {
     }
 
     /// The messages that a kill would leave on the disk, in all queues but that of the client `except`.
+    /// Only a running process knows that queue.
     pub fn stored_messages(&self, except: Option<&str>) -> Vec<Message> {
-        let hub = self.process.as_ref().unwrap().hub();
-        let skipped = hub
-            .broker()
-            .queues()
-            .find(|queue| except.is_some_and(|name| queue.name == name))
-            .and_then(|queue| queue.id);
+        let skipped = except.and_then(|name| {
+            let hub = self.process.as_ref().unwrap().hub();
+            hub.broker().queues().find(|queue| queue.name == name)?.id
+        });
         let copy = Disks::holding(self.disks.own.after_kill(), self.disks.options.clone());
         let (mut store, recovered) = copy.open().unwrap();
         let queues = recovered.queues.iter().filter(|queue| Some(queue.queue) != skipped);
@@ -245,6 +247,7 @@ impl Gateway {
         }
         process.hub().broker().check();
         self.last_counters.push(Counters::of(&process, net));
+        self.last_end = Some(how);
         net.stop(self.host, process.sockets().collect::<Vec<_>>(), !matches!(how, End::PowerCut(_)));
         if how == End::Orderly {
             assert!(process.store.close().unwrap(), "the disk has room");
