@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [dependencies, oldest-rust, fuzz, promises, campaign, armhf, arm64, first-build, cargo-test]
+        check: [dependencies, oldest-rust, fuzz, promises, new-seeds, campaign, armhf, arm64, first-build, cargo-test]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
