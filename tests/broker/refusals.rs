@@ -21,7 +21,7 @@ fn a_login_that_fails_says_which_of_the_reasons_it_was() {
     let line = gateway.await_line(&["pump-1 at 127.0.0.1", "wrong password for user ann"]);
     assert!(line.contains(" INFO ") && line.contains("tidegate passwd"), "{line}");
     gateway.await_line(&["pump-2 at 127.0.0.1", "there is no user of the name", "tidegate why"]);
-    gateway.await_line(&["pump-3 at 127.0.0.1", "sends no user name", "allow_anonymous"]);
+    gateway.await_line(&["pump-3 at 127.0.0.1", "sends no user name", "docs/troubleshooting.md"]);
     for _ in 0..50 {
         open(Login::fresh(Version::V311, "pump-1").user("ann", "wrong"));
     }
