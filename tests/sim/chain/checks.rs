@@ -11,8 +11,10 @@ use crate::kit::SECOND;
 use crate::kit::client::Client;
 use crate::kit::mqtt::Publish;
 use crate::kit::net::Host;
-use crate::kit::scripted::Protocol;
+use crate::kit::scripted::{Protocol, Rejection};
 
+/// Far more tries than a bridge needs to find that a message is forbidden.
+const TRIES_WITHOUT_VERDICT: u32 = 50;
 /// The headline of a gateway that sees neither a fault nor a backlog begins so.
 const FORWARDING: &str = "Forwarding to";
 /// Longer than a message waits for a pack and is in flight. One that can expire does so sooner.
@@ -85,16 +87,32 @@ impl World {
         let allowed = RECOVERY + pause + 3 * self.ideal_drain();
         self.come_to_rest()?;
         // forwarding-details.md, "Dead letters": a rejected message may be retried for minutes.
-        let arrivals = self.model.messages.iter().filter(|message| !message.was_rejected);
+        let arrivals = self.model.messages.iter().filter(|message| !message.was_rejected());
         let arrivals = arrivals.filter(|message| !self.may_wait_long(message));
         match arrivals.max_by_key(|message| message.arrived_at) {
             Some(last @ Message { arrived_at: Some(at), .. }) if *at > healthy_at + allowed => {
+                if self.rate_limit_hides_forbidden_message() {
+                    self.tally.count("slow: a rate limit beside a forbidden message", 1);
+                    return Ok(());
+                }
                 let took = (at - healthy_at) / SECOND;
                 let allowed = allowed / SECOND;
                 Err(format!("slow: the backlog took {took} s, and {allowed} s are allowed: {last:?}"))
             }
             _ => Ok(()),
         }
+    }
+
+    /// forwarding-details.md, "Dead letters": a broker that closes without a reason both at its rate limit and
+    /// at a forbidden message can keep the bridge from finding either.
+    fn rate_limit_hides_forbidden_message(&self) -> bool {
+        let closes_at_both = self.setup.behaviour.is_some_and(|broker| {
+            broker.rate_max.is_some()
+                && [broker.when_too_fast, broker.when_forbidden] == [Rejection::Close; 2]
+        });
+        let lacks_verdict =
+            |message: &Message| message.kind == Kind::Forbidden && message.rejections > TRIES_WITHOUT_VERDICT;
+        closes_at_both && self.model.messages.iter().any(lacks_verdict)
     }
 
     /// several-brokers.md: commands wait at the primary until the bridge fails back, which may take an hour.
@@ -171,9 +189,11 @@ impl World {
             let statuses =
                 self.gateways.iter().filter_map(|one| Some(one.process.as_ref()?.overview(&self.net)));
             // forwarding-details.md: a rejected message with nothing behind it waits for the next one.
-            let may_wait =
-                self.model.owed().filter(|(_, one)| one.kind == Kind::Forbidden && one.was_rejected).count()
-                    as u64;
+            let may_wait = self
+                .model
+                .owed()
+                .filter(|(_, one)| one.kind == Kind::Forbidden && one.was_rejected())
+                .count() as u64;
             let waiting = statuses.into_iter().find(|status| waiting_in(status) > may_wait);
             let may_come = self.net.now < since + HOUR_AND_MORE
                 && self.model.owed().any(|(_, message)| self.may_wait_long(message));
@@ -224,7 +244,7 @@ impl World {
         let name = match number.map(|number| &self.model.messages[number]) {
             Some(message) if message.kind == Kind::Forbidden => "dead letters: forbidden",
             // forwarding-details.md: a full broker that accepts a message now and then gets a good one blamed.
-            Some(message) if message.was_rejected => "dead letters: others",
+            Some(message) if message.was_rejected() => "dead letters: others",
             None if letter.payload.is_empty() && self.model.rejected_deletions.contains_key(&topic) => {
                 "dead letters: deletions"
             }

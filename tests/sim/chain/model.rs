@@ -85,8 +85,8 @@ pub struct Message {
     pub exclusion: Exclusion,
     /// The first broker behind the uplink has taken it.
     pub has_crossed: bool,
-    /// A scripted broker has rejected it.
-    pub was_rejected: bool,
+    /// How often a scripted broker has rejected it.
+    pub rejections: u32,
     /// A scripted broker has lost it, or a piece of it.
     pub is_lost_by_broker: bool,
     /// A scripted broker has answered 0x10, and whether the bridge could settle it then.
@@ -157,7 +157,7 @@ impl Model {
             excuses: Excuses { loss, ..Excuses::default() },
             exclusion: Exclusion::Forwarded,
             has_crossed: false,
-            was_rejected: false,
+            rejections: 0,
             is_lost_by_broker: false,
             no_subscriber: None,
             is_dead_letter: false,
@@ -277,6 +277,10 @@ impl Model {
 }
 
 impl Message {
+    pub fn was_rejected(&self) -> bool {
+        self.rejections > 0
+    }
+
     pub fn excuse_loss(&mut self, cause: Loss) {
         self.excuses.loss.get_or_insert(cause);
     }

@@ -78,7 +78,7 @@ fn a_dead_letter_that_nobody_has_rejected_is_noticed() {
     world.scripted[0].forbidden = Some("sites/0/logs/app");
     let number = world.publish(0, Kind::Log, 0);
     world.wait(5 * SECOND);
-    world.model.messages[number].was_rejected = false;
+    world.model.messages[number].rejections = 0;
     world.assert_fails_with("dead letter: ");
 }
 

@@ -172,7 +172,7 @@ impl World {
         let (numbers, _) = self.model.contents(letter);
         let may_lack_piece = numbers.iter().map(|number| &self.model.messages[*number]).any(|picture| {
             picture.is_lost_by_broker
-                || picture.was_rejected
+                || picture.was_rejected()
                 || picture.no_subscriber == Some(true)
                 || self.store_replaced_at >= picture.sent_at
         });

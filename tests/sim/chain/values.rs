@@ -5,6 +5,7 @@
 //! nothing shows which one has arrived.
 
 use super::model::{self, Kind, Message, Model};
+use super::setup::Unpacker;
 use super::world::World;
 use crate::kit::mqtt::Publish;
 
@@ -52,6 +53,23 @@ impl Model {
 }
 
 impl World {
+    /// The central broker has taken `publish`. packs-details.md: a restored unpacker resends the values that came
+    /// without a pack, and so undoes the changes between its backup and the restore.
+    pub fn excuse_restored_value(&mut self, publish: &Publish) {
+        let Some(replaced_at) = self.store_replaced_at else { return };
+        let Some(value) = model::number(&publish.payload).map(|number| &self.model.messages[number]) else {
+            return;
+        };
+        let came_singly =
+            self.setup.unpacker == Some(Unpacker::Central) && self.sites[value.site].bridge.pack.is_none();
+        let is_resent = publish.retain && value.arrived_at.is_some_and(|at| at < replaced_at);
+        if came_singly && is_resent {
+            let undone =
+                self.model.changes(&publish.topic).rfind(|(_, change)| change.sent_at <= Some(replaced_at));
+            self.model.excuse_changes(undone.map(|(number, _)| number));
+        }
+    }
+
     /// The central broker has taken `publish`. packs.md: without receipts, an older change that was with the
     /// unpacker when `pack` was turned off can replace a newer one.
     pub fn excuse_replaced_change(&mut self, publish: &Publish) {

@@ -410,6 +410,7 @@ impl World {
         }
         if sender == "unpacker" && matches!(outcome, Outcome::Accepted { .. }) {
             self.excuse_replaced_change(publish);
+            self.excuse_restored_value(publish);
         }
         let (numbers, retained) = self.model.contents(publish);
         // packs.md, "Receipts": whatever the broker does to such a pack excuses nothing.
@@ -425,14 +426,14 @@ impl World {
         for number in numbers {
             let message = &mut self.model.messages[number];
             message.has_crossed |= is_accepted;
-            message.was_rejected |= matches!(outcome, Outcome::Rejected);
+            message.rejections += u32::from(matches!(outcome, Outcome::Rejected));
             message.no_subscriber = message.no_subscriber.max(has_no_subscriber.then_some(false));
             if is_lost {
                 message.is_lost_by_broker = true;
                 message.excuse_loss(Loss::LostByBroker);
             }
             // forwarding.md, "Dead letters": others go on while the central broker rejects a message.
-            message.excuses.order |= is_lost || message.was_rejected;
+            message.excuses.order |= is_lost || message.was_rejected();
         }
     }
 
