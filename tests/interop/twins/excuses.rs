@@ -16,6 +16,7 @@ const WILL_AT_SESSION_END: Excuse = "A will's delay ends with its session";
 const WILL_AT_STOP: Excuse = "A restart of the gateway publishes no will";
 const DELAY_AT_STOP: Excuse = "A restart does not end a will's delay";
 const PREDECESSOR: Excuse = "the values of a replaced gateway";
+const UNPACKERS_COPY: Excuse = "until the deletion arrives";
 const HOURLY_REPLAY: Excuse = "asks for retained values at most once an hour";
 const NOT_SENT_BACK: Excuse = "never sends back a retained value that came down";
 const HOURLY_RESEND: Excuse = "resends the site's retained values at most once an hour";
@@ -29,6 +30,7 @@ const WHAT_DIFFERS: &[Excuse] = &[
     WILL_AT_STOP,
     DELAY_AT_STOP,
     PREDECESSOR,
+    UNPACKERS_COPY,
     HOURLY_REPLAY,
     NOT_SENT_BACK,
     HOURLY_RESEND,
@@ -63,6 +65,9 @@ pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excu
         }
         (Kind::Missing | Kind::NotRetained, Side::Local, Side::Central) => {
             (sent.needs_resend() && record.is_resend_late()).then_some(HOURLY_RESEND)
+        }
+        (Kind::NotDeleted, Side::Local, Side::Central) if site.setup == Setup::InitMetered => {
+            (sent.forgotten && record.waiting_deletions.contains(&sent.topic)).then_some(UNPACKERS_COPY)
         }
         _ => None,
     }

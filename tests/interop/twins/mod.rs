@@ -40,7 +40,7 @@ use steps::Step;
 use twin::{Program, Stalled, Twin};
 
 /// Each of these seeds has found a fault, or a difference that the manual lacked.
-const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79, 8033, 30028, 40003, 40053, 60012, 60094];
+const SUITE_SEEDS: &[u64] = &[2, 11, 13, 57, 79, 8033, 30028, 40003, 40053, 60012, 60094, 61038];
 /// A site mostly waits. With many more on two busy cores, logins time out and windows fill.
 const SITES_DEFAULT: usize = 28;
 /// One slow sync can fill a window. So refusals fail a seed only if they come in so many plays in a row.

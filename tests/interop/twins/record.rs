@@ -15,6 +15,8 @@ pub struct Record {
     pub newest: BTreeMap<String, Option<usize>>,
     /// The "online" messages of the devices that were connected when `will_grace` had passed.
     pub births: BTreeSet<usize>,
+    /// The topics whose value was deleted in an outage that still lasts.
+    pub waiting_deletions: BTreeSet<String>,
     /// What a new subscriber gets on each side.
     pub retained: BTreeMap<(Side, String), usize>,
     /// How often the central broker has lost all its data.
@@ -30,7 +32,6 @@ pub struct Record {
 #[derive(Clone, Debug)]
 pub struct Sent {
     pub from: Side,
-    #[expect(dead_code, reason = "a failing seed prints it")]
     pub topic: String,
     pub qos: u8,
     pub retain: bool,
@@ -114,6 +115,7 @@ impl Record {
     }
 
     pub fn note_login(&mut self, clean_session: bool) {
+        self.waiting_deletions.clear();
         self.has_resumed |= self.has_session;
         self.losses_before_resume += usize::from(self.has_logged_in && !self.has_resumed);
         self.has_logged_in = true;

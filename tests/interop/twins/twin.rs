@@ -154,6 +154,9 @@ impl<'a> Twin<'a> {
                 let topic = self.site.topic(Side::Local, &state_topic(device));
                 self.send(device, Message::retained(&topic, "", self.site.devices[device].qos));
                 self.record.newest.insert(state_topic(device), None);
+                if self.is_cut {
+                    self.record.waiting_deletions.insert(state_topic(device));
+                }
             }
             Step::Announce { device } => self.announce(device),
             Step::Commands { device, from, count } => self.send_commands(device, from, count),
