@@ -83,7 +83,7 @@ out = [{ filter = "sensors/#" }]
 const RULES: &str = "allow all #\nallow all $queue/#\nallow all $SYS/#\n";
 const MOSQUITTO: &str = "listener 1883 127.0.0.1\nallow_anonymous true\nmax_queued_messages 5000\n";
 
-/// The commands of a block: a line with those that it goes on in, and with what it writes.
+/// The commands of a block: a loop, or a line with those that it goes on in and with what it writes.
 fn commands(text: &str) -> Vec<String> {
     let mut commands = vec![];
     let mut open = String::new();
@@ -92,7 +92,8 @@ fn commands(text: &str) -> Vec<String> {
         open.push('\n');
         let is_writing =
             ["END", "EOF"].iter().any(|end| open.contains(&format!("<<'{end}'")) && line != *end);
-        if !is_writing && !line.ends_with(['\\', '|']) {
+        let is_looping = open.starts_with("while ") && line != "done";
+        if !is_writing && !is_looping && !line.ends_with(['\\', '|']) {
             commands.push(std::mem::take(&mut open));
         }
     }
