@@ -151,7 +151,7 @@ fn summary(overview: &Overview, advice: &Advice, Screen { columns, lines }: Scre
 
 fn after_remedies(health: &HealthView, advice: &Advice) -> Option<String> {
     let has_remedy = health.problems.iter().any(|problem| !problem.hint.is_empty());
-    advice.after_remedies().filter(|_| has_remedy)
+    if has_remedy { advice.after_remedies() } else { None }
 }
 
 /// The title, the headline, its text and its remedy.
