@@ -3,7 +3,9 @@
 
 use tidegate_mqtt::ReasonCode;
 
-use crate::harness::{Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
+use crate::harness::{
+    Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, write_script,
+};
 
 /// A small WAL, so that a small disk will do.
 fn options() -> GatewayOptions {
@@ -180,14 +182,12 @@ fn a_consumer_empties_a_full_disk_with_btrfs() {
 
 #[test]
 fn a_largest_length_of_files_is_a_disk_that_is_full() {
-    use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
     let limited = folder.path().join("limited");
     // In blocks of 512 bytes: 20 MiB.
     let script =
         format!("#!/bin/sh\nulimit -f 40960\nexec '{}' \"$@\"\n", crate::harness::program().display());
-    std::fs::write(&limited, script).unwrap();
-    std::fs::set_permissions(&limited, std::fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&limited, &script);
     fill_and_drain(&mut options().program(Some(limited)).start());
 }
 

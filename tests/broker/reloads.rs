@@ -1,9 +1,7 @@
 //! What a reload takes up while clients are served, what it leaves as it is, and what it says about both.
 
-use std::process::Command;
-
 use crate::broker::access::{Place, passwd, reload};
-use crate::harness::{GatewayOptions, Login, Message, Version, program};
+use crate::harness::{GatewayOptions, Login, Message, Version, program, write_script};
 
 #[test]
 fn a_file_that_is_empty_at_the_moment_of_a_reload_cuts_nobody_off() {
@@ -57,9 +55,7 @@ fn a_limit_that_the_system_has_lowered_is_no_change_of_the_configuration() {
     let folder = tempfile::tempdir().unwrap();
     let few = folder.path().join("with-few-descriptors");
     let script = format!("#!/bin/sh\nulimit -n 300\nexec '{}' \"$@\"\n", program().display());
-    // Another process writes it: what is open for writing in this one cannot be run.
-    let write = ["-c", "printf %s \"$1\" >\"$2\" && chmod 755 \"$2\"", "sh", &script];
-    assert!(Command::new("sh").args(write).arg(&few).status().unwrap().success());
+    write_script(&few, &script);
     let gateway = GatewayOptions::new().config("# nothing yet\n").program(Some(few)).start();
     gateway.await_line(&["limits.connections_max is lowered to "]);
     reload(&gateway);

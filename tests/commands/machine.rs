@@ -6,14 +6,14 @@ mod starts;
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::chown;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
 use super::init::said;
-use crate::harness::{PATIENCE, eventually, free_port, needs, program};
+use crate::harness::{PATIENCE, eventually, free_port, needs, program, write_script};
 
 const ROOT: u32 = 0;
 /// The user `tidegate`.
@@ -51,12 +51,11 @@ impl Machine {
             Self { folder: tempfile::tempdir().unwrap(), address: ([127, 0, 0, 1], free_port()).into() };
         machine.write(ROOT, "etc/passwd", &format!("tidegate:x:{SERVICE}:{SERVICE}::/:/bin/false\n"));
         machine.write(ROOT, "etc/group", &format!("tidegate:x:{SERVICE}:\n"));
-        machine.write(ROOT, "bin/sudo", SUDO);
-        fs::set_permissions(machine.path("bin/sudo"), PermissionsExt::from_mode(0o755)).unwrap();
         machine.write(SERVICE, "lib/tidegate/.keep", "");
         machine.write(OPERATOR, "home/.keep", "");
         // The folder of the build may be closed to other users, so the program is mounted here.
         machine.write(ROOT, "bin/tidegate", "");
+        write_script(&machine.path("bin/sudo"), SUDO);
         Some(machine)
     }
 

@@ -4,12 +4,12 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::harness::{
-    Client, Disk, Login, Message, PATIENCE, Version, eventually, free_port, needs, program,
+    Client, Disk, Login, Message, PATIENCE, Version, eventually, free_port, needs, program, write_script,
 };
 
 /// A file of the repository, with the folders `moved` below `root`.
@@ -47,8 +47,7 @@ fn install_app(root: &Path, supervisor: &str) -> Option<impl Fn() -> (App, Clien
     fs::write(root.join("data/options.json"), r#"{"logins": [{"username": "ha", "password": "secret"}]}"#)
         .unwrap();
     symlink(program(), root.join("bin/tidegate")).unwrap();
-    fs::write(root.join("bin/with-contenv"), "#!/bin/sh\nSUPERVISOR_TOKEN=token exec \"$@\"\n").unwrap();
-    fs::set_permissions(root.join("bin/with-contenv"), fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&root.join("bin/with-contenv"), "#!/bin/sh\nSUPERVISOR_TOKEN=token exec \"$@\"\n");
     Some(move || {
         let mut run = Command::new("bash");
         run.arg(root.join("run.sh")).env_clear().env("PATH", format!("{}/bin:/usr/bin:/bin", root.display()));
@@ -134,8 +133,7 @@ fn purge(root: &Path) {
     let bin = root.join("bin");
     fs::create_dir_all(&bin).unwrap();
     for tool in ["getent", "deb-systemd-helper", "userdel", "groupdel"] {
-        fs::write(bin.join(tool), format!("#!/bin/sh\ntouch {}/ran-{tool}\n", root.display())).unwrap();
-        fs::set_permissions(bin.join(tool), fs::Permissions::from_mode(0o755)).unwrap();
+        write_script(&bin.join(tool), &format!("#!/bin/sh\ntouch {}/ran-{tool}\n", root.display()));
     }
     let mut run = Command::new("sh");
     run.args(["-c", &script, "postrm", "purge"]).env("PATH", format!("{}:/usr/bin:/bin", bin.display()));

@@ -10,6 +10,7 @@ mod client;
 #[cfg(target_arch = "x86_64")]
 mod date;
 mod disk;
+mod executable;
 mod gateway;
 mod ledger;
 mod login;
@@ -27,6 +28,7 @@ pub use client::{Client, Filter, SHORT};
 #[cfg(target_arch = "x86_64")]
 pub use date::DAY_SECS;
 pub use disk::Disk;
+pub use executable::{copy_program, write_script};
 pub use gateway::{Gateway, GatewayOptions, Stopped, program, run_program};
 pub use ledger::{Ledger, Taken};
 pub use login::{Login, Will};

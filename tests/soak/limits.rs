@@ -11,7 +11,6 @@ mod packets;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -20,7 +19,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::wire::{Order, Wire};
 use super::{mib, parameter};
-use crate::harness::{Gateway, GatewayOptions, program};
+use crate::harness::{Gateway, GatewayOptions, program, write_script};
 use packets::{
     KEPT, QOS_1, QOS_2, RETAIN, connect, connect_with_will, overlapped_topic, overlapping_filters, publish,
     subscribe,
@@ -47,8 +46,7 @@ fn gateway(folder: &Path, part: u64) -> Gateway {
     let capped = folder.join("capped");
     let acl = folder.join("acl");
     let script = format!("#!/bin/sh\nexec prlimit --data={CAP_BYTES} '{}' \"$@\"\n", program().display());
-    std::fs::write(&capped, script).unwrap();
-    std::fs::set_permissions(&capped, std::fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&capped, &script);
     let rules: String = (0..1_000).map(|n| format!("deny write plant/line{n}/%c/#\n")).collect();
     std::fs::write(&acl, format!("allow all #\nallow all $queue/#\n{rules}")).unwrap();
     let limits: String = PI_LIMITS.map(|(key, value)| format!("{key} = {}\n", value / part)).concat();

@@ -231,6 +231,14 @@ mod tests {
         Broker::prepare(dir, "gateway", SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None).unwrap()
     }
 
+    async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while !holds() {
+            assert!(Instant::now() < deadline, "waited in vain until {what}");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     #[test]
     fn the_generated_configuration_is_toml_with_the_keys_of_a_gateway() {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1883));
@@ -247,7 +255,10 @@ mod tests {
     fn free_addresses_are_different_and_can_be_bound() {
         let [a, b] = free_addresses().unwrap();
         assert_ne!(a, b);
-        let _both = (TcpListener::bind(a).unwrap(), TcpListener::bind(b).unwrap());
+        // The child of another test may hold the search's sockets between its fork and its exec.
+        for address in [a, b] {
+            run(eventually("the address is free", || TcpListener::bind(address).is_ok()));
+        }
     }
 
     #[test]
@@ -267,21 +278,21 @@ mod tests {
         run(async {
             let dir = tempfile::tempdir().unwrap();
             let program = dir.path().join("sleeper");
-            fs::write(&program, "#!/bin/sh\nexec sleep 1000\n").unwrap();
-            fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
+            // Another process writes it: a file cannot be run while the child of another test has inherited it
+            // open for writing.
+            let write = r#"printf '#!/bin/sh\nexec sleep 1000\n' >"$0" && chmod 700 "$0""#;
+            assert!(Command::new("sh").args(["-c", write]).arg(&program).status().await.unwrap().success());
             let mut broker = prepared(dir.path());
             broker.start(&program).unwrap();
             let pid = broker.child.as_ref().unwrap().id().unwrap();
-            assert!(broker.peak_rss_bytes() > 0);
+            eventually("the process has memory", || broker.peak_rss_bytes() > 0).await;
             drop(broker);
             // The runtime collects the process in the background; a process that waits for that runs no more.
             let is_gone = || match fs::read_to_string(format!("/proc/{pid}/stat")) {
                 Ok(stat) => stat.contains(") Z "),
                 Err(_) => true,
             };
-            while !is_gone() {
-                tokio::task::yield_now().await;
-            }
+            eventually("the process is gone", is_gone).await;
         });
     }
 }

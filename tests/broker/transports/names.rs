@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use crate::broker::access::{Place, passwd};
 use crate::harness::{
     Ca, Client, Far, Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Tunnel, Version, eventually,
-    free_port, program,
+    free_port, program, write_script,
 };
 
 const NOT_AUTHORIZED: u8 = 0x87;
@@ -156,8 +156,7 @@ fn no_more_connections_are_promised_than_the_system_has_descriptors_for() {
     let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
     let script = folder.path().join("limited");
     let text = format!("#!/bin/sh\nulimit -n 148 && exec '{}' \"$@\"\n", program().display());
-    fs::write(&script, text).unwrap();
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&script, &text);
     let gateway = GatewayOptions::new().program(Some(script)).start_in(folder);
     gateway.await_line(&["limits.connections_max is lowered to 20"]);
     let client = |number: usize| Login::fresh(Version::V5, &format!("c{number}")).open(gateway.address());

@@ -1,10 +1,7 @@
 //! A machine whose systemd-timesyncd reaches no server. The gateway gets such a `/run` and `/sys/class` in a
 //! mount namespace of its own; no clock is set.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, program};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, program, write_script};
 use crate::interop::tools;
 
 /// Whether a forwarded message gets its time, and the status. `rtc` prints the real-time clock's seconds.
@@ -18,8 +15,7 @@ fn on_machine(rtc: &str, config: &str) -> (bool, String) {
         program().display()
     );
     let machine = folder.path().join("machine");
-    fs::write(&machine, script).unwrap();
-    fs::set_permissions(&machine, fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&machine, &script);
     let central = Gateway::start();
     let mut reader = Login::fresh(Version::V5, "reader").open(central.address()).unwrap();
     reader.subscribe("a", 1).unwrap();

@@ -3,7 +3,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 
 use super::*;
-use crate::harness::{Message, needs};
+use crate::harness::{Message, copy_program, needs};
 
 /// The user `nobody`, and its group.
 const NOBODY: u32 = 65_534;
@@ -22,7 +22,7 @@ pub(super) fn site(config: &str) -> Option<Site> {
     chown(site.path("lib/mosquitto"), Some(NOBODY), Some(NOBODY)).unwrap();
     // The folder of the build may be closed to other users.
     if fs::hard_link(program(), site.path("program")).is_err() {
-        fs::copy(program(), site.path("program")).unwrap();
+        copy_program(&program(), &site.path("program"));
     }
     Some(site)
 }

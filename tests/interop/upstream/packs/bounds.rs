@@ -1,6 +1,5 @@
 //! Rate and memory of both sides.
 
-use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
 use flate2::{Compress, Compression, Crc, FlushCompress};
@@ -9,7 +8,7 @@ use tidegate_model::pack::{self, Head, Item, PACK_BYTES_MAX, ReadError, Writer};
 use tidegate_model::{Qos, Wall};
 
 use super::*;
-use crate::harness::{Packet, Proxy, program};
+use crate::harness::{Packet, Proxy, program, write_script};
 
 const MIB: u64 = 1 << 20;
 const GATEWAYS: u64 = 200;
@@ -137,8 +136,7 @@ fn a_pack_that_inflates_to_10_gb_is_refused_under_a_cap_of_64_mib_and_the_next_i
     let capped = folder.path().join("capped");
     let script =
         format!("#!/bin/sh\nexec prlimit --data={UNPACKER_BYTES_MAX} '{}' \"$@\"\n", program().display());
-    std::fs::write(&capped, script).unwrap();
-    std::fs::set_permissions(&capped, std::fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&capped, &script);
     let unpacker = GatewayOptions::new().program(Some(capped)).config(UNPACK).start();
     let mut reader = reader(unpacker.address());
     let mut random = Random::for_test("bomb");
