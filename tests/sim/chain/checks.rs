@@ -13,6 +13,8 @@ use crate::kit::mqtt::Publish;
 use crate::kit::net::Host;
 use crate::kit::scripted::{Protocol, Rejection};
 
+/// What the tally calls a slow backlog that is excused.
+pub const SLOW_AT_RATE_LIMIT: &str = "slow: a rate limit beside a forbidden message";
 /// Far more tries than a bridge needs to find that a message is forbidden.
 const TRIES_WITHOUT_VERDICT: u32 = 50;
 /// The headline of a gateway that sees neither a fault nor a backlog begins so.
@@ -92,7 +94,7 @@ impl World {
         match arrivals.max_by_key(|message| message.arrived_at) {
             Some(last @ Message { arrived_at: Some(at), .. }) if *at > healthy_at + allowed => {
                 if self.rate_limit_hides_forbidden_message() {
-                    self.tally.count("slow: a rate limit beside a forbidden message", 1);
+                    self.tally.count(SLOW_AT_RATE_LIMIT, 1);
                     return Ok(());
                 }
                 let took = (at - healthy_at) / SECOND;

@@ -39,7 +39,10 @@ const SECONDS: u64 = 240;
 const BACKLOG: u64 = 120;
 
 impl World {
-    fn play(&mut self, mut operator: Operator, mut excluder: Excluder, mut setpoints: Random) -> CheckResult {
+    fn play(&mut self, seed: u64) -> CheckResult {
+        let mut operator = Operator::new(seed, &self.setup);
+        let mut excluder = Excluder::new(seed);
+        let mut setpoints = Random(seed ^ (23 << 32));
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.chance(3)).collect();
@@ -117,8 +120,7 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Tally, String> {
         gateway.faults.planted = planted;
     }
     trace(0, "world", format_args!("{:?}", world.setup));
-    let operator = Operator::new(seed, &world.setup);
-    let played = seeds::catch(|| world.play(operator, Excluder::new(seed), Random(seed ^ (23 << 32))));
+    let played = seeds::catch(|| world.play(seed));
     played.map_err(|what| format!("chain, seed {seed}, at {} s: {what}", world.net.now / SECOND))?;
     let arrived = world.model.messages.iter().filter(|message| message.arrived_at.is_some());
     world.tally.count("messages arrived", arrived.count() as u64);
@@ -182,6 +184,17 @@ fn any_seeds() {
     if let Some(seeds) = seeds::seeds_in("TIDEGATE_CHAIN_SEEDS") {
         assert!(run_all(seeds).of("runs") > 0);
     }
+}
+
+/// The remedy of forwarding-details.md, "Dead letters". In this seed the unpacker's backlog crawls without it.
+#[test]
+fn rate_max_keeps_the_speed_where_a_rate_limit_would_hide_a_forbidden_message() {
+    const SEED: u64 = 1755;
+    let mut world = World::new(SEED);
+    let limit = world.setup.behaviour.unwrap().rate_max.unwrap();
+    world.reload_unpacker(&format!("rate_max = {}", limit - 1));
+    world.play(SEED).unwrap();
+    assert_eq!(world.tally.of(checks::SLOW_AT_RATE_LIMIT), 0);
 }
 
 #[test]
