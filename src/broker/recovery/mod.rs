@@ -184,6 +184,7 @@ fn delete_leftovers(
     let unused: Vec<_> =
         dispatcher.groups.iter().filter(|(_, group)| is_unused(group)).map(|(key, _)| key).collect();
     for key in unused {
+        dispatcher.note_queue_end(dispatcher.groups[key].queue());
         dispatcher.delete_group(key);
         dispatcher.journal.split_point();
     }

@@ -19,7 +19,6 @@ use tidegate_model::{
 
 use super::{Transactions, answer_transacted, fan_out, plan_all, plan_transaction, publish_committed};
 use crate::dispatch::backpressure::{Handled, MayWait};
-use crate::dispatch::named::dead_letters::{DeadLetter, Reason};
 use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::Moment;
 use crate::queue::QueueRef;
@@ -434,7 +433,7 @@ fn store_parts(
             }
             Action::Settle { delivery, how, .. } => {
                 let Some(slot) = dispatcher.sessions[key].withdraw_delivery(delivery) else { continue };
-                dispatcher.finish_at_consumer(key, &slot, how == Settlement::Accept);
+                dispatcher.finish_at_consumer(key, &slot, Outflow::settled(how == Settlement::Accept));
                 let queue = &mut dispatcher.queues[slot.queue.key];
                 queue.keep_out_of_turn(slot.seq);
                 if let Some(id) = queue.id()
@@ -479,9 +478,7 @@ fn apply_part(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
 }
 
 fn reject_prepared(dispatcher: &mut Dispatcher, slot: Slot, now: Now) {
-    let outcome =
-        slot.held.as_ref().map(|held| dispatcher.enqueue_dead(slot.queue, held, Reason::Rejected, now));
-    if outcome != Some(DeadLetter::NoRoom) {
+    if dispatcher.dispose_of_rejected(&slot, now) {
         dispatcher.settle_in_queue(&slot, Outflow::settled(false));
     } else if let Some(group) = dispatcher.give_back(slot, Attempt::Failed, now) {
         dispatcher.pump_group(group, now);

@@ -194,7 +194,15 @@ fn main_figures(overview: &Overview) -> String {
         }
         None => format!("devices   {} connected\n", grouped(flow.devices)),
     };
-    out += &format!("messages  {} waiting, {} dropped\n", grouped(flow.waiting), grouped(flow.dropped));
+    out += &format!(
+        "messages  {} waiting, {} dropped by bridges or full queues",
+        grouped(flow.waiting),
+        grouped(flow.dropped)
+    );
+    if flow.undelivered > 0 {
+        out += &format!(", {} undelivered", grouped(flow.undelivered));
+    }
+    out.push('\n');
     let mut bridges: Vec<&LinkView> = overview.links.iter().collect();
     bridges.shared_sort_by_key(|bridge| bridge.state == "connected");
     for bridge in bridges.iter().take(BRIDGES_MAX) {

@@ -362,8 +362,13 @@ impl App {
             Some(bytes(process.memory_bytes)),
             rates.written.map(|written| format!("disk {}/s", bytes(written.max(0.0) as u64))),
         ];
-        [&first[..], &second[..]]
-            .map(|parts| parts.iter().flatten().cloned().collect::<Vec<String>>().join("  "))
-            .into()
+        let joined =
+            |parts: &[Option<String>]| parts.iter().flatten().cloned().collect::<Vec<String>>().join("  ");
+        let mut lines = vec![joined(&first), joined(&second)];
+        if flow.undelivered > 0 {
+            let count = grouped(flow.undelivered);
+            lines.push(format!("undelivered {count}, beside those that bridges or full queues have dropped"));
+        }
+        lines
     }
 }

@@ -37,6 +37,7 @@
  * @property {number | null} out_per_s
  * @property {number} waiting
  * @property {number} dropped
+ * @property {number} undelivered
  * @property {number} unmatched
  * @property {number | null} lost
  * @property {number} devices

@@ -70,7 +70,8 @@ function summary({ health, flow, disk, bridges, links, unpack }) {
       figure(rate(flow.out_per_s), `messages to ${target}`),
       flow.lost == null
         ? figure('Unknown', 'lost with a damaged store', 'bad')
-        : figure(number(lost), 'dropped, expired or lost here', lost > 0 && 'bad'),
+        : figure(number(lost), 'lost in bridges, full queues or the store', lost > 0 && 'bad'),
+      flow.undelivered > 0 && figure(number(flow.undelivered), 'undelivered to local consumers'),
       !full || full > FORECAST_MAX_S
         ? figure(room == null ? '–' : size(room), 'free for messages', (room === 0 || full === 0) && 'bad')
         : figure(duration(full * 1000), 'until the disk is full', full < 86_400 ? 'bad' : full < 604_800 && 'warn')));
