@@ -6,6 +6,8 @@ mod commands;
 #[cfg(target_arch = "x86_64")]
 mod dates;
 mod exclude;
+mod incoming_losses;
+mod jobs;
 mod loops;
 mod on_demand;
 mod one_topic;

@@ -32,5 +32,6 @@ mod strings;
 mod subscriptions;
 mod sys;
 pub mod transports;
+mod undelivered;
 mod verbose_log;
 mod wills;

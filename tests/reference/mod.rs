@@ -6,6 +6,7 @@ mod alerts;
 mod commands;
 mod http_api;
 mod keys;
+mod losses;
 mod metrics;
 mod problem_codes;
 mod protocols;

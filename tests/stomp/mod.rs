@@ -10,6 +10,7 @@ mod closing;
 mod commits;
 mod connect;
 mod durable;
+mod durable_nack;
 mod framing;
 mod headers;
 mod heart_beats;

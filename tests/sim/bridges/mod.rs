@@ -2,6 +2,7 @@
 //! and the order of messages, through outages, kills, restores and reloads. See `../README.md`.
 
 mod cases;
+mod jobs;
 mod ledger;
 mod logins;
 mod packs;

@@ -112,6 +112,8 @@ pub enum Action {
     },
     /// A restart with topic rules.
     SetRules,
+    /// A worker with a clean session and QoS 2 connects, or vanishes.
+    CleanWorker,
     /// A restart with nearly full memory pools.
     FillPools,
     Card(CardAction),

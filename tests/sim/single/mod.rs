@@ -4,6 +4,7 @@
 mod action;
 mod card;
 mod client;
+mod failing;
 mod finish;
 mod frames;
 pub mod gateway;
@@ -41,6 +42,8 @@ const WITH_RULES: std::ops::Range<u64> = 1..31;
 const WITH_CARD: std::ops::Range<u64> = 1..31;
 /// Seeds that every run of the tests repeats with `durability.hold = "auto"`.
 const WITH_AUTO_HOLD: std::ops::Range<u64> = 1..41;
+/// Seeds that every run of the tests repeats with consumers that fail.
+const WITH_FAILING_CONSUMERS: std::ops::Range<u64> = 1..41;
 /// One of so many seeds must catch a planted fault.
 const PLANTED_SEEDS: u64 = 300;
 
@@ -111,6 +114,17 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
         "transactions without effect",
         "transactions timed out",
         "never written",
+    ]);
+}
+
+#[test]
+fn nothing_is_lost_to_a_nack_or_with_a_clean_worker() {
+    let seeds = seeds_in("TIDEGATE_SIM_FAILING_SEEDS").unwrap_or(WITH_FAILING_CONSUMERS);
+    let steps = |n| failing::with_failing_consumers(action::steps_about(Theme::Both, n, STEPS), n);
+    all(seeds.map(|n| (n, steps(n)))).require(&[
+        "NACKs on the durable subscription",
+        "dead letters returned to the durable subscription",
+        "QoS 2 jobs left by a clean worker",
     ]);
 }
 

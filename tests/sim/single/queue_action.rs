@@ -46,6 +46,8 @@ pub enum WorkerAction {
     Consume(Consume),
     /// It subscribes to the durable subscription.
     SubscribeDurably,
+    /// It rejects the oldest delivery of the durable subscription.
+    NackDurable(Answer),
     StopConsuming,
     /// It acknowledges or rejects some deliveries.
     Answer {

@@ -38,6 +38,9 @@ pub const QUEUES: [Queue; 6] = [
     Queue { name: "dead-letters", dead_letters: None, ..PLAIN },
 ];
 
+/// Where the dead letters of the durable subscription go. At the end of a run an operator moves them back.
+pub const DURABLE_DEAD_LETTERS: &str = "rejected";
+
 /// Queues that messages are sent to.
 pub const SENT_TO: usize = 4;
 
@@ -51,7 +54,13 @@ pub fn definitions() -> Vec<QueueDef> {
         dead_letter_expired: queue.keeps_expired,
         ..QueueDef::default()
     };
-    defined.map(definition).collect()
+    let of_durable = QueueDef {
+        name: "dsub/*".into(),
+        redeliveries_max: None,
+        dead_letter: Some(DURABLE_DEAD_LETTERS.into()),
+        ..QueueDef::default()
+    };
+    defined.map(definition).chain([of_durable]).collect()
 }
 
 /// The queue behind a topic.

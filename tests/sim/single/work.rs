@@ -4,7 +4,7 @@ use tidegate_model::Protocol;
 
 use super::jobs::transaction::{DONE, NOTHING};
 use super::queue_action::{OperatorAction, WorkerAction};
-use super::queues::QUEUES;
+use super::queues::{DURABLE_DEAD_LETTERS, QUEUES};
 use super::world::World;
 use crate::kit::{CheckResult, hub};
 
@@ -26,6 +26,10 @@ impl World {
             }
             WorkerAction::Consume(how) => worker.consume(how),
             WorkerAction::SubscribeDurably => worker.subscribe_durably(model),
+            WorkerAction::NackDurable(answer) => {
+                let is_owed = worker.nack_durable(*answer, model);
+                self.tally.count("NACKs on the durable subscription", is_owed.into());
+            }
             WorkerAction::StopConsuming => worker.stop_consuming(),
             WorkerAction::Answer { answer, count, within } => {
                 worker.answer(*answer, *count, *within, job_model)
@@ -133,6 +137,10 @@ impl World {
 
     /// The workers drain all queues. The first one decides the prepared transactions.
     pub(super) fn finish_work(&mut self) -> CheckResult {
+        let now = self.gateway().now();
+        if let Ok(step) = self.gateway().hub.broker_mut().move_some(DURABLE_DEAD_LETTERS, None, now) {
+            self.tally.count("dead letters returned to the durable subscription", step.done);
+        }
         for number in 0..self.workers.len() {
             if self.workers[number].wire.is_none() {
                 self.connect_worker(number)?;

@@ -44,6 +44,7 @@ pub struct World {
     pub workers: Vec<Worker>,
     /// Connections whose peers are gone.
     pub(super) orphans: Vec<tidegate_model::ConnId>,
+    pub(super) clean_worker: Option<tidegate_model::ConnId>,
     pub model: TopicModel,
     pub job_model: JobModel,
     /// Seeded anew for each step.
@@ -69,6 +70,7 @@ impl World {
             clients: (0..CLIENTS).map(Client::new).collect(),
             workers: (0..WORKERS).map(Worker::new).collect(),
             orphans: vec![],
+            clean_worker: None,
             model: TopicModel::new(),
             job_model: JobModel::default(),
             random: Random(0),
@@ -174,6 +176,7 @@ impl World {
         }
         self.sync_models()?;
         self.orphans.clear();
+        self.clean_worker = None;
         Ok(())
     }
 
@@ -300,6 +303,7 @@ impl World {
                 hub::follow_date(self.gateway().hub.broker_mut(), system, now);
             }
             Action::Work { worker, action } => return self.work(*worker, action),
+            Action::CleanWorker => self.toggle_clean_worker(),
             Action::Operator(operation) => self.operate(*operation),
             fault => return self.fault(fault),
         }
@@ -377,6 +381,7 @@ impl World {
         }
         self.sync_models()?;
         self.orphans.clear();
+        self.clean_worker = None;
         if self.disks.own.is_off() {
             self.tally.count("power cuts", 1);
             self.lose_power();

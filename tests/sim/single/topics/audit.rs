@@ -4,12 +4,23 @@ use std::collections::BTreeMap;
 
 use super::{CheckResult, Number, Outcome, Retained, TopicModel};
 use crate::single::gateway::Content;
+use crate::single::queues::DURABLE_DEAD_LETTERS;
 use crate::single::roles::{CLIENTS, DURABLE_SUB, GROUP, is_member, name};
 
 impl TopicModel {
     fn owed(&self, session: usize) -> impl Iterator<Item = Number> + '_ {
         let lives = |n: &Number| self.sent[*n as usize - 1].expires.is_none_or(|at| self.wall_max < at);
         self.sessions[session].owed.iter().copied().filter(lives)
+    }
+
+    /// Whether the durable subscription must still get this message.
+    pub fn is_owed_durably(&self, n: Number) -> bool {
+        self.sessions[DURABLE_SUB].owed.contains(&n)
+    }
+
+    /// The durable subscription has rejected a message that it was owed, so it must get it again.
+    pub fn owe_durably(&mut self, n: Number) {
+        self.sessions[DURABLE_SUB].owed.insert(n);
     }
 
     /// Compares what the store holds after a restart with what is owed.
@@ -43,6 +54,7 @@ impl TopicModel {
             let members = (0..CLIENTS).filter(|client| session == GROUP && is_member(*client));
             content.moving.contains(n)
                 || holds(name(session), n)
+                || (session == DURABLE_SUB && holds(&format!("$queue/{DURABLE_DEAD_LETTERS}"), n))
                 || members.into_iter().any(|member| holds(name(member), n))
         };
         let sessions = (0..=DURABLE_SUB).filter(|session| *session == GROUP || !is_member(*session));

@@ -128,6 +128,8 @@ pub struct TopicModel {
     pub txs_seen: Vec<usize>,
     /// Jobs that came to an MQTT client, with their QoS and whether each was a resend.
     pub jobs_seen: Vec<(u64, u8, bool)>,
+    /// The worker and subscription that have got a message which the durable subscription was owed.
+    pub durable_holders: BTreeMap<Number, (usize, u32)>,
     /// Milliseconds that have passed, whatever the clocks say.
     pub elapsed: u64,
     has_rules: bool,
@@ -149,6 +151,7 @@ impl TopicModel {
             received: 0,
             txs_seen: vec![],
             jobs_seen: vec![],
+            durable_holders: BTreeMap::new(),
             elapsed: 0,
             has_rules: false,
             was_shut_down: false,

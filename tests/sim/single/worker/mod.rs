@@ -1,5 +1,7 @@
 //! A STOMP client that sends jobs to named queues and consumes them, also in transactions.
 
+mod durable;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tidegate_model::ConnId;
@@ -282,26 +284,6 @@ impl Worker {
         });
     }
 
-    /// Subscribes to the durable subscription, which another worker may hold.
-    pub fn subscribe_durably(&mut self, model: &mut TopicModel) {
-        let has_it = self.subs.values().any(|sub| sub.queue.is_none() && !sub.ended);
-        if self.is_busy() || has_it {
-            return;
-        }
-        let id = self.next();
-        let mode = AckMode::ClientIndividual;
-        self.subs.insert(id, Sub { queue: None, mode, browses: false, selects: false, ended: false });
-        // What was not acknowledged before comes once more.
-        self.durable_seen.clear();
-        model.subscribing_durably();
-        self.ask(Request::SubscribeDurably, |client, out, receipt| {
-            let durable = [("durable", "true"), ("durable-subscription-name", "log")];
-            let extra = [receipt, &durable].concat();
-            let topic = format!("/topic/{DURABLE_FILTER}");
-            client.subscribe(out, &id.to_string(), &topic, mode, &extra).expect("it can be encoded");
-        });
-    }
-
     /// Ends all subscriptions. What was delivered may still be answered.
     pub fn stop_consuming(&mut self) {
         if self.is_busy() {
@@ -328,7 +310,7 @@ impl Worker {
             let job = |n: &usize| self.taken[*n].queue.map(|queue| (self.taken[*n].job, queue));
             let jobs: Vec<(u64, usize)> = covers.iter().filter_map(job).collect();
             let tx = if within && taken.queue.is_some() { self.tx } else { None };
-            // A topic's message cannot be requeued.
+            // The durable subscription gets its NACKs from `nack_durable`.
             let answer = if taken.queue.is_some() { answer } else { Answer::Ack };
             if let Some(tx) = tx {
                 for (job, queue) in &jobs {
@@ -505,23 +487,6 @@ impl Worker {
         if self.acks_at_once {
             self.answer(Answer::Ack, 1, false, job_model);
         }
-        Ok(())
-    }
-
-    /// A message of the durable subscription.
-    fn durable_message(&mut self, message: &frames::Message, model: &mut TopicModel) -> CheckResult {
-        let n = number(&message.body).unwrap_or(0);
-        let arrival = Arrival {
-            topic: message.destination.strip_prefix("/topic/").unwrap_or_default(),
-            payload: &message.body,
-            qos: message.qos,
-            retain: false,
-            again: false,
-            same_connection: !self.durable_seen.insert(n),
-        };
-        model.arrived(DURABLE_SUB, &arrival)?;
-        let ack_ids = message.ack_ids.clone();
-        self.taken.push_back(Unacked { job: n, sub: message.sub, queue: None, ack_ids, within: false });
         Ok(())
     }
 

@@ -1,0 +1,54 @@
+//! NACK on a durable subscription.
+
+use crate::harness::{Gateway, GatewayOptions};
+use crate::stomp::client::{Stomp, assert_has};
+use crate::stomp::stomp;
+
+fn subscriber(gateway: &Gateway, name: &str) -> Stomp {
+    let mut client = Stomp::open(stomp(gateway));
+    client.subscribe_to(name, "/topic/alarms", "durable:true\nack:client-individual\n");
+    client
+}
+
+fn publish(gateway: &Gateway, body: &str) {
+    let mut client = Stomp::open(stomp(gateway));
+    client.send(format!("SEND\ndestination:/topic/alarms\nreceipt:r\n\n{body}\0"));
+    client.receipt("r");
+}
+
+#[test]
+fn a_rejected_message_comes_again_becomes_a_dead_letter_and_returns_to_its_subscription_alone() {
+    let gateway =
+        GatewayOptions::new().config("[[queue_def]]\nname = 'dsub/failing'\nredeliveries_max = 2\n").start();
+    let mut failing = subscriber(&gateway, "failing");
+    let mut other = subscriber(&gateway, "other");
+    publish(&gateway, "fire");
+    let mut message = failing.message();
+    for count in ["1", "2"] {
+        failing.nack(&message);
+        message = failing.message();
+        assert_eq!((message.text().as_str(), message.header("redelivery-count")), ("fire", count));
+    }
+    failing.nack(&message);
+    assert!(gateway.run(&["queue", "move", "dead-letters"]).status.success());
+    assert_eq!(failing.message().text(), "fire");
+    publish(&gateway, "end");
+    assert_eq!([other.message().text(), other.message().text()], ["fire", "end"]);
+    assert_eq!(gateway.status()["traffic"]["undelivered"]["rejected"], 0);
+}
+
+#[test]
+fn a_program_that_filters_by_nack_leaves_half_of_the_dead_letter_queue_to_others() {
+    let gateway =
+        GatewayOptions::new().config("[[queue_def]]\nname = 'dead-letters'\nmessages_max = 4\n").start();
+    let mut filter = subscriber(&gateway, "filter");
+    for body in ["1", "2", "3", "4", "5"] {
+        publish(&gateway, body);
+        let message = filter.message();
+        filter.answer("NACK", &message, "requeue:false\n");
+    }
+    assert_has(stomp(&gateway), "dead-letters", ["1", "2"]);
+    let traffic = &gateway.status()["traffic"];
+    assert_eq!(traffic["undelivered"]["rejected"], 3);
+    assert_eq!(traffic["dropped"]["queue_full_oldest"], 0);
+}
