@@ -65,9 +65,9 @@ fn a_second_bridge_that_makes_the_mark_necessary_changes_the_remedy_without_a_re
 fn a_command_that_cannot_be_published_stays_counted_through_a_reload_of_its_bridge() {
     let central = Gateway::start();
     let site =
-        GatewayOptions::new().config(&config(&central, "site/")).set("limits.topic_levels_max=4").start();
+        GatewayOptions::new().config(&config(&central, "site/")).set("limits.topic_levels_max=8").start();
     let (mut program, _) = reading(&central, &site);
-    program.publish(&Message::new("site/down/a/b/c/d/e", "open", 1)).unwrap();
+    program.publish(&Message::new("site/down/a/b/c/d/e/f/g/h", "open", 1)).unwrap();
     site.await_line(&["1 message from a central broker discarded"]);
     reload(&site, &config(&central, "other/"));
     assert_eq!(site.status()["traffic"]["undelivered"]["incoming"], 1);

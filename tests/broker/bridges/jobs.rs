@@ -40,15 +40,13 @@ fn jobs_that_wait_for_two_bridges_count_once() {
 
 #[test]
 fn no_remedy_advises_to_exclude_a_job() {
-    let central = Gateway::with(&["limits.packet_max=2KiB"]);
-    let bound = "[[queue_def]]\nname = 'orders'\nbind = ['shop/order']\n";
-    for topic in ["$queue/orders", "shop/order"] {
-        let gateway = GatewayOptions::new().config(&(forwarding(central.address()) + bound)).start();
-        publish(&gateway, topic, &"x".repeat(4096));
-        let problems = eventually("the rejection", PATIENCE, || {
-            let problems = overview(&gateway)["health"]["problems"].to_string();
-            if problems.contains("link_refused") { Ok(problems) } else { Err(problems) }
-        });
-        assert!(!problems.contains("exclude"), "{problems}");
-    }
+    let central = Gateway::with(&["limits.topic_levels_max=8"]);
+    let too_deep = "remote_prefix = 'a/b/c/d/e/f/g/h/'\n";
+    let gateway = GatewayOptions::new().config(&(forwarding(central.address()) + too_deep)).start();
+    publish(&gateway, "$queue/orders", "job");
+    let problems = eventually("the rejection", PATIENCE, || {
+        let problems = overview(&gateway)["health"]["problems"].to_string();
+        if problems.contains("link_refused") { Ok(problems) } else { Err(problems) }
+    });
+    assert!(!problems.contains("exclude"), "{problems}");
 }
