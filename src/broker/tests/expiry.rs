@@ -24,7 +24,12 @@ fn publish_many(rig: &mut Rig, publisher: ConnId, count: u64, life: Option<u64>)
 
 /// A durable session "a" that is offline, and a publisher.
 fn absent() -> (Rig, ConnId) {
-    let mut rig = Rig::new();
+    absent_with_limit(None)
+}
+
+fn absent_with_limit(messages_max: Option<u64>) -> (Rig, ConnId) {
+    let queue = tidegate_model::QueueLimits { messages_max, ..Default::default() };
+    let mut rig = Rig::with(BrokerConfig { queue, ..BrokerConfig::default() });
     let (conn, _) = rig.durable("a");
     rig.subscribe(conn, "t", Qos::AtLeastOnce);
     rig.lose(conn);
@@ -126,4 +131,38 @@ fn a_queue_that_goes_takes_its_plan_along() {
     assert!(rig.broker.delete_session("a", rig.now()));
     rig.turn();
     assert_eq!(rig.broker.next_deadline(), None);
+}
+
+#[test]
+fn from_half_of_its_limit_a_queue_loses_its_expired_messages_within_seconds() {
+    let (mut rig, publisher) = absent_with_limit(Some(10));
+    publish_many(&mut rig, publisher, 4, Some(2));
+    rig.advance_secs(5);
+    assert_eq!(rig.queue("a").messages, 4);
+    publish_many(&mut rig, publisher, 1, None);
+    rig.advance_secs(2);
+    assert_eq!(rig.queue("a").messages, 1);
+    let expired = tidegate_model::status::UndeliveredCause::Expired;
+    assert_eq!(rig.broker.observer().undelivered().count(expired), 4);
+}
+
+#[test]
+fn a_front_that_does_not_expire_is_read_once_and_the_next_front_is_looked_at_again() {
+    let (mut rig, publisher) = absent_with_limit(Some(10));
+    publish_many(&mut rig, publisher, 2, None);
+    for _ in 0..20 {
+        publish_many(&mut rig, publisher, 1, Some(100));
+        rig.advance_secs(2);
+    }
+    assert_eq!(rig.broker.stats().loads, 1);
+    let conn = rig.connect_with("a", |request| {
+        request.clean_start = false;
+        request.expiry = SessionExpiry::Never;
+        request.receive_max = 1;
+    });
+    let first = rig.deliveries(conn)[0].id.unwrap();
+    rig.ack(conn, first);
+    rig.lose(conn);
+    rig.advance_secs(200);
+    assert_eq!(rig.queue("a").messages, 1, "only the one that was in flight stays");
 }

@@ -378,3 +378,33 @@ fn the_first_search_of_a_second_file_pays_for_those_after_it() {
     let (found, looked) = search(&mut run, IMAGES, &selector, selector.probe());
     assert!(found.len() == 256 && looked <= 1536, "{looked} looked at");
 }
+
+#[test]
+fn a_search_among_large_bodies_reads_a_small_part_also_for_a_header_that_is_indexed_later() {
+    for (body_bytes, count) in [(1_000, 2_000), (16_000, 200)] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("tidegate.db");
+        let mut run = Driver::open(options(&path)).unwrap();
+        run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
+        ask(&mut run, 1, &["other"]);
+        for first in (1..=count).step_by(10) {
+            let message = |seq: u64| {
+                let properties = Properties {
+                    user: vec![("key".into(), format!("k{seq}").into())],
+                    ..Properties::default()
+                };
+                let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
+                enqueue(1, seq, Message::new("t", &vec![b'x'; body_bytes], head))
+            };
+            run.commit((first..first + 10).map(message).collect());
+        }
+        run.store.close().unwrap();
+        let mut run = Driver::open(options(&path)).unwrap();
+        ask(&mut run, 1, &["other", "key"]);
+        let selector = Selector::parse("key = 'k77'").unwrap();
+        assert_eq!(search(&mut run, 1, &selector, selector.probe()).0, [77]);
+        let (found, looked) = search(&mut run, 1, &selector, selector.probe());
+        assert_eq!(found, [77]);
+        assert!(looked as u64 <= count / 10, "{looked} of {count} with {body_bytes} B");
+    }
+}
