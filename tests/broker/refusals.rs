@@ -91,8 +91,8 @@ fn wildcards_of_other_brokers_are_explained() {
     socket.write_all(b"SUBSCRIBE\nid:1\ndestination:/topic/rates.*.zinc\n\n\0").unwrap();
     socket.write_all(b"SUBSCRIBE\nid:2\ndestination:/topic/rates.metal.>\n\n\0").unwrap();
     gateway.await_line(&["/topic/rates.*.zinc", "literal name", "+ for one level"]);
-    socket.write_all(b"SUBSCRIBE\nid:3\ndestination:/exchange/amq.topic/a\n\n\0").unwrap();
-    gateway.await_line(&["/exchange/amq.topic/a: unknown destination", "/topic/"]);
+    socket.write_all(b"SUBSCRIBE\nid:3\ndestination:/exchange/amq.direct/a\n\n\0").unwrap();
+    gateway.await_line(&["/exchange/amq.direct/a: unknown destination", "/topic/"]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 
 use crate::harness::{Gateway, GatewayOptions, free_port};
-use crate::interop::tools::{Clients, has_stompjs};
+use crate::interop::tools::{Clients, has_rx_stomp, has_stompjs, has_stompman};
 
 fn run(program: impl AsRef<OsStr>, script: &str, arguments: &[&str]) {
     let gateway = Gateway::start();
@@ -42,4 +42,18 @@ fn stompjs_which_parses_each_websocket_message_by_itself_gets_a_whole_backlog() 
     let url = format!("ws://127.0.0.1:{port}");
     let _gateway = GatewayOptions::new().listen(&url).start();
     run_at(port, &clients.node, "client_stompjs.js", &[]);
+}
+
+#[test]
+fn a_request_of_rx_stomp_gets_its_reply() {
+    let Some(clients) = Clients::find().filter(has_rx_stomp) else { return };
+    let port = free_port();
+    let _gateway = GatewayOptions::new().listen(&format!("ws://127.0.0.1:{port}")).start();
+    run_at(port, &clients.node, "client_rx_stomp.js", &[]);
+}
+
+#[test]
+fn a_stompman_worker_that_fails_once_gets_its_message_again() {
+    let Some(clients) = Clients::find().filter(has_stompman) else { return };
+    run(&clients.python, "client_stompman.py", &[]);
 }

@@ -60,6 +60,24 @@ pub fn has_stompjs(clients: &Clients) -> bool {
         .is_some()
 }
 
+/// That node has rx-stomp.
+pub fn has_rx_stomp(clients: &Clients) -> bool {
+    let require = "require('@stomp/rx-stomp')";
+    peer(|| works(Command::new(&clients.node).args(["-e", require]), "the package @stomp/rx-stomp for node"))
+        .is_some()
+}
+
+/// That Python has stompman.
+pub fn has_stompman(clients: &Clients) -> bool {
+    peer(|| {
+        works(
+            Command::new(&clients.python).args(["-c", "import stompman"]),
+            "the package stompman for Python",
+        )
+    })
+    .is_some()
+}
+
 /// That Python has pysparkplug, in the folder `sparkplug` of its environment.
 pub fn has_sparkplug(clients: &Clients) -> bool {
     let import = "import sys; sys.path.insert(0, sys.prefix + '/sparkplug'); import pysparkplug";

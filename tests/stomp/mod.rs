@@ -17,6 +17,7 @@ mod heart_beats;
 mod hostile;
 mod leaving;
 mod memory;
+mod other_brokers;
 mod prepared;
 mod sending;
 mod subscribing;

@@ -25,7 +25,7 @@ fn a090_an_empty_destination_is_an_error() {
 #[test]
 fn a091_an_unknown_kind_of_destination_is_an_error() {
     let gateway = gateway();
-    for destination in ["/nope/x", "foo"] {
+    for destination in ["/nope/x", "queue/foo"] {
         let mut client = Stomp::open(stomp(&gateway));
         client.send(format!("SEND\ndestination:{destination}\n\ny\0"));
         assert_eq!(client.error().header("message"), "unknown destination");

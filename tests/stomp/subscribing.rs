@@ -202,12 +202,13 @@ fn a119_a_faulty_selector_is_an_error_with_its_place() {
 }
 
 #[test]
-fn a120_a_subscription_to_a_queue_cannot_be_durable() {
+fn a120_a_queue_ignores_the_headers_of_durable_subscriptions() {
     let gateway = gateway();
     let mut client = Stomp::open(stomp(&gateway));
     client.put("a120", "x");
-    client.send("SUBSCRIBE\nid:s\ndestination:/queue/a120\ndurable:true\n\n\0");
-    client.error();
+    client.send("SUBSCRIBE\nid:s\ndestination:/queue/a120\ndurable:true\nack:client\n\n\0");
+    assert_eq!(client.message().text(), "x");
+    client.disconnect();
     assert_has(stomp(&gateway), "a120", ["x"]);
 }
 

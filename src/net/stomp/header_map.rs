@@ -95,13 +95,16 @@ pub(super) fn head(
     Ok(head)
 }
 
-fn flag(headers: &Headers<'_>, name: &str, error: HeaderError) -> Result<Option<bool>, HeaderError> {
-    match headers.get(name) {
-        None => Ok(None),
-        Some(value) if value.eq_ignore_ascii_case("true") => Ok(Some(true)),
-        Some(value) if value.eq_ignore_ascii_case("false") => Ok(Some(false)),
-        Some(_) => Err(error),
+/// The meaning of a boolean header's value, in any case: Python writes `False`. `None` for any other text.
+pub(super) fn boolean(value: &str) -> Option<bool> {
+    if value.eq_ignore_ascii_case("true") {
+        return Some(true);
     }
+    value.eq_ignore_ascii_case("false").then_some(false)
+}
+
+fn flag(headers: &Headers<'_>, name: &str, error: HeaderError) -> Result<Option<bool>, HeaderError> {
+    headers.get(name).map(|value| boolean(&value).ok_or(error)).transpose()
 }
 
 fn qos(headers: &Headers<'_>) -> Result<Qos, HeaderError> {
