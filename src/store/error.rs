@@ -68,6 +68,17 @@ impl StoreError {
         move |source| Self::Io { what, source }
     }
 
+    /// The advice to append if the disk may refuse all writes, and otherwise nothing. Once ext4 has lost a
+    /// write to its journal, it answers EROFS until a reboot, or with Linux 6.6 to 6.14 EIO.
+    pub fn reboot_advice(&self) -> Option<&'static str> {
+        let Self::Io { source, .. } = self else { return None };
+        // The database wraps the errors of its writes.
+        let cause = source.get_ref().and_then(|inner| inner.downcast_ref()).unwrap_or(source);
+        matches!(Errno::from_io_error(cause), Some(Errno::ROFS | Errno::IO)).then_some(
+            "; if dmesg shows errors of its disk, reboot: Linux may refuse all writes to it until then",
+        )
+    }
+
     /// Whether the medium is out of space. All stored data is then intact, and a retry may succeed later.
     pub(crate) fn is_no_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_no_space(source))

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tidegate_model::status::{BacklogSnapshot, LossStatus, StoreStatus, causes};
 
-use crate::{BacklogStatus, Counters, Damage, Loss, StoreTools, Unavailable};
+use crate::{BacklogStatus, Counters, Loss, StoreTools, Unavailable};
 
 impl StoreTools {
     /// The store's status, without the room for messages, which the broker adds.
@@ -44,7 +44,7 @@ impl From<&Loss> for LossStatus {
         Self {
             messages: loss.messages,
             at_least: loss.at_least,
-            causes: loss.causes().map(Damage::code).map(str::to_owned).collect(),
+            causes: loss.codes(),
             text: loss.to_string(),
             remedy: loss.remedy().to_owned(),
         }

@@ -6,6 +6,7 @@
 
 mod black_hole;
 mod compaction;
+mod damage;
 mod durability_classes;
 mod in_flight;
 mod publisher;

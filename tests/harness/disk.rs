@@ -182,6 +182,14 @@ impl Disk {
         }
     }
 
+    /// ... or all but `bytes` ...
+    pub fn fill_but(&self, bytes: u64) {
+        self.fill();
+        let hog = File::options().write(true).open(self.hog()).expect("the file is there");
+        hog.set_len(hog.metadata().expect("it has a length").len() - bytes).expect("it can shrink");
+        hog.sync_all().expect("the disk works");
+    }
+
     /// ... and gives it all back.
     pub fn give_back(&self) {
         std::fs::remove_file(self.hog()).expect("the file is there");

@@ -5,7 +5,7 @@
 //! file lies in a temporary folder, and every process that is started is ended by its own process identifier.
 #![allow(dead_code, unused_imports, reason = "each test binary uses its own part of the harness")]
 
-mod admin;
+pub mod admin;
 mod client;
 #[cfg(target_arch = "x86_64")]
 mod date;

@@ -14,7 +14,7 @@ use crate::harness::{Page, moved, pages, program, words};
 use crate::interop::tools;
 
 /// Commands that are not run here, by their first word, and why.
-const ELSEWHERE: [(&str, &str); 21] = [
+const ELSEWHERE: [(&str, &str); 22] = [
     ("cross/", "builds or emulates; cross/README.md says how it is tested"),
     ("tests/run", "runs this test"),
     ("cargo", "builds"),
@@ -25,6 +25,7 @@ const ELSEWHERE: [(&str, &str); 21] = [
     ("sudoedit", "opens an editor"),
     ("journalctl", "needs systemd"),
     ("mdadm", "formats disks"),
+    ("dd", "overwrites disks"),
     ("mkfs.ext4", "formats disks"),
     ("mount", "mounts disks"),
     ("umount", "mounts disks"),

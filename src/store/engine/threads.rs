@@ -48,7 +48,7 @@ impl WriterThread {
     /// Runs until the store is closed, abandoned or has failed.
     pub(crate) fn run(&self) {
         if let Err(error) = self.serve() {
-            self.shared.fail(&error.to_string());
+            self.shared.fail(&format!("{error}{}", error.reboot_advice().unwrap_or_default()));
         }
         // Dropping the worker closes the channels to the other threads, which ends them.
         *self.worker() = None;

@@ -306,7 +306,9 @@ impl SimMedia {
                 Change::Write { offset, data } => apply_part(&mut image, *offset, data, style, random),
             }
         }
-        Self::holding(image)
+        let after = Self::holding(image);
+        after.state().is_noted = state.is_noted;
+        after
     }
 
     /// What the next process finds after this one was killed: everything written, synced or not.

@@ -157,7 +157,7 @@ impl Shared {
         if !self.has_failed() {
             self.media.note_unreadable(true);
         }
-        self.fail(&format!("{error}; the next start copies what can be read to a new file"));
+        self.fail(&format!("{error}; the next start recovers what can be read"));
     }
 
     /// Tells the driver whether new messages may come in, if that has changed.

@@ -12,6 +12,7 @@ mod format;
 mod hangs;
 mod histories;
 mod holes;
+mod in_place;
 mod latency;
 mod lost_pages;
 mod memory;

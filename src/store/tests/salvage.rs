@@ -19,7 +19,7 @@ const LEN: usize = 900;
 const LARGE: usize = 100_000;
 const WAL: u64 = 256 << 10;
 
-fn small(path: &std::path::Path) -> StoreOptions {
+pub(super) fn small(path: &std::path::Path) -> StoreOptions {
     let mut options = options(path);
     options.wal_bytes = WAL;
     options.queue_bytes_max = 64 << 10;
@@ -28,7 +28,7 @@ fn small(path: &std::path::Path) -> StoreOptions {
 
 /// Two queues with the same messages, a third one with its own and a large one; the last tenth is in the WAL
 /// only.
-fn filled() -> SimMedia {
+pub(super) fn filled() -> SimMedia {
     let media = Arc::new(SimMedia::default());
     let options = small("simulated".as_ref());
     let mut run = Driver::open_on(media.clone(), options.clone()).unwrap();
@@ -55,7 +55,7 @@ fn filled() -> SimMedia {
 }
 
 /// What the queues hold by their counters, after what is there was found to be whole.
-fn check(run: &mut Driver) -> u64 {
+pub(super) fn check(run: &mut Driver) -> u64 {
     assert_eq!(run.recovered.rows.len(), 1);
     let mut sum = 0;
     for state in run.recovered.queues.clone() {

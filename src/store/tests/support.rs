@@ -115,7 +115,7 @@ impl Driver {
         let (tx, wakeup) = sync_channel(1);
         let tx = Mutex::new(tx);
         let notify = Arc::new(move || {
-            // A bell that WALs already need not WAL twice.
+            // One pending wakeup is enough.
             let _ = tx.lock().unwrap().try_send(());
         });
         let (store, recovered) = open(notify)?;

@@ -222,3 +222,61 @@ fn redb_never_writes_by_a_wrong_page_of_its_books() {
     // Two lists of tables, free pages, freed pages.
     assert!(refused >= 4 && closed > 0, "{refused} refused, {closed} closed");
 }
+
+/// All entries, as redb reads them.
+fn read_by_redb(database: &Database) -> Result<Entries, redb::Error> {
+    use redb::{ReadableDatabase, ReadableTable};
+    let tx = database.begin_read()?;
+    let mut all = Entries::new();
+    macro_rules! read {
+        ($table:ident, $name:literal) => {
+            for entry in tx.open_table($table)?.iter()? {
+                let (key, value) = entry?;
+                all.insert(($name, key.value().to_vec()), value.value().to_vec());
+            }
+        };
+    }
+    read!(SMALL, "small");
+    read!(LARGE, "large");
+    read!(TEXT, "text");
+    Ok(all)
+}
+
+/// This fails if an update of redb changes its pages: either a wrong one passes, or a sound one does not.
+#[test]
+fn redb_is_refused_each_page_with_a_flipped_bit_and_no_other() {
+    let (databases, base, all) = databases();
+    for whole in databases {
+        let sound = Arc::new(SimMedia::holding(whole.image()));
+        let pages = pages_of(&(sound.clone() as Arc<dyn Media>), base);
+        assert_eq!(read_by_redb(&begin(&sound).0).unwrap(), all);
+        let ours: Vec<_> =
+            pages.iter().filter(|(kind, _)| KINDS.iter().any(|(name, _)| kind.contains(name))).collect();
+        assert!(ours.len() > 50);
+        for (kind, at) in ours {
+            let mut image = whole.image();
+            image[*at as usize + 40] ^= 4;
+            let region = region_of(&Arc::new(SimMedia::holding(image)));
+            let database = Builder::new().create_with_backend(OffsetBackend(region.clone())).unwrap();
+            assert!(read_by_redb(&database).is_err() && region.reads().has_wrong_page(), "{kind} at {at}");
+        }
+    }
+}
+
+/// Without a cache redb reads back the pages of its open transaction, whose checksums it has not computed yet.
+#[test]
+fn forgotten_checksums_raise_no_false_alarm_within_a_transaction() {
+    let region = region_of(&Arc::default());
+    let database =
+        Builder::new().set_cache_size(0).create_with_backend(OffsetBackend(region.clone())).unwrap();
+    let mut all = Entries::new();
+    write(&database, 0, &mut all);
+    let tx = database.begin_write().unwrap();
+    for n in (0..200u8).chain(0..200) {
+        region.reads().start_anew(&region.header.lock().unwrap().page[..]);
+        tx.open_table(SMALL).unwrap().insert(&[n; 12], &[n; 900][..]).unwrap();
+        all.insert(("small", vec![n; 12]), vec![n; 900]);
+    }
+    tx.commit().unwrap();
+    assert_eq!(read_by_redb(&database).unwrap(), all);
+}

@@ -1,0 +1,278 @@
+//! Random damage of a store, from one bit to 4 MiB, at rest and in use. A supervisor restarts the gateway.
+//!
+//! It must serve again, deliver nothing false, report each loss, and then make a backup. `docs/reference/
+//! durability-details.md` has the exceptions: the end of the write-ahead log, and what lies below a lost branch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use crate::harness::{
+    Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version, eventually,
+};
+
+const READINGS: u64 = 2_400;
+/// The first readings are retained too.
+const RETAINED: u64 = 200;
+const BLOCK: u64 = 4096;
+const WAL_BYTES: u64 = 1 << 20;
+/// The write-ahead log ends before this offset.
+const WAL_END_MAX: u64 = WAL_BYTES + (1 << 20);
+/// One start meets the damage, and the next one recovers.
+const RESTARTS_MAX: u32 = 2;
+/// `all` gets each reading, and `even` shares every second one with it.
+const CONFIG: &str = "
+[store]
+ring = '1MiB'
+cache = '256KiB'
+[limits]
+packet_max = '128KiB'
+store_queue_max = '1MiB'
+[[queue_def]]
+name = 'even'
+bind = ['r/0/+']
+[[queue_def]]
+name = 'all'
+bind = ['r/#']
+";
+
+/// One draw.
+struct Site {
+    gateway: Gateway,
+    /// Without room for a copy.
+    disk: Option<Disk>,
+    restarts: u32,
+    has_needed_room: bool,
+    /// The readings that each queue has delivered, and the retained ones.
+    arrived: BTreeMap<&'static str, BTreeSet<u64>>,
+    false_messages: u64,
+}
+
+fn reading(number: u64) -> Message {
+    let mut random = Random::from_seed(number);
+    let len = if random.chance(1) { random.between(40_000, 120_000) } else { random.between(20, 2_000) };
+    let topic = format!("r/{}/{number}", number % 2);
+    Message { retain: number < RETAINED, ..Message::new(&topic, random.bytes(len as usize), 1) }
+}
+
+/// Damages a part of the file that is not empty. Returns that part.
+fn damage(file: &Path, random: &mut Random) -> Range<u64> {
+    let content = std::fs::read(file).unwrap();
+    let blocks = || content.chunks(BLOCK as usize).zip(0..);
+    let used: Vec<u64> =
+        blocks().filter(|(block, _)| *block != [0; BLOCK as usize]).map(|(_, n)| n).collect();
+    // The few blocks that lead to all others would hardly ever be drawn.
+    let is_head =
+        |block: &[u8]| block.starts_with(b"redb") || block.starts_with(&[2, 0]) || block[..8] == content[..8];
+    let heads: Vec<u64> = blocks().filter(|(block, _)| is_head(block)).map(|(_, n)| n).collect();
+    let among = if random.chance(10) { &heads } else { &used };
+    let mut at = random.pick(among) * BLOCK;
+    let len = (512 << random.below(14)).min(content.len() - at as usize);
+    let bytes = match random.below(6) {
+        0 | 1 => {
+            let within = random.pick(&[64, BLOCK]);
+            at += random.below(within);
+            vec![content[at as usize] ^ (1 << random.below(8))]
+        }
+        2 => vec![0; len],
+        3 => vec![0xff; len],
+        4 => random.bytes(len),
+        // A card that has confused two of its blocks.
+        _ => content[(random.pick(&used) * BLOCK) as usize..].iter().copied().take(len).collect(),
+    };
+    std::fs::File::options().write(true).open(file).unwrap().write_all_at(&bytes, at).unwrap();
+    at..at + bytes.len() as u64
+}
+
+impl Site {
+    fn filled(disk: Option<Disk>, has_second_file: bool) -> Self {
+        let folder = disk.as_ref().map_or_else(|| tempfile::tempdir().unwrap(), Disk::folder);
+        let mut config = CONFIG.to_owned();
+        if has_second_file {
+            config += &format!(
+                "backlog = 'card'\n[[backlog]]\nname = 'card'\nfile = '{}/card.db'\n",
+                folder.path().display()
+            );
+        }
+        // The errors of damage are too many to list. What counts is checked below.
+        let gateway = GatewayOptions::new().config(&config).expect_error("").start_in(folder);
+        let site = Self {
+            gateway,
+            disk,
+            restarts: 0,
+            has_needed_room: false,
+            arrived: BTreeMap::new(),
+            false_messages: 0,
+        };
+        site.connect().unwrap().publish_all((0..READINGS).map(reading), 50).unwrap();
+        if let Some(disk) = &site.disk {
+            disk.fill_but(3 << 20);
+        }
+        site
+    }
+
+    fn connect(&self) -> io::Result<Client> {
+        Login::fresh(Version::V5, "client").open(self.gateway.address())
+    }
+
+    /// Repeats `work` until it succeeds, and restarts the gateway when it exits.
+    fn supervise(&mut self, what: &str, work: impl Fn(&mut Self) -> io::Result<()>) {
+        eventually(what, 2 * PATIENCE, || {
+            if self.gateway.has_ended() {
+                if !self.has_needed_room && self.gateway.log().contains("no room for a copy") {
+                    self.has_needed_room = true;
+                    self.disk.as_ref().expect("only a full disk lacks room").give_back();
+                } else {
+                    self.restarts += 1;
+                }
+                assert!(self.restarts <= RESTARTS_MAX, "the gateway keeps failing");
+                self.gateway.await_stop();
+                self.gateway.spawn();
+            }
+            work(self).map_err(|error| error.to_string())
+        });
+    }
+
+    /// Takes all of a queue, or the retained values.
+    fn read(&mut self, filter: &'static str) -> io::Result<()> {
+        let mut client = self.connect()?;
+        client.subscribe(filter, 1)?;
+        let mut taken = 0;
+        eventually_done(|| {
+            while let Some(message) = client.message_within(std::time::Duration::from_millis(20))? {
+                taken += 1;
+                let number = message.topic.rsplit('/').next().and_then(|text| text.parse().ok());
+                let is_true = |sent: Message| sent.topic == message.topic && sent.payload == message.payload;
+                match number.filter(|number| is_true(reading(*number))) {
+                    Some(number) => _ = self.arrived.entry(filter).or_default().insert(number),
+                    None => self.false_messages += 1,
+                }
+            }
+            let status = self.status()?;
+            let queue = status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == filter);
+            Ok(match filter {
+                "#" => status["retained"]["messages"] == taken,
+                _ => queue.is_none_or(|queue| queue["messages"] == 0),
+            })
+        })
+    }
+
+    fn status(&self) -> io::Result<serde_json::Value> {
+        let (code, body) =
+            crate::harness::admin::get(&self.gateway.folder().join("data/admin.sock"), "/status")?;
+        if code != 200 {
+            return Err(io::Error::other(body));
+        }
+        Ok(serde_json::from_str(&body)?)
+    }
+
+    fn back_up(&mut self) -> io::Result<()> {
+        // The command would open the store itself if the gateway did not run.
+        self.status()?;
+        let folder = tempfile::tempdir()?;
+        let done = self.gateway.run(&["store", "backup", folder.path().join("backup").to_str().unwrap()]);
+        if done.status.success() { Ok(()) } else { Err(io::Error::other(done.output)) }
+    }
+
+    /// The readings that are missing anywhere.
+    fn missing(&self) -> BTreeSet<u64> {
+        let expected = [("$queue/all", READINGS, 1), ("$queue/even", READINGS, 2), ("#", RETAINED, 1)];
+        let missing_of = |(filter, end, step)| {
+            (0..end)
+                .step_by(step)
+                .filter(move |number| !self.arrived.get(filter).is_some_and(|got| got.contains(number)))
+        };
+        expected.into_iter().flat_map(missing_of).collect()
+    }
+}
+
+/// Repeats `step` until it is done or fails.
+fn eventually_done(mut step: impl FnMut() -> io::Result<bool>) -> io::Result<()> {
+    eventually("the last message", PATIENCE, || match step() {
+        Ok(false) => Err("more are counted".to_owned()),
+        ended => Ok(ended.map(drop)),
+    })
+}
+
+/// Runs one draw, and names its outcome.
+fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
+    let mut random = Random::from_seed(seed);
+    let has_second_file = disk.is_none() && random.chance(25);
+    let mut site = Site::filled(disk, has_second_file);
+    let state = random.pick(&["stopped", "killed", "in use"]);
+    match state {
+        "stopped" => _ = site.gateway.stop(),
+        "killed" => _ = site.gateway.kill(),
+        _ => {}
+    }
+    let is_main = !has_second_file || random.chance(50);
+    let file = if is_main { site.gateway.store_file() } else { site.gateway.folder().join("card.db") };
+    let part = damage(&file, &mut random);
+    println!("draw {seed}: {part:?} of {:?}, {state}", file.file_name().unwrap());
+    if state != "in use" {
+        site.gateway.spawn();
+    }
+    for filter in ["#", "$queue/even", "$queue/all"] {
+        site.supervise(filter, |site| site.read(filter));
+    }
+    site.supervise("a backup", Site::back_up);
+    site.supervise("the status", |site| site.status().map(drop));
+    let store = &site.gateway.status()["store"];
+    let is_reported = !store["loss"].is_null();
+    let missing = site.missing();
+    if site.false_messages > 0 {
+        assert!(
+            is_reported && site.gateway.log().contains("below a lost branch page"),
+            "{} false messages",
+            site.false_messages
+        );
+        return "false below a lost branch page, and reported";
+    }
+    if let Some(first) = missing.first()
+        && !is_reported
+    {
+        let is_end = missing.len() as u64 == READINGS - first;
+        assert!(
+            is_end && is_main && state != "stopped" && part.start < WAL_END_MAX,
+            "lost without a report: {missing:?}"
+        );
+        return "the end of the log is lost";
+    }
+    match (site.has_needed_room, is_reported) {
+        (true, _) => "down until there was room",
+        (false, false) => "harmless",
+        _ if missing.len() as u64 == READINGS => "all is lost, and reported",
+        _ if site.gateway.log().contains("pages were removed") => "repaired in place, and reported",
+        _ => "recovered, and reported",
+    }
+}
+
+/// `TIDEGATE_DAMAGES` is the number of draws. `TIDEGATE_DAMAGE_FIRST` is the seed of the first one.
+fn run(daily: u64, mut disk: impl FnMut() -> Option<Disk>) {
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let first = number("TIDEGATE_DAMAGE_FIRST", 1);
+    let mut outcomes = BTreeMap::<&str, Vec<u64>>::new();
+    for seed in first..first + number("TIDEGATE_DAMAGES", daily) {
+        let disk = disk();
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| draw(seed, disk)));
+        outcomes.entry(outcome.unwrap_or("FAILED")).or_default().push(seed);
+    }
+    for (outcome, seeds) in &outcomes {
+        println!("{:5} {outcome}", seeds.len());
+    }
+    assert_eq!(outcomes.get("FAILED"), None);
+}
+
+#[test]
+fn with_room_for_a_copy_the_gateway_serves_again_and_reports_each_loss() {
+    run(6, || None);
+}
+
+#[test]
+fn without_room_for_a_copy_it_repairs_in_place_or_waits_for_room() {
+    if Disk::mount(256).is_some() {
+        run(4, || Disk::mount(256));
+    }
+}
