@@ -2,6 +2,7 @@
 
 mod advice;
 mod moved;
+mod passwords;
 mod starts;
 
 use std::fs::{self, File};
