@@ -1,6 +1,6 @@
 //! Walks one TOML file: refuses keys that do not exist and notes on which line each key stands.
 //!
-//! The `config` crate merges the layers but keeps no positions; this pass over the same text provides them.
+//! The `config` crate parses each file but keeps no positions; this pass over the same text provides them.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -93,3 +93,13 @@ fn check_warns_of_in_filters_that_are_two_subscriptions_to_one_central_topic() {
         assert_eq!(warnings.contains("each command twice"), overlaps, "{rules}: {warnings}");
     }
 }
+
+#[test]
+fn a_queue_rule_that_an_earlier_one_covers_gets_a_warning() {
+    let rules = |clients: [&str; 2]| {
+        clients.map(|client| format!("[[queue_rule]]\nclient = '{client}'\nmessages_max = 5\n")).concat()
+    };
+    assert!(warnings(&rules(["pump-*", "pump-1*"])).contains("has no effect"));
+    assert!(warnings(&rules(["$bridge/dc", "$bridge/dc:low"])).contains("has no effect"));
+    assert_eq!(warnings(&rules(["pump-1*", "pump-*"])), "");
+}
