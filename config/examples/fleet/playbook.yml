@@ -33,18 +33,28 @@
         label: "{{ item.to }}"
       notify: Restart tidegate
 
+    # A file with a mistake must not wait for the next power cut. In this folder the check finds conf.d and the secrets.
     - name: Copy the configuration that all gateways share
       ansible.builtin.copy:
         src: tidegate.toml
+        dest: /etc/tidegate/tidegate.toml.new
+        owner: root
+        group: tidegate
+        mode: "0640"
+
+    - name: Check it as the service will read it
+      ansible.builtin.command: tidegate check --config /etc/tidegate/tidegate.toml.new
+      changed_when: false
+
+    - name: Install it
+      ansible.builtin.copy:
+        src: /etc/tidegate/tidegate.toml.new
+        remote_src: true
         dest: /etc/tidegate/tidegate.toml
         owner: root
         group: tidegate
         mode: "0640"
       notify: Restart tidegate
-
-    - name: Check it as the service will read it
-      ansible.builtin.command: tidegate check --config /etc/tidegate/tidegate.toml
-      changed_when: false
 
     - name: Start it now, and with the machine after each power cut
       ansible.builtin.service:
