@@ -322,3 +322,10 @@ build_program() {
         die "the program for $target names folders of this machine, so elsewhere it will be another one"
     fi
 }
+
+# `block PAGE TEXT`: the first code block of a page of the manual that contains the text.
+block() {
+    awk -v RS='```' -v text="$2" '
+        NR % 2 == 0 && index($0, text) { sub(/^[a-z]*\n/, ""); printf "%s", $0; found = 1; exit }
+        END { exit !found }' "$ROOT/docs/$1" || die "no block of docs/$1 has: $2"
+}

@@ -54,13 +54,6 @@ new_machine() {
     power_on
 }
 
-# `block PAGE TEXT`: the first code block of a page of the manual that contains the text.
-block() {
-    awk -v RS='```' -v text="$2" '
-        NR % 2 == 0 && index($0, text) { sub(/^[a-z]*\n/, ""); printf "%s", $0; found = 1; exit }
-        END { exit !found }' "$ROOT/docs/$1" || die "no block of docs/$1 has: $2"
-}
-
 # `attempt COMMANDS`: runs them in a login shell, until one fails.
 attempt() {
     lay_commands /opt/commands <<<"$1"

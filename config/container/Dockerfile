@@ -1,5 +1,5 @@
 # The gateway as a container: one static program and the authorities that TLS trusts, nothing else.
-# `cross/release` lays everything that is copied here beside this file. docs/install.md says how to run it.
+# `cross/release` lays everything that is copied here beside this file. docs/containers.md says how to run it.
 FROM scratch
 # Podman and BuildKit set both. Docker's older builder, which Debian 12 has, sets neither.
 ARG TARGETARCH
@@ -10,6 +10,8 @@ COPY LICENSE-APACHE LICENSE-MIT notices.gz /usr/share/doc/tidegate/
 COPY tidegate-${TARGETARCH:-amd64}${TARGETVARIANT} /usr/bin/tidegate
 COPY --chown=10001:10001 data /data
 ENV STATE_DIRECTORY=/data
+# Tells the gateway that its loopback address is not the host's.
+ENV container=oci
 USER 10001:10001
 VOLUME ["/data"]
 EXPOSE 1883

@@ -1,5 +1,5 @@
 # The second tag: the gateway with the paths and the user of the image `eclipse-mosquitto`, in whose place it runs.
-# `cross/release` lays everything that is copied here beside this file. docs/mosquitto.md says how to run it.
+# `cross/release` lays everything that is copied here beside this file. docs/containers.md says how to run it.
 FROM scratch
 # Podman and BuildKit set both. Docker's older builder, which Debian 12 has, sets neither.
 ARG TARGETARCH
@@ -20,6 +20,7 @@ ENV container=oci
 USER 1883:1883
 VOLUME ["/mosquitto/data"]
 EXPOSE 1883
-HEALTHCHECK CMD ["/usr/bin/tidegate", "status", "--config", "/mosquitto/config/mosquitto.conf"]
+# The file may move the store, and a volume may hide the file.
+HEALTHCHECK CMD ["/usr/bin/tidegate", "status", "--config-if-exists", "/mosquitto/config/mosquitto.conf"]
 ENTRYPOINT ["/usr/bin/tidegate"]
 CMD ["run", "--config", "/mosquitto/config/mosquitto.conf"]

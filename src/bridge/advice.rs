@@ -27,3 +27,8 @@ pub fn raise_receive_maximum() -> String {
          time. Then raise the limit in flight. For Mosquitto: {queue} and {in_flight}. {MOSQUITTO_MEMORY}"
     )
 }
+
+/// The exceptions to each advice to queue QoS 0 messages, to follow "if" or "unless". Many bridges lead to an
+/// appliance, where three presses of "power" must not arrive after an outage.
+pub const QOS0_EXCEPTIONS: &str =
+    "a bridge carries commands, which would run late, or its far end does not acknowledge QoS 1";

@@ -211,8 +211,10 @@ fn every_command_of_the_manual_that_stays_on_this_machine_works() {
         tools::apart().map(|apart| run(page, commands, folder.path(), apart))
     };
     // The walk-throughs begin with no gateway, and have tests of their own. The page on Mosquitto needs
-    // systemd, so `cross/move-test` runs its commands.
-    let has_own_test = |name: &str| walkthroughs::PAGES.contains(&name) || name == "docs/mosquitto.md";
+    // systemd, so `cross/move-test` runs its commands, and `cross/container-test` those for containers.
+    let has_own_test = |name: &str| {
+        walkthroughs::PAGES.contains(&name) || ["docs/mosquitto.md", "docs/containers.md"].contains(&name)
+    };
     for page in pages().into_iter().filter(|page| !has_own_test(&page.name)) {
         let commands = to_run(&page);
         if commands.is_empty() {

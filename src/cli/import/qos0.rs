@@ -1,6 +1,7 @@
 //! The two options with which Mosquitto keeps QoS 0 messages for a bridge that is offline. Both become
 //! `keep_qos0`.
 
+use tidegate_bridge::advice::QOS0_EXCEPTIONS;
 use tidegate_bridge::config::Rule;
 use tidegate_model::Qos;
 
@@ -54,10 +55,16 @@ impl<'a> Qos0<'a> {
         let rules = bridges.iter().filter(|table| table.is_element_of("bridge.out"));
         let keep: Vec<bool> = rules.map(|rule| rule.value("keep_qos0").is_some()).collect();
         if keep.contains(&false) {
-            report.advise(
+            report.advise(format!(
                 "an outage drops QoS 0 messages, as in Mosquitto; to keep them, set qos = 1 and \
-                 keep_qos0 = true in each [[bridge.out]]",
-            );
+                 keep_qos0 = true in each [[bridge.out]], unless {QOS0_EXCEPTIONS}"
+            ));
+        }
+        if self.is_always && !keep.is_empty() {
+            report.advise(format!(
+                "QoS 0 messages now wait through an outage, and leave with QoS 1; if {QOS0_EXCEPTIONS}, remove \
+                 keep_qos0 from its [[bridge.out]] rules, and give them the qos of their topic lines"
+            ));
         }
         let is_used = keep.contains(&true);
         let for_clients = [

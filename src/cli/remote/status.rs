@@ -36,6 +36,9 @@ pub struct StatusArgs {
     /// Admin socket of the gateway.
     #[arg(long, value_name = "PATH", conflicts_with_all = ["config", "data_dir"])]
     socket: Option<PathBuf>,
+    /// As --config, but ignored if the file is missing; for health checks.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "socket"])]
+    config_if_exists: Option<PathBuf>,
     #[command(flatten)]
     here: LocalArgs,
     /// Shows all problems and figures, not a summary.
@@ -56,9 +59,13 @@ pub struct StatusArgs {
 
 /// Prints the status of the running gateway.
 pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
+    let mut settings = args.here.settings();
+    if let Some(file) = args.config_if_exists.as_ref().filter(|file| file.exists()) {
+        settings.config = Some(file.clone());
+    }
     let reach = match &args.socket {
         Some(socket) => AdminClient::Local(socket.clone()),
-        None => args.far.reach(&args.here.settings())?,
+        None => args.far.reach(&settings)?,
     };
     if args.json {
         show_json(&reach.get("/status")?)?;
@@ -78,7 +85,7 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     };
     let advice = match &args.socket {
         Some(socket) => Advice::of_socket(socket),
-        None => Advice::new(&args.here.settings(), &reach),
+        None => Advice::new(&settings, &reach),
     };
     for problem in &mut overview.health.problems {
         problem.hint = advice.commands(&problem.hint);

@@ -70,7 +70,9 @@ fn the_packages_file_starts_once_a_reload_has_removed_its_last_bridge() {
     machine.write(ROOT, "etc/tidegate/conf.d/dc.toml", bridge);
     let gateway = machine.start(SERVICE, &unit_start(&machine));
     publish(&machine, "plant/level");
-    let told = machine.run(ROOT, "rm /etc/tidegate/conf.d/dc.toml; sudo tidegate reload", 0);
+    let checked = ask(&machine, "rm /etc/tidegate/conf.d/dc.toml; sudo tidegate check", 0);
+    assert!(checked.contains("before a restart: sudo tidegate reload"), "{checked}");
+    let told = machine.run(ROOT, "sudo tidegate reload", 0);
     assert!(told.contains("sudo tidegate queue delete '$bridge/dc'"), "{told}");
     // Its acknowledgement shows that the removal is durable too.
     Login::persistent(Version::V5, "logger").open(machine.address).unwrap();
@@ -179,4 +181,42 @@ fn acl_explain_gives_no_verdict_to_a_user_who_cannot_read_the_configuration() {
     machine.run(ROOT, &format!("chgrp tidegate /{INSTALLED}; chmod 640 /{INSTALLED}"), 0);
     let told = machine.run(OPERATOR, "tidegate acl explain pump pump write a", 2);
     assert!(told.contains("sudo") && !told.contains("allowed"), "{told}");
+}
+
+#[test]
+fn check_gives_the_chown_for_roots_store_only_once_its_gateway_has_stopped() {
+    let Some(machine) = site("") else { return };
+    let gateway = machine.start(ROOT, START);
+    assert!(!ask(&machine, "tidegate check", 2).contains("chown"));
+    drop(gateway);
+    // An orderly stop removes the socket.
+    assert!(ask(&machine, "rm /var/lib/tidegate/admin.sock; tidegate check", 2).contains("chown"));
+}
+
+#[test]
+fn advice_for_another_users_own_gateway_has_no_sudo() {
+    let Some(machine) = site("") else { return };
+    let _gateway = machine.start(OPERATOR, START);
+    let told = machine.run(OPERATOR, "SUDO_USER=pi tidegate status", 0);
+    assert!(told.contains("tidegate status --all") && !told.contains("sudo"), "{told}");
+}
+
+#[test]
+fn the_health_check_reads_a_file_that_exists_and_otherwise_asks_the_default_socket() {
+    let Some(machine) = site("") else { return };
+    let _gateway = machine.start(ROOT, START);
+    machine.write(ROOT, "etc/elsewhere.toml", "store.data_dir = '/var/lib/elsewhere'\n");
+    machine.run(ROOT, "tidegate status --config-if-exists /etc/missing.conf", 0);
+    machine.run(ROOT, "tidegate status --config-if-exists /etc/elsewhere.toml", 1);
+}
+
+#[test]
+fn each_advice_to_queue_qos_0_excepts_bridges_that_carry_commands() {
+    let Some(machine) = site(BRIDGE) else { return };
+    let _gateway = machine.start(ROOT, START);
+    let import = "tidegate init --yes --no-test --from-mosquitto /etc/mosquitto.conf --output imported";
+    for line in [CHECK, "tidegate status --all", import] {
+        let told = ask(&machine, line, 0);
+        assert!(told.contains("carries commands") && told.contains("acknowledge QoS 1"), "{line}: {told}");
+    }
 }

@@ -1,5 +1,6 @@
 //! `tidegate open`: prints a one-time login link for the web UI.
 
+mod container;
 mod lan;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -34,10 +35,19 @@ pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
     let opened: Opened = decode(&answer)?;
     let Some(url) = &opened.url else {
         let advice = Advice::new(&args.local.settings(), &AdminClient::Local(socket));
-        say(&how_to_enable(advice.configuration()))?;
+        let steps = if container::is_inside() {
+            container::how_to_enable()
+        } else {
+            how_to_enable(advice.configuration())
+        };
+        say(&steps)?;
         return Ok(ExitCode::from(EXIT_FAILURE));
     };
     let place = UiAddress::of(url).context("the gateway's response is not compatible with this version")?;
+    if container::is_inside() {
+        say(&container::told(&opened, &place))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     say(&told(&opened, &place, &lan::addresses(), &host))?;
     Ok(ExitCode::SUCCESS)
@@ -138,8 +148,12 @@ fn told(opened: &Opened, place: &UiAddress<'_>, own: &[Ipv4Addr], host: &str) ->
             }
         }
     }
+    text + &about_key(opened)
+}
+
+fn about_key(opened: &Opened) -> String {
     let good_for = tidegate_model::text::span(opened.good_for_s);
-    text + &text::wrapped(&format!("The key works once and expires in {good_for}. Do not share it."), 0)
+    text::wrapped(&format!("The key works once and expires in {good_for}. Do not share it."), 0)
 }
 
 /// The width of the light border that scanners need around a QR code, in modules.
