@@ -108,3 +108,19 @@ pub(crate) fn is_unreadable(error: &std::io::Error) -> bool {
     const CODES: [Errno; 5] = [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA, Errno::REMOTEIO];
     error.raw_os_error().is_some_and(|code| CODES.iter().any(|known| known.raw_os_error() == code))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_disk_that_refuses_writes_gets_the_advice_to_reboot() {
+        for (errno, is_advised) in
+            [(Errno::ROFS, true), (Errno::IO, true), (Errno::ACCESS, false), (Errno::NOSPC, false)]
+        {
+            for error in [errno.into(), std::io::Error::other(std::io::Error::from(errno))] {
+                assert_eq!(StoreError::io("write")(error).reboot_advice().is_some(), is_advised, "{errno}");
+            }
+        }
+    }
+}

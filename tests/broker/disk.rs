@@ -192,7 +192,7 @@ fn a_largest_length_of_files_is_a_disk_that_is_full() {
 }
 
 #[test]
-fn a_damaged_store_stays_as_it_is_where_the_disk_has_no_room_for_a_copy() {
+fn without_room_for_a_copy_a_store_is_repaired_in_place_or_stays_as_it_is() {
     let Some(disk) = Disk::mount(40) else { return };
     let mut gateway = options().expect_error("damaged").start_in(disk.folder());
     let consumer = Login::persistent(Version::V5, "consumer");
@@ -205,6 +205,19 @@ fn a_damaged_store_stays_as_it_is_where_the_disk_has_no_room_for_a_copy() {
     // So a gateway remembers that a page could not be read.
     std::fs::write(gateway.folder().join("data/tidegate.db.unreadable"), "").unwrap();
     disk.fill();
+    gateway.restart();
+    gateway.await_line(&["repaired in place"]);
+    gateway.kill();
+
+    // A branch page begins with a 2. These have more than eight children, so they lead to messages.
+    let content = std::fs::read(gateway.store_file()).unwrap();
+    let file = std::fs::File::options().write(true).open(gateway.store_file()).unwrap();
+    for (page, at) in content.chunks(4096).zip((0..).step_by(4096)) {
+        if page.starts_with(&[2, 0]) && page[2] > 8 && page[3..8] == [0; 5] {
+            std::os::unix::fs::FileExt::write_all_at(&file, &[0; 8], at).unwrap();
+        }
+    }
+    std::fs::write(gateway.folder().join("data/tidegate.db.unreadable"), "").unwrap();
     gateway.spawn();
     assert_eq!(gateway.await_stop().code(), Some(1));
     for part in ["no room for a copy", "make room for", "store.data_dir"] {

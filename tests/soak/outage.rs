@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Gateway, PATIENCE};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version, eventually};
 use crate::soak::wire::{Order, Wire};
 use crate::soak::{mib, parameter};
 
@@ -120,4 +120,56 @@ fn a_backlog_of_any_length_costs_no_memory_and_comes_back_in_order_after_a_kill(
         assert!(drained >= DRAIN_RATIO_MIN * direct, "drained {drained:.0}/s, direct {direct:.0}/s");
     }
     consumer.close().unwrap();
+}
+
+/// Flips a bit wherever the file has one of the quarters of `payload`.
+fn damage(file: &std::path::Path, payload: &[u8]) {
+    use std::os::unix::fs::FileExt;
+    let file = std::fs::File::options().read(true).write(true).open(file).unwrap();
+    let mut part = vec![0; 1 << 20];
+    for start in (0..file.metadata().unwrap().len()).step_by(part.len()) {
+        let len = file.read_at(&mut part, start).unwrap();
+        for at in payload
+            .chunks(payload.len() / 4)
+            .filter_map(|quarter| memchr::memmem::find(&part[..len], quarter))
+        {
+            file.write_all_at(&[part[at] ^ 1], start + at as u64).unwrap();
+        }
+    }
+}
+
+#[test]
+fn damage_at_the_far_end_of_a_backlog_is_found() {
+    let count = parameter("TIDEGATE_SOAK_MESSAGES").unwrap_or(60_000);
+    let errors = ["store", "could not be read"];
+    let mut gateway = errors.into_iter().fold(GatewayOptions::new(), GatewayOptions::expect_error).start();
+    let mut consumer = Wire::open(gateway.address(), "soak-consumer", false).unwrap();
+    consumer.subscribe("plant/#").unwrap();
+    consumer.close().unwrap();
+    Wire::open(gateway.address(), "soak-publisher", true)
+        .unwrap()
+        .publish(TOPIC, 0..count, PAYLOAD_BYTES, WINDOW)
+        .unwrap();
+    let last = Message::new(TOPIC, Random::from_seed(1).bytes(1024), 1);
+    Login::fresh(Version::V5, "last").open(gateway.address()).unwrap().publish(&last).unwrap();
+    gateway.stop();
+    damage(&gateway.store_file(), &last.payload);
+    gateway.restart();
+    let mut order = Order::default();
+    let mut consumer = Wire::open(gateway.address(), "soak-consumer", false).unwrap();
+    consumer.take_in_order(count + 1, &mut order).expect_err("the damaged message is not delivered");
+    assert_eq!(gateway.await_stop().code(), Some(1));
+    let begun = Instant::now();
+    gateway.spawn();
+    eventually("the recovery", 20 * PATIENCE, || {
+        Wire::open(gateway.address(), "probe", true).map_err(|error| error.to_string())
+    });
+    let lost = gateway.await_status("the report", |status| status["store"]["loss"]["messages"].as_u64());
+    println!(
+        "found after {} of {count}; {lost} are lost; the recovery took {:.1?}, RSS {:.1} MiB",
+        order.taken,
+        begun.elapsed(),
+        mib(gateway.rss())
+    );
+    assert!((1..=200).contains(&lost));
 }

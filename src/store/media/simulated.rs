@@ -55,6 +55,8 @@ struct State {
     unreadable: BTreeSet<u64>,
     /// The hint of `note_unreadable`.
     is_noted: bool,
+    /// The offset of a byte that the next read gets wrong.
+    misread: Option<u64>,
     /// Whether the file was renamed or replaced. Open handles keep working.
     is_moved: bool,
     /// Whether the disk was unplugged while the file was open.
@@ -290,6 +292,12 @@ impl SimMedia {
         }
     }
 
+    /// Flips a bit of the byte at `offset` in the next read of it.
+    #[cfg(test)]
+    pub(crate) fn misread_once(&self, offset: u64) {
+        self.state().misread = Some(offset);
+    }
+
     /// Calls `interlude` after each write at or behind `from`, but not from inside itself.
     pub(crate) fn set_interlude(&self, from: u64, interlude: Option<Interlude>) {
         self.state().interlude = interlude.map(|call| (from, call));
@@ -392,7 +400,7 @@ impl SimMedia {
 
 impl Media for SimMedia {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        let state = self.state();
+        let mut state = self.state();
         state.check()?;
         if state.unreadable.range(offset / PAGE * PAGE..offset + buf.len() as u64).next().is_some() {
             return Err(rustix::io::Errno::IO.into());
@@ -400,6 +408,9 @@ impl Media for SimMedia {
         let at = offset as usize;
         let bytes = state.now.get(at..at + buf.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         buf.copy_from_slice(bytes);
+        if let Some(at) = state.misread.take_if(|at| (offset..offset + buf.len() as u64).contains(at)) {
+            buf[(at - offset) as usize] ^= 1;
+        }
         Ok(())
     }
 

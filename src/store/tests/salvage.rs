@@ -250,3 +250,64 @@ fn a_corrupt_page_ends_the_run_and_the_next_one_has_everything() {
         assert_eq!(run.store.tools().verify().unwrap().problems, Vec::<String>::new());
     }
 }
+
+/// All messages of the image, which opens without a loss.
+fn messages_of_sound(media: SimMedia) -> u64 {
+    let mut run = Driver::open_on(Arc::new(media), small("simulated".as_ref())).unwrap();
+    assert_eq!(run.store.tools().loss(), None);
+    check(&mut run)
+}
+
+#[test]
+fn either_superblock_alone_admits_the_whole_log() {
+    let whole = filled().image();
+    let total = messages_of_sound(SimMedia::holding(whole.clone()));
+    for at in [0, BLOCK_BYTES as usize] {
+        let mut image = whole.clone();
+        image[at..at + 512].fill(0);
+        assert_eq!(messages_of_sound(SimMedia::holding(image)), total);
+    }
+}
+
+#[test]
+fn one_wrong_read_of_a_sound_disk_loses_nothing_at_a_start_or_in_a_recovery() {
+    let whole = filled();
+    let total = messages_of_sound(SimMedia::holding(whole.image()));
+    let pages = pages_by_kind(&whole).into_values().map(|pages| pages[0]);
+    for at in pages.chain((0..4).map(|quarter| WAL_AT + quarter * WAL / 4)) {
+        let flaky = || {
+            let media = SimMedia::holding(whole.image());
+            media.misread_once(at + 100);
+            media
+        };
+        assert_eq!(messages_of_sound(flaky()), total, "at {at}");
+        let options = small("simulated".as_ref());
+        let recover = |notify| {
+            Store::open_salvaged_on(Arc::new(flaky()), Arc::new(SimMedia::default()), options, notify)
+        };
+        assert_eq!(check(&mut Driver::open_with(recover).unwrap()), total, "at {at}, in a recovery");
+    }
+}
+
+#[test]
+fn a_message_below_a_lost_branch_page_that_does_not_decode_is_not_counted() {
+    let whole = filled();
+    let pages = pages_by_kind(&whole);
+    let mut image = whole.image();
+    image[pages["body, root"][0] as usize..][..512].fill(0);
+    image[pages["body, leaf"][10] as usize + 2000..][..2000].fill(0xff);
+    let options = small("simulated".as_ref());
+    let recover = |notify| {
+        Store::open_salvaged_on(
+            Arc::new(SimMedia::holding(image)),
+            Arc::new(SimMedia::default()),
+            options,
+            notify,
+        )
+    };
+    let mut run = Driver::open_with(recover).unwrap();
+    assert!(run.store.tools().loss().unwrap().messages > 0);
+    for state in run.recovered.queues.clone() {
+        assert_eq!(run.read_all(state.queue.0, 1).len() as u64, state.messages);
+    }
+}
