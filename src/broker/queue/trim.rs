@@ -12,14 +12,14 @@ impl Queue {
     /// Drops entries from the window's end until it holds at most `memory_max` bytes. Entries below something
     /// that is handed out stay.
     pub fn trim(&mut self, memory_max: usize, budget: &mut MemoryBudget) {
-        let floor = if self.unsettled == 0 && self.postponed.messages == 0 { 0 } else { self.handed_to };
+        let floor = if self.unsettled == 0 && self.postponed.is_none() { 0 } else { self.handed_to };
         self.trim_from(floor, memory_max, budget);
     }
 
     /// Empties the window, with the messages that consumers have returned. It does nothing until each message
     /// in flight was [kept out of turn](Self::keep_out_of_turn).
     pub(crate) fn trim_returned(&mut self, budget: &mut MemoryBudget) {
-        if self.postponed.messages == 0 && self.taken_count() >= self.unsettled as usize {
+        if self.postponed.is_none() && self.taken_count() >= self.unsettled as usize {
             self.trim_from(0, 0, budget);
         }
     }

@@ -6,6 +6,7 @@ use std::ops::{Deref, DerefMut};
 use tidegate_model::ConnId;
 use tidegate_model::memory::Charge;
 
+use super::replies::Replies;
 use super::settling::Settling;
 use super::subscriptions::Subscriptions;
 use super::transactions::Transactions;
@@ -15,6 +16,7 @@ use super::{PendingCommand, Routed};
 pub(super) struct Tables {
     pub(super) subscriptions: Subscriptions,
     pub(super) settling: Settling,
+    pub(super) replies: Replies,
     pub(super) transactions: Transactions,
     /// The commands that the broker has not answered yet.
     pub(super) waiting: VecDeque<PendingCommand>,
@@ -31,6 +33,7 @@ impl Tables {
         Self {
             subscriptions: Subscriptions::new(),
             settling: Settling::new(),
+            replies: Replies::new(),
             transactions: Transactions::new(),
             waiting: VecDeque::new(),
             commands: VecDeque::new(),
