@@ -117,6 +117,6 @@ run_moved_site() {
     follow 'cp compose.mosquitto.yaml'
     has_level old
     leave_site
-    SERVER=$CENTRAL CENTRAL=
-    end TERM
+    SERVER=$CENTRAL end TERM
+    CENTRAL=
 }

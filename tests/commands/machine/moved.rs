@@ -195,10 +195,12 @@ fn check_gives_the_chown_for_roots_store_only_once_its_gateway_has_stopped() {
 
 #[test]
 fn advice_for_another_users_own_gateway_has_no_sudo() {
-    let Some(machine) = site("") else { return };
+    let Some(machine) = site("password_file /etc/users\n") else { return };
+    machine.run(ROOT, "echo secret | tidegate passwd /etc/users pump && chmod 644 /etc/users", 0);
     let _gateway = machine.start(OPERATOR, START);
-    let told = machine.run(OPERATOR, "SUDO_USER=pi tidegate status", 0);
-    assert!(told.contains("tidegate status --all") && !told.contains("sudo"), "{told}");
+    Login::fresh(Version::V5, "pump").user("pump", "wrong").ask(machine.address).unwrap();
+    let told = machine.run(OPERATOR, "SUDO_USER=pi tidegate why pump", 0);
+    assert!(told.contains("tidegate reload") && !told.contains("sudo"), "{told}");
 }
 
 #[test]

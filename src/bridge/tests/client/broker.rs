@@ -190,7 +190,7 @@ impl State {
                 }
             }
             ClientCommand::Link(LinkCommand::Remember { .. })
-            | ClientCommand::Link(LinkCommand::Retained(_)) => {}
+            | ClientCommand::Link(LinkCommand::Retained(_) | LinkCommand::DiscardedIncoming) => {}
             ClientCommand::Sync { tag } => {
                 self.send(ClientEvent::Synced { tag });
             }
