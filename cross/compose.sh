@@ -48,6 +48,8 @@ build_for_compose() {
     mkdir eclipse
     cp "$(command -v mosquitto)" eclipse
     lay_libraries eclipse/mosquitto eclipse/libraries
+    # The C library loads this one only when a thread ends, such as that of a bridge's name lookup.
+    cp --parents /lib/*/libgcc_s.so.1 eclipse/libraries
     printf '%s\n' 'FROM scratch' 'COPY libraries /' 'COPY mosquitto /usr/sbin/' 'USER 1883:1883' 'ENTRYPOINT ["/usr/sbin/mosquitto"]' \
         'CMD ["-c", "/mosquitto/config/mosquitto.conf"]' >eclipse/Dockerfile
     docker build -t eclipse-mosquitto:2 eclipse
@@ -111,7 +113,7 @@ run_moved_site() {
     follow 'cp compose.yaml'
     sed -i "s|.*image:.*|$(block $PAGE eclipse-mosquitto:2 | sed -n 's/^+//p')|" compose.yaml
     follow 'bridge test'
-    docker compose logs mosquitto | grep 'is taken over: [1-9]'
+    docker compose logs mosquitto | grep 'is taken over: [1-9]' || die "nothing was taken over from mosquitto.db"
     take_later_steps
     follow 'session list'
     follow 'cp compose.mosquitto.yaml'

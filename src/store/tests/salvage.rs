@@ -295,7 +295,10 @@ fn a_message_below_a_lost_branch_page_that_does_not_decode_is_not_counted() {
     let pages = pages_by_kind(&whole);
     let mut image = whole.image();
     image[pages["body, root"][0] as usize..][..512].fill(0);
-    image[pages["body, leaf"][10] as usize + 2000..][..2000].fill(0xff);
+    // The timing of checkpoints decides in which leaves a message begins.
+    for leaf in &pages["body, leaf"] {
+        image[*leaf as usize + 2000..][..2000].fill(0xff);
+    }
     let options = small("simulated".as_ref());
     let recover = |notify| {
         Store::open_salvaged_on(
