@@ -1,11 +1,10 @@
 //! `tidegate store forget`: abandons the messages of a backlog file that will not come back.
 
-use redb::ReadableDatabase;
 use tidegate_model::{QueueId, Seq};
 
 use super::Backlogs;
 use super::monitor::has_any;
-use crate::cold::redb_error;
+use crate::cold::read::Snapshot;
 use crate::error::StoreError;
 use crate::repair::salvage::{Part, count};
 use crate::state::Shared;
@@ -72,9 +71,9 @@ impl Backlogs {
                     "another backlog file with messages of the same queues is unavailable: bring that back first".into(),
                 ));
             };
-            parts.push(Part { tx: access.begin_read().map_err(redb_error("begin"))?, end });
+            parts.push(Part { file: Snapshot::of(access)?, end });
         }
-        let there = count(&parts, id, queue)?;
+        let there = count(&mut parts, id, queue)?;
         let lost = queue.cold_messages.saturating_sub(there.messages);
         queue.parts.retain(|part| Some(part.file) != abandoned);
         queue.lose(&there.holes, there.messages, there.bytes);

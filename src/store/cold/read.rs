@@ -19,7 +19,7 @@ use super::packs::PackLocation;
 use super::repack::inline;
 use super::segment::{
     Index, PACKS, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
-    unpack_buckets,
+    unpack, unpack_buckets,
 };
 use super::write::decode_share;
 use super::{BODY, Cold, FILTER, SEGMENT, SEGMENT_INDEX, SHARE, damaged, redb_error};
@@ -151,7 +151,7 @@ struct Reading<'a> {
 }
 
 pub(crate) struct Tables {
-    segment: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
+    pub(crate) segment: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
     /// The filter table, which stores of older releases lack.
     pub(crate) filter: Option<ReadOnlyTable<&'static SegmentKey, &'static [u8]>>,
     pub(crate) index: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
@@ -407,6 +407,39 @@ impl FileReader {
             self.packs.push((place.pack, pack.clone()));
         }
         Ok(pack)
+    }
+}
+
+/// One commit of a file, read apart from the loader.
+pub(crate) struct Snapshot<'a> {
+    database: &'a redb::Database,
+    tables: Option<Tables>,
+    reader: FileReader,
+}
+
+impl<'a> Snapshot<'a> {
+    pub(crate) fn of(database: &'a redb::Database) -> Result<Self, StoreError> {
+        let mut tables = None;
+        open(database, &mut tables)?;
+        Ok(Self { database, tables, reader: FileReader::default() })
+    }
+
+    pub(crate) fn tables(&mut self) -> Result<&Tables, StoreError> {
+        open(self.database, &mut self.tables)
+    }
+
+    pub(crate) fn entries(&mut self, key: &SegmentKey) -> Result<Vec<StoredEntry>, StoreError> {
+        let value = self.tables()?.segment.get(key).map_err(redb_error("read"))?;
+        Ok(unpack(split_key(key).1, value.ok_or_else(|| damaged("a segment"))?.value())?)
+    }
+
+    /// `None` if the message's bytes are missing, or do not decode.
+    pub(crate) fn message(
+        &mut self,
+        queue: QueueId,
+        entry: &StoredEntry,
+    ) -> Result<Option<Message>, StoreError> {
+        self.reader.stored_body(self.database, &mut self.tables, queue, entry)
     }
 }
 

@@ -289,28 +289,42 @@ fn one_wrong_read_of_a_sound_disk_loses_nothing_at_a_start_or_in_a_recovery() {
     }
 }
 
-#[test]
-fn a_message_below_a_lost_branch_page_that_does_not_decode_is_not_counted() {
+/// Destroys the branch page above the chunks, and lets `damage` change the file, given the places of its leaves.
+/// Returns the number of messages that a recovery reports as lost.
+fn lost_below_a_lost_branch(damage: impl Fn(&mut [u8], &[usize])) -> u64 {
     let whole = filled();
     let pages = pages_by_kind(&whole);
+    let leaves: Vec<usize> = pages["body, leaf"].iter().map(|at| *at as usize).collect();
     let mut image = whole.image();
     image[pages["body, root"][0] as usize..][..512].fill(0);
-    // The timing of checkpoints decides in which leaves a message begins.
-    for leaf in &pages["body, leaf"] {
-        image[*leaf as usize + 2000..][..2000].fill(0xff);
-    }
+    damage(&mut image, &leaves);
+    let damaged = Arc::new(SimMedia::holding(image));
     let options = small("simulated".as_ref());
-    let recover = |notify| {
-        Store::open_salvaged_on(
-            Arc::new(SimMedia::holding(image)),
-            Arc::new(SimMedia::default()),
-            options,
-            notify,
-        )
-    };
+    let recover = |notify| Store::open_salvaged_on(damaged, Arc::new(SimMedia::default()), options, notify);
     let mut run = Driver::open_with(recover).unwrap();
-    assert!(run.store.tools().loss().unwrap().messages > 0);
     for state in run.recovered.queues.clone() {
         assert_eq!(run.read_all(state.queue.0, 1).len() as u64, state.messages);
     }
+    run.store.tools().loss().unwrap().messages
+}
+
+#[test]
+fn a_message_below_a_lost_branch_page_that_does_not_decode_is_not_counted() {
+    let lost = lost_below_a_lost_branch(|image, leaves| {
+        // The timing of checkpoints decides in which leaves a message begins.
+        for leaf in leaves {
+            image[leaf + 2000..][..2000].fill(0xff);
+        }
+    });
+    assert!(lost > 0);
+}
+
+#[test]
+fn leaves_that_appear_twice_below_a_lost_branch_page_leave_no_message_that_only_counts() {
+    let lost = lost_below_a_lost_branch(|image, leaves| {
+        for pair in leaves.chunks_exact(2) {
+            image.copy_within(pair[0]..pair[0] + BLOCK_BYTES as usize, pair[1]);
+        }
+    });
+    assert!(lost > 0);
 }
