@@ -250,6 +250,8 @@ impl World {
             None if letter.payload.is_empty() && self.model.rejected_deletions.contains_key(&topic) => {
                 "dead letters: deletions"
             }
+            // bridges.md, "Leave topics out".
+            _ if self.was_excluded_beside_a_rejection(machine, &letter.topic) => "dead letters: excluded",
             other => {
                 return Err(format!("dead letter: nobody has rejected {number:?} on {topic}: {other:?}"));
             }

@@ -98,7 +98,16 @@ impl World {
             }
         }
         site.old_excludes.push(old);
+        site.all_excludes.push(list);
         self.reconfigure(index);
+    }
+
+    /// Whether one list has excluded both this topic and a message that was rejected repeatedly.
+    pub fn was_excluded_beside_a_rejection(&self, index: usize, topic: &str) -> bool {
+        let Some(site) = self.sites.get(index) else { return false };
+        let rejected = || self.model.messages.iter().filter(|one| one.site == index && one.rejections > 1);
+        let mut lists = site.all_excludes.iter().filter(|list| excludes(list, topic));
+        lists.any(|list| rejected().any(|one| excludes(list, &one.topic)))
     }
 
     /// Of a message that a device sends now.

@@ -51,6 +51,8 @@ pub struct Site {
     pub changing: (Excuses, u64),
     /// Earlier lists of `exclude` that may still be in force.
     pub old_excludes: Vec<Vec<&'static str>>,
+    /// Each list that was ever set.
+    pub all_excludes: Vec<Vec<&'static str>>,
     /// Until then the bridge may still queue the retained event, after its filter was taken out.
     pub resends_event_until: u64,
     pub replay_pause: ReplayPause,
@@ -181,6 +183,7 @@ impl World {
             bridge,
             changing: Default::default(),
             old_excludes: Vec::new(),
+            all_excludes: Vec::new(),
             resends_event_until: 0,
             replay_pause: ReplayPause::default(),
             backed_up_at: None,
