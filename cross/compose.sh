@@ -102,6 +102,7 @@ run_moved_site() {
     printf '%s\n' 'listener 1883' 'password_file /mosquitto/config/passwd' 'persistence true' 'persistence_location /mosquitto/data/' \
         'connection central' 'address 127.0.0.1:1884' 'remote_clientid site-7' 'topic up/# out 1' >config/mosquitto.conf
     mosquitto_passwd -c -b config/passwd sensors secret
+    chmod 644 config/passwd
     chown 1883:1883 config/passwd data
     printf '%s\n' 'services:' '  mosquitto:' '    image: eclipse-mosquitto:2' \
         '    volumes: [./config:/mosquitto/config, ./data:/mosquitto/data]' >compose.yaml
@@ -113,6 +114,8 @@ run_moved_site() {
     follow 'cp compose.yaml'
     sed -i "s|.*image:.*|$(block $PAGE eclipse-mosquitto:2 | sed -n 's/^+//p')|" compose.yaml
     follow 'bridge test'
+    follow 'up -d mosquitto'
+    docker compose logs mosquitto | grep "container's host.*chmod o=" || die "the advice for the password file does not name the host"
     docker compose logs mosquitto | grep 'is taken over: [1-9]' || die "nothing was taken over from mosquitto.db"
     take_later_steps
     follow 'session list'

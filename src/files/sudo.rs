@@ -3,6 +3,8 @@
 
 use std::sync::OnceLock;
 
+use crate::container::is_in_container;
+
 /// Unset in a gateway, which does not know who reads its advice.
 static HAS_USED_SUDO: OnceLock<bool> = OnceLock::new();
 
@@ -21,5 +23,7 @@ pub(crate) fn run_as_root(commands: &[String]) -> String {
     let sudo = prefix();
     let request = if sudo.is_empty() { "run as root" } else { "run" };
     let commands: Vec<String> = commands.iter().map(|command| format!("{sudo}{command}")).collect();
-    format!("{request}: {}", commands.join(" && "))
+    let place =
+        if is_in_container() { "on the container's host, with the path that it has there, " } else { "" };
+    format!("{place}{request}: {}", commands.join(" && "))
 }

@@ -12,11 +12,6 @@ const COMPOSE_LINES: &str = r#"    ports:
       TIDEGATE__ADMIN__PLAIN_REMOTE: "yes, passwords cross this network in plain text"
 "#;
 
-/// Both images set this value. Containers with a whole system, such as LXC's, have another.
-pub(super) fn is_inside() -> bool {
-    std::env::var_os("container").is_some_and(|kind| kind == "oci")
-}
-
 pub(super) fn how_to_enable() -> String {
     let host_networking =
         format!("With host networking, TIDEGATE__ADMIN__HTTP={USUAL_ADDRESS} alone will do.");
@@ -46,7 +41,7 @@ pub(super) fn told(opened: &Opened, place: &UiAddress<'_>) -> String {
 
 fn how_to_publish() -> String {
     format!(
-        "Add these lines to the service in your Compose file, and run docker compose up -d:\n\n{COMPOSE_LINES}\n"
+        "Merge these lines into the service in your Compose file,\nand run docker compose up -d:\n\n{COMPOSE_LINES}\n"
     )
 }
 

@@ -11,6 +11,7 @@ use clap::Args;
 use qrcodegen::{QrCode, QrCodeEcc};
 use tidegate_admin::client;
 use tidegate_admin::http::login::Opened;
+use tidegate_files::container::is_in_container;
 
 use super::local::LocalArgs;
 use super::via_upstream::AdminClient;
@@ -35,7 +36,7 @@ pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
     let opened: Opened = decode(&answer)?;
     let Some(url) = &opened.url else {
         let advice = Advice::new(&args.local.settings(), &AdminClient::Local(socket));
-        let steps = if container::is_inside() {
+        let steps = if is_in_container() {
             container::how_to_enable()
         } else {
             how_to_enable(advice.configuration())
@@ -44,7 +45,7 @@ pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::from(EXIT_FAILURE));
     };
     let place = UiAddress::of(url).context("the gateway's response is not compatible with this version")?;
-    if container::is_inside() {
+    if is_in_container() {
         say(&container::told(&opened, &place))?;
         return Ok(ExitCode::SUCCESS);
     }

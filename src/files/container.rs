@@ -1,0 +1,6 @@
+//! Tells whether this process runs in one of our images, which have no shell and no other program.
+
+/// Both images set this value. Containers with a whole system, such as LXC's, have another.
+pub fn is_in_container() -> bool {
+    std::env::var_os("container").is_some_and(|kind| kind == "oci")
+}
