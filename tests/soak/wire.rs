@@ -149,8 +149,8 @@ impl Wire {
         self.stream.read_exact(&mut answers)
     }
 
-    /// Reads once and hands all complete messages to `each`, then acknowledges them. `Ok(0)` when nothing
-    /// came within the socket's patience, see [`Self::set_patience`].
+    /// Waits for a whole packet, hands all complete messages to `each`, then acknowledges them. `Ok(0)` when
+    /// none came within the socket's patience, see [`Self::set_patience`].
     pub fn take(&mut self, mut each: impl FnMut(Arrived)) -> io::Result<usize> {
         let taken = self.receive(&mut each)?;
         self.acknowledge()?;
@@ -159,14 +159,16 @@ impl Wire {
 
     /// As [`Self::take`], but [`Self::acknowledge`] is left to the caller.
     pub fn receive(&mut self, each: &mut impl FnMut(Arrived)) -> io::Result<usize> {
-        self.unread.resize(self.read_to + READ_BYTES, 0);
-        match self.stream.read(&mut self.unread[self.read_to..]) {
-            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-            Ok(got) => self.read_to += got,
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                return Ok(0);
+        while packet_at(&self.unread[..self.read_to]).is_none() {
+            self.unread.resize(self.read_to + READ_BYTES, 0);
+            match self.stream.read(&mut self.unread[self.read_to..]) {
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(got) => self.read_to += got,
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                    return Ok(0);
+                }
+                Err(error) => return Err(error),
             }
-            Err(error) => return Err(error),
         }
         let mut at = 0;
         let mut taken = 0;
