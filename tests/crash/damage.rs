@@ -2,6 +2,8 @@
 //!
 //! It must serve again, deliver nothing false, report each loss, and then make a backup. `docs/reference/
 //! durability-details.md` has the exceptions: the end of the write-ahead log, and what lies below a lost branch.
+//!
+//! The timing of checkpoints moves the pages, so a seed does not hit the same ones in each run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,6 +47,7 @@ struct Site {
     disk: Option<Disk>,
     restarts: u32,
     has_needed_room: bool,
+    has_forgotten_card: bool,
     /// The readings that each queue has delivered, and the retained ones.
     arrived: BTreeMap<&'static str, BTreeSet<u64>>,
     false_messages: u64,
@@ -103,6 +106,7 @@ impl Site {
             disk,
             restarts: 0,
             has_needed_room: false,
+            has_forgotten_card: false,
             arrived: BTreeMap::new(),
             false_messages: 0,
         };
@@ -151,12 +155,26 @@ impl Site {
                 }
             }
             let status = self.status()?;
+            if !self.has_forgotten_card && self.gateway.log().contains("the rest could not be copied") {
+                self.forget_card();
+                return Err(io::ErrorKind::Interrupted.into());
+            }
             let queue = status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == filter);
             Ok(match filter {
                 "#" => status["retained"]["messages"] == taken,
                 _ => queue.is_none_or(|queue| queue["messages"] == 0),
             })
         })
+    }
+
+    /// Follows the advice for a backlog file that the gateway cannot know as its own any more.
+    fn forget_card(&mut self) {
+        assert!(self.gateway.run(&["status"]).output.contains("tidegate store forget card"));
+        self.gateway.stop();
+        let done = self.gateway.run(&["store", "forget", "card"]);
+        assert!(done.status.success(), "{}", done.output);
+        self.has_forgotten_card = true;
+        self.gateway.spawn();
     }
 
     fn status(&self) -> io::Result<serde_json::Value> {
@@ -230,6 +248,11 @@ fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
         );
         return "false below a lost branch page, and reported";
     }
+    if site.has_forgotten_card {
+        // Only the loss of a page together with its copy does that.
+        assert!(!is_main && part.end - part.start > BLOCK);
+        return "the backlog file is lost, and reported";
+    }
     if let Some(first) = missing.first()
         && !is_reported
     {
@@ -243,7 +266,7 @@ fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
     match (site.has_needed_room, is_reported) {
         (true, _) => "down until there was room",
         (false, false) => "harmless",
-        _ if missing.len() as u64 == READINGS => "all is lost, and reported",
+        _ if missing.len() as u64 == READINGS => "a whole queue is lost, and reported",
         _ if site.gateway.log().contains("pages were removed") => "repaired in place, and reported",
         _ => "recovered, and reported",
     }
