@@ -3,6 +3,7 @@
 mod backlogs;
 mod byte_sums;
 mod copies;
+mod damaged_backlogs;
 mod deferred;
 mod faults;
 mod file;
