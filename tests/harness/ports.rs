@@ -2,8 +2,9 @@
 //!
 //! Several test programs may run on one machine. Each reserves blocks of ports by listening on the first of each block.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::sync::Mutex;
 
 /// Below the ephemeral ports, so that no outgoing connection takes one.
@@ -14,6 +15,11 @@ const BLOCKS_MAX: usize = 56;
 
 fn listen(port: u16) -> Option<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()
+}
+
+/// Closing is not enough: a process that another test is starting has a copy of the socket until its `exec`.
+fn release(listener: TcpListener) {
+    TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both).unwrap();
 }
 
 /// The ports of one test program.
@@ -36,7 +42,8 @@ impl Ports {
             }
             let Some(&port) = self.ports.get(self.next) else { break };
             self.next += 1;
-            if listen(port).is_some() {
+            if let Some(probe) = listen(port) {
+                release(probe);
                 return port;
             }
         }
@@ -59,6 +66,15 @@ impl Ports {
 pub fn free_port() -> u16 {
     static OWN: Mutex<Ports> = Mutex::new(Ports::new());
     OWN.lock().unwrap().take()
+}
+
+#[test]
+fn a_released_port_is_free_while_a_copy_of_its_socket_is_open() {
+    let port = free_port();
+    let probe = listen(port).unwrap();
+    let _copy = probe.try_clone().unwrap();
+    release(probe);
+    assert!(listen(port).is_some());
 }
 
 #[test]
