@@ -3,6 +3,7 @@
 mod year;
 
 use super::*;
+use crate::config::Rule;
 use crate::config::address::Address;
 
 const SECOND: u64 = 1_000;
@@ -228,4 +229,42 @@ fn what_a_link_has_found_out_about_its_addresses_is_known_when_it_starts_again()
     assert_eq!((failover.address(), failover.stay()), (1, SessionTerms::Short));
     let others = Failover::new(&LinkConfig { noted, ..config(3) });
     assert!(!others.are_independent, "these are other addresses");
+}
+
+fn with_commands() -> LinkConfig {
+    LinkConfig { inbound: vec![Rule::default()], down_after_millis: 0, ..config(3) }
+}
+
+#[test]
+fn a_standby_gets_a_knock_only_where_a_login_could_take_commands() {
+    for (config, may_log_in) in [
+        (with_commands(), false),
+        (LinkConfig { inbound: vec![], ..with_commands() }, true),
+        (LinkConfig { session_expiry_secs: 0, ..with_commands() }, true),
+        (LinkConfig { standbys: Standbys::Others, ..with_commands() }, true),
+    ] {
+        let mut failover = Failover::new(&config);
+        failover.ended(End::Unreached, at(0));
+        assert_eq!(failover.opened(), may_log_in);
+    }
+}
+
+#[test]
+fn each_outage_has_one_knock_and_after_it_no_resumed_session_is_abandoned() {
+    let mut failover = Failover::new(&with_commands());
+    failover.ended(End::Unreached, at(0));
+    assert!(!failover.opened());
+    assert_eq!(failover.address(), 0, "the uplink may just have come back");
+    assert!(failover.opened() && failover.arrived(SessionPresence::Kept, at(0)));
+    assert!(!failover.begin_use(at(0)));
+
+    failover.ended(End::Worked, at(SECOND));
+    assert!(!failover.opened(), "this is another outage");
+    for address in [1, 2, 0, 1, 2] {
+        failover.ended(End::Unreached, at(SECOND));
+        assert!(failover.opened());
+        assert_eq!(failover.address(), address);
+    }
+    assert!(failover.arrived(SessionPresence::Kept, at(SECOND)));
+    assert_eq!(failover.address(), 2);
 }
