@@ -2,6 +2,7 @@
 //! and the order of messages, through outages, kills, restores and reloads. See `../README.md`.
 
 mod cases;
+mod failover;
 mod jobs;
 mod ledger;
 mod logins;
@@ -36,12 +37,19 @@ fn rule(filter: &str) -> Rule {
 /// A bridge for the topics below `s/` and `t/`, without addresses.
 fn bridge() -> LinkConfig {
     LinkConfig {
-        name: "dc".into(),
-        client_id: "gateway".into(),
-        gateway_id: "gateway".into(),
         backoff_max_millis: 8_000,
         down_after_millis: 5_000,
         back_after_millis: 10_000,
+        ..default_bridge()
+    }
+}
+
+/// The same with the default timers.
+fn default_bridge() -> LinkConfig {
+    LinkConfig {
+        name: "dc".into(),
+        client_id: "gateway".into(),
+        gateway_id: "gateway".into(),
         out: TREES.map(|tree| rule(&format!("{tree}/#"))).into(),
         ..LinkConfig::default()
     }
