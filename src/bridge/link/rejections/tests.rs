@@ -204,13 +204,36 @@ fn a_topic_is_blocked_for_a_while_if_it_fails_while_others_are_accepted() {
         topics.accepted(&good, kind);
         topics.strike(&bad, kind, true, Mono(0));
     }
-    assert!(topics.blocks(&bad, kind, Mono(0)) && topics.remarks(Mono(0))[0].ends_with(": bad"));
+    assert!(topics.blocks(&bad, kind, Mono(0)) && topics.remarks(Mono(0)).next().unwrap().ends_with(": bad"));
     assert!(!topics.blocks(&message("bad", 8), kind, Mono(0)), "a smaller one may pass");
     assert!(!topics.blocks(&bad, Kind::Acknowledged { retain: true }, Mono(0)), "so may a retained one");
-    let later = Mono(0).plus_millis(MEMORY_MILLIS);
+    let later = Mono(0).plus_millis(10_000);
     assert!(!topics.blocks(&bad, kind, later));
+    assert_eq!(topics.remarks(later).count(), 0);
     topics.strike(&bad, kind, true, later);
     assert!(topics.blocks(&bad, kind, later));
     topics.accepted(&bad, kind);
     assert!(!topics.blocks(&bad, kind, later));
+}
+
+fn with_blocked_qos0(reading: &Message) -> BlockedTopics {
+    let mut topics = BlockedTopics::default();
+    for _ in 0..STRIKES_MAX {
+        topics.strike(reading, Kind::Qos0, false, Mono(0));
+    }
+    topics
+}
+
+#[test]
+fn a_close_blocks_a_topic_of_qos0_again_only_if_it_follows_the_try_soon() {
+    let reading = message("reading", 9);
+    for (millis, is_blocked) in [(100, true), (60_000, false)] {
+        let mut topics = with_blocked_qos0(&reading);
+        let tried_at = Mono(0).plus_millis(10_000);
+        topics.sent_qos0(&reading, tried_at);
+        let closed_at = tried_at.plus_millis(millis);
+        topics.sent_qos0(&reading, closed_at);
+        topics.strike(&reading, Kind::Qos0, false, closed_at);
+        assert_eq!(topics.blocks(&reading, Kind::Qos0, closed_at.plus_millis(19_000)), is_blocked);
+    }
 }
