@@ -83,6 +83,7 @@ impl Redactor {
         | Outcome::Refused { why, .. }
         | Outcome::Unfit { why, .. }
         | Outcome::Over { why, .. }
+        | Outcome::RemarkEnded(why)
         | Outcome::Remark(why) = outcome
         {
             *why = self.text(why);
