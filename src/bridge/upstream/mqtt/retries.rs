@@ -7,6 +7,7 @@ use tidegate_model::Mono;
 
 use super::{Session, Stage};
 use crate::orders::Outcome;
+use crate::presence::PresenceTopic;
 
 impl Session {
     /// When the next try is due.
@@ -25,10 +26,28 @@ impl Session {
             return;
         }
         if self.relogin_at.take_if(|at| *at <= now).is_some() {
+            self.login_fallback.begin_relogin(self.address);
             self.outcomes.push_back(Outcome::LoginOutdated);
         } else {
             self.filters.retry(now);
             self.send_next_request(now);
         }
+    }
+
+    /// Decides whether and when this connection is replaced. A late PUBACK of a state message changes that.
+    pub(super) fn plan_relogin(&mut self, now: Mono) {
+        let misses_presence = self.misses_presence();
+        if misses_presence && self.login_mode.presence {
+            self.login_fallback.rejected_presence(self.address, now);
+        }
+        self.relogin_at = self.login_fallback.relogin_at(self.address, misses_presence);
+    }
+
+    /// Whether the central broker lacks the will or a state message of this connection.
+    pub(super) fn misses_presence(&self) -> bool {
+        // A broker that has ignored the online state still shows the last connection's will.
+        let is_ignored = self.presence_reporter.awaits(PresenceTopic::Online)
+            && self.login_fallback.has_accepted_online(self.address);
+        self.lacks_presence() || self.presence_reporter.is_any_refused() || is_ignored
     }
 }
