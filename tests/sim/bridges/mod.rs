@@ -3,6 +3,7 @@
 
 mod cases;
 mod failover;
+mod healing;
 mod jobs;
 mod ledger;
 mod logins;

@@ -59,6 +59,25 @@ impl Default for Behaviour {
     }
 }
 
+/// A passing fault at one type of packet from bridges.
+#[derive(Clone, Copy, Debug)]
+pub struct Trouble {
+    /// CONNECT, SUBSCRIBE or PUBLISH.
+    pub packet: u8,
+    pub answer: TroubleAnswer,
+    /// Only every second such packet is affected.
+    pub alternates: bool,
+    pub until: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TroubleAnswer {
+    Close,
+    /// A reason code of MQTT 5.0.
+    Code(u8),
+    Silence,
+}
+
 /// What became of a message.
 #[derive(Debug)]
 pub enum Outcome {
@@ -116,6 +135,8 @@ pub struct Scripted {
     pub outcomes: Vec<(String, Publish, Outcome)>,
     /// The client of each accepted login, and whether it had a session, until the simulation takes them.
     pub logins: Vec<(String, bool)>,
+    pub trouble: Option<Trouble>,
+    packets_in_trouble: u64,
     down_until: Option<u64>,
     connections: BTreeMap<Socket, Connection>,
     sessions: BTreeMap<String, Session>,
@@ -138,6 +159,8 @@ impl Scripted {
             clean_starts: 0,
             outcomes: Vec::new(),
             logins: Vec::new(),
+            trouble: None,
+            packets_in_trouble: 0,
             down_until: Some(0),
             connections: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -172,6 +195,11 @@ impl Scripted {
         Some(self.connections[&self.sessions.get(client)?.socket?].version)
     }
 
+    /// The topic of the will of a client that is logged in.
+    pub fn will_of(&self, client: &str) -> Option<&str> {
+        Some(&self.connections[&self.sessions.get(client)?.socket?].will.as_ref()?.topic)
+    }
+
     pub fn next_deadline(&self) -> u64 {
         self.down_until.unwrap_or(NEVER)
     }
@@ -203,7 +231,12 @@ impl Scripted {
             let protocol = self.protocol(socket, net);
             let input = &mut self.connections.get_mut(&socket).unwrap().input;
             if let Some(packet) = (protocol == Protocol::Mqtt).then(|| Packet::take(input)).flatten() {
-                self.handle(socket, &packet, net);
+                match self.trouble_at(socket, &packet, net) {
+                    Some(TroubleAnswer::Close) => self.close(socket, net),
+                    Some(TroubleAnswer::Code(code)) => self.reject(socket, &packet, code, net),
+                    Some(TroubleAnswer::Silence) => {}
+                    None => self.handle(socket, &packet, net),
+                }
             } else if let Some(request) =
                 (protocol != Protocol::Mqtt).then(|| sinks::take(protocol, input)).flatten()
             {
@@ -216,6 +249,39 @@ impl Scripted {
                     Read::Bytes(bytes) => input.extend(bytes),
                     Read::Nothing => return,
                     Read::Closed => self.close(socket, net),
+                }
+            }
+        }
+    }
+
+    fn trouble_at(&mut self, socket: Socket, packet: &Packet, net: &Net) -> Option<TroubleAnswer> {
+        let applies = |it: &Trouble| it.packet == packet.kind && net.now < it.until && net.is_remote(socket);
+        let trouble = self.trouble.filter(applies)?;
+        self.packets_in_trouble += 1;
+        (!trouble.alternates || self.packets_in_trouble % 2 == 1).then_some(trouble.answer)
+    }
+
+    fn reject(&mut self, socket: Socket, packet: &Packet, code: u8, net: &mut Net) {
+        let mut fields = Fields(&packet.body);
+        match packet.kind {
+            mqtt::CONNECT => {
+                let (_, version) = (fields.text(), fields.byte());
+                let body: &[u8] = if version == 5 { &[0, code, 0] } else { &[0, 3] };
+                net.write(socket, &mqtt::packet(mqtt::CONNACK, 0, &[body]));
+                self.close(socket, net);
+            }
+            mqtt::SUBSCRIBE => {
+                let (id, _, mut codes) = (fields.bytes(2), fields.properties(5), Vec::new());
+                while !fields.0.is_empty() {
+                    fields.text();
+                    fields.byte();
+                    codes.push(code);
+                }
+                net.write(socket, &mqtt::packet(mqtt::SUBACK, 0, &[id, &[0], &codes]));
+            }
+            _ => {
+                if let (_, id @ 1..) = packet.publish(5) {
+                    net.write(socket, &mqtt::packet(mqtt::PUBACK, 0, &[&id.to_be_bytes(), &[code]]));
                 }
             }
         }
@@ -347,7 +413,7 @@ impl Scripted {
     }
 
     /// Returns the reason code of its PUBACK.
-    fn publish(
+    pub fn publish(
         &mut self,
         client: &str,
         message: Publish,
