@@ -184,7 +184,7 @@ impl Site {
             };
         }
         if let Some((_, is_well)) = self.looking.take_if(|(at, _)| *at <= self.now) {
-            return self.link.handle_probe((!is_well).then(|| "away".into()), now);
+            return self.link.handle_probe((!is_well).then(|| (Cause::Unreachable, "away".into())), 0, now);
         }
         if self.alive_at.take_if(|at| *at <= self.now).is_some() {
             return self.link.handle_outcome(Outcome::Alive, now);

@@ -1,6 +1,8 @@
 //! What a link costs without messages: months of idling behind a NAT, days of rejections, a lossy uplink.
 //! The network takes no time here.
 
+mod attempts;
+
 use bytes::BytesMut;
 use tidegate_model::api::Note;
 use tidegate_model::{
@@ -12,7 +14,7 @@ use super::world::{SECOND, config};
 use crate::config::budget::{BudgetConfig, CONNECTION_BYTES, PING_BYTES};
 use crate::config::standbys::Standbys;
 use crate::config::{AUTO_KEEP_ALIVE_SECS, LinkConfig, Protocol};
-use crate::link::{TcpProgress, Transport};
+use crate::link::{TcpProgress, Transport, WireBytes};
 use crate::orders::{Cause, Credentials};
 use crate::presence::Presence;
 use crate::status::{LinkSnapshot, LinkStage, LinkState};
@@ -23,6 +25,8 @@ const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 const MONTH: u64 = 31 * DAY;
+/// A lookup and four SYNs.
+const UNREACHED_BYTES: u64 = 600;
 
 /// What an address does with an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +64,8 @@ struct Site {
     unacked: usize,
     logins: Vec<Login>,
     probes: u64,
+    /// The bytes of all attempts and probes so far.
+    attempt_bytes: u64,
     pings: u64,
     arrived: u64,
     published: u16,
@@ -100,6 +106,7 @@ impl Site {
             unacked: 0,
             logins: Vec::new(),
             probes: 0,
+            attempt_bytes: 0,
             pings: 0,
             arrived: 0,
             published: 0,
@@ -177,6 +184,7 @@ impl Site {
             is_busy = true;
             let Transport::Connect(address) = transport else { continue };
             self.uplink.link.handle_connecting();
+            self.charge(address);
             if self.answers[address] == Answer::Unreachable {
                 self.uplink.link.handle_unreachable("no route".into(), now);
             } else {
@@ -208,9 +216,19 @@ impl Site {
                 Answer::Closes => (depth == ProbeDepth::Login).then_some(Cause::Unavailable),
                 Answer::Unreachable => Some(Cause::Unreachable),
             };
-            self.uplink.link.handle_probe_result(cause.map(|cause| (cause, String::new())), now);
+            let bytes = self.charge(0);
+            self.uplink.link.handle_probe(cause.map(|cause| (cause, String::new())), bytes, now);
         }
         is_busy | self.carry()
+    }
+
+    /// Counts an attempt at `address`, and returns its bytes.
+    fn charge(&mut self, address: usize) -> u64 {
+        let is_reached = self.answers[address] != Answer::Unreachable;
+        let sent = if is_reached { CONNECTION_BYTES } else { UNREACHED_BYTES };
+        self.attempt_bytes += sent;
+        self.uplink.link.handle_wire_bytes(WireBytes { sent, received: 0 }, self.at());
+        sent
     }
 
     fn sample(&mut self) {
@@ -388,136 +406,6 @@ fn an_orderly_close_counts_as_an_idle_timeout_only_if_it_repeats() {
         site.run(100 * SECOND);
         site.uplink.handle_closed("closed".into(), site.at());
         assert_eq!(site.status().ping_interval_s, Some(ping_secs));
-    }
-}
-
-/// With a will, so that a login has several modes.
-fn with_will() -> LinkConfig {
-    LinkConfig {
-        presence: Some(Presence { online: "online".into(), ..Presence::default() }),
-        ..config(100, 0)
-    }
-}
-
-#[test]
-fn a_rejection_that_lasts_is_followed_by_single_logins_at_long_intervals() {
-    for code in [0x85, 0x86, 0x87] {
-        let mut site = Site::new(with_will(), &[Answer::Rejects(code)]);
-        site.run(2 * HOUR);
-        site.logins.clear();
-        site.run(22 * HOUR);
-        for pair in site.logins.windows(2) {
-            assert!((675 * SECOND..=15 * MINUTE).contains(&(pair[1].at - pair[0].at)), "{code}: {pair:?}");
-            assert!(!pair[1].is_clean, "what waits at the central broker must stay");
-        }
-        let status = site.status();
-        assert!(site.logins.len() > 80 && status.rejected && status.failed_stage == Some(LinkStage::Login));
-        site.answers[0] = Answer::Accepts;
-        assert!(site.time_until_up() <= 15 * MINUTE && !site.status().rejected);
-    }
-}
-
-#[test]
-fn a_reload_new_credentials_and_a_retry_each_try_at_once() {
-    use crate::link::Link;
-    for ask in [Link::handle_reload, Link::handle_new_credentials, Link::handle_retry] {
-        let mut site = Site::new(with_will(), &[Answer::Rejects(0x87)]);
-        site.run(5 * MINUTE);
-        site.answers[0] = Answer::Accepts;
-        let now = site.at();
-        ask(&mut site.uplink.link, now);
-        site.run(0);
-        assert!(site.is_up());
-    }
-}
-
-#[test]
-fn an_outage_and_a_short_rejection_end_within_the_usual_pause() {
-    let wrong = Answer::Rejects(0x86);
-    let busy = Answer::Rejects(0x89);
-    for (config, phases) in [
-        (with_budget(5_000_000), &[(Answer::Unreachable, DAY)][..]),
-        (with_budget(5_000_000), &[(wrong, DAY), (Answer::Unreachable, 3 * HOUR)]),
-        (with_budget(5_000_000), &[(busy, 3 * MINUTE)]),
-        (with_budget(5_000_000), &[(Answer::Closes, DAY)]),
-        (auto(), &[(wrong, 100 * SECOND)]),
-        (auto(), &[(wrong, 5 * SECOND), (Answer::Unreachable, HOUR), (wrong, 70 * SECOND)]),
-        (of_tls(auto()), &[(busy, HOUR)]),
-        (of_tls(auto()), &[(Answer::Closes, HOUR)]),
-    ] {
-        let mut site = Site::new(config, &[Answer::Accepts]);
-        site.run(MINUTE);
-        site.uplink.handle_lost("closed".into(), site.at());
-        for (answer, micros) in phases {
-            site.answers[0] = *answer;
-            site.run(*micros);
-            assert_eq!(site.status().rejected, *answer == wrong, "{phases:?}");
-        }
-        site.answers[0] = Answer::Accepts;
-        assert!(site.time_until_up() <= MINUTE, "{phases:?}");
-    }
-}
-
-#[test]
-fn attempts_that_lead_to_nothing_stay_within_the_budget() {
-    for answer in [Answer::Rejects(0x87), Answer::Rejects(0x88), Answer::Closes] {
-        for config in [of_tls(with_budget(5_000_000)), with_standby(of_tls(with_budget(5_000_000)))] {
-            let bytes = Site::new(config, &[answer; 2]).run(MONTH);
-            assert!((1_500_000..3_500_000).contains(&bytes), "{answer:?}: {bytes}");
-        }
-    }
-}
-
-#[test]
-fn an_address_that_rejects_does_not_delay_the_other_one() {
-    for rejecting in [0, 1] {
-        let mut site = Site::new(with_standby(config(100, 0)), &[Answer::Unreachable; 2]);
-        site.answers[rejecting] = Answer::Rejects(0x86);
-        site.run(DAY);
-        assert!(site.logins.len() < 130 && site.logins.iter().all(|login| login.address == rejecting));
-        site.answers[1 - rejecting] = Answer::Accepts;
-        assert!(site.time_until_up() <= MINUTE, "{rejecting}");
-    }
-}
-
-#[test]
-fn a_primary_that_rejects_is_probed_at_long_intervals_and_soon_after_a_reload() {
-    // Separate brokers: each probe is a login.
-    let config = LinkConfig { standbys: Standbys::Others, ..with_standby(config(100, 0)) };
-    let mut site = Site::new(config, &[Answer::Rejects(0x86), Answer::Accepts]);
-    site.run(DAY);
-    assert!(site.is_up() && (90..110).contains(&site.probes), "{}", site.probes);
-    let before = site.probes;
-    site.uplink.link.handle_reload(site.at());
-    site.run(MINUTE);
-    assert_eq!(site.probes, before + 1);
-
-    assert!(site.uplink.link.awaits_credentials());
-    site.answers[0] = Answer::Accepts;
-    site.uplink.link.handle_new_credentials(site.at());
-    site.run(MINUTE + site.config.back_after_millis * 1000);
-    assert!(site.status().at_home && !site.uplink.link.awaits_credentials());
-}
-
-#[test]
-fn with_a_budget_the_bridge_returns_soon_after_an_outage_of_primary() {
-    for (outage, probes_max, minutes) in [(5 * MINUTE, 10, 2), (DAY, 160, 12)] {
-        let mut site =
-            Site::new(with_standby(with_budget(5_000_000)), &[Answer::Unreachable, Answer::Accepts]);
-        site.run(outage);
-        assert!(!site.status().at_home && site.probes <= probes_max, "{}", site.probes);
-        site.answers[0] = Answer::Accepts;
-        site.run(minutes * MINUTE + site.config.back_after_millis * 1000);
-        assert!(site.status().at_home, "{outage}");
-    }
-}
-
-#[test]
-fn probes_of_a_primary_that_completes_only_handshakes_stay_within_the_budget() {
-    for answer in [Answer::Rejects(0x86), Answer::Closes] {
-        let mut site = Site::new(with_standby(of_tls(with_budget(5_000_000))), &[answer, Answer::Accepts]);
-        site.run(MONTH);
-        assert!((1_000_000..3_000_000).contains(&(site.probes * CONNECTION_BYTES)), "{}", site.probes);
     }
 }
 
