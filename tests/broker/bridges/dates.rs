@@ -97,8 +97,23 @@ fn what_came_before_the_clock_was_set_leaves_with_its_true_time_after_a_restart(
 }
 
 #[test]
+fn a_reading_waits_for_the_clock_on_a_working_connection() {
+    let (_central, mut reader, uplink, mut gateway) = site(5, "time_property = \"time\"\n");
+    gateway.start_with_date(-20 * 365 * DAY_SECS);
+    let burst = publish(&gateway, 0..1);
+    uplink.mend();
+    eventually("the wait in the status", PATIENCE, || {
+        let overview = gateway.get("/api/v1/overview").1;
+        overview.contains("Messages wait for their times").then_some(()).ok_or(overview)
+    });
+    set_clock(&gateway, 0);
+    assert_between(property(&reader.message().unwrap(), "time").unwrap(), burst);
+}
+
+#[test]
 fn a_time_that_was_never_learned_is_left_out_and_counted() {
-    let (_central, mut reader, uplink, mut gateway) = site(4, "time_field = \"ts\"\n");
+    // High priority does not wait for the clock.
+    let (_central, mut reader, uplink, mut gateway) = site(4, "time_field = \"ts\"\npriority = \"high\"\n");
     gateway.start_with_date(-20 * 365 * DAY_SECS);
     uplink.mend();
     publish(&gateway, 0..1);

@@ -4,7 +4,8 @@
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, program, write_script};
 use crate::interop::tools;
 
-/// Whether a forwarded message gets its time, and the status. `rtc` prints the real-time clock's seconds.
+/// Whether an alarm, which does not wait for the clock, gets its time; and the status. `rtc` prints the
+/// real-time clock's seconds.
 fn on_machine(rtc: &str, config: &str) -> (bool, String) {
     let folder = tempfile::tempdir().unwrap();
     let user = if rustix::process::geteuid().is_root() { "" } else { "--map-root-user" };
@@ -21,7 +22,7 @@ fn on_machine(rtc: &str, config: &str) -> (bool, String) {
     reader.subscribe("a", 1).unwrap();
     let config = format!(
         "{config}\n[[bridge]]\nname = 'dc'\nclient_id = 'g'\nurl = 'mqtt://{}'\n\
-         out = [{{ filter = 'a', time_field = 'time' }}]\n",
+         out = [{{ filter = 'a', time_field = 'time', priority = 'high' }}]\n",
         central.address()
     );
     let gateway = GatewayOptions::new().config(&config).program(Some(machine)).start();

@@ -4,6 +4,8 @@
 //! sends too much. `TIDEGATE_BUDGET_DAYS` is the length of the run with one reading a minute, and
 //! `TIDEGATE_PICTURE_DAYS` that of the runs with pictures.
 
+mod unset_clock;
+
 use std::collections::BTreeMap;
 
 use tidegate_admin::Overview;
