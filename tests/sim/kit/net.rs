@@ -32,6 +32,14 @@ pub const LTE: Shape = Shape { name: "lte", rtt_micros: 60_000, bytes_per_second
 pub const SAT: Shape = Shape { name: "sat", rtt_micros: 600_000, bytes_per_second: 125_000 };
 pub const THIN: Shape = Shape { name: "thin", rtt_micros: 1_500_000, bytes_per_second: 2_500 };
 
+/// How an attempt fails before it has a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct FailedDial {
+    /// IP bytes sent and received.
+    pub bytes: [u64; 2],
+    pub micros: u64,
+}
+
 /// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Socket {
@@ -100,6 +108,8 @@ pub struct Net {
     pub now: u64,
     /// If `Some`, it records all that the dialing end of each connection writes and reads.
     pub capture: Option<Vec<Captured>>,
+    /// If `Some`, each attempt across an uplink ends like this.
+    pub failed_dial: Option<FailedDial>,
     uplinks: BTreeMap<Host, Uplink>,
     /// By host: until this time no connection across an uplink from or to it works.
     cut_until: BTreeMap<Host, u64>,
@@ -140,13 +150,16 @@ impl Net {
     pub fn dial(&mut self, from: Host, to: Host) -> Socket {
         let uplink = if from == to { None } else { self.uplinks.get(from) };
         let shape = uplink.map_or(LAN, |uplink| uplink.shape);
-        let open_at = self.now.max(uplink.map_or(0, |uplink| uplink.black_hole_until)) + shape.rtt_micros;
+        let failure = uplink.and(self.failed_dial);
+        let micros = failure.map_or(shape.rtt_micros, |failure| failure.micros);
+        let open_at = self.now.max(uplink.map_or(0, |uplink| uplink.black_hole_until)) + micros;
         let connection = Connection {
             hosts: [from, to],
             uplink: uplink.map(|_| from),
             shape,
             open_at,
-            is_refused: !self.listening.contains(to)
+            is_refused: failure.is_some()
+                || !self.listening.contains(to)
                 || uplink.is_some() && (self.is_cut(from) || self.is_cut(to)),
             is_accepted: false,
             stalled_until: 0,
@@ -159,7 +172,7 @@ impl Net {
         let handshake = if connection.is_refused { [HEADER_BYTES; 2] } else { HANDSHAKE_BYTES };
         self.connections.insert(self.dialed, connection);
         let socket = Socket { connection: self.dialed, side: 0 };
-        self.carry(socket, handshake);
+        self.carry(socket, failure.map_or(handshake, |failure| failure.bytes));
         socket
     }
 

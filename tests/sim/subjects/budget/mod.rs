@@ -4,6 +4,7 @@
 //! sends too much. `TIDEGATE_BUDGET_DAYS` is the length of the run with one reading a minute, and
 //! `TIDEGATE_PICTURE_DAYS` that of the runs with pictures.
 
+mod failures;
 mod unset_clock;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use crate::kit::gateway::{self, Clock, End, Gateway};
 use crate::kit::mqtt::Publish;
 use crate::kit::net::{LTE, Net};
 use crate::kit::scripted::{Behaviour, Scripted};
-use crate::kit::{Random, SECOND, seeds};
+use crate::kit::{NEVER, Random, SECOND, seeds};
 
 const HOST: &str = "gateway-0";
 const MINUTE: u64 = 60 * SECOND;
@@ -51,6 +52,9 @@ struct Site {
     consumer: Client,
     /// It answers `later` to a pack in which more messages end.
     room_messages: usize,
+    /// The uplink cuts each connection this long after its login.
+    connection_life: u64,
+    cut_at: u64,
     messages: Vec<Fate>,
     random: Random,
 }
@@ -74,6 +78,8 @@ impl Site {
             device: Client::new("device", HOST, HOST, 5),
             consumer: Client::new("consumer", "consumer", "a", 5).subscribed("sites/#"),
             room_messages: usize::MAX,
+            connection_life: NEVER,
+            cut_at: NEVER,
             messages: Vec::new(),
             random: Random(seed),
         }
@@ -102,6 +108,7 @@ impl Site {
             self.net.take_woken();
             self.broker.step(&mut self.net);
             self.broker.outcomes.clear();
+            self.limit_connection_life();
             self.gateway.step(&mut self.net);
             if let Some(process) = &mut self.gateway.process {
                 process.sample_millis_min = HOUR / 1000;
@@ -121,12 +128,21 @@ impl Site {
                 }
             }
             let clients = [self.device.next_deadline(), self.consumer.next_deadline()];
-            let others = [self.gateway.next_deadline(), self.broker.next_deadline()];
+            let others = [self.gateway.next_deadline(), self.broker.next_deadline(), self.cut_at];
             let next = clients.into_iter().chain(others).fold(self.net.next_arrival(), u64::min);
             self.net.now = self.net.now.max(next.min(until));
             if next > until {
                 return;
             }
+        }
+    }
+
+    fn limit_connection_life(&mut self) {
+        if self.broker.logins.drain(..).any(|(client, _)| client == HOST) {
+            self.cut_at = self.net.now + self.connection_life;
+        } else if self.cut_at <= self.net.now {
+            self.cut_at = NEVER;
+            self.net.cut(HOST, 0);
         }
     }
 
