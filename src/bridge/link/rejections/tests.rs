@@ -237,3 +237,17 @@ fn a_close_blocks_a_topic_of_qos0_again_only_if_it_follows_the_try_soon() {
         assert_eq!(topics.blocks(&reading, Kind::Qos0, closed_at.plus_millis(19_000)), is_blocked);
     }
 }
+
+#[test]
+fn only_a_topic_that_ends_connections_stays_blocked_while_the_login_has_expired() {
+    let reading = message("reading", 9);
+    let later = Mono(0).plus_millis(MEMORY_MILLIS);
+    for (disconnected_at, is_kept) in [(Mono(0), true), (Mono(1), false)] {
+        let mut topics = with_blocked_qos0(&reading);
+        topics.disconnected(disconnected_at);
+        topics.keep_closing_blocked(true);
+        assert_eq!(topics.blocks(&reading, Kind::Qos0, later), is_kept);
+        topics.keep_closing_blocked(false);
+        assert!(!topics.blocks(&reading, Kind::Qos0, later));
+    }
+}

@@ -2,6 +2,9 @@
 //!
 //! A filter takes a SUBSCRIBE. The version and the will take a new login. So do the state messages, because
 //! only the first ones of a connection are acknowledged. `filters` and `login_fallback` keep the pauses.
+//!
+//! Many brokers keep a connection whose token or certificate has expired. It could not be replaced, so no try
+//! risks it.
 
 use tidegate_model::Mono;
 
@@ -16,8 +19,8 @@ impl Session {
             return None;
         }
         match self.request_deadline {
-            Some(_) => self.relogin_at,
-            None => Mono::earliest([self.relogin_at, self.filter_retry_at]),
+            Some(_) => self.allowed_relogin_at(),
+            None => Mono::earliest([self.allowed_relogin_at(), self.filter_retry_at]),
         }
     }
 
@@ -25,13 +28,22 @@ impl Session {
         if self.retry_at().is_none_or(|at| at > now) {
             return;
         }
-        if self.relogin_at.take_if(|at| *at <= now).is_some() {
+        if self.allowed_relogin_at().is_some_and(|at| at <= now) {
+            self.relogin_at = None;
             self.login_fallback.begin_relogin(self.address);
             self.outcomes.push_back(Outcome::LoginOutdated);
         } else {
-            self.filters.retry(now);
+            self.filters.retry(!self.is_login_expired, now);
             self.send_next_request(now);
         }
+    }
+
+    fn allowed_relogin_at(&self) -> Option<Mono> {
+        if self.is_login_expired { None } else { self.relogin_at }
+    }
+
+    pub(super) fn plan_filter_retry(&mut self) {
+        self.filter_retry_at = self.filters.retry_at(!self.is_login_expired);
     }
 
     /// Decides whether and when this connection is replaced. A late PUBACK of a state message changes that.
