@@ -36,7 +36,10 @@ class Wear(NamedTuple):
 SENSORS = alike("QoS 1", Publishing())
 QOS_0 = alike("QoS 0", Publishing(qos=0))
 BURSTS = alike("QoS 1, bursts of 5", Publishing(streams=True, values=5))
-STREAM = alike("QoS 1, one stream of 50 a second", Publishing(streams=True, per_second=50), devices=1)
+# A steady stream stays within this window, because its holds end at the third message. Without it, one stall
+# of this script would put five in flight, and the gateway would hold eight for the rest of the connection.
+STEADY = Publishing(streams=True, per_second=50, window=4)
+STREAM = alike("QoS 1, one stream of 50 a second", STEADY, devices=1)
 QOS_2 = Publishing(qos=2, persistent=True)
 # Anonymous, because so many password checks would take processor time from the other cases.
 SLEEPING = Publishing(will=True, sleeps=True, anonymous=True)
