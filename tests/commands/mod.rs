@@ -5,6 +5,7 @@ mod machine;
 mod manual;
 mod names;
 mod packages;
+mod remedies;
 mod screen;
 mod support;
 mod terminal;

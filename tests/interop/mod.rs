@@ -8,7 +8,7 @@ mod browser;
 mod clients;
 mod device;
 mod fleet;
-mod import;
+pub mod import;
 mod import_access;
 mod import_links;
 mod manual;

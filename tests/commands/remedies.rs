@@ -1,0 +1,88 @@
+//! Printed remedies are taken to a site with a backlog and a named queue, which loses nothing by them.
+
+mod acl;
+
+use std::fs;
+use std::ops::Range;
+
+use tempfile::TempDir;
+
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Proxy, Version};
+use crate::interop::import::HASH;
+
+const QUEUE: &str = "$queue/orders";
+/// The readings, and the jobs, before a remedy. As many follow it.
+const COUNT: usize = 10;
+
+/// A gateway in an outage, with the users `ann`, `bob` and `pump-1`.
+struct Site {
+    gateway: Gateway,
+    central: Gateway,
+    uplink: Proxy,
+    files: TempDir,
+}
+
+impl Site {
+    /// Starts with [`COUNT`] readings and jobs. See [`config`] for `more`.
+    fn start(more: &str) -> Self {
+        let central = Gateway::start();
+        let uplink = Proxy::to(central.address()).unwrap();
+        uplink.cut();
+        let files = tempfile::tempdir().unwrap();
+        let users = ["ann", "bob", "pump-1"].map(|user| format!("{user}:{HASH}\n"));
+        fs::write(files.path().join("passwords"), users.concat()).unwrap();
+        let gateway = GatewayOptions::new().config(&config(&uplink, &files, more)).start();
+        let site = Self { gateway, central, uplink, files };
+        site.publish(0..COUNT);
+        site
+    }
+
+    fn restart_with(&mut self, more: &str) {
+        assert!(self.gateway.stop().success());
+        self.gateway.use_config(&config(&self.uplink, &self.files, more));
+        self.gateway.restart();
+    }
+
+    /// What `check` says, in one line.
+    fn check(&self) -> String {
+        self.gateway.run(&["check"]).output.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    fn client(&self, version: Version, user: &str) -> Client {
+        Login::fresh(version, user).user(user, "secret").open(self.gateway.address()).unwrap()
+    }
+
+    /// With MQTT 3.1.1, which also acknowledges what the ACL denies.
+    fn publish(&self, numbers: Range<usize>) {
+        let both = |n: usize| ["plant/level", QUEUE].map(|topic| Message::new(topic, n.to_string(), 1));
+        let mut device = self.client(Version::V311, "ann");
+        device.publish_all(numbers.flat_map(both), 20).unwrap();
+        device.disconnect().unwrap();
+    }
+
+    /// Publishes more, ends the outage, and expects all readings and jobs.
+    fn assert_nothing_is_lost(&self) {
+        self.publish(COUNT..2 * COUNT);
+        let mut reader = Login::fresh(Version::V5, "reader").open(self.central.address()).unwrap();
+        reader.subscribe("plant/#", 1).unwrap();
+        self.uplink.mend();
+        let mut worker = self.client(Version::V5, "ann");
+        worker.subscribe(QUEUE, 1).unwrap();
+        for mut consumer in [reader, worker] {
+            for number in 0..2 * COUNT {
+                assert_eq!(consumer.message().unwrap().text(), number.to_string());
+            }
+        }
+    }
+}
+
+/// `more` continues the table `[access]`. In it, `{files}` stands for that folder.
+fn config(uplink: &Proxy, files: &TempDir, more: &str) -> String {
+    let text = format!(
+        "[[bridge]]\nname = 'datacenter'\nurl = 'mqtt://{}'\nclient_id = 'site'\ngateway_id = 'site'\n\
+         backoff_min = '50ms'\nbackoff_max = '100ms'\n[[bridge.out]]\nfilter = '#'\n\
+         [access]\npassword_file = '{{files}}/passwords'\n{more}\n",
+        uplink.address()
+    );
+    text.replace("{files}", &files.path().display().to_string())
+}
