@@ -349,12 +349,6 @@ fn a_memory_sum_above_the_budget_is_refused_part_by_part() {
         warnings.iter().any(|warning| warning.contains("more than limits.memory_budget"))
     };
     assert!(!is_warned(sum) && is_warned(sum - 1));
-    // The sum that the first releases stated for the defaults: what started then starts now.
-    let limits = BrokerConfig::default();
-    let added = u64::from(limits.sessions_max) * 1280 + limits.session_state_bytes_max;
-    let released = sum - added - limits.extra_sessions_bytes_max() - (13 << 20) - (256 << 10);
-    assert!(is_warned(released));
-    Case::new(&format!("limits.memory_budget = {}", released - 1)).complaint();
 }
 
 #[test]

@@ -114,7 +114,9 @@ fn every_example_loads() {
         let path = entry.unwrap().path();
         if path.extension().is_some_and(|extension| extension == "toml") {
             let loaded = load(Some(&path), &Environment::default(), &Overrides::default());
-            assert!(!loaded.unwrap_or_else(|error| panic!("{error}")).settings.bridges.is_empty());
+            let loaded = loaded.unwrap_or_else(|error| panic!("{error}"));
+            assert!(!loaded.settings.bridges.is_empty());
+            assert_eq!(loaded.warnings.iter().find(|warning| warning.contains("memory_budget")), None);
             count += 1;
         }
     }

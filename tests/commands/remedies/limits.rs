@@ -32,3 +32,13 @@ fn both_remedies_for_a_covered_queue_rule_keep_the_backlog() {
         }
     }
 }
+
+#[test]
+fn a_memory_budget_without_room_for_the_checksums_of_two_files_only_gets_a_warning() {
+    // The least that 0.5.0, which had no checksums, accepted for this site.
+    const BUDGET: &str = "418472KiB";
+    let mut site = Site::start(BACKLOG_FILE);
+    site.restart_with(&format!("{BACKLOG_FILE}[limits]\nmemory_budget = '{BUDGET}'"));
+    site.gateway.await_line(&["more than limits.memory_budget"]);
+    site.assert_nothing_is_lost();
+}
