@@ -63,6 +63,12 @@ impl Site {
         self.folder.path().join(name)
     }
 
+    /// Appends lines to mosquitto.conf, which ends with the bridge.
+    fn add(&self, lines: &str) {
+        let file = self.file("mosquitto.conf");
+        fs::write(&file, fs::read_to_string(&file).unwrap() + lines).unwrap();
+    }
+
     fn open(&self, login: &Login) -> Client {
         eventually("the broker", PATIENCE, || login.open(self.address).map_err(|error| error.to_string()))
     }
@@ -356,4 +362,59 @@ fn a_relative_persistence_location_is_found_in_the_working_directory() {
     command.args(["run", "--config", "config/mosquitto.conf"]).current_dir(site.folder.path());
     let _gateway = Process::start(&mut command, &site.file("log.txt"));
     site.await_line("is taken over: 1 retained values");
+}
+
+/// Lets Mosquitto run once, and queue a reading.
+fn queue_reading(site: &Site, topic: &str, text: &str) {
+    site.with_mosquitto(|publisher| publisher.publish(&Message::new(topic, text, 1)).unwrap());
+}
+
+/// Starts tidegate beside a named queue, and returns what the bridge `central` sends before a new reading.
+fn backlog_after_takeover(site: &Site) -> Vec<String> {
+    let mut reader = Login::fresh(Version::V5, "reader").open(site.central.address()).unwrap();
+    reader.subscribe("site/#", 1).unwrap();
+    let _gateway = site.start("mosquitto.conf");
+    let mut device = site.open(&Login::fresh(Version::V5, "publisher"));
+    device.publish(&Message::new("$queue/orders", "job", 1)).unwrap();
+    device.publish(&Message::new("up/meter", "new", 1)).unwrap();
+    site.uplink.mend();
+    let backlog = reader.messages_until("new").unwrap();
+    device.subscribe("$queue/orders", 1).unwrap();
+    assert_eq!(device.message().unwrap().text(), "job");
+    backlog.iter().map(Message::text).collect()
+}
+
+#[test]
+fn a_remote_clientid_that_is_added_for_the_move_leaves_no_backlog_behind() {
+    let Some(site) = Site::new() else { return };
+    queue_reading(&site, "up/meter", "waiting");
+    site.add("remote_clientid site-7\n");
+    assert_eq!(backlog_after_takeover(&site), ["waiting"]);
+}
+
+#[test]
+fn the_backlog_of_an_earlier_client_id_is_not_revived() {
+    for (line, expected) in
+        [("", &["fresh"][..]), ("local_clientid own", &["fresh"]), ("cleansession true", &[])]
+    {
+        let Some(site) = Site::new() else { return };
+        queue_reading(&site, "up/meter", "stale");
+        site.add(&format!("remote_clientid site-7\n{line}\n"));
+        queue_reading(&site, "up/meter", "fresh");
+        assert_eq!(backlog_after_takeover(&site), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_bridge_does_not_take_the_session_of_another_whose_id_ends_with_its_name() {
+    for other in ["connection eu.central", "connection spare\nremote_clientid site.central"] {
+        let Some(site) = Site::new() else { return };
+        let port = free_port();
+        site.add(&format!("#ID\n{other}\naddress 127.0.0.1:{port}\ntopic other/# out 1\n"));
+        queue_reading(&site, "up/meter", "waiting");
+        let file = site.file("mosquitto.conf");
+        let config = fs::read_to_string(&file).unwrap();
+        fs::write(file, config.replace("#ID", "remote_clientid site-7")).unwrap();
+        assert_eq!(backlog_after_takeover(&site), ["waiting"], "{other}");
+    }
 }
