@@ -1,6 +1,7 @@
 //! The manual's two recipes and its reader.
 
-use std::process::Command;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use tidegate_model::pack;
@@ -11,7 +12,7 @@ use crate::interop::tools::Clients;
 
 const GATEWAY: &str = include_str!("../../../../config/examples/packs/gateway.toml");
 const CENTRAL: &str = include_str!("../../../../config/examples/packs/central.toml");
-const BESIDE: &str = include_str!("../../../../config/examples/packs/beside.toml");
+pub(super) const BESIDE: &str = include_str!("../../../../config/examples/packs/beside.toml");
 const VECTOR: &[u8] = include_bytes!("../../../data/packs/messages.jsonl.gz");
 const PACK_FORMAT: &str = "docs/reference/pack-format.md";
 
@@ -128,4 +129,58 @@ fn the_reader_of_the_manual_reads_what_the_unpacker_reads() {
         assert!(expected[0][2].is_string(), "the first message has no id");
         assert_eq!(read_with_python(&clients, &bytes), expected);
     }
+}
+
+/// Gives the manual's `receipt` a pack for each line, and prints the receipt and what it has stored.
+/// Once, in the middle of a message, it forgets all as at a restart. It gets each first pack twice.
+const ANSWER_PACKS: &str = "
+import sys
+has_restarted = False
+for line in sys.stdin:
+    pack, stored = bytes(json.loads(line)), []
+    if not has_restarted and any(m.get('piece', {}).get('offset') for m in messages(pack)):
+        has_restarted = True
+        begun.clear()
+        taken.clear()
+    for _ in range(2 if first_line(pack).get('first') else 1):
+        answer = receipt('site/pack', pack, stored.extend)
+    print(json.dumps([answer, [[m['id'], list(m['payload'])] for m in stored]]), flush=True)
+";
+
+#[test]
+fn the_reader_of_the_manual_stores_only_whole_messages_also_if_it_restarts_between_pieces() {
+    let (Some(tools), Some(clients)) = (Tools::find(), Clients::find()) else { return };
+    let mosquitto = Upstream::start(&tools);
+    let mut reader = reader_of(mosquitto.address(), "reader", PACK_TOPIC);
+    let gateway = site(mosquitto.address(), super::spare::PACK);
+    let mut random = Random::for_test("pieces for the manual's reader");
+    let sent = [10, 5000, 3000, 20].map(|size| random.bytes(size));
+    publish(&gateway, sent.iter().map(|payload| Message::new("sensors/spectrum", payload, 1)));
+
+    let manual = manual(PACK_FORMAT);
+    let blocks = manual.blocks().filter(|block| block.language == "python").map(|block| block.text);
+    let script = blocks.chain([ANSWER_PACKS]).collect::<Vec<_>>().join("\n");
+    let mut command = Command::new(&clients.python);
+    let mut python =
+        command.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut answers = BufReader::new(python.stdout.take().unwrap()).lines();
+    let mut rows: Vec<(String, Vec<u8>)> = Vec::new();
+    let mut has_asked_again = false;
+    while rows.len() < sent.len() {
+        let pack = reader.message().unwrap().payload;
+        writeln!(python.stdin.as_mut().unwrap(), "{pack:?}").unwrap();
+        let (receipt, stored): (String, Vec<_>) =
+            serde_json::from_str(&answers.next().unwrap().unwrap()).unwrap();
+        has_asked_again |= receipt.contains("restart");
+        reader.send(&Message::new(&format!("{PACK_TOPIC}/receipt"), receipt, 0)).unwrap();
+        for row in stored {
+            if !rows.contains(&row) {
+                rows.push(row);
+            }
+        }
+    }
+    assert!(python.wait().unwrap().success());
+    assert!(rows.into_iter().map(|(_, payload)| payload).eq(sent));
+    assert!(has_asked_again);
+    await_drained(&gateway);
 }
