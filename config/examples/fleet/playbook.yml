@@ -48,8 +48,7 @@
 
     - name: Install it
       ansible.builtin.copy:
-        src: /etc/tidegate/tidegate.toml.new
-        remote_src: true
+        src: tidegate.toml
         dest: /etc/tidegate/tidegate.toml
         owner: root
         group: tidegate
