@@ -75,3 +75,20 @@ async fn a_rejected_certificate_or_password_pauses_the_bridge_until_its_file_cha
     link.until("the login", |s| s.state == LinkState::Up).await;
     link.stop().await;
 }
+
+#[tokio::test]
+async fn a_second_address_that_is_down_does_not_hide_a_rejected_certificate() {
+    let ours = Ca::new();
+    let theirs = Ca::new();
+    let port = serve(theirs.acceptor("central.invalid", false)).await;
+    let mut config = tls_config(Protocol::V5, port, ours.trust());
+    config.addresses[0].host = "central.invalid".into();
+    let lookup: Lookup = Arc::new(|_, port| Ok([1, 2].map(|host| ([127, 0, 0, host], port).into()).to_vec()));
+    let link = Running::start_with(config, lookup);
+    let names_it = |s: &LinkSnapshot| s.last_error.as_ref().is_some_and(|error| error.contains("unknown CA"));
+    let status = link.until("the certificate's error", names_it).await;
+    assert_eq!((status.failed_stage, status.rejected), (Some(LinkStage::Tls), false));
+    std::fs::write(ours.file("ca.pem"), theirs.issuer.pem()).unwrap();
+    link.until("the login", |s| s.state == LinkState::Up).await;
+    link.stop().await;
+}
