@@ -91,6 +91,32 @@ async fn a_newer_token_is_used_once_everything_in_flight_is_acknowledged() {
 }
 
 #[tokio::test]
+async fn a_file_without_a_token_ends_no_connection() {
+    for content in ["", "null\n"] {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("token");
+        write_token(&file, 1);
+        let upstream = Upstream::start(Protocol::V5).await;
+        let link = Running::start(LinkConfig {
+            password_command: Vec::new(),
+            password_file: Some(file.clone()),
+            ..with_command(upstream.port(), &file)
+        });
+        let (mut old, _) = login(&upstream).await;
+        std::fs::write(&file, content).unwrap();
+        link.until("a failed renewal", |s| s.remarks.iter().any(|it| it.contains("not a token"))).await;
+        link.broker.enqueue_numbers(0..1);
+        assert_eq!(old.serve(1).await[0].topic, "up/0");
+
+        let token = write_token(&file, 3600);
+        let (_new, connect) = login(&upstream).await;
+        assert!(connect.ends_with(&token), "{connect}");
+        link.until("a clean status", |s| s.state == LinkState::Up && s.remarks.is_empty()).await;
+        link.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_device_key_signs_a_token_for_a_day() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("key");
