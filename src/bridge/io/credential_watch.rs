@@ -21,7 +21,7 @@ const JUMP_MILLIS_MIN: u64 = 5_000;
 const CONTENT_BYTES_MAX: u64 = 1 << 20;
 
 /// Inode, length and ctime, which a new owner or mode changes too. `None`: the file is missing.
-type FileState = Option<(u64, u64, i64, i64)>;
+pub(super) type FileState = Option<(u64, u64, i64, i64)>;
 
 /// Watches the credential files and the clock. Call [`note`](Self::note) before an attempt reads the files.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl CredentialWatch {
         let expected = before.0.saturating_add(now.duration_since(then).as_millis() as u64);
         let mut has_changed = expected.abs_diff(date.0) >= JUMP_MILLIS_MIN;
         for (path, known, hash) in &mut self.files {
-            let state = path.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
+            let state = file_state(path);
             if std::mem::replace(known, state) != state {
                 let new = content_hash(path);
                 has_changed |= std::mem::replace(hash, new) != new;
@@ -72,6 +72,10 @@ impl CredentialWatch {
         }
         has_changed
     }
+}
+
+pub(super) fn file_state(path: &Path) -> FileState {
+    path.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()))
 }
 
 /// The hash of a file's content. `None`: the file is unreadable, or is not regular; a pipe would block.
