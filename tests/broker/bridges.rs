@@ -18,6 +18,8 @@ mod remote;
 mod removed_rules;
 mod renamed;
 mod retained;
+#[cfg(target_arch = "x86_64")]
+mod rollback;
 mod sharding;
 mod stops;
 mod tokens;
