@@ -124,3 +124,17 @@ fn a_renewed_certificate_is_taken_up_without_a_reload() {
         Login::fresh(Version::V5, "after").open(tunnel.address()).map(drop).map_err(|error| error.to_string())
     });
 }
+
+#[test]
+fn check_warns_of_two_crls_from_one_issuer_and_not_of_one_from_each() {
+    let world = World::new();
+    let file = world.folder().join("clients.crl");
+    let next = world.folder().join("next.crl");
+    let first = std::fs::read_to_string(&file).unwrap();
+    for (issuer, warns) in [(&world.ca, true), (&crate::harness::Ca::new("another"), false)] {
+        issuer.revoke(&[], VALID_UNTIL, &next);
+        std::fs::write(&file, first.clone() + &std::fs::read_to_string(&next).unwrap()).unwrap();
+        let said = world.gateway.run(&["check"]).output;
+        assert_eq!(said.contains("CRLs"), warns, "{said}");
+    }
+}
