@@ -26,6 +26,11 @@ pub(super) struct Central {
 
 impl Central {
     pub fn start(acl: &str) -> Option<Self> {
+        Self::start_with(acl, |ca, folder| drop(ca.sign("central", folder)))
+    }
+
+    /// `certify` writes `central.pem` and `central.key` into the folder.
+    fn start_with(acl: &str, certify: impl FnOnce(&Ca, &Path)) -> Option<Self> {
         let [mosquitto, publisher] = tools::mosquitto()?;
         let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
         let path = folder.path();
@@ -33,7 +38,7 @@ impl Central {
         let plain = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let ca = Ca::new("private");
         ca.write(&path.join("ca.pem"));
-        ca.sign("central", path);
+        certify(&ca, path);
         let user = if rustix::process::geteuid().is_root() { "user root\n" } else { "" };
         let config = format!(
             "{user}password_file logins\nacl_file acl\nlistener {port} 127.0.0.1\ncertfile central.pem\nkeyfile central.key\n\
@@ -136,6 +141,21 @@ fn a_broker_that_sends_no_ca_is_pinned_or_verified_by_a_file() {
     assert_eq!(pinned, read("central.pem"));
     let answers = [("Trust it?", "nowhere.pem"), ("Trust it?", &*central.ca())];
     assert_eq!(trusted_after(&central, &answers, &folder.path().join("verified")), read("ca.pem"));
+}
+
+#[test]
+fn init_warns_before_it_trusts_an_intermediate_ca() {
+    let certify = |root: &Ca, folder: &Path| {
+        let issuing = root.intermediate("issuing");
+        issuing.write(&folder.join("issuing.pem"));
+        issuing.sign("central", folder);
+        let chain = ["central.pem", "issuing.pem"].map(|name| fs::read(folder.join(name)).unwrap());
+        fs::write(folder.join("central.pem"), chain.concat()).unwrap();
+    };
+    let Some(central) = Central::start_with("user gw\ntopic write site/#\n", certify) else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let trusted = trusted_after(&central, &[("It is an intermediate CA", &central.ca())], folder.path());
+    assert_eq!(trusted, fs::read_to_string(central.ca()).unwrap());
 }
 
 #[test]
