@@ -1,7 +1,8 @@
 //! A period of lasting failures stays within the budget, and leaves the backlog its share.
 //!
-//! The site speaks MQTT 5.0, and has no alarms, commands, tokens or reboots: `docs/budget.md` names those as
-//! exceptions. `TIDEGATE_FAILURE_SEEDS` is the number of seeds.
+//! The site speaks MQTT 5.0, has no alarms, commands, tokens or reboots, and loses sessions only with few
+//! retained values: `docs/budget.md` names those exceptions.
+//! `TIDEGATE_FAILURE_SEEDS` is the number of seeds.
 
 use super::*;
 use crate::kit::net::FailedDial;
@@ -10,8 +11,6 @@ use crate::kit::{Tally, mqtt, trace};
 
 const SETTINGS: &str = "[[bridge.in]]\nfilter = \"settings/#\"";
 const PERIOD: u64 = PERIOD_DAYS[0] * DAY;
-/// The failures end here, and the rest of the period is for the backlog.
-const FAILURES: u64 = 24 * DAY;
 /// The longest pause of a budget, with its jitter.
 const PAUSE_MAX: u64 = 16 * HOUR;
 
@@ -21,15 +20,18 @@ enum Failure {
     UnansweredSyns,
     ClosesBeforeTls,
     ClosesAtLogin,
+    /// The bridge asks for the retained values again, as often as it may.
     ShortConnections,
     /// Each short connection also loses its session, so the next one gets all retained values.
-    Replays,
+    LostSessions,
 }
 
 /// A site whose readings take a third of its budget.
 struct Metered {
     site: Site,
     budget: u64,
+    /// Of the retained values that come down.
+    replay_bytes: u64,
     next_reading_at: u64,
 }
 
@@ -40,7 +42,8 @@ impl Metered {
         let packs = random.pick(&["", RECEIPTS]);
         let keys = format!("{packs}\nbudget = {{ bytes = \"{budget}B\", renews = 5 }}\n{SETTINGS}");
         let mut site = Site::new(&keys, Clock::Battery, seed);
-        for n in 0..*random.pick(&[1, 10, 50]) {
+        let values = *random.pick(&[1, 10, 50]);
+        for n in 0..values {
             let value = Publish {
                 topic: format!("settings/{n}"),
                 payload: vec![b'1'; 1_000],
@@ -49,7 +52,7 @@ impl Metered {
             };
             site.broker.publish("operator", value, true, 0).unwrap();
         }
-        Self { site, budget, next_reading_at: HOUR }
+        Self { site, budget, replay_bytes: values * 1_000, next_reading_at: HOUR }
     }
 
     fn run_until(&mut self, until: u64) {
@@ -77,7 +80,7 @@ impl Metered {
             alternates: false,
             until,
         });
-        broker.behaviour.keeps_sessions = !matches!(failure, Failure::Replays);
+        broker.behaviour.keeps_sessions = !matches!(failure, Failure::LostSessions);
         net.cut(HOST, 0);
         self.site.connection_life = life;
         self.run_until(until);
@@ -99,18 +102,16 @@ fn period_of_failures(seed: u64) -> Tally {
     let mut metered = Metered::new(seed);
     let mut random = Random(seed);
     let mut tally = Tally::default();
-    while metered.site.net.now < FAILURES {
+    let last = *random.pick(&[24 * DAY, PERIOD - PAUSE_MAX - 13 * HOUR]);
+    let mut failures = vec![Lookups, UnansweredSyns, ClosesBeforeTls, ClosesAtLogin, ShortConnections];
+    if metered.replay_bytes <= metered.budget / 400 {
+        failures.push(LostSessions);
+    }
+    while metered.site.net.now < last {
         metered.run_until(metered.site.net.now + *random.pick(&[MINUTE, HOUR, 12 * HOUR]));
-        let failure = *random.pick(&[
-            Lookups,
-            UnansweredSyns,
-            ClosesBeforeTls,
-            ClosesAtLogin,
-            ShortConnections,
-            Replays,
-        ]);
+        let failure = *random.pick(&failures);
         let length = *random.pick(&[8 * HOUR, DAY, 3 * DAY, 10 * DAY]);
-        metered.suffer(failure, FAILURES.min(metered.site.net.now + length));
+        metered.suffer(failure, last.min(metered.site.net.now + length));
         metered.assert_within_pace();
         tally.count(format!("{failure:?}"), 1);
     }
