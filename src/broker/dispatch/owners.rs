@@ -68,6 +68,11 @@ impl<'a> Owners<'a> {
         self.client_id(queue).is_some_and(|name| name.starts_with(LINK_PREFIX))
     }
 
+    /// Whether the queue is a named one that a bridge forwards.
+    pub(crate) fn is_forwarded(self, queue: &Queue) -> bool {
+        queue.owner().group().is_some_and(|key| self.groups[key].bridges(self.sessions).next().is_some())
+    }
+
     /// Whether the queue is a bridge's queue of high priority.
     pub(crate) fn is_high_priority(self, queue: &Queue) -> bool {
         self.client_id(queue).and_then(Priority::split).is_some_and(|(_, of)| of == Priority::High)

@@ -1,6 +1,6 @@
 //! A named queue that a bridge forwards, through rejections, cuts, kills and changes of a ring.
 
-use tidegate_model::{QueueDef, QueueLimits};
+use tidegate_model::{ClientCommand, ClientEvent, Delivery, QueueDef, QueueLimits, SessionExpiry};
 
 use super::*;
 
@@ -13,9 +13,12 @@ const ROUNDS: u64 = 20;
 /// Seeds, if `TIDEGATE_JOB_SEEDS` does not say otherwise.
 const SEEDS_DEFAULT: u64 = 12;
 
+fn rule_for(queue: &str) -> Rule {
+    Rule { local_prefix: "$queue/".into(), remote_prefix: "s/".into(), ..rule(queue) }
+}
+
 fn forwarding(hosts: &str, queue: &str) -> Vec<LinkConfig> {
-    let rule = Rule { local_prefix: "$queue/".into(), remote_prefix: "s/".into(), ..rule(queue) };
-    links(hosts, &LinkConfig { out: vec![rule], ..bridge() })
+    links(hosts, &LinkConfig { out: vec![rule_for(queue)], ..bridge() })
 }
 
 /// A gateway that forwards `jobs`, and has little room for dead letters.
@@ -39,6 +42,47 @@ fn forbid(world: &mut World, is_forbidden: bool) {
 
 fn messages_in(world: &World, queue: &str) -> u64 {
     world.broker().messages_in(queue).unwrap()
+}
+
+/// Cuts the uplink, and runs until the bridge has noticed.
+fn go_offline(world: &mut World, micros: u64) {
+    world.cut(None, micros);
+    world.run_until(|world| world.connections().next().is_none());
+    world.run(SECOND);
+}
+
+/// A local consumer of the jobs.
+struct Worker(ConnId);
+
+impl Worker {
+    /// It has room for `window` unacknowledged jobs.
+    fn start(world: &mut World, window: u16) -> Self {
+        let conn = world.process().hub().open_port();
+        world.command(
+            conn,
+            commands::connect(commands::login("worker", SessionExpiry::WithConnection, window)),
+        );
+        world.command(conn, commands::subscribe(1, &[JOBS], QOS1));
+        Self(conn)
+    }
+
+    /// Acknowledges the jobs that have come within a second.
+    fn work(&self, world: &mut World) -> Vec<Delivery> {
+        world.run(SECOND);
+        let mut jobs = Vec::new();
+        for event in std::mem::take(&mut world.gateway.process.as_mut().unwrap().port_events) {
+            let ClientEvent::Deliver(job) = event else { continue };
+            if let Some(id) = job.id {
+                world.command(self.0, commands::settle(id));
+            }
+            jobs.push(job);
+        }
+        jobs
+    }
+
+    fn leave(self, world: &mut World) {
+        world.command(self.0, ClientCommand::Disconnect { with_will: false, expiry: None });
+    }
 }
 
 #[test]
@@ -141,4 +185,60 @@ fn a_job_that_expires_in_an_outage_is_a_dead_letter_if_its_queue_keeps_those() {
     world.send_expiring(JOBS, "late", commands::head(world.at()), 10);
     world.run(10 * MINUTE);
     assert_eq!((world.arrived.len(), messages_in(&world, DEAD_LETTERS)), (0, 1));
+}
+
+#[test]
+fn an_offline_bridge_leaves_the_jobs_to_a_worker_and_takes_them_again_afterwards() {
+    let mut world = site_with(1, "a", QueueDef::default());
+    go_offline(&mut world, 5 * MINUTE);
+    world.add_backlog(JOBS, 20);
+    let worker = Worker::start(&mut world, 100);
+    assert_eq!(worker.work(&mut world).len(), 20);
+    worker.leave(&mut world);
+    world.send(JOBS, "later", QOS1);
+    world.run(5 * MINUTE);
+    assert_eq!(world.arrivals("a"), ["s/jobs=later"]);
+}
+
+#[test]
+fn jobs_expire_on_time_in_an_outage_also_after_a_restart() {
+    let mut world = site_with(1, "a", QueueDef::default());
+    go_offline(&mut world, 60 * MINUTE);
+    for restarts in [false, true] {
+        world.send_expiring(JOBS, "late", commands::head(world.at()), 30);
+        world.run(5 * SECOND);
+        if restarts {
+            world.kill();
+        }
+        assert_eq!(messages_in(&world, "jobs"), 1);
+        world.run(30 * SECOND);
+        assert_eq!(messages_in(&world, "jobs"), 0, "restarts: {restarts}");
+    }
+}
+
+#[test]
+fn a_bridge_that_detaches_fails_no_job() {
+    let mut world = site_with(1, "a", QueueDef { redeliveries_max: Some(0), ..QueueDef::default() });
+    world.central("a").broker.full_until = NEVER;
+    world.send(JOBS, "1", QOS1);
+    world.run(SECOND);
+    world.reload(forwarding("b", "jobs"));
+    assert_eq!(world.arrivals("b"), ["s/jobs=1"]);
+}
+
+#[test]
+fn a_login_knows_of_waiting_jobs_and_keeps_them_from_a_broker_without_subscribers() {
+    let out = vec![Rule { priority: Priority::Low, ..rule_for("jobs") }];
+    let mut world = site("a", &LinkConfig { out, inbound: vec![rule("s/#")], ..bridge() });
+    world.send(JOBS, "first", QOS1);
+    assert_eq!(world.arrivals("a"), ["s/jobs=first"]);
+    go_offline(&mut world, 3 * MINUTE);
+    world.lose_state("a");
+    world.central("a").broker.behaviour.reports_no_subscribers = true;
+    world.add_backlog(JOBS, 20);
+    world.run(4 * MINUTE);
+    assert_eq!((world.connections().count(), messages_in(&world, "jobs")), (1, 20));
+    world.central("a").broker.behaviour.reports_no_subscribers = false;
+    world.run(2 * MINUTE);
+    assert_eq!(messages_in(&world, "jobs"), 0);
 }
