@@ -2,6 +2,7 @@
 
 use tidegate_model::{ClientCommand, ClientEvent, Delivery, QueueDef, QueueLimits, SessionExpiry};
 
+use super::ledger::status;
 use super::*;
 
 const JOBS: &str = "$queue/jobs";
@@ -241,4 +242,21 @@ fn a_login_knows_of_waiting_jobs_and_keeps_them_from_a_broker_without_subscriber
     world.central("a").broker.behaviour.reports_no_subscribers = false;
     world.run(2 * MINUTE);
     assert_eq!(messages_in(&world, "jobs"), 0);
+}
+
+#[test]
+fn a_job_of_qos_0_waits_and_is_acknowledged_only_with_keep_qos0() {
+    for (job, qos, keep_qos0) in [(QOS0, QOS1, true), (QOS0, QOS1, false), (QOS1, QOS0, false)] {
+        let out = vec![Rule { qos, keep_qos0, ..rule_for("jobs") }];
+        let mut world = site("a", &LinkConfig { out, ..bridge() });
+        go_offline(&mut world, 3 * MINUTE);
+        for number in 0..500 {
+            world.send(JOBS, &number.to_string(), job);
+        }
+        world.run(3 * MINUTE);
+        let expected: Vec<_> = (0..500).map(|number| format!("{REMOTE_TOPIC}={number}")).collect();
+        assert_eq!(world.arrivals("a"), expected);
+        let ledger = status(&world).ledger;
+        assert_eq!((ledger.acknowledged, ledger.sent_qos0), if keep_qos0 { (500, 0) } else { (0, 500) });
+    }
 }
