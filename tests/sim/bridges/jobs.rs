@@ -260,3 +260,24 @@ fn a_job_of_qos_0_waits_and_is_acknowledged_only_with_keep_qos0() {
         assert_eq!((ledger.acknowledged, ledger.sent_qos0), if keep_qos0 { (500, 0) } else { (0, 500) });
     }
 }
+
+#[test]
+fn a_published_or_moved_job_comes_out_of_the_unpacker_once_despite_a_kill() {
+    let packing = LinkConfig { out: vec![rule_for("jobs")], pack: Some(packs::within(1000)), ..bridge() };
+    let mut world = site_with(1, "a", QueueDef::default());
+    forbid(&mut world, true);
+    world.send(JOBS, "moved", QOS1);
+    world.run(MINUTE);
+    world.reload(links("a", &packing));
+    world.run(MINUTE);
+    while messages_in(&world, DEAD_LETTERS) > 0 {
+        let now = world.at();
+        world.broker().move_some(DEAD_LETTERS, None, now).unwrap();
+        world.run(SECOND / 10);
+    }
+    world.send(JOBS, "published", QOS1);
+    world.run_until_received();
+    world.kill();
+    assert_eq!(world.arrivals("a"), ["s/jobs=moved", "s/jobs=published"]);
+    assert!(world.packs() > 1, "they were sent again");
+}
