@@ -281,3 +281,30 @@ fn a_published_or_moved_job_comes_out_of_the_unpacker_once_despite_a_kill() {
     assert_eq!(world.arrivals("a"), ["s/jobs=moved", "s/jobs=published"]);
     assert!(world.packs() > 1, "they were sent again");
 }
+
+#[test]
+fn jobs_keep_their_order_with_live_first_and_with_rules_of_two_priorities() {
+    let low = Rule { priority: Priority::Low, ..rule_for("jobs") };
+    for (out, live_first) in [(vec![rule_for("jobs")], true), (vec![low, rule_for("jobs")], false)] {
+        let mut world = site("a", &LinkConfig { out, live_first, ..bridge() });
+        for number in 0..20 {
+            world.send(JOBS, &number.to_string(), QOS1);
+        }
+        let expected: Vec<_> = (0..20).map(|number| format!("{REMOTE_TOPIC}={number}")).collect();
+        assert_eq!(world.arrivals("a"), expected);
+    }
+}
+
+#[test]
+fn only_a_job_of_high_priority_ends_a_pause() {
+    let out = vec![Rule { priority: Priority::High, ..rule_for("urgent") }, rule_for("jobs")];
+    let mut world = site("a", &LinkConfig { out, backoff_max_millis: 3_600_000, ..bridge() });
+    world.cut(None, 300 * MINUTE);
+    world.run(300 * MINUTE);
+    world.send(JOBS, "1", QOS1);
+    world.run(5 * SECOND);
+    assert!(world.arrived.is_empty(), "the bridge pauses");
+    world.send("$queue/urgent", "2", QOS1);
+    world.run(5 * SECOND);
+    assert_eq!(world.arrived.len(), 2);
+}
