@@ -88,6 +88,7 @@ impl Dispatcher {
         } else {
             queue.give_back(Entry { seq, message: held.message, options: held.options }, &mut self.budget);
             self.groups[group?].rescan(seq, queue.spilled_from());
+            self.groups[group?].offer_to_bridges(seq);
         }
         group
     }

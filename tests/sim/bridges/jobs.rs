@@ -58,6 +58,7 @@ struct Worker(ConnId);
 impl Worker {
     /// It has room for `window` unacknowledged jobs.
     fn start(world: &mut World, window: u16) -> Self {
+        world.gateway.process.as_mut().unwrap().port_events.clear();
         let conn = world.process().hub().open_port();
         world.command(
             conn,
@@ -143,17 +144,55 @@ fn a_ring_sends_a_queue_to_one_broker_in_order_and_the_ledger_counts_it() {
     assert_eq!((ledger.matched, ledger.acknowledged), (50, 50));
 }
 
-#[test]
-fn jobs_without_room_among_the_dead_letters_wait_and_are_tried_once_a_minute() {
-    let mut world = site_with(1, "a", QueueDef::default());
-    forbid(&mut world, true);
-    world.add_backlog(JOBS, DEAD_LETTERS_MAX + 5);
+/// Fills the dead letters, and has `count` more jobs rejected. Then the central broker accepts jobs again.
+fn postpone(world: &mut World, count: u64) {
+    forbid(world, true);
+    world.add_backlog(JOBS, DEAD_LETTERS_MAX + count);
     world.run(10 * MINUTE);
-    assert_eq!(messages_in(&world, "jobs"), 5);
-    assert!(world.sum(|link| link.parked) <= DEAD_LETTERS_MAX + 11 * 5);
+    assert_eq!(world.sum(|link| link.counters.parked), DEAD_LETTERS_MAX + count, "each is tried once");
+    forbid(world, false);
+}
+
+fn purge(world: &mut World, queue: &str) {
+    while messages_in(world, queue) > 0 {
+        let now = world.at();
+        world.broker().purge_some(queue, now).unwrap();
+        world.run(SECOND);
+    }
+}
+
+#[test]
+fn a_bridge_goes_on_behind_postponed_jobs_and_tries_them_again_with_room_or_when_it_attaches() {
+    for attaches in [false, true] {
+        let mut world = site_with(1, "a", QueueDef::default());
+        postpone(&mut world, 300);
+        world.send(JOBS, "good", QOS1);
+        assert_eq!(world.arrivals("a"), ["s/jobs=good"]);
+        if attaches {
+            world.reload(forwarding("a,b", "jobs"));
+        } else {
+            purge(&mut world, DEAD_LETTERS);
+        }
+        world.run(MINUTE);
+        assert_eq!((world.arrivals("a").len(), messages_in(&world, "jobs")), (300, 0));
+    }
+}
+
+#[test]
+fn a_bridge_takes_what_a_worker_returns_among_postponed_jobs_and_a_worker_takes_those() {
+    let mut world = site_with(1, "a", QueueDef::default());
+    postpone(&mut world, 1);
+    let worker = Worker::start(&mut world, 2);
+    go_offline(&mut world, 3 * MINUTE);
+    world.send(JOBS, "returned", QOS1);
+    forbid(&mut world, true);
+    world.send(JOBS, "rejected", QOS1);
+    world.run(5 * MINUTE);
     forbid(&mut world, false);
-    world.run(MINUTE + SECOND);
-    assert_eq!(world.arrived.len(), 5);
+    worker.leave(&mut world);
+    assert_eq!(world.arrivals("a"), ["s/jobs=returned"]);
+    assert_eq!(Worker::start(&mut world, 100).work(&mut world).len(), 2);
+    assert_eq!(messages_in(&world, "jobs"), 0);
 }
 
 #[test]

@@ -159,8 +159,11 @@ impl Groups {
     #[inline]
     pub(crate) fn forget_message(&mut self, queue: &mut Queue, seq: Seq) {
         queue.settled_out_of_turn(seq);
-        if let Some(named) = queue.owner().group().and_then(|key| self.table[key].named.as_mut()) {
+        let Some(key) = queue.owner().group() else { return };
+        let group = &mut self.table[key];
+        if let Some(named) = &mut group.named {
             named.forget(seq);
+            group.forget_postponed(seq);
         }
     }
 
