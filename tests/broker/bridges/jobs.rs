@@ -36,6 +36,14 @@ fn jobs_that_wait_for_two_bridges_count_once() {
         publish(&gateway, "$queue/orders", job);
     }
     assert_eq!(overview(&gateway)["flow"]["waiting"], 3);
+    let status = gateway.status();
+    let bytes = &status["bridges"][0]["named_queues"][0]["bytes"];
+    assert_eq!(overview(&gateway)["flow"]["waiting_bytes"], *bytes);
+    for link in [&status["links"][0], &status["links"][1]] {
+        assert_eq!(link["queue_messages"], 3);
+        assert_eq!(link["queue_bytes"], *bytes);
+        assert!(link["queue_oldest_ms"].is_u64(), "{link}");
+    }
 }
 
 #[test]

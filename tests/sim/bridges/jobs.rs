@@ -347,3 +347,43 @@ fn only_a_job_of_high_priority_ends_a_pause() {
     world.run(5 * SECOND);
     assert_eq!(world.arrived.len(), 2);
 }
+
+#[test]
+fn only_one_shard_counts_the_jobs_and_their_age_leaves_out_the_postponed_ones() {
+    let mut world = site_with(1, "a b c", QueueDef::default());
+    postpone(&mut world, 5);
+    go_offline(&mut world, 10 * MINUTE);
+    world.add_backlog(JOBS, 3);
+    world.run(MINUTE);
+    let overview = world.process().overview(&world.net);
+    let of_links: u64 = overview.links.iter().map(|link| link.waiting).sum();
+    assert_eq!((overview.flow.waiting, of_links), (8, 8));
+    assert_eq!(overview.bridges[0].oldest_ms, Some(60_000));
+    assert_eq!((status(&world).set_aside, status(&world).backlog()), (5, 3));
+    purge(&mut world, "jobs");
+    assert_eq!(status(&world).set_aside, 0);
+}
+
+#[test]
+fn the_status_says_whether_the_jobs_behind_postponed_ones_are_sent() {
+    let remedy = |world: &World| {
+        let problems = world.process().overview(&world.net).health.problems;
+        problems.into_iter().find(|problem| problem.code == "link_stuck").map(|problem| problem.hint)
+    };
+    let mut world = site_with(1, "a", QueueDef::default());
+    postpone(&mut world, 1);
+    assert!(remedy(&world).unwrap().ends_with("The other messages are sent."));
+    forbid(&mut world, true);
+    let large = "x".repeat(limits().queue_memory_bytes_max as usize / 100);
+    for _ in 0..40 {
+        world.send(JOBS, &large, QOS1);
+        world.run(SECOND);
+    }
+    forbid(&mut world, false);
+    world.run(2 * MINUTE);
+    assert!(world.arrived.is_empty());
+    assert!(remedy(&world).unwrap().ends_with("The jobs behind them wait too."));
+    purge(&mut world, DEAD_LETTERS);
+    world.run(2 * MINUTE);
+    assert_eq!((world.arrived.len(), remedy(&world)), (41, None));
+}
