@@ -95,6 +95,21 @@ fn check_warns_of_in_filters_that_are_two_subscriptions_to_one_central_topic() {
 }
 
 #[test]
+fn check_warns_of_a_bridge_that_fills_a_queue_which_it_forwards() {
+    let bridge = "[[bridge]]\nname = 'b'\nurl = 'mqtt://127.0.0.1:3'\nclient_id = 'b'";
+    let out = "out = [{ filter = 'orders', local_prefix = '$queue/' }]";
+    for (rule, fills) in [
+        ("filter = 'orders', local_prefix = '$queue/'", true),
+        ("filter = '+', local_prefix = '$queue/', remote_prefix = 'down/'", true),
+        ("filter = 'results', local_prefix = '$queue/'", false),
+        ("filter = '#'", false),
+    ] {
+        let warnings = warnings(&format!("{bridge}\n{out}\nin = [{{ {rule} }}]"));
+        assert_eq!(warnings.contains("fills $queue/orders"), fills, "{rule}: {warnings}");
+    }
+}
+
+#[test]
 fn a_queue_rule_that_an_earlier_one_covers_gets_a_warning() {
     let rules = |clients: [&str; 2]| {
         clients.map(|client| format!("[[queue_rule]]\nclient = '{client}'\nmessages_max = 5\n")).concat()
