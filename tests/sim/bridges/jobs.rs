@@ -71,15 +71,18 @@ impl Worker {
     /// Acknowledges the jobs that have come within a second.
     fn work(&self, world: &mut World) -> Vec<Delivery> {
         world.run(SECOND);
-        let mut jobs = Vec::new();
-        for event in std::mem::take(&mut world.gateway.process.as_mut().unwrap().port_events) {
-            let ClientEvent::Deliver(job) = event else { continue };
-            if let Some(id) = job.id {
-                world.command(self.0, commands::settle(id));
-            }
-            jobs.push(job);
+        let jobs = Self::received(world);
+        for id in jobs.iter().filter_map(|job| job.id) {
+            world.command(self.0, commands::settle(id));
         }
         jobs
+    }
+
+    /// Takes the jobs that have come.
+    fn received(world: &mut World) -> Vec<Delivery> {
+        let events = world.gateway.process.as_mut().unwrap().port_events.drain(..);
+        let job = |event| if let ClientEvent::Deliver(job) = event { Some(job) } else { None };
+        events.filter_map(job).collect()
     }
 
     fn leave(self, world: &mut World) {
@@ -87,47 +90,111 @@ impl Worker {
     }
 }
 
+/// A bridge that has jobs of QoS 0 acknowledged, and sends IDs as its only property.
+fn with_ids(live_first: bool) -> LinkConfig {
+    let mut rule = Rule { keep_qos0: true, ..rule_for("jobs") };
+    rule.stamps.id_property = Some("id".into());
+    LinkConfig { out: vec![rule], live_first, mark_path: false, ..bridge() }
+}
+
+/// Publishes up to eight jobs with the next numbers, a third of them with QoS 0.
+fn send_some(world: &mut World, sent: &mut u64) {
+    for left in (0..world.random.between(1, 8)).rev() {
+        // The last one has QoS 1, so that its write stores all of them before the next fault.
+        let qos = if left > 0 && world.random.chance(3) { QOS0 } else { QOS1 };
+        world.send(JOBS, &sent.to_string(), qos);
+        *sent += 1;
+    }
+}
+
+/// Takes the numbers of the jobs that have arrived, in order, and checks their IDs.
+fn take_arrived(world: &mut World) -> Vec<u64> {
+    let mut ids = BTreeMap::new();
+    for job in &world.arrived {
+        let first = *ids.entry(&job.payload).or_insert(&job.properties);
+        assert_eq!(*first, job.properties, "job {} keeps its ID", job.payload);
+    }
+    assert_eq!(ids.values().collect::<BTreeSet<_>>().len(), ids.len(), "no two jobs share an ID");
+    world.arrived.drain(..).map(|job| job.payload.parse().unwrap()).collect()
+}
+
 #[test]
 fn every_job_arrives_in_the_end_through_rejections_cuts_kills_and_new_lists() {
-    let tally = seeds::run_all(seeds::first(seeds::number("TIDEGATE_JOB_SEEDS", SEEDS_DEFAULT)), |seed| {
-        let mut tally = Tally::default();
-        let mut world = site_with(seed, HOSTS[seed as usize % HOSTS.len()], QueueDef::default());
-        // Jobs are on disk before the central broker answers, so a fault finds them in flight.
-        world.set_latency(SECOND / 2);
-        let mut sent = 0;
-        for _ in 0..ROUNDS {
-            let is_forbidden = world.random.chance(3);
-            forbid(&mut world, is_forbidden);
-            for _ in 0..world.random.between(1, 8) {
-                world.send(JOBS, &sent.to_string(), QOS1);
-                sent += 1;
-            }
-            let until_fault = world.random.between(SECOND / 2, 2 * SECOND);
-            world.run(until_fault);
-            let hosts = *world.random.pick(&HOSTS);
-            match world.random.below(4) {
-                0 => world.kill(),
-                1 => world.cut(None, 10 * SECOND),
-                2 => world.reload(forwarding(hosts, "jobs")),
-                _ => {}
-            }
-            world.run(30 * SECOND);
-            let is_stuck =
-                messages_in(&world, DEAD_LETTERS) == DEAD_LETTERS_MAX && messages_in(&world, "jobs") > 0;
-            tally.count("rounds without room for dead letters", is_stuck.into());
-        }
-        forbid(&mut world, false);
-        world.kill();
-        for _ in 0..ROUNDS {
-            world.run(MINUTE);
-            let now = world.at();
-            tally.count("dead letters", world.broker().move_some(DEAD_LETTERS, None, now).unwrap().done);
-        }
-        let arrived: BTreeSet<u64> = world.arrived.iter().map(|job| job.payload.parse().unwrap()).collect();
-        assert_eq!(arrived, (0..sent).collect(), "no job is lost");
-        tally
-    });
-    tally.require(&["dead letters", "rounds without room for dead letters"]);
+    let tally = seeds::run_all(seeds::first(seeds::number("TIDEGATE_JOB_SEEDS", SEEDS_DEFAULT)), run_seed);
+    tally.require(&[
+        "dead letters",
+        "rounds without room for dead letters",
+        "jobs of the worker",
+        "resent jobs",
+        "seeds with live_first",
+    ]);
+}
+
+fn run_seed(seed: u64) -> Tally {
+    let mut tally = Tally::default();
+    let hosts = HOSTS[seed as usize % HOSTS.len()];
+    let mut world = site_with(seed, hosts, QueueDef::default());
+    let bridge = with_ids(world.random.chance(2));
+    tally.count("seeds with live_first", bridge.live_first.into());
+    // Jobs are on disk before the central broker answers, so a fault finds them in flight.
+    world.set_latency(SECOND / 2);
+    world.reload(links(hosts, &bridge));
+    let mut sent = 0;
+    let mut done = BTreeSet::new();
+    for _ in 0..ROUNDS {
+        done.extend(run_round(&mut world, &bridge, &mut sent));
+        let is_stuck = status(&world).set_aside > 0;
+        tally.count("rounds without room for dead letters", is_stuck.into());
+    }
+    tally.count("jobs of the worker", done.len() as u64);
+    forbid(&mut world, false);
+    for _ in 0..ROUNDS {
+        world.run(MINUTE);
+        let now = world.at();
+        tally.count("dead letters", world.broker().move_some(DEAD_LETTERS, None, now).unwrap().done);
+    }
+    for job in take_arrived(&mut world) {
+        tally.count("resent jobs", (!done.insert(job)).into());
+    }
+    assert_eq!(done, (0..sent).collect(), "no job is lost");
+
+    // Without rejections and workers, jobs keep their order in an outage and after it.
+    let first = sent;
+    go_offline(&mut world, 2 * MINUTE);
+    for _ in 0..ROUNDS {
+        send_some(&mut world, &mut sent);
+        world.run(15 * SECOND);
+    }
+    assert_eq!(take_arrived(&mut world), Vec::from_iter(first..sent), "jobs keep their order");
+    tally
+}
+
+/// Some jobs, and perhaps a fault while they are in flight. Returns those that a local worker has done.
+fn run_round(world: &mut World, bridge: &LinkConfig, sent: &mut u64) -> Vec<u64> {
+    let is_forbidden = world.random.chance(3);
+    forbid(world, is_forbidden);
+    let worker = world.random.chance(4).then(|| Worker::start(world, 2));
+    send_some(world, sent);
+    let mut done = Vec::new();
+    if let Some(worker) = worker {
+        // It leaves with the jobs that its acknowledgements have made room for.
+        done = worker.work(world);
+        world.run(SECOND / 4);
+        worker.leave(world);
+    }
+    let until_fault = world.random.between(SECOND / 2, 2 * SECOND);
+    world.run(until_fault);
+    // A job of QoS 0 belongs to the worker as soon as it is sent.
+    done.extend(Worker::received(world).into_iter().filter(|job| job.id.is_none()));
+    let hosts = *world.random.pick(&HOSTS);
+    match world.random.below(4) {
+        0 => world.kill(),
+        1 => world.cut(None, 10 * SECOND),
+        2 => world.reload(links(hosts, bridge)),
+        _ => {}
+    }
+    world.run(30 * SECOND);
+    done.iter().map(|job| String::from_utf8_lossy(job.message.payload()).parse().unwrap()).collect()
 }
 
 #[test]

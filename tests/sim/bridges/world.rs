@@ -36,6 +36,8 @@ pub struct Arrival {
     pub topic: String,
     pub payload: String,
     pub retain: bool,
+    /// As on the wire. Empty for a message from a pack.
+    pub properties: Vec<u8>,
 }
 
 /// A central broker and its unpacker.
@@ -334,7 +336,8 @@ impl World {
 impl Central {
     fn receive(&mut self, host: Host, message: Publish, arrived: &mut Vec<Arrival>) {
         if message.topic != PACK_TOPIC {
-            return arrived.push(self.accept(host, message.topic, message.payload, message.retain));
+            let arrival = self.accept(host, message.topic, message.payload, message.retain);
+            return arrived.push(Arrival { properties: message.properties, ..arrival });
         }
         let pack = pack::read(&message.payload).unwrap();
         self.packs.push(pack.entries.len());
@@ -356,6 +359,6 @@ impl Central {
         } else if retain {
             self.retained.insert(topic.clone(), payload.clone());
         }
-        Arrival { host, topic, payload, retain }
+        Arrival { host, topic, payload, retain, properties: Vec::new() }
     }
 }
