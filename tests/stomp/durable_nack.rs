@@ -52,3 +52,20 @@ fn a_program_that_filters_by_nack_leaves_half_of_the_dead_letter_queue_to_others
     assert_eq!(traffic["undelivered"]["rejected"], 3);
     assert_eq!(traffic["dropped"]["queue_full_oldest"], 0);
 }
+
+#[test]
+fn only_with_cumulative_acks_a_prefetch_keeps_the_next_message_behind_a_rejected_one() {
+    for (mode, after_nack) in [("client", "1"), ("client-individual", "2")] {
+        let gateway = Gateway::start();
+        let mut client = Stomp::open(stomp(&gateway));
+        client.subscribe_to("s", "/topic/alarms", &format!("durable:true\nack:{mode}\nprefetch-count:1\n"));
+        publish(&gateway, "1");
+        publish(&gateway, "2");
+        let first = client.message();
+        client.send(format!("NACK\nid:{}\n\n\0", first.header("ack")));
+        let second = client.message();
+        assert_eq!(second.text(), after_nack, "{mode}");
+        client.send(format!("ACK\nid:{}\n\n\0", second.header("ack")));
+        assert_ne!(client.message().text(), after_nack, "{mode}");
+    }
+}
