@@ -66,6 +66,21 @@ fn the_last_unsubscribe_counts_what_waits_in_a_shared_subscription() {
 }
 
 #[test]
+fn what_is_in_flight_when_a_shared_subscription_ends_counts_once_its_worker_leaves() {
+    let gateway = Gateway::start();
+    leave_backlog(&gateway, &["$share/g/t"]);
+    let mut client = connect(&gateway, "reader");
+    client.message().unwrap();
+    client.take().unwrap();
+    client.take().unwrap();
+    client.unsubscribe(&["$share/g/t"]).unwrap();
+    assert_eq!(undelivered(&gateway), json!({}));
+    client.disconnect().unwrap();
+    let _again = connect(&gateway, "reader");
+    assert_eq!(undelivered(&gateway), json!({ "session_ended": 2 }));
+}
+
+#[test]
 fn what_exceeds_a_subscribers_packet_size_counts_as_rejected() {
     let gateway = Gateway::start();
     leave_backlog(&gateway, &["t"]);
