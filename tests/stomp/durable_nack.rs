@@ -69,3 +69,20 @@ fn only_with_cumulative_acks_a_prefetch_keeps_the_next_message_behind_a_rejected
         assert_ne!(client.message().text(), after_nack, "{mode}");
     }
 }
+
+#[test]
+fn a_rejected_message_on_a_memory_topic_ends_at_the_limit_and_is_not_written() {
+    let config = "[[queue_def]]\nname = 'dsub/*'\nredeliveries_max = 2\n\
+                  [[topic_rule]]\nfilter = 'alarms'\ndurability = 'memory'\n";
+    let gateway = GatewayOptions::new().config(config).start();
+    let mut failing = subscriber(&gateway, "failing");
+    publish(&gateway, "fire");
+    for _ in 0..3 {
+        let message = failing.message();
+        failing.nack(&message);
+    }
+    publish(&gateway, "next");
+    assert_eq!(failing.message().text(), "next");
+    let status = gateway.status();
+    assert_eq!([&status["traffic"]["undelivered"]["rejected"], &status["work"]["dead_letters"]], [1, 0]);
+}
