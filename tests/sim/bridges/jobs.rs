@@ -454,3 +454,20 @@ fn the_status_says_whether_the_jobs_behind_postponed_ones_are_sent() {
     world.run(2 * MINUTE);
     assert_eq!((world.arrived.len(), remedy(&world)), (41, None));
 }
+
+#[test]
+fn rejections_are_a_problem_for_a_while_although_a_program_reads_the_dead_letters() {
+    let is_told = |world: &World| {
+        let problems = world.process().overview(&world.net).health.problems;
+        problems.iter().any(|problem| problem.code == "link_refused")
+    };
+    let mut world = site_with(1, "a", QueueDef::default());
+    let logger = world.connect("logger", None);
+    world.command(logger, commands::subscribe(1, &["$queue/dead-letters"], QOS0));
+    forbid(&mut world, true);
+    world.add_backlog(JOBS, 3);
+    world.run(MINUTE);
+    assert_eq!((messages_in(&world, DEAD_LETTERS), is_told(&world)), (0, true));
+    world.run(10 * MINUTE);
+    assert!(!is_told(&world));
+}
