@@ -78,6 +78,52 @@ fn check_says_what_packs_without_receipts_risk() {
     assert!(warnings.contains("any subscriber at the central broker looks like an unpacker"), "{warnings}");
 }
 
+/// A bridge that packs what it sends below `site/`.
+fn packing(central: &str, out: &str, inbound: &str) -> String {
+    format!(
+        "[[bridge]]\nname = 'b'\nurl = 'mqtt://{central}'\nclient_id = 'b'\n\
+         pack = {{ topic = 'site/pack', receipts = true }}\n\
+         out = [{{ filter = '{out}' }}]\nin = [{{ filter = '{inbound}' }}]\n"
+    )
+}
+
+#[test]
+fn check_warns_of_an_in_filter_that_brings_packed_readings_back() {
+    for (out, inbound, come_back) in [
+        ("site/#", "site/#", true),
+        ("#", "site/#", true),
+        ("site/sensors/#", "+/sensors/+", true),
+        ("site/level", "#", true),
+        ("site/#", "site/commands/#", false),
+        ("site/#", "site/+/set", false),
+        ("#", "other/#", false),
+    ] {
+        let warnings = warnings(&packing("127.0.0.1:3", out, inbound));
+        assert_eq!(warnings.contains("comes back down"), come_back, "{out}, {inbound}: {warnings}");
+    }
+    let metered = written("--name site --listen mqtt://127.0.0.1:1 --upstream mqtt://127.0.0.1:2 --metered");
+    assert_eq!(warnings(&metered), "");
+}
+
+#[test]
+fn no_reading_comes_back_from_a_direct_unpacker_and_check_knows_that() {
+    let unpacker = GatewayOptions::new().config("[[unpack]]\nfilter = '+/pack'\n").start();
+    let mut centre = Login::fresh(Version::V5, "centre").open(unpacker.address()).unwrap();
+    centre.subscribe("site/level", 1).unwrap();
+    let config = packing(&unpacker.address().to_string(), "site/#", "site/#");
+    let gateway = GatewayOptions::new().config(&config).start();
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.subscribe("site/#", 1).unwrap();
+    device.publish(&Message::new("site/level", "5", 1)).unwrap();
+    centre.message().unwrap();
+    centre.publish(&Message::new("site/command", "stop", 1)).unwrap();
+    assert_eq!([(); 2].map(|()| device.message().unwrap().topic), ["site/level", "site/command"]);
+    gateway
+        .await_status("the unpacker", |status| (status["links"][0]["pack"]["direct"] == true).then_some(()));
+    let checked = gateway.run(&["check"]);
+    assert!(checked.status.success() && !checked.output.contains("singly"), "{}", checked.output);
+}
+
 #[test]
 fn check_warns_of_in_filters_that_are_two_subscriptions_to_one_central_topic() {
     let fleet = "[fleet]\nbridge = 'b'\nremote = 'see'";
