@@ -44,9 +44,7 @@ impl Queue {
     /// Whether expired messages could soon keep new ones out: the queue may hold some, and has reached half of
     /// its limit. With `drop-head` new ones always get in.
     pub(crate) fn is_filling(&self) -> bool {
-        self.may_hold_expiring()
-            && self.limits.overflow != Overflow::DropHead
-            && !self.has_room_to_spare(2, 0)
+        self.may_hold_expiring() && self.limits.overflow != Overflow::DropHead && !self.is_below_half()
     }
 
     /// Whether the first message may be another than the last pass has found.
