@@ -23,6 +23,7 @@ mod oversize;
 mod power;
 mod salvage;
 mod scratch;
+mod stale;
 pub(crate) mod support;
 mod tools;
 mod wear;

@@ -91,3 +91,17 @@ fn a_sector_of_a_second_file_that_cannot_be_read_costs_what_it_held_and_no_more(
     }
     assert!(costly > 0, "no sector held anything");
 }
+
+#[test]
+fn an_unreadable_system_page_after_a_kill_does_not_undo_the_last_checkpoint_of_a_second_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = Arc::new(SimMedia::default());
+    let card = Arc::new(SimMedia::default());
+    let mut run = start(&own, &card);
+    fill(&mut run, 1..51);
+    // A backup begins with a checkpoint.
+    run.store.tools().backup(&folder.path().join("backup")).unwrap();
+    let [own, card] = [own, card].map(|media| Arc::new(media.after_kill()));
+    card.make_unreadable(pages_by_kind(&card)["redb's list of tables, leaf"][0]);
+    assert_eq!(numbers_of(&mut start(&own, &card), IMAGES), Vec::from_iter(1..51));
+}
