@@ -11,6 +11,7 @@ use super::support::*;
 use crate::media::layout::{BLOCK_BYTES, HEADER_COPY_AT, Superblock, WAL_AT};
 use crate::media::simulated::SimMedia;
 
+const SUPERBLOCKS: Range<u64> = 0..HEADER_COPY_AT[0];
 const COPIES: Range<u64> = HEADER_COPY_AT[0]..WAL_AT;
 
 /// Starts on `image`, lets `work` use the store, and returns what a kill then leaves.
@@ -95,4 +96,23 @@ fn a_first_page_or_copies_from_a_file_with_higher_commits_lose_nothing() {
     for part in [first_page(&image), COPIES] {
         assert_whole(&mixed(&image, part, &other), 100);
     }
+}
+
+#[test]
+fn stale_superblocks_lose_no_record_of_later_runs() {
+    let earlier = with_messages(&[], 1..4);
+    let killed = with_messages(&with_messages(&earlier, 4..7), 7..10);
+    for image in [stopped(&killed), killed] {
+        assert_whole(&mixed(&image, SUPERBLOCKS, &earlier), 10);
+    }
+}
+
+#[test]
+fn a_log_that_is_laps_ahead_of_its_checkpoint_is_reported_once_and_never_replayed() {
+    let earlier = stopped(&with_messages(&[], 1..10));
+    let later = with_messages(&with_messages(&stopped(&earlier), 10..150), 150..160);
+    let image = mixed(&earlier, WAL_AT..layout(&later).ballast_at(), &later);
+    let image = killed_after(&image, |run| assert!(run.store.tools().acknowledge_loss().unwrap().is_some()));
+    assert_whole(&image, 10);
+    assert_whole(&with_messages(&image, 10..140), 140);
 }
