@@ -57,6 +57,8 @@ struct State {
     is_noted: bool,
     /// The offset of a byte that the next read gets wrong.
     misread: Option<u64>,
+    /// The offset at which the next read fails.
+    failed_read: Option<u64>,
     /// Whether the file was renamed or replaced. Open handles keep working.
     is_moved: bool,
     /// Whether the disk was unplugged while the file was open.
@@ -298,6 +300,12 @@ impl SimMedia {
         self.state().misread = Some(offset);
     }
 
+    /// Makes the next read that begins at `offset` fail.
+    #[cfg(test)]
+    pub(crate) fn fail_read_once(&self, offset: u64) {
+        self.state().failed_read = Some(offset);
+    }
+
     /// Calls `interlude` after each write at or behind `from`, but not from inside itself.
     pub(crate) fn set_interlude(&self, from: u64, interlude: Option<Interlude>) {
         self.state().interlude = interlude.map(|call| (from, call));
@@ -402,7 +410,10 @@ impl Media for SimMedia {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         let mut state = self.state();
         state.check()?;
-        if state.unreadable.range(offset / PAGE * PAGE..offset + buf.len() as u64).next().is_some() {
+        let fails_once = state.failed_read.take_if(|at| *at == offset).is_some();
+        if fails_once
+            || state.unreadable.range(offset / PAGE * PAGE..offset + buf.len() as u64).next().is_some()
+        {
             return Err(rustix::io::Errno::IO.into());
         }
         let at = offset as usize;
