@@ -12,7 +12,7 @@ use tidegate_model::limits::BACKLOG_WAIT_SECONDS_MAX;
 use super::timed::{Calls, TimedDisk};
 use super::timed_file::TimedFile;
 use crate::error::StoreError;
-use crate::media::old_files::rename_damaged;
+use crate::media::old_files::{can_keep_damaged, rename_damaged};
 use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
 
 /// Fills an empty medium.
@@ -35,6 +35,11 @@ pub trait BacklogLocation: std::fmt::Debug + Send + Sync {
 
     /// As [`make`](Self::make), but keeps the existing file under another name, which is returned.
     fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError>;
+
+    /// Whether a name is left for the file that [`replace`](Self::replace) keeps.
+    fn can_replace(&self) -> bool {
+        true
+    }
 
     /// Whether the location is on a different disk from the main file.
     fn is_elsewhere(&self) -> bool;
@@ -74,6 +79,11 @@ impl BacklogLocation for FileLocation {
 
     fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
         self.write(fill, rename_damaged).map(|(_, renamed_file)| renamed_file)
+    }
+
+    fn can_replace(&self) -> bool {
+        let answer = self.calls().and_then(|calls| self.call(&calls, |path| Ok(can_keep_damaged(path))));
+        answer.unwrap_or(false)
     }
 
     fn is_elsewhere(&self) -> bool {

@@ -19,6 +19,7 @@ mod lost_pages;
 mod memory;
 mod model;
 mod numbers;
+mod old_files;
 mod oversize;
 mod power;
 mod salvage;
