@@ -1,7 +1,10 @@
 //! Random damage of a store, from one bit to 4 MiB, at rest and in use. A supervisor restarts the gateway.
 //!
 //! It must serve again, deliver nothing false, report each loss, and then make a backup. `docs/reference/
-//! durability-details.md` has the exceptions: the end of the write-ahead log, and what lies below a lost branch.
+//! durability-details.md` has the exceptions: the end of the write-ahead log, a store that goes back as a whole,
+//! and what lies below a lost branch.
+//!
+//! A recovered store then gets a second life, in which nothing may fail. The store's own tests bound the losses.
 //!
 //! The timing of checkpoints moves the pages, so a seed does not hit the same ones in each run.
 
@@ -18,8 +21,13 @@ use crate::harness::{
 const READINGS: u64 = 2_400;
 /// The first readings are retained too.
 const RETAINED: u64 = 200;
+/// The readings of the second life: more than the write-ahead log holds.
+const LATER_READINGS: Range<u64> = READINGS..READINGS + 800;
 const BLOCK: u64 = 4096;
 const WAL_BYTES: u64 = 1 << 20;
+const WAL_AT: u64 = 32 << 10;
+/// Behind the write-ahead log and the ballast.
+const DATABASE_AT: u64 = WAL_AT + WAL_BYTES + (2 << 20);
 /// The write-ahead log ends before this offset.
 const WAL_END_MAX: u64 = WAL_BYTES + (1 << 20);
 /// One start meets the damage, and the next one recovers.
@@ -48,9 +56,20 @@ struct Site {
     restarts: u32,
     has_needed_room: bool,
     has_forgotten_card: bool,
+    /// Whether the gateway has served from a recovered file. It may not exit after that.
+    is_recovered: bool,
     /// The readings that each queue has delivered, and the retained ones.
     arrived: BTreeMap<&'static str, BTreeSet<u64>>,
     false_messages: u64,
+}
+
+/// Where and when a draw has struck.
+struct Damage {
+    part: Range<u64>,
+    /// Whether in the main file, or else in the backlog file.
+    is_main: bool,
+    is_stale: bool,
+    state: &'static str,
 }
 
 fn reading(number: u64) -> Message {
@@ -89,8 +108,31 @@ fn damage(file: &Path, random: &mut Random) -> Range<u64> {
     at..at + bytes.len() as u64
 }
 
+/// Gives a part of the file the content that it had `earlier`, as a card does that loses its map of blocks.
+/// Returns that part.
+fn make_stale(file: &Path, mut earlier: Vec<u8>, random: &mut Random) -> Range<u64> {
+    let content = std::fs::read(file).unwrap();
+    earlier.resize(content.len(), 0);
+    let block = |at: usize| at..at + BLOCK as usize;
+    let mut changed: Vec<usize> = (0..content.len()).step_by(BLOCK as usize).collect();
+    changed.retain(|at| content[block(*at)] != earlier[block(*at)]);
+    if random.chance(40) {
+        // The superblocks, and the database's first page with its copies.
+        changed.retain(|at| *at == 0 || content[*at..].starts_with(b"redb"));
+    }
+    let at = random.pick(&changed);
+    let end = (at + ((BLOCK as usize) << random.below(11))).min(content.len());
+    std::fs::File::options()
+        .write(true)
+        .open(file)
+        .unwrap()
+        .write_all_at(&earlier[at..end], at as u64)
+        .unwrap();
+    at as u64..end as u64
+}
+
 impl Site {
-    fn filled(disk: Option<Disk>, has_second_file: bool) -> Self {
+    fn new(disk: Option<Disk>, has_second_file: bool) -> Self {
         let folder = disk.as_ref().map_or_else(|| tempfile::tempdir().unwrap(), Disk::folder);
         let mut config = CONFIG.to_owned();
         if has_second_file {
@@ -101,20 +143,73 @@ impl Site {
         }
         // The errors of damage are too many to list. What counts is checked below.
         let gateway = GatewayOptions::new().config(&config).expect_error("").start_in(folder);
-        let site = Self {
+        Self {
             gateway,
             disk,
             restarts: 0,
             has_needed_room: false,
             has_forgotten_card: false,
+            is_recovered: false,
             arrived: BTreeMap::new(),
             false_messages: 0,
-        };
-        site.connect().unwrap().publish_all((0..READINGS).map(reading), 50).unwrap();
-        if let Some(disk) = &site.disk {
-            disk.fill_but(3 << 20);
         }
-        site
+    }
+
+    fn publish(&self, numbers: Range<u64>) {
+        self.connect().unwrap().publish_all(numbers.map(reading), 50).unwrap();
+    }
+
+    /// Publishes all readings, with a restart at some point. Returns the content of `file` before that restart.
+    fn fill_in_two_runs(&mut self, file: &Path, random: &mut Random) -> Vec<u8> {
+        let first_run = random.between(1, READINGS - 1);
+        self.publish(0..first_run);
+        let earlier = std::fs::read(file).unwrap();
+        self.gateway.stop();
+        self.gateway.restart();
+        self.publish(first_run..READINGS);
+        earlier
+    }
+
+    /// Acknowledges the report, empties the store, and fills it again after a restart.
+    fn live_again(&mut self) {
+        let log_from = self.gateway.log_bytes();
+        let done = self.gateway.run(&["store", "acknowledge"]);
+        assert!(done.status.success(), "{}", done.output);
+        if let Some(disk) = &self.disk
+            && !self.has_needed_room
+        {
+            disk.give_back();
+        }
+        self.delete_retained();
+        self.drain();
+        assert!(self.gateway.stop().success(), "the stop of the emptied store");
+        self.gateway.restart();
+        self.arrived.clear();
+        self.false_messages = 0;
+        self.publish(LATER_READINGS);
+        self.drain();
+        assert_eq!(self.arrived["$queue/all"], LATER_READINGS.collect());
+        assert_eq!(self.arrived["$queue/even"], LATER_READINGS.step_by(2).collect());
+        assert_eq!(self.false_messages, 0);
+        assert_eq!(self.gateway.status()["store"]["loss"], serde_json::Value::Null);
+        assert!(self.gateway.stop().success(), "the last stop");
+        let log = self.gateway.log_from(log_from);
+        assert!(!log.contains("ERROR"), "{log}");
+    }
+
+    /// The deletions enter the queues too, so they are refused until the gateway has noticed new room.
+    fn delete_retained(&self) {
+        eventually("the deletion of the retained values", PATIENCE, || {
+            let deletion = |number| Message { retain: true, ..Message::new(&reading(number).topic, "", 1) };
+            let mut client = self.connect().unwrap();
+            client.publish_all((0..RETAINED).map(deletion), 50).map_err(|error| error.to_string())
+        });
+    }
+
+    fn drain(&mut self) {
+        for filter in ["$queue/even", "$queue/all"] {
+            self.read(filter).unwrap();
+        }
     }
 
     fn connect(&self) -> io::Result<Client> {
@@ -125,6 +220,7 @@ impl Site {
     fn supervise(&mut self, what: &str, work: impl Fn(&mut Self) -> io::Result<()>) {
         eventually(what, 2 * PATIENCE, || {
             if self.gateway.has_ended() {
+                assert!(!self.is_recovered, "the recovered store has failed");
                 if !self.has_needed_room && self.gateway.log().contains("no room for a copy") {
                     self.has_needed_room = true;
                     self.disk.as_ref().expect("only a full disk lacks room").give_back();
@@ -143,6 +239,9 @@ impl Site {
     fn read(&mut self, filter: &'static str) -> io::Result<()> {
         let mut client = self.connect()?;
         client.subscribe(filter, 1)?;
+        let status = self.status()?;
+        let mut causes = status["store"]["loss"]["causes"].as_array().into_iter().flatten();
+        self.is_recovered |= causes.any(|cause| cause == "file" || cause == "backlog");
         let mut taken = 0;
         eventually_done(|| {
             while let Some(message) = client.message_within(std::time::Duration::from_millis(20))? {
@@ -155,7 +254,10 @@ impl Site {
                 }
             }
             let status = self.status()?;
-            if !self.has_forgotten_card && self.gateway.log().contains("the rest could not be copied") {
+            let log = self.gateway.log();
+            let is_card_lost =
+                log.contains("the rest could not be copied") || log.contains("an older copy of itself");
+            if is_card_lost && !self.has_forgotten_card {
                 self.forget_card();
                 return Err(io::ErrorKind::Interrupted.into());
             }
@@ -218,17 +320,31 @@ fn eventually_done(mut step: impl FnMut() -> io::Result<bool>) -> io::Result<()>
 fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
     let mut random = Random::from_seed(seed);
     let has_second_file = disk.is_none() && random.chance(25);
-    let mut site = Site::filled(disk, has_second_file);
+    let mut site = Site::new(disk, has_second_file);
+    let is_main = !has_second_file || random.chance(50);
+    let file = if is_main { site.gateway.store_file() } else { site.gateway.folder().join("card.db") };
+    let earlier = if random.chance(25) {
+        Some(site.fill_in_two_runs(&file, &mut random))
+    } else {
+        site.publish(0..READINGS);
+        None
+    };
+    if let Some(disk) = &site.disk {
+        disk.fill_but(3 << 20);
+    }
     let state = random.pick(&["stopped", "killed", "in use"]);
     match state {
         "stopped" => _ = site.gateway.stop(),
         "killed" => _ = site.gateway.kill(),
         _ => {}
     }
-    let is_main = !has_second_file || random.chance(50);
-    let file = if is_main { site.gateway.store_file() } else { site.gateway.folder().join("card.db") };
-    let part = damage(&file, &mut random);
-    println!("draw {seed}: {part:?} of {:?}, {state}", file.file_name().unwrap());
+    let is_stale = earlier.is_some();
+    let kind = if is_stale { "stale" } else { "wrong" };
+    let part = match earlier {
+        Some(earlier) => make_stale(&file, earlier, &mut random),
+        None => damage(&file, &mut random),
+    };
+    println!("draw {seed}: {part:?} of {:?} is {kind}, {state}", file.file_name().unwrap());
     if state != "in use" {
         site.gateway.spawn();
     }
@@ -239,6 +355,16 @@ fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
     site.supervise("the status", |site| site.status().map(drop));
     let store = &site.gateway.status()["store"];
     let is_reported = !store["loss"].is_null();
+    let outcome = judge(&site, &Damage { part, is_main, is_stale, state }, is_reported);
+    if is_reported || site.has_forgotten_card {
+        site.live_again();
+    }
+    outcome
+}
+
+/// Checks what has arrived against what the manual allows, and names the outcome.
+fn judge(site: &Site, damage: &Damage, is_reported: bool) -> &'static str {
+    let Damage { ref part, is_main, is_stale, state } = *damage;
     let missing = site.missing();
     if site.false_messages > 0 {
         assert!(
@@ -257,6 +383,9 @@ fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
         && !is_reported
     {
         let is_end = missing.len() as u64 == READINGS - first;
+        if is_end && is_main && is_stale && part.start < WAL_AT && part.contains(&DATABASE_AT) {
+            return "the whole store has gone back";
+        }
         assert!(
             is_end && is_main && state != "stopped" && part.start < WAL_END_MAX,
             "lost without a report: {missing:?}"

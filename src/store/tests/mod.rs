@@ -15,6 +15,7 @@ mod histories;
 mod holes;
 mod in_place;
 mod latency;
+mod losses;
 mod lost_pages;
 mod memory;
 mod model;
