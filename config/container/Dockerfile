@@ -15,6 +15,7 @@ ENV container=oci
 USER 10001:10001
 VOLUME ["/data"]
 EXPOSE 1883
-HEALTHCHECK CMD ["/usr/bin/tidegate", "status"]
+# A recovery reads the whole store before it answers, and begins anew if it is killed as unhealthy.
+HEALTHCHECK --start-period=1h CMD ["/usr/bin/tidegate", "status"]
 ENTRYPOINT ["/usr/bin/tidegate"]
 CMD ["run", "--config", "/etc/tidegate/tidegate.toml"]

@@ -21,6 +21,7 @@ USER 1883:1883
 VOLUME ["/mosquitto/data"]
 EXPOSE 1883
 # The file may move the store, and a volume may hide the file.
-HEALTHCHECK CMD ["/usr/bin/tidegate", "status", "--config-if-exists", "/mosquitto/config/mosquitto.conf"]
+# A recovery reads the whole store before it answers, and begins anew if it is killed as unhealthy.
+HEALTHCHECK --start-period=1h CMD ["/usr/bin/tidegate", "status", "--config-if-exists", "/mosquitto/config/mosquitto.conf"]
 ENTRYPOINT ["/usr/bin/tidegate"]
 CMD ["run", "--config", "/mosquitto/config/mosquitto.conf"]
