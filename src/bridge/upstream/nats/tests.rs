@@ -116,6 +116,7 @@ fn a_subject_without_a_stream_makes_the_link_wait_and_say_which() {
     let found = receive(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
     let [Outcome::Over { cause: Cause::Unrelated, why }] = &found[..] else { panic!("{found:?}") };
     assert!(why.contains("no stream of the central broker captures the subject plant.1"), "{why}");
+    assert!(why.contains("or its stream has no leader"), "a cluster answers so in each election: {why}");
 }
 
 #[test]
