@@ -316,3 +316,86 @@ fn a_stream_that_has_stored_messages_out_of_order_is_named() {
         matches!(&found[..], [Outcome::Acknowledged(_), Outcome::Remark(text)] if text.contains("window = 1"))
     );
 }
+
+const BLOCKED: &str = r#"{"stream":"S","seq":0,"duplicate": true}"#;
+const STORED: &str = r#"{"stream":"S","seq":5}"#;
+const FULL: &str = r#"{"error":{"code":503,"err_code":10077,"description":"full"},"stream":"S","seq":0}"#;
+
+fn ids(text: &str) -> Vec<String> {
+    text.lines().filter_map(|line| line.strip_prefix("Nats-Msg-Id: ")).map(str::to_owned).collect()
+}
+
+/// Sends a message whose own ID is `run-1`, and returns the ID on the wire.
+fn sent_id(session: &mut Session<Nats>, tag: u64) -> String {
+    let mut out = BytesMut::new();
+    session.send(&message(tag, 1, b""), Mono(0), &mut out).unwrap();
+    ids(&String::from_utf8_lossy(&out)).concat()
+}
+
+/// Answers that the ID of message 1 is blocked, and returns the one with which it is resent at once.
+fn next_id(session: &mut Session<Nats>) -> String {
+    written(session);
+    assert_eq!(receive(session, &answer(1, BLOCKED)), []);
+    ids(&written(session)).concat()
+}
+
+fn reconnect(session: &mut Session<Nats>) {
+    session.open(0, login("", ""), Mono(0)).unwrap();
+    assert_eq!(receive(session, &format!("{INFO}PONG\r\n")), []);
+}
+
+/// A session that has resent message 1, after its ID was blocked once.
+fn after_blocked_id() -> Session<Nats> {
+    let mut session = open();
+    send(&mut session, 1);
+    let found = receive(&mut session, &answer(1, BLOCKED));
+    assert!(matches!(found[..], [Outcome::Refused { tag: Tag(1), how: Refused::Perhaps, .. }]), "{found:?}");
+    assert_eq!(written(&mut session), "", "the link pauses first");
+    assert_eq!(sent_id(&mut session, 1), "run-1");
+    session
+}
+
+#[test]
+fn a_message_whose_other_copy_is_being_replicated_is_resent_with_the_same_id() {
+    let known = answer(1, r#"{"stream":"S","seq":5,"duplicate":true}"#);
+    assert_eq!(receive(&mut after_blocked_id(), &known), [Outcome::Acknowledged(Tag(1))]);
+}
+
+#[test]
+fn an_id_that_stays_blocked_is_numbered_until_the_stream_stores_the_message() {
+    let mut session = after_blocked_id();
+    assert_eq!(next_id(&mut session), "run-1~1");
+    assert_eq!(next_id(&mut session), "run-1~2");
+    assert_eq!(sent_id(&mut session, 2), "run-1", "other messages keep their ID");
+    assert_eq!(receive(&mut session, &answer(1, STORED)), [Outcome::Acknowledged(Tag(1))]);
+}
+
+#[test]
+fn the_message_that_tests_a_full_stream_changes_its_id_at_once_and_keeps_the_one_that_was_stored() {
+    let mut session = open();
+    send(&mut session, 1);
+    for id in ["run-1~1", "run-1~2"] {
+        let found = receive(&mut session, &answer(1, FULL));
+        assert!(matches!(found[..], [Outcome::Over { cause: Cause::Unrelated, .. }]), "{found:?}");
+        reconnect(&mut session);
+        assert_eq!(next_id(&mut session), id);
+    }
+    assert!(receive(&mut session, &answer(1, STORED)).contains(&Outcome::Ready));
+    assert_eq!(sent_id(&mut session, 1), "run-1~2");
+    session.attached();
+    assert_eq!(sent_id(&mut session, 1), "run-1", "the tag may now be that of another message");
+}
+
+#[test]
+fn a_server_that_blocks_every_id_gets_a_bounded_number_on_each_connection() {
+    let changes = blocked_ids::CHANGES_PER_CONNECTION_MAX;
+    let mut session = after_blocked_id();
+    for _ in 0..changes {
+        next_id(&mut session);
+    }
+    let found = receive(&mut session, &answer(1, BLOCKED));
+    assert!(matches!(found[..], [Outcome::Over { cause: Cause::Unrelated, .. }]), "{found:?}");
+    reconnect(&mut session);
+    assert_eq!(next_id(&mut session), format!("run-1~{}", changes + 1));
+    assert!(receive(&mut session, &answer(1, STORED)).contains(&Outcome::Ready));
+}
