@@ -1,8 +1,9 @@
 //! What the black-box tests share: the broker as a process, a small MQTT client, waiting with deadlines,
 //! seeded randomness.
 //!
-//! Nothing here knows the broker's inside. Every wait has a deadline, every socket is on 127.0.0.1, every
-//! file lies in a temporary folder, and every process that is started is ended by its own process identifier.
+//! Nothing here knows the broker's inside. Every wait has a deadline, every socket is on 127.0.0.1 or in a
+//! private network namespace, every file lies in a temporary folder, and every process that is started is
+//! ended by its own process identifier.
 #![allow(dead_code, unused_imports, reason = "each test binary uses its own part of the harness")]
 
 pub mod admin;

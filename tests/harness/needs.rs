@@ -39,6 +39,15 @@ pub fn previous_release() -> Option<PathBuf> {
     program
 }
 
+/// The value of a variable that only the test's campaign sets. `None`: the test returns.
+pub fn campaign(variable: &str) -> Option<String> {
+    let value = env::var(variable).ok();
+    if value.is_none() {
+        say_skipped("it runs only in its campaign");
+    }
+    value
+}
+
 /// The program of that name, or with that absolute path.
 pub fn program(name: &str) -> Result<PathBuf, String> {
     let path = env::var_os("PATH").unwrap_or_default();

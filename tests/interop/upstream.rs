@@ -2,6 +2,7 @@
 //! one that connects.
 
 mod bridges_in;
+mod cluster;
 mod exclude;
 mod failover;
 mod ids;
