@@ -37,6 +37,11 @@ pub(crate) fn is_copy_of_open_store(media: &dyn Media) -> bool {
     is_other && is_open(media, &superblock)
 }
 
+/// Whether redb has closed the database whose page 0 is `first`.
+pub(crate) fn is_closed(first: &[u8; BLOCK_BYTES as usize]) -> bool {
+    first[REDB_FLAGS_AT as usize] & REDB_IS_OPEN == 0
+}
+
 /// Marks the medium as cleanly closed, provided that redb's header agrees.
 pub(crate) fn note_closed(media: &dyn Media) {
     let superblock = Superblock::read(media).ok().filter(|found| !is_open(media, found));

@@ -79,6 +79,18 @@ fn a_stale_or_blank_first_page_loses_nothing_and_neither_do_such_copies() {
 }
 
 #[test]
+fn a_stale_first_page_of_a_stopped_store_is_not_blamed_on_a_copy() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("tidegate.db");
+    let run = Driver::open(small(&path)).unwrap();
+    let in_use = std::fs::read(&path).unwrap();
+    run.store.close().unwrap();
+    let image = std::fs::read(&path).unwrap();
+    std::fs::write(&path, mixed(&image, first_page(&image), &in_use)).unwrap();
+    assert_eq!(crate::verify_file(&small(&path)).unwrap().warnings, [""; 0]);
+}
+
+#[test]
 fn a_flipped_bit_outside_the_checksums_of_the_first_page_loses_nothing() {
     let whole = stopped(&with_messages(&[], 1..100));
     // The flags, the page size, and the sizes and numbers of regions.
