@@ -74,7 +74,10 @@ impl BacklogLocation for FileLocation {
     }
 
     fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
-        self.write(fill, |_| Ok(())).map(|(file, ())| file)
+        let (file, ()) = self.write(fill, |_| Ok(()))?;
+        // The marker of the file before would make the next start recover this one.
+        file.note_unreadable(false);
+        Ok(file)
     }
 
     fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {

@@ -73,7 +73,7 @@ impl Unavailable {
             }
             Self::Ahead => {
                 format!(
-                    "Bring the newer store back, or, if this one is to stay, move {path} away: a new file is created."
+                    "Bring the newer store back, or, if this one is to stay, move {path} away: a new file is created. If messages wait in it, first stop the gateway and run: tidegate store forget {name}"
                 )
             }
             Self::Foreign => {

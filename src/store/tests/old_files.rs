@@ -61,3 +61,12 @@ fn a_restore_can_read_and_replace_the_same_backlog_file() {
     assert_eq!(restore(&copy, &options, passwords).unwrap().messages_in, *card);
     assert_whole(&files);
 }
+
+#[test]
+fn a_new_backlog_file_does_not_inherit_the_marker_of_a_damaged_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let [store, card] = ["tidegate.db", "card.db"].map(|name| folder.path().join(name));
+    fs::write(with_suffix(&card, ".unreadable"), "").unwrap();
+    open(with_card(&store, &card)).store.close().unwrap();
+    assert_eq!(open(with_card(&store, &card)).store.tools().loss(), None);
+}
