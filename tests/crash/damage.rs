@@ -32,6 +32,9 @@ const DATABASE_AT: u64 = WAL_AT + WAL_BYTES + (2 << 20);
 const WAL_END_MAX: u64 = WAL_BYTES + (1 << 20);
 /// One start meets the damage, and the next one recovers.
 const RESTARTS_MAX: u32 = 2;
+/// What the log says of a backlog file that the store cannot use any more.
+const CARD_IS_LOST: [&str; 3] =
+    ["the rest could not be copied", "an older copy of itself", "used with a newer state"];
 /// `all` gets each reading, and `even` shares every second one with it.
 const CONFIG: &str = "
 [store]
@@ -255,8 +258,7 @@ impl Site {
             }
             let status = self.status()?;
             let log = self.gateway.log();
-            let is_card_lost =
-                log.contains("the rest could not be copied") || log.contains("an older copy of itself");
+            let is_card_lost = CARD_IS_LOST.iter().any(|reason| log.contains(reason));
             if is_card_lost && !self.has_forgotten_card {
                 self.forget_card();
                 return Err(io::ErrorKind::Interrupted.into());
@@ -269,12 +271,31 @@ impl Site {
         })
     }
 
+    /// A false message can have an invalid topic, which blocks its queue. Follows the advice for that.
+    fn read_or_purge(&mut self, filter: &'static str) -> io::Result<()> {
+        let result = self.read(filter);
+        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+            println!("{filter} is blocked: {result:?}");
+            self.false_messages += 1;
+            for command in ["export", "purge"] {
+                let done = self.gateway.run(&["queue", command, filter.trim_start_matches("$queue/")]);
+                assert!(done.status.success(), "{}", done.output);
+            }
+        }
+        result
+    }
+
     /// Follows the advice for a backlog file that the gateway cannot know as its own any more.
     fn forget_card(&mut self) {
-        assert!(self.gateway.run(&["status"]).output.contains("tidegate store forget card"));
+        let status = self.gateway.run(&["status"]).output;
+        let advice = status.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(advice.contains("tidegate store forget card"), "{status}");
         self.gateway.stop();
         let done = self.gateway.run(&["store", "forget", "card"]);
         assert!(done.status.success(), "{}", done.output);
+        if advice.contains("card.db away") {
+            std::fs::remove_file(self.gateway.folder().join("card.db")).unwrap();
+        }
         self.has_forgotten_card = true;
         self.gateway.spawn();
     }
@@ -349,7 +370,7 @@ fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
         site.gateway.spawn();
     }
     for filter in ["#", "$queue/even", "$queue/all"] {
-        site.supervise(filter, |site| site.read(filter));
+        site.supervise(filter, |site| site.read_or_purge(filter));
     }
     site.supervise("a backup", Site::back_up);
     site.supervise("the status", |site| site.status().map(drop));
@@ -375,8 +396,9 @@ fn judge(site: &Site, damage: &Damage, is_reported: bool) -> &'static str {
         return "false below a lost branch page, and reported";
     }
     if site.has_forgotten_card {
-        // Only the loss of a page together with its copy does that.
-        assert!(!is_main && part.end - part.start > BLOCK);
+        // Only the loss of a page together with its copy does that, or a file that has gone back.
+        assert!(part.end - part.start > BLOCK);
+        assert!(!is_main || (is_stale && part.contains(&DATABASE_AT)));
         return "the backlog file is lost, and reported";
     }
     if let Some(first) = missing.first()
@@ -427,4 +449,27 @@ fn without_room_for_a_copy_it_repairs_in_place_or_waits_for_room() {
     if Disk::mount(256).is_some() {
         run(4, || Disk::mount(256));
     }
+}
+
+#[test]
+fn a_queue_that_a_false_topic_below_a_lost_branch_page_blocks_lives_on_after_a_purge() {
+    let mut site = Site::new(None, false);
+    site.publish(RETAINED..1000);
+    site.gateway.stop();
+    let mut content = std::fs::read(site.gateway.store_file()).unwrap();
+    for block in content[DATABASE_AT as usize..].chunks_mut(BLOCK as usize) {
+        // The branch pages of the list of free pages have fewer keys.
+        if block.starts_with(&[2, 0]) && block[2] > 5 {
+            block.fill(0);
+        } else if let Some(at) = block.windows(6).position(|bytes| bytes == b"r/0/50") {
+            block[at] = 0;
+        }
+    }
+    std::fs::write(site.gateway.store_file(), content).unwrap();
+    site.gateway.spawn();
+    for filter in ["$queue/even", "$queue/all"] {
+        site.supervise(filter, |site| site.read_or_purge(filter));
+    }
+    assert!(site.false_messages > 0 && site.gateway.log().contains("below a lost branch page"));
+    site.live_again();
 }
