@@ -20,6 +20,8 @@ pub(super) struct LoginExpiry {
     password_file: ExpiringFile,
     cert_file: ExpiringFile,
     check_due: Mono,
+    /// The expiries that had passed when the central broker accepted the latest login.
+    tolerated: [Option<u64>; 2],
 }
 
 impl LoginExpiry {
@@ -28,6 +30,7 @@ impl LoginExpiry {
             password_file: ExpiringFile::new(config.password_file.clone()),
             cert_file: ExpiringFile::new(config.tls.as_ref().and_then(|tls| tls.cert_file.clone())),
             check_due: Mono(0),
+            tolerated: [None; 2],
         }
     }
 
@@ -44,10 +47,26 @@ impl LoginExpiry {
         if self.check_due <= now {
             self.refresh(now);
         }
+        // A failed script may have left no token at all.
+        let is_token_missing =
+            token.is_some() && self.password_file.path.is_some() && self.password_file.until.is_none();
+        let mut passed = self.passed_expiries(token, date, now).into_iter().flatten();
+        is_token_missing || passed.any(|until| !self.tolerated.contains(&Some(until)))
+    }
+
+    /// Records an accepted login. If that seemed expired, the gateway's date is ahead, or the central broker
+    /// does not check.
+    pub(super) fn logged_in(&mut self, token: Option<Token>, date: Option<Wall>, now: Mono) {
+        self.refresh(now);
+        self.tolerated = self.passed_expiries(token, date, now);
+    }
+
+    /// The expiries of the token and of the certificate, each if it has passed.
+    fn passed_expiries(&self, token: Option<Token>, date: Option<Wall>, now: Mono) -> [Option<u64>; 2] {
         let date = date.map_or(0, |date| date.0);
         let date = token.map_or(date, |token| token.best_date(date, now));
         let token_until = self.password_file.until.or(token.map(Token::until));
-        [token_until, self.cert_file.until].into_iter().flatten().any(|until| until < date)
+        [token_until, self.cert_file.until].map(|until| until.filter(|until| *until < date))
     }
 }
 
@@ -108,7 +127,7 @@ mod tests {
         for (name, content, used, is_expired) in [
             ("token", "hunter2", "hunter2", false),
             ("token", OLD, NEW, true),
-            ("token", "", OLD, true),
+            ("token", "", NEW, true),
             ("token", NEW, OLD, false),
             ("cert", &certificate(2026), NEW, true),
             ("cert", &certificate(2030), NEW, false),
@@ -117,7 +136,16 @@ mod tests {
             std::fs::rename(path("next"), path(name)).unwrap();
             now = now + CHECK_INTERVAL;
             assert_eq!(expiry.is_expired(in_use(used), DATE, now), is_expired, "{content}");
-            assert!(!expiry.is_expired(in_use(used), None, now), "{content}");
+            assert_eq!(expiry.is_expired(in_use(used), None, now), content.is_empty(), "{content}");
+        }
+    }
+
+    #[test]
+    fn an_expiry_does_not_count_if_a_login_was_accepted_after_it() {
+        let mut expiry = LoginExpiry::new(&LinkConfig::default());
+        for (login_date, is_expired) in [(DATE, false), (Some(Wall(1_600_000_000_000)), true)] {
+            expiry.logged_in(in_use(OLD), login_date, Mono(0));
+            assert_eq!(expiry.is_expired(in_use(OLD), DATE, Mono(0)), is_expired);
         }
     }
 

@@ -247,6 +247,8 @@ fn only_a_topic_that_ends_connections_stays_blocked_while_the_login_has_expired(
         topics.disconnected(disconnected_at);
         topics.keep_closing_blocked(true);
         assert_eq!(topics.blocks(&reading, Kind::Qos0, later), is_kept);
+        topics.clear();
+        assert_eq!(topics.blocks(&reading, Kind::Qos0, later), is_kept);
         topics.keep_closing_blocked(false);
         assert!(!topics.blocks(&reading, Kind::Qos0, later));
     }
