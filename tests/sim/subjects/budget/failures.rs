@@ -140,17 +140,26 @@ fn lasting_failures_stay_within_the_budget_and_the_backlog_leaves_at_its_pace() 
 
 #[test]
 fn a_waiting_alarm_limits_the_pause_to_a_quarter_of_its_age_also_after_a_restart() {
-    for restarts in [false, true] {
-        let mut site = Site::new("budget = { bytes = \"5MB\", renews = 5 }", Clock::Battery, 1);
+    let keys = "budget = { bytes = \"5MB\", renews = 5 }\n[[bridge.out]]\nlocal_prefix = \"$queue/\"\n\
+                filter = \"urgent\"\nremote_prefix = \"sites/0/\"\npriority = \"high\"";
+    for (topic, restarts) in
+        [("alarms/fire", false), ("alarms/fire", true), ("$queue/urgent", false), ("$queue/urgent", true)]
+    {
+        let mut site = Site::new(keys, Clock::Battery, 1);
         site.net.failed_dial = Some(FailedDial { bytes: [1_000, 5_000], micros: SECOND });
         site.run_until(DAY);
         assert!(site.overview().health.problems.iter().any(|it| it.hint.contains("because the budget")));
-        site.publish("alarms/fire", 16);
+        site.publish(topic, 16);
         site.run_until(DAY + MINUTE);
         if restarts {
             site.gateway.end(End::Kill, SECOND, &site.net);
         }
+        let failures =
+            |site: &Site| site.gateway.process.as_ref().unwrap().links[0].status.snapshot().counters.failures;
+        site.run_until(DAY + 10 * MINUTE);
+        let before = failures(&site);
         site.run_until(DAY + 40 * MINUTE);
+        assert!((5..=7).contains(&(failures(&site) - before)), "{topic}, {restarts}");
         site.net.failed_dial = None;
         site.run_until(DAY + 51 * MINUTE);
         assert_eq!(site.missing().count(), 0);
