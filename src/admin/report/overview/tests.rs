@@ -357,9 +357,7 @@ fn a_link_whose_first_address_is_away_says_which_one_it_uses_and_why() {
     let [problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
     assert_eq!((problem.short().as_str(), problem.since), ("link_at_standby:dc", START + 15 * MINUTE));
     assert!(
-        problem
-            .text
-            .starts_with("dc uses the standby mqtt://spare:1883. Its primary has been offline for 5 min: ")
+        problem.text.starts_with("dc uses the standby mqtt://spare:1883. Its primary failed 5 min ago: ")
     );
     assert_eq!(overview.health.state, HealthState::Degraded);
 }
