@@ -1,5 +1,6 @@
 //! NATS JetStream, with the manual's file and stream.
 
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -9,13 +10,15 @@ use serde_json::{Value, json};
 use super::network::{Machine, NAMES, NODES, address, output_of};
 use super::nodes::Broker;
 use super::traffic::Arrival;
-use super::{BACKEND, BACKEND_PASSWORD, PAGE, SITE, await_that};
-use crate::harness::manual_block;
+use super::{BACKEND, BACKEND_PASSWORD, PAGE, POLL, SITE, await_that};
+use crate::harness::{Deadline, manual_block};
 use crate::interop::upstream::peers::nats_reader::Client;
 
 const PORT: u16 = 4222;
 /// A request during an election gets no answer, so it is repeated soon.
 const API_WAIT: Duration = Duration::from_secs(2);
+/// How long running nodes may take to form a cluster: longer than an election.
+const FORMING_WAIT: Duration = Duration::from_secs(15);
 const STREAM: &str = "SITES";
 /// The streams in which the MQTT port keeps messages of QoS 1, and sessions.
 const MQTT_MESSAGES: &str = "$MQTT_msgs";
@@ -46,8 +49,17 @@ impl Broker for Nats {
         command
     }
 
-    fn set_up(&self, _: &[Machine], _: &[String]) {
-        await_that("the stream", || ask(&format!("STREAM.CREATE.{STREAM}"), &stream()));
+    fn set_up(&self, _: &[Machine], _: &[String]) -> Result<(), String> {
+        for node in 0..NODES {
+            await_that("the start of a node", || TcpStream::connect(address(node, PORT)));
+        }
+        let deadline = Deadline::after(FORMING_WAIT);
+        loop {
+            match ask(&format!("STREAM.CREATE.{STREAM}"), &stream()) {
+                Err(_) if !deadline.is_over() => std::thread::sleep(POLL),
+                result => return result.map(drop),
+            }
+        }
     }
 
     fn bridges(&self) -> String {

@@ -16,8 +16,8 @@ pub trait Broker: Sync {
     fn install(&self, machine: &Machine, node: usize, sites: &[String]);
     /// Runs the server until it ends, with its process ID in the file `pid`.
     fn server(&self, machine: &Machine) -> Command;
-    /// Does what the manual asks for after the first start.
-    fn set_up(&self, machines: &[Machine], sites: &[String]);
+    /// Does what the manual asks for after the first start. Fails if the cluster has not formed.
+    fn set_up(&self, machines: &[Machine], sites: &[String]) -> Result<(), String>;
     /// The manual's bridges for `site-7`.
     fn bridges(&self) -> String;
     /// A local topic that those forward over MQTT.
@@ -53,7 +53,17 @@ impl<'a> Cluster<'a> {
             broker.install(&cluster.machines[node], node, sites);
             cluster.spawn(node);
         }
-        broker.set_up(&cluster.machines, sites);
+        // A NATS node can miss the forming of its cluster, and the manual then asks for a restart.
+        let mut suspect = 0;
+        await_that("a cluster of all nodes", || {
+            let result = broker.set_up(&cluster.machines, sites);
+            if result.is_err() {
+                cluster.stop(suspect);
+                cluster.spawn(suspect);
+                suspect = others(suspect)[0];
+            }
+            result
+        });
         for node in 0..NODES {
             await_login(node);
         }

@@ -56,7 +56,7 @@ impl Broker for RabbitMq {
         self.shell(machine, "exec rabbitmq-server")
     }
 
-    fn set_up(&self, machines: &[Machine], sites: &[String]) {
+    fn set_up(&self, machines: &[Machine], sites: &[String]) -> Result<(), String> {
         for node in 0..NODES {
             await_that("the start of a node", || TcpStream::connect(address(node, MQTT_PORT)));
         }
@@ -65,6 +65,7 @@ impl Broker for RabbitMq {
         for site in sites {
             self.run(&machines[0], &add_user.replace(SITE, site));
         }
+        Ok(())
     }
 
     fn bridges(&self) -> String {
