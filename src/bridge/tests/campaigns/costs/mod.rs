@@ -359,6 +359,20 @@ fn an_outage_is_not_taken_for_a_nat_for_long() {
 }
 
 #[test]
+fn days_of_short_connections_leave_frequent_pings_for_an_hour_only() {
+    for secs in [30, 120] {
+        let mut site = Site::behind_nat(86_400);
+        while site.now < 2 * DAY {
+            site.time_until_up();
+            site.run(secs * SECOND);
+            site.uplink.handle_lost("reset".into(), site.at());
+        }
+        site.run(2 * HOUR);
+        assert_eq!(site.status().ping_interval_s, Some(860), "{secs}");
+    }
+}
+
+#[test]
 fn readings_need_no_pings_between_them_and_their_outages_say_nothing_about_a_nat() {
     for secs in [1, 20, 60, 200] {
         let mut site = Site::behind_nat(300);
