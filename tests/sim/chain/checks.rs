@@ -330,6 +330,11 @@ impl World {
             .unwrap()
             .publish(number, Publish { retain: false, ..message });
         self.run(20 * SECOND)?;
+        // time.md: a bridge that a reload has started waits two minutes for an unset clock.
+        let links = &self.gateways[site].process.as_ref().unwrap().links;
+        if let Some(millis) = links.iter().filter_map(|link| link.status.snapshot().clock_wait_ms).max() {
+            self.run(millis.min(100_000) * 1000 + 20 * SECOND)?;
+        }
         self.model
             .consumer_of(number as usize)
             .ok_or_else(|| format!("slow: {number} does not arrive at rest"))
