@@ -131,6 +131,7 @@
  * @typedef {object} LinkView
  * @property {string} name
  * @property {string} url
+ * @property {number} waiting
  * @property {'connected' | 'away'} state
  * @property {number} since
  * @property {string | null} error
