@@ -16,8 +16,11 @@ use crate::interop::upstream::Upstream;
 
 const SETS_DEFAULT: usize = 8;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
-/// A plain line above a renaming one, and QoS 0 above QoS 1.
-const HIDING_LINES: &str = "topic # both 0\ntopic # both 0 a/ b/\ntopic +/b/# out 1\n";
+/// A plain line above a renaming one, with QoS 0 above QoS 1; and a topic above the `#` that includes it.
+const HIDING_LINES: [&str; 2] = [
+    "topic # both 0\ntopic # both 0 a/ b/\ntopic +/b/# out 1\n",
+    "topic a/b both 0 b/ a/\ntopic a/b/# out 1 b/ a/\n",
+];
 const PATTERNS: [&str; 9] = ["#", "#", "a/#", "b/#", "+/a", "a/+", "a/b", "+/b/#", "a/b/#"];
 const PREFIXES: [&str; 5] = ["\"\"", "\"\"", "\"\"", "a/", "b/"];
 const TOPICS: [&str; 12] =
@@ -42,7 +45,7 @@ fn overlapping_lines_give_the_names_of_mosquitto_and_no_lower_qos() {
     let sets = std::env::var("TIDEGATE_TOPIC_SETS").map_or(SETS_DEFAULT, |text| text.parse().unwrap());
     let waits = Waits { subscriber: SubscriberWait::Default, will_grace: SHORT_WILL_GRACE };
     let mut compared = 0;
-    for lines in (0..sets).map(|_| draw(&mut random)).chain([HIDING_LINES.to_owned()]) {
+    for lines in (0..sets).map(|_| draw(&mut random)).chain(HIDING_LINES.map(str::to_owned)) {
         let mosquitto = crossings(&tools, Program::Mosquitto, &lines);
         let tidegate = crossings(&tools, Program::Tidegate(waits), &lines);
         assert_eq!(Vec::from_iter(tidegate.keys()), Vec::from_iter(mosquitto.keys()), "{lines}");
