@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use rustix::process::{Signal, kill_process};
+
+use crate::harness::{Deadline, PATIENCE};
 use crate::stomp::client::{C0, C1, C2, Stomp, assert_empty, assert_has};
 use crate::stomp::{gateway, stomp};
 
@@ -188,6 +191,36 @@ fn a047_a_body_over_the_limit_is_refused_from_its_header() {
     }
     let grown = gateway.rss().saturating_sub(before);
     assert!(grown < 8 << 20, "{grown} bytes");
+}
+
+#[test]
+fn each_client_gets_its_error_although_the_gateway_stalls_before_it_writes() {
+    /// Longer than the gateway's timer sleeps, so that it is due in the round that reads the frames.
+    const FIRST_STALL: Duration = Duration::from_millis(1_100);
+    /// Longer than a connection may take to end.
+    const SECOND_STALL: Duration = Duration::from_millis(5_200);
+    let gateway = gateway();
+    let signal = |signal| kill_process(gateway.pid(), signal).unwrap();
+    let mut bystander = Stomp::open(stomp(&gateway));
+    let mut clients: Vec<Stomp> = (0..300).map(|_| Stomp::open(stomp(&gateway))).collect();
+    signal(Signal::STOP);
+    for client in &mut clients {
+        client.send("SEND\ndestination:/queue/stall\ncontent-length:1048577\n\n");
+    }
+    std::thread::sleep(FIRST_STALL);
+    signal(Signal::CONT);
+    // Without a pause, since the round takes only milliseconds.
+    let deadline = Deadline::after(PATIENCE);
+    while !gateway.log().contains("is disconnected") {
+        assert!(!deadline.is_over(), "no frame was refused");
+    }
+    signal(Signal::STOP);
+    std::thread::sleep(SECOND_STALL);
+    signal(Signal::CONT);
+    for client in &mut clients {
+        drop(client.error());
+    }
+    bystander.put("stall", "x");
 }
 
 #[test]
