@@ -60,6 +60,6 @@ fn a_read_that_hangs_holds_the_answer_for_a_second_and_a_lost_link_leaves_none_b
     assert_eq!(answers(&mut rig, link), [""; 0]);
     rig.advance_secs(1);
     assert_eq!(answers(&mut rig, link), ["synced"]);
-    assert!(rig.serve_page());
+    rig.settle_store();
     assert_eq!(answers(&mut rig, link), ["job"]);
 }
