@@ -43,6 +43,12 @@ fn handshakes_that_never_end_make_room_for_honest_ones_and_are_gone_after_the_lo
         let _ = stream.write_all(&[0x16, 3, 1, 2, 0]);
     }
     world.await_refused("handshake_displaced", 10);
+    // While the flood is still being accepted, it can displace any handshake from its own address.
+    world.gateway.await_status("the end of all handshakes beyond the limit", |status| {
+        let count = |cause| status["traffic"]["refused_connections"][cause].as_u64().unwrap();
+        let ended = count("handshake_displaced") + count("handshake_failed") + count("handshake_late");
+        (ended >= HALF_OPEN as u64 - 100).then_some(())
+    });
     for (_, tunnel) in world.tunnels() {
         Login::fresh(Version::V5, "honest").open(tunnel.address()).unwrap().disconnect().unwrap();
     }
