@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use redb::ReadableTable;
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
 
 use super::support::*;
 use crate::cold::database::pages::tests::pages_of;
+use crate::cold::segment::segment_key;
+use crate::cold::{QUEUE, SEGMENT, begin_write, create, decode_queue};
 use crate::engine::recover;
 use crate::media::layout::{BLOCK_BYTES, Superblock, WAL_AT};
 use crate::media::simulated::SimMedia;
@@ -136,6 +139,34 @@ fn a_sector_that_cannot_be_read_costs_what_it_held_and_no_more() {
         }
     }
     assert!(costly > 0, "no sector held anything");
+}
+
+#[test]
+fn segments_of_another_commit_add_no_message_that_only_counts() {
+    let options = || small("simulated".as_ref());
+    let damaged: Arc<dyn Media> = Arc::new(filled());
+    let cold = create::open_for_copy(&damaged, &options().settings()).unwrap();
+    {
+        let access = cold.access().unwrap();
+        let tx = begin_write(&access).unwrap();
+        let tail = decode_queue(tx.open_table(QUEUE).unwrap().get(3).unwrap().unwrap().value()).unwrap().tail;
+        let mut segments = tx.open_table(SEGMENT).unwrap();
+        let value = segments.get(&segment_key(QueueId(3), 1)).unwrap().unwrap().value().to_vec();
+        // One overlaps the first segment, and one has numbers that the checkpoint has not reached.
+        for first in [2, tail] {
+            assert!(segments.insert(&segment_key(QueueId(3), first), &value[..]).unwrap().is_none());
+        }
+        drop(segments);
+        tx.commit().unwrap();
+    }
+    cold.close().unwrap();
+    let target = Arc::new(SimMedia::default());
+    let open = |notify| Store::open_salvaged_on(damaged, target.clone(), options(), notify);
+    let mut run = Driver::open_with(open).unwrap();
+    assert_eq!(check(&mut run), 3 * TOTAL - 110);
+    run.store.close().unwrap();
+    let run = Driver::open_on(target, options()).unwrap();
+    assert_eq!(run.store.tools().verify().unwrap().problems, Vec::<String>::new());
 }
 
 #[test]
