@@ -55,7 +55,9 @@ impl FirstJobs {
             let Some(key) = dispatcher.sessions.of_conn(wait.conn) else { return false };
             let goes_on = now < wait.until && dispatcher.is_reading_first_jobs(key);
             if !goes_on {
-                wait.syncs.iter().for_each(|tag| answer(dispatcher, key, *tag));
+                for &tag in &wait.syncs {
+                    answer(dispatcher, key, tag);
+                }
             }
             goes_on
         });
