@@ -4,7 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -245,20 +245,16 @@ impl Gateway {
         self.await_ready();
     }
 
-    /// Waits until a CONNECT is answered. The time that the gateway waits for a core does not count: the
-    /// recovery of a damaged store computes for seconds, of which a busy machine makes a minute.
+    /// Waits until a CONNECT is answered.
     pub fn await_ready(&mut self) {
-        let begun = Instant::now();
-        let mut without_core = Duration::ZERO;
+        let deadline = Deadline::after(PATIENCE);
         let probe = Login::fresh(Version::V311, "harness-probe");
         loop {
             // A refusal is an answer too.
             match probe.ask(self.address()) {
                 Ok(client) => return drop(client.disconnect()),
                 Err(error) => {
-                    without_core = without_core.max(self.wait_for_a_core());
-                    let is_in_time = begun.elapsed() < PATIENCE + without_core;
-                    assert!(is_in_time, "the gateway does not serve: {error}\n{}", self.log_end())
+                    assert!(!deadline.is_over(), "the gateway does not serve: {error}\n{}", self.log_end())
                 }
             }
             if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
@@ -266,16 +262,6 @@ impl Gateway {
             }
             std::thread::sleep(Duration::from_millis(2));
         }
-    }
-
-    /// The longest that one of its threads has been runnable without running, in all. Zero if the kernel
-    /// does not count that.
-    fn wait_for_a_core(&self) -> Duration {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid().as_raw_nonzero()));
-        let nanos = threads.into_iter().flatten().flatten().filter_map(|thread| {
-            std::fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').nth(1)?.parse().ok()
-        });
-        Duration::from_nanos(nanos.max().unwrap_or(0))
     }
 
     /// Runs a second process on the same data and another port until it ends by itself.
