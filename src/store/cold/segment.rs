@@ -82,7 +82,7 @@ pub struct Index {
     pub packs: Vec<u64>,
 }
 
-const INDEX_BYTES: usize = 32;
+pub(crate) const INDEX_BYTES: usize = 32;
 
 /// A message on its way into a segment.
 pub(crate) trait Packable {
