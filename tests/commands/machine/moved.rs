@@ -120,6 +120,22 @@ fn check_warns_of_a_file_that_the_unit_hides_only_where_it_checks_for_the_unit()
 }
 
 #[test]
+fn the_sandbox_of_the_unit_applies_to_its_file_and_to_roots_draft_but_not_to_a_users_own_gateway() {
+    let Some(machine) = site("") else { return };
+    let config = "[store]\ndata_dir = '/home/data'\n[[listener]]\nurl = 'mqtt+unix:///home/mqtt.sock'\n\
+                  [[backlog]]\nname = 'card'\nfile = '/home/card.db'\n";
+    machine.write(ROOT, "etc/own.toml", config);
+    machine.write(ROOT, INSTALLED, config);
+    let findings = |user: u32, file: &str, code: i32| {
+        let line = format!("cd /; mount -t tmpfs none /home; sudo -u {user} tidegate check -c /{file}");
+        ask(&machine, &line, code).matches("(ProtectHome): choose").count()
+    };
+    assert_eq!(findings(OPERATOR, "etc/own.toml", 0), 0);
+    assert_eq!(findings(OPERATOR, INSTALLED, 2), 3);
+    assert_eq!(findings(ROOT, "etc/own.toml", 2), 3);
+}
+
+#[test]
 fn the_rule_of_the_fleet_is_no_loss_and_hides_none() {
     for (line, is_lossy) in [("queue_qos0_messages true\n", false), ("", true)] {
         let Some(machine) = site(&format!("{line}{BRIDGE}")) else { return };
