@@ -1,7 +1,8 @@
-//! The build script: tells the program from which commit it is built.
+//! The build script: tells the program from which commit it is built, and whether it is optimised.
 //!
 //! `BUILT_FROM_COMMIT` is the short hash, with `-modified` if the sources differ from that commit. It is not
-//! set without git, or outside a checkout. `BUILD_VERSION` is what `--version` prints.
+//! set without git, or outside a checkout. `BUILD_VERSION` is what `--version` prints. `BUILT_UNOPTIMISED` is
+//! set at optimisation level 0.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,6 +15,9 @@ const HASH_DIGITS: usize = 8;
 fn main() {
     for path in SOURCES {
         rerun_if_changed(path);
+    }
+    if std::env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
+        println!("cargo::rustc-env=BUILT_UNOPTIMISED=1");
     }
     let version = env!("CARGO_PKG_VERSION");
     match commit() {

@@ -176,6 +176,9 @@ fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
         data_dir = %loaded.settings.data_dir.display(),
         "starting"
     );
+    if let Some(note) = crate::UNOPTIMISED_NOTE {
+        tracing::info!("{note}");
+    }
     tracing::info!(
         mib = memory_sum(&parts) >> 20,
         machine_mib = loaded.memory_bytes.map(|bytes| bytes >> 20),

@@ -11,6 +11,8 @@ fn the_version_flag_the_status_and_the_log_name_the_same_version_and_commit() {
     // A program that is given to the tests may be of another commit.
     if std::env::var_os("TIDEGATE_BIN").is_none() {
         assert_eq!(commit, option_env!("BUILT_FROM_COMMIT"));
+        gateway.await_line(&[": ready"]);
+        assert_eq!(gateway.log().contains("not optimised"), option_env!("BUILT_UNOPTIMISED").is_some());
     }
     let mut name = format!("tidegate {}", env!("CARGO_PKG_VERSION"));
     if let Some(commit) = commit {

@@ -9,6 +9,7 @@ use tidegate_admin::report::table::bytes;
 
 use super::DemoArgs;
 use super::checker::Tally;
+use super::memory::PeakMemory;
 use super::picture::{Event, Picture, SIZE_MIN, Style, number, painted};
 
 /// Time between two lines where there is no picture.
@@ -152,8 +153,8 @@ pub struct Outcome {
     pub tally: Tally,
     /// Some of the missing messages, as device and number.
     pub examples_of_missing: Vec<(usize, u32)>,
-    /// Largest resident set of the gateway, in bytes.
-    pub peak_rss_bytes: u64,
+    /// That of the gateway.
+    pub peak_memory: PeakMemory,
     pub written: Written,
     /// Most messages that waited in the gateway.
     pub queued_max: u64,
@@ -180,15 +181,22 @@ fn summary(outcome: &Outcome, style: Style) -> String {
         some => format!("{} duplicates", number(some)),
     };
     format!(
-        "{}\n  {} of {} messages arrived; {twice}, {} out of order.\n  At most {} waited. Memory at most {}, restart in {}.\n",
+        "{}\n  {} of {} messages arrived; {twice}, {} out of order.\n  At most {} waited. Allocated {}, RSS {}. Restart {}.\n{}",
         painted(verdict(outcome).trim_end(), outcome.is_success(), style),
         number(arrived),
         number(published),
         number(out_of_order),
         number(outcome.queued_max),
-        bytes(outcome.peak_rss_bytes),
+        bytes(outcome.peak_memory.allocated_bytes),
+        bytes(outcome.peak_memory.rss_bytes),
         seconds(outcome.restart),
+        build_note(),
     )
+}
+
+/// A line below the figures of an unoptimised program.
+fn build_note() -> String {
+    crate::UNOPTIMISED_NOTE.map(|note| format!("  ({note})\n")).unwrap_or_default()
 }
 
 /// The table and the verdict.
@@ -206,7 +214,8 @@ pub fn table(outcome: &Outcome) -> String {
         ("unexpected or damaged", tally.foreign.to_string()),
         ("resent by devices", format!("{} after {} reconnects", tally.resent, tally.reconnects)),
         ("most messages queued", outcome.queued_max.to_string()),
-        ("gateway's peak RSS", bytes(outcome.peak_rss_bytes)),
+        ("gateway's peak allocated memory", bytes(outcome.peak_memory.allocated_bytes)),
+        ("gateway's peak RSS", bytes(outcome.peak_memory.rss_bytes)),
         ("written per message", per_message.map_or_else(|| "unknown".to_owned(), bytes)),
         ("written and synced in both runs", written(&outcome.written)),
         ("restart after the kill took", seconds(outcome.restart)),
@@ -217,6 +226,7 @@ pub fn table(outcome: &Outcome) -> String {
     for (label, value) in rows {
         writeln!(text, "  {label:<34} {value}").expect("a String takes every write");
     }
+    text.push_str(&build_note());
     text.push_str(&verdict(outcome));
     text
 }
@@ -283,6 +293,17 @@ mod tests {
         let text = summary(&outcome, Style::default());
         assert!(text.lines().all(|line| line.len() < 80), "{text}");
         assert!(text.starts_with("PASSED") && text.contains("10,000 duplicates"), "{text}");
+    }
+
+    #[test]
+    fn both_forms_give_the_allocated_memory_beside_the_rss_and_name_an_unoptimised_build() {
+        let peak_memory = PeakMemory { allocated_bytes: 3 << 20, rss_bytes: 21 << 20 };
+        let outcome = Outcome { peak_memory, ..Outcome::default() };
+        for text in [table(&outcome), summary(&outcome, Style::default())] {
+            let (allocated, rss) = text.split_once("RSS").unwrap();
+            assert!(allocated.contains("3.0 MiB") && rss.contains("21.0 MiB"), "{text}");
+            assert_eq!(text.contains("not optimised"), option_env!("BUILT_UNOPTIMISED").is_some());
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod client;
 mod device;
 mod display;
 mod folder;
+mod memory;
 mod picture;
 mod process;
 mod proxy;

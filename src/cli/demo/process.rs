@@ -14,6 +14,8 @@ use tidegate_admin::client;
 use tidegate_model::status::Status;
 use tokio::process::{Child, Command};
 
+use super::memory::PeakMemory;
+
 /// Milliseconds that a broker has to become ready.
 pub(crate) const READY_MILLIS_MAX: u64 = 15_000;
 
@@ -39,7 +41,7 @@ pub struct Broker {
     log: PathBuf,
     data_dir: PathBuf,
     child: Option<Child>,
-    peak_rss_bytes: u64,
+    peak_memory: PeakMemory,
 }
 
 impl Broker {
@@ -63,7 +65,7 @@ impl Broker {
         fs::write(&config, config_text(&data_dir, address, upstream))
             .with_context(|| format!("writing {}", config.display()))?;
         let log = folder.join("log.txt");
-        Ok(Self { name, address, config, log, data_dir, child: None, peak_rss_bytes: 0 })
+        Ok(Self { name, address, config, log, data_dir, child: None, peak_memory: PeakMemory::default() })
     }
 
     /// Where clients connect.
@@ -128,15 +130,14 @@ impl Broker {
     /// # Errors
     /// When it does not answer.
     pub async fn status(&mut self) -> anyhow::Result<Status> {
-        self.note_rss();
+        self.sample_memory();
         let text = self.ask("/status").await?;
         serde_json::from_str(&text).with_context(|| format!("the status of the {}", self.name))
     }
 
-    /// Peak resident set over all restarts, in bytes; 0 if unknown.
-    pub(crate) fn peak_rss_bytes(&mut self) -> u64 {
-        self.note_rss();
-        self.peak_rss_bytes
+    pub(crate) fn peak_memory(&mut self) -> PeakMemory {
+        self.sample_memory();
+        self.peak_memory
     }
 
     /// Ends the process at once (SIGKILL), as a crash would.
@@ -144,7 +145,7 @@ impl Broker {
     /// # Errors
     /// What the system says.
     pub async fn kill(&mut self) -> io::Result<()> {
-        self.note_rss();
+        self.sample_memory();
         match self.child.take() {
             Some(mut child) => child.kill().await,
             None => Ok(()),
@@ -157,9 +158,9 @@ impl Broker {
         answer.with_context(|| format!("asking the {}", self.name))
     }
 
-    fn note_rss(&mut self) {
+    fn sample_memory(&mut self) {
         if let Some(pid) = self.child.as_ref().and_then(Child::id) {
-            self.peak_rss_bytes = self.peak_rss_bytes.max(peak_rss_of(pid).unwrap_or(0));
+            self.peak_memory.sample(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default());
         }
     }
 
@@ -180,12 +181,6 @@ fn config_text(data_dir: &Path, address: SocketAddr, upstream: Option<SocketAddr
         ));
     }
     text
-}
-
-fn peak_rss_of(pid: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
 fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
@@ -285,7 +280,7 @@ mod tests {
             let mut broker = prepared(dir.path());
             broker.start(&program).unwrap();
             let pid = broker.child.as_ref().unwrap().id().unwrap();
-            eventually("the process has memory", || broker.peak_rss_bytes() > 0).await;
+            eventually("the process has memory", || broker.peak_memory().rss_bytes > 0).await;
             drop(broker);
             // The runtime collects the process in the background; a process that waits for that runs no more.
             let is_gone = || match fs::read_to_string(format!("/proc/{pid}/stat")) {

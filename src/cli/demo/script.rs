@@ -226,7 +226,7 @@ impl Stage {
 
     async fn finish(mut self, args: &DemoArgs) -> anyhow::Result<Outcome> {
         self.add_written().await;
-        let peak_rss_bytes = self.gateway.peak_rss_bytes();
+        let peak_memory = self.gateway.peak_memory();
         // Stopped first, so that the counts are final.
         self.clients.shutdown().await;
         self.gateway.kill().await.context("stopping the gateway")?;
@@ -237,7 +237,7 @@ impl Stage {
                 devices: usize::from(args.devices),
                 tally: checker.tally(),
                 examples_of_missing: checker.examples_of_missing(EXAMPLES_MAX),
-                peak_rss_bytes,
+                peak_memory,
                 written: self.written,
                 queued_max: self.queued_max,
                 restart: self.restart,
