@@ -91,7 +91,7 @@ run_new_site() {
     say "a new site under Compose"
     enter_site tidegate
     block $PAGE 'hostname:' >compose.yaml
-    follow 'install -d'
+    follow 'chown 10001:10001 conf.d data'
     as_device sensors mosquitto_pub -t level -m 1
     if as_device stranger mosquitto_pub -t level -m 1 2>/dev/null; then die "an unknown user is admitted"; fi
     take_later_steps

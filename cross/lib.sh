@@ -63,20 +63,26 @@ pinned() {
     esac
 }
 
-# The emulator that runs programs of a target; nothing for this machine's own.
-emulator_of() {
-    case "$1" in
-    aarch64-*) echo qemu-aarch64-static ;;
-    arm*) echo qemu-arm-static ;;
-    esac
-}
-
-# The name under which the kernel knows that emulator.
+# The name under which the kernel knows the emulator of a target; nothing for this machine's own.
 binfmt_of() {
     case "$1" in
     aarch64-*) echo qemu-aarch64 ;;
     arm*) echo qemu-arm ;;
     esac
+}
+
+# The program of that emulator. Newer systems link qemu-user statically, and have dropped the ending.
+emulator_of() {
+    local name
+    name="$(binfmt_of "$1")"
+    if [ -n "$name" ] && has "$name-static"; then echo "$name-static"; else echo "$name"; fi
+}
+
+# `install_emulators PACKAGE...`: qemu-user-static, or these packages on a system without it.
+install_emulators() {
+    if has apt-get && can_be_root; then as_root "$ROOT/cross/install-packages"; fi
+    if [ -n "$(candidate_of qemu-user-static)" ]; then set -- qemu-user-static; fi
+    install_packages "$@"
 }
 
 # Where the dynamic loader and the C library of a target lie.
@@ -103,7 +109,7 @@ need_emulator() {
     local target="$1" name
     name="$(binfmt_of "$target")"
     if [ -z "$name" ]; then return; fi
-    has "$(emulator_of "$target")" || install_packages qemu-user-static
+    [ -e "/usr/lib/binfmt.d/$name.conf" ] || install_emulators qemu-user qemu-user-binfmt
     if [ ! -e "$BINFMT/register" ]; then
         say "mounting $BINFMT"
         as_root mount -t binfmt_misc binfmt_misc "$BINFMT"

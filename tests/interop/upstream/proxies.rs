@@ -1,4 +1,4 @@
-//! Ways out of a plant with real programs on them: tinyproxy, the SOCKS server Dante, and Mosquitto's
+//! Ways out of a plant with real programs on them: tinyproxy, the SOCKS server MicroSocks, and Mosquitto's
 //! WebSocket. TLS goes from the gateway to Mosquitto through both proxies.
 
 use std::fs::File;
@@ -43,7 +43,6 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // Dante has children, which SIGTERM ends with it.
         let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
         drop(self.0.wait());
     }
@@ -144,23 +143,13 @@ fn messages_cross_tinyproxy_with_a_password_and_tls_from_end_to_end() {
 }
 
 #[test]
-fn messages_cross_dante_with_tls_from_end_to_end() {
-    let Some((mosquitto, danted)) = found("/usr/sbin/danted") else { return };
+fn messages_cross_a_socks_server_with_tls_from_end_to_end() {
+    let Some((mosquitto, microsocks)) = found("microsocks") else { return };
     let central = Central::start(&mosquitto);
     let port = free_port();
-    let user = if rustix::process::geteuid().is_root() { "user.privileged: root\n" } else { "" };
-    let config = format!(
-        "logoutput: stderr\ninternal: 127.0.0.1 port = {port}\nexternal: lo\n{user}clientmethod: none\nsocksmethod: none\n\
-         client pass {{ from: 127.0.0.0/8 to: 0.0.0.0/0 }}\nsocks pass {{ from: 127.0.0.0/8 to: 127.0.0.0/8 }}\n"
-    );
-    std::fs::write(central.file("danted.conf"), config).unwrap();
-    let mut command = Command::new(danted);
-    command
-        .args(["-N", "1", "-f"])
-        .arg(central.file("danted.conf"))
-        .arg("-p")
-        .arg(central.file("danted.pid"));
-    let _proxy = Service::start(&mut command, port, &central.file("danted.txt"));
+    let mut command = Command::new(microsocks);
+    command.args(["-i", "127.0.0.1", "-p", &port.to_string()]);
+    let _proxy = Service::start(&mut command, port, &central.file("microsocks.txt"));
     let keys = format!("{}proxy = \"socks5://127.0.0.1:{port}\"\n", central.trust());
     let gateway = central.gateway(&format!("mqtts://localhost:{}", central.tls), &keys);
     central.check(&gateway);
