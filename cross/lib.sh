@@ -10,6 +10,8 @@ readonly ZIG_VERSION=0.17.1
 readonly ZIGBUILD_VERSION=0.24.1
 # The Rust that the manifest asks for.
 readonly RUST_MIN=1.90
+# The memory for one compiler. That of our largest crate takes 1.1 GB.
+readonly COMPILER_MIB=1200
 # Where the kernel is told which emulator runs which programs.
 readonly BINFMT=/proc/sys/fs/binfmt_misc
 
@@ -208,8 +210,28 @@ rust_remedy() {
     printf '%s https://sh.rustup.rs | sh -s -- -y && . %q' "$fetch" "${CARGO_HOME:-$HOME/.cargo}/env"
 }
 
-# Cargo and rustc. An older Rust that the user has is never replaced.
+# The smallest of some numbers.
+least() { printf '%s\n' "$@" | sort -n | sed -n 1p; }
+
+# The MiB that are available on this machine, or the limit of its container if that is less.
+available_mib() {
+    local mib file bytes
+    mib="$(awk '$1 == "MemAvailable:" { print int($2 / 1024) }' /proc/meminfo)"
+    for file in /sys/fs/cgroup/{memory.max,memory/memory.limit_in_bytes}; do
+        if bytes="$(grep --no-messages '^[0-9]' "$file")"; then mib="$(least "$mib" $((bytes >> 20)))"; fi
+    done
+    echo "$mib"
+}
+
+# Cargo starts a compiler for each core, whatever the memory. The user's own CARGO_BUILD_JOBS wins.
+cap_compilers() {
+    local jobs=$(($(available_mib) / COMPILER_MIB))
+    if [ "$jobs" -lt "$(nproc)" ]; then export CARGO_BUILD_JOBS="${CARGO_BUILD_JOBS:-$((jobs > 1 ? jobs : 1))}"; fi
+}
+
+# Cargo and rustc, ready to build. An older Rust that the user has is never replaced.
 need_rust() {
+    cap_compilers
     rust_is_new_enough && return
     # rustup's installer changes PATH only for later logins.
     PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
