@@ -17,6 +17,8 @@ readonly BINFMT=/proc/sys/fs/binfmt_misc
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$ROOT/target}"
+# Incremental compilation slows the first build, and takes gigabytes. For daily work, set this to 1.
+export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
 readonly ROOT CROSS_DIR="$CARGO_TARGET_DIR/cross"
 readonly TOOLS="$CROSS_DIR/tools-$ZIG_VERSION-$ZIGBUILD_VERSION"
 
@@ -248,7 +250,17 @@ missing_c_compiler() {
 
 need_c_compiler() { install_missing missing_c_compiler; }
 
-# The same, and Python for zig.
+# `build_and_run PROFILE ARGUMENT...`: ends in the program for this machine. Without an argument it serves.
+build_and_run() {
+    local profile="$1"
+    shift
+    need_c_compiler
+    need_rust
+    cargo build --manifest-path "$ROOT/Cargo.toml" --locked --profile "$profile" --bin tidegate
+    exec "$CARGO_TARGET_DIR/${profile/dev/debug}/tidegate" "${@:-run}"
+}
+
+# A C compiler, and Python for zig.
 need_host_tools() {
     need_c_compiler
     if ! has python3 || ! python3 -c 'import venv, ensurepip' 2>/dev/null; then install_packages python3 python3-venv; fi
