@@ -7,7 +7,7 @@ use rustix::process::geteuid;
 use tidegate_admin::client::ClientError;
 
 use crate::SettingsArgs;
-use crate::lookup::CONFIGURATION;
+use crate::lookup::{CONFIGURATION, can_read_installed};
 use crate::setup::service;
 
 /// All causes in one line.
@@ -45,7 +45,7 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
     if !geteuid().is_root() && has_service(&service::root()) {
         return Some("The gateway runs as a service on this machine: use sudo.".to_owned());
     }
-    elsewhere(asked, Path::new(CONFIGURATION))
+    if can_read_installed() { elsewhere(asked, Path::new(CONFIGURATION)) } else { None }
 }
 
 /// A hint, if the service with this configuration listens on another socket than `asked`.

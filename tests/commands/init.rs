@@ -22,7 +22,7 @@ use std::process::{Command, Output, Stdio};
 use crate::broker::access::Place;
 use crate::commands::terminal::Desk;
 use crate::harness::{
-    Gateway, GatewayOptions, Login, Message, Version, free_port, pages, program, run_program,
+    Gateway, GatewayOptions, Login, Message, Version, free_port, pages, program, program_word, run_program,
 };
 
 /// Runs it in a folder; `typed` is standard input.
@@ -166,7 +166,7 @@ fn a_slip_at_the_terminal_costs_one_answer_and_not_all_of_them() {
     let folder = tempfile::tempdir().unwrap();
     let made = folder.path().join("made");
     let center = Gateway::start();
-    let mut desk = Desk::run(&format!("{} init --output {}", program().display(), made.display()));
+    let mut desk = Desk::run(&format!("{} init --output {}", program_word(), made.display()));
     for (question, answer) in [
         ("1. Name of this gateway", "hall #7"),
         ("write it without + and #", " hall 7 "),
@@ -259,7 +259,7 @@ fn force_says_first_which_users_it_replaces_and_asks_a_person() {
     let before = files(folder.path());
     let flags = "--force --name a --listen mqtt://127.0.0.1:1 --devices d --upstream none";
     let mut desk =
-        Desk::run(&format!("{} init --output {} {flags}", program().display(), folder.path().display()));
+        Desk::run(&format!("{} init --output {} {flags}", program_word(), folder.path().display()));
     let loss = "passwords: 3 users can no longer log in; the new file has 1 user";
     let screen = desk.shows(&[loss, "tidegate cert server", "Replace them? [no]: "]);
     assert!(!screen.contains("  acl"), "it stays the same: {screen}");

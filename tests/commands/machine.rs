@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 use super::init::said;
-use crate::harness::{PATIENCE, eventually, free_port, needs, program, write_script};
+use crate::harness::{PATIENCE, eventually, free_port, needs, program_file, write_script};
 
 const ROOT: u32 = 0;
 /// The user `tidegate`.
@@ -81,7 +81,7 @@ impl Machine {
         let enter = r#"mount --bind "$0" bin/tidegate; mount --bind lib /var/lib; mount --bind etc /etc
             cd home; exec "$@""#;
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-ec", enter]).arg(program());
+        command.args(["--mount", "sh", "-ec", enter]).arg(program_file());
         command.args(["sudo", "-u", &user.to_string(), "sh", "-c", line]);
         command.env_clear().env("HOME", self.path("home")).env("SHELL", "/bin/sh");
         // An emulator finds its libraries by these.

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::commands::terminal::Desk;
-use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port, program};
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port, program_word};
 
 const COLUMNS: usize = 80;
 /// The prompt takes the 24th line.
@@ -81,7 +81,7 @@ fn bridge(name: &str, port: u16) -> String {
 
 /// The lines that a command leaves on the terminal.
 fn on_terminal(arguments: &str) -> Vec<String> {
-    let line = format!("{SIZE}; {} {arguments}", program().display());
+    let line = format!("{SIZE}; {} {arguments}", program_word());
     let mut script = Command::new("script");
     script.args(["-q", "-e", "-c", &line, "/dev/null"]).env("SHELL", "/bin/sh").stdin(Stdio::null());
     lines(&String::from_utf8_lossy(&script.output().unwrap().stdout))
@@ -154,7 +154,7 @@ fn every_command_fits_80_by_24_with_its_verdict_in_view() {
     let fleet = format!("fleet --url mqtt://{}", site.central.address());
     assert_readable(&fleet, &on_terminal(&fleet), "healthy");
 
-    let mut watch = Desk::run(&format!("{SIZE}; trap : INT; {} {}", program().display(), site.line("watch")));
+    let mut watch = Desk::run(&format!("{SIZE}; trap : INT; {} {}", program_word(), site.line("watch")));
     watch.shows(&["watching"]);
     site.pump.publish(&Message::new(LONG, "21.5 ".repeat(40) + "end", 1)).unwrap();
     assert_readable("watch", &lines(&watch.shows(&["end\r\n"])), "end");
@@ -190,7 +190,7 @@ fn errors_an_import_and_the_log_of_run_fit_too() {
         "run --config {path}/t.toml --data-dir {path}/data --listen mqtt://127.0.0.1:{}",
         free_port()
     );
-    let mut desk = Desk::run(&format!("{SIZE}; trap : INT; {} {run}", program().display()));
+    let mut desk = Desk::run(&format!("{SIZE}; trap : INT; {} {run}", program_word()));
     let log = desk.shows(&["Z  INFO tidegate::driver::signals: ready\r\n", "WARN", "pause="]);
     desk.press("\u{3}");
     desk.end();

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, program};
+use crate::harness::{
+    Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, program, program_word,
+};
 
 /// The arguments that name this gateway.
 fn own(gateway: &Gateway) -> [String; 2] {
@@ -94,7 +96,7 @@ fn top_renews_a_terminal_in_place_acts_after_a_yes_and_leaves_it_as_it_was() {
     let gateway = GatewayOptions::new().config("# defaults\n").start();
     let mut pump = Login::fresh(Version::V5, "pump-3").open(gateway.address()).unwrap();
     pump.publish(&Message::new("plant/pump", "x", 1)).unwrap();
-    let top = format!("{} top {}", program().display(), own(&gateway).join(" "));
+    let top = format!("{} top {}", program_word(), own(&gateway).join(" "));
 
     let mut desk = Desk::run(&top);
     let before = eventually("the first line", PATIENCE, || {

@@ -12,17 +12,13 @@ use tempfile::TempDir;
 use tidegate_mqtt::Version;
 
 use super::admin;
+use super::host::{folder_on_disk, program};
 use super::login::Login;
 use super::ports::free_port;
 use super::wait::{Deadline, PATIENCE, eventually};
 
 /// Lines of a log that a failure shows.
 const LOG_LINES_SHOWN: usize = 60;
-
-/// The program under test: built with the tests, or named by `TIDEGATE_BIN`.
-pub fn program() -> PathBuf {
-    std::env::var_os("TIDEGATE_BIN").map_or_else(|| env!("CARGO_BIN_EXE_tidegate").into(), PathBuf::from)
-}
 
 /// How a gateway is started.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +31,7 @@ pub struct GatewayOptions {
     listen: Vec<String>,
     standby: bool,
     verbose: bool,
+    is_on_disk: bool,
 }
 
 impl GatewayOptions {
@@ -77,6 +74,11 @@ impl GatewayOptions {
         Self { verbose: true, ..self }
     }
 
+    /// Its folder is a [`folder_on_disk`].
+    pub fn on_disk(self) -> Self {
+        Self { is_on_disk: true, ..self }
+    }
+
     /// `--standby`.
     pub fn standby(self) -> Self {
         Self { standby: true, ..self }
@@ -104,6 +106,9 @@ impl GatewayOptions {
 
     /// All but the start, which is for [`Gateway::spawn`].
     pub fn prepare(self) -> Gateway {
+        if self.is_on_disk {
+            return self.prepare_in(folder_on_disk());
+        }
         let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().expect("a temporary folder");
         self.prepare_in(folder)
     }

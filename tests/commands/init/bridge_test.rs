@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::{files, init, said};
 use crate::commands::terminal::Desk;
 use crate::harness::{
-    Ca, Gateway, GatewayOptions, Login, PATIENCE, Version, eventually, free_port, program, run_program,
+    Ca, Gateway, GatewayOptions, Login, PATIENCE, Version, eventually, free_port, program_word, run_program,
 };
 use crate::interop::tools;
 
@@ -122,7 +122,7 @@ fn without_a_terminal_init_trusts_no_unknown_ca_and_reports_a_wrong_password() {
 /// Runs `init` on a terminal up to the first test, then answers `more`. Returns the trusted certificates.
 fn trusted_after(central: &Central, more: &[(&str, &str)], folder: &Path) -> String {
     let flags = format!("--name site --listen mqtt://127.0.0.1:1 --devices a --upstream {}", central.url);
-    let mut desk = Desk::run(&format!("{} init --output {} {flags}", program().display(), folder.display()));
+    let mut desk = Desk::run(&format!("{} init --output {} {flags}", program_word(), folder.display()));
     for (question, answer) in [("User name there", "gw"), ("Password there", "right")].iter().chain(more) {
         desk.shows(&[question, ": "]);
         desk.press(&format!("{answer}\n"));

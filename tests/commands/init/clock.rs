@@ -1,7 +1,9 @@
 //! A machine whose systemd-timesyncd reaches no server. The gateway gets such a `/run` and `/sys/class` in a
 //! mount namespace of its own; no clock is set.
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, program, write_script};
+use crate::harness::{
+    Gateway, GatewayOptions, Login, Message, Version, program_file, shell_word, write_script,
+};
 use crate::interop::tools;
 
 /// Whether an alarm, which does not wait for the clock, gets its time; and the status. `rtc` prints the
@@ -13,7 +15,7 @@ fn on_machine(rtc: &str, config: &str) -> (bool, String) {
         "#!/bin/sh\nexec unshare --mount {user} sh -ec 'mount -t tmpfs none /run; mount -t tmpfs none /sys/class\n\
          mkdir -p /run/systemd/timesync /sys/class/rtc/rtc0; {rtc} >/sys/class/rtc/rtc0/since_epoch\n\
          exec \"$0\" \"$@\"' {} \"$@\"\n",
-        program().display()
+        shell_word(&program_file())
     );
     let machine = folder.path().join("machine");
     write_script(&machine, &script);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::harness::{free_port, program, run_program};
+use crate::harness::{free_port, program_word, run_program};
 
 /// The exit code and what `check` says of these files, without the name of their folder.
 fn checked(config: &str, acl: &str) -> (Option<i32>, String) {
@@ -124,7 +124,7 @@ fn check_and_the_help_of_the_setup_commands_fit_80_by_24() {
     for command in
         helps.map(|command| format!("{command} --help")).into_iter().chain([check, "init -h".into()])
     {
-        let line = format!("stty cols 80 rows 24; {} {command}", program().display());
+        let line = format!("stty cols 80 rows 24; {} {command}", program_word());
         let done = Command::new("script").args(["-q", "-e", "-c", &line, "/dev/null"]).output().unwrap();
         let lines: Vec<String> = String::from_utf8_lossy(&done.stdout).lines().map(without_styles).collect();
         assert!(done.status.success() && lines.len() > 4, "{command}: {lines:?}");

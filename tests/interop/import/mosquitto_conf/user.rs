@@ -3,7 +3,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 
 use super::*;
-use crate::harness::{Message, copy_program, needs};
+use crate::harness::{Message, copy_program, needs, program_file};
 
 /// The user `nobody`, and its group.
 const NOBODY: u32 = 65_534;
@@ -21,8 +21,8 @@ pub(super) fn site(config: &str) -> Option<Site> {
     fs::create_dir_all(site.path("lib/mosquitto")).unwrap();
     chown(site.path("lib/mosquitto"), Some(NOBODY), Some(NOBODY)).unwrap();
     // The folder of the build may be closed to other users.
-    if fs::hard_link(program(), site.path("program")).is_err() {
-        copy_program(&program(), &site.path("program"));
+    if fs::hard_link(program_file(), site.path("program")).is_err() {
+        copy_program(&program_file(), &site.path("program"));
     }
     Some(site)
 }
