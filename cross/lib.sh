@@ -16,7 +16,8 @@ readonly COMPILER_MIB=1200
 readonly BINFMT=/proc/sys/fs/binfmt_misc
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
-export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$ROOT/target}"
+CARGO_TARGET_DIR="$(realpath --canonicalize-missing --no-symlinks "${CARGO_TARGET_DIR:-$ROOT/target}")"
+export CARGO_TARGET_DIR
 # Incremental compilation slows the first build, and takes gigabytes. For daily work, set this to 1.
 export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
 readonly ROOT CROSS_DIR="$CARGO_TARGET_DIR/cross"

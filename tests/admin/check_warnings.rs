@@ -15,14 +15,6 @@ fn check(folder: &Path, config: &str) -> String {
     done.output
 }
 
-fn is_root() -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        needs::lack("only root can mount, and change its user");
-    }
-    is_root
-}
-
 #[test]
 fn white_space_behind_a_secret_is_a_warning_where_it_becomes_part_of_it() {
     const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -52,9 +44,7 @@ fn white_space_behind_a_secret_is_a_warning_where_it_becomes_part_of_it() {
 
 #[test]
 fn a_file_that_only_root_can_read_is_a_warning_for_the_reload_of_a_mosquitto_conf() {
-    if !is_root() {
-        return;
-    }
+    let Some(()) = needs::root() else { return };
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().display();
     let set_mode =
@@ -89,9 +79,7 @@ fn a_file_that_only_root_can_read_is_a_warning_for_the_reload_of_a_mosquitto_con
 
 #[test]
 fn a_small_container_is_a_warning_and_changes_no_default() {
-    if !is_root() || needs::peer(|| needs::program("unshare")).is_none() {
-        return;
-    }
+    let Some(()) = needs::root_with_mounts() else { return };
     let folder = tempfile::tempdir().unwrap();
     let mut configurations = Vec::new();
     for (file, limit, is_small) in [

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, program};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, needs, program};
 
 /// What every gateway reads.
 const SHARED: &str = include_str!("../../config/examples/fleet/tidegate.toml");
@@ -17,6 +17,10 @@ const MESSAGES: usize = 5;
 
 #[test]
 fn the_examples_have_the_configuration_that_init_writes() {
+    let host = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
+    if host.split('.').next() == Some("localhost") {
+        return needs::lack("%h needs another host name than localhost");
+    }
     let folder = tempfile::tempdir().unwrap();
     let password = folder.path().join("password");
     std::fs::write(&password, "secret\n").unwrap();

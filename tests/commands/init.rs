@@ -22,7 +22,8 @@ use std::process::{Command, Output, Stdio};
 use crate::broker::access::Place;
 use crate::commands::terminal::Desk;
 use crate::harness::{
-    Gateway, GatewayOptions, Login, Message, Version, free_port, pages, program, program_word, run_program,
+    Gateway, GatewayOptions, Login, Message, Version, free_port, needs, pages, program, program_word,
+    run_program,
 };
 
 /// Runs it in a folder; `typed` is standard input.
@@ -163,6 +164,7 @@ fn a_central_broker_without_mqtt_is_refused_at_once_with_its_recipe() {
 
 #[test]
 fn a_slip_at_the_terminal_costs_one_answer_and_not_all_of_them() {
+    let Some(()) = needs::terminal() else { return };
     let folder = tempfile::tempdir().unwrap();
     let made = folder.path().join("made");
     let center = Gateway::start();
@@ -254,6 +256,7 @@ fn what_is_there_is_replaced_only_when_that_is_said_and_kept_even_then() {
 
 #[test]
 fn force_says_first_which_users_it_replaces_and_asks_a_person() {
+    let Some(()) = needs::terminal() else { return };
     let folder = tempfile::tempdir().unwrap();
     assert!(init(folder.path(), &["--yes", "--name", "a", "--devices", "a,b,c"], "").status.success());
     let before = files(folder.path());

@@ -44,11 +44,7 @@ struct Running(Child);
 
 impl Machine {
     fn new() -> Option<Self> {
-        let has_namespaces = Command::new("unshare").args(["--mount", "true"]).output();
-        if !rustix::process::geteuid().is_root() || !has_namespaces.is_ok_and(|done| done.status.success()) {
-            needs::lack("it needs root and a mount namespace");
-            return None;
-        }
+        needs::root_with_mounts()?;
         let machine =
             Self { folder: tempfile::tempdir().unwrap(), address: ([127, 0, 0, 1], free_port()).into() };
         machine.write(ROOT, "etc/passwd", &format!("tidegate:x:{SERVICE}:{SERVICE}::/:/bin/false\n"));

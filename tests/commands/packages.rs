@@ -129,15 +129,15 @@ fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
 
 /// Runs `postrm purge` on the folders below `root`; users and services of this machine are not seen.
 fn purge(root: &Path) {
-    let script = shipped("cross/debian/postrm", root, &["/var/lib/", "/etc/"]);
+    let script = shipped("cross/debian/postrm", Path::new(r#""$ROOT""#), &["/var/lib/", "/etc/"]);
     let bin = root.join("bin");
     fs::create_dir_all(&bin).unwrap();
     for tool in ["getent", "deb-systemd-helper", "userdel", "groupdel"] {
-        write_script(&bin.join(tool), &format!("#!/bin/sh\ntouch {}/ran-{tool}\n", root.display()));
+        write_script(&bin.join(tool), &format!("#!/bin/sh\ntouch \"$ROOT/ran-{tool}\"\n"));
     }
     let mut run = Command::new("sh");
     run.args(["-c", &script, "postrm", "purge"]).env("PATH", format!("{}:/usr/bin:/bin", bin.display()));
-    assert!(run.status().unwrap().success() && root.join("ran-groupdel").exists());
+    assert!(run.env("ROOT", root).status().unwrap().success() && root.join("ran-groupdel").exists());
 }
 
 #[test]

@@ -7,7 +7,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::commands::terminal::Desk;
-use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port, program_word};
+use crate::harness::{
+    Client, Gateway, GatewayOptions, Login, Message, Version, free_port, needs, program_word,
+};
 
 const COLUMNS: usize = 80;
 /// The prompt takes the 24th line.
@@ -123,6 +125,7 @@ fn assert_readable(command: &str, lines: &[String], verdict: &str) {
 
 #[test]
 fn every_command_fits_80_by_24_with_its_verdict_in_view() {
+    let Some(()) = needs::terminal() else { return };
     let mut site = Site::start();
     let backup = format!("store backup {}", site.files.path().join("backup.db").display());
     for (command, verdict) in [
@@ -171,6 +174,7 @@ fn every_command_fits_80_by_24_with_its_verdict_in_view() {
 
 #[test]
 fn errors_an_import_and_the_log_of_run_fit_too() {
+    let Some(()) = needs::terminal() else { return };
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().display();
     let mosquitto =
@@ -200,6 +204,7 @@ fn errors_an_import_and_the_log_of_run_fit_too() {
 
 #[test]
 fn every_help_fits_80_columns_and_the_short_one_24_lines() {
+    let Some(()) = needs::terminal() else { return };
     let mut commands = vec![(String::new(), tidegate_cli::command())];
     while let Some((name, command)) = commands.pop() {
         for (flag, lines_max) in [("-h", 24), ("--help", usize::MAX)] {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::Value;
 
 use crate::harness::{
-    Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, program, program_word,
+    Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, needs, program, program_word,
 };
 
 /// The arguments that name this gateway.
@@ -44,7 +44,7 @@ impl Desk {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .expect("script belongs to every Debian");
+            .expect("the test has asked for `needs::terminal`");
         let keys = child.stdin.take().unwrap();
         let mut output = child.stdout.take().unwrap();
         let screen = Arc::new(Mutex::new(String::new()));
@@ -93,6 +93,7 @@ fn settings(screen: &str) -> String {
 
 #[test]
 fn top_renews_a_terminal_in_place_acts_after_a_yes_and_leaves_it_as_it_was() {
+    let Some(()) = needs::terminal() else { return };
     let gateway = GatewayOptions::new().config("# defaults\n").start();
     let mut pump = Login::fresh(Version::V5, "pump-3").open(gateway.address()).unwrap();
     pump.publish(&Message::new("plant/pump", "x", 1)).unwrap();

@@ -35,7 +35,7 @@ pub fn program_word() -> String {
 }
 
 pub fn shell_word(path: &Path) -> String {
-    quoted(&path.display().to_string()).to_string()
+    quoted(&path.display().to_string())
 }
 
 /// A temporary folder that is not in RAM. Other tests stay in `TMPDIR`, which spares a Pi's card.

@@ -3,16 +3,21 @@
 //! A test whose tool is missing says so and returns. With `CI` set it fails, unless `TIDEGATE_ALLOW_SKIP=1`.
 //!
 //! With `TIDEGATE_LEFT_OUT=FILE`, a test that needs more than Mosquitto returns whatever is installed, and
-//! adds its name to the file. `tests/run` sets that, and `tests/run rest` runs the tests in the file.
+//! adds its name and the reason to the file. `tests/run` sets that, and `tests/run rest` runs those tests.
 
 use std::env;
 use std::fs::OpenOptions;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::fs::Mode;
+use rustix::process::{Resource, Rlimit, geteuid, getrlimit, setrlimit, umask};
 
 const LEFT_OUT: &str = "TIDEGATE_LEFT_OUT";
+const CONFINED: &str =
+    "Mosquitto may not read a temporary configuration; Ubuntu's AppArmor allows only /etc/mosquitto";
 /// Open files of a test that holds thousands of connections. The usual limit is 1,024.
 const DESCRIPTORS: u64 = 16_384;
 
@@ -53,7 +58,51 @@ pub fn program(name: &str) -> Result<PathBuf, String> {
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
     let mut candidates = folders.map(|folder| folder.join(name));
-    candidates.find(|candidate| candidate.is_file()).ok_or_else(|| format!("{name} is missing"))
+    let found =
+        candidates.find(|candidate| candidate.is_file()).ok_or_else(|| format!("{name} is missing"))?;
+    if found.ends_with("mosquitto") && is_confined(&found) {
+        return Err(CONFINED.to_owned());
+    }
+    Ok(found)
+}
+
+/// Probes once whether Mosquitto is kept from a temporary configuration. If it reads this one, it names the
+/// unknown key and ends.
+fn is_confined(mosquitto: &Path) -> bool {
+    const KEY: &str = "no_such_key";
+    static IS_CONFINED: OnceLock<bool> = OnceLock::new();
+    *IS_CONFINED.get_or_init(|| {
+        let config = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&config, format!("{KEY} 1\n")).unwrap();
+        let done = Command::new(mosquitto).arg("-c").arg(config.path()).output().unwrap();
+        !String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).contains(KEY)
+    })
+}
+
+/// `script`, which gives a command a terminal. Fedora has it in a package of its own.
+pub fn terminal() -> Option<()> {
+    program("script").inspect_err(|missing| lack(missing)).ok().map(drop)
+}
+
+/// For a test that changes to other users, who must be able to read its files. `None`: the test returns.
+pub fn root() -> Option<()> {
+    if !geteuid().is_root() {
+        lack("it needs root");
+        return None;
+    }
+    umask(Mode::WGRP | Mode::WOTH);
+    Some(())
+}
+
+/// As [`root`], with the right to mount, which the root of a container lacks.
+pub fn root_with_mounts() -> Option<()> {
+    root()?;
+    let tried = Command::new("unshare").args(["--mount", "true"]).output();
+    if !tried.is_ok_and(|done| done.status.success()) {
+        lack("it needs the right to mount");
+        return None;
+    }
+    Some(())
 }
 
 /// The test cannot run, for this reason. That fails it under `CI`, and skips it elsewhere.
@@ -82,7 +131,7 @@ fn skip(reason: &str) {
         let test = test_name();
         let mut list = OpenOptions::new().create(true).append(true).open(list).expect("the list opens");
         // One write, so that the lines of two tests do not mix.
-        list.write_all(format!("{test}\n").as_bytes()).expect("the list is written");
+        list.write_all(format!("{test}\t{reason}\n").as_bytes()).expect("the list is written");
     } else {
         say_skipped(reason);
     }

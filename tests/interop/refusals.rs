@@ -137,9 +137,9 @@ fn openssl_and_curl_are_told_what_is_wrong() {
     world.await_line(&["signed by an unknown CA", "client_ca_file"]);
     world.run(&openssl, &["s_client", "-connect", &world.gateway.address().to_string()]);
     world.await_line(&["speaks TLS", "port does not use TLS"]);
-    world.run(&curl, &["-m", "3", &format!("http://{}/", world.gateway.address())]);
+    world.run(&curl, &["--noproxy", "*", "-m", "3", &format!("http://{}/", world.gateway.address())]);
     world.await_line(&["an HTTP request", "this port is for MQTT"]);
-    world.run(&curl, &["-m", "3", &format!("http://127.0.0.1:{}/mqtt", world.ws)]);
+    world.run(&curl, &["--noproxy", "*", "-m", "3", &format!("http://127.0.0.1:{}/mqtt", world.ws)]);
     world.await_line(&["this port is for WebSockets", "an ordinary HTTP request"]);
     let _ = &world.ca;
 }

@@ -53,7 +53,10 @@ fn read(root: &Path) -> Vec<File> {
             let kind = entry.file_type().unwrap();
             let path = relative(root, &entry.path());
             let name = entry.file_name();
-            if SKIPPED.iter().any(|skipped| name == *skipped) || ignored.contains(&path) {
+            // Cargo marks its build folder, whatever that is called.
+            let is_built =
+                ["CACHEDIR.TAG", ".rustc_info.json"].iter().any(|mark| entry.path().join(mark).exists());
+            if is_built || SKIPPED.iter().any(|skipped| name == *skipped) || ignored.contains(&path) {
                 continue;
             }
             if kind.is_dir() {

@@ -62,7 +62,11 @@ fn forgotten_sessions_are_announced_and_the_manuals_pipeline_ends_only_them() {
 
     let data = gateway.folder().join("data").display().to_string();
     let pipeline = manual_block("docs/limits.md", "prefix=").replace("/var/lib/tidegate", &data);
-    let done = Command::new("sh").args(["-c", &pipeline.replace("sudo ", "")]).output().unwrap();
+    let done = Command::new("sh")
+        .args(["-c", &pipeline.replace("sudo ", "")])
+        .env("no_proxy", "*")
+        .output()
+        .unwrap();
     assert!(done.status.success() && done.stderr.is_empty(), "{done:?}");
     let left = gateway.run(&["session", "list"]).output;
     let left: Vec<_> = left.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();

@@ -10,7 +10,8 @@ use tempfile::TempDir;
 use super::{files, init, said};
 use crate::commands::terminal::Desk;
 use crate::harness::{
-    Ca, Gateway, GatewayOptions, Login, PATIENCE, Version, eventually, free_port, program_word, run_program,
+    Ca, Gateway, GatewayOptions, Login, PATIENCE, Version, eventually, free_port, needs, program_word,
+    run_program,
 };
 use crate::interop::tools;
 
@@ -134,6 +135,7 @@ fn trusted_after(central: &Central, more: &[(&str, &str)], folder: &Path) -> Str
 
 #[test]
 fn a_broker_that_sends_no_ca_is_pinned_or_verified_by_a_file() {
+    let Some(()) = needs::terminal() else { return };
     let Some(central) = Central::start("user gw\ntopic write site/#\n") else { return };
     let read = |name: &str| fs::read_to_string(central.folder.path().join(name)).unwrap();
     let folder = tempfile::tempdir().unwrap();
@@ -145,6 +147,7 @@ fn a_broker_that_sends_no_ca_is_pinned_or_verified_by_a_file() {
 
 #[test]
 fn init_warns_before_it_trusts_an_intermediate_ca() {
+    let Some(()) = needs::terminal() else { return };
     let certify = |root: &Ca, folder: &Path| {
         let issuing = root.intermediate("issuing");
         issuing.write(&folder.join("issuing.pem"));
@@ -160,6 +163,7 @@ fn init_warns_before_it_trusts_an_intermediate_ca() {
 
 #[test]
 fn an_acl_by_client_id_is_tested_with_the_own_one_but_never_beside_a_connected_bridge() {
+    let Some(()) = needs::terminal() else { return };
     let Some(central) = Central::start("pattern write %c/#\n") else { return };
     let (code, said) = tested(&central.bridge("right"), &["dc"]);
     assert!(

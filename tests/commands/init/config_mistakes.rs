@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::harness::{free_port, program_word, run_program};
+use crate::harness::{free_port, needs, program_word, run_program};
 
 /// The exit code and what `check` says of these files, without the name of their folder.
 fn checked(config: &str, acl: &str) -> (Option<i32>, String) {
@@ -106,6 +106,7 @@ fn a_command_without_a_configuration_says_so_and_names_the_installed_one() {
 
 #[test]
 fn check_and_the_help_of_the_setup_commands_fit_80_by_24() {
+    let Some(()) = needs::terminal() else { return };
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("t.toml");
     fs::write(&file, bridge("mqtt", "filter = 'a/*'\nremote_prefix = 'site'")).unwrap();

@@ -214,6 +214,7 @@ fn lay(folder: &Path, steps: &[Step]) {
 fn attempt(folder: &Path, steps: &[Step], passwords: &[&str], python: &OsStr) -> Option<String> {
     let apart = tools::apart()?;
     tools::mosquitto()?;
+    crate::harness::needs::terminal()?;
     lay(folder, steps);
     let flags: Vec<_> = apart.get_args().map(|flag| flag.to_str().unwrap()).collect();
     // All processes end with the first one.

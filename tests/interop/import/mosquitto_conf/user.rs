@@ -12,11 +12,7 @@ const DEBIAN: &str =
 
 /// A site with a folder `lib/mosquitto` that belongs to `nobody`; `None`: this is not root.
 pub(super) fn site(config: &str) -> Option<Site> {
-    let has_namespaces = Command::new("unshare").args(["--mount", "true"]).output();
-    if !rustix::process::geteuid().is_root() || !has_namespaces.is_ok_and(|done| done.status.success()) {
-        needs::lack("it needs root and a mount namespace");
-        return None;
-    }
+    needs::root_with_mounts()?;
     let site = Site::new(config);
     fs::create_dir_all(site.path("lib/mosquitto")).unwrap();
     chown(site.path("lib/mosquitto"), Some(NOBODY), Some(NOBODY)).unwrap();

@@ -177,10 +177,7 @@ impl Drop for Peer {
 }
 
 fn installed(kind: &Kind) -> Option<()> {
-    let look = || match kind.needs.iter().all(|file| Path::new(file).exists()) {
-        true => Ok(()),
-        false => Err(format!("{} is missing", kind.name)),
-    };
+    let look = || kind.needs.iter().try_for_each(|file| needs::program(file).map(drop));
     if kind.name == "Mosquitto" { needs::mosquitto(look) } else { needs::peer(look) }
 }
 
