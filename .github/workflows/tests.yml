@@ -21,9 +21,6 @@ jobs:
       options: --privileged --init
       # A container's own /dev lacks the loop devices that are made after its start.
       volumes: ["/dev:/dev"]
-    env:
-      # Nothing is compiled twice here, and a runner has only 14 GB of disk.
-      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v6
         with:
@@ -33,11 +30,12 @@ jobs:
           path: |
             /usr/local/cargo/registry
             target/debug
+            target/optimised
           # These files name the libraries, their profiles and the compiler.
           key: tests-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.github/workflows/tests.yml') }}
       - run: .ci/run
       - name: Leave only the libraries for the cache
-        run: cargo clean --workspace
+        run: cargo clean --workspace && cargo clean --workspace --profile optimised
 
   # Most gateways are ARM, and this target also has 32-bit pointers. It is built as in the workflow `release`.
   armhf:

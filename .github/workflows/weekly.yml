@@ -21,8 +21,6 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
       volumes: ["/dev:/dev"]
-    env:
-      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v6
         with:
@@ -32,6 +30,17 @@ jobs:
       # The checkout belongs to the runner's user, and git refuses to read or clone it as the container's root.
       - run: git config --global --add safe.directory '*'
       - run: .ci/weekly ${{ matrix.check }}
+
+  # README's two commands as a plain user, with Ubuntu's own packages and AppArmor.
+  ubuntu:
+    runs-on: ubuntu-26.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: cross/try demo
+      - run: tests/run
 
   # It boots systemd, so it runs on the runner itself, as the tests of the packages do in the workflow `release`.
   move:

@@ -3,8 +3,8 @@
 //! The card writes one thing at a time: a commit's sync has to write whatever else is unsynced by then. So
 //! what a checkpoint leaves unsynced must never be more than one throttling step.
 //!
-//! `TIDEGATE_CARD_KIB_PER_SECOND=4096 cargo test --release --lib store::tests::latency -- --nocapture` gives
-//! the card a speed and measures how long commits take.
+//! `TIDEGATE_CARD_KIB_PER_SECOND=4096 cargo test --release -p tidegate-store tests::latency --
+//! --include-ignored --nocapture` gives the card a speed and measures how long commits take.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

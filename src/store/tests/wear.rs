@@ -1,7 +1,8 @@
 //! What an outage writes: nobody consumes, everything is moved to the cold tier sooner or later.
 //!
-//! `TIDEGATE_WEAR_MESSAGES=400000 cargo test --release --lib store::tests::wear -- --nocapture` prints a
-//! table of a longer run; `TIDEGATE_WEAR_DIR` names a folder on the file system to be measured.
+//! `TIDEGATE_WEAR_MESSAGES=400000 cargo test --release -p tidegate-store tests::wear --
+//! --include-ignored --nocapture` prints a table of a longer run; `TIDEGATE_WEAR_DIR` names a folder on the
+//! file system to be measured.
 
 use std::path::PathBuf;
 
