@@ -7,6 +7,7 @@ use std::path::Path;
 
 use toml_edit::{Document, Item, TableLike};
 
+use crate::duplicates;
 use crate::keys::{self, Section};
 use crate::place::{KeySource, Origins, SettingsError};
 
@@ -52,24 +53,13 @@ pub(crate) fn note_positions(
         let said = error.message().trim_end();
         let found = text.lines().nth(line - 1).unwrap_or_default();
         let remedy = match said {
-            "duplicate key" => order_of_sections(text, found),
+            "duplicate key" => error.span().map(|key| duplicates::remedy(text, key)),
             _ => remedy(found).map(str::to_owned),
         };
         let remedy = remedy.map_or_else(String::new, |what| format!("; {what}"));
         SettingsError::new(KeySource::Line(file.into(), line), "", format!("{said}{remedy}"))
     })?;
     Walk { file, line_ends: &line_ends, counts, origins }.table(document.as_table(), "", "")
-}
-
-/// A hint for TOML's "duplicate key" at a line such as `[[bridge]]`. The cause is an earlier `[bridge]` with
-/// single brackets, or an earlier `[[bridge.out]]`.
-fn order_of_sections(text: &str, line: &str) -> Option<String> {
-    let section = line.trim().strip_prefix("[[")?.split(']').next()?;
-    let single = format!("[{section}]");
-    if text.lines().any(|line| line.trim().starts_with(&single)) {
-        return Some(format!("write [[{section}]] in place of {single} above"));
-    }
-    Some(format!("[[{section}]] must come before its parts, whose lines begin with [[{section}."))
 }
 
 /// A hint for a line in the syntax of another format.
@@ -179,7 +169,7 @@ impl Walk<'_> {
 }
 
 /// The tables of a `[[list]]` or of an array of inline tables, each with its offset in the text.
-fn elements(item: &Item) -> Option<Vec<(Option<usize>, &dyn TableLike)>> {
+pub(crate) fn elements(item: &Item) -> Option<Vec<(Option<usize>, &dyn TableLike)>> {
     if let Some(tables) = item.as_array_of_tables() {
         return Some(tables.iter().map(|t| (t.span().map(|s| s.start), t as &dyn TableLike)).collect());
     }
@@ -294,7 +284,7 @@ mod tests {
         let said = walk("[[bridge.out]]\nfilter = '#'\n[[bridge]]\n").unwrap_err().to_string();
         assert_eq!(
             said,
-            "t.toml:3: duplicate key; [[bridge]] must come before its parts, whose lines begin with [[bridge."
+            "t.toml:3: duplicate key; [[bridge]] must come before its parts, such as that on line 1"
         );
     }
 }

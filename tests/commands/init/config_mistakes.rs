@@ -144,3 +144,35 @@ fn without_styles(line: &str) -> String {
         .chain(parts.map(|part| part.split_once('m').map_or(part, |(_, text)| text)))
         .collect()
 }
+
+#[test]
+fn a_duplicate_key_names_the_earlier_line_and_how_to_join_the_two() {
+    for (config, line, remedy) in [
+        (
+            "[[bridge]]\nout = []\n[[bridge]]\nout = [\n{ filter = 'a' },\n]\n[[bridge.out]]\n[[bridge.out]]",
+            7,
+            "line 4 has out = [...]: write each of its entries as a table [[bridge.out]]",
+        ),
+        (
+            "# é\nstore.data_dir = 'a'\n[store]",
+            3,
+            "line 2 has store.data_dir: put the keys of both below one",
+        ),
+        ("[store]\r\n[log]\r\n[ store ] # a", 3, "line 1 has it too: put the keys of both below one [store]"),
+        ("[bridge]\n[[bridge]]", 2, "line 1 has it too: write both as [[bridge]]"),
+        ("[[listener]]\n[listener]", 2, "line 1 has it too: write both as [[listener]]"),
+        ("\n[[bridge.in]]\n[[bridge]]", 3, "[[bridge]] must come before its parts, such as that on line 2"),
+        ("[[bridge]]\npack = {}\n[bridge.pack]", 3, "line 2 has pack = {...}: put the keys of both between"),
+        (
+            "[[bridge]]\nexclude = ['a']\nexclude = [\n'b']",
+            3,
+            "line 2 has exclude too: join the two in one list",
+        ),
+        ("[[bridge]]\npassword = 'secret'\n'password' = 'secret'", 3, "line 2 has password too: keep one"),
+        ("[[bridge]]\nout = [{ qos = 1 },\n{ qos = 1, qos = 2 }]", 3, "line 3 has qos too: keep one"),
+    ] {
+        let (code, said) = checked(config, "");
+        let expected = format!("t.toml:{line}: duplicate key; {remedy}");
+        assert!(code == Some(2) && said.contains(&expected) && !said.contains("secret"), "{config}\n{said}");
+    }
+}
