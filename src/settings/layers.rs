@@ -39,8 +39,8 @@ pub struct Merged {
     pub raw: Raw,
     /// The source of each value.
     pub origins: Origins,
-    /// A warning about the host name.
-    pub doubt: Option<String>,
+    /// Warnings about the host name.
+    pub doubts: Vec<String>,
 }
 
 impl Layers {
@@ -171,9 +171,9 @@ impl Layers {
         self.check_added_bridges()?;
         let origins = self.origins;
         let mut merged = self.tree.into_config();
-        let doubt = placeholders::fill(&mut merged.cache, environment, &origins)?;
+        let doubts = placeholders::fill(&mut merged.cache, environment, &origins)?;
         let raw = merged.try_deserialize::<Raw>().map_err(|error| explain(error, &origins))?;
-        Ok(Merged { raw, origins, doubt })
+        Ok(Merged { raw, origins, doubts })
     }
 
     /// Fails if a later layer has added a bridge without a URL. That layer probably meant to change an

@@ -4,9 +4,12 @@
 //! Before a letter a percent sign always begins a placeholder, and an unknown one is an error: a typo must
 //! not become the client identifier of all gateways. Elsewhere it is literal, as in `100%` or `%2F`.
 
+use std::collections::BTreeMap;
+
 use config::{Value, ValueKind};
 
 use tidegate_model::SharedSort;
+use tidegate_model::text::topic;
 
 use crate::load::Environment;
 use crate::place::{KeySource, Origins, SettingsError};
@@ -109,6 +112,12 @@ impl Names {
         let machine = machine(environment.machine_id.as_deref().map(str::trim));
         Self { host, gateway, machine }
     }
+
+    /// With these, only a text without placeholders can be expanded.
+    fn none() -> Self {
+        let nothing = || Err(NameError::Recursive);
+        Self { host: nothing(), gateway: nothing(), machine: nothing() }
+    }
 }
 
 /// The host name, if it is specific to this machine and valid in topics and file names.
@@ -198,15 +207,13 @@ pub(crate) fn are_left_in(key: &str) -> bool {
 
 /// Escapes the percent signs of `text` if necessary, so that expanding the result gives `text` again.
 pub fn quoted(text: &str) -> String {
-    let nothing = || Err(NameError::Recursive);
-    let names = Names { host: nothing(), gateway: nothing(), machine: nothing() };
-    match expand(text, &names, &[]) {
+    match expand(text, &Names::none(), &[]) {
         Ok(same) if same == text => same,
         _ => text.replace('%', "%%"),
     }
 }
 
-/// Expands the placeholders of a whole configuration. Returns a warning about the host name, if any.
+/// Expands the placeholders of a whole configuration. Returns the warnings about the host name.
 ///
 /// # Errors
 /// The first placeholder without a value.
@@ -214,11 +221,13 @@ pub(crate) fn fill(
     tree: &mut Value,
     environment: &Environment,
     origins: &Origins,
-) -> Result<Option<String>, SettingsError> {
+) -> Result<Vec<String>, SettingsError> {
     let mut names = Names::of(environment);
     let own = gateways(tree, &names, origins)?;
-    if let Some(first) = own.iter().flatten().next() {
-        names.gateway = first.clone();
+    let mut warnings = Vec::new();
+    match own.iter().flatten().next() {
+        Some(first) => names.gateway = first.clone(),
+        None => warnings = mixed_prefixes(tree, &names, origins)?,
     }
     let mut doubt = None;
     walk(tree, "", "", &mut |path, key, text| {
@@ -226,13 +235,10 @@ pub(crate) fn fill(
             return Ok(());
         }
         let mut names = names.clone();
-        let link =
-            path.strip_prefix("bridge[").and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
-        if let Some(Some(id)) = link.and_then(|link| own.get(link)) {
+        if let Some(Some(id)) = bridge_of(path).and_then(|bridge| own.get(bridge)) {
             names.gateway = id.clone();
         }
-        let later = LATER.iter().find(|(known, _)| *known == key).map_or(&[][..], |(_, letters)| letters);
-        let filled = expand(text, &names, later).map_err(|what| origins.error(path, what))?;
+        let filled = expand(text, &names, later_in(key)).map_err(|what| origins.error(path, what))?;
         if let Ok(host) = &names.host
             && filled != *text
             && filled.contains(host)
@@ -249,7 +255,55 @@ pub(crate) fn fill(
         *text = filled;
         Ok(())
     })?;
-    Ok(doubt)
+    warnings.extend(doubt);
+    Ok(warnings)
+}
+
+/// The index of the bridge in a path such as `bridge[0].name`.
+fn bridge_of(path: &str) -> Option<usize> {
+    path.strip_prefix("bridge[")?.split_once(']')?.0.parse().ok()
+}
+
+/// The letters of the placeholders of `key` that are expanded for each message.
+fn later_in(key: &str) -> &'static [char] {
+    LATER.iter().find(|(known, _)| *known == key).map_or(&[], |(_, letters)| letters)
+}
+
+/// For a configuration without `gateway_id`: a warning for each bridge that has `%g` in one rule, and a
+/// literal `remote_prefix` in another. A recipe's `%g/` beside `site-7/` sends its topics where nobody reads
+/// them. A fleet that has `all/` beside its host names is warned needlessly, until it writes `%h`.
+fn mixed_prefixes(tree: &mut Value, names: &Names, origins: &Origins) -> Result<Vec<String>, SettingsError> {
+    let Ok(host) = &names.host else { return Ok(Vec::new()) };
+    let without_gateway = Names { gateway: Err(NameError::Recursive), ..names.clone() };
+    let mut fallbacks = BTreeMap::new();
+    let mut literals = BTreeMap::new();
+    walk(tree, "", "", &mut |path, key, text| {
+        let is_prefix = key.ends_with(".remote_prefix");
+        if text.is_empty() || !(is_prefix || key.ends_with(".remote_topic")) {
+            return Ok(());
+        }
+        let is_literal = expand(text, &Names::none(), &[]).is_ok();
+        if let Err(PlaceholderError::NoValue('g', _)) = expand(text, &without_gateway, later_in(key)) {
+            fallbacks.entry(bridge_of(path)).or_insert_with(|| path.to_owned());
+        } else if is_prefix && is_literal && !has_level(text, host) {
+            literals.entry(bridge_of(path)).or_insert_with(|| text.clone());
+        }
+        Ok(())
+    })?;
+    let warnings = fallbacks.iter().filter_map(|(bridge, path)| {
+        let prefix = topic(literals.get(bridge)?);
+        let what = format!(
+            "%g is the host name \"{host}\", but another rule has the prefix \"{prefix}\"; give the bridge the \
+             site's name as gateway_id, above its first rule, or write %h if you mean the host name"
+        );
+        Some(origins.error(path, what).to_string())
+    });
+    Ok(warnings.collect())
+}
+
+/// Whether `name` is a whole level of an MQTT topic, a STOMP destination or a NATS subject.
+fn has_level(prefix: &str, name: &str) -> bool {
+    format!(".{}.", prefix.replace('/', ".")).contains(&format!(".{name}."))
 }
 
 /// A bridge's expanded `gateway_id`, or why it is unusable. `None` if the key is not set.

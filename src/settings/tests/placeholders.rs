@@ -129,3 +129,35 @@ fn every_key_that_holds_placeholders_exists_and_every_file_does_hold_them() {
         .collect();
     assert!(forgotten.is_empty(), "{forgotten:?}");
 }
+
+#[test]
+fn a_rule_that_falls_back_to_the_host_name_beside_a_literal_prefix_is_warned_about() {
+    let bridge = |name: &str| {
+        format!("[[bridge]]\nname = '{name}'\nurl = 'mqtt://127.0.0.1:2'\nclient_id = '{name}'\n")
+    };
+    let out = |prefix: &str| format!("[[bridge.out]]\nfilter = 'a/#'\nremote_prefix = '{prefix}'\n");
+    let warnings = |parts: &[&str]| {
+        let mut all =
+            Case::new(&(bridge("a") + &parts.concat())).machine("pi-1", MACHINE).load().unwrap().warnings;
+        all.retain(|warning| warning.contains("%g is the host name"));
+        all
+    };
+    let recipe = &*out("%g/");
+    let literal = &*out("site-7/");
+    let [said] = warnings(&[recipe, recipe, literal]).try_into().unwrap();
+    assert!(said.contains("t.toml:7: bridge[0].out[0].remote_prefix: "), "{said}");
+    assert!(["\"pi-1\"", "\"site-7/\"", "gateway_id"].iter().all(|part| said.contains(part)), "{said}");
+    for (parts, count) in [
+        (&[literal, &recipe.replace(".out", ".in")][..], 1),
+        (&[literal, "[[bridge.out]]\nfilter = 'b'\nremote_topic = '%t/%g'"], 1),
+        (&[recipe, &out("pi-17/")], 1),
+        (&[recipe, literal, &bridge("b"), literal, recipe], 2),
+        (&["gateway_id = 'site-7'\n", recipe, literal], 0),
+        (&[recipe, literal, &bridge("b"), "gateway_id = 'site-7'\n", recipe], 0),
+        (&[recipe, &bridge("b"), literal], 0),
+        (&[&out("%h/"), &out("%%g/"), literal], 0),
+        (&[recipe, &out(""), &out("%m/"), &out("sites/pi-1/")], 0),
+    ] {
+        assert_eq!(warnings(parts).len(), count, "{parts:?}");
+    }
+}
