@@ -45,7 +45,9 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
     if !geteuid().is_root() && has_service(&service::root()) {
         return Some("The gateway runs as a service on this machine: use sudo.".to_owned());
     }
-    if can_read_installed() { elsewhere(asked, Path::new(CONFIGURATION)) } else { None }
+    let for_service = if can_read_installed() { elsewhere(asked, Path::new(CONFIGURATION)) } else { None };
+    let by_hand = "If it is, give this command the gateway's --config or --data-dir.";
+    for_service.or_else(|| Some(by_hand.to_owned()))
 }
 
 /// A hint, if the service with this configuration listens on another socket than `asked`.

@@ -12,6 +12,25 @@ use crate::lookup::CONFIGURATION;
 const CONFIG_FLAGS: [&str; 3] = ["-c", "--config", "--config-file"];
 /// Flags that select a remote gateway.
 const FLAGS: [&str; 2] = ["--gateway", "--via"];
+/// Commands of other programs, and ours for the same purpose.
+const SYNONYMS: [(&str, &str); 6] = [
+    ("version", "--version"),
+    ("serve", "run"),
+    ("server", "run"),
+    ("client", "session list"),
+    ("clients", "session list"),
+    ("devices", "session list"),
+];
+
+/// Replaces clap's suggestion, which goes by spelling, if `line` has a command whose meaning is known.
+pub fn suggest_by_meaning(error: &mut clap::Error, line: &[OsString]) {
+    let Some(typed) = line.get(1) else { return };
+    if let Some((_, meant)) = SYNONYMS.iter().find(|(word, _)| typed == word) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        let tip = format!("use 'tidegate {meant}'");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+}
 
 /// The hint to print after clap's error, if any.
 pub fn hint(error: &clap::Error) -> Option<String> {

@@ -180,6 +180,10 @@ pub(crate) fn elements(item: &Item) -> Option<Vec<(Option<usize>, &dyn TableLike
 fn unknown_key(name: &str, schema: &str, known: &[&str]) -> String {
     let place =
         if schema.is_empty() { "at the top of the file".to_owned() } else { format!("in section {schema}") };
+    // Mosquitto calls a rule's filter its `topic`.
+    if name == "topic" && known.contains(&"filter") {
+        return format!("unknown key {place}; did you mean \"filter\"?");
+    }
     let sections_with_key: Vec<_> = SECTIONS
         .iter()
         .filter(|s| keys::section(s).is_some_and(|s| s.keys().contains(&name)))

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process holds the file's lock.
-    #[error("{path} is in use by another process; stop it first, or give this one another `store` path")]
+    #[error("{path} is in use by another process; stop it first, or give this one another --data-dir")]
     InUse {
         /// The store's file.
         path: PathBuf,

@@ -176,3 +176,32 @@ fn a_duplicate_key_names_the_earlier_line_and_how_to_join_the_two() {
         assert!(code == Some(2) && said.contains(&expected) && !said.contains("secret"), "{config}\n{said}");
     }
 }
+
+#[test]
+fn topic_in_a_rule_is_answered_with_filter() {
+    for section in ["bridge.out", "bridge.in", "topic_rule"] {
+        let (_, said) = checked(&format!("[[bridge]]\n[[{section}]]\ntopic = 'a/#'"), "");
+        assert!(said.contains("did you mean \"filter\"?"), "{said}");
+    }
+}
+
+#[test]
+fn a_small_memory_budget_is_answered_in_mebibytes_and_with_the_example_that_fits() {
+    let (_, said) = checked("limits.memory_budget = '16MiB'", "");
+    assert!(said.contains(" MiB of memory") && said.contains("config/examples/small.toml"), "{said}");
+}
+
+#[test]
+fn a_command_of_another_program_is_answered_with_ours_for_the_same_purpose() {
+    let folder = tempfile::tempdir().unwrap();
+    for (typed, tip) in [
+        ("version", "'tidegate --version'"),
+        ("serve", "'tidegate run'"),
+        ("clients", "'tidegate session list'"),
+        ("statsu", "'status'"),
+    ] {
+        let done = run_program(&[typed], folder.path());
+        assert_eq!(done.status.code(), Some(2));
+        assert!(done.output.contains(tip) && done.output.matches("tip:").count() == 1, "{}", done.output);
+    }
+}

@@ -176,3 +176,25 @@ sudo tidegate why pump-3
 "
     ));
 }
+
+#[test]
+fn a_command_that_misses_the_gateway_and_a_second_run_name_the_flags_that_help() {
+    let text = r"
+```sh
+printf '[store]\ndata_dir = %s\n' \'first\' >gateway.toml
+tidegate run --config gateway.toml >log 2>&1 &
+until grep --quiet 'admin interface is up' log; do sleep 0.02; done
+! tidegate status
+tidegate status --config gateway.toml
+second='tidegate run --config gateway.toml --listen mqtt://127.0.0.1:1884'
+! $second
+$second --data-dir second >log2 2>&1 &
+until grep --quiet 'admin interface is up' log2; do sleep 0.02; done
+```
+```text
+the gateway's --config or --data-dir.
+give this one another --data-dir
+```
+";
+    walk(steps(text), &[], no_python());
+}
