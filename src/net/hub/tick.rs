@@ -69,14 +69,14 @@ impl Hub {
         let is_excused = slot.is_unread() || self.deadlines.is_in_grace(now.mono);
         // The client's silence does not count while it waits for a reply, but must be checked afterwards.
         let is_blocked = slot.blocked;
-        let if_blocked = slot.blocked.then_some(recheck);
+        let fallback_deadline = is_blocked.then_some(recheck);
         if let Some(adapter) = slot.peer.stomp() {
             let answers = self.outboxes.answers();
             let goes_on = adapter.check_deadline(is_excused || is_blocked, now, answers, &mut self.traffic);
             let next = adapter.deadline();
             self.outboxes.send_answers(slot);
             if goes_on {
-                return next.or(if_blocked);
+                return next.or(fallback_deadline);
             }
             self.note_misbehavior(key, now);
         } else {
@@ -86,7 +86,7 @@ impl Hub {
                 Some(_) if is_excused => return Some(recheck),
                 Some(_) if slot.peer.is_open() => self.traffic.keep_alive_timeouts += 1,
                 Some(_) => self.traffic.login_timeouts += 1,
-                None => return if_blocked,
+                None => return fallback_deadline,
             }
             self.rejections.note_silence(slot, &self.broker, self.limits.login_millis_max, now);
             slot.peer.expire(self.outboxes.answers());

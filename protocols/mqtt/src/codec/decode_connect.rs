@@ -37,7 +37,7 @@ fn read_protocol(reader: &mut Reader<'_>) -> Result<(Version, bool), DecodeError
 
 /// The version to answer in when CONNECT itself is faulty: the one it names, or the nearest for an unknown
 /// level.
-pub(crate) fn check_login_level(body: &[u8]) -> Option<Version> {
+pub(crate) fn version_to_answer_in(body: &[u8]) -> Option<Version> {
     match read_protocol(&mut Reader::new(body)) {
         Ok((version, _)) => Some(version),
         Err(DecodeError::UnsupportedVersion { level }) if level & !BRIDGE_BIT > 5 => Some(Version::V5),

@@ -11,7 +11,7 @@ mod encode_connect;
 pub(crate) mod write;
 
 pub(crate) use decode::{decode_bare_ack, decode_body, decode_publish};
-pub(crate) use decode_connect::check_login_level;
+pub(crate) use decode_connect::version_to_answer_in;
 pub use encode::{Encode, PublishHeader, encode_publish_header, publish_len};
 
 use crate::error::{DecodeError, LimitExceeded, Malformed};

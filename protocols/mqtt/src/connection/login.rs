@@ -3,7 +3,7 @@
 use super::event::{Event, Violation};
 use super::outbound::SendError;
 use super::{Connection, Phase};
-use crate::codec::{Encode, Frame, check_header, check_login_level, decode_body};
+use crate::codec::{Encode, Frame, check_header, decode_body, version_to_answer_in};
 use crate::error::DecodeError;
 use crate::packet::{Auth, Connack, Connect, Packet};
 use crate::property::{Properties, Property, PropertyIter, PropertyList};
@@ -88,7 +88,7 @@ impl Connection {
         frame: &Frame,
         body: &'a [u8],
     ) -> Result<Event<'a>, Violation> {
-        if let Some(version) = check_login_level(body) {
+        if let Some(version) = version_to_answer_in(body) {
             self.version = version;
             self.version_known = true;
         }
