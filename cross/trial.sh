@@ -17,7 +17,7 @@ read_readme() {
     for text in 'cross/run demo' tests/run mosquitto_pub '# prints: '; do readme_block "$1" sh "$text" >/dev/null; done
     FIRST_COMMANDS="$(readme_block "$1" sh 'git clone')"
     GATEWAY_CONFIG="$(readme_block "$1" toml '[[bridge]]')"
-    GATEWAY_COMMANDS="$(readme_block "$1" sh 'cross/run run --config gateway.toml')"
+    GATEWAY_COMMANDS="$(readme_block "$1" sh 'cross/try run --config gateway.toml')"
 }
 
 # `record TITLE COMMAND...`: runs it, and notes its minutes and whether it has passed.
@@ -52,6 +52,7 @@ play_first_commands() {
     read_readme ~/sources/README.md
     while read -r line; do play "${line/URL/file://$HOME/repository}"; done <<<"$FIRST_COMMANDS"
     record "(no broker is running or enabled)" no_broker_is_left
+    install_clients
 }
 
 at_central() { mosquitto_sub -p "$CENTRAL_PORT" -i consumer -c -q 1 -v -W "$AWAIT_SECONDS" "$@"; }
@@ -59,11 +60,16 @@ at_central() { mosquitto_sub -p "$CENTRAL_PORT" -i consumer -c -q 1 -v -W "$AWAI
 # `has_arrived TOPIC VALUE`, under the gateway's prefix.
 has_arrived() { at_central -t "+/$1" -C 1 | grep --fixed-strings "/$1 $2"; }
 
-has_subscriber() { cross/run status --json --config gateway.toml | grep '"subscriptions":[1-9]'; }
+# `has_subscribers COUNT`. The bridge's rule is a subscription too.
+has_subscribers() { cross/try status --json --config gateway.toml | grep "\"subscriptions\":$(($1 + 1))"; }
 
-# The gateway and the subscriber keep running, as in terminals of their own. The central broker is a Mosquitto on loopback.
+# This line of the example needs the network, which `play_gateway` lacks.
+install_clients() { play "$(grep '^sudo apt ' <<<"$GATEWAY_COMMANDS")"; }
+
+# The gateway and the subscribers keep running, as in terminals of their own. The central broker is a Mosquitto on loopback.
 play_gateway() {
-    local line topic value
+    local line topic value client
+    local -A prints=()
     read_readme ~/sources/README.md
     read -r topic value <<<"${GATEWAY_COMMANDS#*# prints: }"
     cd ~/tidegate || exit
@@ -72,17 +78,22 @@ play_gateway() {
     record "(a central broker with a consumer)" await at_central -t "+/$topic" -E
     while read -r line; do
         case "$line" in
-        "cross/run run "*)
+        "sudo apt "*) ;;
+        "cross/try run "*)
             eval "$line" </dev/null &
             record "${line%% # *}" await bash -c ': </dev/tcp/127.0.0.1/1883'
             ;;
-        "mosquitto_sub "*)
-            eval "$line" </dev/null >~/printed &
-            record "${line%% # *}" await has_subscriber
+        "mosquitto_sub "* | "stomp "*)
+            client="${line%% *}"
+            prints[$client]="${line#*# prints: }"
+            eval "$line" </dev/null >"$HOME/$client.printed" &
+            record "${line%% # *}" await has_subscribers "${#prints[@]}"
             ;;
         "mosquitto_pub "*)
             play "$line"
-            record "(the subscriber prints: $topic $value)" await grep --fixed-strings --line-regexp "$topic $value" ~/printed
+            for client in "${!prints[@]}"; do
+                record "($client prints: ${prints[$client]})" await grep --fixed-strings --line-regexp "${prints[$client]}" "$HOME/$client.printed"
+            done
             record "(the central consumer gets it)" has_arrived "$topic" "$value"
             ;;
         *) play "$line" ;;

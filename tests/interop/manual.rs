@@ -14,7 +14,7 @@ use crate::harness::{Page, moved, pages, program, words};
 use crate::interop::tools;
 
 /// Commands that are not run here, by their first word, and why.
-const ELSEWHERE: [(&str, &str); 22] = [
+const ELSEWHERE: [(&str, &str); 23] = [
     ("cross/", "builds or emulates; cross/README.md says how it is tested"),
     ("tests/run", "runs this test"),
     ("cargo", "builds"),
@@ -36,6 +36,7 @@ const ELSEWHERE: [(&str, &str); 22] = [
     ("aws", "goes to a cloud"),
     ("az", "goes to a cloud"),
     ("certbot", "goes to a certificate authority"),
+    ("stomp", "needs the gateway of README, which `walkthroughs` runs"),
     ("rabbitmqctl", "needs a central broker; the tests of bridges have one"),
 ];
 

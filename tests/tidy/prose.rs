@@ -110,7 +110,7 @@ fn anchors(text: &str) -> Vec<String> {
 /// README is one page, and each page of the manual one topic.
 fn pages_are_short(file: &File) -> Vec<String> {
     let lines_max = match &*file.path {
-        "README.md" => 120,
+        "README.md" => 132,
         path if path.starts_with("docs/") && file.is("md") => 249,
         _ => return vec![],
     };
@@ -144,7 +144,7 @@ fn every_relative_link_leads_somewhere() {
 #[test]
 fn pages_of_the_manual_are_short() {
     hold(pages_are_short);
-    caught(pages_are_short, 1, "README.md", &"a\n".repeat(121));
+    caught(pages_are_short, 1, "README.md", &"a\n".repeat(133));
     caught(pages_are_short, 1, "docs/a.md", &"a\n".repeat(250));
     caught(pages_are_short, 0, "docs/a.md", &"a\n".repeat(249));
     caught(pages_are_short, 0, "tests/README.md", &"a\n".repeat(300));

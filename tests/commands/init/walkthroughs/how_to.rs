@@ -2,6 +2,7 @@
 
 use super::{no_python, steps, walk, walk_on_the_tutorials_site};
 use crate::harness::manual_block;
+use crate::interop::tools::Clients;
 
 #[test]
 fn the_acl_lines_for_mosquitto_carry_readings_commands_reports_and_remote_inspection() {
@@ -130,11 +131,16 @@ mode 640
     walk(steps(&text), &[], no_python());
 }
 
+/// The first four lines of the example, and the rest.
+fn commands_of_the_readme() -> [String; 5] {
+    let commands = manual_block("README.md", "cross/try run").replace("cross/try", "tidegate");
+    commands.splitn(5, '\n').map(str::to_owned).collect::<Vec<_>>().try_into().unwrap()
+}
+
 #[test]
 fn the_gateway_of_the_readme_answers_its_commands_and_leaves_the_default_folder_empty() {
     let config = manual_block("README.md", "[[bridge]]");
-    let commands = manual_block("README.md", "cross/run run").replace("cross/run", "tidegate");
-    let [run, subscribe, others] = commands.splitn(3, '\n').collect::<Vec<_>>().try_into().unwrap();
+    let [_install, run, subscribe, _listen, others] = commands_of_the_readme();
     let (subscribe, printed) = subscribe.split_once("# prints: ").unwrap();
     let text = format!(
         r#"
@@ -157,6 +163,35 @@ http://127.0.0.1:9883/#key=…
 "#
     );
     walk(steps(&text), &[], no_python());
+}
+
+#[test]
+fn the_reading_of_the_readme_reaches_both_subscribers_and_waits_for_the_bridge() {
+    let Some(clients) = Clients::find() else { return };
+    let config = manual_block("README.md", "[[bridge]]");
+    let [install, run, subscribe, listen, others] = commands_of_the_readme();
+    let (subscribe, over_mqtt) = subscribe.split_once("# prints: ").unwrap();
+    let (listen, over_stomp) = listen.split_once("# prints: ").unwrap();
+    let text = format!(
+        r#"
+```sh
+stomp() {{ python3 -m stomp "$@"; }}
+echo '{config}' >gateway.toml
+{install}
+{run} >log 2>&1 &
+until grep --quiet 'admin interface is up' log; do sleep 0.02; done
+{subscribe} >mqtt.out &
+{listen} >stomp.out &
+# The bridge's rule is a subscription too.
+until tidegate status --json --config gateway.toml | grep --quiet '"subscriptions":3'; do sleep 0.2; done
+{others}
+until grep --line-regexp '{over_mqtt}' mqtt.out; do sleep 0.02; done
+until grep --line-regexp '{over_stomp}' stomp.out; do sleep 0.02; done
+tidegate queue peek datacenter --config gateway.toml | grep sensors/a
+```
+"#
+    );
+    walk(steps(&text), &[], &clients.python);
 }
 
 #[test]
@@ -197,4 +232,36 @@ give this one another --data-dir
 ```
 ";
     walk(steps(text), &[], no_python());
+}
+
+#[test]
+fn check_and_reload_warn_of_a_recipe_on_a_bridge_without_gateway_id_until_it_has_one() {
+    let config = manual_block("README.md", "[[bridge]]");
+    let priorities = manual_block("docs/bridges.md", "+/alarms/#");
+    let text = format!(
+        r#"
+```sh
+echo '{config}' | sed 's/^gateway_id/#&/' >gateway.toml
+# A checkout has no service whose rights `check` would apply.
+rm /etc/systemd/system/tidegate.service
+unshare --uts bash -e <<'END'
+hostname pi
+tidegate run --config gateway.toml >log 2>&1 &
+until grep --quiet 'admin interface is up' log; do sleep 0.02; done
+echo '{priorities}' >>gateway.toml
+tidegate check --config gateway.toml
+tidegate reload --config gateway.toml
+sed --in-place 's/^#gateway_id/gateway_id/' gateway.toml
+tidegate reload --config gateway.toml >said 2>&1
+! grep %g said
+END
+```
+```text
+%g is the host name "pi",
+OK:
+%g is the host name "pi",
+```
+"#
+    );
+    walk(steps(&text), &[], no_python());
 }
