@@ -90,7 +90,7 @@ fn each_recipe_with_rules_has_its_effect_and_keeps_the_site_working() {
 
 #[test]
 fn each_recipe_that_replaces_tables_keeps_the_site_working() {
-    check_recipes(Uplink::Plain, |recipe| matches!(recipe.place, Place::Tables | Place::WholeBridge));
+    check_recipes(Uplink::Plain, |recipe| recipe.place == Place::Tables);
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn add_to_bridge(config: &str, block: &str) -> String {
 fn replace_bridge(config: &str, block: &str) -> String {
     let without_rules = |text| without_tables(text, |head| head == OUT_RULE);
     if config.matches(OUT_RULE).count() > 1 {
-        add_to_bridge(config, &without_bridge_keys(&without_rules(block), |key| key == "out"))
+        add_to_bridge(config, &without_rules(block))
     } else {
         add_to_bridge(&without_rules(config), block)
     }

@@ -6,14 +6,15 @@ use super::LEFT_OUT;
 use crate::harness::{Page, pages, written};
 
 /// The words by which a page says where a block goes. If it offers several places, each is tried.
-const PLACES: [(&str, Place); 4] = [
+const PLACES: [(&str, Place); 5] = [
     ("at the end", Place::End),
+    ("below its rules", Place::End),
     ("your bridge", Place::Bridge),
     ("conf.d/", Place::ConfD),
     ("in place of the table", Place::Tables),
 ];
 /// The words before a key of the bridge that the reader is to remove.
-const REMOVALS: [&str; 2] = ["in place of `", "remove the line `"];
+const REMOVALS: [&str; 3] = ["in place of `", "Remove the bridge's `", "remove the line `"];
 /// The example that may replace the tutorial's file.
 const EXAMPLE: &str = include_str!("../../../../config/examples/gateway.toml");
 
@@ -128,6 +129,10 @@ fn instructions(page: &Page, block: &str, paragraph: &str) -> Option<Vec<Recipe>
     let way = |place| Recipe { removed_keys: keys.clone(), ..Recipe::new(&page.name, block, place, apply) };
     let places = PLACES.into_iter().filter(|(words, _)| paragraph.contains(words));
     let ways: Vec<Recipe> = places.map(|(_, place)| way(place)).collect();
+    // At the end of the bridge, a key would belong to its last rule.
+    if block.starts_with("[[bridge]]") && ways.iter().any(|way| way.place == Place::Bridge) {
+        assert!(paragraph.contains("above its first rule"), "{}: say where the keys go:\n{block}", page.name);
+    }
     (!ways.is_empty()).then_some(ways)
 }
 

@@ -1,0 +1,64 @@
+//! Each whole bridge that the manual prints takes the rules of "Priorities", and keeps its one prefix.
+
+use tidegate_bridge::config::LinkConfig;
+use tidegate_settings::{Environment, Overrides, load};
+
+use super::configurations;
+use crate::harness::{Page, manual_block, moved, pages};
+
+const BRIDGE: &str = "[[bridge]]\n";
+const HOME_ASSISTANT: &str = include_str!("../../../config/home-assistant/DOCS.md");
+/// The examples for one site that no page repeats.
+const EXAMPLES: [&str; 3] = [
+    include_str!("../../../config/examples/gateway.toml"),
+    include_str!("../../../config/examples/small.toml"),
+    include_str!("../../../config/examples/packs/gateway.toml"),
+];
+
+#[test]
+fn each_printed_bridge_takes_a_further_rule_and_keeps_one_prefix() {
+    let bridges = whole_bridges();
+    assert!(bridges.len() >= 20, "only {} bridges found: the pages are read in a wrong way", bridges.len());
+    for bridge in bridges {
+        assert!(bridge.contains("\ngateway_id = "), "{bridge}");
+        assert!(!bridge.contains("= [{"), "write its rules as tables:\n{bridge}");
+        let (keys, rules) = bridge.split_at(bridge.find("[[bridge.").unwrap());
+        let grown = link_of(&format!("{keys}{}\n{rules}", priorities_for(&bridge)));
+        let alarms = &grown.out[0];
+        assert_eq!(alarms.filter, "+/alarms/#");
+        for rule in grown.out.iter().chain(&grown.inbound) {
+            assert_eq!(rule.remote_prefix, alarms.remote_prefix, "{bridge}");
+            assert_eq!(rule.remote_topic, alarms.remote_topic, "{bridge}");
+        }
+    }
+}
+
+fn whole_bridges() -> Vec<String> {
+    let mut pages = pages();
+    pages.push(Page { name: "DOCS.md".to_owned(), text: HOME_ASSISTANT.to_owned() });
+    let files = pages.iter().flat_map(configurations).chain(EXAMPLES);
+    let bridges = files.flat_map(|file| file.split(BRIDGE).skip(1));
+    bridges.filter(|keys| keys.contains("client_id = ")).map(|keys| format!("{BRIDGE}{keys}")).collect()
+}
+
+/// The recipe as printed for an MQTT bridge with a prefix. Any other gives it the line of its own rules, as
+/// "Add a recipe" says.
+fn priorities_for(bridge: &str) -> String {
+    let recipe = manual_block("docs/bridges.md", "+/alarms/#");
+    let own = bridge.lines().find(|line| line.starts_with("remote_")).unwrap_or_default();
+    if bridge.contains("\"mqtt") && own.starts_with("remote_prefix") {
+        return recipe;
+    }
+    recipe.replace("remote_prefix = \"%g/\"", own)
+}
+
+/// Loads the bridge on a machine whose name is not the site's.
+fn link_of(bridge: &str) -> LinkConfig {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("tidegate.toml");
+    std::fs::write(&file, moved(bridge, folder.path())).unwrap();
+    let machine = Environment { host_name: Some("some-host".to_owned()), ..Environment::default() };
+    let flags = Overrides { data_dir: Some(folder.path().join("data")), ..Overrides::default() };
+    let mut loaded = load(Some(&file), &machine, &flags).unwrap_or_else(|error| panic!("{error}\n{bridge}"));
+    loaded.settings.bridges.remove(0)
+}
