@@ -64,8 +64,14 @@ class Process:
 
     def anonymous_memory_bytes(self) -> int:
         """Without the pages of files, which the kernel can drop and read again."""
+        return self._status_bytes("RssAnon")
+
+    def rss_bytes(self) -> int:
+        return self._status_bytes("VmRSS")
+
+    def _status_bytes(self, field: str) -> int:
         status = Path(f"/proc/{self.child.pid}/status").read_text()
-        return int(status.partition("RssAnon:")[2].split()[0]) * 1024
+        return int(status.partition(f"{field}:")[2].split()[0]) * 1024
 
     def kill(self) -> None:
         self.child.kill()
