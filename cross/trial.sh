@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # What the user of `first-build` does. The user's home has `repository` and `sources`. `MINUTES` is the file of results.
 
+readonly PROJECTS="$HOME/my projects"
 readonly CENTRAL_PORT=1884
 readonly AWAIT_SECONDS=60
 
@@ -14,7 +15,7 @@ readme_block() {
 # `read_readme FILE`: fails unless it has each part of the trial.
 read_readme() {
     local text
-    for text in 'cross/run demo' tests/run mosquitto_pub '# prints: '; do readme_block "$1" sh "$text" >/dev/null; done
+    for text in 'cross/try demo' tests/run mosquitto_pub '# prints: '; do readme_block "$1" sh "$text" >/dev/null; done
     FIRST_COMMANDS="$(readme_block "$1" sh 'git clone')"
     GATEWAY_CONFIG="$(readme_block "$1" toml '[[bridge]]')"
     GATEWAY_COMMANDS="$(readme_block "$1" sh 'cross/try run --config gateway.toml')"
@@ -50,6 +51,7 @@ no_broker_is_left() {
 play_first_commands() {
     local line
     read_readme ~/sources/README.md
+    mkdir "$PROJECTS" && cd "$PROJECTS" || exit
     while read -r line; do play "${line/URL/file://$HOME/repository}"; done <<<"$FIRST_COMMANDS"
     record "(no broker is running or enabled)" no_broker_is_left
     install_clients
@@ -72,7 +74,7 @@ play_gateway() {
     local -A prints=()
     read_readme ~/sources/README.md
     read -r topic value <<<"${GATEWAY_COMMANDS#*# prints: }"
-    cd ~/tidegate || exit
+    cd "$PROJECTS/tidegate" || exit
     sed "/^\[\[bridge\]\]/,\$ s|^url = .*|url = \"mqtt://127.0.0.1:$CENTRAL_PORT\"|" <<<"$GATEWAY_CONFIG" >gateway.toml
     /usr/sbin/mosquitto -p "$CENTRAL_PORT" &
     record "(a central broker with a consumer)" await at_central -t "+/$topic" -E
@@ -101,9 +103,14 @@ play_gateway() {
     done <<<"$GATEWAY_COMMANDS"
 }
 
+play_optimised() {
+    cd "$PROJECTS/tidegate" || exit
+    play 'cross/run demo'
+}
+
 install_by_folder() {
     # What is built once need not be built again.
-    export CARGO_TARGET_DIR=~/tidegate/target
+    export CARGO_TARGET_DIR="$PROJECTS/tidegate/target"
     play 'cd ~/sources && cargo install --path .'
     play 'cd /var/tmp && ~/.cargo/bin/tidegate demo --seconds 5'
 }
