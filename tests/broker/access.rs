@@ -13,7 +13,7 @@ use tidegate_mqtt::ReasonCode;
 
 use crate::harness::{
     Client, Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, Will, eventually,
-    for_all_versions, for_both_versions, needs,
+    folder_on_disk, for_all_versions, for_both_versions, needs,
 };
 
 /// Made by mosquitto_passwd 2.0.11 in its two ways: the password is "secret".
@@ -355,7 +355,7 @@ fn a_changed_password_ends_its_connections_and_no_others() {
 
 #[test]
 fn a_new_password_keeps_scram_and_what_users_lose_with_a_file_is_said() {
-    let gateway = Place::new().users(&["ann", "bob", "carl"]).start();
+    let gateway = Place { folder: folder_on_disk(), ..Place::new() }.users(&["ann", "bob", "carl"]).start();
     let set = |arguments: &[&str], input: &str| {
         passwd(gateway.folder(), &[&["passwords"], arguments].concat(), input)
     };

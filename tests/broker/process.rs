@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tidegate_mqtt::{ReasonCode, Version};
 
 use crate::harness::{
-    Gateway, GatewayOptions, Login, Message, PATIENCE, Random, eventually, for_both_versions, free_port,
-    run_program,
+    Gateway, GatewayOptions, Login, Message, PATIENCE, Random, eventually, folder_on_disk, for_both_versions,
+    free_port, run_program,
 };
 
 #[test]
@@ -309,7 +309,7 @@ fn one_wrong_line_of_the_password_file_shuts_out_nobody_else() {
 
 /// The program's word about a configuration file and those beside it.
 fn checked(command: &str, config: &[u8], others: &[(&str, &str)]) -> (Option<i32>, String) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_on_disk();
     let file = folder.path().join("tidegate.toml");
     std::fs::write(&file, config).unwrap();
     for (name, text) in others {

@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 use super::init::said;
-use crate::harness::{PATIENCE, eventually, free_port, needs, program_file, write_script};
+use crate::harness::{PATIENCE, eventually, folder_on_disk, free_port, needs, program_file, write_script};
 
 const ROOT: u32 = 0;
 /// The user `tidegate`.
@@ -45,8 +45,7 @@ struct Running(Child);
 impl Machine {
     fn new() -> Option<Self> {
         needs::root_with_mounts()?;
-        let machine =
-            Self { folder: tempfile::tempdir().unwrap(), address: ([127, 0, 0, 1], free_port()).into() };
+        let machine = Self { folder: folder_on_disk(), address: ([127, 0, 0, 1], free_port()).into() };
         machine.write(ROOT, "etc/passwd", &format!("tidegate:x:{SERVICE}:{SERVICE}::/:/bin/false\n"));
         machine.write(ROOT, "etc/group", &format!("tidegate:x:{SERVICE}:\n"));
         machine.write(SERVICE, "lib/tidegate/.keep", "");

@@ -1,5 +1,6 @@
 //! The commands, the scripts of the packages and the manual, as an operator runs them.
 
+mod hosts;
 pub mod init;
 mod machine;
 mod manual;

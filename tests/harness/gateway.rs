@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tidegate_mqtt::Version;
 
 use super::admin;
-use super::host::{folder_on_disk, program};
+use super::host::program;
 use super::login::Login;
 use super::ports::free_port;
 use super::wait::{Deadline, PATIENCE, eventually};
@@ -31,7 +31,6 @@ pub struct GatewayOptions {
     listen: Vec<String>,
     standby: bool,
     verbose: bool,
-    is_on_disk: bool,
 }
 
 impl GatewayOptions {
@@ -74,11 +73,6 @@ impl GatewayOptions {
         Self { verbose: true, ..self }
     }
 
-    /// Its folder is a [`folder_on_disk`].
-    pub fn on_disk(self) -> Self {
-        Self { is_on_disk: true, ..self }
-    }
-
     /// `--standby`.
     pub fn standby(self) -> Self {
         Self { standby: true, ..self }
@@ -106,9 +100,6 @@ impl GatewayOptions {
 
     /// All but the start, which is for [`Gateway::spawn`].
     pub fn prepare(self) -> Gateway {
-        if self.is_on_disk {
-            return self.prepare_in(folder_on_disk());
-        }
         let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().expect("a temporary folder");
         self.prepare_in(folder)
     }

@@ -3,11 +3,13 @@
 use std::fs;
 
 use super::{init, said};
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, run_program};
+use crate::harness::{
+    Gateway, GatewayOptions, Login, Message, Version, folder_on_disk, free_port, run_program,
+};
 
 /// The configuration that `init` writes with these flags.
 fn written(flags: &str) -> String {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_on_disk();
     let flags: Vec<&str> = flags.split(' ').chain(["--yes", "--no-test"]).collect();
     let done = init(folder.path(), &flags, "");
     assert!(done.status.success(), "{}", said(&done));
@@ -17,7 +19,7 @@ fn written(flags: &str) -> String {
 
 /// The warnings of `check`, in one line.
 fn warnings(config: &str) -> String {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_on_disk();
     let path = |name: &str| folder.path().join(name).display().to_string();
     fs::write(path("t.toml"), config).unwrap();
     let listen = format!("mqtt://127.0.0.1:{}", free_port());

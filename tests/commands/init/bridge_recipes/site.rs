@@ -21,7 +21,7 @@ use crate::commands::init::bridge_test::Central;
 use crate::commands::init::{init, said};
 use crate::harness::{
     Ca, Client, Far, Gateway, GatewayOptions, Login, PATIENCE, Proxy, Tunnel, Version, admin, eventually,
-    free_port, moved, program, run_program, write_script,
+    folder_on_disk, free_port, moved, program, run_program, write_script,
 };
 use crate::interop::import::HASH;
 
@@ -63,7 +63,7 @@ impl Site {
         let unpacks = uplink == Uplink::Metered || block.contains("pack = ");
         let count = central_urls(block).len().max(1);
         let brokers: Vec<_> = (0..count).map(|_| Broker::start(&central_acl(block), unpacks)).collect();
-        let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
+        let folder = folder_on_disk();
         let port = free_port();
         set_up(folder.path(), port, &brokers, uplink);
         let devices = Tunnel::to(Far::Tls(port, trusting(&folder.path().join("devices-ca.pem"))));
