@@ -22,6 +22,18 @@ fn a_tls_listener_has_its_files_beside_the_configuration() {
 }
 
 #[test]
+fn a_websocket_gets_trailing_line_feeds_only_if_the_file_says_so() {
+    for (scheme, default) in [("stomp", None), ("ws", Some(false))] {
+        let trailing_lf = |line: &str| {
+            let text = format!("[[listener]]\nurl = '{scheme}://127.0.0.1:8000'\n{line}");
+            Case::new(&text).settings().listeners[0].trailing_lf
+        };
+        let found = ["", "trailing_lf = true", "trailing_lf = false"].map(trailing_lf);
+        assert_eq!(found, [default, Some(true), Some(false)], "{scheme}");
+    }
+}
+
+#[test]
 fn a_client_ca_makes_client_certificates_required_unless_the_file_says_otherwise() {
     let of = |more: &str| Case::new(&tls(more)).settings().listeners[0].tls.clone().unwrap();
     let strict = of("client_ca_file = 'c.pem'\nuser_from_cert = 'san'");
