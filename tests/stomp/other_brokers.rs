@@ -69,3 +69,25 @@ fn a_header_without_effect_stays_data_and_is_logged_once() {
     gateway.stop();
     assert_eq!(gateway.log().matches("expiration").count(), 1);
 }
+
+#[test]
+fn a_worker_that_acknowledges_under_ack_auto_keeps_its_connection_and_is_logged_once() {
+    let mut gateway = gateway();
+    let mut office = Stomp::open(stomp(&gateway));
+    let mut worker = office.another();
+    worker.subscribe("w", "jobs", "auto");
+    for command in ["ACK", "NACK", "ACK"] {
+        office.put("jobs", command);
+        let job = worker.message();
+        assert_eq!(job.text(), command);
+        worker.send(format!("{command}\nid:{}\nreceipt:r\n\n\0", job.header("message-id")));
+        worker.receipt("r");
+    }
+    // A client that has got no such message has none to lose.
+    office.subscribe("o", "results", "auto");
+    office.send("ACK\nid:undefined\n\n\0");
+    office.error();
+    worker.disconnect();
+    gateway.stop();
+    assert_eq!(gateway.log().matches("ack:auto").count(), 1);
+}

@@ -10,5 +10,6 @@ mod headers;
 mod heart_beats;
 mod limits;
 mod login;
+mod needless_acks;
 mod round_trip;
 mod support;

@@ -1,6 +1,7 @@
 //! What a connection keeps of a conversation that goes on. An idle one has none of it, and takes no memory
 //! for it.
 
+use super::needless_acks::IgnoredAck;
 use super::receipts::Receipts;
 use super::subscriptions::Subscriptions;
 use super::transactions::Transactions;
@@ -16,6 +17,8 @@ pub(super) struct Books {
     pub(super) transactions: Transactions,
     /// What the last ACK or NACK covers.
     pub(super) settled: Vec<u64>,
+    /// The needless ACK or NACK that the driver has not taken yet.
+    pub(super) ignored_ack: Option<IgnoredAck>,
     /// The receipt that a frame at fault has asked for.
     pub(super) faulty_receipt: Option<Box<str>>,
     /// ERROR, which waits for receipts.
@@ -29,6 +32,7 @@ impl Books {
             subscriptions: Subscriptions::new(),
             transactions: Transactions::new(),
             settled: Vec::new(),
+            ignored_ack: None,
             faulty_receipt: None,
             last_words: None,
         }

@@ -190,7 +190,11 @@ impl Peer {
                 self.receipt(receipt);
             }
             Event::Disconnect { receipt } => self.receipt(receipt),
-            Event::HeartBeat => {}
+            Event::HeartBeat => {
+                if let Some(ignored) = self.connection.take_ignored_ack() {
+                    self.receipt(ignored.receipt);
+                }
+            }
         }
     }
 

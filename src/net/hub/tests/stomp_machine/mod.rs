@@ -144,7 +144,8 @@ impl World {
     fn frame(&mut self, who: Who) -> Said {
         match self.choices.below(100) {
             0..30 => self.message(who),
-            30..58 => self.acknowledgement(who),
+            30 => self.needless_acknowledgement(who),
+            31..58 => self.acknowledgement(who),
             58..66 => self.subscription(who),
             66..70 => self.unsubscription(who),
             70..77 => self.beginning(who),
@@ -338,6 +339,15 @@ impl World {
         let commit = self.choices.chance(2);
         let right = self.model.decide(&xid, commit);
         self.say(who, if commit { "COMMIT" } else { "ABORT" }, &[("xid", &xid)], "", right)
+    }
+
+    fn needless_acknowledgement(&mut self, who: Who) -> Said {
+        let model::Connection { has_asked_for_auto, has_got_auto, .. } = self.model.connections[&who];
+        if has_asked_for_auto && !has_got_auto {
+            // Its first message may be written before this frame is read, or after.
+            return (vec![], true);
+        }
+        self.say(who, "ACK", &[("id", "1"), ("message-id", "1"), ("subscription", "1")], "", has_got_auto)
     }
 
     fn goodbye(&mut self, who: Who) -> Said {

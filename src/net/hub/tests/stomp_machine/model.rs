@@ -106,9 +106,13 @@ pub(super) struct Transaction {
     actions: Vec<Action>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Connection {
     pub(super) version: u8,
+    /// Whether it has ever subscribed with `ack:auto`.
+    pub(super) has_asked_for_auto: bool,
+    /// Whether it has got such a message in an earlier step.
+    pub(super) has_got_auto: bool,
     pub(super) subscriptions: Vec<Subscription>,
     pub(super) transactions: BTreeMap<String, Transaction>,
 }
@@ -166,7 +170,7 @@ impl Model {
 
     pub(super) fn connect(&mut self, who: Who, version: u8) {
         self.expect(who).connected = true;
-        let connection = Connection { version, subscriptions: vec![], transactions: BTreeMap::new() };
+        let connection = Connection { version, ..Connection::default() };
         self.connections.insert(who, connection);
     }
 
@@ -175,6 +179,7 @@ impl Model {
         let number = self.numbers;
         let live = true;
         let due = [vec![], vec![]];
+        self.connection(who).has_asked_for_auto |= mode == Mode::Auto;
         let unacked = vec![];
         let last = 0;
         let subscription = Subscription { number, place, mode, prefetch, live, due, unacked, last };
@@ -437,6 +442,7 @@ impl Model {
             subscription.unacked.push(Unacked { name, text, queue, light, transaction });
         } else {
             assert_eq!(message.find("ack"), None, "{message:?}");
+            connection.has_got_auto = true;
         }
         if let Some(queue) = queue {
             self.heard_from_queue(who, number, queue, message);

@@ -92,7 +92,7 @@ pub(super) const FORBIDDEN: [&str; 21] = [
     "SUBSCRIBE\nid:wrong\ndestination:/queue/q0\nack:never\n\n\0",
     "SUBSCRIBE\nid:wrong\ndestination:/queue/q0\nselector:a >\n\n\0",
     "UNSUBSCRIBE\nid:none\n\n\0",
-    "ACK\nid:1\nmessage-id:1\nsubscription:1\n\n\0",
+    "ACK\nid:1\nmessage-id:1\nsubscription:1\ntransaction:a\n\n\0",
     "BEGIN\n\n\0",
     "COMMIT\ntransaction:none\n\n\0",
 ];
