@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The sessions whose window is a prefetch.
 #[derive(Debug, Default)]
-pub(crate) struct Prefetches {
+pub(crate) struct AckWatch {
     watched: BTreeMap<SessionKey, Prefetch>,
     check_at: Option<Mono>,
 }
@@ -34,7 +34,7 @@ struct Prefetch {
     holds_since: Option<Mono>,
 }
 
-impl Prefetches {
+impl AckWatch {
     /// Watches a session with a prefetch of `messages`, until its connection `conn` ends.
     pub(crate) fn watch(&mut self, key: SessionKey, conn: ConnId, messages: u16, now: Mono) {
         self.watched.insert(key, Prefetch { conn, messages, settled_bytes: 0, holds_since: None });
