@@ -1,8 +1,10 @@
-//! Finds the durable STOMP subscriptions that their own prefetch stops.
+//! Finds the STOMP subscribers of topics that stop themselves by sending no ACK.
 //!
-//! Some programs acknowledge only after more messages than their prefetch allows. Such a subscription is
-//! *stalled* once messages have waited for [`STALL`] without an acknowledgement, and its prefetch then ends.
-//! That hurts a program whose handlers run in threads and take longer: one ACK may settle another's message.
+//! A session is *stalled* once messages have waited for [`STALL`] behind unacknowledged ones. Some programs
+//! never acknowledge, and do not know that their library asks for `ack:client`. They get a warning.
+//!
+//! Others acknowledge only after more messages than their prefetch allows, so a stall ends the prefetch. That
+//! hurts a program whose handlers run in threads and take longer: one ACK may settle another's message.
 //!
 //! Bound: one entry for each session.
 
@@ -17,27 +19,39 @@ const STALL: Duration = Duration::from_secs(60);
 /// Subscriptions are sampled this often, so that a delivery costs nothing here.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The sessions whose window is a prefetch.
+/// The sessions whose STOMP client has to acknowledge messages of topics.
 #[derive(Debug, Default)]
 pub(crate) struct AckWatch {
-    watched: BTreeMap<SessionKey, Prefetch>,
+    watched: BTreeMap<SessionKey, Watched>,
     check_at: Option<Mono>,
 }
 
+/// What limits a session's unacknowledged messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AckLimit {
+    /// The count that a durable subscription has asked for.
+    Prefetch(u16),
+    /// The gateway's limits on messages and bytes in flight.
+    Window,
+}
+
 #[derive(Debug)]
-struct Prefetch {
+struct Watched {
     conn: ConnId,
-    messages: u16,
+    limit: AckLimit,
     /// What the session had settled at the last check.
     settled_bytes: u64,
-    /// The first check since the last acknowledgement at which the prefetch held messages back.
+    /// The first check since the last acknowledgement at which the limit held messages back.
     holds_since: Option<Mono>,
 }
 
 impl AckWatch {
-    /// Watches a session with a prefetch of `messages`, until its connection `conn` ends.
-    pub(crate) fn watch(&mut self, key: SessionKey, conn: ConnId, messages: u16, now: Mono) {
-        self.watched.insert(key, Prefetch { conn, messages, settled_bytes: 0, holds_since: None });
+    /// Watches a session until its connection `conn` ends. If it is watched already, nothing changes.
+    pub(crate) fn watch(&mut self, key: SessionKey, conn: ConnId, limit: AckLimit, now: Mono) {
+        if self.watched.get(&key).is_some_and(|watched| watched.conn == conn) {
+            return;
+        }
+        self.watched.insert(key, Watched { conn, limit, settled_bytes: 0, holds_since: None });
         self.check_at.get_or_insert(now + CHECK_INTERVAL);
     }
 
@@ -47,19 +61,23 @@ impl AckWatch {
         self.check_at
     }
 
-    /// The stalled sessions, which are no longer watched.
-    pub(crate) fn take_stalled(&mut self, tables: SessionQueues<'_>, now: Mono) -> Vec<SessionKey> {
+    /// The stalled sessions, which are no longer watched, and the limit that stops each.
+    pub(crate) fn take_stalled(
+        &mut self,
+        tables: SessionQueues<'_>,
+        now: Mono,
+    ) -> Vec<(SessionKey, AckLimit)> {
         let mut stalled = Vec::new();
         if self.check_at.is_none_or(|at| at > now) {
             return stalled;
         }
-        self.watched.retain(|key, prefetch| tables.sessions.of_conn(prefetch.conn) == Some(*key));
-        for (key, prefetch) in &mut self.watched {
-            if prefetch.sample(*key, tables, now) >= STALL {
-                stalled.push(*key);
+        self.watched.retain(|key, watched| tables.sessions.of_conn(watched.conn) == Some(*key));
+        for (key, watched) in &mut self.watched {
+            if watched.sample(*key, tables, now) >= STALL {
+                stalled.push((*key, watched.limit));
             }
         }
-        for key in &stalled {
+        for (key, _) in &stalled {
             self.watched.remove(key);
         }
         self.check_at = (!self.watched.is_empty()).then(|| now + CHECK_INTERVAL);
@@ -67,16 +85,20 @@ impl AckWatch {
     }
 }
 
-impl Prefetch {
-    /// Returns how long the prefetch has held messages back without an acknowledgement.
+impl Watched {
+    /// Returns how long the limit has held messages back without an acknowledgement.
     fn sample(&mut self, key: SessionKey, tables: SessionQueues<'_>, now: Mono) -> Duration {
         let settled_bytes = tables.of(key).map(|queue| queue.settled_bytes()).sum();
         if settled_bytes != self.settled_bytes {
             self.settled_bytes = settled_bytes;
             self.holds_since = None;
         }
-        let is_full = tables.session(key).inflight().count() >= self.messages;
-        let holds = is_full && tables.of(key).any(|queue| queue.has_waiting());
+        let awaits_ack = match self.limit {
+            AckLimit::Prefetch(messages) => tables.session(key).inflight().count() >= messages,
+            // One large message can fill the window. Jobs of named queues do not count: they may take long.
+            AckLimit::Window => tables.of(key).any(|queue| queue.unsettled() > 0),
+        };
+        let holds = awaits_ack && tables.of(key).any(|queue| queue.has_waiting());
         self.holds_since = holds.then(|| self.holds_since.unwrap_or(now));
         self.holds_since.map_or(Duration::ZERO, |since| now.since(since))
     }
