@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::early_warnings::await_problems;
 use crate::harness::{Gateway, Login, Version, manual_block, needs};
+use crate::stomp::client::Stomp;
 
 #[test]
 fn a_sleeper_that_finds_its_old_connection_open_is_no_problem_but_two_programs_with_its_id_are() {
@@ -22,6 +23,30 @@ fn a_sleeper_that_finds_its_old_connection_open_is_no_problem_but_two_programs_w
 
     connections.extend((0..8).map(|_| log_in()));
     await_problems(&gateway, &["same_client_id"]);
+}
+
+#[test]
+fn two_programs_on_one_durable_subscription_are_a_problem_but_one_that_restarts_is_not() {
+    let gateway = Gateway::start();
+    let start = |name: &str| {
+        let mut program = Stomp::open(gateway.stomp_address());
+        program.subscribe_to(name, "/topic/alarms", "durable:true\nack:client\n");
+        program
+    };
+    for _ in 0..5 {
+        start("archive").disconnect();
+    }
+    let mut holder = start("billing");
+    for _ in 0..5 {
+        std::mem::replace(&mut holder, start("billing")).error();
+    }
+    let cause = "durable subscription dsub/billing is used twice";
+    gateway.await_line(&[cause, "its own client-id"]);
+    assert!(gateway.run(&["why", "dsub/billing"]).output.contains(cause));
+    await_problems(&gateway, &["same_client_id"]);
+    assert_eq!(gateway.log().matches("is used twice").count(), 1);
+    holder.send("SEND\ndestination:/topic/alarms\n\nfire\0");
+    assert_eq!(holder.message().text(), "fire");
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl<'a> Rejection<'a> {
         let (code, locks_out) = match cause {
             WrongPassword | UnknownUser | Nobody | Token | Scram | Method => ("login_refused", true),
             TooManyTries | LoginEnded | OtherUser | ClientId => ("login_refused", true),
-            SameClientId => ("same_client_id", false),
+            SameClientId | SameSubscription => ("same_client_id", false),
             PlainOnTls | TlsOnPlain => ("not_tls", true),
             TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate | TlsListener | Tls => {
                 ("tls_failed", true)
