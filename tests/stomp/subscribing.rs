@@ -26,7 +26,8 @@ fn a106_an_id_names_one_subscription_at_a_time() {
     client.subscribe("s", "a106", "client");
     assert_eq!(client.message().text(), "x");
     client.send("SUBSCRIBE\nid:s\ndestination:/queue/other\n\n\0");
-    client.error();
+    assert!(client.error().header("message").contains("its own id"));
+    gateway.await_line(&["its own id"]);
     assert_has(stomp(&gateway), "a106", ["x"]);
 }
 
