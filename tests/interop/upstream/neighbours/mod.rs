@@ -25,7 +25,7 @@ const SCENE_TIME: Duration = Duration::from_secs(20);
 const TIME_AFTERWARDS: Duration = Duration::from_secs(2);
 
 fn play(tools: &Tools, scene: &Scene, time: Duration) -> Vec<Outcome> {
-    let site = Site::start(tools, scene.settings);
+    let site = Site::start(tools, scene);
     let idle_clients = (scene.begin)(&site);
     site.start_probes();
     std::thread::sleep(time);

@@ -3,20 +3,26 @@
 use std::time::Duration;
 
 use super::site::{Site, device};
-use crate::harness::{Client, Login, Message, Random, SHORT, Version};
+use crate::harness::{Client, Login, Message, PATIENCE, Random, SHORT, Version, eventually};
 
 /// The receive buffer of a device, in place of the megabytes of loopback.
 const SMALL_BUFFER_BYTES: usize = 32 << 10;
+/// Fast enough to empty the megabytes of loopback's buffers in about a second.
+const FLOODED_BYTES_PER_SECOND: u32 = 6_000_000;
 
 pub struct Scene {
     pub name: &'static str,
     /// What differs from the file of `init`.
     pub settings: &'static [&'static str],
+    /// Further rules of the bridge.
+    pub rules: &'static str,
+    /// `None`: the speed of loopback.
+    pub uplink_bytes_per_second: Option<u32>,
     /// Returns the clients that stay connected, and neither read nor write.
     pub begin: fn(&Site) -> Vec<Client>,
 }
 
-pub static SCENES: [Scene; 12] = [
+pub static SCENES: [Scene; 13] = [
     scene("sleeping-dashboards", sleeping_dashboards),
     scene("sleepers-and-camera", sleepers_and_camera),
     scene("slow-dashboard", slow_dashboard),
@@ -25,6 +31,12 @@ pub static SCENES: [Scene; 12] = [
     scene("pictures", pictures),
     scene("retained-replay", retained_replay),
     Scene { settings: &["bridge[0].out[0].keep_qos0=false"], ..scene("qos0-bursts", qos0_bursts) },
+    Scene {
+        settings: &["bridge[0].out[0].keep_qos0=false"],
+        rules: "[[bridge.out]]\nfilter = 'camera'\nremote_prefix = '%g/'\npriority = 'low'\n",
+        uplink_bytes_per_second: Some(FLOODED_BYTES_PER_SECOND),
+        ..scene("qos0-flood", qos0_flood)
+    },
     Scene { settings: &["store.disk_max=64MiB"], ..scene("retired-device", retired_device) },
     scene("publish-loop", publish_loop),
     scene("login-loops", login_loops),
@@ -36,7 +48,7 @@ pub fn named(name: &str) -> &'static Scene {
 }
 
 const fn scene(name: &'static str, begin: fn(&Site) -> Vec<Client>) -> Scene {
-    Scene { name, settings: &[], begin }
+    Scene { name, settings: &[], rules: "", uplink_bytes_per_second: None, begin }
 }
 
 fn sleeping_dashboards(site: &Site) -> Vec<Client> {
@@ -104,6 +116,17 @@ fn qos0_bursts(site: &Site) -> Vec<Client> {
     site.probe("burst", move |mark| {
         let last = Message::new("up", mark, 0).encode(Version::V311);
         poller.raw(&[&readings[..], &last].concat())
+    });
+    Vec::new()
+}
+
+/// A camera of low priority sends twice what the uplink carries, with unqueued QoS 0.
+fn qos0_flood(site: &Site) -> Vec<Client> {
+    let picture = filler("camera", FLOODED_BYTES_PER_SECOND as usize / 100, 0);
+    stream(site, picture, 10, Duration::from_millis(50));
+    eventually("a full uplink", PATIENCE, || {
+        let overview = site.gateway.get("/api/v1/overview").1;
+        if overview.contains("\"qos0_dropped\"") { Ok(()) } else { Err(overview) }
     });
     Vec::new()
 }

@@ -1,12 +1,14 @@
 //! A gateway with the files of `init` and a rule for commands, its central Mosquitto, and its probes.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::probes::{Outcome, Probes};
+use super::scenes::Scene;
 use super::threads::Threads;
 use crate::harness::{
-    Client, Deadline, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually,
+    Client, Deadline, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually,
 };
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
@@ -29,6 +31,7 @@ pub struct Site {
     readers: Threads,
     probes: Probes,
     pub gateway: Gateway,
+    _uplink: Option<Proxy>,
     centre: Upstream,
 }
 
@@ -39,17 +42,20 @@ pub fn device(id: &str) -> Login {
 
 impl Site {
     /// Returns once commands come down.
-    pub fn start(tools: &Tools, settings: &[&str]) -> Self {
+    pub fn start(tools: &Tools, scene: &Scene) -> Self {
         let centre = Upstream::with(tools, &printed_lines(GATEWAY));
-        let (folder, _) = set_up(GATEWAY, &format!("mqtt://{}", centre.address()));
+        let uplink = scene.uplink_bytes_per_second.map(|rate| slow_uplink(centre.address(), rate));
+        let address = uplink.as_ref().map_or(centre.address(), Proxy::address);
+        let (folder, _) = set_up(GATEWAY, &format!("mqtt://{address}"));
         let users = (0..LOGIN_USERS).map(|number| format!("user-{number}")).chain(["meter".to_owned()]);
         let passwords: String = users.map(|user| format!("{user}:{CHEAP_HASH}\n")).collect();
         std::fs::write(folder.path().join("passwords"), passwords).unwrap();
-        let config = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap() + COMMANDS_RULE;
+        let config = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
+        let config = config + COMMANDS_RULE + scene.rules;
         let options = GatewayOptions::new().config(&config).set("admin.http=off");
-        let gateway = settings.iter().copied().fold(options, GatewayOptions::set).start_in(folder);
+        let gateway = scene.settings.iter().copied().fold(options, GatewayOptions::set).start_in(folder);
         let (neighbour, senders, readers, probes) = Default::default();
-        let site = Self { neighbour, senders, readers, probes, gateway, centre };
+        let site = Self { neighbour, senders, readers, probes, gateway, _uplink: uplink, centre };
 
         let mut office = site.at_centre("office");
         office.subscribe("site/up", 1).unwrap();
@@ -166,4 +172,10 @@ impl Site {
             Ok(())
         });
     }
+}
+
+fn slow_uplink(centre: SocketAddr, bytes_per_second: u32) -> Proxy {
+    let carry =
+        move |bytes: &[u8]| std::thread::sleep(Duration::from_secs(bytes.len() as u64) / bytes_per_second);
+    Proxy::watched(centre, move || [Box::new(carry), Box::new(|_| {})]).unwrap()
 }
