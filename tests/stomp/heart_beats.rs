@@ -114,10 +114,17 @@ fn a168_a_client_that_the_server_does_not_read_is_not_closed_for_its_silence() {
     client.subscribe("s", "a168", "client");
     // Nobody reads what comes back: the gateway stops reading this client, and its beats wait unread.
     let mut sender = client.another();
-    for i in 0..200 {
-        sender.send(format!("SEND\ndestination:/queue/a168\n\n{i}{}\0", "x".repeat(32 << 10)));
+    let sending = std::thread::spawn(move || {
+        for i in 0..200 {
+            sender.send(format!("SEND\ndestination:/queue/a168\n\n{i}{}\0", "x".repeat(32 << 10)));
+        }
+        sender.disconnect();
+    });
+    while !sending.is_finished() {
+        client.send("\n");
+        std::thread::sleep(Duration::from_millis(300));
     }
-    sender.disconnect();
+    sending.join().unwrap();
     let end = Instant::now() + Duration::from_secs(6);
     while Instant::now() < end {
         client.send("\n");
