@@ -231,7 +231,9 @@ impl FileReader {
             kept.probe == query.probe || (query.probe.is_none() && kept.buckets == ALL)
         };
         let holds = |kept: &CachedSegment| kept.first <= next && next <= kept.last && is_for_it(kept);
-        if let Some(found) = self.cached_with(query.queue, holds) {
+        // A later segment may be cached only because it was read to build its filter.
+        let must_consult_filter = query.probe.is_some() && next > query.from;
+        if !must_consult_filter && let Some(found) = self.cached_with(query.queue, holds) {
             return Ok(found);
         }
         let tables = open(reading.database, &mut reading.tables)?;

@@ -381,10 +381,13 @@ fn the_first_search_of_a_second_file_pays_for_those_after_it() {
 
 #[test]
 fn a_search_among_large_bodies_reads_a_small_part_also_for_a_header_that_is_indexed_later() {
-    for (body_bytes, count) in [(1_000, 2_000), (16_000, 200)] {
+    // The last key is among the segments that the first search leaves in the cache.
+    for (body_bytes, count, key) in [(1_000, 2_000, 77), (16_000, 200, 77), (1_000, 2_000, 1_650)] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tidegate.db");
-        let mut run = Driver::open(options(&path)).unwrap();
+        // A filter's false positives depend on where its segment ends. With a small WAL, the pace of the
+        // checkpoint thread would decide that.
+        let mut run = Driver::open(crate::StoreOptions { wal_bytes: 8 << 20, ..options(&path) }).unwrap();
         run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
         ask(&mut run, 1, &["other"]);
         for first in (1..=count).step_by(10) {
@@ -401,10 +404,10 @@ fn a_search_among_large_bodies_reads_a_small_part_also_for_a_header_that_is_inde
         run.store.close().unwrap();
         let mut run = Driver::open(options(&path)).unwrap();
         ask(&mut run, 1, &["other", "key"]);
-        let selector = Selector::parse("key = 'k77'").unwrap();
-        assert_eq!(search(&mut run, 1, &selector, selector.probe()).0, [77]);
+        let selector = Selector::parse(&format!("key = 'k{key}'")).unwrap();
+        assert_eq!(search(&mut run, 1, &selector, selector.probe()).0, [key]);
         let (found, looked) = search(&mut run, 1, &selector, selector.probe());
-        assert_eq!(found, [77]);
+        assert_eq!(found, [key]);
         assert!(looked as u64 <= count / 10, "{looked} of {count} with {body_bytes} B");
     }
 }
