@@ -29,8 +29,11 @@ use messages::MessageRequest;
 use queues::{QueueRequest, QueueResponse, QueueSelection, SelectedQueues};
 use reload::ReloadReport;
 
-/// Timeout of a status request in milliseconds. After it the broker is reported as not live.
-const STATUS_MILLIS_MAX: u64 = 2000;
+/// The longest pause that the broker thread makes between two snapshots, to leave time for its clients.
+pub const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Timeout of a status request in milliseconds: that pause, and two seconds for the snapshot. After it the
+/// broker is reported as not live.
+const STATUS_MILLIS_MAX: u64 = SNAPSHOT_PAUSE_MAX.as_millis() as u64 + 2000;
 /// Timeout of a login in milliseconds. A password hash takes tens of milliseconds, and other logins may be
 /// ahead.
 const LOGIN_MILLIS_MAX: u64 = 20_000;
@@ -295,5 +298,20 @@ mod tests {
         let (broker, _) = request_channel();
         assert_eq!(broker.status().await.unwrap_err(), NoReply::Stopped);
         assert!(broker.operators().await.is_err(), "no answer must not look like a gateway without an ACL");
+    }
+
+    #[tokio::test]
+    async fn the_pause_between_snapshots_does_not_shorten_the_time_for_one() {
+        let (broker, mut requests) = request_channel();
+        let pause_and_work = tokio::time::sleep(SNAPSHOT_PAUSE_MAX + Duration::from_millis(1500));
+        let respond = async {
+            pause_and_work.await;
+            if let Some((Request::Status(StatusRequest::Status(reply)), _)) = requests.recv().await {
+                drop(reply.send(Arc::default()));
+            }
+        };
+        // Polled in this order, the earlier timer wins however late the thread runs.
+        let ((), status) = tokio::join!(biased; respond, broker.status());
+        assert_eq!(status.err(), None);
     }
 }
