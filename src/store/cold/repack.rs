@@ -89,6 +89,7 @@ impl Tables<'_> {
         let mut stay: Vec<bool> = runs.iter().map(|run| plan.is_needed_elsewhere(run)).collect();
         let mut repack = Repack::new(plan, queue_row.floor);
         for (segment, is_chosen) in sparse.iter().zip(chosen) {
+            written.has_skipped |= segment.is_half_empty && !is_chosen;
             if !is_chosen || !self.take_segment(&mut repack, segment, &runs[segment.runs.clone()], written)? {
                 stay[segment.runs.clone()].fill(true);
             }

@@ -18,7 +18,8 @@ use super::{
 };
 use crate::error::StoreError;
 use crate::hot::queue::QueueRow;
-use crate::hot::{CheckpointEntry, PackedQueue, Packing, QueuePlan, Snapshot, WrittenQueue};
+use crate::hot::{CheckpointEntry, Hot, PackedQueue, Packing, QueuePlan, Snapshot, WrittenQueue};
+use crate::media::space::Space;
 
 /// Segments that one checkpoint removes at most; the rest is left for the next one.
 pub(crate) const SWEEP_SEGMENTS_MAX: usize = 2048;
@@ -40,9 +41,26 @@ pub struct Written {
     pub packed: Vec<PackedQueue>,
     /// Segments that were repacked.
     pub packed_segments: u64,
+    /// Whether repacking has left half-empty segments for another checkpoint.
+    pub has_skipped: bool,
     /// Bytes of filters written.
     pub filter_bytes: u64,
     pub meta: Meta,
+}
+
+impl Written {
+    /// Records the work that this leaves for another checkpoint. `space` must have the new page count.
+    pub(crate) fn note_follow_up(&self, space: &Space, hot: &mut Hot) {
+        if self.removed > 0 || self.packed_segments > 0 {
+            space.note_removal();
+        }
+        if self.has_skipped {
+            hot.leftovers.note_skipped();
+        }
+        if self.packed_segments > 0 {
+            hot.leftovers.note_repacked();
+        }
+    }
 }
 
 /// Writes the snapshot as checkpoint number `before.serial + 1`.

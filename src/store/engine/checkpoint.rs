@@ -82,6 +82,7 @@ fn finish(shared: &Shared, backlogs: &Backlogs, snapshot: &Snapshot, written: &W
     let mut hot = shared.hot();
     // Under one lock, so that moved messages are counted exactly once.
     shared.cold.region().space().note_pages(count);
+    written.note_follow_up(shared.cold.region().space(), &mut hot);
     hot.finish(snapshot.point, &written.queues);
     if let Some(packing) = snapshot.packing {
         hot.forget_packed(packing, &written.packed);

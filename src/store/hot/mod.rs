@@ -5,6 +5,7 @@
 //! [`Snapshot`] be taken. Bounds: the WAL's size for messages, and [`SETTLED_RUNS_MAX`].
 
 pub(crate) mod extents;
+mod leftovers;
 pub(crate) mod packed;
 pub(crate) mod queue;
 mod snapshot;
@@ -22,6 +23,7 @@ use crate::error::StoreError;
 use crate::wal::Point;
 use crate::wal::record::Lsn;
 use extents::Extents;
+use leftovers::Leftovers;
 use queue::{HotQueue, Inconsistency, Part, QueueRow};
 pub(crate) use snapshot::{CheckpointEntry, QueuePlan, Snapshot, WrittenQueue};
 use sums::Sums;
@@ -67,6 +69,7 @@ pub struct Hot {
     pub indexed: HashMap<QueueId, Arc<IndexedHeaders>>,
     /// Bytes of the cold tier that were settled since the last checkpoint.
     pub dead_bytes: u64,
+    pub(crate) leftovers: Leftovers,
     /// Totals over all queues but scratch queues.
     pub sums: Sums,
     /// The bound on settled runs.
@@ -305,6 +308,15 @@ impl Hot {
         !is_clean || self.wants_all_parts
     }
 
+    /// Whether the next checkpoint removes something that is worth room. Other rows than retained values and
+    /// those of a deleted queue's session are small, and come and go all the time.
+    pub(crate) fn has_removals(&self) -> bool {
+        self.dead_bytes > 0
+            || self.leftovers.may_sweep()
+            || !self.deleted.is_empty()
+            || self.rows.iter().any(|((space, _), value)| *space == Space::Retained && value.is_none())
+    }
+
     /// The WAL position of the oldest unsettled message in the hot tier.
     pub(crate) fn oldest_live(&self) -> Option<Lsn> {
         let first = |queue: &HotQueue| queue.entries.iter().find(|e| e.message.is_some()).map(|e| e.lsn);
@@ -335,7 +347,7 @@ impl Hot {
             let place = self.places.get(&id).copied();
             Some(QueuePlan { indexed, place, ..plan_queue(id, queue, point.lsn) })
         });
-        Snapshot {
+        let snapshot = Snapshot {
             point,
             queues: queues.collect(),
             deleted: std::mem::take(&mut self.deleted),
@@ -349,7 +361,9 @@ impl Hot {
             dead_bytes: std::mem::take(&mut self.dead_bytes),
             packing,
             is_last: false,
-        }
+        };
+        self.leftovers.begin(&snapshot);
+        snapshot
     }
 
     fn take_all_parts(&mut self) -> Option<HashMap<QueueId, Vec<Part>>> {
@@ -379,12 +393,16 @@ impl Hot {
             queue.raise_floor(done.floor);
             self.sums.change(before, queue);
         }
+        if self.sums.runs < runs {
+            self.leftovers.note_repacked();
+        }
         let is_futile = packing.full_too && self.sums.runs >= runs;
         self.runs_futile = if is_futile { self.sums.runs + self.runs_max / 4 } else { 0 };
     }
 
     /// Drops from memory what the durable checkpoint at `point` has moved to the cold tier.
     pub fn finish(&mut self, point: Point, written: &[WrittenQueue]) {
+        let mut unsettled = 0;
         for done in written {
             let Some(queue) = self.queues.get_mut(&done.queue) else {
                 // The queue was deleted during the checkpoint, and only this result lists its backlog parts.
@@ -392,7 +410,9 @@ impl Hot {
                 continue;
             };
             let before = Sums::of(queue);
+            let hot_messages = queue.hot_messages;
             queue.forget_before(point.lsn);
+            unsettled += hot_messages - queue.hot_messages;
             self.sums.change(before, queue);
             queue.segments = done.segments;
             queue.parts.clone_from(&done.parts);
@@ -403,6 +423,7 @@ impl Hot {
                 self.touch(done.queue);
             }
         }
+        self.leftovers.finish(unsettled);
     }
 
     /// Restores the state after a failed checkpoint, so that the next one writes it.
@@ -420,6 +441,7 @@ impl Hot {
             self.rows.entry(key).or_insert(value);
         }
         self.dead_bytes += snapshot.dead_bytes;
+        self.leftovers.fail();
     }
 
     /// Lets the next checkpoint look for settled segments where `plan` was to remove them.

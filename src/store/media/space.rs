@@ -81,7 +81,7 @@ pub struct Space {
     pages: AtomicU64,
     /// The most bytes that redb's pages and the ballast may use together.
     pages_max: AtomicU64,
-    /// Set when `pages` is out of date; the next commit updates it.
+    /// Set when `pages` or the list of free pages is out of date; the next commit updates both.
     is_stale: AtomicBool,
     /// The disk's free bytes at the last poll.
     polled_free: AtomicU64,
@@ -228,7 +228,7 @@ impl Space {
         self.room(more).used < self.pages_max.load(Ordering::Relaxed)
     }
 
-    /// Whether the page count is out of date, so that more pages may be free than were counted.
+    /// Whether another commit may show more free pages than the last one.
     pub(crate) fn is_stale(&self) -> bool {
         self.is_stale.load(Ordering::Relaxed)
     }
@@ -242,6 +242,12 @@ impl Space {
             || self.media.occupied().unwrap_or(0).saturating_sub(self.spare_pages.start + state.held);
         self.pages.store(count.map_or_else(written, |count| count.used_bytes), Ordering::Relaxed);
         self.is_stale.store(count.is_none_or(|count| count.is_pinned), Ordering::Relaxed);
+    }
+
+    /// Records that the commit which was just counted has removed segments. Only the next one lists their
+    /// pages as free, and until then their blocks can go neither to the ballast nor back to the disk.
+    pub(crate) fn note_removal(&self) {
+        self.is_stale.store(true, Ordering::Relaxed);
     }
 
     /// Checks the disk, and allocates the headroom and as much ballast as leaves room for `need` more bytes.

@@ -14,6 +14,8 @@ mod full_backlogs;
 mod hangs;
 mod histories;
 mod holes;
+#[cfg(feature = "simulation")]
+mod idle;
 mod in_place;
 mod latency;
 mod losses;
