@@ -15,13 +15,14 @@ struct Publisher {
     conn: ConnId,
     topic: &'static str,
     size: usize,
+    qos: Qos,
     held: Option<(Box<ClientCommand>, Wait)>,
     sent: usize,
 }
 
 impl Publisher {
     fn new(rig: &mut Rig, name: &str, topic: &'static str) -> Self {
-        Self { conn: rig.transient(name), topic, size: 8000, held: None, sent: 0 }
+        Self { conn: rig.transient(name), topic, size: 8000, qos: Qos::AtLeastOnce, held: None, sent: 0 }
     }
 
     /// Offers the next message; `false`: it waits.
@@ -34,7 +35,7 @@ impl Publisher {
             Some((command, _)) => *command,
             None => {
                 let payload = "0".repeat(self.size - 8) + &format!("{:0>8}", self.sent);
-                let message = rig.message(self.topic, &payload, Qos::AtLeastOnce, false);
+                let message = rig.message(self.topic, &payload, self.qos, false);
                 ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message })
             }
         };
@@ -42,6 +43,9 @@ impl Publisher {
         let wait = |later: NotNow| (later.command, later.consumer.expect("it waits for a consumer"));
         self.held = handled.not_now().map(wait);
         rig.turn();
+        if self.qos == Qos::ExactlyOnce && self.held.is_none() {
+            rig.send(self.conn, ClientCommand::Release { tag: ReplyTag(1) });
+        }
         assert!(rig.broker.gauges().queue_memory <= MEMORY, "I5");
         self.sent += usize::from(self.held.is_none());
         self.held.is_none()
@@ -275,4 +279,26 @@ fn a_hung_worker_stops_a_publisher_of_its_empty_queue_for_only_a_second() {
     let waited = camera.wait(&mut rig, 5000).expect("it goes on");
     assert!((1000..1050).contains(&waited), "{waited} ms");
     assert_eq!(rig.drain(worker).len(), 11);
+}
+
+#[test]
+fn a_shared_subscription_that_has_caught_up_is_served_from_memory_again() {
+    for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        let mut rig = rig();
+        let worker = consumer(&mut rig, "worker", "other");
+        rig.subscribe(worker, "$share/g/t", qos);
+        let mut publisher = Publisher { qos, ..Publisher::new(&mut rig, "p", "t") };
+        publisher.fill(&mut rig);
+        publisher.wait(&mut rig, 5000).expect("it goes on");
+        assert!((0..200).all(|_| publisher.offer(&mut rig)), "nobody waits for a worker that pauses");
+        assert!(!rig.store.applied.queues.is_empty());
+        rig.advance_secs(1);
+        assert_eq!(rig.drain(worker).len(), publisher.sent);
+        for _ in 0..3 {
+            let burst = publisher.fill(&mut rig);
+            assert!((20..100).contains(&burst), "{qos:?}: the publisher waits after {burst} messages");
+            assert!(rig.store.applied.queues.is_empty());
+            assert_eq!(rig.drain(worker).len(), burst);
+        }
+    }
 }
