@@ -109,3 +109,21 @@ fn qos_0_that_finds_no_room_is_dropped_for_the_bridge_alone_and_counted() {
         assert_eq!((rig.queue(UP).messages, rig.queue(UP).counters.dropped_new), (1, 1));
     }
 }
+
+#[test]
+fn in_a_stall_a_relaxed_topic_is_acknowledged_for_its_own_time_beside_kept_qos_0() {
+    let rule = TopicRule { filter: "a/meter".into(), durability: Durability::Relaxed(8000), disk_part: 100 };
+    let (mut rig, plug) = keeping(BrokerConfig { topic_rules: vec![rule], ..BrokerConfig::default() });
+    let meter = rig.transient("meter");
+    rig.auto = false;
+    for second in 0..12 {
+        rig.publish(plug, "a/plug", "reading", Qos::AtMostOnce, 0);
+        rig.publish(meter, "a/meter", "reading", Qos::AtLeastOnce, second + 1);
+        assert_eq!(rig.heard(meter).len(), usize::from(second <= 8), "after {second} s");
+        rig.advance_millis(1000);
+    }
+    rig.settle_store();
+    assert_eq!(rig.heard(meter).len(), 3);
+    rig.kill_and_restart(1);
+    assert_eq!(rig.queue(UP).messages, 24);
+}
