@@ -488,3 +488,21 @@ fn a_device_whose_telemetry_is_dropped_goes_on_and_its_last_value_is_kept() {
     rig.run_timers();
     assert_eq!(rig.payloads(screen), ["22"]);
 }
+
+#[test]
+fn only_the_wait_for_a_receipt_counts_as_a_hang_and_neither_a_hold_nor_a_suspend() {
+    let mut world = World::with(limits(), 1);
+    let checks_until_news = |world: &mut World| (0..100).position(|_| world.broker.check_hang().is_some());
+    world.say("relaxed/a", 1);
+    assert!(world.round().is_none());
+    assert_eq!(checks_until_news(&mut world), None);
+    world.say("sync/a", 2);
+    let batch = world.round().unwrap();
+    assert_eq!(world.broker.check_hang(), None);
+    world.wait(3_600_000);
+    assert_eq!(checks_until_news(&mut world), Some(29));
+    assert!(world.broker.disk_hangs_for().is_some());
+    world.is_durable(&batch);
+    assert_eq!(checks_until_news(&mut world), Some(0));
+    assert_eq!(world.broker.disk_hangs_for(), None);
+}

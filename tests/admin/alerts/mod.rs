@@ -6,7 +6,7 @@ mod site;
 
 use std::fs;
 
-use crate::harness::{Login, Message, Version};
+use crate::harness::{Disk, Login, Message, PATIENCE, Version};
 use crate::stomp::client::Stomp;
 use rules::{BLOCKED, NO_TRAFFIC};
 use site::{ALLOW_ALL, Site};
@@ -128,4 +128,32 @@ fn rejecting_all_devices_raises_alerts_until_their_passwords_are_corrected() {
     }
     let after = site.await_metrics("login_refused", false);
     NO_TRAFFIC.assert_fires(&during, &after);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_disk_that_hangs_is_told_everywhere_until_it_answers() {
+    let Some(disk) = Disk::mount(256) else { return };
+    let site = Site::start_with("", ALLOW_ALL, |gateway| gateway.start_in(disk.folder()));
+    let open = |name| Login::fresh(Version::V5, name).open(site.gateway.address()).unwrap();
+    let mut door = open("door");
+    let frozen = disk.freeze();
+    let id = door.next_id();
+    door.send(&Message { id, ..Message::retained("door", "open", 1) }).unwrap();
+    assert!(door.poll(PATIENCE).unwrap().is_none(), "what is not written is not acknowledged");
+    let problem = site.await_problem("disk_hangs", || {});
+    assert!(problem.in_headline, "{problem:?}");
+    site.gateway.await_line(&["WARN", "for its disk", "dmesg"]);
+    site.await_metrics("disk_hangs", true);
+    assert_eq!(site.cron_exit_codes(), [2, 2]);
+    let mut valve = site.valve();
+    open("switch").send(&Message::new("commands/valve", "close", 0)).unwrap();
+    assert_eq!(valve.message().unwrap().text(), "close");
+
+    drop(frozen);
+    assert!(door.finish(1, id).unwrap() < 0x80);
+    site.gateway.await_line(&["the disk has answered"]);
+    site.await_metrics("disk_hangs", false);
+    assert_eq!(site.cron_exit_codes(), [0, 0]);
+    site.assert_forwards(&Login::fresh(Version::V5, "pump"));
 }

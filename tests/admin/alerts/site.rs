@@ -37,6 +37,11 @@ impl Drop for Exporter {
 impl Site {
     /// Returns when the exporter has the gateway's first report.
     pub fn start(config: &str, acl: &str) -> Self {
+        Self::start_with(config, acl, GatewayOptions::start)
+    }
+
+    /// As [`start`](Self::start), for a test that starts the gateway in its own way.
+    pub fn start_with(config: &str, acl: &str, start: impl FnOnce(GatewayOptions) -> Gateway) -> Self {
         let central_acl = NamedTempFile::new().unwrap();
         fs::write(&central_acl, acl).unwrap();
         let access = format!("[access]\nacl_file = '{}'\n", central_acl.path().display());
@@ -46,7 +51,7 @@ impl Site {
             "{config}[fleet]\nbridge = 'dc'\n[[bridge]]\nname = 'dc'\nurl = '{url}'\nclient_id = 'site'\n\
              out = [{{ filter = 'plant/#' }}]\nin = [{{ filter = 'commands/#' }}]\n"
         );
-        let gateway = GatewayOptions::new().config(&config).set("store.disk_reserve=1MiB").start();
+        let gateway = start(GatewayOptions::new().config(&config).set("store.disk_reserve=1MiB"));
         let exporter_address = format!("127.0.0.1:{}", free_port());
         let mut exporter = Command::new(program());
         exporter.args(["fleet", "--url", &url, "--metrics", &exporter_address]);
