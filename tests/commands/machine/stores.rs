@@ -63,6 +63,25 @@ fn a_backup_has_the_store_of_the_gateway_at_each_step_of_a_move() {
 }
 
 #[test]
+fn in_a_container_the_state_directory_is_that_of_the_installed_gateway() {
+    let Some(machine) = Machine::new() else { return };
+    configure(&machine, "");
+    machine.write(SERVICE, "lib/data/.keep", "");
+    let inside = |command: &str| format!("env STATE_DIRECTORY=/var/lib/data tidegate {command}");
+    let hide_units = "for top in /run /lib /usr/lib /usr/local/lib; do
+        [ ! -d $top/systemd ] || mount -t tmpfs empty $top/systemd
+    done";
+    let verify =
+        || machine.run(ROOT, &format!("{hide_units}; sudo -u tidegate {}", inside("store verify")), 0);
+    let gateway = machine.start(SERVICE, &inside("run -c /etc/tidegate/tidegate.toml"));
+    assert!(!verify().contains("using"));
+    drop(gateway);
+    assert!(!verify().contains("using"));
+    configure(&machine, ON_SSD);
+    assert!(verify().contains(MOVED), "a file that names another store is still worth a warning");
+}
+
+#[test]
 fn the_old_store_does_not_stand_in_for_one_whose_disk_is_not_mounted() {
     let Some(machine) = Machine::new() else { return };
     configure(&machine, "");
