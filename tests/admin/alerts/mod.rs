@@ -47,6 +47,7 @@ fn a_stomp_client_that_waits_for_a_full_queue_is_reported_and_goes_on_after_the_
     let mut sender = Stomp::open(site.gateway.stomp_address());
     sender.send("SEND\ndestination:/topic/plant/level\nreceipt:sent\n\n21.5\0");
     let problem = site.await_problem("no_room", || {});
+    assert!(problem.text.contains("rejected or held up"), "{problem:?}");
     site.run_remedy(&problem, &["--yes"]);
     sender.await_receipt("sent");
 }
