@@ -77,7 +77,7 @@ fn a_rejected_filter_raises_alerts_until_the_central_broker_allows_it() {
     let site = Site::start("", "deny all commands/#\nallow all #\n");
     let mut valve = site.valve();
     let problem = site.await_problem("link_filter_refused", || {});
-    assert!(problem.text.contains("commands/#"), "{problem:?}");
+    assert!(problem.text.contains("commands/#") && problem.hint.contains("Remove its rule"), "{problem:?}");
     let during = site.await_metrics("link_filter_refused", true);
 
     site.set_central_acl(ALLOW_ALL);
@@ -86,6 +86,18 @@ fn a_rejected_filter_raises_alerts_until_the_central_broker_allows_it() {
     site.send_command(&Message::retained("commands/valve", "open", 1));
     assert_eq!(valve.message().unwrap().text(), "open");
     BLOCKED.assert_fires(&during, &after);
+}
+
+#[test]
+fn a_rejected_fleet_filter_names_its_key_and_no_rule() {
+    let acl = "deny all tidegate/site/ask\nallow all #\n";
+    let site = Site::start_with("", acl, |gateway| gateway.set("fleet.remote=see").start());
+    let problem = site.await_problem("link_filter_refused", || {});
+    assert!(problem.hint.contains("remote = \"off\"") && !problem.hint.contains("rule"), "{problem:?}");
+    site.set_central_acl(ALLOW_ALL);
+    site.run_remedy(&problem, &[]);
+    let is_granted = |status: &serde_json::Value| status["links"][0]["refused_filters"][0].is_null();
+    site.gateway.await_status("the subscription", |status| is_granted(status).then_some(()));
 }
 
 #[test]
