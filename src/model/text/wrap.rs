@@ -14,7 +14,7 @@ pub const COLUMNS: usize = 80;
 const LABEL_COLUMNS_MAX: usize = 16;
 
 /// The programs with which the commands in our advice begin.
-const PROGRAMS: [&str; 6] = ["tidegate", "sudo", "chgrp", "chmod", "chown", "setfacl"];
+const PROGRAMS: [&str; 7] = ["tidegate", "sudo", "chgrp", "chmod", "chown", "echo", "setfacl"];
 /// The shell's line continuation, for a command that is wrapped.
 const CONTINUED: &str = " \\";
 
