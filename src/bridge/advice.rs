@@ -4,10 +4,30 @@
 //! drops them, and the gateway cannot notice. A faster backlog fills that queue sooner, so advice names the
 //! limit on messages in flight only behind the limit of the queue.
 
+use tidegate_files::legacy::LegacyRejection;
+
 /// What to do about a central broker's certificate that no CA can make good.
 pub const REPLACE_OR_PIN: &str = "Replace it at the central broker, or pin it by adding it to `ca_file`";
 /// The command that pins such a certificate.
 pub const PIN_COMMAND: &str = "openssl s_client -connect HOST:PORT </dev/null | openssl x509 >> CAFILE";
+
+/// The command that gives a central broker a certificate of version 3 with a subjectAltName.
+const SIGN_COMMAND: &str = "echo subjectAltName=DNS:HOST >v3.ext && openssl x509 -req -in CSRFILE -CA ca.crt \
+                            -CAkey ca.key -CAcreateserial -days 825 -extfile v3.ext -out NEWFILE";
+
+/// What else can be done about a rejected legacy certificate than its rejection says. Each command has an
+/// indented line of its own.
+pub fn legacy_remedies(rejection: LegacyRejection) -> String {
+    let sign = format!(
+        "In any case, a CA in `ca_file` can sign the central broker's request again (for an address, write \
+         IP for DNS):\n  {SIGN_COMMAND}"
+    );
+    match rejection {
+        // The name of a pinned certificate is checked too.
+        LegacyRejection::OtherName => sign,
+        _ => format!("{sign}\nYou can do that, or pin it until its next renewal:\n  {PIN_COMMAND}"),
+    }
+}
 
 /// The lines for the `mosquitto.conf` of a central Mosquitto, as in `docs/central-brokers.md`.
 ///

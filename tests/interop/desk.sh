@@ -83,6 +83,7 @@ export TMPDIR="$DESK/work"
 ip link set lo up
 for file in ca.key KEYFILE; do openssl genrsa -out "$file" 2048 2>/dev/null; done
 openssl req -x509 -key ca.key -subj /CN=authority -out ca.crt
+openssl req -new -key KEYFILE -subj /CN=HOST -out CSRFILE
 tidegate cert server --new-ca --dir "$ETC" >/dev/null
 echo secret | tidegate passwd "$ETC/passwords" ann >/dev/null
 serve

@@ -11,6 +11,7 @@ mod fleet;
 pub mod import;
 mod import_access;
 mod import_links;
+mod legacy_certificates;
 mod manual;
 mod mosquitto_db;
 mod reader;

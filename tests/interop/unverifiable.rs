@@ -113,8 +113,11 @@ fn a_central_brokers_own_p521_key_is_named_as_a_possible_cause() {
 }
 
 #[test]
-fn a_certificate_with_only_a_common_name_gets_the_advice_to_pin_it() {
+fn a_certificate_with_only_a_common_name_passes_and_below_a_limited_root_gets_the_advice_to_pin_it() {
     let Some(site) = Site::new("P-256", "P-256", "") else { return };
+    assert!(site.ask(&["bridge", "test"]).contains("the test passed"));
+    let limit = "-addext extendedKeyUsage=serverAuth";
+    shell(&site.folder, &format!("openssl req -x509 -days 90 -subj /CN=CA -key ca.key {limit} -out ca.pem"));
     site.assert_status_and_test_name("or pin it");
     site.pin_as_advised();
 }

@@ -360,3 +360,9 @@ fn exclude_takes_placeholders_and_a_bad_filter_is_named_with_its_own_line() {
     assert!(said.starts_with("t.toml:5: ") && said.contains("at most 256"), "{said}");
     assert!(case("'b/*'").load().unwrap().warnings.concat().contains("* is not a wildcard"));
 }
+
+#[test]
+fn legacy_certificates_need_a_ca_file() {
+    let said = Case::new(&format!("{BRIDGE}legacy_certificates = true\n{OUT}")).complaint();
+    assert!(said.contains("bridge[0].legacy_certificates: never applies to the system's CAs"), "{said}");
+}

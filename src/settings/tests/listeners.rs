@@ -115,6 +115,8 @@ fn keys_that_do_not_go_together_are_refused_at_their_lines() {
         (plain("connections_max = 0"), "t.toml:3: listener[0].connections_max: expected 1 to 1000000"),
         (tls("client_cert = 'required'"), "t.toml:5: listener[0].client_cert: needs `client_ca_file`"),
         (tls("client_crl_file = 'r'"), "t.toml:5: listener[0].client_crl_file: needs client certificates"),
+        (tls("legacy_certificates = true"), "t.toml:5: listener[0].legacy_certificates: needs client"),
+        (plain("legacy_certificates = true"), "t.toml:3: listener[0].legacy_certificates: is for TLS"),
         (plain("client_crl_file = 'r'"), "t.toml:3: listener[0].client_crl_file: is for TLS"),
         (tls("user_from_cert = 'cn'"), "t.toml:5: listener[0].user_from_cert: needs client certificates"),
         (

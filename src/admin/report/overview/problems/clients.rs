@@ -108,6 +108,7 @@ impl<'a> Rejection<'a> {
             TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate | TlsListener | Tls => {
                 ("tls_failed", true)
             }
+            TlsLegacy | TlsSigner => ("tls_failed", true),
             TooLarge | PayloadTooLarge => ("too_large", false),
             Protocol | StompError | ForeignWildcard | BadPack => ("protocol", false),
             TopicRefused | FilterRefused | WillRefused => ("protocol", false),
