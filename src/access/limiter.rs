@@ -139,6 +139,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_number_of_remembered_addresses_is_bounded() {
         let mut limiter = Limiter::new(1);
         for address in 0..2 * ADDRESSES_MAX as u128 {

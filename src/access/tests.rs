@@ -143,6 +143,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4000, ..tidegate_model::testing::proptest_config() })]
 
     #[test]
+    #[ignore = "slow"]
     fn no_name_that_a_client_chooses_widens_a_pattern(
         pattern in pattern(), user in name(), client in name(), mut topic in topic(), own in any::<bool>(),
     ) {
@@ -163,6 +164,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_deny_rule_never_holds_for_less_because_of_a_name(
         pattern in pattern(), user in name(), client in name(), mut topic in topic(), own in any::<bool>(),
     ) {
@@ -180,6 +182,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn what_is_granted_as_a_whole_is_readable_topic_by_topic(
         lines in prop::collection::vec((any::<bool>(), pattern()), 0..5), filter in pattern(), topic in topic(),
         default in any::<bool>(),

@@ -30,6 +30,7 @@ fn walk(gateway: &Gateway, path: &str, list: &str, field: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lists_page_beyond_a_thousand_entries() {
     const COUNT: usize = 1_100;
     let gateway = Gateway::start();

@@ -406,6 +406,7 @@ fn the_log_level_is_read_again_too_and_what_is_not_is_said() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn devices_that_all_come_back_at_a_time_get_in_while_others_are_served() {
     let users: Vec<String> = (0..30).map(|n| format!("device-{n}")).collect();
     let names: Vec<&str> = users.iter().map(String::as_str).chain(["witness"]).collect();

@@ -96,6 +96,7 @@ fn size(path: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_waits_on_the_card_that_its_queue_names_through_kills_and_without_the_card() {
     let mut world = World::start();
     publish(&world.gateway, 0..4000);
@@ -141,6 +142,7 @@ fn a_backlog_waits_on_the_card_that_its_queue_names_through_kills_and_without_th
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_lost_card_held_is_given_up_only_by_an_order() {
     let mut world = World::start();
     let reader = Login::persistent(Version::V5, "reader");

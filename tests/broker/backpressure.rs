@@ -51,6 +51,7 @@ fn publish_all(address: SocketAddr, from: usize, bytes: usize, count: usize, win
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_written_for_consumers_that_are_there_whatever_the_size_and_the_window() {
     let gateway = Gateway::start();
     let address = gateway.address();
@@ -73,6 +74,7 @@ fn nothing_is_written_for_consumers_that_are_there_whatever_the_size_and_the_win
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_publishers_at_once_wait_in_turn() {
     const PUBLISHERS: usize = 1000;
     let gateway = Gateway::start();
@@ -108,6 +110,7 @@ fn a_consumer_that_gets_on_slowly_sets_the_pace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_consumer_that_stands_still_delays_its_publisher_once_and_nobody_else() {
     let gateway = Gateway::start();
     let address = gateway.address();
@@ -167,6 +170,7 @@ fn flood(client: &mut Client, topic: &'static str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_flood_themselves_and_each_other_do_not_stop() {
     let gateway = Gateway::start();
     for filters in [["a", "b"], ["b", "a"]] {

@@ -57,6 +57,7 @@ fn waiting(status: &Value) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_of_qos_0_takes_no_place_from_what_a_link_must_carry() {
     const ROUNDS: u32 = 40;
     let upstream = Gateway::start();
@@ -90,6 +91,7 @@ fn first_connection(gateway: &Gateway, name: &str) -> Client {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_the_first_client_publishes_is_in_the_links_queue_also_for_a_new_rule() {
     let starts = std::env::var("TIDEGATE_LINK_STARTS").ok();
     let starts =

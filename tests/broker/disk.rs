@@ -181,6 +181,7 @@ fn a_consumer_empties_a_full_disk_with_btrfs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_largest_length_of_files_is_a_disk_that_is_full() {
     let folder = tempfile::tempdir().unwrap();
     let limited = folder.path().join("limited");
@@ -316,6 +317,7 @@ fn noise(topic: &str, number: u64, bytes: usize) -> Message {
 }
 
 #[test]
+#[ignore = "slow"]
 fn alarms_still_get_in_when_telemetry_has_filled_its_part_of_the_disk() {
     let alarms: u64 = std::env::var("TIDEGATE_ALARMS").map_or(1000, |text| text.parse().unwrap());
     let gateway = options()

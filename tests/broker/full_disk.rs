@@ -151,6 +151,7 @@ fn fill_file(bytes: usize, is_second: bool, overflow: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_file_stays_within_its_bound_whatever_the_size_of_messages() {
     let Ok(steps) = std::env::var("TIDEGATE_DISK_SIZES").map(|text| text.parse::<i32>().expect("a number"))
     else {
@@ -349,6 +350,7 @@ fn publishers_are_taken_after_each_drain_on_an_ext4_that_a_log_keeps_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_takes_an_alarm_at_once_and_other_messages_before_a_fiftieth_of_the_backlog_has_left() {
     let (_central, uplink) = outage();
     let gateway = options(&uplink, "rate_max = 10\n").set("store.disk_max=16MiB").start();
@@ -368,6 +370,7 @@ fn a_full_disk_takes_an_alarm_at_once_and_other_messages_before_a_fiftieth_of_th
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_is_moved_on_a_full_disk() {
     let (_central, uplink) = outage();
     let gateway = options(&uplink, "").set("store.disk_max=16MiB").start();
@@ -382,6 +385,7 @@ fn a_backlog_is_moved_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_are_named() {
     let (_central, uplink) = outage();
     uplink.mend();

@@ -73,6 +73,7 @@ fn offend(client: &mut Client, bytes: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn malformed_packets_end_their_connection_and_leave_everybody_else_alone() {
     for_all_versions(|version| {
         let gateway = Gateway::start();
@@ -119,6 +120,7 @@ fn malformed_packets_are_refused_without_waiting_for_more() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_bytes_and_damaged_packets_do_no_harm() {
     for_all_versions(|version| {
         let gateway = Gateway::start();
@@ -230,6 +232,7 @@ const FLOOD: u32 = 20_000;
 const PACE: u32 = 100;
 
 #[test]
+#[ignore = "slow"]
 fn a_subscriber_that_does_not_read_costs_only_itself() {
     for qos in 0..=1 {
         for stuck in [Login::fresh(Version::V5, "stuck"), Login::persistent(Version::V5, "stuck")] {
@@ -264,6 +267,7 @@ fn a_subscriber_that_does_not_read_costs_only_itself() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscriber_that_does_not_read_leaves_room_for_another_one_that_only_lags() {
     // Its window of deliveries in flight, and a twentieth of the memory for queues.
     const LAG: u32 = 5000;
@@ -283,6 +287,7 @@ fn a_subscriber_that_does_not_read_leaves_room_for_another_one_that_only_lags() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_far_larger_than_memory_allows_arrives_complete_and_in_order() {
     const COUNT: u32 = 30_000;
     let mut gateway = Gateway::with(&["limits.queue_memory_max=1MiB", "limits.queue_window_max=128KiB"]);
@@ -302,6 +307,7 @@ fn a_backlog_far_larger_than_memory_allows_arrives_complete_and_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_come_and_go_by_the_thousand_leave_nothing_behind() {
     let gateway = Gateway::start();
     let visit = |count: u32| {

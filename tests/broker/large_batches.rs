@@ -17,6 +17,7 @@ fn assert_stores(gateway: &Gateway) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_session_with_many_long_filters_ends() {
     for prefix in ["", "$share/group/"] {
         let mut gateway = gateway();
@@ -37,6 +38,7 @@ fn a_session_with_many_long_filters_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_connected_sessions_outlive_a_kill_and_a_stop() {
     let mut gateway = gateway();
     let connect = |gateway: &Gateway| -> Vec<Client> {

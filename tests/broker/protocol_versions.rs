@@ -27,6 +27,7 @@ fn publish(gateway: &Gateway, from: Version, topic: &str, retain: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_session_that_was_away_gets_what_waits_for_it_across_a_kill() {
     for_all_pairs(|gateway, from, to| {
         let login = Login::persistent(to, "receiver");

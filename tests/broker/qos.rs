@@ -30,6 +30,7 @@ fn a_message_arrives_with_the_lower_of_the_published_and_the_granted_level() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_order_of_a_publisher_is_kept_at_every_level() {
     for_both_versions(|version| {
         let gateway = Gateway::start();

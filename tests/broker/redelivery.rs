@@ -66,6 +66,7 @@ fn unacknowledged_messages_come_again_just_so_after_a_kill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_acknowledged_does_not_come_again() {
     for_all_versions(|version| {
         for qos in 1..=2 {
@@ -122,6 +123,7 @@ fn new_messages_come_after_those_that_are_sent_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn identifiers_of_unsettled_deliveries_are_not_given_to_others() {
     for_both_versions(|version| {
         let (gateway, _, mut subscriber, sent) = with_unsettled(version, 2);

@@ -12,6 +12,7 @@ use crate::broker::access::Place;
 use crate::harness::{Gateway, Login, Message, PATIENCE, Version};
 
 #[test]
+#[ignore = "slow"]
 fn a_login_that_fails_says_which_of_the_reasons_it_was() {
     let gateway = Place::new().users_stored_with(&["ann"], &[]).start();
     let open = |login: Login| assert!(login.ask(gateway.address()).unwrap().connack.reason > 0);

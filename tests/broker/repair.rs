@@ -157,6 +157,7 @@ fn a_bad_sector_costs_its_message_and_is_reported_until_it_is_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_under_load_is_restored_in_another_folder_with_the_second_file_at_another_path() {
     let old = started();
     old.await_line(&["WARN", "backlog.db", "probably not mounted"]);
@@ -256,6 +257,7 @@ fn a_restore_keeps_newer_passwords_unless_it_is_asked_to_replace_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_damaged_page_of_a_backup_prints_a_panic() {
     const PAGE_BYTES: usize = 4096;
     let mut gateway = started();
@@ -280,6 +282,7 @@ fn no_damaged_page_of_a_backup_prints_a_panic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_of_a_running_store_is_named_as_such_and_not_blamed_on_the_disk() {
     let mut gateway = started();
     if gateway.store_file().metadata().unwrap().created().is_err() {

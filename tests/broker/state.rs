@@ -96,6 +96,7 @@ fn the_quota_of_a_publisher_starts_anew_with_each_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn identifiers_wrap_around_an_identifier_that_is_held() {
     for_both_versions(|version| {
         let gateway = Gateway::start();

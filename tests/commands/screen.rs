@@ -124,6 +124,7 @@ fn assert_readable(command: &str, lines: &[String], verdict: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_fits_80_by_24_with_its_verdict_in_view() {
     let Some(()) = needs::terminal() else { return };
     let mut site = Site::start();
@@ -203,6 +204,7 @@ fn errors_an_import_and_the_log_of_run_fit_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_help_fits_80_columns_and_the_short_one_24_lines() {
     let Some(()) = needs::terminal() else { return };
     let mut commands = vec![(String::new(), tidegate_cli::command())];

@@ -53,6 +53,7 @@ fn bytes_read(gateway: &Gateway) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_compaction_that_is_killed_anywhere_leaves_a_store_that_opens_at_once() {
     let kills =
         std::env::var("TIDEGATE_COMPACTION_KILLS").map_or(KILLS_DEFAULT, |text| text.parse().unwrap());

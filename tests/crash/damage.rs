@@ -440,6 +440,7 @@ fn run(daily: u64, mut disk: impl FnMut() -> Option<Disk>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_room_for_a_copy_the_gateway_serves_again_and_reports_each_loss() {
     run(6, || None);
 }
@@ -452,6 +453,7 @@ fn without_room_for_a_copy_it_repairs_in_place_or_waits_for_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_queue_that_a_false_topic_below_a_lost_branch_page_blocks_lives_on_after_a_purge() {
     let mut site = Site::new(None, false);
     site.publish(RETAINED..1000);

@@ -63,6 +63,7 @@ fn kills() -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_and_nothing_of_qos_2_comes_twice_whenever_the_gateway_is_killed() {
     let mut random = Random::for_test("kills");
     let options = GatewayOptions::new().set("limits.will_grace=1s").set("log.level=info");

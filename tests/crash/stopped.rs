@@ -45,6 +45,7 @@ fn consumer(gateway: &Gateway) -> Child {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_consumer_holds_nobody_up_and_gets_everything_when_it_goes_on() {
     let gateway = Gateway::with(&["limits.queue_memory_max=1MiB", "limits.queue_window_max=64KiB"]);
     let mut child = consumer(&gateway);

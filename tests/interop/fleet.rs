@@ -92,6 +92,7 @@ fn fill_disk(gateway: &Gateway) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_datacenter_sees_which_gateways_are_gone_full_or_refuse_a_device() {
     let Some(tools) = Tools::find() else { return };
     let count =

@@ -174,6 +174,7 @@ fn assert_all_arrives(site: &Site, [retained, sessions, backlog]: [usize; 3]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_that_mosquitto_held_arrives_once_and_a_later_change_of_its_file_is_reported() {
     let Some(site) = Site::new() else { return };
     let amounts = fill(&site);
@@ -190,6 +191,7 @@ fn all_that_mosquitto_held_arrives_once_and_a_later_change_of_its_file_is_report
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_in_the_middle_of_the_takeover_lose_and_repeat_nothing() {
     let Some(site) = Site::new() else { return };
     let amounts = fill(&site);

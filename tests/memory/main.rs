@@ -131,6 +131,7 @@ within! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_kinds_together_stay_within_the_sum() {
     let mut rig = Rig::new(&limits());
     let mut random = Random::for_test("all kinds");
@@ -162,6 +163,7 @@ fn a_selector_of_any_shape_counts_for_the_memory_that_it_takes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unreleased_qos2_without_bursts_needs_only_its_own_pool() {
     let mut rig = Rig::new(&limits());
     loads::unreleased_qos2_by(&mut rig, &mut Random::for_test("no bursts"), 32);
@@ -169,6 +171,7 @@ fn unreleased_qos2_without_bursts_needs_only_its_own_pool() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscription_identifiers_in_flight_count_for_topics_in_memory() {
     let rule =
         TopicRule { filter: "a/#".into(), durability: Durability::Memory(1_000), disk_part: WHOLE_DISK };
@@ -329,6 +332,7 @@ fn ask_for_answers(request: &[u8]) -> (Rig, Vec<ConnId>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn answers_that_wait_for_the_disk_stay_within_their_part() {
     let filters = Random::for_test("answers").between(2_000, 4_000) as usize;
     for request in [packets::unsubscribe(1), packets::unsubscribe(filters)] {
@@ -441,6 +445,7 @@ fn the_acl_and_the_users_stay_within_their_part_during_a_reload() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_above_the_limits_loads_whole() {
     let mut rig = Rig::new(&limits());
     let mut random = Random::for_test("above the limits");

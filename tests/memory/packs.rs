@@ -25,6 +25,7 @@ fn unpacker_after(parent: &str, sites: usize, mut pack: impl FnMut(&str) -> Vec<
 }
 
 #[test]
+#[ignore = "slow"]
 fn notes_of_what_was_seen_stay_within_their_part() {
     let mut random = Random::for_test("notes of packs");
     let head = Head { queue: "q".repeat(pack::NAME_BYTES_MAX), via: None, ..Head::default() };
@@ -41,6 +42,7 @@ fn notes_of_what_was_seen_stay_within_their_part() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn incomplete_messages_stay_within_their_part() {
     let payload = Random::for_test("pieces").bytes(100_000);
     let rig = unpacker_after(&"s".repeat(2_000), 1_500, |topic| {

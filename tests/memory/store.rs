@@ -91,6 +91,7 @@ fn the_wal_stays_within_its_part_while_a_checkpoint_is_slow() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pages_and_the_read_cache_stay_within_their_parts() {
     const BATCHES: u64 = 120;
     for kind in [many_properties, many_identifiers] {

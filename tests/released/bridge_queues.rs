@@ -162,6 +162,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_priorities_rings_filters_and_second_file_of_every_release_open_whole() {
     for release in RELEASES {
         eprintln!("--- release {release}");

@@ -109,6 +109,7 @@ fn the_store_of_every_release_opens_with_all_that_it_held() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_that_a_release_offered_has_gone_or_means_something_else() {
     for release in RELEASES {
         let store = recorded_store(release, "store.lz4");

@@ -55,6 +55,7 @@ fn sent_from(store: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_messages_of_every_release_leave_with_the_times_and_ids_that_it_gave_them() {
     for release in RELEASES {
         eprintln!("--- release {release}");

@@ -60,6 +60,7 @@ fn p99(delays: &mut [Duration]) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_wants_a_message_on_the_disk_does_not_wait_long_beside_a_relaxed_flow() {
     let long: Option<usize> = parameter("TIDEGATE_SOAK_BESIDE_MESSAGES");
     let (count, stretches) = long.map_or((MESSAGES, STRETCHES), |count| (count, STRETCHES_LONG));

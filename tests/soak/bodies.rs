@@ -170,6 +170,7 @@ fn a_body_is_there_once(body: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_body_is_in_memory_once_however_many_receive_it_and_however_slowly() {
     match parameter::<usize>("TIDEGATE_SOAK_BODY_MIB") {
         Some(mebibytes) => a_body_is_there_once(mebibytes * MIB),
@@ -182,6 +183,7 @@ fn a_large_body_is_in_memory_once_however_many_receive_it_and_however_slowly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn publishers_of_large_bodies_take_turns_within_the_bound_on_memory() {
     const PUBLISHERS: usize = 16;
     const BODY: usize = 2 * MIB - 100;

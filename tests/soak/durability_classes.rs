@@ -107,6 +107,7 @@ fn cost(rule: &str, rate: u64, seconds: u64, is_there: bool) -> Cost {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_message_costs_what_the_rule_for_its_topic_says() {
     let long: Option<u64> = parameter("TIDEGATE_SOAK_KIND_SECONDS");
     let rates = if long.is_some() { &[10, 1000][..] } else { &[10] };

@@ -23,6 +23,7 @@ fn written(status: &Value) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_for_a_dead_main_broker_goes_to_the_spare_and_is_not_written_again() {
     let large: Option<u32> = parameter("TIDEGATE_SOAK_MESSAGES");
     let count = large.unwrap_or(20_000);

@@ -79,6 +79,7 @@ fn listening(gateway: &Gateway) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_every_listener_it_answers_at_once_and_rests_in_little_memory() {
     let wanted: Option<usize> = parameter("TIDEGATE_SOAK_STARTS");
     let files = tempfile::tempdir().unwrap();

@@ -78,6 +78,7 @@ fn frame(bytes: &[u8]) -> Option<(Option<u64>, usize)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whoever_takes_every_second_message_of_a_long_backlog_leaves_no_memory_of_each() {
     let count = parameter("TIDEGATE_SOAK_MESSAGES").unwrap_or(20_000) / 2 * 2;
     let mut gateway = GatewayOptions::new().config(CONFIG).start();

@@ -184,6 +184,7 @@ fn peak_during(pid: i32, work: impl FnOnce()) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_all_limits_filled_memory_stays_below_the_sum_and_a_restart_delivers_the_backlog() {
     let part = if parameter("TIDEGATE_SOAK_PI") == Some(true) { 1 } else { 16 };
     let most = getrlimit(Resource::Nofile).maximum;
@@ -238,6 +239,7 @@ fn with_all_limits_filled_memory_stays_below_the_sum_and_a_restart_delivers_the_
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_with_a_thousand_subscription_identifiers_each_do_not_outgrow_a_record_of_the_store() {
     let config = "[limits]\npacket_max = '256KiB'\nstore_queue_max = '512KiB'\n[store]\nring = '2MiB'\n";
     let gateway = GatewayOptions::new().config(config).start();

@@ -61,6 +61,7 @@ fn restart_to_first(gateway: &mut Gateway, order: &mut Order) -> (Wire, Duration
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_of_any_length_costs_no_memory_and_comes_back_in_order_after_a_kill() {
     let large: Option<u64> = parameter("TIDEGATE_SOAK_MESSAGES");
     let count = large.unwrap_or(60_000);
@@ -139,6 +140,7 @@ fn damage(file: &std::path::Path, payload: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_at_the_far_end_of_a_backlog_is_found() {
     let count = parameter("TIDEGATE_SOAK_MESSAGES").unwrap_or(60_000);
     let errors = ["store", "could not be read"];

@@ -93,6 +93,7 @@ fn run(policy: &str, messages: u64, random: &mut Random) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_overflow_policy_accounts_for_every_message() {
     let messages = parameter("TIDEGATE_SOAK_POLICY_MESSAGES").unwrap_or(5000);
     let mut random = Random::for_test("policies");

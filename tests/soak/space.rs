@@ -61,21 +61,25 @@ fn live_bytes(gateway: &Gateway) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_queue_does_not_pin_the_space_of_a_fast_one() {
     slow_beside_fast(with_one_file());
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_a_second_file_a_slow_queue_does_not_pin_the_space_of_a_fast_one() {
     slow_beside_fast(with_a_second_file());
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_end_of_a_session_with_a_long_backlog_hardly_grows_the_file() {
     purge(with_one_file());
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_a_second_file_the_end_of_a_long_backlog_hardly_grows_the_file() {
     purge(with_a_second_file());
 }

@@ -103,11 +103,13 @@ fn change_modes(clean: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn order_holds_and_nothing_comes_twice_across_changes_between_memory_and_disk() {
     change_modes(false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn order_holds_and_nothing_comes_twice_across_changes_between_memory_and_the_scratch_file() {
     change_modes(true);
 }

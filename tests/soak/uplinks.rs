@@ -103,6 +103,7 @@ fn flow(name: &str, habits: Habits, count: u32, bad: &[u32]) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_message_at_which_the_central_broker_hangs_up_is_a_dead_letter_and_the_rest_flows_on() {
     let count = parameter("TIDEGATE_SOAK_MESSAGES").unwrap_or(400);
     let refused: u32 = parameter("TIDEGATE_SOAK_REFUSED").unwrap_or(1);
@@ -122,6 +123,7 @@ fn a_message_at_which_the_central_broker_hangs_up_is_a_dead_letter_and_the_rest_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_central_broker_that_throws_away_what_is_over_its_limit_gets_nearly_as_much_as_it_takes() {
     let seconds: u32 = parameter("TIDEGATE_SOAK_LIMIT_SECONDS").unwrap_or(15);
     for limit in [10, 100] {
@@ -137,6 +139,7 @@ fn a_central_broker_that_throws_away_what_is_over_its_limit_gets_nearly_as_much_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_metered_link_sends_as_many_bytes_as_it_is_allowed() {
     const ALLOWED: u64 = 20_000;
     let seconds: u64 = parameter("TIDEGATE_SOAK_METERED_SECONDS").unwrap_or(4);

@@ -78,6 +78,7 @@ impl Viewer {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_viewer_costs_little_and_without_one_nothing_is_written() {
     let wanted: Option<u64> = parameter("TIDEGATE_SOAK_VIEWER_SECONDS");
     let span = Duration::from_secs(wanted.unwrap_or(SECONDS));

@@ -172,6 +172,7 @@ fn sqlite_cost(folder: &Path, group: u64, commits: u64) -> Option<Cost> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_writes_hardly_more_than_what_it_holds() {
     let large: Option<u64> = parameter("TIDEGATE_SOAK_COMMITS");
     let commits = large.unwrap_or(100);

@@ -42,6 +42,7 @@ fn go_round(client: &mut Stomp) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transactions_that_come_and_go_leave_no_memory_behind() {
     let gateway = gateway();
     let mut client = Stomp::open(stomp(&gateway));

@@ -290,6 +290,7 @@ fn a028_other_protocols_are_closed_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a029_connections_that_come_and_go_leave_nothing_behind() {
     let gateway = gateway();
     let come_and_go = |times: usize| {

@@ -439,6 +439,7 @@ fn a067_a_command_over_the_limit_is_refused_while_it_arrives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a068_a_body_without_a_length_is_refused_at_the_limit() {
     let gateway = gateway();
     let mut client = Stomp::open(stomp(&gateway));

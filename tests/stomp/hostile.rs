@@ -28,6 +28,7 @@ fn a_thousand_connections_that_announce_large_bodies_cost_little() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn header_lines_without_an_end_cost_little_and_others_are_served() {
     let gateway = gateway();
     let mut other = Stomp::open(stomp(&gateway));

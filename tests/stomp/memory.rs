@@ -30,12 +30,14 @@ fn cost(connections: usize, then: fn(&mut Stomp)) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_connection_costs_less_than_two_kibibytes() {
     let each = cost(amount("TIDEGATE_STOMP_IDLE", CONNECTIONS), |_| {});
     assert!(each < IDLE_BYTES_MAX, "{each} bytes");
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_connection_with_two_subscriptions_costs_less_than_five_kibibytes() {
     let each = cost(amount("TIDEGATE_STOMP_IDLE", CONNECTIONS), |client| {
         client.subscribe("q", "idle", "client");

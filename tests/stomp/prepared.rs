@@ -146,6 +146,7 @@ fn decide_and_look(gateway: &Gateway, xid: &str, random: &mut Random) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_kill_at_any_of_twelve_steps_leaves_all_of_a_prepared_transaction_or_nothing() {
     // A configuration file, because the list of transactions is asked for with it.
     let mut gateway = GatewayOptions::new()

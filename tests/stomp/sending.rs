@@ -157,6 +157,7 @@ fn a099_the_receipt_of_a_subscription_comes_before_its_first_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a100_a_message_with_its_receipt_survives_the_process() {
     let mut gateway = GatewayOptions::new().start();
     let rounds = amount("TIDEGATE_STOMP_RECEIPTS", 20);

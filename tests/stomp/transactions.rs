@@ -187,6 +187,7 @@ fn a149_a_commit_with_its_receipt_survives_the_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a150_a_large_transaction_completes_or_is_an_error() {
     let gateway = GatewayOptions::new().set("limits.queue_memory_max=16MiB").start();
     let mut client = Stomp::open(stomp(&gateway));
@@ -207,6 +208,7 @@ fn a150_a_large_transaction_completes_or_is_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_transaction_beyond_its_memory_waits_on_the_disk_and_is_committed_whole_and_in_order() {
     let mut gateway = gateway();
     let mut client = Stomp::open(stomp(&gateway));

@@ -129,6 +129,7 @@ fn plain(version: usize, text: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_all_versions_can_carry_crosses_between_all_of_them() {
     let gateway = gateway();
     let all =

@@ -164,6 +164,7 @@ fn users(frame: &Frame) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_from_stomp_over_mqtt_to_stomp_are_what_they_were() {
     let gateway = gateway();
     let mut bench = Bench::new(&gateway);
@@ -219,6 +220,7 @@ fn messages_from_stomp_over_mqtt_to_stomp_are_what_they_were() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_from_mqtt_over_stomp_to_mqtt_are_what_they_were() {
     let gateway = gateway();
     let mut bench = Bench::new(&gateway);

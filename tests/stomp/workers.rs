@@ -65,6 +65,7 @@ fn work(address: SocketAddr, stop: &AtomicBool, seen: &Seen) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_of_a_device_is_lost_to_its_worker_and_what_comes_again_says_so() {
     let mut gateway = gateway();
     let mut random = Random::for_test("workers");

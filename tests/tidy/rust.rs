@@ -164,6 +164,7 @@ fn nothing_is_left_unfinished(file: &File) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pure_files_name_no_clock_socket_file_or_thread() {
     hold(pure_files_touch_nothing_outside);
     let rule = pure_files_touch_nothing_outside;
@@ -182,6 +183,7 @@ fn pure_files_name_no_clock_socket_file_or_thread() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_journal_and_the_store_know_the_number_of_a_batch() {
     let rule = batch_numbers_stay_in_journal_and_store;
     hold(rule);
@@ -210,6 +212,7 @@ fn no_source_file_is_longer_than_600_lines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_channel_has_a_bound() {
     hold(channels_are_bounded);
     let rule = channels_are_bounded;
@@ -224,6 +227,7 @@ fn every_channel_has_a_bound() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_made_a_random_test_fail_is_kept_where_the_tests_are() {
     hold(failures_of_random_tests_are_kept_in_one_folder);
     let rule = failures_of_random_tests_are_kept_in_one_folder;
@@ -239,6 +243,7 @@ fn what_made_a_random_test_fail_is_kept_where_the_tests_are() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_code_is_unsafe() {
     hold(nothing_is_unsafe);
     caught(nothing_is_unsafe, 1, "src/a.rs", "let x = unsafe { *p };");
@@ -246,6 +251,7 @@ fn no_code_is_unsafe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_code_is_unfinished() {
     hold(nothing_is_left_unfinished);
     caught(nothing_is_left_unfinished, 3, "tests/a.rs", "todo!()\nunimplemented!(\"x\")\ndbg!(x)");

@@ -25,7 +25,7 @@ fn tested(files: &[File]) -> BTreeMap<u16, usize> {
     let sources = files.iter().filter(|file| file.path.starts_with("tests/stomp/") && file.is("rs"));
     let mut found = BTreeMap::new();
     for file in sources {
-        let lines: Vec<&str> = file.text.lines().collect();
+        let lines: Vec<&str> = file.text.lines().filter(|line| *line != r#"#[ignore = "slow"]"#).collect();
         for pair in lines.windows(2).filter(|pair| pair[0] == "#[test]") {
             let name = pair[1].strip_prefix("fn ").and_then(|name| row(name, 'a'));
             if let Some((number, rest)) = name

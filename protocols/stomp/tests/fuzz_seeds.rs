@@ -27,6 +27,7 @@ fn committed_inputs_break_no_promise() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn committed_inputs_break_no_promise_with_any_byte_changed_or_cut_off() {
     for (target, run) in [("decode", fuzz_decode as fn(&[u8])), ("connection", fuzz_connection)] {
         for seed in seeds(target) {

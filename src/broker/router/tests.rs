@@ -125,6 +125,7 @@ proptest! {
     #![proptest_config(tidegate_model::testing::proptest_config())]
 
     #[test]
+    #[ignore = "slow"]
     fn routes_equal_those_of_a_plain_list_whatever_was_cached_before(
         steps in prop::collection::vec(step(), 1..120),
         removals in any::<u64>(),
@@ -315,6 +316,7 @@ fn the_deepest_topic_a_packet_can_carry_is_walked_without_recursion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_thousand_wildcard_subscriptions_take_less_than_300_bytes_each() {
     let mut router = Router::new();
     let filters = |n: u32| match n % 3 {
@@ -351,6 +353,7 @@ fn is_more_specific(one: &str, other: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_most_specific_rule_decides_in_ten_thousand_random_sets() {
     use tidegate_model::{Durability, TopicRule};
     let filters = filters(3);

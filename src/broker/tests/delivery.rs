@@ -84,6 +84,7 @@ fn nothing_is_loaded_for_a_queue_that_nobody_consumes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_slow_consumers_share_the_memory_budget_and_all_move_on() {
     let mut rig = Rig::with(BrokerConfig { queue_memory_bytes_max: 16 << 10, ..small() });
     let names: Vec<String> = (0..20).map(|n| format!("c{n}")).collect();

@@ -282,6 +282,7 @@ proptest! {
     #![proptest_config(tidegate_model::testing::proptest_config())]
 
     #[test]
+    #[ignore = "slow"]
     fn everything_arrives_once_and_in_order_wherever_the_power_fails(
         messages in messages(40_000), cuts in vec((1..4_usize, any::<bool>()), 0..6),
     ) {

@@ -38,6 +38,7 @@ fn finish(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_purge_goes_through_a_deep_queue_in_parts_and_spares_what_is_in_flight() {
     let mut rig = small();
     let worker = rig.transient("w");

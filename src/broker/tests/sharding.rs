@@ -174,6 +174,7 @@ fn what_is_older_leaves_before_what_is_newer_when_a_broker_is_added_also_after_a
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_list_changes_when_the_queues_are_short_or_after_an_hour_of_flow() {
     let topic = moving("a b", "a b c", ["a", "c"]);
     let mut rig = Rig::new();

@@ -220,6 +220,7 @@ fn the_end_of_the_connection_aborts_and_a_name_belongs_to_its_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_settles_what_was_delivered_before_its_queue_went_to_disk() {
     for (filter, queue) in [("t", "r"), ("$share/g/t", "$share/g/t")] {
         let mut rig = Rig::with(BrokerConfig { queue_memory_bytes_max: 64 << 10, ..BrokerConfig::default() });

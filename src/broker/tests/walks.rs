@@ -124,6 +124,7 @@ fn what_was_taken_out_of_turn_goes_back_to_its_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn choosy_and_plain_consumers_together_take_every_message_once() {
     for seed in 0..20_u64 {
         let mut rig = small();

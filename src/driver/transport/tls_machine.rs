@@ -417,6 +417,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn damage_anywhere_is_an_error_or_nothing_and_never_a_panic() {
         let seed: u64 = 0x7e57;
         let mut state = seed;

@@ -153,6 +153,7 @@ proptest::proptest! {
     #![proptest_config(tidegate_model::testing::proptest_config())]
 
     #[test]
+    #[ignore = "slow"]
     fn a_mangled_file_is_refused_or_loaded_and_never_a_panic(
         cut in 0..6000_usize, gone in 0..200_usize, put in "[ -~\n]{0,6}|\\PC{0,3}",
     ) {

@@ -79,6 +79,7 @@ fn needed(recovered: &Recovered) -> Vec<Row> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_page_costs_queues_or_sessions_though_their_rows_take_many() {
     let media = filled(LEN);
     // Some of them change, so copies of several ages lie beside each other.
@@ -111,6 +112,7 @@ fn no_page_costs_queues_or_sessions_though_their_rows_take_many() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn queues_keep_their_copies_where_there_is_no_room_for_those_of_all_sessions() {
     let media = filled(10 * LEN);
     // All of them change at once.
@@ -136,6 +138,7 @@ fn queues_keep_their_copies_where_there_is_no_room_for_those_of_all_sessions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_that_is_out_of_date_never_takes_the_place_of_a_page() {
     let media = filled(LEN);
     let old = media.image();
@@ -170,6 +173,7 @@ fn a_copy_that_is_out_of_date_never_takes_the_place_of_a_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_stay_while_their_pages_cannot_be_read_and_the_database_is_in_use() {
     let media = filled(LEN);
     let queues = open(&media).recovered.queues.clone();

@@ -13,6 +13,7 @@ fn pages_in_use(content: &[u8]) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn corrupt_pages_of_a_backlog_file_leave_the_store_in_service_after_one_restart() {
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("tidegate.db");

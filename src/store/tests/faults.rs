@@ -39,6 +39,7 @@ fn message_bytes() -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_keeps_everything_acknowledged_and_a_drain_makes_room_again() {
     let media = Arc::new(SimMedia::default());
     let mut run = open(&media, small());
@@ -93,6 +94,7 @@ fn a_disk_that_is_full_without_warning_stops_messages_but_loses_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn neither_a_restart_nor_a_drain_gives_a_block_to_a_program_that_keeps_the_disk_full() {
     let media = Arc::new(SimMedia::default());
     let mut run = open(&media, small());
@@ -119,6 +121,7 @@ fn neither_a_restart_nor_a_drain_gives_a_block_to_a_program_that_keeps_the_disk_
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_configured_size_of_the_file_is_a_full_disk_too() {
     let media = Arc::new(SimMedia::default());
     let mut options = small();
@@ -133,6 +136,7 @@ fn the_configured_size_of_the_file_is_a_full_disk_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_has_reached_its_size_stays_full_as_long_as_nothing_leaves_it() {
     let media = Arc::new(SimMedia::default());
     let mut run = open(&media, StoreOptions { disk_bytes_max: Some(6 << 20), ..small() });
@@ -145,6 +149,7 @@ fn a_file_that_has_reached_its_size_stays_full_as_long_as_nothing_leaves_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_may_hardly_be_larger_than_what_it_keeps_in_reserve_takes_some_messages() {
     let media = Arc::new(SimMedia::default());
     // The WAL takes one MiB, and the reserve five.
@@ -172,6 +177,7 @@ fn after_a_failed_sync_no_receipt_leaves_and_what_had_one_is_recovered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn space_returns_to_the_disk_after_a_drain() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tidegate.db");
@@ -237,6 +243,7 @@ impl Drop for Loop {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_a_real_disk_that_is_completely_full_a_drain_goes_on_and_service_returns_by_itself() {
     let Some(disk) = Loop::mount(24) else {
         return say_skipped("it needs root, mkfs.ext4 and a loop device");

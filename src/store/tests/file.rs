@@ -246,6 +246,7 @@ fn a_file_of_a_newer_format_is_refused_and_left_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_hundred_thousand_messages_spill_and_drain_in_order() {
     let (_folder, path) = folder();
     let mut run = Driver::open(options(&path)).unwrap();

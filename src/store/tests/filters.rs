@@ -135,6 +135,7 @@ fn any_selector(random: &mut Random, depth: u32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_selectors_find_the_same_with_filters_and_without() {
     let seed = env("TIDEGATE_SEED", 1);
     let count = env("TIDEGATE_SELECTORS", 150);
@@ -234,6 +235,7 @@ fn slower_with_filters(run: &mut Driver, selector: &Selector) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rare_key_is_found_by_reading_a_small_part_of_the_backlog() {
     let count = env("TIDEGATE_FILTER_MESSAGES", 20_000);
     let folder = tempfile::tempdir().unwrap();

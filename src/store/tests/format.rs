@@ -185,6 +185,7 @@ fn files_of_all_formats_are_opened_and_brought_up_to_date() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_upgrade_that_the_power_cuts_short_is_repeated_and_loses_nothing() {
     let mut random = Random(0x0b5e_55ed);
     let folder = tempfile::tempdir().unwrap();

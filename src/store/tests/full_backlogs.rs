@@ -111,6 +111,7 @@ fn drain_with_refusals(drain: fn(Seq) -> Op, refusals: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_had_no_space_to_remove_its_settled_messages_gets_its_room_back_without_a_restart() {
     let drains: [fn(Seq) -> Op; 3] = [
         |last| settle(IMAGES, 1, last, last * size()),

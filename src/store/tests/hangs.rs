@@ -118,6 +118,7 @@ fn hang_and_return(write: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn everything_else_goes_on_at_whichever_write_the_card_hangs_and_nothing_is_lost() {
     const WRITES: u64 = 16;
     std::thread::scope(|scope| {

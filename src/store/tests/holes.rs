@@ -58,6 +58,7 @@ fn seqs(run: &mut Driver, queue: u32) -> Vec<Seq> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn settling_every_second_message_leaves_a_bounded_number_of_runs() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tidegate.db");

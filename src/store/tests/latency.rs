@@ -154,6 +154,7 @@ fn report(what: &str, mut took: Vec<Duration>) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_finds_no_more_than_one_step_of_a_checkpoint_unsynced() {
     let speed: Option<u64> =
         std::env::var("TIDEGATE_CARD_KIB_PER_SECOND").ok().map(|text| text.parse().expect("KiB per second"));

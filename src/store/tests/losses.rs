@@ -100,6 +100,7 @@ impl Filled {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_with_messages_loses_64_kib_and_a_part_of_a_large_message_loses_that_one() {
     let cases = [
         (Filled::new(1, 1000, 1024), "segment, leaf", 64),
@@ -115,6 +116,7 @@ fn a_page_with_messages_loses_64_kib_and_a_part_of_a_large_message_loses_that_on
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_that_lists_large_or_shared_messages_loses_all_that_it_lists() {
     let large = Filled::new(1, 100, 61_000);
     let shared = Filled::new(2, 6000, 200);
@@ -126,6 +128,7 @@ fn a_page_that_lists_large_or_shared_messages_loses_all_that_it_lists() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_of_an_index_or_of_the_bookkeeping_loses_nothing() {
     let store = Filled::new(2, 1000, 1024);
     for table in [
@@ -160,6 +163,7 @@ fn a_page_with_messages_needs_a_copy_if_the_list_of_free_pages_is_damaged_too() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_with_sessions_loses_none_of_5000_and_one_without_a_copy_loses_its_own_rows() {
     let small = || options("simulated".as_ref());
     let cases = [

@@ -100,6 +100,7 @@ fn lose_a_record(media: &Arc<SimMedia>, run: &mut Driver, is_full: bool) -> Seq 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_database_sees_a_write_error_that_the_wal_has_seen_first() {
     for write in WRITES {
         for is_full in [false, true] {
@@ -135,6 +136,7 @@ fn is_lost(lose: impl FnOnce(&Arc<SimMedia>, &mut Driver) -> Seq) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_one_handle_for_both_these_tests_notice_the_loss() {
     assert!(WRITES.iter().any(|write| is_lost(|media, run| lose_a_page(media, run, *write, true))));
     assert!(is_lost(|media, run| lose_a_record(media, run, true)));

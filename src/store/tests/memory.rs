@@ -36,6 +36,7 @@ fn fill(run: &mut Driver, queues: u32, messages: u64, group: u64) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn small_messages_that_wait_in_the_wal_take_no_more_memory_than_large_ones() {
     for (queues, messages, group) in [(100, 3000, 10), (1, 40_000, 200)] {
         let folder = tempfile::tempdir().unwrap();

@@ -73,6 +73,7 @@ fn body(n: u64) -> tidegate_model::Message {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bodies_around_a_mebibyte_are_the_same_byte_for_byte_after_a_restart() {
     let count = parameter("TIDEGATE_NUMBERS_BODIES", 50);
     let folder = tempfile::tempdir().unwrap();

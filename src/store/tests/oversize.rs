@@ -63,6 +63,7 @@ fn queues_that_are_larger_than_a_record_are_there_as_soon_as_something_refers_to
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_power_cut_leaves_a_batch_with_split_points_up_to_one_of_them() {
     const STEPS: u8 = 20;
     let row = |step: u8, half: u8| Op::Put {

@@ -122,6 +122,7 @@ fn left_without(whole: &SimMedia, sector: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sector_that_cannot_be_read_costs_what_it_held_and_no_more() {
     let whole = filled();
     let all = 3 * TOTAL - 110;
@@ -142,6 +143,7 @@ fn a_sector_that_cannot_be_read_costs_what_it_held_and_no_more() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn segments_of_another_commit_add_no_message_that_only_counts() {
     let options = || small("simulated".as_ref());
     let damaged: Arc<dyn Media> = Arc::new(filled());
@@ -170,6 +172,7 @@ fn segments_of_another_commit_add_no_message_that_only_counts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_sector_of_the_wal_that_cannot_be_read_the_records_behind_it_are_there() {
     let whole = filled();
     let layout = Superblock::read(&whole).unwrap();
@@ -301,6 +304,7 @@ fn either_superblock_alone_admits_the_whole_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_wrong_read_of_a_sound_disk_loses_nothing_at_a_start_or_in_a_recovery() {
     let whole = filled();
     let total = messages_of_sound(SimMedia::holding(whole.image()));

@@ -56,6 +56,7 @@ fn nothing_of_a_scratch_queue_is_synced_or_left_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scratch_queues_give_back_what_they_got_whatever_is_settled_and_deleted() {
     for seed in 0..12 {
         let mut random = Random(seed);

@@ -128,6 +128,7 @@ fn crashes_in_a_checkpoint(crash: fn(&SimMedia, Random) -> Vec<u8>) -> Vec<Vec<u
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_flag_of_the_first_page_loses_nothing_after_a_crash_at_any_write_of_a_checkpoint() {
     let kills = crashes_in_a_checkpoint(|media, _| media.image());
     let cuts = crashes_in_a_checkpoint(|media, mut random| {

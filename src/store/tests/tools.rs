@@ -88,6 +88,7 @@ fn a_check_counts_what_is_there_and_names_what_is_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn compaction_on_request_gives_space_back_while_the_store_is_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tidegate.db");

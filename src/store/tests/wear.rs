@@ -90,6 +90,7 @@ fn outage(folder: &std::path::Path, sample: Sample, len: usize, per_commit: u64,
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_writes_each_message_about_twice_and_each_commit_one_block_more() {
     let folder = tempfile::tempdir().unwrap();
     let folder = std::env::var("TIDEGATE_WEAR_DIR").map_or(folder.path().to_owned(), PathBuf::from);

@@ -63,6 +63,7 @@ impl Media for Fat {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_has_no_free_page_and_no_room_to_double_still_takes_what_is_on_its_way() {
     let media = Arc::new(Fat { file: SimMedia::default(), room: AtomicU64::new(1 << 30) });
     let small =

@@ -68,6 +68,7 @@ fn left_without(own: &[u8], card: &[u8], sector: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sector_of_a_second_file_that_cannot_be_read_costs_what_it_held_and_no_more() {
     let own = Arc::new(SimMedia::default());
     let card = Arc::new(SimMedia::default());

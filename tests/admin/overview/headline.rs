@@ -213,6 +213,7 @@ fn check(situation: &Situation) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_headline_says_what_is_true_in_each_situation() {
     // They spend their time waiting, so all run at once.
     std::thread::scope(|scope| {

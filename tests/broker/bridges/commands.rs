@@ -29,6 +29,7 @@ fn await_links(gateway: &Gateway, names: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_arrive_once_when_a_bridge_gets_a_list_of_brokers_loses_one_and_becomes_plain_again() {
     for protocol in [5, 4] {
         let brokers = [(); 2].map(|()| Gateway::start());

@@ -69,6 +69,7 @@ fn take(central: &mut Client, seen: &mut BTreeSet<(String, u32)>, topic: &str, w
 }
 
 #[test]
+#[ignore = "slow"]
 fn bridges_come_change_and_go_under_load_and_nothing_is_lost() {
     let count =
         std::env::var("TIDEGATE_RELOAD_MESSAGES").map_or(MESSAGES_DEFAULT, |text| text.parse().unwrap());

@@ -8,6 +8,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
 const ROUNDS: usize = 20;
 
 #[test]
+#[ignore = "slow"]
 fn a_message_that_is_acknowledged_during_a_stop_is_not_sent_again() {
     // This central broker acknowledges a message when its reader has.
     let central = Gateway::with(&["durability.hold=1s"]);

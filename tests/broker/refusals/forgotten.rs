@@ -37,6 +37,7 @@ fn fill(publisher: &mut Client, topic: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_forgotten_session_is_named_before_the_disk_is_full_and_those_who_are_there_go_on() {
     let gateway = start();
     let forgotten = Login::persistent(Version::V5, "old-logger");

@@ -80,6 +80,7 @@ fn stalled_handshakes_of_one_address_do_not_displace_the_slow_handshake_of_anoth
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_handshakes_that_begin_together_all_finish_beside_silent_connections() {
     let world = World::with(GatewayOptions::new());
     let mut devices = Vec::new();

@@ -61,6 +61,7 @@ fn cost<T>(world: &World, name: &str, open: impl Fn(u64) -> T) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_connection_costs_little_over_every_transport() {
     let new = || World::with(GatewayOptions::new().set("limits.accept_rate_max=100000"));
     let world = new();

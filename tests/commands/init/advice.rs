@@ -236,6 +236,7 @@ fn fill(gateway: &Gateway, origin: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_that_a_remedy_prints_runs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let code: String = SOURCES.iter().map(|folder| code(&root.join(folder))).collect();

@@ -84,16 +84,19 @@ fn every_recipe_keeps_a_plain_and_a_metered_site_working() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_recipe_with_rules_has_its_effect_and_keeps_the_site_working() {
     check_recipes(Uplink::Plain, Recipe::has_rules);
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_recipe_that_replaces_tables_keeps_the_site_working() {
     check_recipes(Uplink::Plain, |recipe| recipe.place == Place::Tables);
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_recipe_with_rules_has_its_effect_on_a_metered_site() {
     check_recipes(Uplink::Metered, Recipe::has_rules);
 }

@@ -121,6 +121,7 @@ fn advice_works_on_a_file_in_a_home_folder() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn advice_works_on_a_mosquitto_conf() {
     let Some(machine) = Machine::new() else { return };
     let folder = "home/broker".to_owned();

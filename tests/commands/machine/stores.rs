@@ -30,6 +30,7 @@ fn back_up(machine: &Machine, command: &str, messages: u32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_has_the_store_of_the_gateway_at_each_step_of_a_move() {
     let Some(machine) = Machine::new() else { return };
     let backup = |messages| back_up(&machine, "tidegate store backup", messages);

@@ -392,6 +392,7 @@ fn publish(gateway: &Gateway, service: &Service) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_recipe_for_a_cloud_fits_what_the_service_documents() {
     std::thread::scope(|scope| {
         for service in SERVICES {

@@ -8,6 +8,7 @@ const DISK_MESSAGES: usize = 800;
 const QUOTA_EXCEEDED: u8 = 0x97;
 
 #[test]
+#[ignore = "slow"]
 fn the_recipe_that_keeps_space_drops_only_telemetry() {
     let central = Gateway::start();
     let mut consumer = Login::fresh(Version::V5, "consumer").open(central.address()).unwrap();

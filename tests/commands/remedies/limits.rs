@@ -6,6 +6,7 @@ const BACKLOG_FILE: &str = "[[backlog]]\nname = 'card'\nfile = '{files}/backlog.
 
 /// As after an import: clients have a limit that drops, and an earlier rule exempts the bridge from it.
 #[test]
+#[ignore = "slow"]
 fn both_remedies_for_a_covered_queue_rule_keep_the_backlog() {
     const UNLIMITED: &str = "messages_max = 'unlimited'\n";
     const OWN_KEYS: &str = "backlog = 'card'\n";

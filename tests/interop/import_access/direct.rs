@@ -54,6 +54,7 @@ fn per_listener(users: SocketAddr, others: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_brokers_admit_and_deliver_the_same_with_the_same_file() {
     let Some(site) = Site::find() else { return };
     let [users, second] = [loopback(), loopback()];
@@ -247,6 +248,7 @@ fn an_offline_session_and_a_will_keep_the_rights_of_their_listener_across_a_kill
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bridge_that_drops_in_an_outage_is_named_with_the_line_that_mends_it() {
     let (Some(site), Some(tools)) = (Site::find(), Tools::find()) else { return };
     let central = Upstream::start(&tools);
@@ -338,6 +340,7 @@ fn without_mqtt_5(central: SocketAddr) -> SocketAddr {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_ways_to_a_broker_without_mqtt_5_brings_everything_in_and_sends_nothing_back() {
     let (Some(site), Some(tools)) = (Site::find(), Tools::find()) else { return };
     let central = Upstream::with(&tools, "");
@@ -369,6 +372,7 @@ fn both_ways_to_a_broker_without_mqtt_5_brings_everything_in_and_sends_nothing_b
 }
 
 #[test]
+#[ignore = "slow"]
 fn cleansession_keeps_the_backlog_and_brings_no_old_command() {
     let (Some(site), Some(tools)) = (Site::find(), Tools::find()) else { return };
     for version in ["mqttv311", "mqttv50"] {

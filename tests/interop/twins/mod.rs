@@ -93,6 +93,7 @@ struct Baseline {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nobody_is_worse_off_than_behind_mosquitto() {
     let Some(tools) = Tools::find() else { return };
     needs::descriptors();

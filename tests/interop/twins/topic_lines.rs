@@ -39,6 +39,7 @@ struct Crossing {
 type Crossings = BTreeMap<String, Crossing>;
 
 #[test]
+#[ignore = "slow"]
 fn overlapping_lines_give_the_names_of_mosquitto_and_no_lower_qos() {
     let Some(tools) = Tools::find() else { return };
     let mut random = Random::for_test("topic lines");

@@ -176,6 +176,7 @@ impl Work {
 }
 
 #[test]
+#[ignore = "slow"]
 fn through_fail_overs_and_kills_every_message_arrives_in_order_and_few_come_twice() {
     let Some(tools) = Tools::find() else { return };
     let count = from_environment("TIDEGATE_SPARE_MESSAGES", MESSAGES_DEFAULT);

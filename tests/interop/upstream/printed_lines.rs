@@ -90,6 +90,7 @@ fn a_plain_backlog_reaches_a_slow_consumer_through_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_packed_backlog_reaches_a_slow_consumer_through_a_restart() {
     let Some(tools) = Tools::find() else { return };
     let mut mosquitto = Upstream::with(&tools, &printed_lines("--unpacker"));

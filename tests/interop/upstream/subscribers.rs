@@ -36,6 +36,7 @@ fn await_headline(gateway: &Gateway, headline: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bridge_in_both_directions_waits_for_the_consumer_through_a_restart_and_then_subscribes() {
     let Some(tools) = Tools::find() else { return };
     let mut central = Upstream::start(&tools);

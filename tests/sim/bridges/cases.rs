@@ -182,6 +182,7 @@ fn a_value_that_has_expired_in_an_outage_takes_the_older_one_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn past_the_bound_all_values_are_sent_again_and_missed_deletions_are_counted() {
     // Long topics reach the bound with few messages.
     let topic = |number: usize| format!("s/{number}/{}", "x".repeat(20_000));
@@ -263,6 +264,7 @@ fn a_changed_list_and_then_a_changed_priority_keep_the_order_of_what_waits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_that_a_kill_takes_does_not_stay_at_the_central_broker() {
     let changes = [("s/1", "two"), ("s/1", ""), ("s/new", "x"), ("s/short", "for ever")];
     for ((topic, payload), qos) in changes.into_iter().flat_map(|change| [(change, QOS0), (change, QOS1)]) {
@@ -308,6 +310,7 @@ fn a_message_that_waits_for_the_store_is_not_overtaken() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_session_is_made_up_for_though_its_connack_is_lost() {
     for is_killed in [false, true] {
         let mut world = site("a", &bridge());

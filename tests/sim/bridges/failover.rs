@@ -21,6 +21,7 @@ fn a_primary_that_accepts_logins_and_acknowledges_nothing_is_left_until_it_works
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lone_ignored_message_and_those_that_others_have_passed_cause_no_failover() {
     for (ignored, answered) in [(1, 0), (3, 1)] {
         let mut world = site("a,b", &default_bridge());

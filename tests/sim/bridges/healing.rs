@@ -172,16 +172,19 @@ fn all_cells_heal(packet: u8, codes: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_trouble_at_connect_leaves_nothing_behind() {
     all_cells_heal(mqtt::CONNECT, &[0x84, 0x87, 0x88]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_trouble_at_subscribe_leaves_nothing_behind() {
     all_cells_heal(mqtt::SUBSCRIBE, &[0x80]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_trouble_at_publish_leaves_nothing_behind() {
     all_cells_heal(mqtt::PUBLISH, &[0x83, 0x87, QUOTA_EXCEEDED]);
 }

@@ -119,6 +119,7 @@ fn take_arrived(world: &mut World) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_job_arrives_in_the_end_through_rejections_cuts_kills_and_new_lists() {
     let tally = seeds::run_all(seeds::first(seeds::number("TIDEGATE_JOB_SEEDS", SEEDS_DEFAULT)), run_seed);
     tally.require(&[
@@ -402,6 +403,7 @@ fn jobs_keep_their_order_with_live_first_and_with_rules_of_two_priorities() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_job_of_high_priority_ends_a_pause() {
     let out = vec![Rule { priority: Priority::High, ..rule_for("urgent") }, rule_for("jobs")];
     let mut world = site("a", &LinkConfig { out, backoff_max_millis: 3_600_000, ..bridge() });

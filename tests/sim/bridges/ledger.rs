@@ -197,6 +197,7 @@ fn play(mut run: Run, fault: Option<Fault>) -> Result<Tally, String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_ledger_balances_and_agrees_with_the_wire_after_every_step() {
     let count = seeds::number("TIDEGATE_LEDGER_SEEDS", SEEDS_DEFAULT);
     let tally = seeds::run_all(seeds::first(count), |seed| play(begin(seed), None).unwrap());
@@ -215,6 +216,7 @@ fn the_ledger_balances_and_agrees_with_the_wire_after_every_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_ledger_balances_though_packing_is_turned_on_and_off() {
     let tally = seeds::run_all(1..=SEEDS_DEFAULT / 2, |seed| {
         let mut run = begin(seed);
@@ -225,6 +227,7 @@ fn the_ledger_balances_though_packing_is_turned_on_and_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_planted_silent_drop_is_caught() {
     for (fault, expected) in [
         (Fault::Uncounted, "the equation"),

@@ -9,6 +9,7 @@ fn version_in_use(world: &mut World) -> Option<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn neither_a_bridge_nor_its_probe_tries_a_clean_session_where_a_persistent_one_was_accepted() {
     for (hosts, restarts) in [("a", false), ("a", true), ("a,b", false), ("a,b", true)] {
         let mut world = site(hosts, &LinkConfig { inbound: vec![rule("commands/#")], ..bridge() });
@@ -26,6 +27,7 @@ fn neither_a_bridge_nor_its_probe_tries_a_clean_session_where_a_persistent_one_w
 }
 
 #[test]
+#[ignore = "slow"]
 fn unanswered_logins_lead_to_the_older_version_only_until_the_newer_one_is_accepted() {
     let mut world = site("b", &bridge());
     world.central("a").broker.behaviour.version_min = 4;

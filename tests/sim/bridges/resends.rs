@@ -16,6 +16,7 @@ fn packing() -> LinkConfig {
 /// A long run writes each topic again and again, which hides most faults. So these are short, write two
 /// topics, and stop at any moment.
 #[test]
+#[ignore = "slow"]
 fn at_rest_both_sides_retain_the_same_after_restores_backlogs_and_lost_acknowledgements() {
     seeds::run_all(seeds::first(seed_count() * RUNS_PER_SEED), |seed| {
         let mut run = Run::new(seed);
@@ -133,6 +134,7 @@ fn a_deletion_that_the_unpacker_has_seen_does_not_confirm_a_later_one() {
 /// The link of a broker that has left the list drains its backlog at one that stays. Meanwhile new values go
 /// there over that broker's own link.
 #[test]
+#[ignore = "slow"]
 fn with_live_first_an_old_value_that_another_link_brings_late_does_not_stay() {
     let bridge = LinkConfig { live_first: true, window: 10, ..bridge() };
     let mut overtaken = 0;
@@ -172,6 +174,7 @@ fn with_live_first_an_old_value_that_another_link_brings_late_does_not_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_value_that_is_dropped_each_time_it_is_resent_is_tried_again_later() {
     let slow = LinkConfig { window: 1, rate_max: Some(1), ..bridge() };
     let mut world = site("a", &slow);

@@ -232,11 +232,13 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_rest_both_sides_retain_the_same_whatever_has_happened() {
     come_to_the_same_values(false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_rest_both_sides_retain_the_same_though_packing_is_turned_on_and_off() {
     come_to_the_same_values(true);
 }

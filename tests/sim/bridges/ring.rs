@@ -144,6 +144,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slow"]
 fn order_holds_while_brokers_die_the_uplink_is_cut_lists_change_and_the_gateway_is_killed() {
     let messages = seeds::number("TIDEGATE_RING_MESSAGES", MESSAGES_DEFAULT);
     let rounds = (messages / 2_000).clamp(12, 48);

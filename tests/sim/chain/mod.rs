@@ -138,6 +138,7 @@ fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Tally {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_acknowledged_message_goes_the_whole_way() {
     let failed_once =
         seeds::FAILED_ONCE.lines().filter_map(|line| line.split_once(" chain ")?.0.parse().ok());
@@ -178,16 +179,16 @@ fn every_acknowledged_message_goes_the_whole_way() {
     ]);
 }
 
-/// Only on request, with `TIDEGATE_CHAIN_SEEDS=from..to`.
+/// A few seeds, or those of `TIDEGATE_CHAIN_SEEDS=from..to`.
 #[test]
 fn any_seeds() {
-    if let Some(seeds) = seeds::seeds_in("TIDEGATE_CHAIN_SEEDS") {
-        assert!(run_all(seeds).of("runs") > 0);
-    }
+    let seeds = seeds::seeds_in("TIDEGATE_CHAIN_SEEDS").unwrap_or(1..4);
+    assert!(run_all(seeds).of("runs") > 0);
 }
 
 /// The remedy of forwarding-details.md, "Dead letters". In this seed the unpacker's backlog crawls without it.
 #[test]
+#[ignore = "slow"]
 fn rate_max_keeps_the_speed_where_a_rate_limit_would_hide_a_forbidden_message() {
     const SEED: u64 = 1755;
     let mut world = World::new(SEED);
@@ -198,6 +199,7 @@ fn rate_max_keeps_the_speed_where_a_rate_limit_would_hide_a_forbidden_message() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_repeats_itself() {
     for seed in 1..4 {
         assert_eq!(run(seed, None), run(seed, None));

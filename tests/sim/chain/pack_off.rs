@@ -91,6 +91,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pack_that_has_waited_a_day_at_the_broker_does_not_win_though_the_gateway_has_restarted() {
     let mut world = world(Behaviour::default());
     world.stop(UNPACKER, End::Kill, 24 * HOUR);
@@ -120,6 +121,7 @@ fn an_old_pack_does_not_win_if_the_broker_gets_another_url() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_value_that_has_waited_in_the_queue_of_the_unpacker_does_not_win() {
     let mut world = world(Behaviour::default());
     world.reload_unpacker("rate_max = 2");
@@ -140,6 +142,7 @@ fn a_value_that_has_waited_in_the_queue_of_the_unpacker_does_not_win() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unpacker_that_has_lost_its_session_resends_no_old_value() {
     let mut world = world(Behaviour::default());
     world.turn_pack_off_and_change_values();

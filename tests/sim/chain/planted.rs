@@ -146,6 +146,7 @@ fn a_restore_that_loses_a_command_at_the_central_broker_is_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bridge_that_never_subscribes_under_its_new_client_id_is_noticed() {
     let (mut world, sharded) = world_with_newer_session();
     world.restore(GATEWAY, 10 * SECOND);

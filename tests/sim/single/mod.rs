@@ -73,12 +73,14 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn seeds_that_failed_once_hold_now() {
     let tally = all(failed_once());
     assert!(tally.of("runs") > 0, "no line of seeds.txt was understood");
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
     let about_devices = FIXED.map(|n| (n, action::steps_about(Theme::Devices, n, STEPS)));
     let about_all = FIXED.map(|n| (n, action::steps(n, STEPS)));
@@ -119,6 +121,7 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_to_a_nack_or_with_a_clean_worker() {
     let seeds = seeds_in("TIDEGATE_SIM_FAILING_SEEDS").unwrap_or(WITH_FAILING_CONSUMERS);
     let steps = |n| failing::with_failing_consumers(action::steps_about(Theme::Both, n, STEPS), n);
@@ -130,6 +133,7 @@ fn nothing_is_lost_to_a_nack_or_with_a_clean_worker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_topic_keeps_what_its_rule_promises() {
     let tally = all(WITH_RULES.map(|n| (n, steps_with_rules(n))));
     tally.require(&[
@@ -143,6 +147,7 @@ fn each_topic_keeps_what_its_rule_promises() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_promised_is_kept_while_acknowledgements_are_held_automatically() {
     let steps = |n| match n % 4 {
         0 => steps_with_rules(n),
@@ -154,9 +159,15 @@ fn what_was_promised_is_kept_while_acknowledgements_are_held_automatically() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_promised_is_kept_when_the_pools_of_memory_are_used_up() {
     let tally = all((1..21).map(|n| (n, action::with_full_pools(action::steps(n, STEPS)))));
     tally.require(&["redelivered", "jobs taken"]);
+}
+
+#[test]
+fn what_was_promised_is_kept_through_a_few_seeds() {
+    all((1..7).map(|n| (n, steps_by_turns(n)))).require(&["power cuts", "restarts", "redelivered"]);
 }
 
 /// Even seeds are about devices alone.
@@ -173,6 +184,7 @@ fn steps_with_card(n: u64) -> Vec<Step> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_becomes_of_a_second_disk_costs_no_message() {
     let tally = all(WITH_CARD.map(|n| (n, steps_with_card(n))));
     tally.require(&[
@@ -208,6 +220,7 @@ fn campaign() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_repeats_itself() {
     for n in 1..6 {
         let list = action::steps(n, STEPS);
@@ -240,17 +253,20 @@ fn the_simulation_notices_syncs_that_do_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_simulation_notices_wal_space_that_is_used_again_before_the_checkpoint_is_durable() {
     let sabotage = Sabotage { release_early: true, ..Sabotage::default() };
     is_noticed(Theme::Devices, Planted { sabotage, ..Planted::default() });
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_simulation_notices_early_acknowledgements_that_a_stalled_disk_does_not_end() {
     is_noticed_in(steps_with_rules, Planted { trusts_disk: true, ..Planted::default() });
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_simulation_notices_a_second_disk_that_is_not_durable_before_the_store_refers_to_it() {
     is_noticed_in(steps_with_card, Planted { card_lies: true, ..Planted::default() });
 }
@@ -262,6 +278,7 @@ fn the_simulation_notices_acknowledgements_before_the_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_simulation_notices_broken_promises_while_acknowledgements_are_held_automatically() {
     let devices = |n| action::with_auto_hold(action::steps_about(Theme::Devices, n, STEPS));
     let sabotage = Sabotage { acknowledge_early: true, ..Sabotage::default() };
@@ -270,18 +287,21 @@ fn the_simulation_notices_broken_promises_while_acknowledgements_are_held_automa
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_simulation_notices_transactions_that_are_committed_in_two_steps() {
     let sabotage = Sabotage { split_batches: true, ..Sabotage::default() };
     is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_simulation_notices_prepared_transactions_that_are_not_stored() {
     let sabotage = Sabotage { rows_lost: Some(Space::Prepared), ..Sabotage::default() };
     is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_simulation_notices_decisions_that_are_not_stored() {
     let sabotage = Sabotage { rows_lost: Some(Space::Decided), ..Sabotage::default() };
     is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });

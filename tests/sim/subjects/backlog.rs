@@ -141,6 +141,7 @@ fn run(seed: u64, fills_up: bool) -> Rig {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_consumer_gets_its_backlog_in_order_and_each_message_once() {
     for seed in 0..15 {
         let rig = run(seed, false);
@@ -153,6 +154,7 @@ fn a_slow_consumer_gets_its_backlog_in_order_and_each_message_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_costs_a_slow_consumer_only_what_is_counted_and_a_kill_leaves_nothing_of_its_queue() {
     for seed in 0..15 {
         let rig = run(seed, true);

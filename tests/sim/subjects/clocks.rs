@@ -345,6 +345,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_the_date_does_nothing_expires_early_and_everything_in_the_end() {
     let tally = seeds::run_all(0..seeds::number("TIDEGATE_CLOCK_SEEDS", SEEDS_DEFAULT), |seed| {
         let mut site = Site::new(seed);

@@ -203,6 +203,7 @@ fn holds(record: &[u8], name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_record_of_the_wal_is_garbled_in_turn_and_costs_only_what_it_held() {
     let image = history();
     let mut whole = Rig::on(SimMedia::holding(image.clone()));

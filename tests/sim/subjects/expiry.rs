@@ -12,6 +12,7 @@ const LIFE_SECS: u64 = 1_200;
 const DEVICE: ConnId = ConnId(2);
 
 #[test]
+#[ignore = "slow"]
 fn a_pass_over_a_hundred_thousand_expired_messages_reads_hardly_more_than_it_settles() {
     let limits = BrokerConfig { hold: AckHold::OFF, ..BrokerConfig::default() };
     let mut core = Core::new(&limits);

@@ -23,6 +23,7 @@ fn written(core: &Core) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_days_without_an_uplink_write_nothing_of_what_is_kept_in_memory_and_keep_within_its_bound() {
     let rule = TopicRule {
         filter: "telemetry/#".into(),

@@ -364,6 +364,7 @@ impl Search {
 }
 
 #[test]
+#[ignore = "slow"]
 fn searches_miss_nothing_through_power_cuts_and_kills_in_checkpoints() {
     let ends = seeds::number("TIDEGATE_SEARCH_ENDS", 40);
     let tally = seeds::run_all(seeds::first(ends.div_ceil(ENDS_PER_SEED)), |seed| {

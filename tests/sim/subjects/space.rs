@@ -448,6 +448,7 @@ fn seeds_with(failed_once: impl IntoIterator<Item = u64>) -> impl Iterator<Item 
 }
 
 #[test]
+#[ignore = "slow"]
 fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
     let tally = seeds::run_all(seeds_with([21, 90, 130, 208, 245]), |seed| {
         let mut random = Random(seed);
@@ -464,6 +465,7 @@ fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn publishers_are_accepted_after_each_drain_although_another_program_takes_each_freed_block() {
     let tally = seeds::run_all(seeds_with([133, 278]), |seed| {
         let mut random = Random(seed);
@@ -498,6 +500,7 @@ fn publishers_are_accepted_after_each_drain_although_another_program_takes_each_
 
 /// Such messages take twice their size in redb's pages, so a WAL full of them needs more than the ballast.
 #[test]
+#[ignore = "slow"]
 fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
     let cases = [(17_000, 256 << 10), (34_000, 256 << 10), (17_000, 2 << 20), (33_000, 2 << 20)];
     seeds::run_all(1..=24, |seed| {

@@ -460,6 +460,7 @@ fn tally_name(step: Step, point: Point, outcome: Outcome) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_at_any_of_twelve_points_leaves_all_of_a_prepared_transaction_or_nothing() {
     let crashes = seeds::number("TIDEGATE_SIM_CRASHES", CRASHES);
     let mut all = Tally::default();

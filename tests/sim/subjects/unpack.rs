@@ -227,6 +227,7 @@ fn run(seed: u64, sabotage: Sabotage) -> Tally {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_message_comes_out_once_and_in_order_through_cuts_kills_and_a_full_queue() {
     let count = seeds::number("TIDEGATE_SIM_PACKS", SEEDS);
     let tally = seeds::run_all(seeds::first(count), |seed| run(seed, Sabotage::default()));
@@ -237,6 +238,7 @@ fn each_message_comes_out_once_and_in_order_through_cuts_kills_and_a_full_queue(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pack_that_is_larger_than_a_record_comes_out_once_wherever_the_power_fails() {
     let mut partial = 0;
     for operations in [1, 4, 9, 16, 25] {

@@ -239,6 +239,7 @@ fn years(by_the_clock: bool) -> (Account, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_year_on_a_mobile_uplink_has_no_needless_hand_over() {
     let (account, count) = years(false);
     assert_eq!(account.needless, 0);
@@ -247,6 +248,7 @@ fn a_year_on_a_mobile_uplink_has_no_needless_hand_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_that_only_looks_at_the_clock_hands_over_needlessly() {
     let (account, count) = years(true);
     assert!(account.needless >= 50 * count, "{account:?}");

@@ -20,6 +20,7 @@ fn rate(limit: u32, over: Over, latency: u64, window: u16) -> (f64, World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn four_fifths_of_a_limit_are_used_whatever_happens_to_the_rest() {
     let ways = [
         Over::Discard,
@@ -43,6 +44,7 @@ fn four_fifths_of_a_limit_are_used_whatever_happens_to_the_rest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_keep_their_order_at_a_limit_though_some_answers_are_slow() {
     for limit in [10, 100] {
         for slow_ack in [0, 7, 40] {

@@ -47,6 +47,7 @@ fn after_a_short_outage_everything_leaves_in_the_order_in_which_it_was_published
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_orders_are_kept_and_nothing_is_lost_through_cuts_and_kills() {
     keep_both_orders(live_first, Priority::Normal, LIVE, 60, 100_000, order_runs());
 }

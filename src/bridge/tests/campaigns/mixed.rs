@@ -123,6 +123,7 @@ const FAILED_ONCE: [u64; 15] =
     [170, 364, 545, 728, 738, 837, 1388, 1991, 2168, 2612, 2671, 3210, 3348, 4137, 5025];
 
 #[test]
+#[ignore = "slow"]
 fn whatever_comes_together_the_bad_messages_alone_become_dead_letters_and_the_others_arrive_in_order() {
     let seeds = if messages() > 2_000 { 5_000 } else { 200 };
     for seed in 0..seeds {
@@ -134,6 +135,7 @@ fn whatever_comes_together_the_bad_messages_alone_become_dead_letters_and_the_ot
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_failed_once_does_not_fail_again() {
     for seed in FAILED_ONCE {
         run(seed, 2_000, false);

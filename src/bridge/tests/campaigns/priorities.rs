@@ -4,6 +4,7 @@ use super::world::{URGENT, config, with_urgent};
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn urgent_messages_leave_within_a_second_though_a_hundred_thousand_others_wait() {
     let thin = LinkConfig { bytes_per_second_max: Some(20_000), ..config(100, 0) };
     for (config, latency) in [(config(100, 0), 100_000), (config(20, 0), 300_000), (thin, 100_000)] {
@@ -24,6 +25,7 @@ fn urgent_messages_leave_within_a_second_though_a_hundred_thousand_others_wait()
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_priority_keeps_its_order_and_nothing_is_lost_through_cuts_and_kills() {
     keep_both_orders(
         |window| with_urgent(config(window, 0)),

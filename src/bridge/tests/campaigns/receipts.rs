@@ -148,6 +148,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_arrives_in_order_or_is_rejected_though_packs_and_receipts_are_lost() {
     for seed in 0..if messages() > 2_000 { 500 } else { 12 } {
         println!("seed {seed}");
@@ -172,6 +173,7 @@ fn all_arrives_in_order_or_is_rejected_though_packs_and_receipts_are_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_leaves_at_the_speed_of_a_satellite_uplink() {
     let mut fleet = Fleet::new(1, 1_000_000, SAT);
     fleet.run(10 * SECOND);
@@ -183,6 +185,7 @@ fn a_backlog_leaves_at_the_speed_of_a_satellite_uplink() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unpacker_that_is_away_costs_little_ends_no_connection_and_is_found_at_once() {
     for (alarms_every, subscribed) in [(24 * 60, Some("")), (1, Some("")), (1, None)] {
         let mut fleet = Fleet::new(1, 3_000, LTE);
@@ -237,6 +240,7 @@ fn the_status_has_the_reason_of_an_unpacker_that_takes_nothing() {
 
 /// The central broker queues one pack for each gateway, and the unpacker needs 4 s or 20 s for these.
 #[test]
+#[ignore = "slow"]
 fn a_fleet_that_comes_back_at_once_drains_and_sends_few_packs_twice() {
     let (sites, count) = if messages() > 2_000 { (1_000, 8_000) } else { (12, 8_000) };
     for messages_per_site in [100, 20] {

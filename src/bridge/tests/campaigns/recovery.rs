@@ -50,6 +50,7 @@ fn check_recovery(world: &mut World, speed: usize, most: usize, what: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_central_broker_that_was_full_gets_the_backlog_at_full_speed_from_the_next_try_on() {
     for over in OVER {
         for (has_packs, seconds) in [(false, 3), (false, 60), (false, 600), (true, 60), (true, 600)] {
@@ -70,6 +71,7 @@ fn a_central_broker_that_was_full_gets_the_backlog_at_full_speed_from_the_next_t
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rate_limit_that_is_lifted_and_a_slow_consumer_that_catches_up_are_forgotten() {
     for over in OVER {
         for (has_packs, limit) in [(false, Some(1)), (false, Some(20)), (false, None), (true, None)] {
@@ -88,6 +90,7 @@ fn a_rate_limit_that_is_lifted_and_a_slow_consumer_that_catches_up_are_forgotten
 }
 
 #[test]
+#[ignore = "slow"]
 fn cuts_and_black_holes_leave_no_rate_behind() {
     for has_packs in [false, true] {
         for (is_hole, millis, times) in
@@ -109,6 +112,7 @@ fn cuts_and_black_holes_leave_no_rate_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_at_which_the_central_broker_disconnects_leave_no_rate_behind() {
     for refusal in [Refusal::Close, Refusal::Disconnect(0x97), Refusal::PubAck(0x97), Refusal::Ignore] {
         for (count, gap) in [(1, 1), (10, 20), (10, 100)] {

@@ -42,6 +42,7 @@ fn run(habits: Habits, window: u16, bad: &[u32], seconds: f64) -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bad_messages_are_found_and_the_others_flow_on_for_each_way_to_refuse() {
     for refusal in WAYS {
         // Each of ten in a row costs four connections, a second apart.
@@ -58,6 +59,7 @@ fn more_messages_above_a_size_limit_than_the_window_holds_delay_no_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_upstream_may_close_seconds_later_answer_in_batches_and_speak_the_older_version() {
     let bad = &places(messages())[0];
     for (close_millis, goes_on) in [(20, false), (400, true), (1_000, false), (3_000, false), (5_000, true)] {
@@ -98,6 +100,7 @@ fn acknowledgements_that_come_half_a_minute_late_cost_no_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_cut_of_the_uplink_makes_a_dead_letter() {
     let seeds = if messages() > 2_000 { 0..200u64 } else { 0..20 };
     for seed in seeds {

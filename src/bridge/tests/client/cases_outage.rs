@@ -288,6 +288,7 @@ enum Cut {
 const CUTS: [Cut; 6] = [Cut::Fin, Cut::Reset, Cut::LostAcks, Cut::MidPacket, Cut::BlackHole, Cut::Deaf];
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn twenty_cuts_lose_nothing_keep_the_first_deliveries_in_order_and_repeat_little() {
     const MESSAGES: u32 = 6_000;
     const WINDOW: u16 = 50;

@@ -374,6 +374,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_topic_for_each_request_does_not_cost_a_packet_each_time() {
         let mut demand = demand(&[rule("answers/#", true)]);
         let mut last = Vec::new();

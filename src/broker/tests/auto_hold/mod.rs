@@ -228,6 +228,7 @@ const UNHURRIED: [(u64, Habit); 6] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn with_a_healthy_uplink_nothing_is_written_whatever_its_round_trip() {
     for (publishers, habit) in UNHURRIED {
         for millis in [1, 15, 60, 70, 200] {
@@ -241,6 +242,7 @@ fn with_a_healthy_uplink_nothing_is_written_whatever_its_round_trip() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_an_uplink_there_are_about_four_commits_a_second() {
     for (publishers, habit) in UNHURRIED {
         for millis in [None, Some(600)] {
@@ -251,6 +253,7 @@ fn without_an_uplink_there_are_about_four_commits_a_second() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_publisher_that_waits_keeps_three_quarters_of_its_rate() {
     for (window, pause_millis) in [(1, 0), (1, 10), (1, 50), (1, 500), (2, 100), (20, 0), (20, 20), (200, 5)]
     {

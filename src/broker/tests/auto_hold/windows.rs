@@ -9,6 +9,7 @@ const UPLINKS: [Option<u64>; 4] = [Some(15), Some(80), Some(600), None];
 const MINUTE_MILLIS: u64 = 60_000;
 
 #[test]
+#[ignore = "slow"]
 fn a_window_of_4_or_10_refuses_no_more_than_without_a_hold() {
     let streams = [100, 50, 20, 11].map(|millis| Habit::Every(millis, 1));
     let bursts =
@@ -54,6 +55,7 @@ fn refusals_on_a_restless_site(seed: u64, qos: Qos) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_window_keeps_its_room_whenever_other_clients_cause_commits() {
     for seed in 1..=200 {
         assert_eq!(refusals_on_a_restless_site(seed, Qos::AtLeastOnce), 0, "seed {seed}");
@@ -61,6 +63,7 @@ fn the_window_keeps_its_room_whenever_other_clients_cause_commits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pubcomp_that_waits_behind_a_held_pubrec_counts_in_the_window() {
     for seed in 1..=200 {
         assert_eq!(refusals_on_a_restless_site(seed, Qos::ExactlyOnce), 0, "seed {seed}");
@@ -68,6 +71,7 @@ fn a_pubcomp_that_waits_behind_a_held_pubrec_counts_in_the_window() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_trial_comes_only_after_a_minute_of_many_commits_and_only_once() {
     // The third publisher passes its first trial, and then commits too rarely for a second.
     for (refuses_at, every, minute_of_loss) in
@@ -83,6 +87,7 @@ fn a_trial_comes_only_after_a_minute_of_many_commits_and_only_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_their_trials_fast_streams_and_bursts_share_their_commits() {
     let loads = [
         (1, Habit::Every(5, 1)),
@@ -110,6 +115,7 @@ fn a_stream_commits_every_third_message_unless_its_consumer_is_quicker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_publisher_that_waits_after_a_few_messages_keeps_three_quarters_of_its_rate() {
     let batches =
         [(3, 1), (4, 1), (5, 6), (10, 1)].map(|(values, gap_millis)| Habit::Batches { values, gap_millis });

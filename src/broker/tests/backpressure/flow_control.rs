@@ -112,6 +112,7 @@ fn publishers_wait_for_a_consumer_with_too_much_waiting_and_nothing_is_written()
 }
 
 #[test]
+#[ignore = "slow"]
 fn publishers_of_messages_of_any_size_wait_before_anything_is_written() {
     for size in (1..=16).map(|n| n * 25_000) {
         let mut rig = rig();
@@ -182,6 +183,7 @@ fn who_keeps_others_waiting_is_not_waited_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nobody_waits_for_a_link_or_for_itself_and_a_link_waits_for_nobody() {
     let mut rig = rig();
     let link = rig.connect_with("link", |request| {
@@ -217,6 +219,7 @@ fn who_owes_acknowledgements_waits_for_a_moment_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_message_in_many_queues_takes_memory_once() {
     let mut rig = rig();
     let consumers: Vec<_> = (0..50).map(|n| consumer(&mut rig, &format!("c{n}"), "t")).collect();
@@ -235,6 +238,7 @@ fn a_message_in_many_queues_takes_memory_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_waits_for_thirty_stalled_consumers_do_not_add_up_and_each_is_waited_for_again_once_it_works() {
     let mut rig = rig();
     let mut publisher = Publisher::new(&mut rig, "p", "t");

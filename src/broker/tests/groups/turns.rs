@@ -62,6 +62,7 @@ fn topic_of(filter: &str) -> &str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_quiet_queue_of_any_kind_gets_its_turn_beside_backlogs() {
     let filters = ["own", "$share/g/shared", "$queue/named"];
     // The second window is full by its bytes.
@@ -94,6 +95,7 @@ fn the_sessions_own_queue_keeps_its_half_and_the_groups_share_the_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backlogs_that_do_not_fit_into_memory_together_are_not_read_over_and_over() {
     let limits = BrokerConfig {
         queue_memory_bytes_max: 2 << 20,

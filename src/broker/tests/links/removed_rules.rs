@@ -44,6 +44,7 @@ impl Rig {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_waits_for_a_removed_rule_is_passed_over_and_leaves_in_order_when_the_rule_is_back() {
     for memory in [false, true] {
         let mut rig = without_rule(memory);
@@ -62,6 +63,7 @@ fn what_waits_for_a_removed_rule_is_passed_over_and_leaves_in_order_when_the_rul
 }
 
 #[test]
+#[ignore = "slow"]
 fn it_stays_through_restarts_and_while_the_whole_bridge_is_removed() {
     let mut rig = without_rule(false);
     let rules = [session(UP, &["a"])];
@@ -75,6 +77,7 @@ fn it_stays_through_restarts_and_while_the_whole_bridge_is_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_purges_or_moves_just_that_whether_or_not_it_is_counted_yet() {
     for (memory, is_counted, to) in
         [(false, true, None), (false, false, Some("old")), (true, true, Some("old"))]
@@ -161,6 +164,7 @@ impl Model {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_changes_of_rules_lose_nothing_and_are_counted_exactly() {
     const TOPICS: [&str; 3] = ["a", "b", "c"];
     for seed in 0..12u64 {

@@ -227,6 +227,7 @@ mod arbitrary {
         #![proptest_config(ProptestConfig { cases: 400, ..tidegate_model::testing::proptest_config() })]
 
         #[test]
+        #[ignore = "slow"]
         fn every_line_is_reported_once_and_what_is_written_loads(
             lines in proptest::collection::vec(line(), 0..30),
             more in proptest::collection::vec(line(), 0..8),

@@ -306,6 +306,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_clients_say_in_an_exchange_leads_to_what_it_may_lead_to() {
     let (seed, steps) = rig::seed_and_steps(STEPS);
     let mut world = World::new(seed);

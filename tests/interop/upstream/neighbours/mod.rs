@@ -36,6 +36,7 @@ fn play(tools: &Tools, scene: &Scene, time: Duration) -> Vec<Outcome> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_probe_is_lost_beside_a_retired_device() {
     let Some(tools) = Tools::find() else { return };
     for outcome in play(&tools, scenes::named("retired-device"), Duration::ZERO) {

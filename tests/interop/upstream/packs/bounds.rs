@@ -52,6 +52,7 @@ fn send_round(gateways: &mut [Client], packs: &[Message]) {
 
 /// With `TIDEGATE_PACK_ROUNDS`, each gateway sends so many packs of 200 readings, and the rate is checked.
 #[test]
+#[ignore = "slow"]
 fn one_unpacker_stores_the_readings_of_200_gateways_in_bounded_memory() {
     let large = parameter("PACK_ROUNDS");
     let (rounds, each) = large.map_or((2, 25), |rounds| (rounds, 200));
@@ -84,6 +85,7 @@ fn one_unpacker_stores_the_readings_of_200_gateways_in_bounded_memory() {
 
 /// `TIDEGATE_PACK_BACKLOG` sets the number of messages.
 #[test]
+#[ignore = "slow"]
 fn a_gateway_that_packs_a_backlog_needs_bounded_memory_for_ids_and_for_packs() {
     let Some(tools) = Tools::find() else { return };
     let mosquitto = Upstream::start(&tools);

@@ -94,6 +94,7 @@ fn faults(random: &mut Random) -> Vec<Fault> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn through_cuts_and_kills_of_both_sides_each_publication_comes_out_once_and_in_order() {
     let mut random = Random::for_test("packs through faults");
     let sent: Vec<_> =

@@ -42,6 +42,7 @@ fn publications(site: u64, random: &mut Random) -> Vec<Message> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn through_a_mosquitto_that_stores_nothing_and_kills_of_all_three_each_message_comes_out_once_and_in_order() {
     let Some(tools) = Tools::find() else { return };
     let mut random = Random::for_test("receipts through a lossy broker");

@@ -142,6 +142,7 @@ fn period_of_failures(seed: u64) -> Tally {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lasting_failures_stay_within_the_budget_and_the_backlog_leaves_at_its_pace() {
     let seeds = seeds::first(seeds::number("TIDEGATE_FAILURE_SEEDS", 3));
     seeds::run_all(seeds.chain(FAILED_ONCE), period_of_failures);

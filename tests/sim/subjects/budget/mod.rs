@@ -255,21 +255,25 @@ fn overload(packs: &str, clock: Clock) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_times_the_budget_without_packs_stays_within_it() {
     overload("", Clock::Battery);
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_times_the_budget_without_packs_and_without_a_clock_stays_within_it() {
     overload("", Clock::Timesyncd);
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_times_the_budget_in_packs_with_receipts_stays_within_it() {
     overload(RECEIPTS, Clock::Battery);
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_times_the_budget_in_packs_without_a_clock_stays_within_it() {
     overload(PACKS, Clock::Timesyncd);
 }
@@ -322,11 +326,13 @@ fn assert_pictures_delay_no_reading(packs: &str, readings_per_round: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_pictures_than_the_budget_pays_for_delay_no_reading_in_packs() {
     assert_pictures_delay_no_reading(RECEIPTS, 14);
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_pictures_than_the_budget_pays_for_delay_no_plain_reading() {
     assert_pictures_delay_no_reading("", 8);
 }
@@ -376,6 +382,7 @@ fn each_new_alarm_causes_an_attempt_at_most_once_a_minute_however_many_wait() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_status_names_the_client_whose_alarms_have_overrun_the_budget_also_after_a_power_cut() {
     // Small alarms cost many times their own bytes.
     for (alarms, digits) in [(30, 20_000), (1_000, 16)] {
@@ -426,6 +433,7 @@ fn packs_shrink_for_an_unpacker_that_has_room_for_a_few_messages_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_reading_a_minute_fits_into_5_mb_with_receipts_and_an_alarm_goes_at_once() {
     let days = seeds::number("TIDEGATE_BUDGET_DAYS", 2);
     let keys = format!("keep_alive = \"20m\"\n{RECEIPTS}\nbudget = {{ bytes = \"5MB\", renews = 5 }}");

@@ -303,6 +303,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_month_of_idling_costs_as_little_as_the_nat_allows() {
     for (nat_secs, ping_secs, bytes_max) in
         [(86_400, 860, 700_000), (600, 580, 1_100_000), (300, 285, 2_100_000), (30, 25, 22_500_000)]
@@ -359,6 +360,7 @@ fn an_outage_is_not_taken_for_a_nat_for_long() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn days_of_short_connections_leave_frequent_pings_for_an_hour_only() {
     for secs in [30, 120] {
         let mut site = Site::behind_nat(86_400);

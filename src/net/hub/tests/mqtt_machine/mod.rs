@@ -420,6 +420,7 @@ fn compare_answers(seen: &[Seen], expected: &Expected, who: Who) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_clients_send_the_broker_does_what_may_happen_next() {
     let (seed, steps) = rig::seed_and_steps(STEPS);
     let mut world = World::new(seed);

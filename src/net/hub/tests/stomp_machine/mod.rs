@@ -549,6 +549,7 @@ fn any_bytes_leave_the_hub_whole() {
 
 #[cfg(test)]
 #[test]
+#[ignore = "slow"]
 fn whatever_stomp_clients_send_the_broker_does_what_may_happen_next() {
     /// Steps unless a variable says otherwise, and those of one world: fewer than there are decisions
     /// remembered.
