@@ -23,8 +23,8 @@ pub fn legacy_remedies(rejection: LegacyRejection) -> String {
          IP for DNS):\n  {SIGN_COMMAND}"
     );
     match rejection {
-        // The name of a pinned certificate is checked too.
-        LegacyRejection::OtherName => sign,
+        // The name and the key of a pinned certificate count too.
+        LegacyRejection::OtherName | LegacyRejection::ShortKey => sign,
         _ => format!("{sign}\nYou can do that, or pin it until its next renewal:\n  {PIN_COMMAND}"),
     }
 }

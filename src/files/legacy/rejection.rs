@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use rustls::{CertificateError, Error, OtherError};
 
-use super::ROOTS_MAX;
+use super::{ROOTS_MAX, RSA_BITS_MIN};
 
 /// A rejection that only a legacy certificate can get. Its message follows "the certificate is X.509 version
-/// 1, and". Signing the certificate again with extensions ends each; a message names any shorter way.
+/// 1, and". Signing the certificate again with extensions ends each; a message names any other step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each message documents its variant")]
 pub enum LegacyRejection {
@@ -21,6 +21,8 @@ pub enum LegacyRejection {
     NoRoot,
     #[error("it has an extension or a field that is not accepted in such a certificate")]
     Content,
+    #[error("its RSA key has fewer than {RSA_BITS_MIN} bits: first make a longer key, and a request with it")]
+    ShortKey,
     #[error("it has the same subject as its CA")]
     IssuersName,
     #[error("its root CA is limited to certain names or purposes")]

@@ -123,6 +123,17 @@ fn without_the_key_none_passes_and_the_key_is_advised_only_where_it_helps() {
 }
 
 #[test]
+fn the_key_is_not_advised_for_an_rsa_key_that_no_handshake_accepts() {
+    let ca = request("CA").with(CA).self_signed();
+    for (bits, rejection) in [(1024, "ShortKey"), (2048, "Disabled")] {
+        let own = pki::Request { rsa_bytes: Some(bits / 8), ..request("localhost") }.by(&ca);
+        let case = case("RSA", &own, &[&ca]);
+        assert_verdict(case.label, as_device(&case, false, &TLS13), Some(rejection));
+        assert_verdict(case.label, as_server(&case, false), Some(rejection));
+    }
+}
+
+#[test]
 fn an_entry_that_is_no_ca_vouches_only_for_itself() {
     for case in cases::of_listed_devices() {
         for is_enabled in [false, true] {

@@ -32,6 +32,8 @@ pub struct Request {
     pub serial: &'static [u8],
     pub years: Range<u16>,
     pub key: Arc<KeyPair>,
+    /// The bytes of a made-up RSA key, which the certificate has in place of `key`.
+    pub rsa_bytes: Option<usize>,
     pub extensions: Vec<Vec<u8>>,
     /// The algorithms that it names inside and outside of the signed part, whichever signs it.
     pub algorithms: [alg_id::AlgorithmIdentifier; 2],
@@ -52,6 +54,7 @@ pub fn request(subject: &str) -> Request {
         serial: &[1],
         years: PRESENT,
         key: Arc::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()),
+        rsa_bytes: None,
         extensions: Vec::new(),
         algorithms: [alg_id::ECDSA_SHA256; 2],
     }
@@ -102,7 +105,7 @@ impl Request {
             name(&ca.subject),
             sequence(&[time(self.years.start), time(self.years.end)]),
             name(&self.subject),
-            self.key.subject_public_key_info(),
+            self.rsa_bytes.map_or_else(|| self.key.subject_public_key_info(), rsa_key),
         ]);
         if !self.extensions.is_empty() {
             fields.push(der(0xa3, &sequence(&self.extensions)));
@@ -195,4 +198,10 @@ fn der(tag: u8, content: &[u8]) -> Vec<u8> {
         [high, low] => vec![tag, 0x82, high, low],
     };
     [&head, content].concat()
+}
+
+fn rsa_key(bytes: usize) -> Vec<u8> {
+    let modulus = [vec![0], vec![0xff; bytes]].concat();
+    let key = sequence(&[der(INTEGER, &modulus), der(INTEGER, &[1, 0, 1])]);
+    sequence(&[der(SEQUENCE, &alg_id::RSA_ENCRYPTION), der(BIT_STRING, &[vec![0], key].concat())])
 }
