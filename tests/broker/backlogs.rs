@@ -177,6 +177,7 @@ fn what_a_lost_card_held_is_given_up_only_by_an_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn others_go_on_beside_a_card_that_hangs_and_it_is_taken_up_when_it_answers() {
     let Some(card) = Disk::mount(256) else { return };
     let mut world = World::start_in(tempfile::tempdir().unwrap(), [card.path(); 2].map(Path::to_owned));

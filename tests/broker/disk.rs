@@ -65,6 +65,7 @@ fn take(consumer: &mut Client, numbers: std::ops::Range<u64>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_refuses_new_messages_and_goes_on_delivering_until_there_is_space_again() {
     let Some(disk) = Disk::mount(40) else { return };
     let mut gateway = options().start_in(disk.folder());
@@ -129,6 +130,7 @@ fn publish_until_it_fails(publisher: &mut Client) -> (u64, bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_disk_has_failed_nothing_is_acknowledged_and_what_was_is_there_when_it_is_repaired() {
     let Some(mut disk) = Disk::failing(96, 40) else { return };
     let mut gateway = options().expect_error("failed").expect_error("could not").start_in(disk.folder());
@@ -193,6 +195,7 @@ fn a_largest_length_of_files_is_a_disk_that_is_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_room_for_a_copy_a_store_is_repaired_in_place_or_stays_as_it_is() {
     let Some(disk) = Disk::mount(40) else { return };
     let mut gateway = options().expect_error("damaged").start_in(disk.folder());

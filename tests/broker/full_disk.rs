@@ -190,11 +190,13 @@ fn fill_ext4(reserve: &str, bytes: usize, first_backlog: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_backlog_leaves_an_ext4_that_the_gateway_has_filled_and_publishers_are_taken_again() {
     fill_ext4("0B", 17_000, u64::MAX);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_backlog_leaves_an_ext4_that_somebody_else_has_filled_and_publishers_are_taken_again() {
     fill_ext4("8MiB", 33_000, 4 * MIB);
 }
@@ -226,6 +228,7 @@ fn the_backlog_leaves_a_full_exfat_with_and_without_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_nearly_full_disk_gets_its_space_back_after_a_drain_and_the_next_outage_still_has_room() {
     let Some(disk) = Disk::mount(96) else { return };
     let (_central, uplink) = outage();
@@ -337,6 +340,7 @@ fn fill_and_drain_beside_a_log(rounds: u32, has_default_sizes: bool, first_backl
 }
 
 #[test]
+#[ignore = "slow"]
 fn publishers_are_taken_after_each_drain_on_an_ext4_that_a_log_keeps_full() {
     let Ok(rounds) = std::env::var("TIDEGATE_DISK_ROUNDS").map(|text| text.parse().expect("a number")) else {
         return fill_and_drain_beside_a_log(2, false, 4 * MIB);

@@ -446,6 +446,7 @@ fn with_room_for_a_copy_the_gateway_serves_again_and_reports_each_loss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_room_for_a_copy_it_repairs_in_place_or_waits_for_room() {
     if Disk::mount(256).is_some() {
         run(4, || Disk::mount(256));

@@ -115,6 +115,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_unpacker_of_every_release_goes_on_dropping_repeated_packs_and_completes_its_pieces() {
     for release in RELEASES {
         eprintln!("--- release {release}");

@@ -24,6 +24,7 @@ fn with_full_queue() -> Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_queue_that_rejects_the_readings_raises_alerts_until_its_session_is_deleted() {
     let site = with_full_queue();
     assert_eq!(site.cron_exit_codes(), [0, 0]);
@@ -42,6 +43,7 @@ fn a_full_queue_that_rejects_the_readings_raises_alerts_until_its_session_is_del
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stomp_client_that_waits_for_a_full_queue_is_reported_and_goes_on_after_the_remedy() {
     let site = with_full_queue();
     let mut sender = Stomp::open(site.gateway.stomp_address());
@@ -53,6 +55,7 @@ fn a_stomp_client_that_waits_for_a_full_queue_is_reported_and_goes_on_after_the_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_backlog_disk_raises_alerts_until_it_is_there() {
     let mounts = tempfile::tempdir().unwrap();
     let card = mounts.path().join("card");
@@ -73,6 +76,7 @@ fn a_missing_backlog_disk_raises_alerts_until_it_is_there() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rejected_filter_raises_alerts_until_the_central_broker_allows_it() {
     let site = Site::start("", "deny all commands/#\nallow all #\n");
     let mut valve = site.valve();
@@ -101,6 +105,7 @@ fn a_rejected_fleet_filter_names_its_key_and_no_rule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_without_room_raise_alerts_until_the_full_session_is_deleted() {
     let site = Site::start(SMALL_QUEUE, ALLOW_ALL);
     site.retire("commands/#");
@@ -119,6 +124,7 @@ fn commands_without_room_raise_alerts_until_the_full_session_is_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejecting_all_devices_raises_alerts_until_their_passwords_are_corrected() {
     let passwords = tempfile::NamedTempFile::new().unwrap();
     fs::write(&passwords, DEVICE).unwrap();

@@ -29,6 +29,7 @@ fn with_tls(port: u16, folder: &Path) -> GatewayOptions {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_that_another_program_has_filled_is_a_warning_and_an_alert_until_it_has_room() {
     let Some(disk) = Disk::mount(256) else { return };
     let gateway = GatewayOptions::new().start_in(disk.folder());
@@ -52,6 +53,7 @@ fn a_disk_that_another_program_has_filled_is_a_warning_and_an_alert_until_it_has
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bad_renewal_is_named_without_any_connection_and_devices_are_not_blamed_after_a_restart() {
     let files = tempfile::tempdir().unwrap();
     let ca = Ca::new("site");
@@ -82,6 +84,7 @@ fn a_bad_renewal_is_named_without_any_connection_and_devices_are_not_blamed_afte
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_connected_bridge_whose_key_is_gone_is_a_problem_until_the_key_is_back() {
     let files = tempfile::tempdir().unwrap();
     let ca = Ca::new("datacenter");

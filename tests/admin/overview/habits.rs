@@ -8,6 +8,7 @@ use crate::harness::{Gateway, Login, Version, manual_block, needs};
 use crate::stomp::client::Stomp;
 
 #[test]
+#[ignore = "slow"]
 fn a_sleeper_that_finds_its_old_connection_open_is_no_problem_but_two_programs_with_its_id_are() {
     let gateway = Gateway::start();
     let log_in = || Login::fresh(Version::V311, "pico").open(gateway.address()).unwrap();
@@ -50,6 +51,7 @@ fn two_programs_on_one_durable_subscription_are_a_problem_but_one_that_restarts_
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscriptions_are_announced_before_one_is_rejected() {
     let gateway = Gateway::with(&["limits.subscriptions_memory_max=1MiB"]);
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();

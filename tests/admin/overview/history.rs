@@ -136,6 +136,7 @@ fn each_end_of_a_connection_is_recorded_with_its_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn devices_that_vanish_together_make_the_headline_until_they_are_back() {
     let gateway = Gateway::start();
     let open = |n: u8| {

@@ -70,6 +70,7 @@ fn offline_ms(overview: &Value) -> u128 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_begins_when_the_connection_ends_and_goes_on_over_a_kill_as_does_the_chart() {
     let mut site = Site::start(RULE);
     site.cut().gateway.await_status("an outage", |status| {

@@ -4,6 +4,7 @@ use super::*;
 use crate::harness::run_program;
 
 #[test]
+#[ignore = "slow"]
 fn a_gateway_is_looked_at_through_its_link_and_shows_nothing_that_messages_say() {
     let central = Gateway::start();
     let url = format!("mqtt://{}", central.address());

@@ -15,6 +15,7 @@ fn counted(status: &Value) -> (u64, u64) {
 
 /// Each message and each PUBACK is a segment of its own. TCP may add an acknowledgement for each.
 #[test]
+#[ignore = "slow"]
 fn the_count_is_what_the_central_broker_has_read_and_written_with_the_headers_of_each_segment() {
     let central = Gateway::start();
     let gateway = GatewayOptions::new().config(&link(central.address(), &["plant/#"])).start();

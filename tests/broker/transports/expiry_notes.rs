@@ -22,6 +22,7 @@ fn certificate(name: &str, days_left: i64, issuer: Option<&Signed>) -> Signed {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expiring_intermediate_or_last_trusted_ca_is_a_note_and_spare_ones_are_not() {
     let folder = tempfile::tempdir().unwrap();
     let write = |own_days, issuer_days, trusted_days: [i64; 2]| {

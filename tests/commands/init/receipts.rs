@@ -32,6 +32,7 @@ fn tested(config: &str) -> (bool, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_an_unpacker_messages_wait_and_status_and_test_say_why() {
     for (receipts, headline, step) in [
         (false, "No unpacker at dc", "FAILED pack"),

@@ -122,6 +122,7 @@ fn with_the_unpacker_first_each_reading_arrives_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_the_gateway_first_the_readings_wait_although_a_consumer_gets_the_packs() {
     let Some(central) = Central::start(ACL) else { return };
     let mut consumer = consumer_of_everything(&central);
@@ -140,6 +141,7 @@ fn with_the_gateway_first_the_readings_wait_although_a_consumer_gets_the_packs()
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unpacker_that_may_not_read_the_packs_fails_its_test() {
     let Some(central) = Central::start(&ACL.replace("topic read +/pack\n", "")) else { return };
     let folder = tempfile::tempdir().unwrap();

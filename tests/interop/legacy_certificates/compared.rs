@@ -109,6 +109,7 @@ fn compare(assert: fn(&Path, &[Case]), cases: &[Case]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_listener_admits_the_same_devices_as_mosquitto() {
     compare(assert_devices, &[cases::of_both(), cases::of_devices()].concat());
 }

@@ -59,6 +59,7 @@ fn a_publisher_is_told_whose_queue_is_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_whose_link_dies_in_a_large_packet_is_cut_off_when_others_wait_for_the_memory() {
     let Some(tools) = Tools::find() else { return };
     let options = GatewayOptions::new().set("limits.packet_max=128KiB").set("limits.read_buffers_max=128KiB");

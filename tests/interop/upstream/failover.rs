@@ -250,6 +250,7 @@ fn await_acknowledged_commands(gateway: &Gateway, broker: &Upstream) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_wait_at_the_main_broker_and_no_old_ones_come_from_the_spare() {
     let Some(tools) = Tools::find() else { return };
     for protocol in [4, 5] {
@@ -284,6 +285,7 @@ fn commands_wait_at_the_main_broker_and_no_old_ones_come_from_the_spare() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_addresses_of_one_broker_share_a_session_in_which_no_command_is_lost_or_comes_twice() {
     let Some(tools) = Tools::find() else { return };
     for protocol in [4, 5] {

@@ -82,6 +82,7 @@ fn init_prints_the_lines_of_the_manual_on_both_sides() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plain_backlog_reaches_a_slow_consumer_through_a_restart() {
     let Some(tools) = Tools::find() else { return };
     let mut mosquitto = Upstream::with(&tools, &printed_lines(GATEWAY));

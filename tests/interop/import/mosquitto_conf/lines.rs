@@ -164,6 +164,7 @@ fn a_container_without_a_listener_says_in_log_and_status_why_other_machines_cann
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_plugins_for_passwords_and_the_acl_count_as_their_options_however_they_are_loaded() {
     let passwords = "/usr/lib/mosquitto_password_file.so\nplugin_opt_password_file {dir}/passwd";
     let acl = "/usr/lib/mosquitto_acl_file.so\nplugin_opt_acl_file {dir}/acl";

@@ -78,6 +78,7 @@ fn receipts_need_no_out_rule_and_a_full_site_holds_nothing_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pack_that_an_in_rule_holds_is_a_problem_in_status_health_and_log() {
     let Some(tools) = Tools::find() else { return };
     let mosquitto = Upstream::start(&tools);

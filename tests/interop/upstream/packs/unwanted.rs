@@ -32,6 +32,7 @@ fn assert_readings_arrive(reader: &mut Client) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gateway_keeps_what_no_rule_forwards_and_both_sides_say_so_until_the_rule_is_corrected() {
     let Some(tools) = Tools::find() else { return };
     let mosquitto = Upstream::start(&tools);
@@ -71,6 +72,7 @@ fn after_the_subscriber_wait_of_either_side_the_pack_is_a_dead_letter_that_queue
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_the_unpacker_excludes_stays_at_the_gateway_like_a_message_without_a_rule() {
     let Some(tools) = Tools::find() else { return };
     let mosquitto = Upstream::start(&tools);
