@@ -87,7 +87,7 @@ async fn nothing_is_published_before_the_subscription_is_granted() {
 #[tokio::test]
 async fn a_suback_that_never_comes_does_not_hold_messages_up() {
     let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(with_short_deadlines(with_inbound(config(Protocol::V4, upstream.port()))));
+    let link = Running::start(with_short_ack_timeout(with_inbound(config(Protocol::V4, upstream.port()))));
     link.broker.enqueue_numbers(0..1);
     let mut peer = upstream.login().await;
     peer.expect(8).await;

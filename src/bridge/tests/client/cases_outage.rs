@@ -99,7 +99,7 @@ async fn messages_sent_into_a_black_hole_arrive_all() {
     for protocol in BOTH {
         let upstream = Upstream::start(protocol).await;
         let begun = std::time::Instant::now();
-        let link = Running::start(with_short_deadlines(config(protocol, upstream.port())));
+        let link = Running::start(with_short_ack_timeout(config(protocol, upstream.port())));
         let hole = upstream.login().await;
         let broker = link.broker.clone();
         let publisher = tokio::spawn(async move {
@@ -113,20 +113,13 @@ async fn messages_sent_into_a_black_hole_arrive_all() {
         // The wait is longer than `ack_timeout` if TCP has retransmitted, as it may on a busy machine.
         assert!(error.contains("acknowledged nothing for"), "{error}");
         assert!(begun.elapsed() >= Duration::from_millis(400), "not before `ack_timeout`");
-        let mut seen = BTreeSet::new();
-        while seen.len() < 200 {
-            let mut peer = upstream.login().await;
-            while seen.len() < 200
-                && let Some(packet) = peer.read().await
-            {
-                let published = peer.parse(&packet);
-                peer.puback(published.id).await;
-                seen.insert(number(&published));
-            }
-        }
-        publisher.await.unwrap();
+        let all_settled = async {
+            publisher.await.unwrap();
+            link.broker.until_settled(200).await;
+        };
+        let seen: BTreeSet<_> = upstream.serve_until(all_settled).await.iter().map(number).collect();
+        assert_eq!(seen.len(), 200);
         drop(hole);
-        link.broker.until_settled(200).await;
         link.stop().await;
     }
 }
@@ -135,7 +128,8 @@ async fn messages_sent_into_a_black_hole_arrive_all() {
 async fn a_connack_that_never_comes_ends_the_attempt() {
     for protocol in BOTH {
         let upstream = Upstream::start(protocol).await;
-        let link = Running::start(with_short_deadlines(config(protocol, upstream.port())));
+        let hasty = LinkConfig { connect_timeout_millis: 400, ..config(protocol, upstream.port()) };
+        let link = Running::start(hasty);
         link.broker.enqueue_numbers(0..3);
         let mut mute = upstream.accept().await;
         mute.expect(1).await;
@@ -156,7 +150,7 @@ async fn a_connack_that_never_comes_ends_the_attempt() {
 #[tokio::test]
 async fn an_upstream_that_stops_reading_leaves_the_local_broker_untouched() {
     let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(with_short_deadlines(config(Protocol::V4, upstream.port())));
+    let link = Running::start(with_short_ack_timeout(config(Protocol::V4, upstream.port())));
     let deaf = upstream.login().await;
     link.until("up", |s| s.state == LinkState::Up).await;
     for _ in 0..200 {
@@ -170,8 +164,7 @@ async fn an_upstream_that_stops_reading_leaves_the_local_broker_untouched() {
     let snapshot = link.until("the deaf one is left", |s| s.counters.failures > 0).await;
     assert!(snapshot.counters.qos0_dropped > 0, "the buffer is bounded");
     drop(deaf);
-    let mut peer = upstream.login().await;
-    assert_eq!(peer.serve(1).await[0].topic, "up/last");
+    assert_eq!(upstream.serve_until(link.broker.until_settled(1)).await[0].topic, "up/last");
     assert_eq!(link.broker.with(|b| b.overflows), 0);
     link.stop().await;
 }
@@ -179,7 +172,7 @@ async fn an_upstream_that_stops_reading_leaves_the_local_broker_untouched() {
 #[tokio::test]
 async fn an_idle_peer_that_is_gone_is_found_out_by_pings() {
     let upstream = Upstream::start(Protocol::V5).await;
-    let mut pinging = with_short_deadlines(config(Protocol::V5, upstream.port()));
+    let mut pinging = with_short_ack_timeout(config(Protocol::V5, upstream.port()));
     pinging.keep_alive_secs = 1;
     let link = Running::start(pinging);
     // Server Keep Alive 0 switches the server's check off, not ours, and brings no storm of pings.

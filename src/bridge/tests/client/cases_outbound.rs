@@ -285,9 +285,10 @@ async fn a_stray_acknowledgement_after_every_connack_does_not_keep_the_link_from
         let mut peer = upstream.login().await;
         peer.puback(60_000).await;
         seen.extend(numbers(&peer.serve(10).await));
+        // A close with unread messages is a reset, which would discard the last PUBACKs.
+        link.broker.until_settled(seen.len()).await;
     }
     assert_eq!(seen.len(), 50);
-    link.broker.until_settled(50).await;
     link.stop().await;
 }
 
@@ -386,7 +387,15 @@ async fn stopping_waits_for_acknowledgements_and_says_goodbye_on_both_sides() {
         let mut peer = upstream.login().await;
         let id = peer.publish().await.id;
         link.stop.send(true).unwrap();
-        assert_eq!(peer.read_within(Duration::from_millis(30)).await, None);
+        // The link runs on this thread. A sleep could outlast its wait for the PUBACK on a busy machine.
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        tokio::select! {
+            biased;
+            early = peer.read() => panic!("before the PUBACK: {early:?}"),
+            () = std::future::ready(()) => {}
+        }
         peer.puback(id).await;
         assert_eq!(peer.expect(14).await.body.len(), 0);
         assert_eq!(peer.read().await, None);

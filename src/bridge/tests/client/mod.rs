@@ -54,9 +54,9 @@ fn config(protocol: Protocol, port: u16) -> LinkConfig {
     }
 }
 
-/// For a test that waits until the link gives up on a silent peer.
-fn with_short_deadlines(config: LinkConfig) -> LinkConfig {
-    LinkConfig { connect_timeout_millis: 400, ack_timeout_millis: 400, ..config }
+/// For a test that waits until the link gives up on a peer that falls silent after the login.
+fn with_short_ack_timeout(config: LinkConfig) -> LinkConfig {
+    LinkConfig { ack_timeout_millis: 400, ..config }
 }
 
 /// With a rule that brings `down/...` in as `in/...`.

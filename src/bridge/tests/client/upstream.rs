@@ -66,6 +66,27 @@ impl Upstream {
         peer.answer_subscribe(&[1]).await;
         peer
     }
+
+    /// Serves one connection after the other until `event`, and returns the messages. On a busy machine, a
+    /// link with short deadlines may give up any of them.
+    pub async fn serve_until(&self, event: impl Future) -> Vec<Published> {
+        let mut all = Vec::new();
+        let serving = async {
+            loop {
+                let mut peer = self.accept().await;
+                if peer.read().await.is_some() {
+                    peer.connack(0, &[], false).await;
+                }
+                while let Some(published) = peer.serve_next().await {
+                    all.push(published);
+                }
+            }
+        };
+        tokio::select! {
+            _ = event => all,
+            never = serving => never,
+        }
+    }
 }
 
 pub struct Peer {
@@ -112,10 +133,16 @@ impl Peer {
         packet
     }
 
-    /// The next PUBLISH.
+    /// The next PUBLISH. A bridge pings when PUBACKs are late, as on a busy machine. That ping gets no answer,
+    /// which would tell the bridge that the messages before it were dropped.
     pub async fn publish(&mut self) -> Published {
-        let packet = self.expect(3).await;
-        self.parse(&packet)
+        loop {
+            let packet = self.read().await.expect("the connection lives");
+            if packet.kind != 12 {
+                assert_eq!(packet.kind, 3, "{packet:?}");
+                return self.parse(&packet);
+            }
+        }
     }
 
     pub async fn publishes(&mut self, count: usize) -> Vec<Published> {
@@ -172,18 +199,25 @@ impl Peer {
     pub async fn serve(&mut self, count: usize) -> Vec<Published> {
         let mut all = Vec::new();
         while all.len() < count {
-            let packet = self.read().await.expect("the connection lives");
+            all.push(self.serve_next().await.expect("the connection lives"));
+        }
+        all
+    }
+
+    /// The same for one message; `None` when the bridge has closed the connection.
+    async fn serve_next(&mut self) -> Option<Published> {
+        loop {
+            let packet = self.read().await?;
             match packet.kind {
                 3 => {
                     let published = self.parse(&packet);
                     self.puback(published.id).await;
-                    all.push(published);
+                    return Some(published);
                 }
                 12 => drop(self.write(&[0xd0, 0]).await),
                 other => panic!("unexpected packet {other}"),
             }
         }
-        all
     }
 
     /// Ends the connection with a reset.
