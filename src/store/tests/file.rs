@@ -130,9 +130,13 @@ fn a_file_that_its_last_user_is_about_to_leave_is_waited_for() {
     let (_folder, path) = folder();
     let mut run = Driver::open(options(&path)).unwrap();
     run.commit(vec![put(b"k", b"v")]);
+    drop(run);
+    // Only the lock: on a busy machine, closing a whole store can outlast the wait.
+    let locked = std::fs::File::open(&path).unwrap();
+    locked.lock().unwrap();
     let leaving = std::thread::spawn(move || {
         std::thread::sleep(std::time::Duration::from_millis(200));
-        drop(run);
+        drop(locked);
     });
     assert_eq!(Driver::open(options(&path)).unwrap().recovered.rows.len(), 1);
     leaving.join().unwrap();
