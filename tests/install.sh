@@ -11,6 +11,9 @@ readonly NODE_PACKAGES=(mqtt@5.16.0 node-red@4.1.1 stompit@1.0.0 @stomp/stompjs@
 readonly PYTHON_ENV=target/interop-python
 readonly NODE_ENV_DIR=target/interop-node
 
+# A quick unit test compares the bridge's byte counts with those of `ss`. Without apt, it may be skipped.
+missing_ss() { if has apt-get && ! has ss; then echo iproute2; fi; }
+
 # Debian packages whose programs are missing.
 missing_peers() {
     missing_mosquitto
