@@ -74,7 +74,8 @@ impl Upstream {
         let serving = async {
             loop {
                 let mut peer = self.accept().await;
-                if peer.read().await.is_some() {
+                if let Some(connect) = peer.read().await {
+                    assert_eq!(connect.kind, 1, "{connect:?}");
                     peer.connack(0, &[], false).await;
                 }
                 while let Some(published) = peer.serve_next().await {
