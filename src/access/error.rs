@@ -137,7 +137,7 @@ pub enum TokenKeyError {
     #[error("\"{0}\" is not supported; expected HS256, RS256 or ES256")]
     Algorithm(Box<str>),
     #[error(
-        "the secret has {0} bytes, and HS256 needs at least {SECRET_BYTES_MIN}: make one with openssl rand \
+        "the secret has {0} bytes, and HS256 needs at least {SECRET_BYTES_MIN}; make one: openssl rand \
          -base64 48"
     )]
     ShortSecret(usize),

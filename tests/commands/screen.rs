@@ -203,6 +203,47 @@ fn errors_an_import_and_the_log_of_run_fit_too() {
     assert_readable("run", &lines(&log)[1..], ": ready");
 }
 
+/// The command that begins with `start`, as a person copies it: with the lines that continue it, and up to the
+/// end of its clause.
+fn copied(lines: &[String], start: &str) -> String {
+    let screen = lines.join("\n").replace("\\\n", "");
+    let at = screen.find(start).unwrap_or_else(|| panic!("no {start:?} in:\n{screen}"));
+    screen[at..].split([';', '\n']).next().unwrap().to_owned()
+}
+
+#[test]
+fn a_command_that_converts_a_file_works_as_the_terminal_shows_it() {
+    let Some(()) = needs::terminal() else { return };
+    let Some(_) = needs::peer(|| needs::program("openssl")) else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().display();
+    let shell = |line: &str| {
+        let done = Command::new("sh").args(["-c", line]).current_dir(&folder).output().unwrap();
+        assert!(done.status.success(), "{line}\n{}", String::from_utf8_lossy(&done.stderr));
+    };
+    shell(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a -keyout key -out cert",
+    );
+    let listener = format!(
+        "[[listener]]\nurl = 'mqtts://127.0.0.1:{}'\ncert_file = '{path}/cert'\nkey_file = '{path}/key'\n",
+        free_port()
+    );
+    fs::write(folder.path().join("t.toml"), listener).unwrap();
+    let check = || on_terminal(&format!("check --config {path}/t.toml --data-dir {path}/data"));
+
+    for (file, spoil, remedy) in [
+        ("cert", "openssl x509 -in cert -outform der", "openssl x509"),
+        ("cert", "openssl x509 -in cert -trustout", "openssl x509"),
+        ("key", "openssl pkey -in key -outform der", "openssl pkey"),
+        ("t.toml", r"cat t.toml; printf '[admin]\nname = \042k\344lte\042\n'", "iconv"),
+    ] {
+        shell(&format!("({spoil}) >FILE && cp FILE {file}"));
+        shell(&copied(&check(), remedy));
+        shell(&format!("mv NEWFILE {file}"));
+        assert_readable("check", &check(), "OK: the broker starts");
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn every_help_fits_80_columns_and_the_short_one_24_lines() {

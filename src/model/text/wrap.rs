@@ -14,7 +14,19 @@ pub const COLUMNS: usize = 80;
 const LABEL_COLUMNS_MAX: usize = 16;
 
 /// The programs with which the commands in our advice begin.
-const PROGRAMS: [&str; 7] = ["tidegate", "sudo", "chgrp", "chmod", "chown", "echo", "setfacl"];
+const PROGRAMS: [&str; 11] = [
+    "tidegate",
+    "sudo",
+    "chgrp",
+    "chmod",
+    "chown",
+    "echo",
+    "hostnamectl",
+    "iconv",
+    "openssl",
+    "setfacl",
+    "ssh",
+];
 /// The shell's line continuation, for a command that is wrapped.
 const CONTINUED: &str = " \\";
 
