@@ -6,6 +6,7 @@ mod admin;
 mod broker;
 mod commands;
 mod crash;
+mod exchange;
 mod harness;
 mod interop;
 mod page;

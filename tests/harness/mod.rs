@@ -4,7 +4,6 @@
 //! Nothing here knows the broker's inside. Every wait has a deadline, every socket is on 127.0.0.1 or in a
 //! private network namespace, every file lies in a temporary folder, and every process that is started is
 //! ended by its own process identifier.
-#![allow(dead_code, unused_imports, reason = "each test binary uses its own part of the harness")]
 
 pub mod admin;
 mod client;
@@ -36,7 +35,7 @@ pub use host::{folder_on_disk, program, program_file, program_word, shell_word};
 pub use ledger::{Ledger, Taken};
 pub use login::{Login, Will};
 pub use packet::{Connack, Message, Packet};
-pub use pages::{Block, Page, central_mosquitto_lines, manual_block, moved, pages, words, written};
+pub use pages::{Page, central_mosquitto_lines, manual_block, moved, pages, words, written};
 pub use pki::Ca;
 pub use ports::free_port;
 pub use proxy::{Proxy, Witness};

@@ -1,7 +1,6 @@
 //! Packets as the tests see them: owned, with the properties that matter to a broker.
 
 use tidegate_mqtt::packet::{Ack, Publish};
-use tidegate_mqtt::property::PropertyIter;
 use tidegate_mqtt::{
     Encode, Packet as Decoded, PacketId, Properties, Property, Qos, ReasonCode, SubscriptionId, TopicAlias,
     Version,

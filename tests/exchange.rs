@@ -4,14 +4,10 @@
 //! The programs are `TIDEGATE_BIN` and `TIDEGATE_OTHER_BIN`, for example builds for two processors; without
 //! them both are the one that was built with this test. `TIDEGATE_EXCHANGE_MESSAGES` is the length of the
 //! queue.
-#![allow(clippy::unwrap_used)]
-
-#[path = "../tests/harness/mod.rs"]
-mod harness;
 
 use std::path::PathBuf;
 
-use harness::{Client, Gateway, Login, Message, Random, Version};
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Random, Version};
 
 /// Messages in the queue, if not set.
 const MESSAGES: usize = 2000;
@@ -108,7 +104,7 @@ fn exchange(writer: Option<PathBuf>, reader: Option<PathBuf>, end: End) {
     let retain = |n| Message::retained(&format!("state/{n}"), format!("value {n}"), 1);
     let retained: Vec<Message> = (0..RETAINED).map(retain).collect();
 
-    let mut gateway = harness::GatewayOptions::new().program(writer).start();
+    let mut gateway = GatewayOptions::new().program(writer).start();
     fill(&gateway, &queued, &retained);
     match end {
         End::Stopped => assert!(gateway.stop().success()),
