@@ -21,6 +21,8 @@ const FILES: [Option<u8>; 2] = [None, Some(0)];
 
 struct Site {
     store: InlineStore,
+    /// The disk of the main file.
+    media: Arc<SimMedia>,
     /// The file of both queues.
     file: Option<u8>,
     room: Room,
@@ -31,7 +33,11 @@ struct Site {
 
 impl Site {
     fn new(file: Option<u8>) -> Self {
-        let disk_bytes_max = Some(FILE_BYTES);
+        Self::of_size(file, FILE_BYTES)
+    }
+
+    fn of_size(file: Option<u8>, bytes: u64) -> Self {
+        let disk_bytes_max = Some(bytes);
         let mut options = StoreOptions { disk_bytes_max, ..options("simulated".as_ref()) };
         if file.is_some() {
             let place = Arc::new(SimPlace(Arc::default()));
@@ -39,8 +45,8 @@ impl Site {
         }
         let media = Arc::<SimMedia>::default();
         InlineStore::create(&media, &options).unwrap();
-        let (store, _) = InlineStore::open(media, &options, Sabotage::default()).unwrap();
-        let mut site = Self { store, file, room: Room::default(), batches: 0, last: [0; 3] };
+        let (store, _) = InlineStore::open(media.clone(), &options, Sabotage::default()).unwrap();
+        let mut site = Self { store, media, file, room: Room::default(), batches: 0, last: [0; 3] };
         for queue in [OUTAGE, JOBS].map(QueueId) {
             site.commit([Op::CreateQueue { queue }]);
             site.commit(file.map(|backlog| Op::Place { queue, backlog }));
@@ -74,6 +80,10 @@ impl Site {
                 _ => {}
             }
         }
+    }
+
+    fn segments_removed(&self) -> u64 {
+        self.store.counters().segments_removed.load(Ordering::Relaxed)
     }
 
     fn fill_to(&mut self, percent: u8) {
@@ -161,15 +171,14 @@ fn messages_that_are_settled_while_a_checkpoint_moves_them_give_their_room_back(
             site.finish_checkpoint();
         }
         site.rest();
-        let removed = |site: &Site| site.store.counters().segments_removed.load(Ordering::Relaxed);
-        let before = removed(&site);
+        let before = site.segments_removed();
         site.commit((401..=550).map(|seq| enqueue(JOBS, seq, noise(seq, LEN))));
         site.finish_checkpoint();
         site.commit((551..=650).map(|seq| enqueue(JOBS, seq, noise(seq, LEN))));
         assert!(site.store.is_checkpointing());
         site.commit([done(JOBS, 401, 250)]);
         assert_eq!(site.rest(), 2, "one removes the segments, and the next lists their pages as free");
-        assert!(removed(&site) > before, "{file:?}");
+        assert!(site.segments_removed() > before, "{file:?}");
     }
 }
 
@@ -184,4 +193,51 @@ fn deleted_retained_values_give_their_room_back() {
     site.commit((0..100).map(|n| Op::Delete { space, key: [n].into() }));
     site.rest();
     assert!(site.room.used + 50 * LEN as u64 <= before, "{:?} after {before}", site.room);
+}
+
+#[test]
+fn the_segments_of_a_small_deleted_queue_are_removed() {
+    for file in FILES {
+        let mut site = Site::new(file);
+        site.add_ten(JOBS);
+        site.fill_to(85);
+        site.rest();
+        let before = site.segments_removed();
+        site.commit([Op::DeleteQueue { queue: QueueId(JOBS) }]);
+        assert!(!site.store.is_checkpointing(), "too small for a sweep of its own");
+        site.rest();
+        assert!(site.segments_removed() > before, "{file:?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn repacking_goes_on_beyond_the_bound_of_one_checkpoint() {
+    // 600 segments, of which one checkpoint takes 512.
+    const THINNED: u64 = 19_200;
+    let mut site = Site::of_size(None, 160 << 20);
+    site.fill_to(99);
+    site.rest();
+    site.commit((0..THINNED).step_by(16).map(|at| done(OUTAGE, at + 2, 11)));
+    site.rest();
+    let repacked = site.store.counters().segments_packed.load(Ordering::Relaxed);
+    assert!(repacked >= 590, "{repacked} segments");
+}
+
+#[test]
+fn repacking_that_has_found_the_disk_full_is_tried_again() {
+    let mut site = Site::new(None);
+    site.fill_to(90);
+    site.rest();
+    let before = site.room.used;
+    site.commit((0..30).map(|n| done(OUTAGE, 10 * n + 2, 9)));
+    site.finish_checkpoint();
+    site.store.idle();
+    assert!(site.store.is_checkpointing());
+    site.media.fill_up();
+    site.finish_checkpoint();
+    assert_eq!(site.store.counters().segments_packed.load(Ordering::Relaxed), 0);
+    site.media.set_capacity(None);
+    site.rest();
+    assert!(site.room.used + 135 * LEN as u64 <= before, "{:?} after {before}", site.room);
 }
