@@ -1,12 +1,13 @@
 """Rates and CPU time on loopback, from rows of `tests/bench/run`."""
 
 import json
+import shutil
 import statistics
 import subprocess
 import sys
 from typing import Any
 
-from ..system import ROOT, NotMeasured
+from ..system import ROOT, NotMeasured, run
 from ..table import Bench, Table, figure, markdown
 
 # By their names in `tests/bench/run`.
@@ -20,7 +21,6 @@ ROWS = {
 }
 # The rows that README quotes, by the names of their markers.
 QUOTED = {"speed": "bp", "waiting-publisher": "wp1"}
-BROKERS = {"tidegate": "tidegate", "mosquitto": "Mosquitto", "flashmq": "FlashMQ"}
 
 
 def measure(bench: Bench) -> Table:
@@ -30,18 +30,21 @@ def measure(bench: Bench) -> Table:
     command += [f"--bin={bench.program}", f"--load={bench.load_generator}"]
     command += [f"--mosquitto={bench.mosquitto.program}"]
     command += [f"--dir={bench.folder / 'data'}", f"--json={output}"]
+    brokers = {"tidegate": "tidegate", "mosquitto": bench.mosquitto.title()}
+    if flashmq := shutil.which("flashmq"):
+        # It prints "FlashMQ Version N", and then its licence.
+        brokers["flashmq"] = f"FlashMQ {run(flashmq, '--version').split()[2]}"
+    command.append(f"--flashmq={flashmq}" if flashmq else "--no-flashmq")
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise NotMeasured(f"tests/bench/run failed:\n{done.stderr}")
     results = json.loads(output.read_text())["results"]
-    brokers = [name for name in BROKERS if name in results["a"]]
     rows = [
         [title, *(_cell(f"{name}, {title}", [steps[0] for steps in results[row][name]]) for name in brokers)]
         for row, title in ROWS.items()
     ]
-    titles = {**BROKERS, "mosquitto": bench.mosquitto.title()}
     quotes = [(marker, _quote(results[row])) for marker, row in QUOTED.items()]
-    return Table(markdown(["load", *(titles[name] for name in brokers)], rows), quotes=quotes)
+    return Table(markdown(["load", *brokers.values()], rows), quotes=quotes)
 
 
 def _quote(row: dict[str, Any]) -> str:
@@ -53,9 +56,9 @@ def _quote(row: dict[str, Any]) -> str:
 
 
 def _cell(what: str, runs: list[dict[str, Any]]) -> str:
-    if wrong := [fault for run in runs for fault in run["wrong"]]:
+    if wrong := [fault for one in runs for fault in one["wrong"]]:
         raise NotMeasured(f"{what}: {'; '.join(wrong)}")
     rate, cpu = (
-        statistics.median(run[key] for run in runs) for key in ("deliveries_per_s", "cpu_us_per_message")
+        statistics.median(one[key] for one in runs) for key in ("deliveries_per_s", "cpu_us_per_message")
     )
     return f"{figure(rate)}; {figure(cpu)} µs"
