@@ -13,9 +13,9 @@ use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, f
 use crate::stomp::client::{Stomp, drain};
 
 /// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 10] = [
+const RELEASES: [&str; 11] = [
     "a973308", "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef",
-    "e89d062a", "4757a3e2",
+    "e89d062a", "4757a3e2", "38e2a7f1",
 ];
 /// The store and the second file: where they lie in the gateway's folder, and their names in `tests/data`.
 const FILES: [(&str, &str); 2] =

@@ -11,8 +11,10 @@ use super::{data, folder_with, image, record, recorded_store};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
 /// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 8] =
-    ["4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2"];
+const RELEASES: [&str; 9] = [
+    "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2",
+    "38e2a7f1",
+];
 const FILES: [&str; 2] = ["budget.lz4", "budget-surfaces.txt"];
 
 /// The date of the recipe in seconds since the Unix epoch: 10 December 2026, far from a renewal.

@@ -4,7 +4,7 @@ use super::{folder_with, image, record, recorded_store};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
 /// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 5] = ["35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2"];
+const RELEASES: [&str; 6] = ["35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2", "38e2a7f1"];
 const FILE: &str = "exclusions.lz4";
 
 /// The bridge leads to `central`, a port of 127.0.0.1. Its rule drops RETAIN, so only the stored exclusions

@@ -26,9 +26,9 @@ use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
 use surfaces::{Surface, assert_offered};
 
 /// All releases, the oldest first.
-const RELEASES: [&str; 11] = [
+const RELEASES: [&str; 12] = [
     "0.1.0", "a973308", "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef",
-    "e89d062a", "4757a3e2",
+    "e89d062a", "4757a3e2", "38e2a7f1",
 ];
 
 fn data(release: &str) -> PathBuf {

@@ -6,8 +6,8 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
 use crate::stomp::client::{Frame, Stomp};
 
 /// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 7] =
-    ["d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2"];
+const RELEASES: [&str; 8] =
+    ["d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2", "38e2a7f1"];
 const FILE: &str = "stomp-subscriptions.lz4";
 
 /// The `client-id` and the topic of each subscription, and its backlog. The first message of a backlog is

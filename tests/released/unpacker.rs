@@ -18,9 +18,9 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port
 use crate::stomp::client::drain;
 
 /// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 9] = [
+const RELEASES: [&str; 10] = [
     "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a",
-    "4757a3e2",
+    "4757a3e2", "38e2a7f1",
 ];
 const FILES: [&str; 2] = ["unpacker.lz4", "unpacker-surfaces.txt"];
 
