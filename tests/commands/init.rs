@@ -255,6 +255,22 @@ fn what_is_there_is_replaced_only_when_that_is_said_and_kept_even_then() {
 }
 
 #[test]
+fn the_file_begins_with_the_listener_and_the_bridge_and_ends_with_the_rare_keys() {
+    let in_order =
+        ["[[listener]]", "[access]", "[[bridge]]", "[[bridge.out]]", "[admin]", "[mqtt]", "[store]"];
+    for upstream in ["mqtt://127.0.0.1:1", "none"] {
+        let folder = tempfile::tempdir().unwrap();
+        let done = init(folder.path(), &["--yes", "--name", "a", "--no-test", "--upstream", upstream], "");
+        assert!(done.status.success(), "{}", said(&done));
+        let text = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
+        let lines = text.lines().map(|line| line.trim_start_matches('#'));
+        let tables: Vec<&str> = lines.filter(|line| line.starts_with('[')).collect();
+        assert_eq!(tables, in_order, "{text}");
+        assert_eq!(text.contains("9883\"\nname = \"a\"\n"), upstream == "none", "{text}");
+    }
+}
+
+#[test]
 fn force_says_first_which_users_it_replaces_and_asks_a_person() {
     let Some(()) = needs::terminal() else { return };
     let folder = tempfile::tempdir().unwrap();
