@@ -2,6 +2,7 @@
 //! commands work only locally.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use tidegate_model::text::shell::quoted;
@@ -12,24 +13,54 @@ use crate::lookup::CONFIGURATION;
 const CONFIG_FLAGS: [&str; 3] = ["-c", "--config", "--config-file"];
 /// Flags that select a remote gateway.
 const FLAGS: [&str; 2] = ["--gateway", "--via"];
-/// Commands of other programs, and ours for the same purpose.
-const SYNONYMS: [(&str, &str); 6] = [
-    ("version", "--version"),
-    ("serve", "run"),
-    ("server", "run"),
-    ("client", "session list"),
-    ("clients", "session list"),
-    ("devices", "session list"),
+/// Commands that do not exist, as people type them, and the tip for each group.
+const SYNONYMS: [(&[&str], &str); 9] = [
+    (&["version"], "use 'tidegate --version'"),
+    (&["serve", "server"], "use 'tidegate run'"),
+    (&["client", "devices", "connections"], "use 'tidegate clients'"),
+    (&["bridges", "bridge list", "bridge status"], "use 'tidegate status'"),
+    (&["bridge show", "bridge info"], "use 'tidegate why BRIDGE'"),
+    (&["bridge retry", "bridge reconnect", "bridge restart"], "use 'tidegate queue retry BRIDGE'"),
+    (&["subscription", "subscriptions"], "use 'tidegate why CLIENT' for the subscriptions of a client"),
+    (&["topics"], "use 'tidegate top --view topics'"),
+    (&["user", "users"], "use 'tidegate clients' to see who logs in, 'tidegate passwd' to add a user"),
 ];
 
 /// Replaces clap's suggestion, which goes by spelling, if `line` has a command whose meaning is known.
 pub fn suggest_by_meaning(error: &mut clap::Error, line: &[OsString]) {
-    let Some(typed) = line.get(1) else { return };
-    if let Some((_, meant)) = SYNONYMS.iter().find(|(word, _)| typed == word) {
+    let Some(words) = line.iter().skip(1).map(|word| word.to_str()).collect::<Option<Vec<&str>>>() else {
+        return;
+    };
+    let is_typed = |command: &&str| words.starts_with(&command.split(' ').collect::<Vec<_>>());
+    let tips = match SYNONYMS.iter().find(|(commands, _)| commands.iter().any(is_typed)) {
+        Some((_, tip)) => vec![(*tip).to_owned()],
+        None if error.kind() == ErrorKind::MissingRequiredArgument => password_file_tips(&words),
+        None => Vec::new(),
+    };
+
+    if !tips.is_empty() {
         error.remove(ContextKind::SuggestedSubcommand);
-        let tip = format!("use 'tidegate {meant}'");
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()),
+        );
     }
+}
+
+/// The tips for `passwd USER`, which lacks the file that passwd(1) does not need.
+fn password_file_tips(words: &[&str]) -> Vec<String> {
+    let ["passwd", arguments @ ..] = words else { return Vec::new() };
+    let (flags, names): (Vec<&str>, Vec<&str>) = arguments.iter().partition(|word| word.starts_with('-'));
+    let [user] = names[..] else { return Vec::new() };
+    if user.contains('/') || Path::new(user).is_file() {
+        return Vec::new();
+    }
+
+    let typed: Vec<String> = ["FILE", user].into_iter().chain(flags).map(as_typed).collect();
+    vec![
+        format!("the password file comes first: tidegate passwd {}", typed.join(" ")),
+        "FILE is access.password_file; init writes /etc/tidegate/passwords".to_owned(),
+    ]
 }
 
 /// The hint to print after clap's error, if any.
@@ -43,7 +74,7 @@ pub fn hint(error: &clap::Error) -> Option<String> {
     }
     FLAGS.iter().any(|far| word.starts_with(far)).then(|| {
         "\nThis command runs only on the gateway: log in (ssh) and omit --gateway and --via.\n\
-         These work remotely: status, top, why, log, queue list and queue peek.\n"
+         These work remotely: status, clients, top, why, log, queue list and queue peek.\n"
             .to_owned()
     })
 }

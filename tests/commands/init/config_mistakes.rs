@@ -197,11 +197,26 @@ fn a_command_of_another_program_is_answered_with_ours_for_the_same_purpose() {
     for (typed, tip) in [
         ("version", "'tidegate --version'"),
         ("serve", "'tidegate run'"),
-        ("clients", "'tidegate session list'"),
+        ("devices", "'tidegate clients'"),
+        ("users", "'tidegate passwd'"),
+        ("subscriptions", "'tidegate why CLIENT'"),
+        ("bridge list", "'tidegate status'"),
+        ("bridge status datacenter", "'tidegate status'"),
+        ("bridge retry datacenter", "'tidegate queue retry BRIDGE'"),
+        ("bridge tset", "'test'"),
         ("statsu", "'status'"),
     ] {
-        let done = run_program(&[typed], folder.path());
+        let done = run_program(&typed.split(' ').collect::<Vec<_>>(), folder.path());
         assert_eq!(done.status.code(), Some(2));
         assert!(done.output.contains(tip) && done.output.matches("tip:").count() == 1, "{}", done.output);
     }
+}
+
+#[test]
+fn passwd_with_only_a_user_says_that_the_file_comes_first() {
+    let folder = tempfile::tempdir().unwrap();
+    let said = |arguments: &[&str]| run_program(arguments, folder.path()).output;
+    assert!(said(&["passwd", "pump-1"]).contains(": tidegate passwd FILE pump-1\n"));
+    assert!(said(&["passwd", "-D", "pump-1"]).contains(": tidegate passwd FILE pump-1 -D\n"));
+    assert!(!said(&["passwd", "/etc/passwords"]).contains("comes first"), "here the user is missing");
 }
