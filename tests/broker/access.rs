@@ -357,7 +357,8 @@ fn a_changed_password_ends_its_connections_and_no_others() {
 fn a_new_password_keeps_scram_and_what_users_lose_with_a_file_is_said() {
     let gateway = Place { folder: folder_on_disk(), ..Place::new() }.users(&["ann", "bob", "carl"]).start();
     let set = |arguments: &[&str], input: &str| {
-        passwd(gateway.folder(), &[&["passwords"], arguments].concat(), input)
+        let said = passwd(gateway.folder(), &[&["passwords"], arguments].concat(), input);
+        said.strip_suffix("To apply this to a running gateway: tidegate reload\n").unwrap().to_owned()
     };
     set(&["--batch", "--scram"], "ann:1\nbob:2\n");
     let said = set(&["--batch"], "ann:one\ncarl:three\n");
