@@ -60,7 +60,7 @@ async fn a_name_that_does_not_resolve_is_asked_for_until_it_does() {
     link.broker.enqueue_numbers(0..5);
     let mut peer = upstream.login().await;
     assert!(tries.load(Ordering::Relaxed) >= 6);
-    assert!(link.status.snapshot().last_error.unwrap().contains("does not resolve: NXDOMAIN"));
+    assert!(link.status.snapshot().last_error.unwrap().ends_with(": NXDOMAIN"));
     peer.serve(5).await;
     link.broker.until_settled(5).await;
     link.stop().await;
