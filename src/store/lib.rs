@@ -48,6 +48,6 @@ pub use engine::verify::Verification;
 pub use engine::{Store, StoreOptions};
 pub use error::StoreError;
 pub use media::file_systems::{Blocks, Volatile, volatile};
-pub use media::sizes::{EmptyStore, room_for_new, wal_bytes_of};
+pub use media::sizes::{EmptyStore, room_for_new, wal_bytes_of, was_left_open};
 pub use media::{Media, is_in_use};
 pub use state::loss::{Damage, Loss};

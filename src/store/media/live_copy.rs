@@ -62,7 +62,8 @@ fn stamped_birth(media: &dyn Media, superblock: &Superblock) -> Option<u64> {
     (le32(&raw[8..]) == crc32c::crc32c(&raw[..8])).then(|| le64(&raw))
 }
 
-fn is_open(media: &dyn Media, superblock: &Superblock) -> bool {
+/// Whether redb's first page says that the database is open.
+pub(super) fn is_open(media: &dyn Media, superblock: &Superblock) -> bool {
     let mut flags = [0];
     media.read_at(superblock.cold_at() + REDB_FLAGS_AT, &mut flags).is_ok() && flags[0] & REDB_IS_OPEN != 0
 }

@@ -1,10 +1,11 @@
-//! The sizes of a store that is not open, for those who choose or check its configuration.
+//! What is known of a store that is not open: its sizes, and how its last run ended.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::layout::{BALLAST_BYTES_MAX, BLOCK_BYTES, Superblock};
+use super::live_copy::is_open;
 use super::{RealFile, UNFINISHED_SUFFIX, with_suffix};
 
 /// The disk space of a new store.
@@ -36,12 +37,22 @@ impl EmptyStore {
 /// The size of the write-ahead log of the store at `path`, which may be in use. `None` if there is no
 /// readable store.
 pub fn wal_bytes_of(path: &Path) -> Option<u64> {
+    Some(Superblock::read(&to_read(path)?).ok()?.wal_bytes)
+}
+
+/// Whether the last process that opened the store at `path` has not closed it, as after a power cut. `false`
+/// if there is no readable store.
+pub fn was_left_open(path: &Path) -> bool {
+    to_read(path).is_some_and(|file| Superblock::read(&file).is_ok_and(|found| is_open(&file, &found)))
+}
+
+/// Opens a store's file without locking it.
+fn to_read(path: &Path) -> Option<RealFile> {
     // Opening a pipe would block.
     if !path.is_file() {
         return None;
     }
-    let file = RealFile::plain(File::open(path).ok()?, path.to_owned());
-    Some(Superblock::read(&file).ok()?.wal_bytes)
+    Some(RealFile::plain(File::open(path).ok()?, path.to_owned()))
 }
 
 /// The bytes that the disk has for a new store at `path`, whose folder need not exist yet. `None` if the
