@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::password::Stored;
 use crate::policy::Access;
 use crate::{RuleSet, Users};
 
@@ -29,12 +30,20 @@ impl KnownUsers {
 
     /// Whether the password file or the ACL has the name.
     pub fn lists(&self, user: &str) -> bool {
-        self.users.as_ref().is_some_and(|users| users.find(user).is_some())
-            || self.rules.as_ref().is_some_and(|rules| rules.names_user(user))
+        self.password(user).is_some() || self.rules.as_ref().is_some_and(|rules| rules.names_user(user))
+    }
+
+    /// Whether the password file has `user` with a password that it did not have `before`.
+    pub fn has_new_password(&self, user: &str, before: &Self) -> bool {
+        self.password(user).is_some_and(|now| before.password(user) != Some(now))
     }
 
     /// Whether the name of an accepted client is known. A login proves it, unless names are trusted.
     pub fn knows_accepted(&self, user: &str) -> bool {
         !self.trusts_user_names || self.lists(user)
+    }
+
+    fn password(&self, user: &str) -> Option<&Stored> {
+        self.users.as_ref()?.find(user)
     }
 }
