@@ -41,14 +41,12 @@ pub struct UnmatchedMessages {
 
 impl std::fmt::Display for UnmatchedMessages {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { queue, messages, .. } = self;
+        let queue = &self.queue;
+        let messages = tidegate_model::text::messages(self.messages);
+        let wait = if self.messages == 1 { "waits" } else { "wait" };
         let so_far = if self.counting { " so far (the count goes on)" } else { "" };
         let filters = self.filters.join(", ");
-        write!(
-            f,
-            "{queue} has {messages} messages{so_far} that wait for a removed rule: {}",
-            filters.escape_debug()
-        )
+        write!(f, "{queue} has {messages}{so_far} that {wait} for a removed rule: {}", filters.escape_debug())
     }
 }
 

@@ -7,6 +7,7 @@ use tidegate_model::api::{Refusal, SubscribeOutcome, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::{escaped, owner};
+use tidegate_model::text::waiting;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{ConnId, ConnectRequest, GroupKey, Message, Properties, PublishOutcome, SessionKey};
 
@@ -117,10 +118,10 @@ impl Dispatcher {
                 }
             }
             if queue.verdict(message.size()) == OverflowOutcome::Refuse {
-                let waiting = queue.messages();
+                let waiting = waiting(queue.messages());
                 let full =
                     if whose.starts_with("the queue ") { whose } else { format!("the queue of {whose}") };
-                return (Cause::QueueFull, format!("{topic}: {full} is full, {waiting} messages wait in it"));
+                return (Cause::QueueFull, format!("{topic}: {full} is full, {waiting} in it"));
             }
         }
         if let Some(why) = stalled {

@@ -3,6 +3,7 @@
 //! tidegate has one password file for all listeners. With `per_listener_settings`, the first password file
 //! that a listener names is used, and listeners with a different one are left out.
 
+use tidegate_model::text::counted;
 use tidegate_model::text::units::Size;
 
 use super::listener::ListenerError;
@@ -305,8 +306,13 @@ impl<'a> Access<'a, '_> {
                         one without them";
             return self.report.dropped(line.id, what);
         };
-        self.report
-            .carried(line.id, format!("access.password_file = \"{file}\", {} users", converted.lines.len()));
+        self.report.carried(
+            line.id,
+            format!(
+                "access.password_file = \"{file}\", {}",
+                counted(converted.lines.len() as u64, "user", "users")
+            ),
+        );
         self.draft.access.set("password_file", file, self.report.origin(line));
     }
 }

@@ -5,6 +5,7 @@
 //! rules are written in that order. A rule that cannot be written exactly never widens what its file allows:
 //! one that grants is left out, one that denies is written for more topics.
 
+use tidegate_model::text::counted;
 use tidegate_model::topic::Filter;
 use tidegate_model::{BrokerConfig, SharedSort};
 
@@ -79,7 +80,7 @@ pub(crate) fn convert(file: &str, text: &str, report: &mut Report) -> Acl {
         }
     }
     let mut rules = reader.rules;
-    report.whole(file, "acl_file", LineOutcome::Carried, format!("{} rules", rules.len()));
+    report.whole(file, "acl_file", LineOutcome::Carried, counted(rules.len() as u64, "rule", "rules"));
     // A stable sort keeps the order of the lines among equals.
     rules.shared_sort_by_key(|rule| (rule.who == Who::Everybody, rule.grants.is_some()));
     Acl { file: file.to_owned(), rules }

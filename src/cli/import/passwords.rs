@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tidegate_access::password::Stored;
 use tidegate_access::users::check_name;
 use tidegate_model::SharedSort;
+use tidegate_model::text::counted;
 
 use super::error::PasswordLineError;
 use super::report::{LineOutcome, Report, SourceLine};
@@ -47,7 +48,7 @@ pub(crate) fn convert(file: &str, text: &str, report: &mut Report) -> Passwords 
             }
         }
     }
-    report.whole(file, "password_file", LineOutcome::Carried, format!("{} users", users.len()));
+    report.whole(file, "password_file", LineOutcome::Carried, counted(users.len() as u64, "user", "users"));
     let mut lines: Vec<_> = users.iter().map(|(user, (number, hash))| (number, user, hash)).collect();
     lines.shared_sort();
     let memory = users.values().filter_map(|(_, hash)| Some(Stored::parse(hash).ok()?.memory())).max();

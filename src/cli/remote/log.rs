@@ -7,7 +7,7 @@ use clap::Args;
 use tidegate_admin::report::log_line;
 use tidegate_admin::routes::log::{Line, Lines};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::instant;
+use tidegate_model::text::{counted, instant};
 
 use super::decode;
 use super::local::LocalArgs;
@@ -52,7 +52,7 @@ pub fn log(args: &LogArgs) -> anyhow::Result<ExitCode> {
 fn shown(found: &Lines, json: bool, screen: Option<Screen>) -> anyhow::Result<String> {
     let mut out = String::new();
     if found.missed > 0 && !json {
-        out += &format!("({} lines were missed)\n", found.missed);
+        out += &format!("({} missed)\n", counted(found.missed, "line was", "lines were"));
     }
     for line in &found.lines {
         out += &match screen {

@@ -7,6 +7,7 @@ use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::request::reload::{ReloadReport, Waiting};
 use tidegate_model::text::shell::quoted;
+use tidegate_model::text::{counted, waiting};
 use tidegate_settings::{KeySource, SettingsError};
 
 use super::via_upstream::AdminClient;
@@ -53,11 +54,11 @@ fn unchanged(error: SettingsError) -> SettingsError {
 fn told(report: &ReloadReport, advice: &Advice) -> String {
     let mut text = String::from("reloaded:");
     match report.users {
-        Some(users) => text += &format!(" {users} users,"),
+        Some(users) => text += &format!(" {},", counted(users, "user", "users")),
         None => text += " no password file,",
     }
     match report.rules {
-        Some(rules) => text += &format!(" {rules} rules,"),
+        Some(rules) => text += &format!(" {},", counted(rules, "rule", "rules")),
         None => text += " no ACL,",
     }
     text += &format!(" log level {}\n", report.log_level);
@@ -71,7 +72,7 @@ fn told(report: &ReloadReport, advice: &Advice) -> String {
         format!("    {moving}\n    {removing}\n")
     };
     for Waiting { queue, messages } in &report.waiting {
-        text += &format!("{messages} messages wait in {queue}, whose bridge was removed. ");
+        text += &format!("{} in {queue}, whose bridge was removed. ", waiting(*messages));
         text += "They are kept until you move or delete them:\n";
         text += &move_or("delete", queue);
     }

@@ -98,7 +98,7 @@ fn a_move_gets_past_more_excluded_messages_than_memory_holds_and_the_route_names
         }
     });
     let moved = gateway.run(&["queue", "move", "aside", "--to", "central"]);
-    assert!(!moved.status.success() && moved.output.contains("3000 messages remain"), "{moved:?}");
+    assert!(!moved.status.success() && moved.output.contains("3,000 messages remain"), "{moved:?}");
     assert!(moved.output.contains("20 messages") && !moved.output.contains("skips"), "{moved:?}");
     gateway.await_status("the moved messages", |status| (waiting(status) == 20).then_some(()));
 }

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tidegate_model::storage::{Room, disk_bytes};
+use tidegate_model::text::waiting;
 use tidegate_model::{Mono, QueueKey, SessionKey, SharedSort};
 
 use super::files::{File, FileId};
@@ -295,7 +296,7 @@ impl Disk {
         if !fills_disk || queue.pass == Pass::Reading {
             return None;
         }
-        let detail = format!("{} messages wait for it, and the disk is {percent} % full", queue.messages());
+        let detail = format!("{} for it, and the disk is {percent} % full", waiting(queue.messages()));
         Some((owners.transient_consumers(queue), detail))
     }
 

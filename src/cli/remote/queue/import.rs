@@ -10,6 +10,7 @@ use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::request::queues::QueueResponse;
 use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{counted, messages};
 
 use super::CommonArgs;
 use crate::remote::decode;
@@ -56,9 +57,8 @@ impl CommonArgs {
         match (answer["imported"].as_u64(), answer["left"].as_u64()) {
             (Some(done), Some(0)) => Ok(done),
             (Some(done), _) => {
-                bail!(
-                    "the queue is full: {done} messages from line {first} on were imported, the others were not"
-                )
+                let done = messages(done);
+                bail!("the queue is full: imported {done} from line {first} on, and not the others")
             }
             _ => bail!("unexpected response from the gateway"),
         }
@@ -75,7 +75,7 @@ fn in_file(body: &str, first: u64) -> String {
 }
 
 fn so_far(done: u64, error: &anyhow::Error) -> anyhow::Error {
-    anyhow!("{done} messages were imported. {error}")
+    anyhow!("{} imported. {error}", counted(done, "message was", "messages were"))
 }
 
 #[cfg(test)]

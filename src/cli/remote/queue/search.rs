@@ -7,6 +7,7 @@ use clap::Args;
 use tidegate_admin::request::conditions::{ConditionError, Conditions};
 use tidegate_admin::request::queues::{FoundPart, Peeked, QueueResponse};
 use tidegate_admin::routes::transfer;
+use tidegate_model::text::counted;
 use tidegate_model::text::url::encode_segment;
 
 use super::{CommonArgs, STUCK_AFTER, after};
@@ -118,7 +119,7 @@ impl CommonArgs {
         result.map_err(|error| after(done, error))?;
         self.print_as(verb, &QueueResponse::Progress(done, stay))?;
         match why {
-            Some(why) => bail!("{stay} messages remain: {why}"),
+            Some(why) => bail!("{}: {why}", counted(stay, "message remains", "messages remain")),
             None => Ok(std::process::ExitCode::SUCCESS),
         }
     }
