@@ -55,6 +55,8 @@ pub(crate) enum AckPolicy {
     /// The message is written at this time and then acknowledged. If all its consumers settle it earlier, it
     /// is acknowledged then, without a write.
     Held(Mono),
+    /// As `Held`, but for no longer than a commit takes: a [short hold](super::short_hold).
+    Short(Mono),
     /// The write and the acknowledgement are delayed until this time, even if the consumers settle the
     /// message earlier. That shows whether the publisher keeps sending without acknowledgements.
     Probe(Mono),
@@ -90,7 +92,7 @@ impl Journal {
             AckPolicy::Relaxed(..) => {
                 self.fairness.throttle(session, stored.bytes, now).map_or(of_topic, AckPolicy::Held)
             }
-            AckPolicy::Held(_) | AckPolicy::Probe(_) => of_topic,
+            AckPolicy::Held(_) | AckPolicy::Short(_) | AckPolicy::Probe(_) => of_topic,
             AckPolicy::Sync => {
                 self.fairness.protect(session, now);
                 of_topic
@@ -102,7 +104,8 @@ impl Journal {
                 // commit.
                 let is_lone = outlasts_any_hold(stored.lag_millis)
                     && self.quiet_site.on_message(session, credit.silent_millis(now), now);
-                credit.on_publish(now, || is_lone || self.free_commits.take(now))
+                let short_hold = self.commit_time.short_hold(stored.lag_millis);
+                credit.on_publish(now, short_hold, || is_lone || self.free_commits.take(now))
             }
         }
     }
@@ -125,10 +128,10 @@ impl Journal {
         }
     }
 
-    /// Whether an acknowledgement for `conn` is held.
+    /// Whether the latest answer for `conn` is held for longer than a commit takes.
     #[inline]
     pub(crate) fn is_holding(&self, conn: ConnId) -> bool {
-        self.lines.has_held(conn)
+        self.lines.has_long_hold(conn)
     }
 
     /// Queues `event` until `after` is durable, behind the answers that already wait for its connection. The
@@ -212,10 +215,9 @@ impl Journal {
                 self.urgent |= !is_relaxed;
                 self.lines.push(waiter);
             }
-            AckPolicy::Held(write_by) | AckPolicy::Probe(write_by) => {
+            AckPolicy::Held(write_by) | AckPolicy::Short(write_by) | AckPolicy::Probe(write_by) => {
                 self.holds.add(Deadline { write_by, place, durable_by: None });
-                let probe_end = matches!(policy, AckPolicy::Probe(_)).then_some(write_by);
-                self.lines.push_held(waiter, is_first, probe_end);
+                self.lines.push_held(waiter, is_first, policy);
                 // A consumer that needs no acknowledgements has already settled the message on delivery.
                 if let Some(place) = place.filter(|place| self.batch.is_cancelled(*place)) {
                     self.lines.on_cancel(place);
@@ -228,8 +230,9 @@ impl Journal {
     }
 
     /// Records a commit of the store: the batches that `receipt` covers are durable.
-    pub(crate) fn receipt(&mut self, receipt: Committed) {
+    pub(crate) fn receipt(&mut self, receipt: Committed, now: Mono) {
         self.durable = self.durable.max(receipt.through());
+        self.commit_time.on_receipt(self.durable, now);
         self.spilled.release(self.durable);
         self.relaxed.release(self.durable);
         self.lines.wake_all();

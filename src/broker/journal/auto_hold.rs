@@ -16,10 +16,15 @@
 //! A publisher that keeps sending gets full credit, without a write. Any other one pays for the probe, and is
 //! probed ever more rarely.
 //!
+//! Consumers that are no slower than a commit need neither credit nor a probe: any publisher gets a
+//! [short hold](super::short_hold) for them.
+//!
 //! Holds and probes end early, before they fill the [client's window](super::client_window).
 //!
 //! A few commits wear no card, so [`FreeCommits`] are made without a hold. A first try by hand is quick.
 //! Nor is a lone publisher held on a [quiet site](super::quiet_site).
+
+use std::time::Duration;
 
 use tidegate_model::Mono;
 use tidegate_model::limits::AUTO_HOLD_MILLIS_MAX;
@@ -27,9 +32,10 @@ use tidegate_model::storage::BatchId;
 
 use super::AckPolicy;
 use super::client_window::{ClientWindow, CommitRate};
+use super::short_hold::Misses;
 
 const HOLD_MICROS_MAX: i64 = AUTO_HOLD_MILLIS_MAX as i64 * 1000;
-/// A shorter hold would gather few messages, and timers are too coarse for it.
+/// Less credit earns no hold: it would gather few messages, and timers are too coarse for it.
 const HOLD_MICROS_MIN: i64 = 5_000;
 /// The most that a timer fires late. This counts as part of the hold.
 const TIMER_SLACK_MICROS: u64 = 2_000;
@@ -63,6 +69,7 @@ pub struct HoldCredit {
     /// When the latest hold ends. A longer wait is caused by the disk, and costs no credit.
     held_until: Mono,
     window: ClientWindow,
+    misses: Misses,
     /// The acknowledgement of the running probe, and those behind it. They wait even after a commit.
     in_probe: u32,
     probe: Probe,
@@ -74,7 +81,7 @@ pub struct HoldCredit {
 enum Probe {
     NotBefore(Mono),
     RunsUntil(Mono),
-    /// The publisher is neither held nor probed.
+    /// The publisher gets only short holds, and is not probed.
     Never,
 }
 
@@ -87,6 +94,7 @@ impl HoldCredit {
             interval_micros: None,
             held_until: Mono(0),
             window: ClientWindow::default(),
+            misses: Misses::default(),
             in_probe: 0,
             probe: Probe::NotBefore(now.plus_millis(PROBE_BACKOFF_MILLIS_MIN.into())),
             probe_backoff_millis: PROBE_BACKOFF_MILLIS_MIN,
@@ -94,8 +102,8 @@ impl HoldCredit {
         }
     }
 
-    /// A publisher that is never held.
-    pub fn never() -> Self {
+    /// A publisher that gets only short holds, because it is known to wait for each acknowledgement.
+    pub fn only_short_holds() -> Self {
         Self { probe: Probe::Never, ..Self::new(Mono(0)) }
     }
 
@@ -110,38 +118,69 @@ impl HoldCredit {
         now.millis_since(self.last_event)
     }
 
-    /// Decides how long a new message is held. `is_free` says whether it may have a commit of its own, and is
-    /// called only if it would otherwise be held.
+    /// Decides how long a new message is held. `short_hold` needs no credit. `is_free` says whether the message
+    /// may have a commit of its own, and is called only if it would otherwise be held.
     #[inline]
-    pub(super) fn on_publish(&mut self, now: Mono, is_free: impl FnOnce() -> bool) -> AckPolicy {
+    pub(super) fn on_publish(
+        &mut self,
+        now: Mono,
+        short_hold: Option<Duration>,
+        is_free: impl FnOnce() -> bool,
+    ) -> AckPolicy {
         let pause = now.0.saturating_sub(std::mem::replace(&mut self.last_event, now).0);
         self.interval_micros = Some(self.interval_micros.map_or(0, |longest| longest.max(pause)));
         let earned = signed(pause) * CREDIT_PERCENT / 100;
         self.micros = (self.micros + earned).min(CREDIT_MICROS_MAX);
-        let after = |micros: i64| Mono(now.0 + micros.unsigned_abs());
-        let policy =
-            match self.probe {
-                // Messages that follow during a probe are held too, so that a stream causes no commit.
-                Probe::RunsUntil(end) if now < end => AckPolicy::Held(after(HOLD_MICROS_MAX)),
-                Probe::Never => AckPolicy::Sync,
-                // The credit is short of a full hold. The publisher may wait for each acknowledgement, or be
-                // a fast stream that would not notice a hold. One that is in debt is not probed.
-                Probe::NotBefore(at) if at <= now && (0..HOLD_MICROS_MAX).contains(&self.micros) => {
-                    if is_free() { AckPolicy::Sync } else { AckPolicy::Probe(after(HOLD_MICROS_MAX)) }
-                }
-                // A publisher that sends the next message right after each PUBACK has next to no credit.
-                _ if self.micros < HOLD_MICROS_MIN || is_free() => AckPolicy::Sync,
-                // A device that pauses between its messages has earned a hold.
-                _ => AckPolicy::Held(after(self.micros.min(HOLD_MICROS_MAX))),
-            };
+
+        let policy = match self.probe {
+            // Messages that follow during a probe are held too, so that a stream causes no commit.
+            Probe::RunsUntil(end) if now < end => AckPolicy::Held(after(now, HOLD_MICROS_MAX)),
+            _ => match self.wanted_policy(now, short_hold) {
+                wanted if wanted == AckPolicy::Sync || is_free() => AckPolicy::Sync,
+                wanted => wanted,
+            },
+        };
+
         self.held_until = match policy {
-            AckPolicy::Held(until) | AckPolicy::Probe(until) => Mono(until.0 + TIMER_SLACK_MICROS),
+            AckPolicy::Held(until) | AckPolicy::Short(until) | AckPolicy::Probe(until) => {
+                Mono(until.0 + TIMER_SLACK_MICROS)
+            }
             _ => Mono(0),
         };
-        if let AckPolicy::Probe(end) = policy {
-            self.probe = Probe::RunsUntil(end);
+        match policy {
+            AckPolicy::Probe(end) => self.probe = Probe::RunsUntil(end),
+            AckPolicy::Short(until) => self.misses.on_hold(until, now),
+            _ => {}
         }
         policy
+    }
+
+    /// The longest hold that the publisher can bear, or a probe to find out. No probe is running.
+    #[inline]
+    fn wanted_policy(&self, now: Mono, short_hold: Option<Duration>) -> AckPolicy {
+        // A publisher that sends the next message right after each PUBACK has next to no credit. A device
+        // that pauses between its messages has earned a hold.
+        let has_credit = self.micros >= HOLD_MICROS_MIN && !matches!(self.probe, Probe::Never);
+        let earned_until = has_credit.then(|| after(now, self.micros.min(HOLD_MICROS_MAX)));
+
+        if let Some(hold) = short_hold {
+            let short_until = self.misses.allow_hold(now).then(|| now + hold);
+            if let Some(until) = short_until
+                && short_until > earned_until
+            {
+                return AckPolicy::Short(until);
+            }
+        } else if self.is_probe_due(now) {
+            return AckPolicy::Probe(after(now, HOLD_MICROS_MAX));
+        }
+        earned_until.map_or(AckPolicy::Sync, AckPolicy::Held)
+    }
+
+    /// Whether to probe. With less credit than a full hold, the publisher may wait for each acknowledgement,
+    /// or be a fast stream that would not notice a hold. One that is in debt is not probed.
+    #[inline]
+    fn is_probe_due(&self, now: Mono) -> bool {
+        matches!(self.probe, Probe::NotBefore(at) if at <= now) && (0..HOLD_MICROS_MAX).contains(&self.micros)
     }
 
     /// Counts an acknowledgement that begins to wait while the batch `open` is collected. Returns whether the
@@ -175,6 +214,7 @@ impl HoldCredit {
         let blocked_from = self.last_event.0 + self.interval_micros.take().unwrap_or(0);
         let blocked = signed(now.min(self.held_until).0.saturating_sub(blocked_from));
         self.micros = (self.micros - blocked).max(-CREDIT_MICROS_MAX);
+        self.misses.on_ack(now);
         self.window.on_ack(now);
         if self.window.is_empty() {
             self.held_until = Mono(0);
@@ -221,6 +261,11 @@ impl HoldCredit {
 #[inline]
 pub(super) fn outlasts_any_hold(lag_millis: u16) -> bool {
     u32::from(lag_millis) > AUTO_HOLD_MILLIS_MAX
+}
+
+#[inline]
+fn after(now: Mono, micros: i64) -> Mono {
+    Mono(now.0 + micros.unsigned_abs())
 }
 
 /// A time in microseconds, cut to an hour so that sums of it cannot overflow.
@@ -281,33 +326,33 @@ mod tests {
     #[test]
     fn a_publisher_is_held_for_a_part_of_its_pause_and_pays_only_until_its_acknowledgement() {
         let mut credit = HoldCredit::new(at(0));
-        assert_eq!(credit.on_publish(at(0), || false), AckPolicy::Sync);
+        assert_eq!(credit.on_publish(at(0), None, || false), AckPolicy::Sync);
         credit.on_ack(at(5));
-        assert_eq!(credit.on_publish(at(105), || false), AckPolicy::Held(at(135)));
+        assert_eq!(credit.on_publish(at(105), None, || false), AckPolicy::Held(at(135)));
         credit.on_ack(at(115));
-        assert_eq!(credit.on_publish(at(115), || false), AckPolicy::Held(at(135)));
+        assert_eq!(credit.on_publish(at(115), None, || false), AckPolicy::Held(at(135)));
         credit.on_ack(at(140));
-        assert_eq!(credit.on_publish(at(140), || false), AckPolicy::Sync);
+        assert_eq!(credit.on_publish(at(140), None, || false), AckPolicy::Sync);
         credit.on_ack(at(145));
-        assert_eq!(credit.on_publish(at(5000), || false), AckPolicy::Held(at(5250)));
+        assert_eq!(credit.on_publish(at(5000), None, || false), AckPolicy::Held(at(5250)));
     }
 
     #[test]
     fn a_stream_that_one_probe_finds_silent_is_probed_again_at_once() {
         let mut credit = HoldCredit::new(at(0));
         credit.on_ack(at(900));
-        assert_eq!(credit.on_publish(at(1000), || false), AckPolicy::Probe(at(1250)));
+        assert_eq!(credit.on_publish(at(1000), None, || false), AckPolicy::Probe(at(1250)));
         for millis in [1100, 1200] {
-            credit.on_publish(at(millis), || false);
+            credit.on_publish(at(millis), None, || false);
         }
         credit.on_ack(at(1250));
-        assert_eq!(credit.on_publish(at(1300), || false), AckPolicy::Held(at(1550)));
+        assert_eq!(credit.on_publish(at(1300), None, || false), AckPolicy::Held(at(1550)));
         credit.on_ack(at(1500));
         for millis in [1500, 1750] {
-            assert_eq!(credit.on_publish(at(millis), || false), AckPolicy::Probe(at(millis + 250)));
+            assert_eq!(credit.on_publish(at(millis), None, || false), AckPolicy::Probe(at(millis + 250)));
             credit.on_ack(at(millis + 250));
         }
-        assert_eq!(credit.on_publish(at(2000), || false), AckPolicy::Sync);
+        assert_eq!(credit.on_publish(at(2000), None, || false), AckPolicy::Sync);
     }
 
     #[test]
@@ -316,7 +361,7 @@ mod tests {
         let mut now = at(0);
         let mut probes = vec![];
         while now < at(200_000) {
-            match credit.on_publish(now, || false) {
+            match credit.on_publish(now, None, || false) {
                 AckPolicy::Probe(end) => probes.push(std::mem::replace(&mut now, end).as_millis() / 1000),
                 AckPolicy::Held(until) => now = until,
                 _ => {}

@@ -33,7 +33,7 @@ impl Lag {
         // Only a message that is newer than the estimate may lower it. The youngest readings of a pack are
         // settled after next to no time.
         if millis >= self.peak_millis || published >= self.measured_at {
-            self.peak_millis = millis.max(self.peak_millis - self.peak_millis / 8);
+            self.peak_millis = millis.max(self.peak_millis - self.peak_millis.div_ceil(8));
             self.measured_at = now;
         }
         self.progress_at = now;

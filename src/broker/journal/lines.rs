@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 use tidegate_model::{ConnId, Mono};
 
 use super::answers::Condition;
-use super::{Place, Waiter};
+use super::{AckPolicy, Place, Waiter};
 
 /// An answer that waits in its connection's own list, because it or an earlier one is a deliberately delayed
 /// acknowledgement.
@@ -26,6 +26,8 @@ struct HeldAnswer {
     /// Until when the answer is delayed to test whether its publisher keeps sending. Zero without such a
     /// test.
     not_before: Mono,
+    /// Whether the answer is held for no longer than a commit takes.
+    is_short: bool,
 }
 
 /// The answers to clients, such as PUBACKs, and the deliveries that wait for a disk write or a deliberate
@@ -56,7 +58,7 @@ impl Lines {
     #[inline]
     pub(super) fn push(&mut self, waiter: Waiter) {
         if self.has_held(waiter.conn) {
-            return self.push_held(waiter, true, None);
+            return self.push_held(waiter, true, AckPolicy::Sync);
         }
         self.joined += 1;
         self.bytes += u64::from(waiter.bytes);
@@ -69,28 +71,40 @@ impl Lines {
         !self.held.is_empty() && self.held.contains_key(&conn)
     }
 
+    /// Whether the connection has a list of its own, whose last answer is not in a short hold.
+    #[inline]
+    pub(super) fn has_long_hold(&self, conn: ConnId) -> bool {
+        !self.held.is_empty()
+            && self.held.get(&conn).and_then(VecDeque::back).is_some_and(|held| !held.is_short)
+    }
+
     /// What the first answer in the connection's own list waits for.
     pub(super) fn first_held(&self, conn: ConnId) -> Option<Condition> {
         self.held.get(&conn)?.front().map(|held| held.waiter.condition)
     }
 
     /// Queues an answer in its connection's own list, where its delay blocks no other connection. `is_first`
-    /// says that the shared list has nothing for the connection. The answer does not leave before
-    /// `probe_end`.
+    /// says that the shared list has nothing for the connection. If `policy` is a probe, the answer does not
+    /// leave before its end.
     #[inline(never)]
-    pub(super) fn push_held(&mut self, waiter: Waiter, is_first: bool, probe_end: Option<Mono>) {
+    pub(super) fn push_held(&mut self, waiter: Waiter, is_first: bool, policy: AckPolicy) {
         let conn = waiter.conn;
         self.bytes += u64::from(waiter.bytes);
         if let Some(place) = waiter.condition.place {
             self.publishers.insert(place, conn);
         }
-        if let Some(end) = probe_end {
+
+        let mut not_before = Mono(0);
+        if let AckPolicy::Probe(end) = policy {
+            not_before = end;
             self.probes.push_back((end, conn));
         }
+
         let line = self.held.entry(conn).or_insert_with(|| VecDeque::with_capacity(1));
         // The first answer of the list must not overtake the connection's answers in the shared list.
         let behind = if is_first || !line.is_empty() { 0 } else { self.joined };
-        line.push_back(HeldAnswer { waiter, behind, not_before: probe_end.unwrap_or_default() });
+        let is_short = matches!(policy, AckPolicy::Short(_));
+        line.push_back(HeldAnswer { waiter, behind, not_before, is_short });
     }
 
     /// Has the acknowledgement of the message at `place` checked again, because its consumers have settled it

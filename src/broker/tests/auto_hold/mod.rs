@@ -7,6 +7,7 @@ use tidegate_model::storage::{Committed, Op, Space};
 use super::hold::{PUBLISHER, World};
 use super::*;
 
+mod short_holds;
 mod windows;
 
 const CONSUMER: ConnId = ConnId(2);
@@ -56,6 +57,8 @@ struct Site {
     qos: Qos,
     /// `None`: the consumer acknowledges nothing.
     round_trip_millis: Option<u64>,
+    /// Whether the consumer acknowledges only while no publisher waits, as in one program that is both.
+    consumer_is_publisher: bool,
     commit_millis: u64,
     /// The publishers' library refuses a message while so many are in flight.
     refuses_at: usize,
@@ -85,6 +88,7 @@ impl Site {
             habit,
             qos: Qos::AtLeastOnce,
             round_trip_millis,
+            consumer_is_publisher: false,
             commit_millis: COMMIT_MILLIS,
             refuses_at: usize::MAX,
             publishers: publishers.collect(),
@@ -98,8 +102,9 @@ impl Site {
 
     fn run(&mut self, millis: u64) -> Outcome {
         for _ in 0..millis {
+            let is_blocked = self.consumer_is_publisher && !self.publishers[0].in_flight.is_empty();
             self.send();
-            while let Some(delivery) = pop_due(&mut self.uplink, self.millis) {
+            while !is_blocked && let Some(delivery) = pop_due(&mut self.uplink, self.millis) {
                 self.world.settle(CONSUMER, delivery);
             }
             while let Some((conn, tag)) = pop_due(&mut self.releases, self.millis) {
@@ -389,7 +394,7 @@ fn a_client_that_asks_for_something_else_or_for_receipts_ends_its_probe() {
 }
 
 #[test]
-fn a_client_that_asks_for_receipts_is_never_held() {
+fn a_client_that_asks_for_receipts_is_not_held_in_an_outage() {
     let mut site = Site::new(AckHold::Auto, 1, Habit::Every(100, 1), None);
     site.world.command(ConnId(10), ClientCommand::NoAutoHold);
     assert_eq!(site.run(WARM_MILLIS).slowest_millis, COMMIT_MILLIS);
