@@ -8,6 +8,7 @@ mod names;
 mod packages;
 mod remedies;
 mod screen;
+mod session_end;
 mod support;
 mod terminal;
 mod version;

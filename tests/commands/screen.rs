@@ -135,7 +135,7 @@ fn every_command_fits_80_by_24_with_its_verdict_in_view() {
         ("top --once", "  offline "),
         ("why", "intruder-8"),
         ("why pump-3", "pump-3 is connected"),
-        ("session list", "203 sessions listed, 200 offline."),
+        ("session list", "201 sessions listed, 200 offline."),
         ("queue list", "dead-letters"),
         ("queue peek dead-letters", "4 messages wait."),
         ("queue peek a-second-bridge-with-a-long-name", "8 messages wait."),

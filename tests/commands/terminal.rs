@@ -108,7 +108,7 @@ fn top_renews_a_terminal_in_place_acts_after_a_yes_and_leaves_it_as_it_was() {
     desk.press("\n");
     desk.shows(&["pump-3 is connected from", "Press any key to go back."]);
     desk.press(" d");
-    desk.shows(&["Disconnect pump-3? Its session is kept. y/n"]);
+    desk.shows(&["Disconnect pump-3? Its session ends, with 0 queued messages. y/n"]);
     desk.press("y");
     desk.shows(&["pump-3 is disconnected."]);
     pump.closed().unwrap();

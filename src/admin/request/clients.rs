@@ -66,6 +66,40 @@ pub struct Client {
     pub connected_since: Option<u64>,
     /// The QoS levels that the client has published with since the start, from the same sample as [`SentTo`].
     pub publish_qos: Vec<u8>,
+    /// What is queued for the client in all its queues; `None`: it has no session.
+    pub backlog: Option<ClientBacklog>,
+}
+
+impl Client {
+    /// The messages that are queued for this client alone.
+    pub fn queued(&self) -> u64 {
+        self.backlog.map_or(self.waiting, |backlog| backlog.own)
+    }
+
+    /// The total size of the [queued](Self::queued) messages.
+    pub fn queued_bytes(&self) -> u64 {
+        self.backlog.map_or(self.waiting_bytes, |backlog| backlog.own_bytes)
+    }
+
+    /// The messages that are deleted with the session. `None`: the gateway is too old to count them all.
+    pub fn ends_with_session(&self) -> Option<u64> {
+        self.backlog.map(|backlog| backlog.ends_with_session)
+    }
+}
+
+/// The messages that are queued for a client or in flight to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientBacklog {
+    /// Messages for this client alone: `waiting`, and those of topics with the durability `memory`.
+    pub own: u64,
+    /// Total size of the messages in `own`, in bytes.
+    pub own_bytes: u64,
+    /// Messages in the shared subscriptions of which the client is a member.
+    pub shared: u64,
+    /// Messages that are deleted with the session: `own`, and those of each shared subscription and
+    /// `auto-delete` queue that has no other member.
+    pub ends_with_session: u64,
 }
 
 /// One connection of a client.
@@ -238,7 +272,8 @@ pub enum ClientRequest {
     Client(String, UserNames),
     /// Closes the client's connection and keeps its session.
     Disconnect(String),
-    /// Deletes the client's session, unless more messages wait than the given count, which the operator saw.
+    /// Deletes the client's session, unless more messages would end with it than the given count, which the
+    /// operator saw.
     End(String, Option<u64>),
 }
 

@@ -92,6 +92,19 @@ pub struct SessionStatus<'a> {
     pub published_qos: u8,
 }
 
+/// The messages that are queued for a session, in whichever queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SessionBacklog {
+    /// Messages for this session alone, those of `memory` topics included.
+    pub own: u64,
+    /// The total size of `own`.
+    pub own_bytes: u64,
+    /// Messages in the shared subscriptions of which the session is a member.
+    pub shared: u64,
+    /// Messages that are deleted if the session ends now.
+    pub ends_with_session: u64,
+}
+
 impl Broker {
     /// The broker's counters since the start.
     pub fn stats(&self) -> &Stats {
@@ -211,6 +224,30 @@ impl Broker {
     pub fn session(&self, client_id: &str) -> Option<SessionStatus<'_>> {
         let key = *self.dispatcher.sessions.by_client().get(client_id)?;
         Some(self.session_status(&self.dispatcher.sessions[key]))
+    }
+
+    /// What is queued for the session of a client.
+    pub fn session_backlog(&self, client_id: &str) -> Option<SessionBacklog> {
+        let key = self.dispatcher.sessions.of_client(client_id)?;
+        let tables = self.dispatcher.session_queues();
+        let mut backlog = SessionBacklog::default();
+        for queue in tables.of(key) {
+            backlog.own += queue.messages();
+            backlog.own_bytes += queue.bytes();
+        }
+        backlog.ends_with_session = backlog.own;
+
+        let groups = tables.session(key).groups().iter().map(|group| &tables.groups[*group]);
+        for group in groups.filter(|group| !is_memory(group)) {
+            let messages = tables.queues[group.queue()].messages();
+            if !group.is_named() {
+                backlog.shared += messages;
+            }
+            if group.ends_with(key) {
+                backlog.ends_with_session += messages;
+            }
+        }
+        Some(backlog)
     }
 
     /// What a client subscribes to.

@@ -8,16 +8,16 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::report::table::bytes;
-use tidegate_admin::request::clients::{CLIENTS_LISTED_MAX, Client, ClientEnvelope, ClientResponse};
+use tidegate_admin::request::clients::{Client, ClientEnvelope, ClientResponse};
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::table::fitted;
 use tidegate_model::text::url::encode_segment;
-use tidegate_model::text::{duration, messages, waiting};
+use tidegate_model::text::{duration, messages};
 
 use super::decode;
 use super::local::LocalArgs;
-use crate::output::{self, confirm, show, show_with_verdict};
+use crate::output::{self, Screen, confirm, show, show_with_verdict};
 use crate::say;
 use crate::text::counted;
 
@@ -45,7 +45,7 @@ enum SessionJob {
         /// Client ID.
         client: String,
     },
-    /// Deletes an offline client's session and queued messages.
+    /// Deletes an offline client's session and the messages that end with it.
     End {
         /// Client ID.
         client: String,
@@ -58,30 +58,15 @@ enum SessionJob {
 /// `tidegate session`.
 pub fn session(args: &SessionArgs) -> anyhow::Result<ExitCode> {
     let socket = args.local.socket()?;
-    let body = match &args.what {
-        SessionJob::List => client::get(&socket, "/api/v1/clients")?,
+    match &args.what {
+        SessionJob::List if args.json => output::show_json(&client::get(&socket, "/api/v1/clients")?)?,
+        SessionJob::List => list(&socket)?,
         SessionJob::Disconnect { client } => {
             let path = format!("/api/v1/clients/{}/disconnect", encode_segment(client));
-            client::post(&socket, &path).map_err(|error| told("nothing was changed", error))?
+            let body = client::post(&socket, &path).map_err(|error| told("nothing was changed", error))?;
+            if args.json { output::show_json(&body)? } else { show("The client is disconnected.\n")? }
         }
-        SessionJob::End { client, yes } => match end(&socket, client, *yes)? {
-            Some(body) => body,
-            None => {
-                say("Nothing was changed.\n")?;
-                return Ok(ExitCode::FAILURE);
-            }
-        },
-    };
-    match (args.json, read(&body)?) {
-        (true, _) => output::show_json(&body)?,
-        (false, ClientResponse::Clients(clients)) => {
-            show_with_verdict(&table(&clients, output::columns()), &total(&clients))?;
-        }
-        (false, ClientResponse::Ended(count)) => {
-            show(&format!("Deleted the session and {}.\n", messages(count)))?
-        }
-        (false, ClientResponse::Disconnected(_)) => show("The client is disconnected.\n")?,
-        _ => bail!("unexpected response from the gateway"),
+        SessionJob::End { client, yes } => return end(&socket, client, *yes, args.json),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -91,28 +76,71 @@ fn read(body: &str) -> anyhow::Result<ClientResponse> {
     Ok(envelope.answer)
 }
 
-/// Deletes the session `name` and returns the gateway's response, or `None` if the user did not confirm.
-fn end(socket: &Path, name: &str, yes: bool) -> anyhow::Result<Option<String>> {
+fn list(socket: &Path) -> anyhow::Result<()> {
+    let envelope: ClientEnvelope = decode(&client::get(socket, "/api/v1/clients?link=false")?)?;
+    let ClientResponse::Clients(clients) = envelope.answer else {
+        bail!("unexpected response from the gateway")
+    };
+    if clients.is_empty() && Screen::stdout().is_some() {
+        return show("No client has a session.\n");
+    }
+
+    let missing = envelope.total.unwrap_or(0).saturating_sub(clients.len() as u64);
+    show_with_verdict(&table(&clients, missing, output::columns()), &total(&clients))
+}
+
+/// Deletes the session `name`. If messages would be lost, that takes `yes` or the user's confirmation.
+fn end(socket: &Path, name: &str, yes: bool, json: bool) -> anyhow::Result<ExitCode> {
     let path = format!("/api/v1/clients/{}", encode_segment(name));
     let ClientResponse::Client(known) = read(&client::get(socket, &path)?)? else {
         bail!("unexpected response from the gateway")
     };
     let shown = plain(name, LINE_BYTES_MAX);
-    let Some(found) = known.client else {
+    let Some(found) = &known.client else {
         let sudo = tidegate_files::sudo::prefix();
         bail!("there is no session \"{shown}\"; `{sudo}tidegate session list` lists them");
     };
-    if found.waiting > 0 && !found.connected && !yes {
-        let loss = format!("{} for \"{shown}\" and would be lost", waiting(found.waiting));
+
+    // An older gateway counts only the session's own queue.
+    let is_member = known.subscriptions.iter().any(|one| one.filter.starts_with("$share/"));
+    let count = found.ends_with_session().or((!is_member).then_some(found.waiting));
+    if count != Some(0) && !found.connected && !yes {
+        let loss = loss(&shown, count, found.queued());
         if !stdin().is_terminal() {
             bail!("{loss}; add --yes to delete the session anyway");
         }
         if !confirm(&format!("{loss}. Delete the session?"))? {
-            return Ok(None);
+            say("Nothing was changed.\n")?;
+            return Ok(ExitCode::FAILURE);
         }
     }
-    let ended = client::delete(socket, &format!("{path}?seen={}", found.waiting));
-    ended.map(Some).map_err(|error| told("the session was not deleted", error))
+
+    let seen = count.unwrap_or(found.waiting);
+    let body = client::delete(socket, &format!("{path}?seen={seen}"));
+    let body = body.map_err(|error| told("the session was not deleted", error))?;
+    match (read(&body)?, count) {
+        _ if json => output::show_json(&body)?,
+        (ClientResponse::Ended(deleted), Some(_)) => {
+            show(&format!("Deleted the session and {}.\n", messages(deleted)))?;
+        }
+        _ => show("Deleted the session and its messages.\n")?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What ends with the session of `client`: `count` messages if that is known, `own` of them in its own queue.
+fn loss(client: &str, count: Option<u64>, own: u64) -> String {
+    let Some(count) = count else {
+        return format!(
+            "the messages for \"{client}\" would be lost, also those of a shared subscription without another member"
+        );
+    };
+    let queued = counted(count, "message is", "messages are");
+    let loss = format!("{queued} queued for \"{client}\" and would be lost");
+    match count.saturating_sub(own) {
+        0 => loss,
+        others => format!("{loss}, {} of them in shared queues whose last member it is", grouped(others)),
+    }
 }
 
 /// If the gateway refused the request, puts `what` before its reason.
@@ -123,23 +151,21 @@ fn told(what: &str, error: client::ClientError) -> anyhow::Error {
     }
 }
 
-fn table(clients: &[Client], columns: usize) -> String {
+/// `missing` counts the sessions that the gateway has left out.
+fn table(clients: &[Client], missing: u64, columns: usize) -> String {
     let row = |client: &Client| {
-        let state = match (client.connected, client.link) {
-            (true, true) => "bridge",
-            (true, false) => "connected",
-            (false, _) => "offline",
-        };
+        let state = if client.connected { "connected" } else { "offline" };
         let oldest = client.oldest_ms.map_or_else(|| "-".to_owned(), duration);
         let name = plain(&client.client, LINE_BYTES_MAX).into_string();
         let user = plain(client.user.as_deref().unwrap_or("-"), LINE_BYTES_MAX).into_string();
-        [name, state.to_owned(), grouped(client.waiting), bytes(client.waiting_bytes), oldest, user]
+        [name, state.to_owned(), grouped(client.queued()), bytes(client.queued_bytes()), oldest, user]
     };
     let head =
-        [Text("CLIENT"), Text("STATE"), Number("WAITING"), Number("SIZE"), Number("OLDEST"), Text("USER")];
+        [Text("CLIENT"), Text("STATE"), Number("QUEUED"), Number("SIZE"), Number("OLDEST"), Text("USER")];
     let mut out = fitted(head, &clients.iter().map(row).collect::<Vec<_>>(), columns);
-    if clients.len() == CLIENTS_LISTED_MAX {
-        out += "There are more sessions. These have the largest backlogs.\n";
+    if missing > 0 {
+        let more = counted(missing, "more session is", "more sessions are");
+        out += &format!("{more} not listed. These have the largest backlogs.\n");
     }
     out
 }
@@ -147,8 +173,8 @@ fn table(clients: &[Client], columns: usize) -> String {
 fn total(clients: &[Client]) -> String {
     let sessions = counted(clients.len() as u64, "session", "sessions");
     let offline = grouped(clients.iter().filter(|client| !client.connected).count() as u64);
-    let queued = waiting(clients.iter().map(|client| client.waiting).sum());
-    format!("{sessions} listed, {offline} offline. {queued}.\n")
+    let queued = grouped(clients.iter().map(Client::queued).sum());
+    format!("{sessions} listed, {offline} offline. {queued} queued, counting each session's copy.\n")
 }
 
 #[cfg(test)]
@@ -164,11 +190,9 @@ mod tests {
             oldest_ms: Some(1_000_000_000_000),
             ..Client::default()
         };
-        let text = table(std::slice::from_ref(&client), 80);
-        assert!(
-            !text.contains('\u{1b}') && text.contains(&"x".repeat(60)) && !text.contains("There are more")
-        );
+        let text = table(std::slice::from_ref(&client), 0, 80);
+        assert!(!text.contains('\u{1b}') && text.contains(&"x".repeat(60)) && !text.contains("not listed"));
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
-        assert!(table(&vec![client; CLIENTS_LISTED_MAX], 80).ends_with("the largest backlogs.\n"));
+        assert!(table(&[client], 7, 80).contains("\n7 more sessions are not listed."));
     }
 }

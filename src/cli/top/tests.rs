@@ -1,5 +1,5 @@
 use tidegate_admin::report::overview::{Flow, GatewayView, LinkView, Overview, Problem, ProcessView};
-use tidegate_admin::request::clients::Client;
+use tidegate_admin::request::clients::{Client, ClientBacklog};
 use tidegate_model::status::{QueueStatus, Status};
 use tidegate_model::text::table::{cut, cut_middle};
 
@@ -10,12 +10,21 @@ use super::terminal::{Key, Line, Style, keys, screen};
 use super::views::View;
 
 fn device(name: &str, per_s: f64) -> Client {
-    Client { client: name.into(), connected: true, per_s, last_ms: Some(300), ..Client::default() }
+    Client {
+        client: name.into(),
+        connected: true,
+        kept: true,
+        per_s,
+        last_ms: Some(300),
+        ..Client::default()
+    }
 }
 
 fn snapshot() -> Snapshot {
     let link = LinkView { name: "dc".into(), state: "away".into(), since: 0, ..LinkView::default() };
-    let away = Client { client: "old-pump".into(), waiting: 3, away_since: Some(1), ..Client::default() };
+    let backlog =
+        Some(ClientBacklog { own: 3, shared: 40, ends_with_session: 43, ..ClientBacklog::default() });
+    let away = Client { client: "old-pump".into(), backlog, away_since: Some(1), ..Client::default() };
     Snapshot {
         overview: Overview {
             now: 33_302_000,
@@ -88,8 +97,8 @@ fn a_device_is_disconnected_only_after_a_yes() {
 
     app.press(Key::Down);
     app.press(Key::Char('d'));
-    assert!(text(&app.screen(80, 24)).contains("offline session old-pump and 3 queued messages?"));
-    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::End("old-pump".into(), 3)));
+    assert!(text(&app.screen(80, 24)).contains("session of old-pump and 43 queued messages?"));
+    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::End("old-pump".into(), 43)));
 }
 
 #[test]

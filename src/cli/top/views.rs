@@ -8,6 +8,7 @@ use tidegate_admin::request::clients::Client;
 use tidegate_admin::request::messages::Topic;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::text::table::cut_middle;
 use tidegate_model::text::{cause, span};
 
 use super::app::{Subject, TopAction};
@@ -280,17 +281,23 @@ fn about_link(link: &LinkView, now: u64) -> String {
 
 /// The action of the key `d` or `r` on a row, and its confirmation prompt.
 pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
-    let shown = plain(subject, 40);
+    // The count must stay in view on a line of 80 columns.
+    let shown = cut_middle(&plain(subject, 200), 22);
     match (&snapshot.list, key) {
         (List::Devices(clients), 'd') => {
             let client = clients.iter().find(|client| client.client == subject && !client.link)?;
+            let lost = match client.ends_with_session() {
+                Some(count) => counted(count, "queued message", "queued messages"),
+                None => "all its queued messages".to_owned(),
+            };
             if client.connected {
-                let question = format!("Disconnect {shown}? Its session is kept.");
+                let session = if client.kept { "is kept".to_owned() } else { format!("ends, with {lost}") };
+                let question = format!("Disconnect {shown}? Its session {session}.");
                 return Some((TopAction::Disconnect(subject.to_owned()), question));
             }
-            let lost = counted(client.waiting, "queued message", "queued messages");
-            let question = format!("Delete the offline session {shown} and {lost}?");
-            Some((TopAction::End(subject.to_owned(), client.waiting), question))
+            let question = format!("Delete the session of {shown} and {lost}?");
+            let seen = client.ends_with_session().unwrap_or(client.waiting);
+            Some((TopAction::End(subject.to_owned(), seen), question))
         }
         (List::Links, 'r') => Some((TopAction::Retry(subject.to_owned()), format!("Reconnect {shown} now?"))),
         _ => None,

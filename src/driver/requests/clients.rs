@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{
-    CLIENTS_LISTED_MAX, Client, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
+    CLIENTS_LISTED_MAX, Client, ClientBacklog, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
     ClientResponse, Connection, SentTo, Sort, Subscription, UserNames, WillView,
 };
 use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
-use tidegate_broker::{Broker, SessionStatus};
+use tidegate_broker::{Broker, SessionBacklog, SessionStatus};
 use tidegate_model::api::Will;
 use tidegate_model::refusals::{Cause, Entry};
 use tidegate_model::text::counted;
@@ -289,8 +289,13 @@ fn client(hub: &Hub, listeners: &[Listener], known: &KnownClient<'_>, now: Now) 
             .as_ref()
             .map(|connection| hub.broker().calendar().date(connection.since).0),
         protocol_version: connection.map(|connection| connection.version),
+        backlog: hub.broker().session_backlog(known.name).map(backlog),
         ..remembered
     }
+}
+
+fn backlog(SessionBacklog { own, own_bytes, shared, ends_with_session }: SessionBacklog) -> ClientBacklog {
+    ClientBacklog { own, own_bytes, shared, ends_with_session }
 }
 
 /// The IP address of a connection; `None` for a Unix socket.
@@ -414,7 +419,7 @@ async fn end(reactor: Rc<Reactor>, name: String, seen: Option<u64>, reply: Reply
 fn end_session(broker: &mut Broker, name: &str, seen: Option<u64>, now: Now) -> Result<u64, RequestError> {
     let unknown = || RequestError::NoSession(name.to_owned());
     let session = broker.session(name).ok_or_else(unknown)?;
-    let messages = session.queued;
+    let messages = broker.session_backlog(name).ok_or_else(unknown)?.ends_with_session;
     if session.internal {
         return Err(RequestError::BridgeSession);
     }

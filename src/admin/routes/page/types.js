@@ -219,6 +219,7 @@
  * @property {number} gets_per_s
  * @property {number | null} last_ms
  * @property {number[]} publish_qos
+ * @property {{ own: number, own_bytes: number, shared: number, ends_with_session: number } | null} backlog
  */
 /** @typedef {{ now: number, clients: Client[], total: number }} ClientList */
 

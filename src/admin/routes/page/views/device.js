@@ -88,8 +88,9 @@ function connections({ connections: all }, now) {
 }
 
 /** @param {Client} client @param {ClientDetails} details */
-async function disconnect({ client: name, kept, waiting }, { will }) {
-  const session = kept ? 'Its session is kept.' : `Its session ends, with ${counted(waiting, 'queued message')}.`;
+async function disconnect({ client: name, kept, backlog }, { will }) {
+  const lost = counted(backlog?.ends_with_session ?? 0, 'queued message');
+  const session = kept ? 'Its session is kept.' : `Its session ends, with ${lost}.`;
   const published = will ? ` Its will is published to ${will.topic}${will.delay_s ? ' after the will delay' : ''}.` : '';
   const text = `This disconnects 1 device. It can connect again at once. ${session}${published}`;
   if (await confirm({ title: `Disconnect ${name}?`, text, action: 'Disconnect' })) {
@@ -98,10 +99,11 @@ async function disconnect({ client: name, kept, waiting }, { will }) {
 }
 
 /** @param {Client} client @param {ClientDetails} details */
-async function deleteSession({ client: name, waiting }, { subscriptions: all }) {
-  const text = `This permanently deletes ${counted(waiting, 'queued message')} and ${counted(all.length, 'subscription')}.`;
+async function deleteSession({ client: name, backlog }, { subscriptions: all }) {
+  const lost = backlog?.ends_with_session ?? 0;
+  const text = `This permanently deletes ${counted(lost, 'queued message')} and ${counted(all.length, 'subscription')}.`;
   if (await confirm({ title: `Delete the session of ${name}?`, text, action: 'Delete session', name })) {
-    await send('DELETE', `${pathOf(name)}?seen=${waiting}`);
+    await send('DELETE', `${pathOf(name)}?seen=${lost}`);
   }
 }
 
