@@ -1,7 +1,7 @@
 //! States of a gateway that take days to come about: the broker's own judgement over simulated minutes.
 
 use tidegate_admin::Overview;
-use tidegate_admin::report::overview::{DiskUsage, Facts, RejectedClient, Sender, Watch};
+use tidegate_admin::report::overview::{ClientCounts, DiskUsage, Facts, RejectedClient, Sender, Watch};
 use tidegate_admin::report::refused::Refused;
 use tidegate_model::status::{BridgeStatus, LinkSnapshot, LinkStage, QueueStatus, Status, Terms};
 
@@ -166,7 +166,7 @@ fn facts(state: &str) -> Facts {
     Facts {
         gateway: "gateway-17".into(),
         title: "Pier 7 pumping station".into(),
-        devices: 38,
+        clients: ClientCounts { connected: 38, ..ClientCounts::default() },
         senders: vec![sender("zigbee2mqtt", 1.9), sender("plc-north", 1.2), sender(HOSTILE, 0.4)],
         refused: if state == "refused" { away } else { vec![] },
         dead_letters: vec![("dead-letters".into(), if state == "dead-letters" { 12 } else { 0 })],

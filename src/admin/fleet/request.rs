@@ -14,7 +14,7 @@ const ANSWER_TO: &str = "Answer-To: ";
 pub const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// What `fleet.remote = "see"` allows: whole paths, and prefixes that end with `/`.
-const READ_ONLY_PATHS: [&str; 9] = [
+const READ_ONLY_PATHS: [&str; 10] = [
     "/status",
     "/queues",
     "/queues/peek",
@@ -22,6 +22,7 @@ const READ_ONLY_PATHS: [&str; 9] = [
     "/api/v1/refused",
     "/api/v1/clients",
     "/api/v1/clients/",
+    "/api/v1/queues",
     "/api/v1/log",
     "/api/v1/topics",
 ];
@@ -95,6 +96,7 @@ mod tests {
             "/queues/purge?queue=a",
             "/queues/search?queue=a&whole=true",
             "/api/v1/watch",
+            "/api/v1/queues/orders/messages",
             "/status x",
         ] {
             assert!(!request(other).is_read_only(), "{other}");

@@ -232,6 +232,9 @@ pub struct ClientListQuery {
     pub connected: Option<bool>,
     /// `true` lists only the sessions of bridges, `false` only the others.
     pub link: Option<bool>,
+    /// Leaves out the sessions that stand for no client of their own: those of bridges, also of removed ones,
+    /// and the durable subscriptions of a STOMP client that is connected.
+    pub clients_only: bool,
     /// Lists only clients with exactly this user name.
     pub user: Option<String>,
     /// Lists only clients that have published with this QoS.

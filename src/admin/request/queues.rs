@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::status::DataUsage;
-use tidegate_model::status::QueueStatus;
 
 use super::conditions::MessageFilter;
+use crate::report::overview::QueueView;
 
 /// The default count of a peek.
 pub const PEEK_COUNT: usize = 10;
@@ -32,6 +32,11 @@ pub struct QueueListQuery {
     pub find: String,
     /// `true` lists only empty queues, `false` only the others.
     pub empty: Option<bool>,
+    /// Lists one queue for each owner: the priorities of a bridge, and the messages of `memory` topics, are
+    /// added to their owner's queue.
+    pub merged: bool,
+    /// Lists only the queues that a command means by this name.
+    pub name: Option<String>,
     /// The last name of the page before.
     pub after: Option<String>,
     /// The number of queues to skip.
@@ -56,10 +61,10 @@ pub enum QueueSort {
 }
 
 /// The queues of a [`QueueSelection`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct SelectedQueues {
-    /// The selected queues, in the requested order.
-    pub queues: Vec<QueueStatus>,
+    /// The selected queues, in the requested order. The broker does not know which hold dead letters.
+    pub queues: Vec<QueueView>,
     /// The number of matching queues on all pages together.
     pub total: u64,
     /// The number of empty queues that match `find`, whether they are listed or not.

@@ -53,25 +53,27 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
         .with_state(broker)
 }
 
-/// Asks the broker for queues. Returns the time of the overview, the queues, and a view of each.
-async fn select(broker: &Requester, which: QueueSelection) -> Result<(u64, SelectedQueues, Vec<QueueView>)> {
+/// Asks the broker for queues. Returns the time of the overview, and the queues.
+async fn select(broker: &Requester, which: QueueSelection) -> Result<(u64, SelectedQueues)> {
     // Sent together, they wait for at most one pause between snapshots.
     let (overview, found) = tokio::try_join!(broker.overview(), broker.queues(which)).map_err(no_answer)?;
-    let found = found.ok_or(RequestError::CursorGone)?;
-    let views = found.queues.iter().map(|queue| {
-        // Only the queues of the overview have rates.
-        let view =
-            QueueView::without_rates(queue, |name| overview.dead_letters.iter().any(|dead| dead == name));
-        overview.queues.iter().find(|known| known.name == view.name).cloned().unwrap_or(view)
-    });
-    let views = views.collect();
-    Ok((overview.now, found, views))
+    let mut found = found.ok_or(RequestError::CursorGone)?;
+    for queue in &mut found.queues {
+        queue.complete(&overview);
+
+        // Only the queues of the overview have rates, and those are not merged.
+        let known = overview.queues.iter().find(|known| known.name == queue.name && queue.activity.is_none());
+        if let Some(known) = known {
+            queue.clone_from(known);
+        }
+    }
+    Ok((overview.now, found))
 }
 
 async fn queues(State(broker): State<Requester>, Query(query): Query<QueueListQuery>) -> Result<Json<Value>> {
     let limit = Some(query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX));
-    let (now, found, shown) =
-        select(&broker, QueueSelection::Page(QueueListQuery { limit, ..query })).await?;
+    let (now, found) = select(&broker, QueueSelection::Page(QueueListQuery { limit, ..query })).await?;
+    let shown = &found.queues;
     let next = if found.has_more { shown.last().map(|queue| &queue.name) } else { None };
     let total = found.total;
     let empty = found.empty;
@@ -84,7 +86,7 @@ async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Res
         let error = "the messages of a removed rule have no totals here; request /messages below this path";
         return Err(refuse(StatusCode::NOT_FOUND, "unknown_queue", error).into());
     }
-    let (now, _, all) = select(&broker, QueueSelection::Named(name.clone())).await?;
+    let (now, found) = select(&broker, QueueSelection::Named(name.clone())).await?;
     let sum = |sum: QueueView, queue: QueueView| QueueView {
         name: name.clone(),
         messages: sum.messages + queue.messages,
@@ -95,7 +97,7 @@ async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Res
         dropped: sum.dropped + queue.dropped,
         ..sum
     };
-    let queue = queues_named(&name, all, |queue| &queue.name).into_iter().reduce(sum);
+    let queue = queues_named(&name, found.queues, |queue| &queue.name).into_iter().reduce(sum);
     Ok(Json(json!({ "api": 1, "now": now, "queue": queue.ok_or_else(|| unknown(&name))? })))
 }
 

@@ -228,6 +228,7 @@ fn matches(hub: &Hub, query: &ClientListQuery, known: &KnownClient<'_>) -> bool 
     }
     let passes_filters = query.connected.is_none_or(|connected| connected == known.conn().is_some())
         && query.link.is_none_or(|link| link == is_bridge)
+        && (!query.clients_only || hub.broker().is_client(known.name))
         && query.user.as_deref().is_none_or(|user| known.user == Some(user))
         && query.qos.is_none_or(|wanted| known.published_qos().any(|qos| qos == wanted));
     if !passes_filters {

@@ -1,6 +1,6 @@
 use tidegate_model::status::{
-    LastRefusal, LinkSnapshot, LinkStage, NoSubscribers, PackStatus, ReceiptStatus, StoreCapacity,
-    Unacknowledged,
+    BridgeStatus, LastRefusal, LinkSnapshot, LinkStage, NoSubscribers, PackStatus, QueueStatus,
+    ReceiptStatus, StoreCapacity, Terms, Unacknowledged,
 };
 
 use super::*;
@@ -39,7 +39,8 @@ fn told(status: &Status, watch: &mut Watch) -> HealthView {
 }
 
 fn facts() -> Facts {
-    Facts { gateway: "gw".into(), devices: 38, ..Facts::default() }
+    let clients = ClientCounts { connected: 38, ..ClientCounts::default() };
+    Facts { gateway: "gw".into(), clients, ..Facts::default() }
 }
 
 /// Three minutes of calm, then an outage with 60 messages a minute and 1 MiB of them.
@@ -309,10 +310,13 @@ fn one_message_that_is_stuck_among_others_makes_the_headline_with_a_long_reason_
 fn what_was_not_delivered_is_named_for_as_long_as_the_ledger_has_it() {
     type Change = fn(&mut Status);
     let changes: [(Change, &str); 5] = [
-        (|status| status.bridges[0].ledger.dropped = [("qos0_offline".to_owned(), 1)].into(), "1 dropped"),
-        (|status| status.bridges[0].ledger.expired = 1, "1 expired"),
-        (|status| status.bridges[0].ledger.dead_letters = 1, "1 dead-lettered by bridges"),
-        (|status| status.bridges[0].ledger.purged = 1, "1 purged"),
+        (
+            |status| status.bridges[0].ledger.dropped = [("qos0_offline".to_owned(), 1)].into(),
+            "1 dropped by bridge dc",
+        ),
+        (|status| status.bridges[0].ledger.expired = 1, "1 expired while queued for bridge dc"),
+        (|status| status.bridges[0].ledger.dead_letters = 1, "1 dead-lettered by bridge dc"),
+        (|status| status.bridges[0].ledger.purged = 1, "1 purged from the queue of bridge dc"),
         (|status| status.traffic.unmatched = 1, "1 matched no bridge and no subscriber"),
     ];
     for (change, term) in changes {
@@ -518,20 +522,6 @@ fn minutes_that_were_missed_are_filled_in() {
     assert_eq!(watch.history(START + 5 * MINUTE).known, [1; 6]);
     watch.note_minute(&at(1_000_000));
     assert_eq!(watch.history(START + 1_000_000 * MINUTE).waiting.len(), 144);
-}
-
-#[test]
-fn queues_have_unique_names() {
-    let names = ["$queue/orders", "$queue/dead", "$bridge/dc", "orders", "$share/a/b"]
-        .map(|name| unique_name_and_kind(name, |name| name == "dead"));
-    let expected = [
-        ("orders", "queue"),
-        ("dead", "dead"),
-        ("$bridge/dc", "link"),
-        ("$client/orders", "client"),
-        ("$share/a/b", "share"),
-    ];
-    assert_eq!(names, expected.map(|(name, kind)| (name.to_owned(), kind)));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use super::hours::{Hour, Hours};
 use super::losses::{dropped, local_drops};
 use super::trend::Trends;
 use super::uplinks::Uplinks;
-use super::{History, LinkView, QUEUES_SHOWN_MAX, Row, waiting};
+use super::{History, LinkActivity, LinkView, QUEUES_SHOWN_MAX, Row, waiting};
 
 /// The minutes that are kept: one day.
 const MINUTES_MAX: usize = 1440;
@@ -331,6 +331,7 @@ impl Watch {
             false => (known.best_per_s > 0.0)
                 .then(|| (link.queue_messages as f64 / known.best_per_s).ceil() as u64),
         };
+        let last_outage = self.uplinks.history(link, status).outages.into_iter().next();
         LinkView {
             name: link.name.clone(),
             url: link.address.clone(),
@@ -345,6 +346,7 @@ impl Watch {
             next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
             waiting: link.queue_messages,
             drain_s: if link.queue_messages > 0 { drain } else { None },
+            activity: Some(LinkActivity::new(link, last_outage.map(|outage| outage.duration_ms))),
         }
     }
 

@@ -1,7 +1,8 @@
-//! `tidegate queue` and `tidegate txn`: named queues, those of bridges, and prepared transactions of a
-//! running broker.
+//! `tidegate queue` and `tidegate txn`: the queues and the prepared transactions of a running broker.
 
 mod import;
+pub(crate) mod list;
+mod names;
 mod search;
 mod show;
 
@@ -12,13 +13,16 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
+use tidegate_admin::report::overview::{QueueKind, QueueView};
 use tidegate_admin::request::queues::{PEEK_COUNT, QueueLine, QueueResponse};
+use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{messages, name};
 
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
+use crate::output::Screen;
 use crate::remote::decode;
 use crate::{failure, output, say};
 use search::FilterArgs;
@@ -59,11 +63,11 @@ struct CommonArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum QueueJob {
-    /// Lists named queues and the queues of bridges ($bridge/NAME).
+    /// Lists the queues with their kinds; in a pipe, only named queues and those of bridges.
     List,
-    /// Shows one queue, or all queues of a bridge.
+    /// Shows one queue with its consumers and counters.
     Show {
-        /// Queue name without $queue/, or a bridge name for all its queues.
+        /// A name from `queue list`.
         queue: String,
     },
     /// Shows the first messages without removing them.
@@ -148,19 +152,22 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
     if args.what.filter().is_some_and(|filter| !filter.validate()) {
         return Ok(search::usage());
     }
-    match &args.what {
-        QueueJob::List => common.print(&common.get("/queues")?),
+    let job = common.with_plain_names(&args.what)?;
+    run(&job, common).map_err(|error| {
+        // A gateway that has not answered would not answer a second request either.
+        let is_unanswered = matches!(error.downcast_ref(), Some(client::ClientError::Io(_)));
+        if is_unanswered { error } else { common.explain_failure(&job).unwrap_or(error) }
+    })
+}
+
+fn run(job: &QueueJob, common: &CommonArgs) -> anyhow::Result<ExitCode> {
+    match job {
+        QueueJob::List => common.list(),
         // These messages are a part of several queues, so only their number is known.
         QueueJob::Show { queue } if queue.ends_with(UNMATCHED_SUFFIX) => {
             common.print(&common.get(&format!("/queues/peek?queue={}&count=0", encode_segment(queue)))?)
         }
-        QueueJob::Show { queue } => {
-            let found = common.queues_named(queue)?;
-            if found.is_empty() {
-                bail!("there is no queue \"{queue}\"");
-            }
-            common.print(&QueueResponse::Queues(found))
-        }
+        QueueJob::Show { queue } => common.show(queue),
         QueueJob::Export { queue, filter } => common.export(queue, filter),
         QueueJob::Import { queue, file } => common.import(queue, file.as_deref()),
         QueueJob::Peek { queue, count, filter } if !filter.is_all() => {
@@ -254,6 +261,44 @@ impl CommonArgs {
         decode(&client::post(&self.socket()?, path)?)
     }
 
+    /// The terminal, unless the output is for a program.
+    fn screen(&self) -> Option<Screen> {
+        Screen::stdout().filter(|_| !self.json)
+    }
+
+    fn list(&self) -> anyhow::Result<ExitCode> {
+        let Some(screen) = self.screen() else { return self.print(&self.get("/queues")?) };
+        let found = list::longest(&self.reach()?)?;
+        output::show_with_verdict(&found.table(screen.columns), &found.summary())?;
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn show(&self, name: &str) -> anyhow::Result<ExitCode> {
+        let lines = self.queues_named(name)?;
+        if self.screen().is_none() && !lines.is_empty() {
+            return self.print(&QueueResponse::Queues(lines));
+        }
+        let found = list::called(&self.reach()?, name)?;
+        if found.is_empty() && lines.is_empty() {
+            bail!("there is no queue \"{name}\"");
+        }
+        let Some(screen) = self.screen() else {
+            return self.print(&QueueResponse::Queues(found.iter().map(line_of).collect()));
+        };
+
+        // An older gateway lists each priority of a bridge as a queue of its own.
+        let is_whole =
+            |queue: &&QueueView| queue.activity.is_some() || queue.queue_kind() != QueueKind::Bridge;
+        let mut parts: Vec<String> = found.iter().filter(is_whole).map(list::details).collect();
+        let has_priorities =
+            lines.iter().any(|line| line.name.starts_with(LINK_PREFIX) && line.name.contains(':'));
+        if has_priorities || parts.is_empty() {
+            parts.push(show::queues(&lines, screen.columns));
+        }
+        output::show(&parts.join("\n"))?;
+        Ok(ExitCode::SUCCESS)
+    }
+
     /// The queue called `name`, or all queues of the bridge called `name`.
     fn queues_named(&self, name: &str) -> anyhow::Result<Vec<QueueLine>> {
         let QueueResponse::Queues(lines) = self.get("/queues")? else {
@@ -278,6 +323,9 @@ impl CommonArgs {
             return Ok(true);
         }
         let lines = self.queues_named(queue)?;
+        if lines.is_empty() {
+            bail!("there is no queue \"{}\"", name(queue));
+        }
         let waiting: u64 = lines.iter().map(|line| line.messages).sum();
         let scope = match (filter.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
             (true, false) => "",
@@ -331,6 +379,24 @@ impl CommonArgs {
             show::print(answer, verb)?;
         }
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// The queue of a session or a shared subscription, in the form that programs get of the others.
+fn line_of(queue: &QueueView) -> QueueLine {
+    let activity = queue.activity.unwrap_or_default();
+    QueueLine {
+        name: queue.name.clone(),
+        messages: queue.messages,
+        bytes: queue.bytes,
+        under_way: activity.in_flight,
+        consumers: queue.consumers,
+        enqueued: activity.enqueued,
+        taken: activity.taken,
+        rejected: activity.rejected,
+        expired: activity.expired,
+        moved: activity.moved,
+        purged: activity.purged,
     }
 }
 

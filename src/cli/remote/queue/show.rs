@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 
 use tidegate_admin::report::table::bytes;
 use tidegate_admin::request::queues::{FoundPart, Peeked, QueueLine, QueueResponse, TransactionLine};
+use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::text::table::Heading::{Number, Text};
-use tidegate_model::text::{counted, instant, messages, table, waiting};
+use tidegate_model::text::{counted, instant, messages, table};
 
 use crate::output::{Screen, show, show_with_verdict};
 use crate::remote::watch::payload;
@@ -20,14 +21,9 @@ const DEAD_LETTER_TIME: &str = "dead-letter-time";
 pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> {
     let Some(screen) = Screen::stdout() else { return say(&for_pipe(response)) };
     match response {
-        QueueResponse::Queues(lines) if lines.is_empty() => show("There are no queues.\n"),
-        QueueResponse::Queues(lines) => {
-            let total = waiting(lines.iter().map(|line| line.messages).sum());
-            let verdict = format!("{total} in {}.\n", counted(lines.len() as u64, "queue", "queues"));
-            show_with_verdict(&queues(lines, screen.columns), &verdict)
-        }
+        QueueResponse::Queues(lines) => show(&queues(lines, screen.columns)),
         QueueResponse::Messages(shown, left) => {
-            let verdict = format!("{}.\n", waiting(*left));
+            let verdict = format!("{} queued.\n", counted(*left, "message is", "messages are"));
             show_with_verdict(
                 &shown.iter().map(message).fold(verdict.clone(), |out, one| out + &one),
                 &verdict,
@@ -42,18 +38,18 @@ pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> 
     }
 }
 
-/// A table of queues.
+/// A table of the queues that one name selects, such as the priorities of a bridge.
 pub(super) fn queues(lines: &[QueueLine], columns: usize) -> String {
-    let head = [Text("QUEUE"), Number("MESSAGES"), Number("SIZE"), Number("IN FLIGHT"), Number("CONSUMERS")];
     let row = |line: &QueueLine| {
-        [
-            whole(&line.name),
-            grouped(line.messages),
-            bytes(line.bytes),
-            grouped(line.under_way),
-            grouped(line.consumers),
-        ]
+        let name = match line.name.strip_prefix(LINK_PREFIX) {
+            // The name of the bridge alone would stand for all its queues.
+            Some(link) if !link.contains(':') => format!("{link}:normal"),
+            Some(with_priority) => with_priority.to_owned(),
+            None => line.name.clone(),
+        };
+        [whole(&name), grouped(line.messages), bytes(line.bytes)]
     };
+    let head = [Text("QUEUE"), Number("QUEUED"), Number("SIZE")];
     table::fitted(head, &lines.iter().map(row).collect::<Vec<_>>(), columns)
 }
 

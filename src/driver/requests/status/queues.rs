@@ -1,11 +1,12 @@
-//! The queues in a status, and pages of all queues.
+//! The queues in a status and in the overview, and pages of all queues.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
+use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueActivity, QueueKind, QueueView, QueuedView};
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
-use tidegate_broker::{Broker, QueueSummary};
+use tidegate_broker::{Backlog, Broker, QueueSummary};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::status::{QueueStatus, QueueTotals};
@@ -29,8 +30,63 @@ pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueSta
     (largest.into_vec(), total)
 }
 
+/// The queued messages by kind. `is_dead` tells whether a named queue is a dead-letter queue.
+pub(crate) fn queued(broker: &Broker, is_dead: impl Fn(&str) -> bool, wall: Wall) -> QueuedView {
+    let mut queued = QueuedView::default();
+    let mut largest: Vec<Backlog<'_>> = Vec::new();
+    for backlog in broker.filled_backlogs() {
+        let queue = &backlog.queue;
+        let (kind, _) = QueueKind::of(queue.name, &is_dead);
+        queued.add(kind, queue.messages, queue.bytes);
+
+        let is_among_largest =
+            largest.get(QUEUES_SHOWN_MAX - 1).is_none_or(|last| precedes(queue, &last.queue));
+        if kind != QueueKind::Bridge && is_among_largest {
+            let place = largest.partition_point(|other| precedes(&other.queue, queue));
+            largest.insert(place, backlog);
+            largest.truncate(QUEUES_SHOWN_MAX);
+        }
+    }
+    queued.largest = largest.iter().map(|backlog| merged_view(backlog, broker, &is_dead, wall)).collect();
+    queued
+}
+
+/// The order of a list by messages.
+fn precedes(one: &QueueSummary<'_>, other: &QueueSummary<'_>) -> bool {
+    other.messages.cmp(&one.messages).then_with(|| natural_order(one.name, other.name)).is_lt()
+}
+
+fn merged_view(
+    backlog: &Backlog<'_>,
+    broker: &Broker,
+    is_dead: impl Fn(&str) -> bool,
+    wall: Wall,
+) -> QueueView {
+    let queue = &backlog.queue;
+    let counters = &queue.counters;
+    // What an offline session or a prepared transaction holds is on no connection.
+    let is_sending = backlog.connected > 0 || backlog.is_forwarded;
+    let activity = QueueActivity {
+        in_flight: if is_sending { queue.inflight.into() } else { 0 },
+        connected: backlog.connected,
+        offline: backlog.offline,
+        is_forwarded: backlog.is_forwarded,
+        enqueued: counters.enqueued,
+        taken: counters.delivered,
+        rejected: counters.refused,
+        expired: counters.expired,
+        purged: counters.purged,
+        moved: counters.moved,
+    };
+    let view = QueueView::without_rates(&queue.status(broker.calendar(), wall), is_dead);
+    QueueView { activity: Some(activity), ..view }
+}
+
 /// The queues that were asked for. `None`: the page's cursor names no queue, so its place is unknown.
 pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Option<SelectedQueues> {
+    let view = |queue: &QueueSummary<'_>| {
+        QueueView::without_rates(&queue.status(broker.calendar(), wall), |_| false)
+    };
     match which {
         QueueSelection::Named(name) => {
             let bridge = BridgeQueues::parse(name);
@@ -38,14 +94,27 @@ pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Opt
             let is_meant =
                 |queue: &str| queue == name || bridge.as_ref().is_some_and(|of| of.contains(queue));
             let found = broker.queues().filter(|queue| is_meant(queue.name));
-            let queues = found.map(|queue| queue.status(broker.calendar(), wall)).collect();
+            let queues = found.map(|queue| view(&queue)).collect();
             Some(SelectedQueues { queues, ..SelectedQueues::default() })
         }
-        QueueSelection::Page(query) => list(broker, query, wall),
+        QueueSelection::Page(query) if query.merged => {
+            let view = |backlog: &Backlog<'_>| merged_view(backlog, broker, |_| false, wall);
+            list(|| broker.backlogs().map(|backlog| (backlog.queue, backlog)), view, query)
+        }
+        QueueSelection::Page(query) => list(|| broker.queues().map(|queue| (queue, queue)), view, query),
     }
 }
 
-fn list(broker: &Broker, query: &QueueListQuery, wall: Wall) -> Option<SelectedQueues> {
+/// A page of the queues that `all` gives, each with what `view` needs to show it.
+fn list<'a, Item, All>(
+    all: impl Fn() -> All,
+    view: impl Fn(&Item) -> QueueView,
+    query: &QueueListQuery,
+) -> Option<SelectedQueues>
+where
+    All: Iterator<Item = (QueueSummary<'a>, Item)>,
+{
+    let queues = || all().map(|(queue, _)| queue);
     let rank = |queue: &QueueSummary<'_>| match query.sort {
         QueueSort::Bytes => u64::MAX - queue.bytes,
         QueueSort::Messages => u64::MAX - queue.messages,
@@ -55,16 +124,20 @@ fn list(broker: &Broker, query: &QueueListQuery, wall: Wall) -> Option<SelectedQ
     let after = query.after.as_deref().map(broker_name);
     let cursor = match after.as_deref() {
         Some(after) if query.sort != QueueSort::Name => {
-            Some((rank(&broker.queues().find(|queue| queue.name == after)?), after))
+            Some((rank(&queues().find(|queue| queue.name == after)?), after))
         }
         after => after.map(|after| (0, after)),
     };
     let find = query.find.to_lowercase();
     let mut empty = 0;
     let is_found = |name: &str| name.trim_start_matches(QUEUE_PREFIX).to_lowercase().contains(&find);
-    let keys = broker
-        .queues()
+    let is_called = |name: &str, wanted: &str| {
+        let (kind, label) = QueueKind::of(name, |_| false);
+        kind.is_called(label, wanted)
+    };
+    let keys = queues()
         .filter(|queue| find.is_empty() || is_found(queue.name))
+        .filter(|queue| query.name.as_deref().is_none_or(|wanted| is_called(queue.name, wanted)))
         .inspect(|queue| {
             if queue.messages == 0 {
                 empty += 1;
@@ -75,9 +148,7 @@ fn list(broker: &Broker, query: &QueueListQuery, wall: Wall) -> Option<SelectedQ
     let window = Window { offset: query.offset, limit: query.limit.unwrap_or(0), reverse: query.reverse };
     let page = page(keys, cursor, window);
     let places: BTreeMap<&str, usize> = page.names.into_iter().zip(0..).collect();
-    let placed = broker
-        .queues()
-        .filter_map(|queue| Some((*places.get(queue.name)?, queue.status(broker.calendar(), wall))));
+    let placed = all().filter_map(|(queue, item)| Some((*places.get(queue.name)?, view(&item))));
     let queues = placed.collect::<BTreeMap<_, _>>().into_values().collect();
     Some(SelectedQueues { queues, total: page.total, empty, has_more: page.has_more })
 }

@@ -1,0 +1,157 @@
+//! Clients and queues as users think of them.
+//!
+//! Inside the broker a bridge is a session for each priority, a durable STOMP subscription is a session beside
+//! that of its program, and topics with the durability `memory` have a further queue for each session. Here a
+//! bridge is no client, and all queues of one owner are one [`Backlog`].
+
+use smallvec::SmallVec;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::{Priority, SessionKey};
+
+use crate::Broker;
+use crate::dispatch::classes::is_memory;
+use crate::dispatch::observe::queues::QueueSummary;
+use crate::dispatch::publish::is_sys;
+use crate::queue::{Owner, Queue};
+use crate::session::Session;
+
+/// What the MQTT and STOMP clients have at the broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientCensus {
+    /// Clients with a connection.
+    pub connected: u64,
+    /// Persistent sessions and durable subscriptions whose client is offline.
+    pub offline: u64,
+    /// Durable subscriptions whose program is among the `connected`.
+    pub attached_subscriptions: u64,
+    /// The subscriptions of all of them, to topics and to named queues.
+    pub subscriptions: u64,
+    /// Retained messages, without the broker's own below `$SYS/`.
+    pub retained: u64,
+}
+
+/// All that is queued for one session, shared subscription, named queue or central broker.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog<'a> {
+    /// The sums over the owner's queues, under the owner's name.
+    pub queue: QueueSummary<'a>,
+    /// The clients that take from it and are connected.
+    pub connected: u64,
+    /// The clients that take from it and are offline.
+    pub offline: u64,
+    /// Whether it is a named queue that a bridge forwards.
+    pub is_forwarded: bool,
+}
+
+/// The queues of one owner. The first one names it.
+type Parts<'a> = SmallVec<[&'a Queue; 2]>;
+
+impl Broker {
+    /// Counts the clients. This visits every session.
+    pub fn client_census(&self) -> ClientCensus {
+        let mut census = ClientCensus::default();
+        for (_, session) in self.dispatcher.sessions.iter().filter(|(_, session)| is_of_client(session)) {
+            census.subscriptions += (session.subscriptions().len() + session.consumer_count()) as u64;
+            match session.conn() {
+                None => census.offline += 1,
+                Some(_) if session.is_durable_subscription() => census.attached_subscriptions += 1,
+                Some(_) => census.connected += 1,
+            }
+        }
+
+        let retained = self.dispatcher.retained_values();
+        let own = retained.iter_after(Some("$SYS/")).take_while(|message| is_sys(message.topic()));
+        census.retained = (retained.len() - own.count()) as u64;
+        census
+    }
+
+    /// Whether the session `client_id` stands for a client that [`Self::client_census`] counts as connected or
+    /// offline. So does a name without a session.
+    pub fn is_client(&self, client_id: &str) -> bool {
+        let sessions = &self.dispatcher.sessions;
+        let Some(session) = sessions.of_client(client_id).map(|key| &sessions[key]) else { return true };
+        is_of_client(session) && !(session.is_durable_subscription() && session.conn().is_some())
+    }
+
+    /// The backlog of every owner.
+    pub fn backlogs(&self) -> impl Iterator<Item = Backlog<'_>> {
+        self.owners().map(|parts| self.backlog(&parts))
+    }
+
+    /// The backlogs that hold messages. The empty ones cost little.
+    pub fn filled_backlogs(&self) -> impl Iterator<Item = Backlog<'_>> {
+        let filled = self.owners().filter(|parts| parts.iter().any(|queue| queue.messages() > 0));
+        filled.map(|parts| self.backlog(&parts))
+    }
+
+    fn owners(&self) -> impl Iterator<Item = Parts<'_>> {
+        self.dispatcher.queues.iter().filter_map(|(_, queue)| match queue.owner() {
+            Owner::Group(key) => {
+                (!is_memory(&self.dispatcher.groups[key])).then(|| Parts::from_slice(&[queue]))
+            }
+            Owner::Session(key) => self.parts_from(key),
+        })
+    }
+
+    /// The queues of a client, or of all priorities of a link. `None`: another session stands for that link.
+    fn parts_from(&self, key: SessionKey) -> Option<Parts<'_>> {
+        let tables = self.dispatcher.session_queues();
+        let Some((link, _)) = Priority::split(tables.session(key).client_id()) else {
+            return Some(tables.of(key).collect());
+        };
+        let sessions = || tables.sessions.all_of_link(link);
+        (sessions().next() == Some(key)).then(|| sessions().flat_map(|key| tables.of(key)).collect())
+    }
+
+    fn backlog<'a>(&'a self, parts: &Parts<'a>) -> Backlog<'a> {
+        let mut queue = self.dispatcher.queue_summary(parts[0]);
+        for part in &parts[1..] {
+            add(&mut queue, &self.dispatcher.queue_summary(part));
+        }
+        if let Some((link, _)) = Priority::split(queue.name) {
+            queue.name = link;
+        }
+
+        let mut backlog = Backlog { queue, connected: 0, offline: 0, is_forwarded: false };
+        let mut count = |session: &Session| match session.conn() {
+            _ if !is_of_client(session) => {}
+            Some(_) => backlog.connected += 1,
+            None => backlog.offline += 1,
+        };
+        let sessions = &self.dispatcher.sessions;
+        match parts[0].owner() {
+            Owner::Session(key) => count(&sessions[key]),
+            Owner::Group(key) => {
+                let group = &self.dispatcher.groups[key];
+                for member in group.members().iter().filter(|member| !member.browses()) {
+                    count(&sessions[member.session]);
+                }
+                backlog.is_forwarded = group.bridges(sessions).next().is_some();
+            }
+        }
+        backlog
+    }
+}
+
+/// The sessions of a removed bridge have the kind of a client, and keep their names.
+fn is_of_client(session: &Session) -> bool {
+    session.kind().is_client() && !session.client_id().starts_with(LINK_PREFIX)
+}
+
+fn add(sum: &mut QueueSummary<'_>, part: &QueueSummary<'_>) {
+    sum.messages += part.messages;
+    sum.bytes += part.bytes;
+    sum.inflight += part.inflight;
+    sum.waiting_since = sum.waiting_since.into_iter().chain(part.waiting_since).min();
+
+    let (sum, part) = (&mut sum.counters, &part.counters);
+    sum.enqueued += part.enqueued;
+    sum.delivered += part.delivered;
+    sum.refused += part.refused;
+    sum.expired += part.expired;
+    sum.denied += part.denied;
+    sum.dropped_oldest += part.dropped_oldest;
+    sum.dropped_new += part.dropped_new;
+    sum.moved += part.moved;
+    sum.purged += part.purged;
+}

@@ -1,0 +1,208 @@
+//! The queues of all kinds as people see them, for `queue list`, `queue show`, `top` and `why`.
+
+use serde::Deserialize;
+use tidegate_admin::Overview;
+use tidegate_admin::client::ClientError;
+use tidegate_admin::report::overview::{QueueKind, QueueView};
+use tidegate_admin::report::table::bytes;
+use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::text::table::Heading::{Number, Text};
+use tidegate_model::text::table::fitted;
+use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{counted, span};
+
+use crate::remote::decode;
+use crate::remote::via_upstream::AdminClient;
+
+/// The most queues that a local gateway is asked for.
+const LOCAL_QUEUES_MAX: usize = 1000;
+/// The most queues that a remote gateway is asked for: its answer has at most 64 KiB.
+const REMOTE_QUEUES_MAX: usize = 100;
+
+/// The longest queues of a gateway.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct QueueList {
+    /// The longest first.
+    pub queues: Vec<QueueView>,
+    /// The number of all queues.
+    total: u64,
+    /// The number of all empty queues; `None`: not known.
+    empty: Option<u64>,
+}
+
+/// Fetches the longest queues.
+pub(crate) fn longest(admin: &AdminClient) -> anyhow::Result<QueueList> {
+    fetch(admin, "")
+}
+
+/// The queues that a user may mean by `name`. Several kinds of queue can have the same one.
+pub(crate) fn called(admin: &AdminClient, name: &str) -> anyhow::Result<Vec<QueueView>> {
+    let mut queues = fetch(admin, &format!("&name={}", encode_segment(name)))?.queues;
+    // An older gateway ignores the name.
+    queues.retain(|queue| queue.queue_kind().is_called(queue.label(), name));
+    Ok(queues)
+}
+
+fn fetch(admin: &AdminClient, condition: &str) -> anyhow::Result<QueueList> {
+    let limit = if matches!(admin, AdminClient::Local(_)) { LOCAL_QUEUES_MAX } else { REMOTE_QUEUES_MAX };
+    match admin.get(&format!("/api/v1/queues?merged=true&sort=messages&limit={limit}{condition}")) {
+        Ok(body) => decode(&body),
+        // An older gateway does not give the list from afar, and very long names make it too large.
+        Err(ClientError::Refused { code: 403 | 413, .. }) => {
+            let overview: Overview = decode(&admin.get("/api/v1/overview?history=0")?)?;
+            Ok(QueueList { queues: overview.queues, total: overview.queues_total, empty: None })
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl QueueList {
+    /// The table of `queue list` for a terminal of `columns`, and what it leaves out. It has no empty queues of
+    /// sessions and shared subscriptions, of which there can be thousands.
+    pub(super) fn table(&self, columns: usize) -> String {
+        let is_listed = |queue: &&QueueView| {
+            queue.messages > 0 || !matches!(queue.queue_kind(), QueueKind::Session | QueueKind::Shared)
+        };
+        let rows: Vec<_> = self.queues.iter().filter(is_listed).map(|queue| self.row(queue)).collect();
+        let head = [
+            Text("QUEUE"),
+            Text("KIND"),
+            Number("QUEUED"),
+            Number("SIZE"),
+            Number("IN FLIGHT"),
+            Number("OLDEST"),
+            Text("CONSUMERS"),
+        ];
+        let mut out = if rows.is_empty() { self.summary() } else { fitted(head, &rows, columns) };
+
+        let missing = match self.filled() {
+            Some(filled) => {
+                filled.saturating_sub(self.queues.iter().filter(|it| it.messages > 0).count() as u64)
+            }
+            None => self.total.saturating_sub(self.queues.len() as u64),
+        };
+        if missing > 0 {
+            out += &format!("{} not listed.\n", counted(missing, "smaller queue is", "smaller queues are"));
+        }
+        out
+    }
+
+    /// How many queues hold messages, as a line.
+    pub(super) fn summary(&self) -> String {
+        match self.filled() {
+            Some(0) => "No queue holds messages.\n".to_owned(),
+            Some(filled) => format!("{} messages.\n", counted(filled, "queue holds", "queues hold")),
+            None => format!("The gateway has {}.\n", counted(self.total, "queue", "queues")),
+        }
+    }
+
+    fn filled(&self) -> Option<u64> {
+        self.empty.map(|empty| self.total.saturating_sub(empty))
+    }
+
+    fn row(&self, queue: &QueueView) -> [String; 7] {
+        [
+            plain(shown_name(queue, &self.queues), usize::MAX).into(),
+            queue.queue_kind().word().to_owned(),
+            grouped(queue.messages),
+            bytes(queue.bytes),
+            queue.activity.map_or_else(|| "-".to_owned(), |activity| grouped(activity.in_flight)),
+            queue.oldest_ms.map_or_else(|| "-".to_owned(), |millis| span(millis / 1000)),
+            consumers(queue),
+        ]
+    }
+}
+
+/// The name of `queue` in a list of `all`. A command takes a label for the named queue if there is one, so
+/// another queue with that label keeps its prefix.
+pub(crate) fn shown_name<'a>(queue: &'a QueueView, all: &[QueueView]) -> &'a str {
+    let is_taken = all.iter().any(|other| other.name == queue.label());
+    if is_taken { &queue.name } else { queue.label() }
+}
+
+/// Who takes from the queue, for a column: their number, or the state of the only one that it can have.
+pub(crate) fn consumers(queue: &QueueView) -> String {
+    let Some(activity) = queue.activity else { return "-".to_owned() };
+    let has_one_owner = matches!(queue.queue_kind(), QueueKind::Bridge | QueueKind::Session);
+    match (activity.connected, activity.offline) {
+        (0, _) if activity.is_forwarded => "bridge".to_owned(),
+        (connected, _) if activity.is_forwarded => format!("{}, bridge", grouped(connected)),
+        (0, 0) if has_one_owner => "removed".to_owned(),
+        (0, 1..) => "offline".to_owned(),
+        _ if has_one_owner => "connected".to_owned(),
+        (connected, _) => grouped(connected),
+    }
+}
+
+/// Who takes from the queue, in words. `None`: the gateway is too old to tell.
+pub(crate) fn consumers_in_words(queue: &QueueView) -> Option<String> {
+    let activity = queue.activity?;
+    if matches!(queue.queue_kind(), QueueKind::Bridge | QueueKind::Session) {
+        return Some(consumers(queue));
+    }
+
+    let parts = [
+        (activity.connected > 0).then(|| counted(activity.connected, "consumer", "consumers")),
+        (activity.offline > 0).then(|| counted(activity.offline, "offline consumer", "offline consumers")),
+        activity.is_forwarded.then(|| "forwarded by a bridge".to_owned()),
+    ];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    Some(if parts.is_empty() { "no consumer".to_owned() } else { parts.join(", ") })
+}
+
+/// What `queue show` says of one queue.
+pub(super) fn details(queue: &QueueView) -> String {
+    let mut out = format!("{} ({})\n", plain(queue.label(), usize::MAX), queue.kind_name());
+    let oldest = queue.oldest_ms.map(|millis| format!(", the oldest for {}", span(millis / 1000)));
+    let size = bytes(queue.bytes);
+    out += &format!("  queued     {} ({size}){}\n", grouped(queue.messages), oldest.unwrap_or_default());
+    let (Some(activity), Some(consumers)) = (queue.activity, consumers_in_words(queue)) else { return out };
+    out += &format!("  in flight  {} of these\n  taken by   {consumers}\n", grouped(activity.in_flight));
+
+    // The ledger of a bridge has the outcomes that its queues cannot know.
+    if queue.queue_kind() == QueueKind::Bridge {
+        return out;
+    }
+    out += &format!("  added      {} since the gateway started\n", grouped(activity.enqueued));
+    out += &format!("  delivered  {}\n", grouped(activity.taken));
+    let rare = [
+        ("rejected", activity.rejected, " by consumers, or redelivered too often"),
+        ("expired", activity.expired, ""),
+        ("dropped", queue.dropped, " for lack of room"),
+        ("purged", activity.purged, ""),
+        ("moved", activity.moved, " to another queue"),
+    ];
+    for (label, count, more) in rare.into_iter().filter(|(_, count, _)| *count > 0) {
+        out += &format!("  {label:<11}{}{more}\n", grouped(count));
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queue(name: &str, kind: &str, messages: u64) -> QueueView {
+        QueueView { name: name.into(), kind: kind.into(), messages, ..QueueView::default() }
+    }
+
+    #[test]
+    fn a_list_that_is_cut_says_how_many_queues_are_missing() {
+        let queues = vec![queue("a", "queue", 9), queue("$client/b", "client", 4)];
+        let table = QueueList { queues, total: 40, empty: Some(31) }.table(80);
+        assert!(table.ends_with("\n7 smaller queues are not listed.\n"), "{table}");
+    }
+
+    #[test]
+    fn only_empty_sessions_are_no_list() {
+        let list = QueueList { queues: vec![queue("$client/b", "client", 0)], total: 1, empty: Some(1) };
+        assert_eq!(list.table(80), "No queue holds messages.\n");
+    }
+
+    #[test]
+    fn a_bridge_with_the_name_of_a_named_queue_keeps_its_prefix() {
+        let all = [queue("dc", "queue", 1), queue("$bridge/dc", "link", 1), queue("$bridge/up", "link", 1)];
+        assert_eq!(all.each_ref().map(|queue| shown_name(queue, &all)), ["dc", "$bridge/dc", "up"]);
+    }
+}
