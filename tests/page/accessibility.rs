@@ -35,7 +35,7 @@ fn a_new_key_opens_the_page_where_it_is_open_already_and_a_restart_is_told_as_wh
     browser.until(&format!("{SHOWN}.includes('Sign in with the key')"));
     open_with_key(&mut browser, &gateway);
     browser.value("location.hash = '#devices'");
-    browser.until(&format!("{SHOWN}.includes('No device has connected yet')"));
+    browser.until(&format!("{SHOWN}.includes('No client is connected')"));
 
     gateway.kill();
     browser.until("document.querySelector('.alert') !== null");

@@ -129,7 +129,7 @@ fn a_device_stays_in_the_list_with_its_history_and_its_messages_can_be_watched()
     browser.value("location.hash = '#devices?connected=false'");
     starts_with(&mut browser, "DVES_3A7F10");
     browser.value("location.hash = '#device/pump-3'");
-    shows(&mut browser, "This is a user with 2 devices.");
+    shows(&mut browser, "This is a user with 2 clients.");
     browser.value("location.hash = '#device/DVES_3A7F10'");
     for text in ["Check its power and network", "took over its client ID", "Resolved", "plant/#"] {
         shows(&mut browser, text);

@@ -1,7 +1,9 @@
 //! States of a gateway that take days to come about: the broker's own judgement over simulated minutes.
 
 use tidegate_admin::Overview;
-use tidegate_admin::report::overview::{ClientCounts, DiskUsage, Facts, RejectedClient, Sender, Watch};
+use tidegate_admin::report::overview::{
+    ClientCounts, DiskUsage, Facts, QueueKind, QueueView, QueuedView, RejectedClient, Sender, Watch,
+};
 use tidegate_admin::report::refused::Refused;
 use tidegate_model::status::{BridgeStatus, LinkSnapshot, LinkStage, QueueStatus, Status, Terms};
 
@@ -163,7 +165,16 @@ fn facts(state: &str) -> Facts {
         refuses: false,
         owners: "the link datacenter (8.9 MiB, 48,002 messages)".into(),
     };
+    let mut queued = QueuedView::default();
+    queued.add(QueueKind::Named, 3, 600);
+    queued.largest.push(QueueView {
+        name: "orders".into(),
+        kind: "queue".into(),
+        messages: 3,
+        ..Default::default()
+    });
     Facts {
+        queued,
         gateway: "gateway-17".into(),
         title: "Pier 7 pumping station".into(),
         clients: ClientCounts { connected: 38, ..ClientCounts::default() },

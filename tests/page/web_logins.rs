@@ -61,7 +61,7 @@ fn an_operator_logs_in_and_gives_a_device_a_new_password() {
     show(&mut browser, "access");
 
     submit(&mut browser, "document.querySelector('.password form')", &[("name", "zigbee2mqtt")]);
-    shows(&mut browser, "No device is connected with this user now.");
+    shows(&mut browser, "No client is connected with this user now.");
     click(&mut browser, "Change password");
     browser.until("document.querySelector('.outcome code') !== null");
     let made = browser.value("document.querySelector('.outcome code').innerText");
@@ -80,7 +80,7 @@ fn an_operator_logs_in_and_gives_a_device_a_new_password() {
     browser.until("document.querySelector('h1')?.innerText === 'pump-3 connected'");
     show(&mut browser, "device");
     click(&mut browser, "Disconnect…");
-    shows(&mut browser, "This disconnects 1 device.");
+    shows(&mut browser, "This disconnects 1 client.");
     pump.ping().unwrap();
     click(&mut browser, "Disconnect");
     pump.closed().unwrap();
@@ -102,7 +102,7 @@ fn a_change_of_a_shared_user_says_how_many_devices_it_locks_out_and_asks_first()
     let mut browser = Browser::start(program);
     browser.look(390, 844, "light");
     open_with_key(&mut browser, &gateway);
-    let impact = "This disconnects 3 devices now. 1 offline device uses this user too.";
+    let impact = "This disconnects 3 clients now. 1 offline client uses this user too.";
 
     browser.value("location.hash = '#access?find=pump'");
     click(&mut browser, "Delete…");
@@ -114,15 +114,15 @@ fn a_change_of_a_shared_user_says_how_many_devices_it_locks_out_and_asks_first()
     browser.until("document.querySelector('.password input')?.value === 'pump-3'");
     click(&mut browser, "Set password");
     shows(&mut browser, impact);
-    click(&mut browser, "Lock out 4 devices");
+    click(&mut browser, "Lock out 4 clients");
     assert_eq!(browser.value("document.querySelector('dialog').open"), true, "the name must be typed");
     for meter in &mut meters {
         meter.ping().unwrap();
     }
     browser.value("document.getElementById('name').focus()");
     browser.call("Input.insertText", json!({ "text": "pump-3" }));
-    click(&mut browser, "Lock out 4 devices");
+    click(&mut browser, "Lock out 4 clients");
     shows(&mut browser, "The new password of pump-3");
     browser.value("location.hash = '#devices?user=pump-3&connected=true'");
-    shows(&mut browser, "No device matches.");
+    shows(&mut browser, "No client matches.");
 }

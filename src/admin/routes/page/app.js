@@ -26,8 +26,8 @@ const RETRY_MS = 5000;
 /** The tab and the loader of each view. @type {Map<string, [string, Loader]>} */
 const VIEWS = new Map([
   ['bridge', ['Overview', loadBridge]],
-  ['devices', ['Devices', loadDevices]],
-  ['device', ['Devices', loadDevice]],
+  ['devices', ['Clients', loadDevices]],
+  ['device', ['Clients', loadDevice]],
   ['messages', ['Messages', loadLive]],
   ['retained', ['Messages', loadRetained]],
   ['queues', ['Messages', loadQueues]],

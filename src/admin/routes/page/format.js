@@ -64,14 +64,14 @@ export const timestamp = (at) => (date(at) === date(Date.now()) ? time(at) : `${
 /** @param {string} text @param {number} most */
 export const shortened = (text, most) => (text.length > most ? `${text.slice(0, most - 1)}…` : text);
 
-/** @param {string} text */
-export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/** A host name, topic or key at the start stays as it is. @param {string} text */
+export const capitalized = (text) => text.replace(/^[a-z](?=[a-z]*(?:[,:]? |$))/, (letter) => letter.toUpperCase());
 
 /** With a capital letter and a full stop. @param {string} text */
 export const sentence = (text) => capitalized(text).replace(/[^.?]$/, '$&.');
 
 /** A queue's name without the prefix that tells its kind. @param {string} name */
-export const queueLabel = (name) => name.replace(/^\$(bridge|client)\//, '');
+export const queueLabel = (name) => name.replace(/^\$(bridge|client|share)\//, '');
 
 /** @param {{ bytes: number, text?: string | null, hex?: string }} message */
 export function payload({ bytes, text, hex }) {

@@ -8,7 +8,8 @@ import { alert } from './widgets.js';
 /** @import { Child } from './dom.js' */
 /** @import { Overview } from './types.js' */
 
-const TABS = ['Overview', 'Devices', 'Messages', 'Log', 'Access'];
+/** The label and the view of each tab. */
+const TABS = [['Overview', 'overview'], ['Clients', 'devices'], ['Messages', 'messages'], ['Log', 'log'], ['Access', 'access']];
 const TIME_ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 /** @param {string} id */
@@ -28,8 +29,8 @@ export function drawFrame(tab, content) {
 
 /** @param {Overview} overview @param {string} current */
 function header({ gateway }, current) {
-  const tab = (/** @type {string} */ label) =>
-    h('a', { href: `#${label.toLowerCase()}`, 'aria-current': label === current && 'page' }, label);
+  const tab = (/** @type {string[]} */ [label, view]) =>
+    h('a', { href: `#${view}`, 'aria-current': label === current && 'page' }, label);
   return [
     h('svg', { viewBox: '0 0 34 34', 'aria-hidden': 'true' },
       h('rect', { width: 34, height: 34, rx: 9, fill: '#0b5a70' }),

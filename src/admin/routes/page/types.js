@@ -10,6 +10,9 @@
  * @property {{ id: string, name: string, version: string, started: number }} gateway
  * @property {{ state: string, headline: string, text: string, problems: Problem[] }} health
  * @property {Flow} flow
+ * @property {{ connected: number, offline: number }} clients
+ * @property {QueuedView} queued
+ * @property {{ cause: string, count: number, text: string, hint: string }[]} losses
  * @property {Disk} disk
  * @property {BridgeView[]} bridges
  * @property {LinkView[]} links
@@ -37,10 +40,7 @@
  * @property {number | null} out_per_s
  * @property {number} waiting
  * @property {number} dropped
- * @property {number} undelivered
- * @property {number} unmatched
  * @property {number | null} lost
- * @property {number} devices
  */
 
 /**
@@ -112,6 +112,7 @@
  * @property {Terms} ledger
  * @property {number | null} oldest_ms
  * @property {number | null} drain_s
+ * @property {number} jobs
  * @property {DataUsage | null} usage
  */
 /** @typedef {BridgeView & { dropped_topics: Record<string, string>, rules: RuleView[], exclude: string[], links: LinkDetails[] }} BridgeDetails */
@@ -166,8 +167,15 @@
  * @property {number | null} oldest_ms
  * @property {number | null} in_per_s
  * @property {number | null} out_per_s
- * @property {number} consumers
  * @property {number} dropped
+ * @property {{ in_flight: number, connected: number, offline: number, is_forwarded: boolean } | null} activity
+ */
+/** @typedef {{ queues: QueueView[], total: number, empty: number }} QueueList */
+
+/** @typedef {{ queues: number, messages: number }} QueuedSum */
+/**
+ * @typedef {Record<'bridges' | 'named' | 'sessions' | 'shared' | 'dead_letters', QueuedSum>
+ *   & { largest: QueueView[] }} QueuedView
  */
 
 /**

@@ -45,7 +45,7 @@ export const foldedList = (items, shown) => h('div', {},
 
 /** A hint, with its commands marked up for copying. @param {string} text */
 export const hint = (text) =>
-  text.split(/(tidegate [a-z][^)]*?)(?=\)|\. [A-Z]|$)/).map((part, at) => (at % 2 ? h('code', {}, part) : part));
+  text.split(/(tidegate [a-z][^)]*?)(?=\)|\. [A-Z]|\.?$)/).map((part, at) => (at % 2 ? h('code', {}, part) : part));
 
 /** Elements whose action is running. Disabling them would take the keyboard focus away. */
 const busy = new WeakSet();

@@ -1,4 +1,4 @@
-// Users and their passwords. A change that locks devices out first says how many.
+// Users and their passwords. A change that locks clients out first says how many.
 
 import { get, send } from '../api.js';
 import { confirm } from '../confirm.js';
@@ -36,21 +36,21 @@ export async function loadAccess({ name, params }) {
 }
 
 /**
- * Counts the devices that log in as a user, and says what a change does to them.
+ * Counts the clients that log in as a user, and says what a change does to them.
  * @param {string} user
  * @param {string} until When they can connect again.
  */
 async function impact(user, until) {
   const count = async (/** @type {boolean} */ connected) =>
-    /** @type {ClientList} */ (await get('clients', { user, connected, limit: 0 })).total;
+    /** @type {ClientList} */ (await get('clients', { user, connected, clients_only: true, limit: 0 })).total;
   const [connected, offline] = await Promise.all([count(true), count(false)]);
   const text = [
-    connected ? `This disconnects ${counted(connected, 'device')} now.` : 'No device is connected with this user now.',
-    offline && `${counted(offline, 'offline device uses', 'offline devices use')} this user${connected ? ' too' : ''}.`,
-    `No device can connect with this user ${until}.`,
+    connected ? `This disconnects ${counted(connected, 'client')} now.` : 'No client is connected with this user now.',
+    offline && `${counted(offline, 'offline client uses', 'offline clients use')} this user${connected ? ' too' : ''}.`,
+    `No client can connect with this user ${until}.`,
     user === state.login.name && 'You are signed out.',
   ].filter(Boolean).join(' ');
-  return { devices: connected + offline, text };
+  return { clients: connected + offline, text };
 }
 
 /** @param {Record<string, string>} values @param {HTMLFormElement} element */
@@ -58,10 +58,10 @@ async function setPassword({ name, password }, element) {
   /** @type {UserList} */
   const { users: similar, next } = await get('users', { find: name, limit: 1000 });
   if (next || similar.some((user) => user.name === name)) {
-    const { devices, text } = await impact(name, 'until it has the new password');
-    const action = devices > 1 ? `Lock out ${counted(devices, 'device')}` : 'Change password';
+    const { clients, text } = await impact(name, 'until it has the new password');
+    const action = clients > 1 ? `Lock out ${counted(clients, 'client')}` : 'Change password';
     const title = `Change the password of the user ${name}?`;
-    if (!await confirm({ title, text, action, name: devices > 1 ? name : undefined })) return;
+    if (!await confirm({ title, text, action, name: clients > 1 ? name : undefined })) return;
   }
   /** @type {{ password: string | null, trouble: string | null }} */
   const result = await send('PUT', pathOf(name), password ? { password } : {});
@@ -104,7 +104,7 @@ const users = ({ users: page, total, next }, params) => section('users', `Users 
 /** @param {User} user */
 const userRow = ({ name, rights }) => h('li', {},
   h('div', {},
-    h('a', { href: `#devices?${new URLSearchParams({ user: name })}`, title: 'Devices with this user' }, name),
+    h('a', { href: `#devices?${new URLSearchParams({ user: name })}`, title: 'Clients with this user' }, name),
     rights && h('small', {}, `Web UI ${rights}`)),
   h('a', { class: 'button', href: link('access', name) }, 'Set password'),
   button('Delete…', () => deleteUser(name)));

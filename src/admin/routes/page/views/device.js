@@ -1,4 +1,4 @@
-// One device: connection, history, session, will, subscriptions, topics and ACL.
+// One client: connection, history, session, will, subscriptions, topics and ACL.
 
 import { get, send } from '../api.js';
 import { confirm } from '../confirm.js';
@@ -50,7 +50,7 @@ export async function loadDevice({ name }) {
 
 /** @param {ClientDetails} details */
 function withoutSession({ user_clients_total: total, refused, topics: sent }) {
-  if (total > 0) return `This is a user with ${counted(total, 'device')}.`;
+  if (total > 0) return `This is a user with ${counted(total, 'client')}.`;
   return refused.length + sent.length > 0
     ? 'It has no session.'
     : 'It has not connected lately and was not rejected. Check the address and the port that it connects to.';
@@ -60,11 +60,11 @@ function withoutSession({ user_clients_total: total, refused, topics: sent }) {
 const devicesOf = (user) => `#devices?${new URLSearchParams({ user })}`;
 
 /** @param {string | null} user */
-const userLink = (user) => (user ? h('a', { href: devicesOf(user), title: 'All devices with this user' }, user) : 'Anonymous');
+const userLink = (user) => (user ? h('a', { href: devicesOf(user), title: 'All clients with this user' }, user) : 'Anonymous');
 
 /** @param {string} name @param {ClientDetails} details */
 const userClients = (name, { user_clients: some, user_clients_total: total }) => total > 0
-  && section('user', 'Devices with this user',
+  && section('user', 'Clients with this user',
     h('ul', {}, some.map((one) => h('li', {},
       h('div', {}, h('a', { href: link('device', one.client) }, one.client)),
       one.connected ? pill('connected', 'good') : offlinePill(one.disconnect_reason)))),
@@ -92,7 +92,7 @@ async function disconnect({ client: name, kept, backlog }, { will }) {
   const lost = counted(backlog?.ends_with_session ?? 0, 'queued message');
   const session = kept ? 'Its session is kept.' : `Its session ends, with ${lost}.`;
   const published = will ? ` Its will is published to ${will.topic}${will.delay_s ? ' after the will delay' : ''}.` : '';
-  const text = `This disconnects 1 device. It can connect again at once. ${session}${published}`;
+  const text = `This disconnects 1 client. It can connect again at once. ${session}${published}`;
   if (await confirm({ title: `Disconnect ${name}?`, text, action: 'Disconnect' })) {
     await send('POST', `${pathOf(name)}/disconnect`);
   }
@@ -138,14 +138,16 @@ function sessionType({ kept, kept_s: expiry, away_since: offline }, now) {
 
 /** @param {Client} client @param {ClientDetails} details @param {number} now */
 function session(client, { will }, now) {
+  const { backlog } = client;
   const oldest = client.oldest_ms == null ? '' : `, the oldest for ${duration(client.oldest_ms)}`;
   const options = will && [
     `QoS ${will.qos}`, size(will.bytes), will.retain && 'retained', will.delay_s && `delay ${duration(will.delay_s * 1000)}`,
   ].filter(Boolean).join(', ');
   return section('session', 'Session', properties([
     ['Type', sessionType(client, now)],
-    ['Queued', client.waiting ? `${counted(client.waiting, 'message')} (${size(client.waiting_bytes)})${oldest}` : '0'],
-    ['In flight', number(client.under_way)],
+    ['Queued', backlog?.own ? `${counted(backlog.own, 'message')} (${size(backlog.own_bytes)})${oldest}` : '0'],
+    backlog && backlog.shared > 0 && ['Queued in its shared subscriptions', counted(backlog.shared, 'message')],
+    ['In flight', number(client.connected ? client.under_way : 0)],
     ['Will', will ? [topicText(will.topic), h('small', {}, options)] : 'None'],
   ]));
 }

@@ -1,4 +1,4 @@
-// The list of devices, and the clients that were rejected lately.
+// The list of clients, and those that were rejected lately.
 
 import { get } from '../api.js';
 import { h } from '../dom.js';
@@ -20,14 +20,14 @@ export async function loadDevices({ params }) {
   const isFiltered = Object.values(filters).some(Boolean);
   /** @type {[ClientList, { refused: Refused[] }]} */
   const [{ now, clients, total }, { refused }] = await Promise.all([
-    get('clients', { ...filters, ...paging, link: false, recent: true }),
+    get('clients', { ...filters, ...paging, clients_only: true, recent: true }),
     get('refused'),
   ]);
   const title = (/** @type {number} */ connected) =>
-    (isFiltered ? `${number(total)} found` : `${counted(total, 'device')}, ${number(Math.min(total, connected))} connected`);
-  return ({ flow }) => [
+    (isFiltered ? `${number(total)} found` : `${counted(total, 'client')}, ${number(Math.min(total, connected))} connected`);
+  return (overview) => [
     rejections(refused.filter((one) => one.ended == null && now - one.last < DAY_MS), now, true),
-    section('list', title(flow.devices),
+    section('list', title(overview.clients.connected),
       toolbar(
         search('find-devices', 'Client ID, user or address', params),
         select('connected', 'State', STATES, params),
@@ -35,7 +35,7 @@ export async function loadDevices({ params }) {
         filters.user && toggle(`User ${filters.user} ×`, true, () => refilter({ user: '' }))),
       total > 0
         ? table(deviceColumns(now), clients, paging)
-        : note(isFiltered ? 'No device matches.' : 'No device has connected yet.'),
+        : note(isFiltered ? 'No client matches.' : 'No client is connected, and none has a session.'),
       pager(paging, total)),
   ];
 }
@@ -58,7 +58,7 @@ const deviceColumns = (now) => [
   { title: 'Protocol', style: 'text extra', cell: (one) => `${protocolOf(one) || '–'}${one.tls ? ', TLS' : ''}` },
   { title: 'QoS', style: 'extra', cell: (one) => one.publish_qos.join(', ') || '–' },
   { title: 'Rate', sort: 'per_s', cell: (one) => rate(one.connected ? one.per_s : null) },
-  { title: 'Queued', sort: 'messages', cell: (one) => number(one.waiting) },
+  { title: 'Queued', sort: 'messages', cell: (one) => number(one.backlog?.own ?? 0) },
   { title: 'Idle', sort: 'last', ascending: true, cell: (one) =>
     roughDuration(one.last_ms ?? (one.away_since == null ? null : now - one.away_since)) },
 ];
@@ -66,7 +66,7 @@ const deviceColumns = (now) => [
 /**
  * @param {Refused[]} all
  * @param {number} now
- * @param {boolean} isLinked Each entry leads to its device.
+ * @param {boolean} isLinked Each entry leads to its client.
  * @param {string} [title]
  */
 export function rejections(all, now, isLinked, title = 'Rejected') {

@@ -1,4 +1,4 @@
-// The first view: health, problems, charts, bridges, and the busiest queues and devices.
+// The first view: health, problems, charts, bridges, and the busiest queues and clients.
 
 import { get } from '../api.js';
 import { chart } from '../chart.js';
@@ -17,6 +17,8 @@ const HISTORY_MAX_AGE_MS = 60_000;
 const BACKLOG_SCALE_MIN = 100;
 /** Today's rate says nothing about later years. */
 const FORECAST_MAX_S = 365 * 86_400;
+/** The API's names for the messages of `memory` topics, which people see in the queue of their session. */
+const MEMORY_QUEUES = '$client/$memory/';
 const SEVERITIES = { info: 'Note', warn: 'Warning', bad: 'Alarm' };
 
 /** @type {{ key: string, at: number, history?: History }} */
@@ -36,7 +38,7 @@ export async function loadOverview({ params }) {
     summary(overview),
     // The charts come first while all is well.
     isOffline(overview) && bridges(overview),
-    problems(overview.health.problems),
+    problems(overview),
     charts(overview, history, isMonth),
     columns(
       [!isOffline(overview) && bridges(overview), queues(overview),
@@ -50,28 +52,25 @@ const isOffline = ({ links }) => links.some((one) => one.state !== 'connected');
 
 /** Counts, sizes and durations in bold. @param {string} text */
 const emphasized = (text) => text
-  .split(/(\d[\d,.]*(?: (?:messages?|devices?|years?|months?|days?|h|min|s|[KMGT]?i?B)\b)+(?: \d+ (?:min|s)\b)?)/)
+  .split(/(\d[\d,.]*(?: (?:messages?|clients?|years?|months?|days?|h|min|s|[KMGT]?i?B)\b)+(?: \d+ (?:min|s)\b)?)/)
   .map((part, at) => (at % 2 ? h('b', {}, part) : part));
 
 /** @param {string} value @param {string} label @param {string | false} [mood] */
 const figure = (value, label, mood) => h('div', {}, h('dt', {}, label), h('dd', { class: mood }, value));
 
 /** @param {Overview} overview */
-function summary({ health, flow, disk, bridges, links, unpack }) {
-  const target = links.length > 1 ? 'central brokers' : shortened(links[0]?.name ?? (unpack ? 'subscribers' : 'devices'), 24);
-  const lost = bridges.reduce((sum, bridge) => sum + bridge.ledger.expired, flow.dropped + (flow.lost ?? 0));
+function summary({ health, flow, clients, disk, links, unpack }) {
+  const target = links.length > 1 ? 'central brokers' : shortened(links[0]?.name ?? (unpack ? 'subscribers' : 'clients'), 24);
   const { full_in_s: full, room_bytes: room } = disk;
   return section('summary', '',
     h('div', { class: 'headline' }, h('h1', {}, health.headline), h('p', {}, emphasized(health.text)), remedy(health.problems)),
     h('dl', { class: 'figures' },
       unpack
         ? figure(counted(unpack.topics, 'site'), `${counted(unpack.packs, 'pack')} since the start`)
-        : figure(rate(flow.in_per_s), `messages from ${counted(flow.devices, 'device')}`),
+        : figure(rate(flow.in_per_s), `messages from ${counted(clients.connected, 'client')}`),
       figure(rate(flow.out_per_s), `messages to ${target}`),
-      flow.lost == null
-        ? figure('Unknown', 'lost with a damaged store', 'bad')
-        : figure(number(lost), 'lost in bridges, full queues or the store', lost > 0 && 'bad'),
-      flow.undelivered > 0 && figure(number(flow.undelivered), 'undelivered to local consumers'),
+      figure(number(flow.dropped), 'dropped by bridges or full queues', flow.dropped > 0 && 'bad'),
+      flow.lost !== 0 && figure(flow.lost == null ? 'Unknown' : number(flow.lost), 'lost with a damaged store', 'bad'),
       !full || full > FORECAST_MAX_S
         ? figure(room == null ? '–' : size(room), 'free for messages', (room === 0 || full === 0) && 'bad')
         : figure(duration(full * 1000), 'until the disk is full', full < 86_400 ? 'bad' : full < 604_800 && 'warn')));
@@ -88,10 +87,13 @@ function remedy(all) {
   return [text && h('p', { class: 'remedy' }, hint(text)), offer && actions(offer)];
 }
 
-/** @param {Problem[]} all */
-function problems(all) {
-  const others = all.filter(standsAlone).filter((one) => !one.in_headline);
-  return others.length > 0 && section('problems', 'Problems', h('ul', {}, others.map(problemRow)));
+/** The problems beside the headline's, and the remedies for losses. @param {Overview} overview */
+function problems({ health, losses }) {
+  const others = health.problems.filter(standsAlone).filter((one) => !one.in_headline);
+  const remedies = losses.filter((loss) => loss.hint).map((loss) =>
+    h('li', {}, h('span', { class: 'dot info', role: 'img', 'aria-label': SEVERITIES.info }), h('div', {}, loss.hint)));
+  const rows = [...others.map(problemRow), ...remedies];
+  return rows.length > 0 && section('problems', 'Problems', h('ul', {}, rows));
 }
 
 /** The remedy and the button of a problem. @param {Problem} problem */
@@ -127,7 +129,7 @@ function charts({ flow, links, now }, history, isMonth) {
     { label: links.length ? 'Forwarded' : 'Delivered', style: 'out', values: history.out_per_s, current: flow.out_per_s },
   ];
   return section('history', '', range, h('div', { class: 'charts' },
-    chart({ title: 'Backlog', unit: 'messages', topMin: BACKLOG_SCALE_MIN, series: backlog }, history, now),
+    chart({ title: links.length ? 'Queued for bridges' : 'Queued', unit: 'messages', topMin: BACKLOG_SCALE_MIN, series: backlog }, history, now),
     chart({ title: 'Message rate', unit: 'per second', topMin: 1, series: rates }, history, now)));
 }
 
@@ -135,13 +137,24 @@ function charts({ flow, links, now }, history, isMonth) {
 const bridges = (overview) => overview.links.length > 0
   && section('bridges', 'Bridges', h('ul', {}, overview.links.map((one) => linkRow(one, overview, true))));
 
-/** @param {Overview} overview */
-function queues({ queues: largest, queues_total: total, flow }) {
-  const busy = largest.filter((queue) => queue.messages > 0 || queue.in_per_s);
-  return section('queues', 'Queues',
-    busy.length ? busyQueueTable(busy) : note(total ? 'All queues are empty.' : 'There are no queues yet.'),
-    flow.unmatched > 0 && note(`${counted(flow.unmatched, 'message')} matched no bridge and no subscriber.`),
-    total > busy.length && actions(h('a', { class: 'button', href: '#queues' }, `All queues (${number(total)})`)));
+/** The local queues that hold or pass messages. @param {Overview} overview */
+function queues({ queued, queues: rated }) {
+  const withRates = queued.largest.map((queue) => {
+    const { in_per_s = null, out_per_s = null } = rated.find(({ name }) => name === queue.name) ?? {};
+    return { ...queue, in_per_s, out_per_s };
+  });
+  const passing = rated.filter(({ name, kind, messages, in_per_s: perSecond }) =>
+    kind !== 'link' && !messages && perSecond && !name.startsWith(MEMORY_QUEUES) && !withRates.some((one) => one.name === name));
+  const busy = [...withRates, ...passing];
+
+  /** @type {[number, string][]} */
+  const kinds = [[queued.named.messages, 'in named queues'], [queued.sessions.messages, 'for sessions'],
+    [queued.shared.messages, 'for shared subscriptions'], [queued.dead_letters.messages, 'dead letters']];
+  const sums = kinds.filter(([count]) => count > 0).map(([count, words]) => `${number(count)} ${words}`);
+  return section('queues', 'Local queues',
+    busy.length ? busyQueueTable(busy) : note('Nothing is queued for local clients.'),
+    withRates.length > 1 && note(`Queued, counting the copy in each queue: ${sums.join(', ')}.`),
+    actions(h('a', { class: 'button', href: '#queues' }, 'All queues')));
 }
 
 /** @param {Overview} overview */

@@ -7,19 +7,29 @@ import { pager, pagingOf, refilter, search, table, toolbar } from '../list.js';
 import { link } from '../route.js';
 import { messageTabs, note, section, toggle } from '../widgets.js';
 
-/** @import { QueueView } from '../types.js' */
+/** @import { QueueList, QueueView } from '../types.js' */
 /** @typedef {import('../list.js').Column<QueueView>} Column */
 
-const KINDS = { queue: 'named queue', dead: 'dead letters', link: 'bridge', client: 'device', share: 'shared' };
+const KINDS = { queue: 'named queue', dead: 'dead letters', link: 'bridge', client: 'session', share: 'shared subscription' };
 
 /** Nothing where the name says it. @param {QueueView} queue */
 export const kindOf = ({ name, kind }) => (name === 'dead-letters' ? '' : KINDS[kind]);
 
+/** The number of connected consumers, or the state of the only one that the queue can have. @param {QueueView} queue */
+export function consumersOf({ kind, activity }) {
+  if (!activity) return '–';
+  const { connected, offline, is_forwarded: isForwarded } = activity;
+  if (isForwarded) return connected ? `${number(connected)}, bridge` : 'bridge';
+  if (!connected && offline) return 'offline';
+  if (kind === 'link' || kind === 'client') return connected ? 'connected' : 'removed';
+  return number(connected);
+}
+
 /** @type {Column[]} */
-const COLUMNS = [
+export const COLUMNS = [
   { title: 'Queue', sort: 'name', ascending: true, cell: (queue) => [
     h('a', { href: link('queue', queue.name) }, queueLabel(queue.name)), ' ', h('small', {}, kindOf(queue))] },
-  { title: 'Messages', sort: 'messages', cell: (queue) => number(queue.messages) },
+  { title: 'Queued', sort: 'messages', cell: (queue) => number(queue.messages) },
   { title: 'Oldest', sort: 'oldest', cell: (queue) => duration(queue.oldest_ms) },
 ];
 
@@ -33,8 +43,8 @@ export const busyQueueTable = (queues) => table([
 /** @type {import('../state.js').Loader} */
 export async function loadQueues({ params }) {
   const [paging, find, withEmpty] = [pagingOf(params, 'messages'), params.get('find'), params.has('empty')];
-  /** @type {{ queues: QueueView[], total: number, empty: number }} */
-  const { queues, total, empty } = await get('queues', { ...paging, find, empty: withEmpty ? null : false });
+  /** @type {QueueList} */
+  const { queues, total, empty } = await get('queues', { ...paging, find, merged: true, empty: withEmpty ? null : false });
   const none = empty ? 'These queues are all empty.' : find ? 'No queue matches.' : 'There are no queues yet.';
   return () => [
     messageTabs('queues'),
@@ -45,7 +55,8 @@ export async function loadQueues({ params }) {
       total === 0 ? note(none) : table([
         ...COLUMNS,
         { title: 'Size', sort: 'bytes', style: 'extra', cell: (queue) => size(queue.bytes) },
-        { title: 'Consumers', style: 'extra', cell: (queue) => number(queue.consumers) },
+        { title: 'In flight', style: 'extra', cell: (queue) => number(queue.activity?.in_flight ?? null) },
+        { title: 'Consumers', style: 'extra', cell: consumersOf },
         { title: 'Dropped', style: 'extra', cell: (queue) => number(queue.dropped) },
       ], queues, paging),
       pager(paging, total)),
