@@ -121,7 +121,7 @@ run_moved_site() {
     docker compose logs mosquitto | grep "container's host.*chmod o=" || die "the advice for the password file does not name the host"
     docker compose logs mosquitto | grep 'is taken over: [1-9]' || die "nothing was taken over from mosquitto.db"
     take_later_steps
-    follow 'session list'
+    follow 'queue list'
     follow 'cp compose.mosquitto.yaml'
     has_level old
     leave_site

@@ -1,8 +1,8 @@
 //! Clients and queues as users think of them.
 //!
-//! Inside the broker a bridge is a session for each priority, a durable STOMP subscription is a session beside
-//! that of its program, and topics with the durability `memory` have a further queue for each session. Here a
-//! bridge is no client, and all queues of one owner are one [`Backlog`].
+//! Inside the broker a bridge is a session for each priority, a durable STOMP subscription is a session
+//! beside that of its program, and topics with the durability `memory` have a further queue for each session.
+//! Here a bridge is no client, and all queues of one owner are one [`Backlog`].
 
 use smallvec::SmallVec;
 use tidegate_model::link::LINK_PREFIX;
@@ -65,8 +65,8 @@ impl Broker {
         census
     }
 
-    /// Whether the session `client_id` stands for a client that [`Self::client_census`] counts as connected or
-    /// offline. So does a name without a session.
+    /// Whether the session `client_id` stands for a client that [`Self::client_census`] counts as connected
+    /// or offline. So does a name without a session.
     pub fn is_client(&self, client_id: &str) -> bool {
         let sessions = &self.dispatcher.sessions;
         let Some(session) = sessions.of_client(client_id).map(|key| &sessions[key]) else { return true };

@@ -9,7 +9,7 @@ use crate::setup::init::RARE_FLAGS;
 
 /// The commands by purpose, the daily ones first. clap has no headings for commands.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Daily", &["status", "why", "top", "watch", "log", "open", "check", "reload"]),
+    ("Daily", &["status", "clients", "why", "top", "watch", "log", "open", "check", "reload"]),
     ("Setup", &["init", "run", "demo", "import-mosquitto", "passwd", "cert", "acl", "bridge"]),
     ("Message", &["queue", "session", "retained", "publish", "txn"]),
     ("Maintenance", &["store", "support", "fleet"]),
@@ -28,7 +28,7 @@ Examples:
   tidegate demo                 simulate an outage and a crash
   tidegate init                 write a configuration and test its bridge
   tidegate run --config FILE    run the gateway
-  tidegate status               see what is forwarded and what waits
+  tidegate status               see what is forwarded and what is queued
   tidegate why pump-3           see why a device cannot connect
 
 tidegate --help describes each command, tidegate COMMAND --help its options.

@@ -41,7 +41,7 @@ fn an_outage_is_one_sentence_for_people_and_a_condition_for_scripts() {
     let found = overview(&gateway);
     let text = found["health"]["text"].as_str().unwrap();
     assert!(
-        found["health"]["headline"].as_str().unwrap().starts_with("No connection to central for "),
+        found["health"]["headline"].as_str().unwrap().starts_with("Bridge central has been offline for "),
         "{found}"
     );
     let place = if tidegate_store::volatile(gateway.folder()).is_some() { "in RAM" } else { "on disk" };
@@ -55,15 +55,17 @@ fn an_outage_is_one_sentence_for_people_and_a_condition_for_scripts() {
 
     let shown = gateway.run(&["status"]).output;
     let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
-    for part in ["No connection to central", "Connection refused", "Check that the central broker is running"]
-    {
+    for part in ["5 queued", "Connection refused", "Check that the central broker is running"] {
         assert_eq!(words.matches(part).count(), 1, "{part} in\n{shown}");
     }
     let (_, health) = gateway.get("/health");
-    assert!(health.contains("degraded") && health.contains("No connection to central"), "{health}");
+    assert!(health.contains("degraded") && health.contains("Bridge central has been offline"), "{health}");
 
     let alert = gateway.run(&["status", "--alert", "away=1h", "--alert", "waiting=5"]);
-    assert_eq!((alert.status.code(), alert.output.as_str()), (Some(2), "gateway: 5 messages wait\n"));
+    assert_eq!(
+        (alert.status.code(), alert.output.as_str()),
+        (Some(2), "gateway: 5 messages are queued for bridges\n")
+    );
     let silent = gateway.run(&["status", "--alert", "away=1h", "--alert", "waiting=6"]);
     assert_eq!((silent.status.code(), silent.output.lines().count()), (Some(0), 1), "{}", silent.output);
     let wrong = gateway.run(&["status", "--alert", "away=15"]).output;

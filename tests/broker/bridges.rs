@@ -235,7 +235,8 @@ fn an_operator_sees_where_a_link_fails_and_need_not_wait_for_the_end_of_a_pause(
         if link["state"] == "up" { Ok(()) } else { Err(link.to_string()) }
     });
     let shown = gateway.run(&["status"]).output;
-    assert!(shown.contains(&format!("connected to mqtt://{} for ", network.address())), "{shown}");
+    let address = format!("mqtt://{}", network.address());
+    assert!(shown.contains("central: connected for ") && shown.contains(&address), "{shown}");
     let unknown = gateway.run(&["queue", "retry", "other"]);
     assert!(!unknown.status.success() && unknown.output.contains("there is no bridge"), "{}", unknown.output);
 }

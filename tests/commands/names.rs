@@ -18,7 +18,7 @@ fn devices_sort_by_their_numbers_and_pages_miss_none() {
     for name in SORTED.iter().rev() {
         add_session(&gateway, name);
     }
-    for command in [&["session", "list"][..], &["top", "--once"], &["status", "--all"]] {
+    for command in [&["session", "list"][..], &["top", "--once"], &["clients"]] {
         let output = gateway.run(command).output;
         let names: Vec<&str> =
             output.split([' ', '\n', '/']).filter(|word| word.starts_with("pump-")).collect();
@@ -53,6 +53,7 @@ fn json_has_escapes_for_c1_and_bidirectional_controls() {
         &["status", "--json"][..],
         &["status", "--overview"],
         &["session", "list", "--json"],
+        &["clients", "--json"],
         &["why", name, "--json"],
     ] {
         let output = gateway.run(command).output;

@@ -82,7 +82,7 @@ fn bridge(name: &str, port: u16) -> String {
 }
 
 /// The lines that a command leaves on the terminal.
-fn on_terminal(arguments: &str) -> Vec<String> {
+pub fn on_terminal(arguments: &str) -> Vec<String> {
     let line = format!("{SIZE}; {} {arguments}", program_word());
     let mut script = Command::new("script");
     script.args(["-q", "-e", "-c", &line, "/dev/null"]).env("SHELL", "/bin/sh").stdin(Stdio::null());
@@ -130,13 +130,15 @@ fn every_command_fits_80_by_24_with_its_verdict_in_view() {
     let mut site = Site::start();
     let backup = format!("store backup {}", site.files.path().join("backup.db").display());
     for (command, verdict) in [
-        ("status", "No connection to a-second-bridge-with-a-long-name for"),
-        ("status --all", "No connection to a-second-bridge-with-a-long-name for"),
-        ("top --once", "  offline "),
+        ("status", "Bridge a-second-bridge-with-a-long-name has been offline for"),
+        ("status --all", "Bridge a-second-bridge-with-a-long-name has been offline for"),
+        ("top --once", " offline for "),
         ("why", "intruder-8"),
         ("why pump-3", "pump-3 is connected"),
         ("session list", "201 sessions listed, 200 offline."),
+        ("clients", "1 of them connected."),
         ("queue list", "dead-letters"),
+        ("queue show dead-letters", "4 since the gateway started"),
         ("queue peek dead-letters", "4 messages are queued."),
         ("queue peek a-second-bridge-with-a-long-name", "8 messages are queued."),
         ("queue move dead-letters --to kept", "Moved 4 messages."),
@@ -174,6 +176,29 @@ fn every_command_fits_80_by_24_with_its_verdict_in_view() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn status_names_the_longest_of_many_queues_and_counts_the_rest() {
+    let Some(()) = needs::terminal() else { return };
+    let gateway = GatewayOptions::new().config(&bridge("central", free_port())).start();
+    let open =
+        |number| Login::fresh(Version::V5, &format!("meter-{number}")).open(gateway.address()).unwrap();
+    let mut clients: Vec<Client> = (0..300).map(open).collect();
+    for (number, client) in clients.iter_mut().enumerate().take(100) {
+        let job = Message::new(&format!("$queue/jobs-{number}"), "1", 1);
+        client.publish_all(vec![job; if number == 57 { 9 } else { 1 }], 9).unwrap();
+    }
+    gateway.await_failed_link("central");
+
+    let lines = on_terminal(&format!("status --data-dir {}/data", gateway.folder().display()));
+    assert!(lines.len() <= LINES, "{lines:#?}");
+    for part in
+        ["300 connected", "jobs-57: 9 queued", "97 queued in 97 more queues", "Check that the central"]
+    {
+        assert_readable("status", &lines, part);
+    }
+}
+
+#[test]
 fn errors_an_import_and_the_log_of_run_fit_too() {
     let Some(()) = needs::terminal() else { return };
     let folder = tempfile::tempdir().unwrap();
@@ -203,8 +228,8 @@ fn errors_an_import_and_the_log_of_run_fit_too() {
     assert_readable("run", &lines(&log)[1..], ": ready");
 }
 
-/// The command that begins with `start`, as a person copies it: with the lines that continue it, and up to the
-/// end of its clause.
+/// The command that begins with `start`, as a person copies it: with the lines that continue it, and up to
+/// the end of its clause.
 fn copied(lines: &[String], start: &str) -> String {
     let screen = lines.join("\n").replace("\\\n", "");
     let at = screen.find(start).unwrap_or_else(|| panic!("no {start:?} in:\n{screen}"));

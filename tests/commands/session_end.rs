@@ -32,7 +32,8 @@ fn assert_ends_with(gateway: &Gateway, id: &str, count: u64) {
 
     let ended = gateway.run(&["session", "end", id, "--yes"]).output;
     assert_eq!(ended, format!("Deleted the session and {count} messages.\n"));
-    assert_eq!(queued(gateway), before - count);
+    let is_gone = |status: &Value| (status["queues_total"]["messages"] == before - count).then_some(());
+    gateway.await_status("the end of the messages", is_gone);
 }
 
 #[test]

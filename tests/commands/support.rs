@@ -115,7 +115,7 @@ fn the_bundle_has_what_helps_and_no_payload_password_or_key() {
     let text = unpacked(&bundle);
     for part in [
         "pump-3 at 127.0.0.1 is rejected",
-        "No connection to one",
+        "Bridge one has been offline",
         "password = \"***\"",
         "MemTotal",
         "tidegate 0.",

@@ -104,7 +104,7 @@ fn top_renews_a_terminal_in_place_acts_after_a_yes_and_leaves_it_as_it_was() {
         let found = settings(&desk.screen.lock().unwrap());
         if found.is_empty() { Err(found) } else { Ok(found) }
     });
-    desk.shows(&["\u{1b}[?1049h", "[1 Devices]", "pump-3", "q quit"]);
+    desk.shows(&["\u{1b}[?1049h", "[1 Clients]", "pump-3", "q quit"]);
     desk.press("\n");
     desk.shows(&["pump-3 is connected from", "Press any key to go back."]);
     desk.press(" d");
@@ -120,7 +120,7 @@ fn top_renews_a_terminal_in_place_acts_after_a_yes_and_leaves_it_as_it_was() {
     assert!(log.contains("  info   admin    the terminal has disconnected pump-3"), "{log}");
 
     let mut desk = Desk::run(&top);
-    desk.shows(&["[1 Devices]"]);
+    desk.shows(&["[1 Clients]"]);
     desk.press("3\u{3}");
     assert_eq!(settings(&desk.end()), before, "after Ctrl-C");
     let desk = Desk::run(&format!("timeout --foreground 1 {top}"));
@@ -136,10 +136,9 @@ fn without_a_terminal_top_prints_one_look_and_ends() {
     let shown = gateway.run(&["top", "--once"]).output;
     let row = shown.lines().find(|line| line.starts_with("pump-3")).unwrap_or_else(|| panic!("{shown}"));
     assert!(row.contains("127.0.0.1") && shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
-    assert!(
-        shown.lines().nth(1).is_some_and(|line| line.contains("cpu ") && line.contains("1 device")),
-        "{shown}"
-    );
+    assert!(shown.lines().nth(1).is_some_and(|line| line.starts_with("1 client ")), "{shown}");
+    let rates = shown.lines().nth(2).unwrap();
+    assert!(rates.starts_with("last ") && rates.contains(" in 0/s ") && rates.contains("cpu "), "{shown}");
     for (view, head) in [("queues", "QUEUE"), ("refused", "REJECTED"), ("links", "BRIDGE")] {
         let shown = gateway.run(&["top", "--view", view]).output;
         assert!(shown.lines().any(|line| line.starts_with(head)), "{shown}");

@@ -6,6 +6,7 @@
 mod accessibility;
 mod details;
 mod devtools;
+mod every_screen;
 mod messages;
 mod queues;
 mod states;
@@ -146,10 +147,11 @@ fn the_page_shows_each_state_on_a_phone_and_on_a_desk_and_takes_names_for_text()
         );
         let text = browser.value("document.body.innerText").to_string();
         assert!(text.contains(HOSTILE), "{state}: {text}");
-        assert!(text.contains("Matched a rule") && text.contains("Acknowledged"), "{state}: {text}");
+        assert!(text.contains("To forward, in all") && text.contains("Forwarded"), "{state}: {text}");
         assert_eq!(text.contains("Dropped: QoS 0, offline"), state == "outage", "{state}: {text}");
         let charts = "[...document.querySelectorAll('figcaption')].map((one) => one.innerText)";
-        let captions = ["Backlog messages, 10\u{a0}min peak", "Message rate per second, 10\u{a0}min average"];
+        let captions =
+            ["Queued for bridges messages, 10\u{a0}min peak", "Message rate per second, 10\u{a0}min average"];
         assert_eq!(browser.value(charts), json!(captions), "{state}");
         let scale =
             browser.value("[...document.querySelectorAll('.level')].slice(0, 3).map((one) => one.innerText)");

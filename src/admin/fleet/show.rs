@@ -16,7 +16,7 @@ const HEAD: [Heading; 7] = [
     Text("GATEWAY"),
     Text("STATE"),
     Text("SINCE"),
-    Number("WAITING"),
+    Number("QUEUED"),
     Text("FULL IN"),
     Text("VERSION"),
     Text("PROBLEMS"),
@@ -141,9 +141,9 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "GATEWAY      STATE     SINCE   WAITING  FULL IN   VERSION  PROBLEMS",
-                "gateway-231  offline   2 days        ?  3 days *  0.2.0    disk_soon",
-                "gateway-17x  degraded  14 min        2  5 months  0.2.0    login_refused:pump-3",
+                "GATEWAY      STATE     SINCE   QUEUED  FULL IN   VERSION  PROBLEMS",
+                "gateway-231  offline   2 days       ?  3 days *  0.2.0    disk_soon",
+                "gateway-17x  degraded  14 min       2  5 months  0.2.0    login_refused:pump-3",
                 "198 more are healthy. * as last reported",
             ]
         );

@@ -10,5 +10,5 @@ pub mod overview;
 pub mod refused;
 pub mod sys_topics;
 pub mod table;
-mod unpack;
-mod usage;
+pub mod unpack;
+pub mod usage;

@@ -1,12 +1,12 @@
 //! What `[[unpack]]` has done, in words.
 
 use tidegate_model::status::{FailingSite, UnpackStatus};
-use tidegate_model::text::{cause, span, topic};
+use tidegate_model::text::{cause, counted, span, topic};
 
 use super::table::bytes;
 
-/// The unpacker's lines in `tidegate status`.
-pub(super) fn lines(unpack: &UnpackStatus) -> Vec<String> {
+/// The unpacker's lines in `tidegate status --all`.
+pub fn lines(unpack: &UnpackStatus) -> Vec<String> {
     let UnpackStatus { packs, messages, duplicates, dead_letters, refused, pieces, topics, .. } = unpack;
     let packed = bytes(unpack.pack_bytes);
     let unpacked = bytes(unpack.message_bytes);
@@ -31,7 +31,7 @@ pub(super) fn lines(unpack: &UnpackStatus) -> Vec<String> {
     lines.extend(unpack.failing.iter().map(failing));
     let more = unpack.failing_sites.saturating_sub(unpack.failing.len() as u64);
     if more > 0 {
-        lines.push(format!("and {more} more sites"));
+        lines.push(format!("and {}", counted(more, "more site", "more sites")));
     }
     lines
 }
@@ -45,7 +45,7 @@ pub(super) fn failing(site: &FailingSite) -> String {
 mod tests {
     use super::*;
     use crate::Status;
-    use crate::report::{metrics, table};
+    use crate::report::metrics;
 
     #[test]
     fn only_a_gateway_that_unpacks_shows_the_bytes_before_and_after() {
@@ -56,10 +56,9 @@ mod tests {
             message_bytes: 10240,
             ..Default::default()
         };
+        assert!(lines(&unpack)[0].starts_with("packs 2 (2.0 KiB), messages 90 (10.0 KiB)"));
         let status = Status { unpack: Some(unpack), ..Status::default() };
-        assert!(table::render(&status).contains("packs 2 (2.0 KiB), messages 90 (10.0 KiB)"));
         assert!(metrics::render(status).contains("\ntidegate_unpack_message_bytes_total 10240\n"));
-        assert!(!table::render(&Status::default()).contains("unpack"));
         assert!(!metrics::render(Status::default()).contains("unpack"));
     }
 }

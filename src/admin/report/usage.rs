@@ -14,8 +14,8 @@ pub(crate) fn of_bridge(status: &Status, name: &str) -> Option<DataUsage> {
     Some(usage)
 }
 
-/// The lines of `tidegate status`.
-pub(super) fn lines(usage: &DataUsage) -> Vec<String> {
+/// The lines of `tidegate status --all`.
+pub fn lines(usage: &DataUsage) -> Vec<String> {
     let today = volume(usage.today_bytes);
     let period = volume(usage.period_bytes);
     let received = volume(usage.period_received_bytes);
@@ -26,10 +26,10 @@ pub(super) fn lines(usage: &DataUsage) -> Vec<String> {
     };
     let outlook = match usage.has_forecast {
         true => format!("forecast {forecast} when the period ends {end}"),
-        false => format!("the period ends {end}; a forecast needs a day of counting"),
+        false => format!("the period ends {end}; a forecast needs a day of data"),
     };
     let mut lines =
-        vec![format!(" today {today}, this period {period}, of that received {received}"), outlook];
+        vec![format!("{today} today, {period} in this billing period, {received} of it inbound"), outlook];
     if let Some(budget) = usage.budget {
         let granted = match budget.granted_bytes {
             0 => String::new(),
@@ -44,7 +44,7 @@ pub(super) fn lines(usage: &DataUsage) -> Vec<String> {
             lines.push(format!("packs wait up to {} longer", duration(budget.pack_delay_ms)));
         }
     }
-    lines.push("with TCP/IP and TLS; the traffic of other programs is not counted".to_owned());
+    lines.push("with TCP/IP and TLS, without the traffic of other programs".to_owned());
     lines
 }
 
@@ -72,14 +72,14 @@ mod tests {
         assert_eq!(
             lines(&usage(4_500_000, None))[..3],
             [
-                " today 52 kB, this period 4.5 MB, of that received 1.2 MB",
+                "52 kB today, 4.5 MB in this billing period, 1.2 MB of it inbound",
                 "forecast 17.8 MB when the period ends on 2027-01-01",
                 "budget 20 MB, 15.5 MB left",
             ]
         );
         assert_eq!(lines(&usage(21_500_000, None))[2], "budget 20 MB, EXCEEDED by 1.5 MB");
         let unset = DataUsage { period_left_ms: 3 * 86_400_000, ..DataUsage::default() };
-        assert_eq!(lines(&unset)[1], "the period ends in 3 days; a forecast needs a day of counting");
+        assert_eq!(lines(&unset)[1], "the period ends in 3 days; a forecast needs a day of data");
         assert!(lines(&unset)[2].contains("other programs"));
     }
 

@@ -4,6 +4,7 @@
 //! (`via_upstream`). `store` alone falls back to the store's file when no gateway runs. Text that comes from
 //! peers is escaped before it reaches the terminal.
 
+pub(crate) mod clients;
 pub(crate) mod fleet;
 pub(crate) mod grant;
 pub(crate) mod local;

@@ -1,14 +1,12 @@
 //! What keys do, and the lines of the screen.
 
-use tidegate_admin::report::table::bytes;
-use tidegate_model::refusals::text::{grouped, plain};
-use tidegate_model::status::HealthState;
-use tidegate_model::text::table::{cut, cut_middle};
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::table::cut;
 use tidegate_model::text::wrap::{fitted, hanging};
-use tidegate_model::text::{counted, span, time_of_day};
 
+use super::header;
 use super::screen::{List, Snapshot, SnapshotQuery};
-use super::table::{Row, fit, line, rate, sort};
+use super::table::{Row, fit, line, sort};
 use super::terminal::{Key, Line, Style};
 use super::views::{View, action, details, rows};
 
@@ -16,8 +14,8 @@ use super::views::{View, action, details, rows};
 const FIND_CHARS_MAX: usize = 60;
 /// Columns of a list that is printed.
 const ONCE_COLUMNS: usize = 80;
-/// The lines of the screen that are not rows of the list: figures, tabs, headings, blanks and the key help.
-const OTHER_LINES: usize = 7;
+/// The lines of the screen that are neither figures nor rows: tabs, headings, blanks and the key help.
+const OTHER_LINES: usize = 5;
 const KEYS: &str = "s sort  / find  Enter details  d disconnect  p pause  q quit";
 const LINK_KEYS: &str = "s sort  / find  Enter details  r reconnect  p pause  q quit";
 
@@ -94,9 +92,9 @@ impl App {
     /// The query for the next snapshot, for a screen of `lines`.
     pub fn query(&self, lines: usize) -> SnapshotQuery {
         let sort = match self.view.columns()[self.column()].name {
-            "WAITS" => "waiting",
+            "QUEUED" => "messages",
             "LAST" => "last",
-            "DEVICE" => "name",
+            "CLIENT" => "name",
             _ => "per_s",
         };
         SnapshotQuery { view: self.view, sort, find: self.find.clone(), rows: lines.max(1) }
@@ -195,7 +193,7 @@ impl App {
         match found {
             Some((action, question)) => self.mode = Mode::Confirming(action, question),
             None if key == 'd' => {
-                self.note = "Select a device first: press 1, then use the arrow keys.".to_owned()
+                self.note = "Select a client first: press 1, then use the arrow keys.".to_owned()
             }
             None => {}
         }
@@ -236,7 +234,7 @@ impl App {
         }
         let find = self.find.to_lowercase();
         let mut rows = rows(&self.snapshot);
-        // The gateway has filtered the devices already, by user name as well as by client ID.
+        // The gateway has filtered the clients already, by user name as well as by client ID.
         if self.view != View::Devices {
             rows.retain(|row| row.subject.to_lowercase().contains(&find));
         }
@@ -246,7 +244,7 @@ impl App {
 
     /// What is printed without a terminal.
     pub fn once(&self, rows_max: usize) -> String {
-        let mut lines = self.figures();
+        let mut lines = self.header(ONCE_COLUMNS);
         lines.push(String::new());
         lines.extend(self.list(ONCE_COLUMNS, rows_max, usize::MAX).into_iter().map(|line| line.text));
         lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
@@ -266,8 +264,10 @@ impl App {
             shown.truncate(lines);
             return shown;
         }
-        let rows_max = lines.saturating_sub(OTHER_LINES).max(1);
-        let mut screen: Vec<Line> = self.figures().into_iter().map(plain).collect();
+        // On a small terminal, the last figures give way to a row of the list.
+        let header_max = lines.saturating_sub(OTHER_LINES + 1).max(1);
+        let mut screen: Vec<Line> = self.header(columns).into_iter().take(header_max).map(plain).collect();
+        let rows_max = lines.saturating_sub(screen.len() + OTHER_LINES).max(1);
         screen.extend([Line::default(), plain(self.tabs())]);
         screen.extend(self.list(columns, rows_max, rows_max));
         let bottom = Line { text: cut(&self.bottom(), columns), style: Style::Plain };
@@ -325,50 +325,8 @@ impl App {
         lines
     }
 
-    /// The gateway's state and main figures, in two lines.
-    fn figures(&self) -> Vec<String> {
-        let overview = &self.snapshot.overview;
-        let rates = self.snapshot.rates;
-        let flow = &overview.flow;
-        let process = &overview.process;
-        let offline = overview.links.iter().filter(|link| link.state == "away").map(|link| link.since).min();
-        let state = match (offline, overview.health.state) {
-            (Some(since), _) => format!("offline {}", span(overview.now.saturating_sub(since) / 1000)),
-            (None, HealthState::Ready) => "ready".to_owned(),
-            (None, state) => state.as_str().replace('_', " "),
-        };
-        let growth = rates.waiting.filter(|growth| growth.abs() >= 0.05);
-        let growth = growth.map_or_else(String::new, |growth| {
-            format!(" ({}{}/s)", if growth > 0.0 { "+" } else { "-" }, rate(growth.abs()))
-        });
-        let full = match overview.health.problems.iter().any(|problem| problem.is_disk_full()) {
-            true => Some("disk full".to_owned()),
-            false => overview.disk.shown_full_in_s().map(|seconds| format!("full in {}", span(seconds))),
-        };
-        let first = [
-            Some(cut_middle(&plain(&overview.gateway.id, 200), 20)),
-            Some(state),
-            Some(format!("{} waiting{growth}", grouped(flow.waiting))),
-            full,
-            Some(time_of_day(overview.now)),
-        ];
-        let per_s = |per_s: Option<f64>| per_s.map_or_else(|| "-".to_owned(), rate);
-        let second = [
-            Some(format!("in {}/s", per_s(flow.in_per_s))),
-            Some(format!("out {}/s", per_s(flow.out_per_s))),
-            Some(format!("dropped {}", grouped(flow.dropped))),
-            Some(counted(flow.devices, "device", "devices")),
-            rates.cpu_percent.map(|percent| format!("cpu {percent:.1} %")),
-            Some(bytes(process.memory_bytes)),
-            rates.written.map(|written| format!("disk {}/s", bytes(written.max(0.0) as u64))),
-        ];
-        let joined =
-            |parts: &[Option<String>]| parts.iter().flatten().cloned().collect::<Vec<String>>().join("  ");
-        let mut lines = vec![joined(&first), joined(&second)];
-        if flow.undelivered > 0 {
-            let count = grouped(flow.undelivered);
-            lines.push(format!("undelivered {count}, beside those that bridges or full queues have dropped"));
-        }
-        lines
+    /// The lines above the list.
+    pub(super) fn header(&self, columns: usize) -> Vec<String> {
+        header::lines(&self.snapshot, columns)
     }
 }

@@ -5,11 +5,13 @@
 //! | `screen` | fetches snapshots and computes rates between them |
 //! | `table` | fits rows and columns into the terminal's width; pure |
 //! | `views` | the columns and rows of each view; pure |
+//! | `header` | the figures above the list; pure |
 //! | `app` | key handling and the lines of the screen; pure |
 //! | `worker` | the thread that sends requests, so that keys never wait for one |
 //! | `terminal` | raw mode, keys, size and drawing |
 
 mod app;
+mod header;
 mod screen;
 mod table;
 mod terminal;
@@ -47,7 +49,7 @@ const ONCE_ROWS: usize = 20;
 /// The arguments of `tidegate top`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Keys: 1 to 5 view, arrows select, Enter details, s sort, / find, d disconnect a device, r reconnect a bridge, p pause, q quit.
+Keys: 1 to 5 view, arrows select, Enter details, s sort, / find, d disconnect a client, r reconnect a bridge, p pause, q quit.
 
 A remote gateway (--gateway, --via) is refreshed every 5 seconds.")]
 pub struct TopArgs {
@@ -76,8 +78,9 @@ pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
     if args.once || !terminal::is_interactive() {
         std::thread::sleep(ONCE_INTERVAL);
         app.take(source.snapshot(&app.query(ONCE_ROWS))?);
-        // Two lines of figures may each wrap, and an empty line and the headings follow.
-        let rows = Screen::stdout().map_or(ONCE_ROWS, |screen| ONCE_ROWS.min(screen.lines - 6));
+        // Two lines of figures may wrap, and an empty line and the headings follow.
+        let room = |screen: Screen| screen.lines.saturating_sub(app.header(screen.columns).len() + 4);
+        let rows = Screen::stdout().map_or(ONCE_ROWS, |screen| room(screen).clamp(1, ONCE_ROWS));
         show(&app.once(rows))?;
         return Ok(ExitCode::SUCCESS);
     }

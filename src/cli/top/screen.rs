@@ -7,19 +7,21 @@ use std::collections::HashMap;
 use heapless::Deque;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tidegate_admin::Overview;
 use tidegate_admin::client::{self, ClientError};
-use tidegate_admin::report::overview::QueueView;
+use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueView};
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{Client, ClientEnvelope, ClientResponse};
 use tidegate_admin::request::messages::{Topic, Topics};
-use tidegate_admin::{Overview, Status};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::url::encode_segment;
 
 use super::app::{Subject, TopAction};
 use super::views::View;
 use crate::advice::Advice;
+use crate::remote::clients::WITHOUT_BRIDGES;
 use crate::remote::decode;
+use crate::remote::queue::list;
 use crate::remote::via_upstream::AdminClient;
 use crate::remote::why;
 use crate::text::counted;
@@ -33,9 +35,9 @@ const QUEUES_MAX: usize = 200;
 #[derive(Clone, Debug)]
 pub struct SnapshotQuery {
     pub view: View,
-    /// The order of the devices, as the `sort` parameter of the HTTP API.
+    /// The order of the clients, as the `sort` parameter of the HTTP API.
     pub sort: &'static str,
-    /// The search text that devices must match.
+    /// The search text that clients must match.
     pub find: String,
     /// Lines of the screen.
     pub rows: usize,
@@ -44,8 +46,8 @@ pub struct SnapshotQuery {
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     pub overview: Overview,
-    /// Rates of the process over the last samples.
-    pub rates: Rates,
+    /// `None` in the first snapshot.
+    pub rates: Option<Rates>,
     pub list: List,
 }
 
@@ -62,20 +64,28 @@ pub enum List {
     Refused(Vec<Refused>),
 }
 
-/// Changes per second; `None` until there are two samples.
+/// Changes per second over the last samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rates {
+    /// The time that all the rates span.
+    pub seconds: f64,
+    /// Messages from clients. `None`: the gateway is too old to tell.
+    pub received: Option<f64>,
+    /// Messages to central brokers; without a bridge, to clients.
+    pub sent: Option<f64>,
     /// The growth of the backlog in messages; negative while it drains.
-    pub waiting: Option<f64>,
+    pub waiting: f64,
     /// Percent of one core.
-    pub cpu_percent: Option<f64>,
+    pub cpu_percent: f64,
     /// Bytes written to the disk.
-    pub written: Option<f64>,
+    pub written: f64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     at: u64,
+    received: Option<u64>,
+    sent: Option<u64>,
     waiting: u64,
     cpu_ms: u64,
     written: u64,
@@ -86,14 +96,19 @@ struct Sample {
 pub(crate) struct RateWindow(Deque<Sample, SAMPLES_MAX>);
 
 impl RateWindow {
-    /// Adds a sample and returns the rates since the oldest one.
-    pub(crate) fn rates(&mut self, overview: &Overview) -> Rates {
+    /// Adds a sample and returns the rates since the oldest one; `None` until there are two.
+    pub(crate) fn rates(&mut self, overview: &Overview) -> Option<Rates> {
+        let forwarded = overview.bridges.iter().map(|bridge| bridge.ledger.forwarded()).sum();
+        let delivered = overview.clients.map(|clients| clients.delivered);
         let now = Sample {
             at: overview.now,
+            received: overview.clients.map(|clients| clients.received.iter().sum()),
+            sent: if overview.links.is_empty() { delivered } else { Some(forwarded) },
             waiting: overview.flow.waiting,
             cpu_ms: overview.process.cpu_ms,
             written: overview.process.written_bytes,
         };
+
         // The gateway has restarted, so its counters were reset.
         if self.0.back().is_some_and(|last| last.cpu_ms > now.cpu_ms || last.at > now.at) {
             self.0.clear();
@@ -103,14 +118,18 @@ impl RateWindow {
             self.0.pop_front();
         }
         self.0.push_back(now).expect("there is room");
-        let Some(oldest) = oldest else { return Rates::default() };
+
+        let oldest = oldest?;
         let seconds = (now.at - oldest.at) as f64 / 1000.0;
-        let per_s = |now: u64, then: u64| Some((now as f64 - then as f64) / seconds);
-        Rates {
-            waiting: per_s(now.waiting, oldest.waiting),
-            cpu_percent: per_s(now.cpu_ms, oldest.cpu_ms).map(|millis| millis / 10.0),
-            written: per_s(now.written, oldest.written),
-        }
+        let per_s = |(now, then): (u64, u64)| (now as f64 - then as f64) / seconds;
+        Some(Rates {
+            seconds,
+            received: now.received.zip(oldest.received).map(per_s),
+            sent: now.sent.zip(oldest.sent).map(per_s),
+            waiting: per_s((now.waiting, oldest.waiting)),
+            cpu_percent: per_s((now.cpu_ms, oldest.cpu_ms)) / 10.0,
+            written: per_s((now.written, oldest.written)),
+        })
     }
 }
 
@@ -122,24 +141,20 @@ pub(crate) struct QueueCounters {
 }
 
 impl QueueCounters {
-    /// The queues, with their messages per second in and out since the last call.
-    pub(crate) fn rates(&mut self, status: &Status) -> Vec<QueueView> {
-        let at = status.started_wall + status.uptime_ms;
+    /// Gives `queues`, as they are at the time `at`, their messages per second in and out since the last
+    /// call.
+    pub(crate) fn add_rates(&mut self, queues: &mut [QueueView], at: u64) {
         let seconds = at.saturating_sub(self.at) as f64 / 1000.0;
-        let mut found = Vec::new();
-        let mut queues = HashMap::new();
-        for queue in status.queues.iter().take(QUEUES_MAX) {
+        let per_s = |now: u64, then: u64| now.saturating_sub(then) as f64 / seconds;
+        let mut counted = HashMap::new();
+        for queue in queues {
+            let Some(activity) = queue.activity else { continue };
             let before = if seconds > 0.0 { self.queues.get(&queue.name) } else { None };
-            let per_s = |now: u64, then: u64| now.saturating_sub(then) as f64 / seconds;
-            found.push(QueueView {
-                in_per_s: before.map(|(joined, _)| per_s(queue.enqueued, *joined)),
-                out_per_s: before.map(|(_, taken)| per_s(queue.taken, *taken)),
-                ..QueueView::without_rates(queue, |_| false)
-            });
-            queues.insert(queue.name.clone(), (queue.enqueued, queue.taken));
+            queue.in_per_s = before.map(|(enqueued, _)| per_s(activity.enqueued, *enqueued));
+            queue.out_per_s = before.map(|(_, taken)| per_s(activity.taken, *taken));
+            counted.insert(queue.name.clone(), (activity.enqueued, activity.taken));
         }
-        *self = Self { at, queues };
-        found
+        *self = Self { at, queues: counted };
     }
 }
 
@@ -173,19 +188,19 @@ impl Source {
                 let sort = query.sort;
                 let find = encode_segment(&query.find);
                 let limit = query.rows;
-                let path = format!("/api/v1/clients?sort={sort}&find={find}&limit={limit}");
+                let path = format!("/api/v1/clients?{WITHOUT_BRIDGES}&sort={sort}&find={find}&limit={limit}");
                 let ClientResponse::Clients(clients) = self.get::<ClientEnvelope>(&path)?.answer else {
                     anyhow::bail!("unexpected response from the gateway")
                 };
                 List::Devices(clients)
             }
-            // A remote answer must be short, so only the overview's largest queues are shown.
-            View::Queues if matches!(self.admin, AdminClient::Remote(_)) => {
-                List::Queues(overview.queues.clone())
-            }
+            // A remote gateway is asked again and again over its uplink, so it shows only its largest queues.
             View::Queues => {
-                let status = self.get::<Status>("/status")?;
-                List::Queues(self.counted.rates(&status))
+                let most =
+                    if matches!(self.admin, AdminClient::Remote(_)) { QUEUES_SHOWN_MAX } else { QUEUES_MAX };
+                let mut queues = list::longest(&self.admin, most)?.queues;
+                self.counted.add_rates(&mut queues, overview.now);
+                List::Queues(queues)
             }
             View::Topics => List::Topics(self.get::<Topics>("/api/v1/topics")?.topics),
             View::Refused => {
@@ -271,7 +286,7 @@ impl Source {
 }
 
 fn waiting(found: &Value) -> String {
-    counted(found["waiting"].as_u64().unwrap_or(0), "message waits", "messages wait")
+    counted(found["waiting"].as_u64().unwrap_or(0), "message is queued", "messages are queued")
 }
 
 /// The gateway's own sentence, if it gave one.

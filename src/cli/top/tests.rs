@@ -1,6 +1,7 @@
-use tidegate_admin::report::overview::{Flow, GatewayView, LinkView, Overview, Problem, ProcessView};
+use tidegate_admin::report::overview::{
+    ClientsView, Flow, GatewayView, LinkView, Overview, Problem, ProcessView, QueueActivity, QueueView,
+};
 use tidegate_admin::request::clients::{Client, ClientBacklog};
-use tidegate_model::status::{QueueStatus, Status};
 use tidegate_model::text::table::{cut, cut_middle};
 
 use super::app::{App, Step, Subject, TopAction};
@@ -29,11 +30,11 @@ fn snapshot() -> Snapshot {
         overview: Overview {
             now: 33_302_000,
             gateway: GatewayView { id: "gateway-17".into(), ..GatewayView::default() },
-            flow: Flow { waiting: 48_210, devices: 2, in_per_s: Some(4.3), ..Flow::default() },
+            flow: Flow { waiting: 48_210, devices: 2, ..Flow::default() },
             links: vec![link],
             ..Overview::default()
         },
-        rates: Rates { waiting: Some(4.1), ..Rates::default() },
+        rates: Some(Rates { seconds: 9.0, received: Some(4.3), waiting: 4.1, ..Rates::default() }),
         list: List::Devices(vec![device("plc", 1.2), away, device("\u{1b}[31mzigbee", 1.9)]),
     }
 }
@@ -52,20 +53,11 @@ fn text(screen: &[Line]) -> String {
 fn the_first_lines_say_how_the_gateway_is_and_the_busiest_device_comes_first() {
     let shown = app().once(20);
     let lines: Vec<&str> = shown.lines().collect();
-    assert_eq!(lines[0], "gateway-17  offline 9 h 15 min  48,210 waiting (+4.1/s)  09:15:02 UTC");
-    assert!(lines[1].starts_with("in 4.3/s  out -/s  dropped 0  2 devices"), "{shown}");
-    assert!(lines[3].starts_with("DEVICE") && lines[3].ends_with("LAST"), "{shown}");
-    assert!(lines[4].starts_with("?[31mzigbee") && lines[5].starts_with("plc"), "{shown}");
-}
-
-#[test]
-fn a_link_is_told_apart_from_the_devices() {
-    let mut app = app();
-    let link = Client { link: true, ..device("$bridge/central", 0.0) };
-    app.take(Snapshot { list: List::Devices(vec![device("plc", 1.2), link]), ..snapshot() });
-    let shown = app.once(20);
-    assert!(shown.contains("\ncentral (bridge) ") && shown.contains(" this gateway "), "{shown}");
-    assert!(shown.contains("\nplc ") && shown.contains(" this machine "), "{shown}");
+    assert_eq!(lines[0], "gateway-17  bridge dc offline for 9 h 15 min  09:15:02 UTC");
+    assert!(lines[1].starts_with("2 clients  queued copies: 48,210 for bridges"), "{shown}");
+    assert!(lines[2].starts_with("last 9 s: in 4.3/s  queued +4.1/s"), "{shown}");
+    assert!(lines[4].starts_with("CLIENT") && lines[4].ends_with("LAST"), "{shown}");
+    assert!(lines[5].starts_with("?[31mzigbee") && lines[6].starts_with("plc"), "{shown}");
 }
 
 #[test]
@@ -106,7 +98,7 @@ fn keys_sort_find_pause_show_details_and_quit() {
     let mut app = app();
     assert_eq!(app.press(Key::Enter), Step::Details(Subject::Client("\u{1b}[31mzigbee".into())));
     assert_eq!(app.press(Key::Char('s')), Step::Refresh);
-    assert_eq!(app.query(10).sort, "waiting");
+    assert_eq!(app.query(10).sort, "messages");
     app.press(Key::Char('/'));
     for c in "plq".chars() {
         app.press(Key::Char(c));
@@ -201,37 +193,42 @@ fn a_link_that_fails_is_described_with_the_step_in_words() {
 }
 
 #[test]
-fn a_full_disk_stands_in_the_first_line() {
+fn a_full_disk_stands_among_the_figures() {
     let mut full = snapshot();
     full.overview.health.problems = vec![Problem { code: "disk_full".into(), ..Problem::default() }];
     let mut app = app();
     app.take(full);
-    assert!(app.once(1).lines().next().is_some_and(|line| line.contains("  disk full  ")), "{}", app.once(1));
+    assert!(app.once(1).lines().nth(1).is_some_and(|line| line.contains("  disk full  ")), "{}", app.once(1));
 }
 
 #[test]
 fn rates_are_the_difference_of_two_looks() {
-    let at = |now, waiting, cpu_ms, written_bytes| Overview {
+    let at = |now, waiting, cpu_ms, written_bytes, received| Overview {
         now,
         flow: Flow { waiting, ..Flow::default() },
+        clients: Some(ClientsView { received: [received, 0, 0], ..ClientsView::default() }),
         process: ProcessView { cpu_ms, written_bytes, ..ProcessView::default() },
         ..Overview::default()
     };
     let mut history = RateWindow::default();
-    assert_eq!(history.rates(&at(1000, 10, 100, 0)), Rates::default());
-    let rates = Rates { waiting: Some(-2.0), cpu_percent: Some(1.0), written: Some(500.0) };
-    assert_eq!(history.rates(&at(3000, 6, 120, 1000)), rates);
-    assert_eq!(history.rates(&at(4000, 6, 5, 0)), Rates::default(), "it was started anew");
+    assert_eq!(history.rates(&at(1000, 10, 100, 0, 500)), None);
 
-    let status = |uptime_ms, enqueued| Status {
-        uptime_ms,
-        queues: vec![QueueStatus { name: "$queue/orders".into(), enqueued, ..QueueStatus::default() }],
-        ..Status::default()
-    };
+    let (received, sent) = (Some(3.0), Some(0.0));
+    let rates = Rates { seconds: 2.0, received, sent, waiting: -2.0, cpu_percent: 1.0, written: 500.0 };
+    assert_eq!(history.rates(&at(3000, 6, 120, 1000, 506)), Some(rates));
+    assert_eq!(history.rates(&at(4000, 6, 5, 0, 0)), None, "it was started anew");
+}
+
+#[test]
+fn a_queue_has_rates_from_its_second_look_on() {
     let mut counted = QueueCounters::default();
-    assert_eq!(counted.rates(&status(1000, 4))[0].in_per_s, None);
-    let found = counted.rates(&status(3000, 10));
-    assert_eq!((found[0].name.as_str(), found[0].in_per_s), ("orders", Some(3.0)));
+    let mut look = |at, enqueued| {
+        let activity = Some(QueueActivity { enqueued, ..QueueActivity::default() });
+        let mut queues = [QueueView { name: "orders".into(), activity, ..QueueView::default() }];
+        counted.add_rates(&mut queues, at);
+        queues[0].in_per_s
+    };
+    assert_eq!([look(1000, 4), look(3000, 10)], [None, Some(3.0)]);
 }
 
 #[test]

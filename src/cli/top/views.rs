@@ -1,12 +1,13 @@
 //! What each view shows.
 
 use clap::ValueEnum;
-use tidegate_admin::report::overview::{LinkView, QueueView};
+use tidegate_admin::Overview;
+use tidegate_admin::report::overview::{LinkView, QueueKind, QueueView};
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::report::table::step;
 use tidegate_admin::request::clients::Client;
 use tidegate_admin::request::messages::Topic;
-use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::table::cut_middle;
 use tidegate_model::text::{cause, span};
@@ -14,21 +15,22 @@ use tidegate_model::text::{cause, span};
 use super::app::{Subject, TopAction};
 use super::screen::{List, Snapshot};
 use super::table::{Cell, Column, Row};
-use crate::remote::status::state_of;
+use crate::remote::queue::list;
 use crate::remote::why::entry;
 use crate::text::{counted, wrapped};
 
 /// A list of the screen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum View {
-    /// Who is connected, and who is away.
+    /// Who is connected, and who is offline.
     #[default]
+    #[value(alias = "clients")]
     Devices,
     /// Queues and their backlogs.
     Queues,
     /// The topics with the most messages.
     Topics,
-    /// Who was turned away.
+    /// Who was rejected.
     #[value(alias = "rejected")]
     Refused,
     /// Bridges to central brokers.
@@ -37,22 +39,23 @@ pub enum View {
 }
 
 const DEVICES: [Column; 8] = [
-    Column::text("DEVICE", 18, 0),
+    Column::text("CLIENT", 18, 0),
     Column::text("USER", 12, 3),
     Column::text("ADDRESS", 15, 5),
     Column::number("SENDS/S", 7, 1),
     Column::number("B/S", 6, 7),
     Column::number("GETS/S", 6, 6),
-    Column::number("WAITS", 6, 2),
+    Column::number("QUEUED", 6, 2),
     Column::number("LAST", 11, 4),
 ];
-const QUEUES: [Column; 6] = [
+const QUEUES: [Column; 7] = [
     Column::text("QUEUE", 20, 0),
-    Column::number("WAITING", 11, 1),
-    Column::number("OLDEST", 11, 2),
-    Column::number("IN/S", 7, 4),
-    Column::number("OUT/S", 7, 3),
-    Column::number("CONSUMERS", 9, 5),
+    Column::text("KIND", 7, 2),
+    Column::number("QUEUED", 10, 1),
+    Column::number("OLDEST", 11, 3),
+    Column::number("IN/S", 6, 5),
+    Column::number("OUT/S", 6, 4),
+    Column::number("CONSUMERS", 9, 6),
 ];
 const TOPICS: [Column; 3] =
     [Column::text("TOPIC", 20, 0), Column::number("MESSAGES/S", 10, 1), Column::number("B/S", 10, 2)];
@@ -67,7 +70,7 @@ const LINKS: [Column; 4] = [
     Column::text("BRIDGE", 16, 0),
     Column::text("STATE", 9, 1),
     Column::number("FOR", 11, 2),
-    Column::number("WAITING", 11, 3),
+    Column::number("QUEUED", 11, 3),
 ];
 
 impl View {
@@ -77,7 +80,7 @@ impl View {
     /// The view's name on its tab.
     pub fn title(self) -> &'static str {
         match self {
-            Self::Devices => "Devices",
+            Self::Devices => "Clients",
             Self::Queues => "Queues",
             Self::Topics => "Topics",
             Self::Refused => "Rejected",
@@ -99,7 +102,7 @@ impl View {
     pub(crate) fn sorts(self) -> &'static [usize] {
         match self {
             Self::Devices => &[3, 6, 7, 0],
-            Self::Queues => &[1, 2, 3, 4, 0],
+            Self::Queues => &[2, 3, 4, 5, 0],
             Self::Topics => &[1, 2, 0],
             Self::Refused => &[4, 3, 0],
             Self::Links => &[0, 3],
@@ -109,7 +112,7 @@ impl View {
     /// The text for an empty list.
     pub fn nothing(self) -> &'static str {
         match self {
-            Self::Devices => "No device is connected or has a session.",
+            Self::Devices => "No client is connected or has a session.",
             Self::Queues => "There are no queues.",
             Self::Topics => "Nothing was published in the last few seconds.",
             Self::Refused => "No client has been rejected since the gateway started.",
@@ -122,9 +125,11 @@ impl View {
 pub fn rows(snapshot: &Snapshot) -> Vec<Row> {
     let now = snapshot.overview.now;
     match &snapshot.list {
-        List::Links => snapshot.overview.links.iter().map(|link| self::link(link, now)).collect(),
+        List::Links => {
+            snapshot.overview.links.iter().map(|link| self::link(link, &snapshot.overview)).collect()
+        }
         List::Devices(clients) => clients.iter().map(|client| device(client, now)).collect(),
-        List::Queues(queues) => queues.iter().map(queue).collect(),
+        List::Queues(queues) => queues.iter().map(|one| queue(one, queues)).collect(),
         List::Topics(topics) => topics.iter().flatten().map(topic).collect(),
         List::Refused(refused) => refused.iter().map(|refused| self::refused(refused, now)).collect(),
     }
@@ -144,15 +149,13 @@ fn age(millis: Option<u64>) -> Cell {
 
 fn device(client: &Client, now: u64) -> Row {
     let name = match client.protocol.as_deref() {
-        _ if client.link => format!("{} (bridge)", client.client.trim_start_matches(LINK_PREFIX)),
         Some("STOMP") => format!("{} (STOMP)", client.client),
         _ => client.client.clone(),
     };
     let from = match (&client.address, client.connected) {
-        (Some(address), _) => address,
-        (None, _) if client.link => "this gateway",
+        (_, false) => "offline",
+        (Some(address), true) => address,
         (None, true) => "this machine",
-        (None, false) => "offline",
     };
     let last = client.last_ms.or_else(|| client.away_since.map(|since| now.saturating_sub(since)));
     let rate = |per_s: f64| Cell::rate(client.connected.then_some(per_s));
@@ -165,23 +168,25 @@ fn device(client: &Client, now: u64) -> Row {
             rate(client.per_s),
             rate(client.bytes_per_s),
             rate(client.gets_per_s),
-            Cell::count(client.waiting),
+            Cell::count(client.queued()),
             ago(last),
         ],
         remark: None,
     }
 }
 
-fn queue(queue: &QueueView) -> Row {
+fn queue(queue: &QueueView, all: &[QueueView]) -> Row {
+    let kind = queue.queue_kind();
     Row {
         subject: queue.name.clone(),
         cells: vec![
-            Cell::text(&queue.name),
+            Cell::text(list::shown_name(queue, all)),
+            Cell::text(if kind == QueueKind::DeadLetters { "dead" } else { kind.word() }),
             Cell::count(queue.messages),
             age(queue.oldest_ms),
             Cell::rate(queue.in_per_s),
             Cell::rate(queue.out_per_s),
-            Cell::count(queue.consumers),
+            Cell::text(&list::consumers(queue)),
         ],
         remark: None,
     }
@@ -200,18 +205,20 @@ fn who(refused: &Refused) -> &str {
     known.or(refused.address.as_deref()).unwrap_or("unknown")
 }
 
-/// The subject of a rejection's row. It includes the cause, because one device may be rejected for several.
+/// The subject of a rejection's row. It includes the cause, because one client may be rejected for several.
 fn key(refused: &Refused) -> String {
     format!("{} {}", who(refused), refused.cause)
 }
 
 fn refused(refused: &Refused, now: u64) -> Row {
+    let is_anonymous = refused.cause == Cause::Nobody.code();
+    let cause = if is_anonymous { "anonymous".to_owned() } else { refused.cause.replace('_', " ") };
     Row {
         subject: key(refused),
         cells: vec![
             Cell::text(who(refused)),
             Cell::text(refused.address.as_deref().unwrap_or("-")),
-            Cell::text(&refused.cause.replace('_', " ")),
+            Cell::text(&cause),
             Cell::count(refused.count),
             ago(Some(now.saturating_sub(refused.last))),
         ],
@@ -219,14 +226,20 @@ fn refused(refused: &Refused, now: u64) -> Row {
     }
 }
 
-fn link(link: &LinkView, now: u64) -> Row {
+/// The messages that are queued for one central broker: all of its bridge's, if that has no other.
+fn queued_for(link: &LinkView, overview: &Overview) -> u64 {
+    let bridge = overview.bridges.iter().find(|bridge| bridge.name == link.name);
+    bridge.map_or(link.waiting, |bridge| overview.queued_for(bridge))
+}
+
+fn link(link: &LinkView, overview: &Overview) -> Row {
     Row {
         subject: link.name.clone(),
         cells: vec![
             Cell::text(&link.name),
-            Cell::text(state_of(link)),
-            age(Some(now.saturating_sub(link.since))),
-            Cell::count(link.waiting),
+            Cell::text(link.state_word()),
+            age(Some(overview.now.saturating_sub(link.since))),
+            Cell::count(queued_for(link, overview)),
         ],
         remark: link.error.as_deref().map(cause),
     }
@@ -236,9 +249,12 @@ fn link(link: &LinkView, now: u64) -> Row {
 pub fn details(snapshot: &Snapshot, subject: &str) -> Subject {
     match &snapshot.list {
         List::Devices(_) => Subject::Client(subject.to_owned()),
-        List::Queues(_) => match subject.strip_prefix("$client/") {
-            Some(client) => Subject::Client(client.to_owned()),
-            None => Subject::Queue(subject.to_owned()),
+        List::Queues(all) => match all.iter().find(|queue| queue.name == subject) {
+            Some(queue) if queue.queue_kind() == QueueKind::Session => {
+                Subject::Client(queue.label().to_owned())
+            }
+            Some(queue) if queue.queue_kind() == QueueKind::Shared => Subject::Known(list::details(queue)),
+            _ => Subject::Queue(subject.to_owned()),
         },
         List::Topics(_) => {
             let mut word = String::new();
@@ -253,19 +269,16 @@ pub fn details(snapshot: &Snapshot, subject: &str) -> Subject {
         }
         List::Links => {
             let found = snapshot.overview.links.iter().find(|link| link.name == subject);
-            Subject::Known(found.map_or_else(String::new, |link| about_link(link, snapshot.overview.now)))
+            Subject::Known(found.map_or_else(String::new, |link| about_link(link, &snapshot.overview)))
         }
     }
 }
 
-fn about_link(link: &LinkView, now: u64) -> String {
+fn about_link(link: &LinkView, overview: &Overview) -> String {
     let name = plain(&link.name, 60);
     let url = plain(&link.url, 200);
-    let since = span(now.saturating_sub(link.since) / 1000);
-    let mut out = match link.state.as_str() {
-        "connected" => wrapped(&format!("{name} has been connected to {url} for {since}."), 0),
-        _ => wrapped(&format!("{name} has had no connection to {url} for {since}."), 0),
-    };
+    let since = span(overview.now.saturating_sub(link.since) / 1000);
+    let mut out = wrapped(&format!("Bridge {name} ({url}) has been {} for {since}.", link.state_word()), 0);
     if let Some(error) = &link.error {
         let stage = link.stage.as_deref().map_or_else(String::new, |stage| format!(" at {}", step(stage)));
         out += &wrapped(&format!("It fails{stage}: {}.", cause(error)), 0);
@@ -276,7 +289,8 @@ fn about_link(link: &LinkView, now: u64) -> String {
             0,
         );
     }
-    out + &wrapped(&format!("{} for it.", counted(link.waiting, "message waits", "messages wait")), 0)
+    let queued = counted(queued_for(link, overview), "message is", "messages are");
+    out + &wrapped(&format!("{queued} queued for it."), 0)
 }
 
 /// The action of the key `d` or `r` on a row, and its confirmation prompt.
@@ -285,7 +299,7 @@ pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopActio
     let shown = cut_middle(&plain(subject, 200), 22);
     match (&snapshot.list, key) {
         (List::Devices(clients), 'd') => {
-            let client = clients.iter().find(|client| client.client == subject && !client.link)?;
+            let client = clients.iter().find(|client| client.client == subject)?;
             let lost = match client.ends_with_session() {
                 Some(count) => counted(count, "queued message", "queued messages"),
                 None => "all its queued messages".to_owned(),

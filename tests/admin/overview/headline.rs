@@ -40,7 +40,7 @@ struct Situation {
 const SITUATIONS: &[Situation] = &[
     Situation {
         name: "no device", bridge: RULE, make: |site| site,
-        says: &["Ready, and no device is connected"], never: &[FORWARDING],
+        says: &["Ready, and no client is connected"], never: &[FORWARDING],
     },
     Situation {
         name: "forwarding", bridge: RULE,
@@ -72,12 +72,12 @@ const SITUATIONS: &[Situation] = &[
     },
     Situation {
         name: "an outage", bridge: RULE, make: |site| site.cut().publish("plant/a", 1, 5),
-        says: &["No connection to dc for ", "Cause: ", "5 messages wait "], never: &[FORWARDING, LOSSES],
+        says: &["Bridge dc has been offline for ", "Cause: ", "5 messages wait "], never: &[FORWARDING, LOSSES],
     },
     Situation {
         name: "QoS 0 in an outage", bridge: RULE,
         make: |site| site.cut().publish("plant/plug", 0, 50).await_term("/dropped/qos0_offline", 50),
-        says: &["No connection to dc", "50 dropped", "plant/plug", "keep_qos0 = true"], never: &[FORWARDING],
+        says: &["Bridge dc has been offline", "50 dropped", "plant/plug", "keep_qos0 = true"], never: &[FORWARDING],
     },
     Situation {
         name: "QoS 0 after an outage", bridge: RULE,
@@ -86,16 +86,16 @@ const SITUATIONS: &[Situation] = &[
     },
     Situation {
         name: "kept QoS 0 in an outage", bridge: KEEPS_QOS0, make: |site| site.cut().publish("plant/plug", 0, 50),
-        says: &["No connection to dc", "50 messages wait"], never: &[FORWARDING, LOSSES, "dropped"],
+        says: &["Bridge dc has been offline", "50 messages wait"], never: &[FORWARDING, LOSSES, "dropped"],
     },
     Situation {
         name: "a full queue", bridge: BOUNDED, make: |site| site.cut().publish("plant/a", 1, 25),
-        says: &["The bridge dc has dropped 15 messages", "plant/a", "messages_max", "No connection to dc"],
+        says: &["The bridge dc has dropped 15 messages", "plant/a", "messages_max", "Bridge dc has been offline"],
         never: &[FORWARDING],
     },
     Situation {
         name: "a refused login", bridge: "client_id = 'stranger'\nout = [{ filter = 'plant/#' }]", make: |site| site,
-        says: &["No connection to dc for ", "user name or password is wrong"], never: &[FORWARDING],
+        says: &["Bridge dc has been offline for ", "user name or password is wrong"], never: &[FORWARDING],
     },
     Situation {
         name: "every message is refused", bridge: RULE,
@@ -137,7 +137,7 @@ const SITUATIONS: &[Situation] = &[
     Situation {
         name: "an operator purges", bridge: RULE,
         make: |site| site.cut().publish("plant/a", 1, 6).run(&["queue", "purge", "$bridge/dc"]),
-        says: &["No connection to dc", "6 purged"], never: &[FORWARDING],
+        says: &["Bridge dc has been offline", "6 purged"], never: &[FORWARDING],
     },
     Situation {
         name: "the bridge is removed", bridge: RULE, make: |site| site.cut().publish("plant/a", 1, 6).reload(""),

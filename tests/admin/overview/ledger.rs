@@ -43,9 +43,10 @@ fn each_term_has_the_same_value_in_status_overview_and_metrics() {
         r#"tidegate_bridge_dropped_messages_total{bridge="dc",cause="qos0_offline"} 5"#,
         r#"tidegate_bridge_waiting_messages{bridge="dc"} 7"#,
         "tidegate_unmatched_messages_total 8",
-        "in: waiting at start 2, matched 24, moved in 3, retained resent 0",
-        "out: acknowledged 3, sent with QoS 0 6, dead letters 1, expired 0, purged 4, moved out 3",
-        "waiting 7, dropped 5 (qos0_offline 5)",
+        "9 forwarded, 7 queued, 5 dropped",
+        "  to forward     29 in all since the start (2 from before the start, 3 moved in)\n",
+        "  forwarded      9 (6 at QoS 0)\n  queued         7",
+        "  dead letters   1\n  purged         4\n  moved out      3\n  dropped        5 (QoS 0, offline)\n",
     ] {
         assert!(shown.contains(part), "{part} is missing in\n{shown}");
     }

@@ -26,15 +26,16 @@ fn a_gateway_is_looked_at_through_its_link_and_shows_nothing_that_messages_say()
             seen => Err(seen.output),
         });
         assert!(seen.contains("Nothing matches the rules of central."), "{seen}");
+        assert!(seen.contains("1 connected") && seen.contains("jobs: 1 queued"), "{seen}");
+        let seen = ask(&["clients"]).output;
+        assert!(seen.contains("\npump-3 ") && !seen.contains("central"), "{seen}");
         let seen = ask(&["why", "pump-3"]).output;
         assert!(seen.contains("pump-3 is connected from 127.0.0.1"), "{seen}");
         let seen = ask(&["log"]).output;
         assert!(seen.contains("the bridge is connected"), "{seen}");
         let seen = ask(&["queue", "peek", "jobs"]).output;
         assert!(seen.contains("jobs") && !seen.contains("business"), "{seen}");
-        for (view, part) in
-            [("devices", "central (bridge) "), ("devices", "\npump-3 "), ("queues", "\njobs ")]
-        {
+        for (view, part) in [("bridges", "\ncentral "), ("devices", "\npump-3 "), ("queues", "\njobs ")] {
             let seen = ask(&["top", "--once", "--view", view]).output;
             assert!(seen.contains(part) && !seen.contains("business"), "{seen}");
         }

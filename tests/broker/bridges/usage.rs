@@ -35,7 +35,7 @@ fn the_count_is_what_the_central_broker_has_read_and_written_with_the_headers_of
     assert!(sent <= most(up) && received <= most(down), "{sent} for {up}, {received} for {down}");
 
     let text = gateway.run(&["status"]).output;
-    assert!(text.contains(" kB, this period ") && text.contains("other programs"), "{text}");
+    assert!(text.contains(" kB in this billing period") && text.contains("other programs"), "{text}");
     let metrics = gateway.get("/metrics").1;
     let period = metrics.lines().find_map(|line| {
         line.strip_prefix("tidegate_bridge_data_period_bytes{bridge=\"central\"} ")?.parse::<u64>().ok()

@@ -130,7 +130,7 @@ impl LinkActivity {
 impl Overview {
     /// The connections of a bridge; none if it was removed.
     pub fn links_of<'a>(&'a self, bridge: &'a BridgeView) -> impl Iterator<Item = &'a LinkView> + Clone {
-        self.links.iter().filter(|link| link.name.split('/').next() == Some(&bridge.name))
+        self.links.iter().filter(|link| link.name.split('/').next() == Some(bridge.name.as_str()))
     }
 
     /// The messages that are queued for a bridge, in its own queues and in the named queues that it forwards.

@@ -213,8 +213,8 @@ impl QueueView {
         self.name.strip_prefix(self.queue_kind().prefix()).unwrap_or(&self.name)
     }
 
-    /// Adds what the broker's queues do not know: which of them hold dead letters, and how far a bridge has come
-    /// with the messages that it has fetched.
+    /// Adds what the broker's queues do not know: which of them hold dead letters, and how far a bridge has
+    /// come with the messages that it has fetched.
     pub(crate) fn complete(&mut self, overview: &Overview) {
         let kind = self.queue_kind();
         if kind == QueueKind::Named && overview.dead_letters.contains(&self.name) {
@@ -248,12 +248,12 @@ impl QueuedView {
         sum.bytes += bytes;
     }
 
-    /// The sums of the local queues, each with what they are called.
+    /// The sums of the local queues, each with the words that follow its number.
     pub fn local_kinds(&self) -> [(&'static str, QueuedSum); 4] {
         [
-            ("named queues", self.named),
-            ("sessions", self.sessions),
-            ("shared subscriptions", self.shared),
+            ("in named queues", self.named),
+            ("for sessions", self.sessions),
+            ("for shared subscriptions", self.shared),
             ("dead letters", self.dead_letters),
         ]
     }

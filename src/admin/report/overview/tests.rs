@@ -96,14 +96,14 @@ fn more_than_two_gigabytes_a_day_are_told_with_their_topics_and_the_key_that_hel
 fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
     let (status, mut watch) = outage(20);
     let overview = Overview::new(&status, &facts(), &mut watch);
-    assert_eq!(overview.health.headline, "No connection to dc for 16 min");
+    assert_eq!(overview.health.headline, "Bridge dc has been offline for 16 min");
     // A gibibyte of room at a mebibyte a minute.
     assert_eq!(overview.disk.full_in_s, Some(1024 * 60));
     let text = "Cause: no route to host. 960 messages wait on disk, the oldest for 16 min.";
     assert_eq!(overview.health.text, text);
     let [disk, problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
     assert_eq!((disk.short().as_str(), problem.short().as_str()), ("disk_soon", "link_away:dc"));
-    assert_eq!(problem.text, "No connection to dc for 16 min: no route to host.");
+    assert_eq!(problem.text, "Bridge dc has been offline for 16 min: no route to host.");
     assert_eq!((disk.in_headline, problem.in_headline), (false, true));
     assert_eq!((overview.flow.in_per_s, overview.health.state), (Some(1.0), HealthState::Degraded));
     let history = overview.history.unwrap();
@@ -180,7 +180,7 @@ fn a_link_that_connects_for_the_first_time_is_no_problem_yet() {
     };
     assert_eq!(seen(500, None), ("Connecting to dc".into(), HealthState::Ready, 0));
     assert_eq!(seen(500, Some("no route to host")).2, 1);
-    assert_eq!(seen(10_000, None), ("No connection to dc for 10 s".into(), HealthState::Degraded, 1));
+    assert_eq!(seen(10_000, None), ("Bridge dc has been offline for 10 s".into(), HealthState::Degraded, 1));
 }
 
 #[test]
@@ -192,7 +192,10 @@ fn a_link_that_a_reload_has_added_is_away_since_then() {
     let refused = Some("no route to host".into());
     status.links.push(LinkSnapshot { name: "new".into(), last_error: refused, ..LinkSnapshot::default() });
     watch.look(&status);
-    assert_eq!(Overview::new(&status, &facts(), &mut watch).health.headline, "No connection to new for 0 s");
+    assert_eq!(
+        Overview::new(&status, &facts(), &mut watch).health.headline,
+        "Bridge new has been offline for 0 s"
+    );
 }
 
 #[test]
@@ -210,7 +213,7 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
     let text = "dc has rejected the login for 16 min: the upstream refused the connection: bad user name or password.";
     assert_eq!((login.text.as_str(), login.subject.as_str()), (text, "dc"));
     let health = told(&status, &mut watch);
-    assert_eq!(health.headline, "No connection to dc for 16 min");
+    assert_eq!(health.headline, "Bridge dc has been offline for 16 min");
     assert!(
         health.text.starts_with("Cause: the upstream refused the connection: bad user name"),
         "{health:?}"
@@ -227,7 +230,7 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
 fn the_problem_of_an_outage_follows_the_last_failure_and_not_the_attempt_in_progress() {
     for (rejected, code, start) in [
         (true, "link_login", "dc has rejected the login for"),
-        (false, "link_away", "No connection to dc for"),
+        (false, "link_away", "Bridge dc has been offline for"),
     ] {
         for stage in [LinkStage::Credentials, LinkStage::Connect, LinkStage::Login] {
             let (mut status, mut watch) = outage(20);
@@ -278,7 +281,7 @@ fn a_backlog_is_said_to_shrink_only_when_it_does() {
     let health = after_outage([900, 1000, 1100], 200);
     assert_eq!((&*health.headline, health.state), ("The backlog for dc is growing", HealthState::Degraded));
     assert!(health.text.starts_with("It has grown by 200 messages in the last 4 s."), "{}", health.text);
-    assert_eq!(after_outage([900; 3], 0).headline, "Messages wait for dc");
+    assert_eq!(after_outage([900; 3], 0).headline, "Messages are queued for dc");
 }
 
 #[test]
@@ -377,17 +380,17 @@ fn an_outage_goes_on_over_a_restart_unless_its_record_may_be_out_of_date() {
         status.bridges[0].ledger.waiting_at_start = waiting_at_start;
         told(&status, &mut Watch::new(rows, status.started_wall)).headline
     };
-    assert_eq!(headline(&rows, 20, 0), "No connection to dc for 17 min");
-    assert_eq!(headline(&rows, 123, 960), "No connection to dc for 2 h");
-    assert_eq!(headline(&rows, 123, 0), "No connection to dc for 3 s");
-    assert_eq!(headline(&[], 123, 960), "No connection to dc for at least 3 s");
+    assert_eq!(headline(&rows, 20, 0), "Bridge dc has been offline for 17 min");
+    assert_eq!(headline(&rows, 123, 960), "Bridge dc has been offline for 2 h");
+    assert_eq!(headline(&rows, 123, 0), "Bridge dc has been offline for 3 s");
+    assert_eq!(headline(&[], 123, 960), "Bridge dc has been offline for at least 3 s");
 }
 
 #[test]
 fn setting_the_date_makes_no_outage_longer() {
     let (mut status, mut watch) = outage(20);
     status.started_wall += 3 * 24 * 60 * MINUTE;
-    assert_eq!(told(&status, &mut watch).headline, "No connection to dc for 16 min");
+    assert_eq!(told(&status, &mut watch).headline, "Bridge dc has been offline for 16 min");
     assert_eq!(watch.history(status.now()).known, [1; 20]);
 }
 
@@ -396,13 +399,13 @@ fn a_calm_gateway_says_so_in_one_sentence() {
     let mut watch = Watch::default();
     let overview = Overview::new(&at(1), &facts(), &mut watch);
     assert_eq!(overview.health.headline, "Forwarding to dc");
-    let text = "The central broker has acknowledged 1 message since the start. 38 devices are connected.";
+    let text = "The central broker has acknowledged 1 message since the start. 38 clients are connected.";
     assert_eq!(overview.health.text, text);
     assert_eq!(overview.health.state, HealthState::Ready);
     assert_eq!(overview.flow.in_per_s, None, "one look tells no rate");
     let fresh = Status { started_wall: START, ..Status::default() };
     let overview = Overview::new(&fresh, &Facts::default(), &mut watch);
-    assert_eq!(overview.health.headline, "Ready, and no device is connected");
+    assert_eq!(overview.health.headline, "Ready, and no client is connected");
 }
 
 #[test]
@@ -481,6 +484,20 @@ fn devices_that_were_lost_together_make_the_headline_for_an_hour_and_are_a_notic
     );
     assert_eq!(soon.text, "d0, d1, d2 and 9 more were lost without a DISCONNECT.");
     assert_eq!((later.state, &*later.problems[0].code), (HealthState::Ready, "devices_lost"));
+}
+
+#[test]
+fn a_headline_about_clients_hides_no_loss() {
+    let facts = Facts { vanished: (0..12).map(|n| (format!("d{n}"), START + n)).collect(), ..facts() };
+    let mut status = at(4);
+    status.bridges[0].ledger.expired = 3;
+    let health = Overview::new(&status, &facts, &mut Watch::default()).health;
+    assert!(health.headline.contains("went offline together"), "{}", health.headline);
+    assert!(
+        health.text.ends_with("Since the start: 3 expired while queued for bridge dc."),
+        "{}",
+        health.text
+    );
 }
 
 #[test]

@@ -31,21 +31,22 @@ pub(crate) struct QueueList {
     empty: Option<u64>,
 }
 
-/// Fetches the longest queues.
-pub(crate) fn longest(admin: &AdminClient) -> anyhow::Result<QueueList> {
-    fetch(admin, "")
+/// Fetches at most `most` of the longest queues.
+pub(crate) fn longest(admin: &AdminClient, most: usize) -> anyhow::Result<QueueList> {
+    fetch(admin, most, "")
 }
 
 /// The queues that a user may mean by `name`. Several kinds of queue can have the same one.
 pub(crate) fn called(admin: &AdminClient, name: &str) -> anyhow::Result<Vec<QueueView>> {
-    let mut queues = fetch(admin, &format!("&name={}", encode_segment(name)))?.queues;
+    let mut queues = fetch(admin, usize::MAX, &format!("&name={}", encode_segment(name)))?.queues;
     // An older gateway ignores the name.
     queues.retain(|queue| queue.queue_kind().is_called(queue.label(), name));
     Ok(queues)
 }
 
-fn fetch(admin: &AdminClient, condition: &str) -> anyhow::Result<QueueList> {
+fn fetch(admin: &AdminClient, most: usize, condition: &str) -> anyhow::Result<QueueList> {
     let limit = if matches!(admin, AdminClient::Local(_)) { LOCAL_QUEUES_MAX } else { REMOTE_QUEUES_MAX };
+    let limit = limit.min(most);
     match admin.get(&format!("/api/v1/queues?merged=true&sort=messages&limit={limit}{condition}")) {
         Ok(body) => decode(&body),
         // An older gateway does not give the list from afar, and very long names make it too large.
@@ -58,8 +59,8 @@ fn fetch(admin: &AdminClient, condition: &str) -> anyhow::Result<QueueList> {
 }
 
 impl QueueList {
-    /// The table of `queue list` for a terminal of `columns`, and what it leaves out. It has no empty queues of
-    /// sessions and shared subscriptions, of which there can be thousands.
+    /// The table of `queue list` for a terminal of `columns`, and what it leaves out. It has no empty queues
+    /// of sessions and shared subscriptions, of which there can be thousands.
     pub(super) fn table(&self, columns: usize) -> String {
         let is_listed = |queue: &&QueueView| {
             queue.messages > 0 || !matches!(queue.queue_kind(), QueueKind::Session | QueueKind::Shared)
@@ -152,7 +153,7 @@ pub(crate) fn consumers_in_words(queue: &QueueView) -> Option<String> {
 }
 
 /// What `queue show` says of one queue.
-pub(super) fn details(queue: &QueueView) -> String {
+pub(crate) fn details(queue: &QueueView) -> String {
     let mut out = format!("{} ({})\n", plain(queue.label(), usize::MAX), queue.kind_name());
     let oldest = queue.oldest_ms.map(|millis| format!(", the oldest for {}", span(millis / 1000)));
     let size = bytes(queue.bytes);

@@ -268,7 +268,7 @@ impl CommonArgs {
 
     fn list(&self) -> anyhow::Result<ExitCode> {
         let Some(screen) = self.screen() else { return self.print(&self.get("/queues")?) };
-        let found = list::longest(&self.reach()?)?;
+        let found = list::longest(&self.reach()?, usize::MAX)?;
         output::show_with_verdict(&found.table(screen.columns), &found.summary())?;
         Ok(ExitCode::SUCCESS)
     }

@@ -24,7 +24,8 @@ impl QueueJob {
 }
 
 impl CommonArgs {
-    /// `job` with `orders` in place of `$queue/orders` and `/queue/orders`, unless a queue has that very name.
+    /// `job` with `orders` in place of `$queue/orders` and `/queue/orders`, unless a queue has that very
+    /// name.
     pub(super) fn with_plain_names(&self, job: &QueueJob) -> anyhow::Result<QueueJob> {
         let mut job = job.clone();
         for typed in job.names_mut().into_iter().flatten() {
@@ -37,8 +38,8 @@ impl CommonArgs {
         Ok(job)
     }
 
-    /// Why `job` has failed, if it names the queue of a session or of a shared subscription. The gateway would
-    /// call such a queue unknown, although `queue list` shows it.
+    /// Why `job` has failed, if it names the queue of a session or of a shared subscription. The gateway
+    /// would call such a queue unknown, although `queue list` shows it.
     pub(super) fn explain_failure(&self, job: &QueueJob) -> Option<anyhow::Error> {
         let (QueueJob::Peek { queue, .. }
         | QueueJob::Export { queue, .. }

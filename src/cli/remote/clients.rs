@@ -1,0 +1,135 @@
+//! `tidegate clients`: who is connected, or recently was. The web UI lists the same clients.
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use clap::Args;
+use tidegate_admin::request::clients::{CLIENTS_LISTED_MAX, Client, ClientEnvelope, ClientResponse};
+use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::text::table::Heading::{Number, Text};
+use tidegate_model::text::table::fitted;
+use tidegate_model::text::{counted, span};
+
+use super::decode;
+use super::local::LocalArgs;
+use super::via_upstream::{AdminClient, RemoteArgs};
+use crate::output::{Screen, show, show_json, show_with_verdict};
+
+/// The parameters that leave bridges out of a list of clients. An older gateway knows only the first.
+pub(crate) const WITHOUT_BRIDGES: &str = "link=false&clients_only=true";
+/// The most clients that a remote gateway is asked for: its answer has at most 64 KiB.
+const REMOTE_CLIENTS_MAX: usize = 50;
+/// Bytes of a client identifier or a user name that are shown.
+const NAME_BYTES_MAX: usize = 400;
+
+/// The arguments of `tidegate clients`.
+#[derive(Clone, Debug, Args)]
+pub struct ClientsArgs {
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    local: LocalArgs,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+/// Lists the clients by their names.
+pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
+    let admin = args.remote.reach(&args.local.settings())?;
+    let limit = if matches!(admin, AdminClient::Local(_)) { CLIENTS_LISTED_MAX } else { REMOTE_CLIENTS_MAX };
+    let body =
+        admin.get(&format!("/api/v1/clients?{WITHOUT_BRIDGES}&recent=true&sort=name&limit={limit}"))?;
+    if args.json {
+        show_json(&body)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let ClientEnvelope { now, total, answer: ClientResponse::Clients(clients), .. } = decode(&body)? else {
+        bail!("unexpected response from the gateway")
+    };
+    let screen = Screen::stdout();
+    if clients.is_empty() && screen.is_some() {
+        show("No client is connected, and none has a session.\n")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let missing = total.unwrap_or(0).saturating_sub(clients.len() as u64);
+    let table = table(&clients, missing, now, screen.map_or(usize::MAX, |screen| screen.columns));
+    let connected = grouped(clients.iter().filter(|client| client.connected).count() as u64);
+    let listed = counted(clients.len() as u64, "client", "clients");
+    show_with_verdict(&table, &format!("{listed} listed, {connected} of them connected.\n"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// `missing` counts the clients that the gateway has left out.
+fn table(clients: &[Client], missing: u64, now: u64, columns: usize) -> String {
+    let head = [
+        Text("CLIENT"),
+        Text("USER"),
+        Text("ADDRESS"),
+        Text("PROTOCOL"),
+        Text("STATE"),
+        Number("QUEUED"),
+        Number("LAST SEEN"),
+    ];
+    let rows: Vec<_> = clients.iter().map(|client| row(client, now)).collect();
+    let mut out = fitted(head, &rows, columns);
+    if missing > 0 {
+        out += &format!("{} not listed.\n", counted(missing, "more client is", "more clients are"));
+    }
+    out
+}
+
+fn row(client: &Client, now: u64) -> [String; 7] {
+    let text = |text: Option<&str>| plain(text.unwrap_or("-"), NAME_BYTES_MAX).into_string();
+    let tls = (client.tls == Some(true)).then_some("TLS");
+    let protocol = [client.protocol.as_deref(), client.protocol_version.as_deref(), tls];
+    let protocol = protocol.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    let state = match client.disconnect_reason.as_deref() {
+        _ if client.connected => "connected",
+        Some("connection_lost" | "keep_alive") => "lost",
+        _ => "offline",
+    };
+    let silent_ms = client.last_ms.or_else(|| client.away_since.map(|since| now.saturating_sub(since)));
+    let last_seen = match silent_ms.map(|millis| millis / 1000) {
+        None => "-".to_owned(),
+        // The gateway notes the time of a packet only to the second.
+        Some(0..=1) => "now".to_owned(),
+        Some(seconds) => format!("{} ago", span(seconds)),
+    };
+    [
+        text(Some(&client.client)),
+        text(client.user.as_deref()),
+        text(client.address.as_deref()),
+        text(Some(protocol.as_str()).filter(|protocol| !protocol.is_empty())),
+        state.to_owned(),
+        grouped(client.queued()),
+        last_seen,
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_has_left_without_a_disconnect_is_lost() {
+        let client = |name: &str, reason: &str| Client {
+            client: name.into(),
+            away_since: Some(0),
+            disconnect_reason: Some(reason.into()),
+            ..Client::default()
+        };
+        let expected = "\
+CLIENT  USER  ADDRESS  PROTOCOL  STATE    QUEUED  LAST SEEN
+?[1m    -     -        -         lost          0  4 min ago
+dash    -     -        -         offline       0  4 min ago
+1 more client is not listed.
+";
+        assert_eq!(
+            table(&[client("\u{1b}[1m", "keep_alive"), client("dash", "disconnect")], 1, 240_000, 80),
+            expected
+        );
+    }
+}

@@ -1,0 +1,230 @@
+//! The figures of the screen, in words. What is 0 and rare is left out, and so is what an older gateway does
+//! not tell.
+
+use tidegate_admin::Overview;
+use tidegate_admin::report::overview::{ClientsView, QueueKind, QueueView, losses_in_words};
+use tidegate_admin::report::table::bytes;
+use tidegate_admin::report::unpack;
+use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::status::{BacklogSnapshot, UnpackStatus};
+use tidegate_model::text::table::cut_middle;
+use tidegate_model::text::{counted, messages, span};
+
+use super::bridges;
+use crate::remote::queue::list::{consumers_in_words, shown_name};
+
+/// A longer name is shortened in its middle.
+const NAME_COLUMNS_MAX: usize = 36;
+
+/// The figures on one subject.
+#[derive(Debug)]
+pub(super) struct Block {
+    pub label: &'static str,
+    /// The first one stands beside the label.
+    pub lines: Vec<String>,
+    /// Further figures for `--all`, each with its own label.
+    pub details: Vec<(&'static str, String)>,
+    /// Whether the lines are shown without `--all`.
+    pub is_main: bool,
+}
+
+impl Block {
+    pub(super) fn new(label: &'static str, lines: Vec<String>) -> Self {
+        Self { label, lines, details: Vec::new(), is_main: true }
+    }
+
+    /// Adds a detail, unless its text is empty.
+    pub(super) fn detail(&mut self, label: &'static str, text: String) {
+        if !text.is_empty() {
+            self.details.push((label, text));
+        }
+    }
+
+    /// Adds a detail of several lines.
+    pub(super) fn detail_lines(&mut self, label: &'static str, lines: Vec<String>) {
+        self.details.extend(std::iter::once(label).chain(std::iter::repeat("")).zip(lines));
+    }
+}
+
+/// All blocks in their order. At most `named` bridges and queues are named, and the others are counted.
+pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<Block> {
+    let mut blocks = bridges::blocks(overview, named);
+    blocks.extend(overview.unpack.as_ref().map(sites));
+    blocks.extend([
+        clients(overview),
+        queues(overview, named),
+        losses(overview),
+        disk(overview),
+        memory(overview),
+    ]);
+    blocks.retain(|block| !block.lines.is_empty());
+    blocks
+}
+
+/// A name that a peer may have chosen, safe and short.
+pub(super) fn short_name(name: &str) -> String {
+    cut_middle(&plain(name, 400), NAME_COLUMNS_MAX)
+}
+
+/// `3 apples, 1 pear`, of the terms that are not 0.
+pub(super) fn terms<const N: usize>(terms: [(u64, &str); N]) -> String {
+    let present = terms.into_iter().filter(|(count, _)| *count > 0);
+    present.map(|(count, words)| format!("{} {words}", grouped(count))).collect::<Vec<_>>().join(", ")
+}
+
+/// ` (text)`, or nothing without a text.
+pub(super) fn in_brackets(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!(" ({text})") }
+}
+
+fn sites(unpacked: &UnpackStatus) -> Block {
+    let packs = counted(unpacked.packs, "pack", "packs");
+    let mut block =
+        Block::new("sites", vec![format!("{} known, {packs} since the start", grouped(unpacked.topics))]);
+    block.detail_lines("unpacked", unpack::lines(unpacked));
+    block
+}
+
+fn clients(overview: &Overview) -> Block {
+    let Some(clients) = &overview.clients else {
+        return Block::new("clients", vec![format!("{} connected", grouped(overview.flow.devices))]);
+    };
+    let mut line = format!("{} connected", grouped(clients.connected));
+    if clients.offline > 0 {
+        line += &format!(", {} offline with a session", grouped(clients.offline));
+    }
+
+    let mut block = Block::new("clients", vec![line]);
+    let [qos0, qos1, qos2] = clients.received;
+    let by_qos = in_brackets(&terms([(qos0, "at QoS 0"), (qos1, "at QoS 1"), (qos2, "at QoS 2")]));
+    let volume = |count: u64, size: u64| format!("{}, {}", messages(count), bytes(size));
+    block.detail("subscriptions", grouped(clients.subscriptions));
+    block.detail("retained", messages(clients.retained));
+    block.detail("received", volume(qos0 + qos1 + qos2, clients.received_bytes) + &by_qos);
+    block.detail("delivered", volume(clients.delivered, clients.delivered_bytes) + " to local clients");
+    block.detail("rejected", rejected(clients));
+    let skipped = [
+        (clients.skipped_qos0, "at QoS 0 for offline or slow clients"),
+        (clients.skipped_oversized, "too large for their client"),
+    ];
+    block.detail("not delivered", terms(skipped));
+    block.detail("not retained", terms([(clients.not_retained, "for lack of room")]));
+    block
+}
+
+fn rejected(clients: &ClientsView) -> String {
+    let kinds = [
+        (clients.rejected_logins, "login", "logins", ""),
+        (clients.denied_publishes, "publish", "publishes", " (ACL)"),
+        (clients.rejected_for_room, "publish", "publishes", " (no room)"),
+        (clients.rejected_for_topic, "publish", "publishes", " (topic)"),
+        (clients.denied_subscriptions, "subscription", "subscriptions", " (ACL)"),
+        (clients.malformed, "malformed packet", "malformed packets", ""),
+    ];
+    let present = kinds.into_iter().filter(|(count, ..)| *count > 0);
+    present.map(|(count, one, many, why)| counted(count, one, many) + why).collect::<Vec<_>>().join(", ")
+}
+
+/// The local queues that hold messages.
+fn queues(overview: &Overview, named: usize) -> Block {
+    let Some(queued) = &overview.queued else {
+        // An older gateway tells only its largest queues, and no sums.
+        let is_shown = |queue: &&QueueView| queue.messages > 0 && queue.queue_kind() != QueueKind::Bridge;
+        let filled = overview.queues.iter().filter(is_shown);
+        let mut lines: Vec<_> =
+            filled.clone().take(named).map(|queue| queue_line(queue, &overview.queues)).collect();
+        if filled.count() > named || overview.queues.last().is_some_and(|last| is_cut_at(last, overview)) {
+            lines.push("and perhaps more: tidegate queue list".to_owned());
+        }
+        return Block::new("queues", lines);
+    };
+    let all = queued.local();
+    if all.queues == 0 {
+        return Block::new("queues", vec!["nothing is queued for local clients".to_owned()]);
+    }
+
+    let shown = &queued.largest[..named.min(queued.largest.len())];
+    let mut lines: Vec<String> = shown.iter().map(|queue| queue_line(queue, &queued.largest)).collect();
+    let others = all.queues.saturating_sub(shown.len() as u64);
+    if others > 0 {
+        let rest = all.messages.saturating_sub(shown.iter().map(|queue| queue.messages).sum());
+        lines.push(format!(
+            "and {} queued in {}",
+            grouped(rest),
+            counted(others, "more queue", "more queues")
+        ));
+    }
+
+    let mut block = Block::new("queues", lines);
+    if all.queues > 1 {
+        block.detail("in all", format!("{} queued, counting the copy in each queue", grouped(all.messages)));
+        block.detail("by kind", terms(queued.local_kinds().map(|(words, sum)| (sum.messages, words))));
+    }
+    block
+}
+
+/// Whether further queues with messages may follow `last`, the smallest queue in the overview.
+fn is_cut_at(last: &QueueView, overview: &Overview) -> bool {
+    last.messages > 0 && overview.queues_total > overview.queues.len() as u64
+}
+
+fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
+    let kind = match queue.queue_kind() {
+        QueueKind::Named => "",
+        QueueKind::DeadLetters if queue.label() == tidegate_model::limits::DEAD_LETTERS => "",
+        _ => queue.kind_name(),
+    };
+    let in_flight = queue.activity.map_or(0, |activity| activity.in_flight);
+    let mut line = format!(
+        "{}{}: {} queued{}",
+        short_name(shown_name(queue, all)),
+        in_brackets(kind),
+        grouped(queue.messages),
+        in_brackets(&terms([(in_flight, "of them in flight")])),
+    );
+    // Dead letters wait for an operator, so it is no news that they have no consumer.
+    let is_unread_dead = queue.queue_kind() == QueueKind::DeadLetters && queue.consumers == 0;
+    if let Some(consumers) = consumers_in_words(queue).filter(|_| !is_unread_dead) {
+        line += &format!(", {consumers}");
+    }
+    line
+}
+
+fn losses(overview: &Overview) -> Block {
+    let losses = overview.losses.as_deref().filter(|losses| !losses.is_empty());
+    let line = losses.map(|losses| format!("since the start: {}", losses_in_words(losses)));
+    Block::new("losses", Vec::from_iter(line))
+}
+
+fn disk(overview: &Overview) -> Block {
+    let disk = &overview.disk;
+    let room = disk.room_bytes.map(|room| format!("{} free for messages", bytes(room)));
+    let full = disk.shown_full_in_s().map(|seconds| format!("full in {}", span(seconds)));
+    let written = disk.written_per_day_bytes.map(|written| format!("{} written a day", bytes(written)));
+    let parts: Vec<String> = room.into_iter().chain(full).chain(written).collect();
+    let line = if parts.is_empty() { "its free space is not known yet".to_owned() } else { parts.join(", ") };
+
+    let mut block = Block::new("disk", vec![line]);
+    block.detail("store", disk.file_bytes.map(|size| format!("{} on disk", bytes(size))).unwrap_or_default());
+    for backlog in disk.backlogs.iter().flatten() {
+        block.detail("backlog file", backlog_file(backlog));
+    }
+    block.detail("written", format!("{} since the start", bytes(overview.process.written_bytes)));
+    block
+}
+
+fn backlog_file(backlog: &BacklogSnapshot) -> String {
+    let state = match &backlog.away {
+        Some(_) => "unavailable".to_owned(),
+        None if backlog.is_full() => format!("{} on disk, full", bytes(backlog.file_bytes)),
+        None => format!("{} on disk", bytes(backlog.file_bytes)),
+    };
+    format!("{}: {state}, {}", short_name(&backlog.name), plain(&backlog.file, 400))
+}
+
+fn memory(overview: &Overview) -> Block {
+    let process = &overview.process;
+    let most = process.memory_max_bytes.map(|most| format!("the limits allow up to {}", bytes(most)));
+    let line = format!("{} resident{}", bytes(process.memory_bytes), in_brackets(&most.unwrap_or_default()));
+    Block { is_main: false, ..Block::new("memory", vec![line]) }
+}

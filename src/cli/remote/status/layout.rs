@@ -1,0 +1,159 @@
+//! The order of the screen, and what of it fits a terminal.
+
+use std::collections::BTreeSet;
+
+use tidegate_admin::Overview;
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::table::cut;
+use tidegate_model::text::wrap::{fitted, hanging, split_off_command};
+use tidegate_model::text::{counted, instant, span, version};
+
+use super::figures::{Block, blocks};
+use crate::advice::Advice;
+use crate::output::Screen;
+use crate::text::wrapped;
+
+/// The most bridges, and the most queues, that the brief form names.
+const NAMED_MAX: usize = 3;
+/// The column at which the text of a block begins.
+const LABEL_COLUMNS: usize = 10;
+/// The column at which the text of a detail begins.
+const DETAIL_COLUMNS: usize = 17;
+const PROBLEMS: &str = "\nPROBLEMS\n";
+
+/// All figures and problems. Without `columns`, as in a pipe, each figure stays on one line.
+pub(super) fn whole(overview: &Overview, advice: &Advice, columns: Option<usize>) -> String {
+    let blocks: Vec<String> =
+        blocks(overview, usize::MAX).iter().map(|block| detailed(block, columns)).collect();
+    let mut out = head(overview) + &blocks.join("\n") + &loose_notes(overview);
+
+    let problems = problems(overview);
+    if !problems.is_empty() {
+        out += PROBLEMS;
+    }
+    out + &problems.concat() + &after_remedies(overview, advice)
+}
+
+/// The main figures and as many problems as fit one screen. Fewer bridges and queues are named if the first
+/// problem needs their room.
+pub(super) fn brief(overview: &Overview, advice: &Advice, Screen { columns, lines }: Screen) -> String {
+    let problems: Vec<String> = problems(overview).iter().map(|problem| fitted(problem, columns)).collect();
+    let footer = |hidden: usize| {
+        let more = match hidden {
+            0 => "All figures".to_owned(),
+            _ => format!("{} and all figures", counted(hidden as u64, "more problem", "more problems")),
+        };
+        let pointer = advice.commands(&format!("{more}: tidegate status --all"));
+        fitted(&after_remedies(overview, advice), columns) + &hanging(&pointer, "", columns)
+    };
+    let room = lines.saturating_sub(footer(problems.len()).lines().count());
+
+    let with_first_problem = |named: usize| {
+        let blocks = blocks(overview, named);
+        let main = blocks.iter().filter(|block| block.is_main);
+        let figures: String = main.map(|block| summary(block, Some(columns))).collect();
+        let first = problems.first().map(|first| format!("{PROBLEMS}{first}")).unwrap_or_default();
+        fitted(&(head(overview) + &figures + &loose_notes(overview)), columns) + &first
+    };
+    let fitting = (2..=NAMED_MAX).rev().map(with_first_problem).find(|text| text.lines().count() <= room);
+    let mut out = fitting.unwrap_or_else(|| first_lines(&with_first_problem(1), room, columns));
+
+    let mut hidden = problems.len().saturating_sub(1);
+    for problem in problems.iter().skip(1) {
+        if out.lines().count() + problem.lines().count() > room {
+            break;
+        }
+        out += problem;
+        hidden -= 1;
+    }
+    out + &footer(hidden)
+}
+
+/// The gateway's name and the headline, each with an empty line below.
+fn head(overview: &Overview) -> String {
+    let gateway = &overview.gateway;
+    let id =
+        if gateway.name == gateway.id { String::new() } else { format!(" ({})", plain(&gateway.id, 60)) };
+    let version = version(&gateway.version, gateway.commit.as_deref());
+    let up = span(overview.now.saturating_sub(gateway.started) / 1000);
+    let title =
+        format!("{}{id}, tidegate {version}, up {up}, {}", plain(&gateway.name, 60), instant(overview.now));
+    wrapped(&format!("{title}\n\n{}.", overview.health.headline), 0) + "\n"
+}
+
+fn summary(block: &Block, columns: Option<usize>) -> String {
+    let labels = std::iter::once(block.label).chain(std::iter::repeat(""));
+    labels.zip(&block.lines).map(|(label, text)| row(label, LABEL_COLUMNS, text, columns)).collect()
+}
+
+fn detailed(block: &Block, columns: Option<usize>) -> String {
+    let detail = |(label, text): &(&str, String)| row(&format!("  {label}"), DETAIL_COLUMNS, text, columns);
+    summary(block, columns) + &block.details.iter().map(detail).collect::<String>()
+}
+
+fn row(label: &str, indent: usize, text: &str, columns: Option<usize>) -> String {
+    hanging(&format!("{label:indent$}{text}"), &" ".repeat(indent), columns.unwrap_or(usize::MAX))
+}
+
+/// What the gateway adds to its headline, unless that stands with the headline's problem. An older gateway
+/// has only the whole text.
+fn loose_notes(overview: &Overview) -> String {
+    let health = &overview.health;
+    let notes = match &health.notes {
+        Some(_) if health.problems.iter().any(|problem| problem.in_headline) => "",
+        Some(notes) => notes,
+        None => &health.text,
+    };
+    if notes.is_empty() { String::new() } else { format!("\n{}", wrapped(notes, 0)) }
+}
+
+/// A paragraph for each problem, the headline's first, and for each loss that has a remedy. A remedy that
+/// several problems share is given once.
+fn problems(overview: &Overview) -> Vec<String> {
+    let health = &overview.health;
+    let (reported, others): (Vec<_>, Vec<_>) = health.problems.iter().partition(|one| one.in_headline);
+    let mut given = BTreeSet::from([""]);
+    let mut paragraphs = Vec::new();
+    for problem in reported.into_iter().chain(others) {
+        let notes = health.notes.as_deref().filter(|_| problem.in_headline).unwrap_or_default();
+        let mut paragraph = wrapped(format!("{} {notes}", problem.text).trim_end(), 2);
+        if given.insert(problem.hint.as_str()) {
+            paragraph += &remedy(&problem.hint);
+        }
+        paragraphs.push(paragraph);
+    }
+
+    let losses = overview.losses.iter().flatten().filter(|loss| !loss.hint.is_empty());
+    paragraphs.extend(losses.map(|loss| wrapped(&loss.hint, 2)));
+    paragraphs
+}
+
+/// Wraps a remedy. A command at the end of a line gets a line of its own, for copying.
+fn remedy(text: &str) -> String {
+    const INDENT: usize = 4;
+    let wrap = |line: &str| match split_off_command(line) {
+        Some((before, command)) => format!("{}{:INDENT$}  {command}\n", wrapped(&before, INDENT), ""),
+        None => wrapped(line, INDENT),
+    };
+    text.split('\n').map(wrap).collect()
+}
+
+fn after_remedies(overview: &Overview, advice: &Advice) -> String {
+    let has_remedy = overview.health.problems.iter().any(|problem| !problem.hint.is_empty());
+    advice.after_remedies().filter(|_| has_remedy).map(|sentence| wrapped(&sentence, 0)).unwrap_or_default()
+}
+
+/// At most `lines` of `text`, with `…` if there are more.
+fn first_lines(text: &str, lines: usize, columns: usize) -> String {
+    let is_cut = text.lines().count() > lines;
+    let mut out = String::new();
+    for (index, line) in text.lines().take(lines).enumerate() {
+        if is_cut && index + 1 == lines {
+            out += &cut(&format!("{line} …"), columns);
+        } else {
+            out += line;
+        }
+        out.push('\n');
+    }
+    out
+}
