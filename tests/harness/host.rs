@@ -1,16 +1,19 @@
 //! Keeps the state of this machine out of the tests' results.
 //!
-//! The program rightly reacts to an installed package, to a clock that waits for a time server, and to a
-//! store in RAM. A *launcher* is a script that starts it without the first two. A test that minds the third
-//! asks for a [`folder_on_disk`].
+//! The program rightly reacts to an installed package, to a clock that may not be set, and to a store in
+//! RAM. A *launcher* is a script that starts it without the first two. A test that minds the third asks for a
+//! [`folder_on_disk`].
 
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
+use std::time::Instant;
 
 use tempfile::TempDir;
+use tidegate_files::system_clock::{SystemClock, is_synchronized};
 use tidegate_model::text::shell::quoted;
+use tidegate_model::time::DOUBT_UPTIME_MILLIS_MAX;
 
 use super::executable::write_script;
 
@@ -57,7 +60,7 @@ impl Launcher {
         if has_package() {
             lines += "export TIDEGATE_TEST_NO_PACKAGE=1\n";
         }
-        if waits_for_time_server() {
+        if waits_for_time_server() || has_just_booted() {
             // `check` reads no clock, and would print the key.
             lines += "[ \"$1\" = check ] || export TIDEGATE__CLOCK__TRUSTED=true\n";
         }
@@ -81,5 +84,10 @@ fn has_package() -> bool {
 }
 
 fn waits_for_time_server() -> bool {
-    Path::new("/run/systemd/timesync").exists() && !tidegate_files::system_clock::is_synchronized()
+    Path::new("/run/systemd/timesync").exists() && !is_synchronized()
+}
+
+/// Whether a gateway on a store of another boot may doubt the date.
+fn has_just_booted() -> bool {
+    SystemClock::read_start(Instant::now(), false).uptime_millis <= DOUBT_UPTIME_MILLIS_MAX
 }

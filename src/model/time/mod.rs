@@ -11,7 +11,10 @@ mod calendar;
 use std::ops::Add;
 use std::time::Duration;
 
-pub use calendar::{Calendar, ClockState, DATE_MIN, JUMP_MILLIS_MIN, Start, SystemDate};
+pub use calendar::{
+    CONFIRMING_JUMP_MILLIS_MIN, Calendar, ClockState, DATE_MIN, DOUBT_UPTIME_MILLIS_MAX, JUMP_MILLIS_MIN,
+    Start, SystemDate,
+};
 
 /// Monotonic time in microseconds since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,7 +3,8 @@
 //! ```text
 //! key    "boot/" | from (u64, big-endian)
 //! value  flags u8 | id | start | distance | highest | missed (8 bytes each, little-endian) | ignored
-//! flags  bit 0 the date is set, bit 1 `highest` is present, bit 2 inherited, bit 3 the date is confirmed
+//! flags  bit 0 the date is set, bit 1 `highest` is present, bit 2 inherited, bit 3 the date is confirmed,
+//!        bit 4 the date is doubted
 //! ```
 //!
 //! A release that does not know bit 3 writes it as 0, so no downtime is counted from its boots.
@@ -27,6 +28,8 @@ pub(super) struct Boot {
     pub(super) is_set: bool,
     /// Whether the system has confirmed the date, or the clock was set during this boot.
     pub(super) is_confirmed: bool,
+    /// Whether the boot's date looks like one that the machine saved before it went off, and is not confirmed.
+    pub(super) is_doubted: bool,
     /// The largest distance since the date has been set and not behind an earlier boot's. Downtime counts
     /// from there, so a clock that was set back makes nothing older.
     pub(super) highest: Option<i64>,
@@ -60,6 +63,11 @@ impl Boot {
         is_same.then(|| Wall(start.uptime_millis.saturating_add_signed(self.start)))
     }
 
+    /// The kernel's uptime at an instant of this boot, in milliseconds.
+    pub(super) fn uptime_millis(&self, at: Wall) -> u64 {
+        at.0.saturating_add_signed(self.start.saturating_neg())
+    }
+
     pub(super) fn instant(&self, date: Wall) -> Wall {
         Wall(date.0.saturating_add_signed(self.distance.saturating_neg()))
     }
@@ -83,7 +91,8 @@ impl Boot {
         let flags = u8::from(self.is_set)
             | u8::from(self.highest.is_some()) << 1
             | u8::from(self.is_inherited) << 2
-            | u8::from(self.is_confirmed) << 3;
+            | u8::from(self.is_confirmed) << 3
+            | u8::from(self.is_doubted) << 4;
         let fields = [
             self.id.to_le_bytes(),
             self.start.to_le_bytes(),
@@ -106,6 +115,7 @@ impl Boot {
             distance: i64::from_le_bytes(distance),
             is_set: flags & 1 != 0,
             is_confirmed: flags & 8 != 0,
+            is_doubted: flags & 16 != 0,
             highest: (flags & 2 != 0).then_some(i64::from_le_bytes(highest)),
             missed_millis: u64::from_le_bytes(missed),
             is_inherited: flags & 4 != 0,

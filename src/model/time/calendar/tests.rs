@@ -117,6 +117,11 @@ impl Machine {
     fn date_of(&self, (at, _): (Wall, Wall)) -> Option<Wall> {
         self.calendar.true_date(at, self.now())
     }
+
+    /// Whether a bridge that starts now doubts the date.
+    fn doubts(&self) -> bool {
+        self.calendar.doubted_since(self.now()).is_some()
+    }
 }
 
 #[test]
@@ -304,4 +309,58 @@ fn beyond_the_bound_the_oldest_dates_are_unknown() {
     }
     assert_eq!(machine.rows.len(), BOOTS_MAX);
     assert_eq!((machine.date_of(messages[0]), machine.date_of(messages[1])), (None, Some(messages[1].1)));
+}
+
+#[test]
+fn only_an_unconfirmed_date_that_continues_the_store_is_doubted() {
+    for (off, shows, is_doubted) in [
+        (DAY, Shows::Unconfirmed(-1), true),
+        (DAY, Shows::Unconfirmed(-2), true),
+        (HOUR, Shows::Unconfirmed(0), true),
+        (HOUR + 1, Shows::Unconfirmed(0), false),
+        (0, Shows::Days(0), false),
+    ] {
+        let mut machine = Machine::booted(Shows::Unconfirmed(0));
+        assert!(!machine.doubts(), "a new store has no date");
+        machine.store();
+
+        machine.reboot(off, shows);
+        assert_eq!(machine.doubts(), is_doubted, "after {off} ms");
+        assert!(machine.calendar.is_set());
+    }
+}
+
+#[test]
+fn a_restart_makes_no_date_doubted() {
+    let mut machine = Machine::booted(Shows::Unconfirmed(0));
+    machine.store();
+    machine.restart(1_000, Shows::Unconfirmed(0));
+    assert!(!machine.doubts());
+}
+
+#[test]
+fn a_doubt_holds_for_whatever_starts_in_the_first_ten_minutes() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    machine.store();
+    machine.reboot(DAY, Shows::Unconfirmed(-1));
+    machine.restart(600_000, Shows::Unconfirmed(-1));
+    let started = machine.now();
+    assert!(machine.doubts());
+
+    machine.elapsed += 1;
+    assert!(!machine.doubts());
+    machine.elapsed += DAY;
+    machine.jump(Shows::Unconfirmed(-1));
+    assert!(machine.calendar.doubted_since(started).is_some(), "the uplink may return only now");
+}
+
+#[test]
+fn a_jump_ends_the_doubt_for_the_rest_of_the_boot() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    machine.store();
+    machine.reboot(DAY, Shows::Unconfirmed(-1));
+    machine.jump(Shows::Unconfirmed(0));
+    assert!(!machine.doubts());
+    machine.restart(1_000, Shows::Unconfirmed(0));
+    assert!(!machine.doubts());
 }
