@@ -70,7 +70,7 @@ pub enum ValueError {
     EmptyPattern,
     #[error(
         "expected a QoS of 0, 1 or 2 after the direction, found \"{}\", which Mosquitto reads as QoS 0 \
-         without any prefix; prefixes follow the QoS: topic PATTERN out 0 LOCAL REMOTE",
+         and not as a prefix; prefixes follow the QoS: topic PATTERN out 0 LOCAL REMOTE",
         shown(.0)
     )]
     Qos(String),
