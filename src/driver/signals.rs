@@ -67,6 +67,11 @@ pub(crate) fn abort_on_panic() {
             return;
         }
         error!(%info, "bug: the process ends and can be restarted safely");
+        // The report waits for the reader of standard error, who may be stalled.
+        let _may_lack_a_thread = std::thread::Builder::new().spawn(|| {
+            std::thread::sleep(crate::logging::LAST_LINES_WAIT);
+            std::process::abort();
+        });
         report(info);
         std::process::abort();
     }));

@@ -8,7 +8,7 @@ use tidegate_mqtt::{ReasonCode, Version};
 
 use crate::harness::{
     Gateway, GatewayOptions, Login, Message, PATIENCE, Random, eventually, folder_on_disk, for_both_versions,
-    free_port, run_program,
+    free_port, program_word, run_program, shell_word, write_script,
 };
 
 #[test]
@@ -21,6 +21,27 @@ fn a_stop_says_goodbye_to_bridges_and_ends_with_success() {
         assert_eq!(reason, version.is_v5().then_some(ReasonCode::ServerShuttingDown.byte()));
         assert!(gateway.await_stop().success());
     });
+}
+
+#[test]
+fn a_stop_does_not_wait_for_a_stalled_reader_of_the_log() {
+    let folder = tempfile::tempdir().unwrap();
+    let fifo = folder.path().join("fifo");
+    let script = folder.path().join("stalled");
+    let lines = format!(
+        "#!/bin/sh\nmkfifo {fifo}\nexec {} \"$@\" 1<>{fifo} 2>&1\n",
+        program_word(),
+        fifo = shell_word(&fifo)
+    );
+    write_script(&script, &lines);
+    let mut gateway = GatewayOptions::new().verbose().program(Some(script)).start();
+
+    // A line for each message fills the pipe, and the queue before it.
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    for qos in [0; 6000].into_iter().chain([1]) {
+        device.publish(&Message::new("t", "x", qos)).unwrap();
+    }
+    assert!(gateway.stop().success());
 }
 
 #[test]

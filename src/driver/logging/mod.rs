@@ -15,6 +15,8 @@ use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
 
 use memchr::memmem;
 use tidegate_model::refusals::text::is_unprintable;
@@ -33,6 +35,8 @@ pub use file::LogFile;
 
 /// Log lines that may wait for the reader of standard error.
 pub(crate) const LINES_WAITING_MAX: usize = 4096;
+/// The longest that the end of the process waits for the reader of a log.
+pub(crate) const LAST_LINES_WAIT: Duration = Duration::from_secs(1);
 /// Overrides the configured level, with the same syntax.
 pub const LEVEL_VARIABLE: &str = "TIDEGATE_LOG";
 
@@ -58,7 +62,24 @@ pub enum LogError {
 pub struct LogGuard {
     dropped: ErrorCounter,
     level: Option<LevelSwitch>,
-    workers: Vec<WorkerGuard>,
+    workers: Vec<Worker>,
+}
+
+/// The thread that writes to one reader of the log.
+struct Worker(Option<WorkerGuard>);
+
+impl Drop for Worker {
+    /// If the queue is full, the library's guard complains on standard output, which often has the same
+    /// stalled reader. So it is dropped on a thread that the process need not wait for.
+    fn drop(&mut self) {
+        let guard = self.0.take();
+        let (done, is_done) = sync_channel::<()>(0);
+        let _is_dropped_here_otherwise = std::thread::Builder::new().spawn(move || {
+            drop(guard);
+            drop(done);
+        });
+        let _reader_may_be_stalled = is_done.recv_timeout(LAST_LINES_WAIT);
+    }
 }
 
 /// Changes what is logged while the process runs.
@@ -233,7 +254,7 @@ fn lines(target: impl Write + Send + 'static, format: LogFormat) -> (Lines, LogG
     let builder = NonBlockingBuilder::default().lossy(true).thread_name("log");
     let (queue, worker) = builder.buffered_lines_limit(LINES_WAITING_MAX).finish(target);
     let dropped = queue.error_counter();
-    let guard = LogGuard { dropped: dropped.clone(), level: None, workers: vec![worker] };
+    let guard = LogGuard { dropped: dropped.clone(), level: None, workers: vec![Worker(Some(worker))] };
     (Lines { queue, dropped, reported: Arc::default(), format }, guard)
 }
 
