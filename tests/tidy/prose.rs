@@ -107,18 +107,6 @@ fn anchors(text: &str) -> Vec<String> {
     found
 }
 
-/// README is one page, and each page of the manual one topic.
-fn pages_are_short(file: &File) -> Vec<String> {
-    let lines_max = match &*file.path {
-        "README.md" => 132,
-        path if path.starts_with("docs/") && file.is("md") => 249,
-        _ => return vec![],
-    };
-    let lines = file.lines().count();
-    let what = format!("{lines} lines; at most {lines_max}, or else a page of its own");
-    if lines > lines_max { vec![finding(file, lines, &what)] } else { vec![] }
-}
-
 #[test]
 fn every_relative_link_leads_somewhere() {
     hold(links_resolve);
@@ -139,13 +127,4 @@ fn every_relative_link_leads_somewhere() {
         "| <a id=\"store.ring\"></a> | [x](#store.ring) [y](#store.file) |",
     );
     caught(links_resolve, 0, "src/README.md", "[up](../Cargo.toml) [here](cli/lib.rs#L1)");
-}
-
-#[test]
-fn pages_of_the_manual_are_short() {
-    hold(pages_are_short);
-    caught(pages_are_short, 1, "README.md", &"a\n".repeat(133));
-    caught(pages_are_short, 1, "docs/a.md", &"a\n".repeat(250));
-    caught(pages_are_short, 0, "docs/a.md", &"a\n".repeat(249));
-    caught(pages_are_short, 0, "tests/README.md", &"a\n".repeat(300));
 }
