@@ -35,7 +35,7 @@ pub use host::{folder_on_disk, program, program_file, program_word, shell_word};
 pub use ledger::{Ledger, Taken};
 pub use login::{Login, Will};
 pub use packet::{Connack, Message, Packet};
-pub use pages::{Page, central_mosquitto_lines, manual_block, moved, pages, words, written};
+pub use pages::{Page, central_mosquitto_lines, diff_lines, manual_block, moved, pages, words, written};
 pub use pki::Ca;
 pub use ports::free_port;
 pub use proxy::{Proxy, Witness};

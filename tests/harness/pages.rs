@@ -58,6 +58,11 @@ impl Page {
     }
 }
 
+/// The lines of a diff that begin with `mark`, without it: `+` for the added ones, a blank for the context.
+pub fn diff_lines(diff: &str, mark: char) -> String {
+    diff.lines().filter_map(|line| line.strip_prefix(mark)).map(|line| format!("{line}\n")).collect()
+}
+
 /// The text of the first block of a page that contains `part`.
 pub fn manual_block(name: &str, part: &str) -> String {
     let page = pages().into_iter().find(|page| page.name == name).expect("the page");

@@ -1,7 +1,8 @@
 //! Each recipe of the manual, pasted onto the tutorial's site while a backlog waits.
 //!
-//! A *recipe* is a block of TOML with the paragraph that says where it goes, and whether a reload or a
-//! restart follows. A new block is tested without a change here, unless it needs a line in one of the lists.
+//! A *recipe* is a block of TOML, or a diff of the bridge, with the paragraph that says where it goes, and
+//! whether a reload or a restart follows. A new block is tested without a change here, unless it needs a line
+//! in one of the lists.
 //!
 //! | module | owns |
 //! |---|---|
@@ -23,9 +24,10 @@ use recipe::{Place, Recipe};
 use site::{Site, Uplink};
 
 /// The blocks that are left out: their page, a part of their text, and why.
-const LEFT_OUT: [(&str, &str, &str); 11] = [
+const LEFT_OUT: [(&str, &str, &str); 12] = [
     ("README.md", "gateway-data", "a whole file, for a checkout"),
-    ("docs/configuration.md", "[[listener]]", "a whole file, for a gateway without init"),
+    ("docs/configuration.md", "# The configuration of this gateway", "the generated file itself"),
+    ("docs/configuration.md", "sensors/#", "a whole file, for a gateway without init"),
     ("docs/bridges.md", "client_id", "a whole bridge, for a file that has none"),
     ("docs/work-queue.md", "[[listener]]", "it sets up a new machine, as `walkthroughs` does"),
     ("docs/unpacker.md", "", "the files of an unpacker, not of a site"),

@@ -1,6 +1,8 @@
 //! "Keep space for important topics" of `docs/limits.md`, on a disk that an outage fills.
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Proxy, Random, Version, manual_block};
+use crate::harness::{
+    Gateway, GatewayOptions, Login, Message, Proxy, Random, Version, diff_lines, manual_block,
+};
 
 const PAYLOAD_BYTES: usize = 32 << 10;
 /// So many messages are more than the disk of 24 MiB holds.
@@ -21,7 +23,7 @@ fn the_recipe_that_keeps_space_drops_only_telemetry() {
          [[bridge]]\nname = 'datacenter'\nurl = 'mqtt://{}'\ngateway_id = 'site'\nclient_id = '%g'\n\
          subscriber_wait = '0s'\n[[bridge.out]]\nfilter = '#'\nremote_prefix = '%g/'\n{}",
         uplink.address(),
-        manual_block("docs/limits.md", "disk_part")
+        diff_lines(&manual_block("docs/limits.md", "disk_part"), '+')
     );
     let gateway = GatewayOptions::new().config(&config).start();
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
@@ -31,7 +33,7 @@ fn the_recipe_that_keeps_space_drops_only_telemetry() {
     };
     assert!(is_accepted("orders/0"));
     for _ in 0..DISK_MESSAGES {
-        assert!(is_accepted("telemetry/a"));
+        assert!(is_accepted("pump/telemetry/a"));
     }
     let orders = (1..DISK_MESSAGES).find(|number| !is_accepted(&format!("orders/{number}")));
     let orders = orders.expect("a full disk rejects an order, and drops none for it");

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::LEFT_OUT;
-use crate::harness::{Page, pages, written};
+use crate::harness::{Page, diff_lines, manual_block, pages, written};
 
 /// The words by which a page says where a block goes. If it offers several places, each is tried.
 const PLACES: [(&str, Place); 5] = [
@@ -71,6 +71,7 @@ pub fn all() -> Vec<Recipe> {
                 recipes.extend(ways_to_paste(&page, block));
             }
         }
+        recipes.extend(bridge_diffs(&page).map(|diff| from_diff(&page, diff)));
     }
     recipes.push(Recipe::new("config/examples/gateway.toml", EXAMPLE, Place::WholeFile, Apply::Restart));
     recipes
@@ -86,6 +87,24 @@ pub fn for_commands() -> Recipe {
 fn configurations(page: &Page) -> Vec<&str> {
     let blocks = page.blocks().filter(|block| block.language == "toml").map(|block| block.text);
     blocks.chain(written(&page.text)).collect()
+}
+
+/// The diffs that add lines to the bridge of the generated configuration.
+fn bridge_diffs(page: &Page) -> impl Iterator<Item = &str> {
+    let diffs = page.blocks().filter(|block| block.language == "diff").map(|block| block.text);
+    diffs.filter(|diff| diff.contains("[[bridge"))
+}
+
+/// A diff shows where its lines go, so the page says only what follows.
+fn from_diff(page: &Page, diff: &str) -> Recipe {
+    let apply = paragraphs_around(page, diff).iter().find_map(|paragraph| what_follows(paragraph));
+    let apply = apply.unwrap_or_else(|| panic!("{}: say \"reload\" or \"restart\":\n{diff}", page.name));
+    Recipe::new(&page.name, &diff_lines(diff, '+'), Place::Bridge, apply)
+}
+
+fn what_follows(paragraph: &str) -> Option<Apply> {
+    let applies = [("reload", Apply::Reload), ("restart", Apply::Restart)];
+    applies.into_iter().find(|(word, _)| paragraph.contains(word)).map(|(_, apply)| apply)
 }
 
 fn ways_to_paste(page: &Page, block: &str) -> Vec<Recipe> {
@@ -122,8 +141,7 @@ fn paragraphs_around(page: &Page, block: &str) -> [String; 3] {
 
 /// `None` unless the paragraph says both where the block goes, and what follows.
 fn instructions(page: &Page, block: &str, paragraph: &str) -> Option<Vec<Recipe>> {
-    let applies = [("reload", Apply::Reload), ("restart", Apply::Restart)];
-    let (_, apply) = applies.into_iter().find(|(word, _)| paragraph.contains(word))?;
+    let apply = what_follows(paragraph)?;
     let removals = REMOVALS.iter().flat_map(|words| paragraph.split(words).skip(1));
     let keys: Vec<String> = removals.map(|rest| rest.split([' ', '`']).next().unwrap().to_owned()).collect();
     let way = |place| Recipe { removed_keys: keys.clone(), ..Recipe::new(&page.name, block, place, apply) };
@@ -145,4 +163,21 @@ fn each_block_says_where_it_goes_or_is_left_out_for_a_reason() {
         let page = pages.iter().find(|page| page.name == name).unwrap();
         assert!(configurations(page).iter().any(|block| block.contains(part)), "{name} has no {part}");
     }
+}
+
+#[test]
+fn the_context_of_each_diff_is_in_the_generated_configuration() {
+    let generated = manual_block("docs/configuration.md", "# The configuration of this gateway");
+    let mut seen = 0;
+    for page in pages() {
+        for diff in bridge_diffs(&page) {
+            seen += 1;
+            let context = diff_lines(diff, ' ');
+            let mut rest = generated.lines();
+            for line in context.lines().filter(|line| !line.starts_with("# ...")) {
+                assert!(rest.any(|it| it == line), "{}: `{line}` is not at that place", page.name);
+            }
+        }
+    }
+    assert!(seen >= 2, "only {seen} diffs found: the pages are read in a wrong way");
 }
