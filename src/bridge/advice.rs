@@ -5,23 +5,18 @@
 //! limit on messages in flight only behind the limit of the queue.
 
 use tidegate_files::legacy::LegacyRejection;
+use tidegate_model::text::signing::{self, Holder};
 
 /// What to do about a central broker's certificate that no CA can make good.
 pub const REPLACE_OR_PIN: &str = "Replace it at the central broker, or pin it by adding it to `ca_file`";
 /// The command that pins such a certificate.
 pub const PIN_COMMAND: &str = "openssl s_client -connect HOST:PORT </dev/null | openssl x509 >> CAFILE";
 
-/// The command that gives a central broker a certificate of version 3 with a subjectAltName.
-const SIGN_COMMAND: &str = "echo subjectAltName=DNS:HOST >v3.ext && openssl x509 -req -in CSRFILE -CA ca.crt \
-                            -CAkey ca.key -CAcreateserial -days 825 -extfile v3.ext -out NEWFILE";
-
 /// What else can be done about a rejected legacy certificate than its rejection says. Each command has an
 /// indented line of its own.
 pub fn legacy_remedies(rejection: LegacyRejection) -> String {
-    let sign = format!(
-        "In any case, a CA in `ca_file` can sign the central broker's request again (for an address, write \
-         IP for DNS):\n  {SIGN_COMMAND}"
-    );
+    let sentence = "In any case, a CA in `ca_file` can sign the central broker's request again";
+    let sign = signing::advice(sentence, Holder::Server);
     match rejection {
         // The name and the key of a pinned certificate count too.
         LegacyRejection::OtherName | LegacyRejection::ShortKey => sign,

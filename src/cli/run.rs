@@ -7,6 +7,7 @@ use clap::Args;
 use tidegate_driver::logging::LogFile;
 use tidegate_driver::{Load, Reload, RunError, logging};
 use tidegate_files::rights;
+use tidegate_model::text::signing::in_one_line;
 use tidegate_settings::certificates::{link_findings, server_config};
 use tidegate_settings::{Environment, Listener, Loaded, Settings, SettingsError, memory_parts, memory_sum};
 
@@ -194,7 +195,7 @@ fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
         let findings = link.tls.as_ref().map(link_findings).unwrap_or_default();
         for found in findings {
             match found {
-                Ok(doubt) => tracing::warn!("bridge \"{}\": {doubt}", link.name),
+                Ok(doubt) => tracing::warn!("bridge \"{}\": {}", link.name, in_one_line(&doubt)),
                 Err(fault) => {
                     tracing::warn!("bridge \"{}\" stays offline until this is fixed: {fault}", link.name)
                 }

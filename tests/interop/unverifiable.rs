@@ -69,7 +69,10 @@ impl Site {
         });
         for told in [status, self.ask(&["bridge", "test"])] {
             assert!(
-                told.contains(cause) && !told.contains("algorithm_id") && !told.contains("Get the CA"),
+                told.contains(cause)
+                    && !told.contains("algorithm_id")
+                    && !told.contains("DnsName")
+                    && !told.contains("Get the CA"),
                 "{told}"
             );
         }
@@ -118,6 +121,14 @@ fn a_certificate_with_only_a_common_name_passes_and_below_a_limited_root_gets_th
     assert!(site.ask(&["bridge", "test"]).contains("the test passed"));
     let limit = "-addext extendedKeyUsage=serverAuth";
     shell(&site.folder, &format!("openssl req -x509 -days 90 -subj /CN=CA -key ca.key {limit} -out ca.pem"));
-    site.assert_status_and_test_name("or pin it");
+    site.assert_status_and_test_name("limited to certain names or purposes");
     site.pin_as_advised();
+}
+
+#[test]
+fn the_error_for_another_name_lists_the_names_of_the_certificate() {
+    let Some(site) = Site::new("P-256", "P-256", "-addext subjectAltName=IP:192.0.2.7,DNS:central") else {
+        return;
+    };
+    site.assert_status_and_test_name("is valid only for IP:192.0.2.7, DNS:central");
 }

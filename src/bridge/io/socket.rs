@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::sock_diag::Reading;
 use super::tcp::TcpHandle;
-use super::tls::{is_rejection, late_remedy};
+use super::tls::{describe_late, is_rejection};
 
 /// Bytes that one read takes.
 pub const READ_BYTES: usize = 16 << 10;
@@ -122,7 +122,7 @@ impl Socket {
         };
         turn.unwrap_or_else(|error| {
             self.is_rejected = is_rejection(&error);
-            Turn::Lost(format!("the connection broke: {error}{}", late_remedy(&error)))
+            Turn::Lost(format!("the connection broke: {}", describe_late(&error)))
         })
     }
 

@@ -17,7 +17,7 @@ const HEADERS_MAX: usize = 128;
 /// The central broker opens no WebSocket.
 #[derive(Debug, thiserror::Error)]
 pub enum WebSocketError {
-    #[error("WebSocket: the connection broke: {0}{remedy}", remedy = super::tls::late_remedy(.0))]
+    #[error("WebSocket: the connection broke: {}", super::tls::describe_late(.0))]
     ConnectionLost(#[from] io::Error),
     #[error(
         "WebSocket: the central broker closed the connection instead of answering: check the port and the path in `url`"

@@ -1,4 +1,4 @@
-//! Looks a legacy certificate up in the CRLs of its root (RFC 5280, section 6.3).
+//! Looks a legacy or a listed certificate up in the CRLs of its root (RFC 5280, section 6.3).
 //!
 //! The entries are read by the parser of rustls, which refuses delta CRLs and unknown critical extensions.
 //! As there, a CRL may be newer than the clock, which on a gateway is often behind.
@@ -15,14 +15,14 @@ use super::{LegacyRejection, unix};
 
 /// The CRLs that one root has issued.
 #[derive(Debug, Default)]
-pub(super) struct Crls {
+pub(crate) struct Crls {
     lists: Vec<CertificateRevocationListDer<'static>>,
     /// The latest `nextUpdate` of those that cover all its certificates. `None`: none does.
     due: Option<UnixTime>,
 }
 
 impl Crls {
-    pub(super) fn of(ca: &X509Certificate<'_>, all: &[CertificateRevocationListDer<'static>]) -> Self {
+    pub(crate) fn of(ca: &X509Certificate<'_>, all: &[CertificateRevocationListDer<'static>]) -> Self {
         let mut crls = Self::default();
         let may_sign = ca.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.crl_sign()));
         for der in all {
@@ -42,7 +42,7 @@ impl Crls {
     }
 
     /// Fails if any list names `leaf`, even an outdated or a partial one.
-    pub(super) fn check_unlisted(&self, leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
+    pub(crate) fn check_unlisted(&self, leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
         for der in &self.lists {
             let is_revoked = entries(der).and_then(|it| Ok(it.find_serial(leaf.raw_serial())?.is_some()));
             if is_revoked.map_err(|_| CertificateError::UnknownRevocationStatus)? {
@@ -52,13 +52,17 @@ impl Crls {
         Ok(())
     }
 
+    /// Fails unless there is a complete list.
+    pub(crate) fn check_complete(&self) -> Result<(), Error> {
+        if self.due.is_some() { Ok(()) } else { Err(CertificateError::UnknownRevocationStatus.into()) }
+    }
+
     /// Fails unless there is a complete list that is not outdated.
-    pub(super) fn check_current(&self, now: UnixTime) -> Result<(), Error> {
-        match self.due {
-            None => Err(CertificateError::UnknownRevocationStatus.into()),
-            Some(due) if due <= now => Err(LegacyRejection::CrlOutdated.into()),
-            Some(_) => Ok(()),
+    pub(crate) fn check_current(&self, now: UnixTime) -> Result<(), Error> {
+        if self.due.is_some_and(|due| due <= now) {
+            return Err(LegacyRejection::CrlOutdated.into());
         }
+        self.check_complete()
     }
 }
 

@@ -2,6 +2,7 @@
 //! sanitized.
 
 pub mod shell;
+pub mod signing;
 pub mod table;
 pub mod units;
 pub mod url;

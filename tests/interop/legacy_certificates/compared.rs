@@ -120,6 +120,17 @@ fn a_listed_device_signs_for_nobody_else_as_in_mosquitto() {
 }
 
 #[test]
+fn a_listener_admits_the_same_self_signed_devices_as_mosquitto() {
+    compare(assert_devices, &cases::of_self_signed_devices());
+}
+
+#[test]
+fn mosquitto_rejects_the_devices_of_just_those_entries_that_check_warns_of() {
+    let Some([mosquitto, _]) = tools::mosquitto() else { return };
+    assert_devices(&mosquitto, &cases::of_signers());
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_bridge_trusts_the_same_servers_as_mosquitto() {
     compare(assert_servers, &[cases::of_both(), cases::of_servers()].concat());

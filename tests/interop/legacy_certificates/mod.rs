@@ -1,4 +1,4 @@
-//! Certificates of X.509 version 1 or with only a common name, and entries of a CA file that are no CA.
+//! Certificates of X.509 version 1 or with only a common name, and the entries of a CA file.
 
 #[path = "../../../src/files/legacy/tests/cases.rs"]
 mod cases;
@@ -7,6 +7,7 @@ mod operation;
 #[path = "../../../src/files/legacy/tests/pki.rs"]
 mod pki;
 mod remedies;
+mod warnings;
 
 use std::fs;
 use std::io::{Read, Write};

@@ -2,7 +2,7 @@
 
 use rustls::HandshakeKind::{Full, Resumed};
 
-use super::pki::{CA, PRESENT};
+use super::pki::{CA, PRESENT, STRING_TYPES};
 use super::*;
 use crate::harness::{Far, Login, Message, Tunnel, Version, free_port};
 
@@ -33,6 +33,24 @@ fn the_common_name_is_the_user_also_over_websocket_and_in_a_resumed_session() {
             assert_eq!(codes.map(|code| code < 0x80), allowed, "{version:?}");
             client.disconnect().unwrap();
         }
+    }
+}
+
+#[test]
+fn a_listed_device_gets_its_user_name_in_each_string_type() {
+    let files = Files::new();
+    let pumps = STRING_TYPES.map(|it| request("pümp").with(CA).written_as(it).self_signed());
+    files.write("ca.crt", "CERTIFICATE", &pumps.each_ref().map(|pump| &pump.der));
+    fs::write(files.path("acl"), "allow all own/%u\n").unwrap();
+    let port = free_port();
+    let options = files.gateway(&[(mqtts(port), &files.client_keys())]);
+    let _gateway = options.set(&format!("access.acl_file={}", files.path("acl"))).start();
+    for pump in pumps {
+        let tunnel = Tunnel::to(Far::Tls(port, files.device(pump.identity(&[]), &TLS13)));
+        let mut client = Login::fresh(Version::V5, "c").open(tunnel.address()).unwrap();
+        let codes = ["own/pümp", "own/valve"].map(|it| client.publish(&Message::new(it, "1", 1)).unwrap());
+        assert_eq!(codes.map(|code| code < 0x80), [true, false]);
+        client.disconnect().unwrap();
     }
 }
 

@@ -5,9 +5,10 @@ use std::process::Command;
 use tidegate_files::certificates::identity;
 
 use super::pki::{CA, NO_CA};
+use super::warnings::{bridge, listener};
 use super::*;
 use crate::commands::init::said;
-use crate::harness::{Gateway, free_port, run_program};
+use crate::harness::{Gateway, free_port, manual_block, run_program};
 use crate::interop::tools;
 
 const SET_THE_KEY: &str = "legacy_certificates = true";
@@ -92,7 +93,7 @@ fn a_bridge_connects_by_the_key_or_by_signing_again_and_the_systems_cas_allow_on
     files.write_pair("server", &request("localhost").by(&ca));
     let port = free_port();
     let central = files.gateway(&[(mqtts(port), "")]).start();
-    let bridge = |id: &str| {
+    let bridge_of = |id: &str| {
         format!(
             "[[bridge]]\nname = 'dc'\nurl = 'mqtts://localhost:{port}'\nclient_id = '{id}'\n\
              backoff_min = '100ms'\nbackoff_max = '1s'\nout = [{{ filter = 'a/#' }}]\n"
@@ -101,11 +102,11 @@ fn a_bridge_connects_by_the_key_or_by_signing_again_and_the_systems_cas_allow_on
     let await_up = |site: &Gateway| {
         site.await_status("a connected bridge", |it| (it["links"][0]["state"] == "up").then_some(()))
     };
-    let public = GatewayOptions::new().config(&bridge("public"));
+    let public = GatewayOptions::new().config(&bridge_of("public"));
     let public = public.variable("SSL_CERT_FILE", &files.path("ca.crt")).start();
-    assert!(!public.await_line(&["X.509 version 1", "-extfile"]).contains(SET_THE_KEY));
+    assert!(!public.await_line(&["X.509 version 1", "tidegate bridge test"]).contains(SET_THE_KEY));
 
-    let strict = format!("{}ca_file = '{}'\n", bridge("private"), files.path("ca.crt"));
+    let strict = format!("{}ca_file = '{}'\n", bridge_of("private"), files.path("ca.crt"));
     let private = GatewayOptions::new().config(&strict).start();
     private.await_line(&["X.509 version 1", SET_THE_KEY]);
     let advice = private.run(&["bridge", "test"]).output;
@@ -119,6 +120,56 @@ fn a_bridge_connects_by_the_key_or_by_signing_again_and_the_systems_cas_allow_on
     files.follow(&advice, "server");
     reload(&central);
     await_up(&public);
+}
+
+/// The line of `advice` that signs a certificate again.
+fn signing_command(advice: &str) -> Option<&str> {
+    advice.lines().map(str::trim).find(|line| line.contains("openssl x509 -req"))
+}
+
+#[test]
+fn check_prints_the_recipe_of_the_manual_on_a_line_of_its_own() {
+    let files = Files::new();
+    files.write_pair("server", &request("localhost").by(&request("CA").with(CA).self_signed()));
+    let recipe = one_line(&manual_block("docs/legacy-certificates.md", "-extfile"));
+    assert_eq!(signing_command(&files.check(&listener(""))), Some(&*recipe));
+
+    let for_clients = recipe.replace("subjectAltName=DNS:HOST", "basicConstraints=CA:FALSE");
+    let said = files.check(&bridge("cert_file = 'server.crt'\nkey_file = 'server.key'"));
+    assert_eq!(signing_command(&said), Some(&*for_clients));
+}
+
+#[test]
+fn the_command_of_check_keeps_the_subject_and_never_touches_the_certificate_in_use() {
+    let Some(_) = tools::openssl() else { return };
+    let files = Files::new();
+    let ca = request("CA").with(CA).self_signed();
+    let site = request("Works/site-7").by(&ca);
+    files.write_pair("ca", &ca);
+    files.write_pair("site", &site);
+    files.shell("openssl x509 -x509toreq -in site.crt -signkey site.key -out CSRFILE && cp site.crt before");
+    let config = bridge("cert_file = 'site.crt'\nkey_file = 'site.key'");
+    let said = files.check(&config);
+    let command = signing_command(&said).unwrap();
+
+    files.shell(&format!("mv ca.key elsewhere && ! ({command}) && cmp site.crt before"));
+    files.shell(&format!("mv elsewhere ca.key && {command} && cmp site.crt before"));
+
+    let subject = "openssl x509 -noout -subject -in";
+    files.shell(&format!("test \"$({subject} NEWFILE)\" = \"$({subject} site.crt)\""));
+    files.rename("NEWFILE", "site.crt");
+    assert!(!files.check(&config).contains("version 1"));
+}
+
+#[test]
+fn nobody_is_advised_to_sign_a_ca_again() {
+    let files = Files::new();
+    for ca in [request("CA"), request("CA").with(CA)] {
+        files.write_pair("server", &ca.self_signed());
+        let said =
+            files.check(&(listener("client_ca_file = 'server.crt'") + &bridge("ca_file = 'server.crt'")));
+        assert!(said.contains("a CA's own") && !said.contains("openssl"), "{said}");
+    }
 }
 
 #[test]

@@ -9,14 +9,12 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tidegate_files::certificates::crypto_provider;
-use tidegate_model::refusals::text::plain;
+use tidegate_files::names;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
 use crate::config::TlsConfig;
 
-/// Bytes of a distinguished name that are shown.
-const NAME_BYTES_MAX: usize = 200;
 /// Bytes that make one line of 64 characters (RFC 7468, section 2).
 const PEM_LINE_BYTES: usize = 48;
 
@@ -45,8 +43,8 @@ impl Certificate {
         let hash: Vec<String> = digest(&SHA256, der).as_ref().iter().map(|b| format!("{b:02X}")).collect();
         let lines: Vec<String> = der.chunks(PEM_LINE_BYTES).map(|line| BASE64.encode(line)).collect();
         Some(Self {
-            subject: plain(&parsed.subject().to_string(), NAME_BYTES_MAX),
-            issuer: plain(&parsed.issuer().to_string(), NAME_BYTES_MAX),
+            subject: names::shown(parsed.subject()),
+            issuer: names::shown(parsed.issuer()),
             expires: format!("{}-{:02}-{:02}", until.year(), u8::from(until.month()), until.day()),
             fingerprint: hash.join(":"),
             pem: format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")),

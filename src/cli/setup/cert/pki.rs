@@ -86,7 +86,7 @@ impl Ca {
     pub(super) fn names_in(&self, path: &Path) -> anyhow::Result<Vec<String>> {
         let chain = certificates("the certificate", path)?;
         let (_, certificate) = x509_parser::parse_x509_certificate(&chain[0])
-            .map_err(|error| anyhow!("{}: is damaged: {error}", path.display()))?;
+            .map_err(|_| anyhow!("{}: is damaged; to replace it, move it away first", path.display()))?;
         if certificate.issuer().to_string() != subject(&self.key) {
             bail!("{} is from another CA than {CA}; to replace it, move it away first", path.display());
         }

@@ -9,8 +9,9 @@ use super::pki::{CA, Extension, FUTURE, Issued, LOCALHOST, NO_CA, PAST, PRESENT,
 const SIGNS_DATA: Extension = Extension(b"\x55\x1d\x0f", b"\x03\x02\x07\x80");
 const SIGNS_CERTIFICATES: Extension = Extension(SIGNS_DATA.0, b"\x03\x02\x02\x04");
 const SIGNS_CRLS: Extension = Extension(SIGNS_DATA.0, b"\x03\x02\x01\x02");
+const LAST_CA: Extension = Extension(CA.0, b"\x30\x06\x01\x01\xff\x02\x01\0");
 const MALFORMED_USAGE: Extension = Extension(SIGNS_DATA.0, b"\x05\0");
-const FOR_SERVERS: Extension =
+pub const FOR_SERVERS: Extension =
     Extension(b"\x55\x1d\x25", b"\x30\x0a\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x01");
 const FOR_MAIL: Extension = Extension(FOR_SERVERS.0, b"\x30\x0a\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x04");
 const NETSCAPE_SERVER: Extension = Extension(b"\x60\x86\x48\x01\x86\xf8\x42\x01\x01", b"\x03\x02\x06\x40");
@@ -24,7 +25,7 @@ const EXPLICIT_POLICY: Extension = Extension(b"\x55\x1d\x24", b"\x30\x03\x80\x01
 const KEY_ID: Extension = Extension(b"\x55\x1d\x0e", b"\x04\x01\x07");
 const BY_SERIAL_9: Extension = Extension(b"\x55\x1d\x23", b"\x30\x03\x82\x01\x09");
 const PUMP: Extension = Extension(LOCALHOST.0, b"\x30\x06\x82\x04pump");
-const UNKNOWN: Extension = Extension(b"\x2a\x03\x04", b"\x05\0");
+pub const UNKNOWN: Extension = Extension(b"\x2a\x03\x04", b"\x05\0");
 /// The issuing distribution point of a CRL that covers only CAs.
 const ONLY_CAS: Extension =
     Extension(b"\x55\x1d\x1c", b"\x30\x11\xa0\x0c\xa0\x0a\x86\x08http://x\x82\x01\xff");
@@ -150,12 +151,10 @@ pub fn of_devices() -> Vec<Case> {
     let twin = request("CA").with(CA).self_signed();
     let renamed = ca.request.named("X").self_signed();
     let without_crls = ca.request.with(SIGNS_CERTIFICATES).self_signed();
-    let listed = request("pump").self_signed();
     let modern = own.request.with(NO_CA).by(&ca);
     let checked = |label, crl| case(label, &own, &[&ca]).crl(crl);
     let unknown = "UnknownRevocationStatus";
     vec![
-        case("self-signed and listed", &listed, &[&listed]),
         checked("another one is revoked", ca.crl(PRESENT, &[&other])),
         checked("revoked", ca.crl(PRESENT, &[&other, &own])).fails("Revoked"),
         checked("an outdated CRL", ca.crl(PAST, &[])).fails("CrlOutdated"),
@@ -193,6 +192,71 @@ pub fn of_listed_devices() -> Vec<Case> {
         case("listed and revoked", &issued, &[&ca, &issued])
             .crl(ca.crl(PRESENT, &[&issued]))
             .fails("Revoked"),
+    ]
+}
+
+/// Devices with a self-signed certificate. `openssl req -x509` marks it as a CA.
+pub fn of_self_signed_devices() -> Vec<Case> {
+    let ca = request("CA").with(CA).self_signed();
+    let plain = request("pump").with(CA);
+    let pump = plain.self_signed();
+    let old = request("pump").self_signed();
+    let listed = |label, own: Request| {
+        let own = own.self_signed();
+        case(label, &own, &[&ca, &own])
+    };
+    let with_crl = |label, crl| case(label, &pump, &[&ca, &pump]).crl(crl);
+    let marked = "CaUsedAsEndEntity";
+    vec![
+        listed("marked as a CA", plain.clone()),
+        listed("version 1", old.request.clone()),
+        listed("version 1 among many roots", old.request.clone()).among(9, &request("")),
+        listed("signed by another algorithm", Request { algorithms: [ECDSA_SHA512; 2], ..plain.clone() }),
+        with_crl("with a CRL of its own", pump.crl(PRESENT, &[])),
+        case("not listed", &pump, &[&ca]).fails(marked),
+        case("renewed with its key", &plain.numbered(&[2]).self_signed(), &[&pump]).fails(marked),
+        case("without its key", &pump.with_wrong_key(), &[&pump]).fails("BadSignature"),
+        listed("expired", plain.during(PAST)).fails("ExpiredContext"),
+        listed("not valid yet", plain.during(FUTURE)).fails("NotValidYetContext"),
+        listed("for servers", plain.with(FOR_SERVERS)).fails("InvalidPurpose"),
+        with_crl("revoked by itself", pump.crl(PRESENT, &[&pump])).fails("Revoked"),
+        with_crl("without a CRL of its own", ca.crl(PRESENT, &[])).fails("UnknownRevocationStatus"),
+        case("version 1, an outdated CRL", &old, &[&old]).crl(old.crl(PAST, &[])).fails("CrlOutdated"),
+    ]
+}
+
+/// Devices of version 3 that an entry of the CA file has signed. A listener admits them all, and `rejection`
+/// says why Mosquitto does not.
+pub fn of_signers() -> Vec<Case> {
+    let root = request("root").with(CA);
+    let ca = root.self_signed();
+    let middle = request("middle").with(CA);
+    let issuing = middle.by(&ca);
+    let lower = request("lower").with(CA).by(&issuing);
+    let pump = request("pump").with(NO_CA);
+    let alone = |label, root: Request| case(label, &pump.by(&root.self_signed()), &[&root.self_signed()]);
+    let below = |label, middle: Request| case(label, &pump.by(&middle.by(&ca)), &[&ca, &middle.by(&ca)]);
+    let above = |label, root: Request| case(label, &pump.by(&issuing), &[&issuing, &root.self_signed()]);
+    let last_root = Request { extensions: Vec::new(), ..root.clone() }.with(LAST_CA);
+    vec![
+        alone("a root", root.clone()),
+        alone("a root of version 1", request("root")),
+        alone("a root with only a key usage", request("root").with(SIGNS_CERTIFICATES)),
+        case("a whole chain", &pump.by(&lower), &[&lower, &issuing, &ca]),
+        case("a renewed root", &pump.by(&ca), &[&root.during(PAST).self_signed(), &ca]),
+        case("a cross-signed root", &pump.by(&ca), &[&ca, &root.by(&request("elder").self_signed())]),
+        case("an intermediate alone", &pump.by(&issuing), &[&issuing]).fails("NoRoot"),
+        alone("a root without a mark", request("root").with(KEY_ID)).fails("NoCa"),
+        alone("an expired root", root.during(PAST)).fails("Dates"),
+        alone("a root for servers", root.with(FOR_SERVERS)).fails("Purpose"),
+        below("a device of version 1", request("valve")).fails("NoCa"),
+        below("an expired intermediate", middle.during(PAST)).fails("Dates"),
+        below("an intermediate for servers", middle.with(FOR_SERVERS)).fails("Purpose"),
+        below("an intermediate that may not sign", middle.with(SIGNS_DATA)).fails("Purpose"),
+        below("an unknown critical extension", middle.with_critical(UNKNOWN)).fails("Extension"),
+        above("below an expired root", root.during(PAST)).fails("Above"),
+        above("below a root for other names", root.with(OTHER_NAMES)).fails("Above"),
+        above("below a root that allows no intermediate", last_root).fails("Above"),
     ]
 }
 

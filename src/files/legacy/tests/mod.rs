@@ -1,6 +1,7 @@
 //! Handshakes in memory with each of the [`cases`], by TLS 1.2 and 1.3.
 
 mod cases;
+mod entries;
 mod pki;
 
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use super::*;
 use crate::certificates::crypto_provider;
 use crate::client_verifier::{ClientTrust, ClientVerifier};
 use cases::{Case, case};
-use pki::{CA, Extension, FUTURE, LOCALHOST, NO_CA, PAST, PRESENT, request};
+use pki::{CA, Extension, FUTURE, LOCALHOST, NO_CA, PAST, PRESENT, STRING_TYPES, request};
 
 /// The ends of [`PAST`], in seconds since the epoch.
 const PAST_START: u64 = 978_307_200;
@@ -149,6 +150,23 @@ fn an_entry_that_only_rustls_can_read_signs_for_nobody() {
     assert!(parse(&entry.der).is_err());
     let case = case("malformed", &request("valve").with(NO_CA).by(&entry), &[&entry]);
     assert_verdict(case.label, as_device(&case, false, &TLS13), Some("SignerIsNoCa"));
+}
+
+#[test]
+fn a_common_name_is_read_in_each_string_type() {
+    for string_type in STRING_TYPES {
+        let ca = request("Müller CA").with(CA).written_as(string_type).self_signed();
+        let server = request("localhost").written_as(string_type).by(&ca);
+        assert_verdict("a server", as_server(&case("", &server, &[&ca]), true), None);
+
+        let name = "localhost".try_into().unwrap();
+        let pinned = crate::listed::Listed::find(std::slice::from_ref(&server.der), &server.der).unwrap();
+        assert_eq!(pinned.verify_server(&name, UnixTime::now()), Ok(()));
+
+        let device = request("pümp").written_as(string_type).by(&ca);
+        assert_verdict("a device", as_device(&case("", &device, &[&ca]), true, &TLS13), None);
+        assert_eq!(common_names(&parse(&device.der).unwrap()).collect::<Vec<_>>(), [Some("pümp".to_owned())]);
+    }
 }
 
 #[test]

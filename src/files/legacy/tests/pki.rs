@@ -21,6 +21,8 @@ pub struct Extension(pub &'static [u8], pub &'static [u8]);
 pub const CA: Extension = Extension(b"\x55\x1d\x13", b"\x30\x03\x01\x01\xff");
 pub const NO_CA: Extension = Extension(CA.0, b"\x30\0");
 pub const LOCALHOST: Extension = Extension(b"\x55\x1d\x11", b"\x30\x0b\x82\x09localhost");
+/// The string types in which a name can have any letter of Latin-1.
+pub const STRING_TYPES: [u8; 4] = [UTF8_STRING, T61_STRING, BMP_STRING, UNIVERSAL_STRING];
 const CRL_NUMBER: Extension = Extension(b"\x55\x1d\x14", b"\x02\x01\x01");
 
 /// A certificate that is not signed yet.
@@ -28,6 +30,8 @@ const CRL_NUMBER: Extension = Extension(b"\x55\x1d\x14", b"\x02\x01\x01");
 pub struct Request {
     /// Common names, separated by `/`.
     pub subject: String,
+    /// The ASN.1 tag of their string type.
+    pub string_type: u8,
     pub version: u8,
     pub serial: &'static [u8],
     pub years: Range<u16>,
@@ -50,6 +54,7 @@ pub struct Issued {
 pub fn request(subject: &str) -> Request {
     Request {
         subject: subject.to_owned(),
+        string_type: UTF8_STRING,
         version: 1,
         serial: &[1],
         years: PRESENT,
@@ -82,6 +87,10 @@ impl Request {
         Self { subject: subject.to_owned(), ..self.clone() }
     }
 
+    pub fn written_as(&self, string_type: u8) -> Self {
+        Self { string_type, ..self.clone() }
+    }
+
     pub fn by(&self, ca: &Issued) -> Issued {
         self.issue(&ca.request)
     }
@@ -102,9 +111,9 @@ impl Request {
         fields.extend([
             der(INTEGER, self.serial),
             der(SEQUENCE, &self.algorithms[0]),
-            name(&ca.subject),
+            name(ca),
             sequence(&[time(self.years.start), time(self.years.end)]),
-            name(&self.subject),
+            name(self),
             self.rsa_bytes.map_or_else(|| self.key.subject_public_key_info(), rsa_key),
         ]);
         if !self.extensions.is_empty() {
@@ -127,7 +136,7 @@ impl Issued {
         revoked: &[&Issued],
     ) -> CertificateRevocationListDer<'static> {
         let algorithm = alg_id::ECDSA_SHA256;
-        let mut fields = vec![der(INTEGER, &[1]), der(SEQUENCE, &algorithm), name(&self.request.subject)];
+        let mut fields = vec![der(INTEGER, &[1]), der(SEQUENCE, &algorithm), name(&self.request)];
         fields.extend([time(years.start), time(years.end)]);
         if !revoked.is_empty() {
             let entry = |it: &&Issued| sequence(&[der(INTEGER, it.request.serial), time(PAST.start)]);
@@ -158,8 +167,11 @@ const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 const OID: u8 = 0x06;
 const UTF8_STRING: u8 = 0x0c;
+const T61_STRING: u8 = 0x14;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
+const UNIVERSAL_STRING: u8 = 0x1c;
+const BMP_STRING: u8 = 0x1e;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const COMMON_NAME: &[u8] = b"\x55\x04\x03";
@@ -177,9 +189,19 @@ fn sign(fields: &[Vec<u8>], algorithm: &[u8], key: &KeyPair) -> Vec<u8> {
     sequence(&[body, der(SEQUENCE, algorithm), der(BIT_STRING, &signature)])
 }
 
-fn name(subject: &str) -> Vec<u8> {
-    let part = |it: &str| der(SET, &sequence(&[der(OID, COMMON_NAME), der(UTF8_STRING, it.as_bytes())]));
-    sequence(&subject.split('/').map(part).collect::<Vec<_>>())
+fn name(request: &Request) -> Vec<u8> {
+    let part = |it: &str| der(SET, &sequence(&[der(OID, COMMON_NAME), string(request.string_type, it)]));
+    sequence(&request.subject.split('/').map(part).collect::<Vec<_>>())
+}
+
+fn string(tag: u8, text: &str) -> Vec<u8> {
+    let bytes: Vec<u8> = match tag {
+        T61_STRING => text.chars().map(|letter| u8::try_from(letter).unwrap()).collect(),
+        BMP_STRING => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        UNIVERSAL_STRING => text.chars().flat_map(|letter| u32::from(letter).to_be_bytes()).collect(),
+        _ => text.into(),
+    };
+    der(tag, &bytes)
 }
 
 fn time(year: u16) -> Vec<u8> {

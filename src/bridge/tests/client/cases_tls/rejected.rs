@@ -60,7 +60,7 @@ async fn a_rejected_certificate_or_password_pauses_the_bridge_until_its_file_cha
     });
     let mut failures = until_long_pause(&link, LinkStage::Tls).await;
     let steps: [(&dyn Fn(), _, _); 3] = [
-        (&|| link.status.note_reload(), LinkStage::Tls, "invalid peer certificate"),
+        (&|| link.status.note_reload(), LinkStage::Tls, "signed by an unknown CA"),
         (&|| replace("ca.pem", &ca.issuer.pem()), LinkStage::Tls, "check `cert_file`"),
         (&|| write_identity(&ca), LinkStage::Login, "(0x86)"),
     ];
