@@ -30,6 +30,14 @@ pub struct RetainedRule {
     pub target: Option<u64>,
 }
 
+impl RetainedRule {
+    /// Whether the rule applies to this local topic.
+    #[inline]
+    pub fn matches(&self, topic: &str) -> bool {
+        topic.starts_with(&*self.prefix) && crate::topic::matches(&self.filter, topic)
+    }
+}
+
 /// A link of a [`RetainedBridge`].
 #[derive(Clone, Debug)]
 pub struct RetainedLink {

@@ -12,10 +12,10 @@ use tidegate_model::link::placement::Brokers;
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
 use tidegate_model::link::sharding::BrokerList;
 use tidegate_model::storage::Space;
-use tidegate_model::topic;
 
 use super::bridge::{Bridge, Link, Target};
 use super::gaps::{CentralId, Change};
+use super::rule_change::RuleChange;
 use super::{Context, RetainedSync, rows};
 use crate::dispatch::placement::bridge_name;
 use crate::journal::Journal;
@@ -25,7 +25,7 @@ const UNUSED_CENTRALS_MAX: usize = 32;
 
 /// Where the rules send the retained value of a topic. `None`: nowhere.
 pub(super) fn target_of(rules: &[RetainedRule], topic: &str) -> Option<u64> {
-    rules.iter().find(|rule| topic.starts_with(&*rule.prefix) && topic::matches(&rule.filter, topic))?.target
+    rules.iter().find(|rule| rule.matches(topic))?.target
 }
 
 impl RetainedSync {
@@ -163,14 +163,17 @@ impl Bridge {
     /// destination now than under `old_rules` and `old_list`.
     fn open_moved(&mut self, old_rules: &[RetainedRule], old_list: &BrokerList, cx: &mut Context<'_>) {
         let old_brokers = Brokers::new(old_list.iter().map(|(name, weight)| (&**name, *weight)));
+        let has_new_list = *old_list != self.list;
+        let new_rules = self.rules.clone();
+        let change = RuleChange::new(old_rules, &new_rules);
+
         cx.for_each_topic(|topic, cx| {
             if self.restored_at.is_value_outdated(topic, cx) {
                 return;
             }
-            let before = target_of(old_rules, topic);
-            let target = target_of(&self.rules, topic);
+            let moved = change.move_of(topic);
             let has_other_broker = || {
-                *old_list != self.list
+                has_new_list
                     && !cx.placements.had_same_link(
                         &self.name,
                         old_list,
@@ -179,7 +182,7 @@ impl Bridge {
                         cx.queues.sessions,
                     )
             };
-            if before.is_some() && target.is_none() {
+            if moved.is_some_and(|moved| moved.to.is_none()) {
                 // The topic has lost its rule. The gap waits for the rule's return, and covers a deletion in
                 // the meantime.
                 let change = Change { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
@@ -189,8 +192,8 @@ impl Bridge {
                     let queue = self.gaps.get(central, topic).and_then(|gap| gap.queue());
                     self.open(central, topic, Change { queue, ..change }, has_room, cx.journal);
                 }
-            } else if self.syncs(topic)
-                && (before != target || has_other_broker())
+            } else if (moved.is_some() || has_other_broker())
+                && self.syncs(topic)
                 && let Some(owner) = self.owner(topic, cx)
             {
                 let lacking = self.links[owner].targets().filter(|target| !target.awaits_everything());
