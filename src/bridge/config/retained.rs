@@ -89,6 +89,7 @@ pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
                 primary: link.central_id(0),
                 is_over: link.is_over(),
                 pack_within_millis: link.pack.as_ref().map(|pack| pack.within_millis),
+                has_budget: link.budget.is_some(),
                 awaits_unpacker: link.ended_pack.is_some(),
             });
         bridges.push(RetainedBridge {

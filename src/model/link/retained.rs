@@ -50,6 +50,8 @@ pub struct RetainedLink {
     pub is_over: bool,
     /// How long a message may wait for a pack, in milliseconds. `None`: the link sends no packs.
     pub pack_within_millis: Option<u64>,
+    /// Whether the link's bridge has a data budget.
+    pub has_budget: bool,
     /// Whether the link has stopped packing, and its last pack has no receipt yet.
     pub awaits_unpacker: bool,
 }

@@ -19,7 +19,7 @@ const PREDECESSOR: Excuse = "the values of a replaced gateway";
 const UNPACKERS_COPY: Excuse = "until the deletion arrives";
 const HOURLY_REPLAY: Excuse = "asks for retained values at most once an hour";
 const NOT_SENT_BACK: Excuse = "never sends back a retained value that came down";
-const HOURLY_RESEND: Excuse = "resends the site's retained values at most once an hour";
+const PAUSED_RESEND: Excuse = "pauses between two resends";
 const DISCONNECT_AT_TAKEOVER: Excuse = "gets DISCONNECT 0x8E";
 pub const LATE_SUBSCRIPTION: Excuse = "subscribes to its `both` topics up to 60 seconds late";
 pub const SECOND_LOGIN: Excuse = "tries the configured login once more";
@@ -33,7 +33,7 @@ const WHAT_DIFFERS: &[Excuse] = &[
     UNPACKERS_COPY,
     HOURLY_REPLAY,
     NOT_SENT_BACK,
-    HOURLY_RESEND,
+    PAUSED_RESEND,
     LATE_SUBSCRIPTION,
     DISCONNECT_AT_TAKEOVER,
 ];
@@ -57,14 +57,14 @@ pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excu
             let needs_replay = sent.retain && sent.in_outage && (sent.qos == 0 || record.central_losses > 0);
             (site.setup == Setup::InitMetered && needs_replay).then_some(HOURLY_REPLAY)
         }
-        (Kind::Missing | Kind::NotRetained, Side::Local, _) if sent.missed_resend => Some(HOURLY_RESEND),
+        (Kind::Missing | Kind::NotRetained, Side::Local, _) if sent.missed_resend => Some(PAUSED_RESEND),
         (Kind::Missing | Kind::NotRetained, Side::Local, Side::Central)
             if sent.forgotten_after_replacement =>
         {
             (sent.retain && site.bridge.has_both()).then_some(PREDECESSOR)
         }
         (Kind::Missing | Kind::NotRetained, Side::Local, Side::Central) => {
-            (sent.needs_resend() && record.is_resend_late()).then_some(HOURLY_RESEND)
+            (sent.needs_resend() && record.is_resend_late()).then_some(PAUSED_RESEND)
         }
         (Kind::NotDeleted, Side::Local, Side::Central) if site.setup == Setup::InitMetered => {
             (sent.forgotten && record.waiting_deletions.contains(&sent.topic)).then_some(UNPACKERS_COPY)

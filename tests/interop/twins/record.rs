@@ -47,7 +47,7 @@ pub struct Sent {
     pub forgotten_after_replacement: bool,
     /// The gateway has restarted since.
     pub met_restart: bool,
-    /// The gateway was replaced while this value waited for the hourly resend.
+    /// The gateway was replaced while this value waited for a paused resend.
     pub missed_resend: bool,
     /// The device's window was full, so it never left.
     pub refused: bool,
@@ -109,7 +109,7 @@ impl Record {
         self.has_resumed = false;
     }
 
-    /// Whether an earlier reconnect has used up the resend of this hour.
+    /// Whether an earlier reconnect has begun a pause between two resends.
     pub fn is_resend_late(&self) -> bool {
         self.losses_before_resume > 1
     }

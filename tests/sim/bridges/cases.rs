@@ -1,5 +1,6 @@
 //! Single situations, each with exactly what the central broker may get.
 
+use tidegate_bridge::config::budget::BudgetConfig;
 use tidegate_bridge::config::template::Template;
 
 use super::*;
@@ -87,8 +88,24 @@ fn with_live_first_the_backlog_replaces_no_newer_value_and_brings_the_others_als
 }
 
 #[test]
-fn a_broker_that_never_resumes_a_session_gets_the_values_once_an_hour() {
+fn a_broker_that_never_resumes_a_session_gets_the_values_less_and_less_often_also_across_a_kill() {
     let mut world = site("a", &bridge());
+    let minutes = minutes_with_resend(&mut world);
+    assert!(matches!(minutes[..], [0, 1, 2, 3, 4, 5, 7 | 8, 13, 23 | 24, 45]), "{minutes:?}");
+    world.run(60 * MINUTE);
+    assert_eq!(world.central("a").retained.len(), 1, "without another connection");
+}
+
+#[test]
+fn under_a_budget_a_broker_that_never_resumes_a_session_gets_the_values_once_an_hour() {
+    let budget = Some(BudgetConfig { bytes: 1 << 30, renews: 1 });
+    let mut world = site("a", &LinkConfig { budget, ..bridge() });
+    let minutes = minutes_with_resend(&mut world);
+    assert!(matches!(minutes[..], [0, 60 | 61]), "{minutes:?}");
+}
+
+/// The central broker forgets everything each minute, for 70 minutes. The gateway is killed halfway.
+fn minutes_with_resend(world: &mut World) -> Vec<u64> {
     world.retain("s/1", "one", QOS1);
     world.arrivals("a");
     let mut minutes = Vec::new();
@@ -100,9 +117,28 @@ fn a_broker_that_never_resumes_a_session_gets_the_values_once_an_hour() {
         }
         minutes.extend(world.arrivals("a").into_iter().map(|_| minute));
     }
-    assert!(matches!(minutes[..], [0, 60 | 61]), "{minutes:?}");
-    world.run(60 * MINUTE);
-    assert_eq!(world.central("a").retained.len(), 1, "without another connection");
+    minutes
+}
+
+#[test]
+fn the_status_tells_when_all_values_are_resent_until_an_operator_asks_for_them() {
+    let resend_ms =
+        |world: &World| world.broker().bridges(world.at().wall).next().unwrap().retained_resend_ms;
+    let mut world = site("a", &bridge());
+    assert_eq!(resend_ms(&world), None);
+    minutes_with_resend(&mut world);
+    let wait_ms = resend_ms(&world).unwrap();
+    world.run(wait_ms * 1000 - SECOND);
+    assert!(world.central("a").retained.is_empty());
+    assert_eq!(world.arrivals("a"), ["s/1=one!"]);
+
+    world.cut(None, SECOND);
+    world.forget("a");
+    assert_eq!(world.arrivals("a"), [""; 0]);
+    let now = world.at();
+    world.broker().resend_retained(None, now);
+    assert_eq!(resend_ms(&world), None);
+    assert_eq!(world.arrivals("a"), ["s/1=one!"]);
 }
 
 #[test]

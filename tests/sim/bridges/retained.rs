@@ -205,7 +205,7 @@ impl Run {
         let activity = |world: &World| {
             (world.arrived.len(), world.sum(|link| link.counters.fail_overs + link.counters.returns))
         };
-        // A central broker that has never resumed a session is served once an hour.
+        // A central broker that has never resumed a session may be served only after an hour.
         let until = self.world.net.now + if self.has_forgotten { 90 } else { 30 } * MINUTE;
         loop {
             let before = activity(&self.world);

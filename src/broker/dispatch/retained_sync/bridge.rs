@@ -1,6 +1,7 @@
 //! What one bridge knows about the retained values of its central brokers.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 use tidegate_model::api::ReplayScope;
@@ -14,12 +15,13 @@ use super::gaps::{CentralId, Change, Gaps};
 use super::prepare::target_of;
 use super::reports::Connection;
 use super::restored::RestoredAt;
+use super::sweep_pause::SweepPause;
 use super::{Context, rows};
 use crate::journal::Journal;
 use crate::session::Session;
 
-/// A central broker that never resumes a session is sent all retained values at most once in this time.
-const SWEEP_PAUSE_MILLIS: u64 = 3_600_000;
+/// The delay of a resend of all retained values to a central broker that only may have lost the session.
+const SUSPICION_DELAY: Duration = Duration::from_secs(3600);
 /// While all retained values are being resent, the most topics that are remembered as already confirmed by
 /// the central broker. The values of further ones are sent twice.
 const SWEEP_SKIPS_MAX: usize = 32_768;
@@ -64,6 +66,8 @@ pub(super) struct Link {
     pub(super) is_over: bool,
     /// How long a message may wait for a pack, in milliseconds. `None`: it sends no packs.
     pub(super) pack_within_millis: Option<u64>,
+    /// Set if the link sends packs or has a data budget.
+    pub(super) is_metered: bool,
     pub(super) primary: Target,
     /// The standby that the link was connected to last. `None` if that was the primary.
     pub(super) standby: Option<Target>,
@@ -80,13 +84,13 @@ pub(super) struct Target {
     /// running.
     pub(super) sweep: Option<Sweep>,
     /// Set if the central broker has lost the session, and the resend of all retained values has not begun
-    /// yet. It may be delayed by up to [`SWEEP_PAUSE_MILLIS`].
+    /// yet. It may wait for the end of `pause`.
     pub(super) is_deferred: bool,
     /// Set if the central broker has resumed a session before, so that a lost session means that it may have
     /// lost values too.
     pub(super) resumes: bool,
-    /// When a lost session last caused a resend of all retained values.
-    pub(super) swept_at: Option<Wall>,
+    /// The pause after the last resend of all retained values that a lost session has caused.
+    pub(super) pause: SweepPause,
     /// Set if the central broker has said that it keeps no retained values.
     pub(super) lacks_retain: bool,
     /// When all retained values are to be resent because a login got no answer. That login may have made a
@@ -145,7 +149,7 @@ impl Target {
     pub(super) fn suspect_new_session(&mut self, now: Wall) {
         self.awaits_answer = false;
         if !self.awaits_everything() {
-            self.sweep_due.get_or_insert(now.plus_secs(SWEEP_PAUSE_MILLIS / 1000));
+            self.sweep_due.get_or_insert(now.plus_secs(SUSPICION_DELAY.as_secs()));
         }
     }
 
@@ -166,34 +170,41 @@ impl Target {
 
     /// Records that the central broker has accepted a login. Unless the session is resumed, all retained
     /// values are resent.
-    pub(super) fn login(&mut self, is_resumed: bool, now: Wall) {
+    pub(super) fn login(&mut self, is_resumed: bool, is_metered: bool, now: Wall) {
         self.end_login();
         self.resumes |= is_resumed;
         self.is_deferred |= !is_resumed && !self.awaits_everything();
-        self.start_deferred(now);
+        self.start_deferred(is_metered, now);
+    }
+
+    /// The milliseconds until all retained values may be resent, if a lost session or an unanswered login
+    /// calls for that.
+    pub(super) fn deferred_millis(&self, is_metered: bool, now: Wall) -> Option<u64> {
+        let due = if self.is_deferred { now } else { self.sweep_due? };
+        // A central broker that never resumes a session would otherwise get all values at each reconnect.
+        let pause_end = if self.resumes { None } else { self.pause.end(is_metered) };
+        Some(due.max(pause_end.unwrap_or(now)).millis_since(now))
     }
 
     /// Starts to resend all retained values if a lost session or an unanswered login calls for it. Returns
     /// the milliseconds to wait if such a resend is scheduled but not yet due.
-    pub(super) fn start_deferred(&mut self, now: Wall) -> Option<u64> {
-        if !self.is_deferred && self.sweep_due.is_none_or(|due| due > now) {
-            return self.sweep_due.map(|due| due.millis_since(now));
+    pub(super) fn start_deferred(&mut self, is_metered: bool, now: Wall) -> Option<u64> {
+        let wait_millis = self.deferred_millis(is_metered, now)?;
+        if wait_millis > 0 {
+            return Some(wait_millis);
         }
-        // A central broker that never resumes a session would otherwise get all values at each reconnect.
-        if !self.resumes
-            && let Some(swept_at) = self.swept_at
-        {
-            let passed = now.millis_since(swept_at);
-            if passed < SWEEP_PAUSE_MILLIS {
-                return Some(SWEEP_PAUSE_MILLIS - passed);
-            }
-        }
+
         let is_repeat = self.sweep.as_ref().is_none_or(|sweep| sweep.is_repeat);
-        self.sweep = Some(Sweep { is_repeat, ..Sweep::default() });
-        self.is_deferred = false;
-        self.swept_at = Some(now);
-        self.sweep_due = None;
+        self.start_sweep(Sweep { is_repeat, ..Sweep::default() });
+        self.pause.begin(now);
         None
+    }
+
+    /// Starts to resend all retained values from the first one. That makes a scheduled resend needless.
+    fn start_sweep(&mut self, sweep: Sweep) {
+        self.sweep = Some(sweep);
+        self.is_deferred = false;
+        self.sweep_due = None;
     }
 }
 
@@ -203,6 +214,7 @@ impl Link {
             client_id,
             is_over: false,
             pack_within_millis: None,
+            is_metered: false,
             primary,
             standby: None,
             connection: None,
@@ -215,6 +227,15 @@ impl Link {
         if let Some(sweep) = &mut self.target_mut().sweep {
             sweep.after = Some(topic.into());
         }
+    }
+
+    /// The milliseconds until the link resends all retained values. `None`: it is not connected, or no such
+    /// resend is waiting for its time.
+    pub(super) fn resend_millis(&self, now: Wall) -> Option<u64> {
+        if self.is_over || self.connection.is_none() {
+            return None;
+        }
+        self.target().deferred_millis(self.is_metered, now).filter(|millis| *millis > 0)
     }
 
     pub(super) fn packs(&self) -> bool {
@@ -459,7 +480,7 @@ impl Bridge {
     fn restart_sweeps(&mut self, is_meant: impl Fn(CentralId) -> bool) {
         let targets = self.links.iter_mut().flat_map(Link::targets_mut);
         for at in targets.filter(|target| is_meant(target.central)) {
-            at.sweep = Some(Sweep::default());
+            at.start_sweep(Sweep::default());
         }
     }
 

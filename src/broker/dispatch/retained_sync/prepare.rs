@@ -146,6 +146,7 @@ impl Bridge {
             self.links.push(Link {
                 is_over: new.is_over,
                 pack_within_millis: new.pack_within_millis,
+                is_metered: new.has_budget || new.pack_within_millis.is_some(),
                 ..link
             });
         }

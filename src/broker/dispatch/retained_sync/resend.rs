@@ -239,8 +239,9 @@ impl RetainedSync {
             let is_low_due = connection.schedule.low.tails.iter().all(|tail| tail.is_reached(cx.queues));
             let (_, low_tails) = Tail::by_priority(&link.client_id, cx.queues);
             let low_backlog = low_tails.first().map(|tail| tail.session);
-            let sweep_at =
-                link.target_mut().start_deferred(now.wall).map(|millis| now.mono.plus_millis(millis));
+            let is_metered = link.is_metered;
+            let wait_millis = link.target_mut().start_deferred(is_metered, now.wall);
+            let sweep_at = wait_millis.map(|millis| now.mono.plus_millis(millis));
             let packs = link.packs();
             let link = link.client_id.clone();
             return Some(Slice { link, packs, at, sweep_at, low_backlog, is_low_due, ..Slice::default() });

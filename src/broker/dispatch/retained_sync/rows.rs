@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! retained/b/<bridge>                            version | rules | list in force | central brokers | links |
-//!                                                when sweeps are due
+//!                                                when sweeps are due | how often their pauses have doubled
 //! retained/g/<bridge> 0 <central u64> <topic>    version | is a deletion | queue (0: none)
 //! retained/i/<bridge> 0 <topic>                  version; the value came in over the bridge
 //! retained/marker                                version; changes may have left before they were stored
@@ -19,6 +19,7 @@ use super::RetainedSync;
 use super::bridge::{Bridge, Link, Sweep, Target};
 use super::gaps::{CentralId, Change};
 use super::restored::RestoredAt;
+use super::sweep_pause::SweepPause;
 use crate::journal::fields::{put_list, take_list, take_text};
 
 pub(super) const VERSION: u8 = 1;
@@ -77,6 +78,9 @@ pub(super) fn encode_bridge(bridge: &Bridge) -> Box<[u8]> {
     for target in bridge.links.iter().flat_map(Link::targets) {
         put_list(&mut out, target.sweep_due.as_slice(), |out, at| put_varint(out, at.0));
     }
+    for target in bridge.links.iter().flat_map(Link::targets) {
+        put_varint(&mut out, target.pause.doublings.into());
+    }
     out.into()
 }
 
@@ -126,9 +130,12 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
         let link = Link::new(take_text(input)?, take_target(input)?);
         Some(Link { standby: take_list(input, take_target)?.pop(), ..link })
     })?;
-    // The rows of older programs end here.
+    // The rows of older programs end here, or after the next part.
     for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
         target.sweep_due = take_list(input, take_varint).and_then(|mut at| at.pop()).map(Wall);
+    }
+    for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
+        target.pause.doublings = take_varint(input).and_then(|count| count.try_into().ok()).unwrap_or(0);
     }
     bridge.rules = rules;
     bridge.list = list;
@@ -141,7 +148,7 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
 fn put_target(out: &mut Vec<u8>, target: &Target) {
     put_varint(out, target.central);
     out.extend([target.sweep.is_some(), target.is_deferred, target.resumes].map(u8::from));
-    put_list(out, target.swept_at.as_slice(), |out, at| put_varint(out, at.0));
+    put_list(out, target.pause.since.as_slice(), |out, at| put_varint(out, at.0));
 }
 
 fn take_target(input: &mut &[u8]) -> Option<Target> {
@@ -150,8 +157,8 @@ fn take_target(input: &mut &[u8]) -> Option<Target> {
     let sweep = flag()?.then(Sweep::default);
     let is_deferred = flag()?;
     let resumes = flag()?;
-    let swept_at = take_list(input, take_varint)?.pop().map(Wall);
-    Some(Target { central, sweep, is_deferred, resumes, swept_at, ..Target::new(central) })
+    let pause = SweepPause { since: take_list(input, take_varint)?.pop().map(Wall), doublings: 0 };
+    Some(Target { central, sweep, is_deferred, resumes, pause, ..Target::new(central) })
 }
 
 fn split_name(key: &[u8]) -> Option<(&str, &[u8])> {

@@ -59,6 +59,7 @@ impl Rig {
                 primary: 1,
                 is_over: false,
                 pack_within_millis: None,
+                has_budget: false,
                 awaits_unpacker: false,
             }],
         };
