@@ -64,6 +64,11 @@ impl RetainedValues {
         !is_value || (!finds_full && self.values.has_room_for(message) && !self.is_too_large(message))
     }
 
+    /// See [`Retained::exempt`].
+    pub(super) fn exempt(&mut self, topic: &str) {
+        self.values.exempt(topic);
+    }
+
     /// Records that values may be missing for lack of room. See [`Retained::is_partial`].
     pub(super) fn set_partial(&mut self) {
         self.values.is_partial = true;

@@ -1,12 +1,22 @@
 //! Messages on `$SYS/` topics: they reach those who are connected, and join no queue.
 
-use tidegate_model::{Message, Now};
+use tidegate_model::{Message, Now, SessionKey};
 
 use super::Dispatcher;
 use super::classes::Treatment;
+use super::publish::is_sys;
 use crate::router::Sink;
 
 impl Dispatcher {
+    /// Takes the topic out of the limits on retained messages if a bridge of this gateway publishes its state
+    /// there. The state of a client stays within them, since any number of clients can have one.
+    #[inline]
+    pub(crate) fn exempt_own_state(&mut self, publisher: SessionKey, message: &Message) {
+        if message.retain() && is_sys(message.topic()) && self.sessions[publisher].kind().is_bridge() {
+            self.retained.exempt(message.topic());
+        }
+    }
+
     /// Delivers one of the broker's own `$SYS/` messages to the connected subscribers, with QoS 0.
     pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {
         let routes = self.router.route(message.topic());

@@ -187,6 +187,41 @@ fn retained_messages_are_bounded_and_a_refusal_is_told() {
     assert_eq!(rig.broker.stats().retained_refused, 1);
 }
 
+const BRIDGE_STATE: &str = "$SYS/broker/connection/dc/state";
+
+fn attach_bridge(rig: &mut Rig) -> ConnId {
+    rig.connect_with("$bridge/dc", |request| request.kind = SessionKind::Bridge)
+}
+
+#[test]
+fn the_state_of_a_bridge_is_retained_and_delivered_although_the_limits_allow_nothing() {
+    for limits in [
+        BrokerConfig { retained_messages_max: 0, ..BrokerConfig::default() },
+        BrokerConfig { retained_bytes_max: 0, ..BrokerConfig::default() },
+    ] {
+        let mut rig = Rig::with(limits);
+        let bridge = attach_bridge(&mut rig);
+        rig.retain(bridge, BRIDGE_STATE, "1", Qos::AtMostOnce);
+        let lamp = rig.transient("lamp");
+        subscribe(&mut rig, lamp, "$SYS/broker/connection/+/state", RetainHandling::Send);
+        rig.retain(bridge, BRIDGE_STATE, "0", Qos::AtMostOnce);
+        assert_eq!(rig.payloads(lamp), ["1", "0"]);
+        assert_eq!(rig.broker.stats().retained_refused, 0);
+    }
+}
+
+#[test]
+fn the_state_of_a_bridge_takes_no_room_from_clients_whose_own_states_count() {
+    let mut rig = Rig::with(BrokerConfig { retained_messages_max: 1, ..BrokerConfig::default() });
+    let bridge = attach_bridge(&mut rig);
+    rig.retain(bridge, BRIDGE_STATE, "1", Qos::AtMostOnce);
+    for (client, refused) in [("a", 0), ("b", 1)] {
+        let conn = rig.transient(client);
+        rig.retain(conn, &format!("$SYS/broker/connection/{client}/state"), "1", Qos::AtMostOnce);
+        assert_eq!(rig.broker.stats().retained_refused, refused);
+    }
+}
+
 #[test]
 fn a_retained_message_expires_across_a_restart() {
     let mut rig = Rig::new();

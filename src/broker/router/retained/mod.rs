@@ -9,8 +9,11 @@
 //! what cannot match.
 //!
 //! Invariants: every slot in use is in both indices once, and in the expiry index if its message expires; the
-//! byte counter is the sum of [`Retained::cost`] over all messages. Bounds: the two limits;
-//! [`RETAINED_SCAN_STEPS_MAX`] bounds one slice of a scan.
+//! byte counter is the sum of [`Retained::cost`] over all messages. Bounds: the two limits, and the
+//! configuration for [exempt](Retained::exempt) topics; [`RETAINED_SCAN_STEPS_MAX`] bounds one slice of a scan.
+
+#[cfg(test)]
+mod tests;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +80,8 @@ pub struct Retained {
     bytes: u64,
     /// The bytes of the restored messages, with the lowest overhead that any release has charged.
     restored_bytes: u64,
+    /// Topics that the limits neither count nor refuse.
+    exempt: BTreeSet<Box<str>>,
     slots: Vec<Option<Message>>,
     free: Vec<Slot>,
     hasher: DefaultHashBuilder,
@@ -94,6 +99,7 @@ impl Retained {
             bytes_max: limits.retained_bytes_max,
             bytes: 0,
             restored_bytes: 0,
+            exempt: BTreeSet::new(),
             slots: Vec::new(),
             free: Vec::new(),
             hasher: DefaultHashBuilder::default(),
@@ -101,6 +107,11 @@ impl Retained {
             ordered: BTreeMap::new(),
             expiring: BTreeSet::new(),
         }
+    }
+
+    /// Takes the topic's messages out of both limits from now on.
+    pub(crate) fn exempt(&mut self, topic: &str) {
+        self.exempt.insert(topic.into());
     }
 
     /// Retains `message` in place of the topic's older one. An empty payload means [`remove`](Self::remove)
@@ -144,11 +155,19 @@ impl Retained {
     /// Memory of all messages with this one, in place of that in `slot` if there is one.
     fn bytes_with(&self, message: &Message, slot: Option<Slot>) -> Result<u64, RetainedLimit> {
         let freed = slot.map_or(0, |slot| Self::cost(self.message(slot)));
-        if slot.is_none() && self.len() >= self.messages_max {
+        let bytes = self.bytes - freed + Self::cost(message);
+        let may_lack_slot = slot.is_none() && self.len() >= self.messages_max;
+        let may_lack_bytes = bytes > self.bytes_max && Self::cost(message) > freed;
+        let is_near_limit = may_lack_slot || may_lack_bytes;
+        if !is_near_limit || self.exempt.contains(message.topic()) {
+            return Ok(bytes);
+        }
+
+        let exempt = || self.exempt.iter().filter_map(|topic| self.get(topic));
+        if may_lack_slot && self.len() - exempt().count() >= self.messages_max {
             return Err(RetainedLimit::Messages);
         }
-        let bytes = self.bytes - freed + Self::cost(message);
-        if bytes > self.bytes_max && Self::cost(message) > freed {
+        if may_lack_bytes && bytes - exempt().map(Self::cost).sum::<u64>() > self.bytes_max {
             return Err(RetainedLimit::Bytes);
         }
         Ok(bytes)
@@ -385,203 +404,4 @@ fn scan_step(filter: &str, key: &[u8]) -> ScanStep {
 
 fn beyond(key: &[u8]) -> ScanStep {
     ScanStep::From([key, &[AFTER_LEVEL]].concat())
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use tidegate_model::MessageHead;
-
-    use super::*;
-
-    const TOPICS: [&str; 22] = [
-        "a", "a/", "a/b", "a/b/c", "a/b/c/d", "a-b", "a-b/c", "a//c", "a\u{1}", "a\u{1}/b", "b", "b/b",
-        "b/c/c", "/", "/a", "//", "$s", "$s/b", "$s/b/c", "$", "%", "ab/b",
-    ];
-    const LEVELS: [&str; 8] = ["a", "b", "c", "", "+", "#", "$s", "a\u{1}"];
-
-    fn message(topic: &str, payload: &[u8], expires: Option<u64>) -> Message {
-        Message::new(
-            topic,
-            payload,
-            MessageHead { retain: true, expires: expires.map(Wall), ..Default::default() },
-        )
-    }
-
-    fn roomy() -> Retained {
-        Retained::new(&BrokerConfig::default())
-    }
-
-    /// All slices of a scan, each of at most `max` messages.
-    fn scan(retained: &Retained, filter: &str, max: usize) -> Vec<String> {
-        let mut topics: Vec<String> = vec![];
-        let mut after: Option<Box<str>> = None;
-        loop {
-            let slice = retained.matching_after(filter, after.as_deref(), max);
-            assert!(slice.messages.len() <= max);
-            topics.extend(slice.messages.iter().map(|message| message.topic().to_owned()));
-            match slice.resume {
-                Some(place) => after = Some(place),
-                None => return topics,
-            }
-        }
-    }
-
-    fn assert_sound(retained: &Retained) {
-        assert_eq!(retained.bytes(), retained.iter().map(Retained::cost).sum::<u64>());
-        assert_eq!(retained.len(), retained.iter().count());
-        assert_eq!(retained.len(), retained.slots.iter().flatten().count());
-        assert_eq!(retained.slots.len(), retained.len() + retained.free.len());
-        let expiring = retained.iter().filter(|message| message.expires().is_some()).count();
-        assert_eq!(retained.expiring.len(), expiring);
-        assert_eq!(retained.next_expiry(), retained.iter().filter_map(Message::expires).min());
-    }
-
-    #[derive(Clone, Debug)]
-    enum Step {
-        Set(&'static str, u8, Option<u64>),
-        Remove(&'static str),
-        Expire(u64, usize),
-    }
-
-    fn step() -> impl Strategy<Value = Step> {
-        let topic = || prop::sample::select(TOPICS.to_vec());
-        prop_oneof![
-            4 => (topic(), any::<u8>(), prop::option::of(0..8_u64)).prop_map(|(t, n, at)| Step::Set(t, n, at)),
-            1 => topic().prop_map(Step::Remove),
-            1 => (0..8_u64, 0..4_usize).prop_map(|(at, max)| Step::Expire(at, max)),
-        ]
-    }
-
-    fn filter() -> impl Strategy<Value = String> {
-        let levels = prop::collection::vec(prop::sample::select(LEVELS.to_vec()), 1..5);
-        let text = levels.prop_map(|levels| levels.join("/"));
-        text.prop_filter("a filter", |text| topic::Filter::parse(text, &BrokerConfig::default()).is_ok())
-    }
-
-    proptest! {
-        #![proptest_config(tidegate_model::testing::proptest_config())]
-
-        #[test]
-        fn slices_of_a_scan_add_up_to_what_matches_in_a_plain_map(
-            steps in prop::collection::vec(step(), 1..80),
-            filters in prop::collection::vec(filter(), 1..30),
-            max in 1..4_usize,
-        ) {
-            let mut retained = roomy();
-            let mut model: BTreeMap<Vec<String>, (u8, Option<u64>)> = BTreeMap::new();
-            let levels = |topic: &str| topic.split('/').map(str::to_owned).collect::<Vec<_>>();
-            for step in steps {
-                match step {
-                    Step::Set(topic, n, at) => {
-                        let replaced = model.insert(levels(topic), (n, at)).is_some();
-                        prop_assert_eq!(retained.set(message(topic, &[n], at)), SetOutcome::Stored { replaced });
-                    }
-                    Step::Remove(topic) => {
-                        let removed = retained.remove(topic).map(|message| message.payload()[0]);
-                        prop_assert_eq!(removed, model.remove(&levels(topic)).map(|(n, _)| n));
-                    }
-                    Step::Expire(at, max) => {
-                        let due = model.values().filter(|(_, expires)| expires.is_some_and(|e| e <= at)).count();
-                        let gone = retained.expire(Wall(at), max);
-                        prop_assert_eq!(gone.len(), due.min(max));
-                        for topic in gone {
-                            let (_, expires) = model.remove(&levels(&topic)).unwrap();
-                            prop_assert!(expires.unwrap() <= at);
-                        }
-                    }
-                }
-                assert_sound(&retained);
-            }
-            for (levels, (n, _)) in &model {
-                prop_assert_eq!(retained.get(&levels.join("/")).unwrap().payload(), &[*n]);
-            }
-            for filter in filters.iter().map(String::as_str).chain(["#", "+/#", "$s/#", "+/b/+"]) {
-                let topics = model.keys().map(|levels| levels.join("/"));
-                let expected: Vec<String> = topics.filter(|topic| topic::matches(filter, topic)).collect();
-                prop_assert_eq!(scan(&retained, filter, max), expected, "{}", filter);
-            }
-        }
-    }
-
-    #[test]
-    fn a_full_store_refuses_new_topics_and_keeps_what_it_has() {
-        // The allocator rounds up, so sizes differ by more than its step.
-        let short = b"1";
-        let usual = &[2; 40];
-        let long = &[3; 56];
-        let one = Retained::cost(&message("a", usual, None));
-        let limits =
-            BrokerConfig { retained_messages_max: 2, retained_bytes_max: 2 * one, ..BrokerConfig::default() };
-        let mut retained = Retained::new(&limits);
-        let stored = |replaced| SetOutcome::Stored { replaced };
-        assert_eq!(retained.set(message("a", usual, None)), stored(false));
-        assert_eq!(retained.set(message("b", long, None)), SetOutcome::Refused(RetainedLimit::Bytes));
-        assert_eq!(retained.set(message("b", usual, None)), stored(false));
-        assert_eq!(retained.set(message("c", b"", None)), SetOutcome::Refused(RetainedLimit::Messages));
-        assert_eq!(retained.set(message("a", long, None)), SetOutcome::Refused(RetainedLimit::Bytes));
-        assert_eq!(retained.get("a").unwrap().payload(), usual);
-        assert_eq!(retained.set(message("a", short, None)), stored(true));
-        assert_eq!(retained.bytes(), one + Retained::cost(&message("a", short, None)));
-        assert!(retained.bytes() < 2 * one);
-        assert_sound(&retained);
-    }
-
-    #[test]
-    fn a_replaced_expiry_counts_no_more() {
-        let mut retained = roomy();
-        retained.set(message("a", b"1", Some(5)));
-        retained.set(message("a", b"2", Some(9)));
-        assert!(retained.expire(Wall(8), 10).is_empty());
-        retained.set(message("a", b"3", None));
-        assert!(retained.expire(Wall(u64::MAX), 10).is_empty());
-        assert_eq!(retained.next_expiry(), None);
-        assert_eq!(retained.len(), 1);
-    }
-
-    #[test]
-    fn one_slice_of_a_scan_without_matches_is_bounded_too() {
-        let mut retained = roomy();
-        let topics = 10 * RETAINED_SCAN_STEPS_MAX;
-        for n in 0..topics {
-            retained.set(message(&format!("device-{n}/on"), b"1", None));
-        }
-        let mut slices = 0;
-        let mut after = None;
-        loop {
-            let slice = retained.matching_after("+/off", after.as_deref(), 100);
-            assert!(slice.messages.is_empty());
-            slices += 1;
-            after = slice.resume;
-            if after.is_none() {
-                break;
-            }
-        }
-        assert!((10..=11).contains(&slices), "{slices}");
-    }
-
-    #[test]
-    fn a_scan_jumps_over_levels_that_cannot_match() {
-        let mut retained = roomy();
-        for n in 0..30_000 {
-            retained.set(message(&format!("site-{}/{n:05}", n % 10), b"1", None));
-        }
-        for filter in ["site-5/#", "+/00005", "site-5/00005/#", "nothing/#", "zzz/+"] {
-            let slice = retained.matching_after(filter, None, 4000);
-            let expected = retained.iter().filter(|message| topic::matches(filter, message.topic())).count();
-            if expected < RETAINED_SCAN_STEPS_MAX {
-                assert_eq!((slice.messages.len(), slice.resume), (expected, None), "{filter}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_small_message_is_retained_in_less_than_400_bytes() {
-        let mut retained = roomy();
-        for n in 0..10_000 {
-            retained.set(message(&format!("plant/7/device-{n:06}/temperature"), &[0; 64], Some(n)));
-        }
-        let each = retained.bytes() / retained.len() as u64;
-        assert!(each < 400, "{each} bytes");
-    }
 }
