@@ -42,6 +42,7 @@ impl Store {
         recovered.rows.sort_unstable_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
         recovered.rows.shrink_to_fit();
         recovered.unreleased.shrink_to_fit();
+        self.shared.hot().large_rows.restore(&recovered.rows);
         Ok(())
     }
 }

@@ -5,6 +5,7 @@
 //! [`Snapshot`] be taken. Bounds: the WAL's size for messages, and [`SETTLED_RUNS_MAX`].
 
 pub(crate) mod extents;
+mod large_rows;
 mod leftovers;
 pub(crate) mod packed;
 pub(crate) mod queue;
@@ -23,6 +24,7 @@ use crate::error::StoreError;
 use crate::wal::Point;
 use crate::wal::record::Lsn;
 use extents::Extents;
+use large_rows::LargeRows;
 use leftovers::Leftovers;
 use queue::{HotQueue, Inconsistency, Part, QueueRow};
 pub(crate) use snapshot::{CheckpointEntry, QueuePlan, Snapshot, WrittenQueue};
@@ -70,6 +72,7 @@ pub struct Hot {
     /// Bytes of the cold tier that were settled since the last checkpoint.
     pub dead_bytes: u64,
     pub(crate) leftovers: Leftovers,
+    pub(crate) large_rows: LargeRows,
     /// Totals over all queues but scratch queues.
     pub sums: Sums,
     /// The bound on settled runs.
@@ -161,12 +164,14 @@ impl Hot {
             Op::DeleteQueue { queue } => self.delete_queue(queue),
             Op::Put { space, key, value } => {
                 self.note_indexed_headers(space, &key, &value);
+                self.large_rows.note(space, &key, value.len());
                 self.rows.insert((space, key), Some(value));
             }
             Op::Delete { space, key } => {
                 if let Some(queue) = IndexedHeaders::queue_of(space, &key) {
                     self.indexed.remove(&queue);
                 }
+                self.large_rows.note(space, &key, 0);
                 self.rows.insert((space, key), None);
             }
         }
@@ -313,6 +318,7 @@ impl Hot {
     pub(crate) fn has_removals(&self) -> bool {
         self.dead_bytes > 0
             || self.leftovers.may_sweep()
+            || self.large_rows.have_shrunk()
             || !self.deleted.is_empty()
             || self.rows.iter().any(|((space, _), value)| *space == Space::Retained && value.is_none())
     }
@@ -363,6 +369,7 @@ impl Hot {
             is_last: false,
         };
         self.leftovers.begin(&snapshot);
+        self.large_rows.note_checkpoint();
         snapshot
     }
 

@@ -23,6 +23,7 @@ struct Site {
     store: InlineStore,
     /// The disk of the main file.
     media: Arc<SimMedia>,
+    options: StoreOptions,
     /// The file of both queues.
     file: Option<u8>,
     room: Room,
@@ -46,7 +47,7 @@ impl Site {
         let media = Arc::<SimMedia>::default();
         InlineStore::create(&media, &options).unwrap();
         let (store, _) = InlineStore::open(media.clone(), &options, Sabotage::default()).unwrap();
-        let mut site = Self { store, media, file, room: Room::default(), batches: 0, last: [0; 3] };
+        let mut site = Self { store, media, options, file, room: Room::default(), batches: 0, last: [0; 3] };
         for queue in [OUTAGE, JOBS].map(QueueId) {
             site.commit([Op::CreateQueue { queue }]);
             site.commit(file.map(|backlog| Op::Place { queue, backlog }));
@@ -61,6 +62,18 @@ impl Site {
         self.store.submit(Batch { id: BatchId(self.batches), ops, urgent: true, wall: Wall(1), memory: 0 });
         self.store.turn(true);
         assert!(!self.store.has_work());
+    }
+
+    /// Sets 100 retained values, each to the length that is given for its number.
+    fn retain(&mut self, length: impl Fn(u8) -> usize) {
+        let space = Space::Retained;
+        self.commit((0..100).map(|n| Op::Put { space, key: [n].into(), value: vec![n; length(n)].into() }));
+    }
+
+    fn restart(self) -> Self {
+        assert!(self.store.close().unwrap());
+        let (store, _) = InlineStore::open(self.media.clone(), &self.options, Sabotage::default()).unwrap();
+        Self { store, ..self }
     }
 
     fn add_ten(&mut self, queue: u32) {
@@ -186,13 +199,44 @@ fn messages_that_are_settled_while_a_checkpoint_moves_them_give_their_room_back(
 fn deleted_retained_values_give_their_room_back() {
     let mut site = Site::new(None);
     let space = Space::Retained;
-    site.commit((0..100).map(|n| Op::Put { space, key: [n].into(), value: [n; LEN].into() }));
+    site.retain(|_| LEN);
     site.fill_to(100);
     site.rest();
     let before = site.room.used;
     site.commit((0..100).map(|n| Op::Delete { space, key: [n].into() }));
     site.rest();
     assert!(site.room.used + 50 * LEN as u64 <= before, "{:?} after {before}", site.room);
+}
+
+#[test]
+fn retained_values_that_much_shorter_ones_replace_give_their_room_back() {
+    for restarts in [false, true] {
+        let mut site = Site::new(None);
+        site.retain(|_| LEN);
+        site.fill_to(100);
+        if restarts {
+            site = site.restart();
+        }
+        site.rest();
+
+        let before = site.room.used;
+        site.retain(|_| 10);
+        site.rest();
+        assert!(site.room.used + 50 * LEN as u64 <= before, "{:?} after {before}", site.room);
+    }
+}
+
+#[test]
+fn retained_values_that_only_keep_changing_cause_no_checkpoints() {
+    let mut site = Site::new(None);
+    let long_and_short = |round: u8| move |n: u8| if (n + round) % 2 == 0 { LEN } else { 10 };
+    site.retain(long_and_short(0));
+    site.fill_to(85);
+    site.rest();
+    for round in 1..4 {
+        site.retain(long_and_short(round));
+        assert_eq!(site.rest(), 0, "round {round}");
+    }
 }
 
 #[test]
