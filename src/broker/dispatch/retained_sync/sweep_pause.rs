@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_pause_is_short_again_after_a_quiet_hour() {
-        let seconds = resends(false, |second| second < 20_000 || [30_000, 30_001].contains(&second));
-        assert!(seconds.ends_with(&[30_000, 30_005]), "{seconds:?}");
+        let seconds = resends(false, |second| second < 20_000 || [31_000, 31_001].contains(&second));
+        assert!(seconds.ends_with(&[31_000, 31_005]), "{seconds:?}");
     }
 }
