@@ -315,11 +315,23 @@ fn in_individual_mode_acknowledgements_speak_for_one_message() {
 
 #[test]
 fn stomp_1_0_has_no_nack() {
-    // A129
     let (mut peer, messages) = holding(V10, "client", 1);
     peer.feed(answer(V10, "NACK", &messages[0], "receipt:z\n").as_bytes());
     assert_eq!(peer.error().get("receipt-id"), Some("z"));
     assert!(peer.settled.is_empty());
+}
+
+#[test]
+fn a_server_may_allow_nack_in_stomp_1_0() {
+    // A129
+    let (mut peer, messages) = holding(V10, "client-individual", 2);
+    peer.connection.allow_nack_in_v10();
+    for message in &messages {
+        for byte in format!("\n{}", answer(V10, "NACK", message, "")).bytes() {
+            peer.feed(&[byte]);
+        }
+    }
+    assert_eq!((peer.violation, peer.settled), (None, vec![-1, -2]));
 }
 
 #[test]

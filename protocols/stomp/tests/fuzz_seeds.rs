@@ -20,7 +20,7 @@ fn committed_inputs_break_no_promise() {
         fuzz_decode(input);
     }
     for input in seeds("connection") {
-        for choice in 0..16 {
+        for choice in 0..128 {
             fuzz_connection(&[&[choice], &input[1..]].concat());
         }
     }

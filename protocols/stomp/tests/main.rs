@@ -12,4 +12,6 @@ mod limits;
 mod login;
 mod needless_acks;
 mod round_trip;
+mod stale_acks;
 mod support;
+mod unrecorded;

@@ -25,6 +25,8 @@ use memchr::{memchr, memchr2};
 pub struct Decoder {
     stage: Stage,
     version: Version,
+    /// Whether NACK is a command of STOMP 1.0 too. This alone lasts from frame to frame.
+    allows_nack_in_v10: bool,
     command: Option<Command>,
     fault: Option<Malformed>,
     /// Of a command that has a body.
@@ -69,6 +71,7 @@ impl Decoder {
         Decoder {
             stage: Stage::Command,
             version: Version::V12,
+            allows_nack_in_v10: false,
             command: None,
             fault: None,
             content_length: None,
@@ -94,19 +97,19 @@ impl Decoder {
         limits: &DecodeLimits,
     ) -> Result<Decoded<'a>, DecodeError> {
         if self.stage == Stage::Command || self.at > input.len() {
-            *self = Decoder { version, start: gap_len(input), ..Decoder::new() };
+            *self = Decoder { version, start: gap_len(input), ..self.restarted() };
         }
         let start = self.start;
         let rest = input.get(start..).unwrap_or_default();
         match self.scan(rest, limits)? {
             Some(extent) => {
                 let frame = self.frame(rest, extent.body)?;
-                *self = Decoder::new();
+                *self = self.restarted();
                 Ok(Decoded::Frame { frame, consumed: start + extent.len })
             }
             None if start > 0 => {
                 // The gap need not stay in the buffer for the frame's sake.
-                *self = Decoder::new();
+                *self = self.restarted();
                 Ok(Decoded::Gap { consumed: start })
             }
             None => Ok(Decoded::Incomplete { needed: self.needed(rest.len()) }),
@@ -148,6 +151,20 @@ impl Decoder {
             }
         }
         None
+    }
+
+    /// From now on, NACK is a command of STOMP 1.0 too.
+    pub(crate) fn allow_nack_in_v10(&mut self) {
+        self.allows_nack_in_v10 = true;
+    }
+
+    /// This decoder at the start of the next frame.
+    fn restarted(&self) -> Decoder {
+        Decoder { allows_nack_in_v10: self.allows_nack_in_v10, ..Decoder::new() }
+    }
+
+    fn knows(&self, command: Command) -> bool {
+        command.is_in(self.version) || (self.allows_nack_in_v10 && command == Command::Nack)
     }
 
     fn needed(&self, len: usize) -> usize {
@@ -201,7 +218,7 @@ impl Decoder {
         let Some(end) = end else {
             return Ok(());
         };
-        self.command = Command::parse(name).filter(|command| command.is_in(self.version));
+        self.command = Command::parse(name).filter(|command| self.knows(*command));
         if self.command.is_none() {
             self.fault = Some(Malformed::UnknownCommand);
         }
