@@ -4,7 +4,8 @@
 //! |---|---|
 //! | receipts that are due | the client is not read until they have left; a long identifier is refused |
 //! | open transactions | BEGIN is refused, but for one transaction with short names |
-//! | unacknowledged messages that the broker's window does not count | the connection ends |
+//! | unacknowledged copies of a message for further subscriptions | the connection ends |
+//! | unacknowledged messages of QoS 0 | they are sent without a record, already when the pool is half full |
 //!
 //! A little is granted whatever the pool holds. It fits into the fixed size of a connection and its session.
 
@@ -25,6 +26,11 @@ const TRANSACTION_BYTES: usize = 1536;
 const DELIVERY_BYTES: usize = 112;
 /// The number of unacknowledged messages that a connection may have even if the pool is full.
 const DELIVERIES_MIN: usize = 16;
+/// A QoS 0 message is recorded only while fewer messages than this are unacknowledged. The broker's window
+/// does not count QoS 0, so nothing else bounds the records of a subscriber that is slow or never acknowledges.
+pub(super) const QOS0_RECORDS_MAX: u32 = 1024;
+/// Records of QoS 0 leave half of the pool free, since listeners that never acknowledge keep theirs for good.
+const QOS0_RESERVE_PART: usize = 2;
 
 const NO_ROOM: &str = "limits.subscriptions_memory_max is reached";
 
@@ -69,9 +75,24 @@ impl Adapter {
         Ok(charge)
     }
 
-    /// Charges the unacknowledged messages after sending one that the broker's window does not count: one of
-    /// QoS 0, or a copy for a further subscription. All of them are then charged until none is left. Returns
-    /// `false` if they are too many.
+    /// Charges the record of a QoS 0 message that is about to be sent, with all unacknowledged messages.
+    /// Returns `false` if the message is to go without a record.
+    pub(super) fn charge_qos0_record(&mut self) -> bool {
+        let pool = self.receipts.pool();
+        let count = self.connection.deliveries() + 1;
+        let bytes = count * DELIVERY_BYTES;
+        let growth = bytes.saturating_sub(self.tables.unacknowledged.as_ref().map_or(0, Charge::bytes));
+
+        let fits = count <= QOS0_RECORDS_MAX as usize && pool.has_room_above(growth, QOS0_RESERVE_PART);
+        if fits {
+            self.tables.unacknowledged.get_or_insert_with(|| pool.charge()).set(bytes);
+        }
+        fits
+    }
+
+    /// Charges the unacknowledged messages after sending a copy for a further subscription, which the broker's
+    /// window does not count. All of them are then charged until none is left. Returns `false` if they are too
+    /// many.
     pub(super) fn count_unacknowledged(&mut self) -> bool {
         let pool = self.receipts.pool();
         let count = self.connection.deliveries();

@@ -25,7 +25,7 @@ impl Adapter {
     }
 
     #[cold]
-    fn report(&mut self, cause: Cause, detail: String) {
+    pub(super) fn report(&mut self, cause: Cause, detail: String) {
         match &mut self.misbehavior {
             Some(earlier) if earlier.cause == cause => {
                 if earlier.detail.len() + detail.len() < DETAIL_BYTES_MAX {

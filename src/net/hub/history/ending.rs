@@ -52,7 +52,7 @@ impl Ending {
         match cause {
             Cause::ForeignWildcard => None,
             Cause::Silent => Some(Self::KeepAlive),
-            Cause::TooLarge => Some(Self::Limit),
+            Cause::TooLarge | Cause::Stalled => Some(Self::Limit),
             Cause::Protocol => Some(Self::Protocol),
             _ => Some(Self::Closed),
         }
