@@ -11,6 +11,7 @@ mod commits;
 mod connect;
 mod durable;
 mod durable_nack;
+mod endings;
 mod framing;
 mod headers;
 mod heart_beats;

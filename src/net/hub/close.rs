@@ -58,11 +58,11 @@ impl Hub {
         self.write_failed(id, now);
     }
 
-    /// Disconnects a client at an operator's request, and keeps its session. Returns whether `id` was an open
-    /// client connection.
+    /// Disconnects a client at an operator's request, and keeps its session. A branch ends with the
+    /// connection that carries it. Returns whether `id` was an open client connection, or a branch of one.
     pub fn disconnect(&mut self, id: ConnId, now: Now) -> bool {
         let is_client = |key: &usize| !self.slots[*key].ending && self.slots[*key].origin.is_some();
-        let Some(key) = self.slots.key(id).filter(is_client) else { return false };
+        let Some(key) = self.slots.key(self.slots.carrier(id)).filter(is_client) else { return false };
         self.note_end(key, Ending::Operator, now);
         self.end_as_lost(key, now);
         self.finish_turn(now);

@@ -9,7 +9,7 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use slab::Slab;
-use tidegate_model::{ConnId, Mono, Protocol, Wall};
+use tidegate_model::{CloseReason, ConnId, Mono, Protocol, Wall};
 
 use super::outboxes::Marks;
 use super::peer::Peer;
@@ -61,6 +61,17 @@ impl Slot {
             || self.marks.stops_reading()
             || self.input.awaits_reservation()
             || self.admission.is_queued()
+    }
+
+    /// Whether this is a STOMP connection that is closed without an ERROR frame.
+    ///
+    /// Libraries reconnect after a close, but many take an ERROR for their program's fault, and exit. So a
+    /// client that may come back gets none, unless frames of it are waiting: those are discarded, and only the
+    /// ERROR tells a producer that asks for no receipts.
+    pub(super) fn closes_without_error(&self, reason: CloseReason) -> bool {
+        let may_come_back = matches!(reason, CloseReason::ShuttingDown | CloseReason::NotAuthorized);
+        let is_open_stomp = matches!(&self.peer, Peer::Stomp(adapter) if adapter.is_open());
+        may_come_back && is_open_stomp && !self.held && !self.blocked
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
