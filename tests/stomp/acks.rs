@@ -156,11 +156,37 @@ fn a128_a_nack_in_client_mode_covers_earlier_messages() {
 }
 
 #[test]
-fn a129_version_1_0_has_no_nack() {
+fn a129_version_1_0_rejects_by_message_id() {
     let gateway = gateway();
     let mut client = Stomp::with(stomp(&gateway), C0);
-    client.send("NACK\nmessage-id:1\n\n\0");
-    client.error();
+    client.put("a129", "x");
+    client.subscribe("s", "a129", "client");
+    let first = client.message();
+
+    client.send(format!("NACK\nmessage-id:{}\n\n\0", first.header("message-id")));
+    let again = client.message();
+    assert_eq!((again.text().as_str(), again.header("redelivery-count")), ("x", "1"));
+
+    client.send(format!("NACK\nmessage-id:{}\nrequeue:false\nreceipt:n\n\n\0", again.header("message-id")));
+    client.receipt("n");
+    client.disconnect();
+    assert_empty(stomp(&gateway), "a129");
+    assert_has(stomp(&gateway), "dead-letters", ["x"]);
+}
+
+#[test]
+fn a_nack_of_version_1_0_under_ack_auto_leaves_the_connection_open() {
+    let gateway = gateway();
+    let mut office = Stomp::open(stomp(&gateway));
+    let mut worker = Stomp::with(stomp(&gateway), C0);
+    worker.subscribe("s", "jobs", "auto");
+    office.put("jobs", "bad");
+    let bad = worker.message();
+
+    worker.send(format!("NACK\nmessage-id:{}\nreceipt:n\n\n\0", bad.header("message-id")));
+    worker.receipt("n");
+    office.put("jobs", "good");
+    assert_eq!(worker.message().text(), "good");
 }
 
 #[test]
@@ -182,8 +208,11 @@ fn a131_nobody_acknowledges_for_another_connection() {
     let gateway = gateway();
     let (mut client, messages) = holding(stomp(&gateway), "a131", "client", 1);
     let mut other = client.another();
-    other.send(format!("ACK\nid:{}\n\n\0", messages[0].header("ack")));
-    other.error();
+    let name = messages[0].header("ack");
+    other.send(format!("ACK\nid:{name}\n\n\0NACK\nid:{name}\nrequeue:false\n\n\0"));
+    other.put("b131", "still connected");
+    other.send(format!("ACK\nid:{name}\nreceipt:a\n\n\0"));
+    assert_eq!(other.error().header("receipt-id"), "a");
     client.send("SEND\ndestination:/topic/x\nreceipt:r\n\nx\0");
     client.receipt("r");
     drop(client);

@@ -21,6 +21,7 @@ mod memory;
 mod other_brokers;
 mod prepared;
 mod sending;
+mod stale_acks;
 mod subscribing;
 mod throttling;
 mod transactions;

@@ -24,6 +24,12 @@ impl Adapter {
         self.misbehavior.take()
     }
 
+    /// Takes the number of ignored ACK and NACK frames for messages of other connections, if there were any.
+    #[inline]
+    pub(crate) fn take_stale_acks(&mut self) -> Option<u16> {
+        (self.stale_acks > 0).then(|| std::mem::take(&mut self.stale_acks))
+    }
+
     #[cold]
     pub(super) fn report(&mut self, cause: Cause, detail: String) {
         match &mut self.misbehavior {

@@ -154,6 +154,7 @@ impl World {
             92..95 => (self.choices.one_of(&["\n", "\n\n", "\0\n"]).into(), true),
             95 => self.goodbye(who),
             96 => self.forbidden(who),
+            97 => self.stale_acknowledgement(who),
             _ => (vec![], true),
         }
     }
@@ -226,7 +227,6 @@ impl World {
             Settlement::Return,
             Settlement::Bury,
         ]);
-        let how = if version == 10 { Settlement::Accept } else { how };
         let within = self.transaction_or_none(who);
         let id = format!("s{number}");
         let mut headers = match version {
@@ -348,6 +348,23 @@ impl World {
             return (vec![], true);
         }
         self.say(who, "ACK", &[("id", "1"), ("message-id", "1"), ("subscription", "1")], "", has_got_auto)
+    }
+
+    /// Of a message of another connection. It is ignored, unless it asks for a receipt.
+    fn stale_acknowledgement(&mut self, who: Who) -> Said {
+        let name = "00000000000000a7-1-1";
+        let command = self.choices.one_of(&["ACK", "NACK"]);
+        let receipt = self.receipt();
+        let mut headers = vec![("id", name), ("message-id", name), ("subscription", "s1")];
+        headers.extend(receipt.as_deref().map(|receipt| ("receipt", receipt)));
+        let bytes = frame(command, &headers, "");
+
+        let is_ignored = receipt.is_none();
+        if !is_ignored {
+            self.model.expect(who).error = Some(receipt);
+            self.model.end(who);
+        }
+        (bytes, is_ignored)
     }
 
     fn goodbye(&mut self, who: Who) -> Said {
