@@ -39,6 +39,7 @@ missing_peers() {
     python3 -c 'import venv, ensurepip' 2>/dev/null || echo python3-venv
     has node || echo nodejs
     has npm || echo npm
+    ruby -e 'require "stomp"' 2>/dev/null || echo ruby-stomp
     has shellcheck || echo shellcheck
     # Central brokers of others. ActiveMQ speaks MQTT with the last two packages alone.
     [ -x /usr/sbin/rabbitmq-server ] || echo rabbitmq-server

@@ -1,7 +1,8 @@
 //! The gateway between real client libraries and a real central broker.
 //!
 //! Needs Mosquitto, a Python with `paho-mqtt` and `stomp.py` (`TIDEGATE_PYTHON`, else `python3`), and `node`
-//! with the packages `mqtt`, `stompit`, `@stomp/stompjs` and `stompjs` (`NODE_PATH`).
+//! with the packages `mqtt`, `stompit`, `@stomp/stompjs` and `stompjs` (`NODE_PATH`), and Ruby with the gem
+//! `stomp`.
 //! `TIDEGATE_INTEROP_MESSAGES` sets the number of messages of a run.
 
 mod browser;
@@ -18,6 +19,7 @@ mod reader;
 mod refusals;
 mod restarts;
 mod stomp;
+mod stomp_workers;
 pub mod tools;
 mod transports;
 mod twins;

@@ -78,6 +78,15 @@ pub fn has_stompman(clients: &Clients) -> bool {
     .is_some()
 }
 
+/// A Ruby that has the gem stomp.
+pub fn ruby_with_stomp() -> Option<PathBuf> {
+    peer(|| {
+        let ruby = program("ruby")?;
+        works(Command::new(&ruby).args(["-e", "require 'stomp'"]), "ruby-stomp")?;
+        Ok(ruby)
+    })
+}
+
 /// That Python has pysparkplug, in the folder `sparkplug` of its environment.
 pub fn has_sparkplug(clients: &Clients) -> bool {
     let import = "import sys; sys.path.insert(0, sys.prefix + '/sparkplug'); import pysparkplug";
