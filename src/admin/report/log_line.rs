@@ -4,12 +4,22 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::text::wrap::hanging;
 use tidegate_model::text::{duration, instant, without_errno};
 
+/// What stands between a message that ends with a command and its fields.
+pub const FIELDS_COMMENT: &str = "  # ";
+
 /// `2026-12-24 09:35:02 UTC  WARN  text`, wrapped to `columns`. `at` is milliseconds since 1970.
 pub fn render(at: u64, level: &str, text: &str, columns: usize) -> String {
     let text = without_errno(&plain(text, usize::MAX));
     let words: Vec<String> = text.split(' ').map(|word| timed(word).unwrap_or_else(|| word.into())).collect();
     let level = plain(level, 9).to_uppercase();
-    hanging(&format!("{}  {level:<5} {}", instant(at), words.join(" ")), "    ", columns)
+    let line = format!("{}  {level:<5} {}", instant(at), words.join(" "));
+    match line.split_once(FIELDS_COMMENT) {
+        // Each of their lines stays a comment, so a shell does not run what a peer has put into a field.
+        Some((message, fields)) => {
+            hanging(message, "    ", columns) + &hanging(&format!("    # {fields}"), "    # ", columns)
+        }
+        None => hanging(&line, "    ", columns),
+    }
 }
 
 /// A field in milliseconds as a duration: `pause=1.5s` of `pause_millis=1500`.
@@ -35,5 +45,14 @@ mod tests {
             "2026-12-24 09:35:02 UTC  WARN  offline: Connection refused name=\"dc\" pause=1min\n    took=1.5s\n"
         );
         assert!(!render(0, "info", text, 80).contains('\u{1b}'));
+    }
+
+    #[test]
+    fn the_fields_behind_a_command_are_comments_on_lines_of_their_own() {
+        let lines =
+            render(0, "info", "Run: tidegate reload  # cause=\"wrong_password\" client=\"a-long-name\"", 52);
+        let lines: Vec<&str> = lines.lines().collect();
+        assert!(lines[0].ends_with(" Run: tidegate reload"), "{lines:?}");
+        assert_eq!(lines[1..], ["    # cause=\"wrong_password\" client=\"a-long-name\""]);
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tidegate_model::status::{LinkSnapshot, Status};
 use tidegate_model::text::reason;
 
-use super::connections::{CONNECTING_MILLIS, Connections};
+use super::connections::{CONNECTING_MILLIS, Connection, Connections};
 use crate::report::bridge::{LinkHistory, Outage};
 
 /// The most outages that are remembered for a connection.
@@ -45,7 +45,19 @@ struct RecordedOutage {
     end: u64,
     millis: u64,
     is_ongoing: bool,
+    is_lower_bound: bool,
     error: Option<String>,
+}
+
+/// The latest outage of a connection, once it is over.
+#[derive(Clone, Copy, Debug)]
+pub struct LastOutage {
+    /// The number of outages since the start, this one included.
+    pub number: u64,
+    /// The length of the outage.
+    pub millis: u64,
+    /// Whether the outage may have begun before this process, at a time that was not recorded.
+    pub is_lower_bound: bool,
 }
 
 /// Bytes sent and received until an uptime.
@@ -61,9 +73,16 @@ impl Uplinks {
         self.0.retain(|name, _| status.links.iter().any(|link| link.name == *name));
         for link in &status.links {
             let uplink = self.0.entry(link.name.clone()).or_default();
-            uplink.note_outage(link, status, connections.of(link).offline_ms);
+            uplink.note_outage(link, status, connections.of(link));
             uplink.note_volume(link, status.uptime_ms);
         }
+    }
+
+    /// The latest outage of a connection. `None`: there was none, or it still lasts.
+    pub(crate) fn last_outage(&self, link: &LinkSnapshot) -> Option<LastOutage> {
+        let uplink = self.0.get(&link.name)?;
+        let &RecordedOutage { millis, is_ongoing, is_lower_bound, .. } = uplink.outages.front()?;
+        (!is_ongoing).then_some(LastOutage { number: uplink.outages_total, millis, is_lower_bound })
     }
 
     /// What is remembered of a connection.
@@ -93,7 +112,8 @@ impl Uplinks {
 }
 
 impl Uplink {
-    fn note_outage(&mut self, link: &LinkSnapshot, status: &Status, offline_ms: Option<u64>) {
+    fn note_outage(&mut self, link: &LinkSnapshot, status: &Status, known: Connection) {
+        let Connection { offline_ms, is_lower_bound, .. } = known;
         let has_reconnected = self.reconnects < link.reconnects;
         self.reconnects = link.reconnects;
         let connected_ms = link.connected_since.map_or(0, |since| status.now().saturating_sub(since));
@@ -107,6 +127,7 @@ impl Uplink {
                     end,
                     millis,
                     is_ongoing: offline_ms.is_some(),
+                    is_lower_bound: recorded.is_lower_bound,
                     error: error.or(recorded.error.take()),
                 };
                 return;
@@ -120,7 +141,8 @@ impl Uplink {
             _ => return,
         };
         self.outages.truncate(OUTAGES_MAX - 1);
-        self.outages.push_front(RecordedOutage { end, millis, is_ongoing: offline_ms.is_some(), error });
+        let is_ongoing = offline_ms.is_some();
+        self.outages.push_front(RecordedOutage { end, millis, is_ongoing, is_lower_bound, error });
         self.outages_total += 1;
     }
 

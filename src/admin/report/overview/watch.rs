@@ -17,7 +17,7 @@ use super::day::{Day, Sample};
 use super::hours::{Hour, Hours};
 use super::losses::{dropped, local_drops};
 use super::trend::Trends;
-use super::uplinks::Uplinks;
+use super::uplinks::{LastOutage, Uplinks};
 use super::{History, LinkActivity, LinkView, QUEUES_SHOWN_MAX, Row, waiting};
 
 /// The minutes that are kept: one day.
@@ -319,6 +319,11 @@ impl Watch {
         let count = dropped.checked_sub(before).filter(|count| *count > 0)?;
         let since = hour.take_while(|minute| u64::from(minute.dropped) > before).count() as u64;
         Some((count, now.saturating_sub(since * 60_000)))
+    }
+
+    /// The latest outage of a connection. `None`: there was none, or it still lasts.
+    pub fn last_outage(&self, link: &LinkSnapshot) -> Option<LastOutage> {
+        self.uplinks.last_outage(link)
     }
 
     pub(crate) fn link_view(&self, link: &LinkSnapshot, status: &Status) -> LinkView {
