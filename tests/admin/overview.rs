@@ -7,7 +7,9 @@ mod habits;
 mod headline;
 mod history;
 mod ledger;
+mod log;
 mod site;
+mod why;
 
 use serde_json::Value;
 use tempfile::TempDir;

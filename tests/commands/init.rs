@@ -355,7 +355,7 @@ fn a_new_password_is_not_advised_while_other_devices_share_the_user() {
     assert!(why().contains("tidegate passwd"), "{}", why());
     let _others = ["a", "b"].map(|id| login(id, "device").open(gateway.address()).unwrap());
     assert!(
-        why().contains("disconnect 2 connected devices") && !why().contains("tidegate passwd"),
+        why().contains("disconnect 2 connected clients") && !why().contains("tidegate passwd"),
         "{}",
         why()
     );

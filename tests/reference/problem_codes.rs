@@ -12,9 +12,9 @@ const PAGE: &str = "docs/reference/problem-codes.md";
 /// Every problem is made in this folder, since `Diagnosis::new` is private to it.
 const SOURCES: &str = "src/admin/report/overview/problems";
 /// Strings there that only look like a code. Any other counts as one, however it reaches its problem.
-const OTHER_WORDS: &str = "access bridge deletion deletions device devices every hour listener messages minute \
-                           password_command password_file queue queues second site sites time times unset \
-                           was were";
+const OTHER_WORDS: &str = "access bridge client clients deletion deletions device devices every hour listener \
+                           messages minute password_command password_file queue queues second site sites \
+                           time times unset was were";
 
 /// The words in snake case that stand alone between two `quote`s.
 fn quoted_words(text: &str, quote: char) -> impl Iterator<Item = String> {

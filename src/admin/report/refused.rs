@@ -22,6 +22,9 @@ pub struct Refused {
     pub last: u64,
     /// When an accepted login or a change of the ACL resolved the rejection; `None`: it is unresolved.
     pub ended: Option<u64>,
+    /// Whether something has changed since the last rejection that may have resolved it, such as the user's
+    /// password. `hint` then names the change. `None`: the gateway's release does not tell.
+    pub may_be_resolved: Option<bool>,
     /// The number of rejections.
     pub count: u64,
     /// What happened: a sentence.

@@ -181,6 +181,14 @@ pub struct ClientDetails {
     pub user_clients: Vec<Client>,
     /// The number of other clients with that user name, listed in `user_clients` or not.
     pub user_clients_total: u64,
+    /// Whether the password file or the ACL has a user with the requested name; `None`: the caller may not
+    /// learn that.
+    pub is_user: Option<bool>,
+    /// The clients whose IP address is the requested name, the most recently active first; at most 20.
+    pub address_clients: Vec<Client>,
+    /// The number of clients with that address, listed in `address_clients` or not; `None`: the gateway's
+    /// release does not look for addresses.
+    pub address_clients_total: Option<u64>,
     /// The client's subscriptions.
     pub subscriptions: Vec<Subscription>,
     /// The topics that the client has published to recently, the latest first.
@@ -189,7 +197,7 @@ pub struct ClientDetails {
     pub rules: Option<Vec<String>>,
     /// Whether access is allowed where no ACL rule matches.
     pub allowed_by_default: bool,
-    /// The client's recent rejections.
+    /// The recent rejections of the client, user or address with the requested name.
     pub refused: Vec<Refused>,
     /// The client's will, until it is published or cancelled.
     pub will: Option<WillView>,

@@ -122,6 +122,7 @@ impl Reloader {
         let old_rules = reactor.hub.borrow().logins().operators().rules;
         let mut acls = old_rules.iter().chain(&access.rules.rules);
         if acls.any(|acl| acl.is_converted_for_listeners()) && self.strands_a_listener(settings) {
+            self.reporter.note_restart_needed(&self.needs_restart(settings));
             let what = "the listeners that the ACL depends on have changed; restart the gateway";
             return Err(RequestError::rejected(SettingsError::whole(what)));
         }
@@ -131,6 +132,7 @@ impl Reloader {
             access.rules.lists_all_users = false;
         }
         if let Some((place, name)) = unknown_listener(&access.rules, &access.listeners) {
+            self.reporter.note_restart_needed(&self.needs_restart(settings));
             let what = format!("{place}: no open listener has the name \"{name}\" yet; restart the gateway");
             return Err(RequestError::rejected(SettingsError::whole(what)));
         }
@@ -163,6 +165,7 @@ impl Reloader {
         reactor.flush.wake();
         self.links.end_pauses();
         self.reporter.note_reload(settings);
+        self.reporter.note_restart_needed(&report.needs_restart);
         report.unmatched = unmatched::counted(reactor).await;
         Ok(report)
     }

@@ -1,6 +1,7 @@
 //! Requests about clients: lists, details, disconnecting, and ending sessions.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use tidegate_admin::report::refused::Refused;
@@ -12,7 +13,7 @@ use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::{Broker, SessionBacklog, SessionStatus};
 use tidegate_model::api::Will;
-use tidegate_model::refusals::{Cause, Entry};
+use tidegate_model::refusals::{Cause, Change, Entry};
 use tidegate_model::text::counted;
 use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
 use tidegate_net::hub::{ClientRecord, Hub, PastConnection};
@@ -21,8 +22,8 @@ use tidegate_settings::Listener;
 
 use crate::reactor::Reactor;
 
-/// The most clients that the details of a user list.
-const USER_CLIENTS_MAX: usize = 20;
+/// The most clients that the details of a user or an address list.
+const MEMBERS_MAX: usize = 20;
 /// The placeholder that is shown for the ACL rules of a token once its session has ended.
 const TOKEN_RULES: &str = "the rules in its token, which are not kept after its session";
 
@@ -139,7 +140,11 @@ pub fn refused(hub: &Hub, names: UserNames, wanted: impl Fn(&Entry) -> bool) -> 
         UserNames::Known => entry.clone(),
         UserNames::All => entry.for_operator(),
     });
-    let entries: Vec<Entry> = entries.filter(|entry| wanted(entry)).collect();
+    let mut entries: Vec<Entry> = entries.filter(|entry| wanted(entry)).collect();
+    for entry in entries.iter_mut().filter(|entry| has_outlived_session(hub, entry)) {
+        entry.change = Some(Change::SessionEnded);
+    }
+
     let connected = connected_as(hub, &entries);
     entries
         .iter()
@@ -152,11 +157,19 @@ pub fn refused(hub: &Hub, names: UserNames, wanted: impl Fn(&Entry) -> bool) -> 
             first: hub.broker().calendar().date(entry.first).0,
             last: hub.broker().calendar().date(entry.last).0,
             ended: entry.ended.map(|at| hub.broker().calendar().date(at).0),
+            may_be_resolved: Some(entry.change.is_some()),
             count: entry.count,
             text: entry.text(),
             hint: hint(entry, &connected),
         })
         .collect()
+}
+
+/// Whether the client was rejected for another user's session, which has ended since. Nothing is known of a
+/// client whose ID the entry has cut short or sanitized.
+fn has_outlived_session(hub: &Hub, entry: &Entry) -> bool {
+    let is_whole_id = !entry.client.contains(['…', '?', '\\']);
+    entry.cause == Cause::OtherUser && is_whole_id && hub.broker().session(&entry.client).is_none()
 }
 
 /// For each user with a wrong password among `entries`: how many clients are connected as that user.
@@ -177,10 +190,10 @@ fn connected_as<'a>(hub: &Hub, entries: &'a [Entry]) -> BTreeMap<&'a str, u64> {
 /// The remedy for a rejection. It does not suggest a new password while other devices use the present one.
 fn hint(entry: &Entry, connected: &BTreeMap<&str, u64>) -> String {
     match connected.get(&*entry.user) {
-        Some(&count) if count > 0 && entry.cause == Cause::WrongPassword => format!(
+        Some(&count) if count > 0 && entry.cause == Cause::WrongPassword => entry.advice(format!(
             "Correct the password in the device. A new password for this user would disconnect {}.",
-            counted(count, "connected device", "connected devices")
-        ),
+            counted(count, "connected client", "connected clients")
+        )),
         _ => entry.hint(),
     }
 }
@@ -312,16 +325,30 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
     let known = KnownClient::find(hub, name, names);
     let record = known.as_ref().and_then(|known| known.record);
     let has_session = known.as_ref().is_some_and(|known| known.session.is_some());
+    let address = name.parse::<IpAddr>().ok().map(|address| address.to_canonical());
+
     let shown = Entry::shown_client(name);
-    let refused =
-        refused(hub, names, |entry| entry.client == shown || (*entry.user == *name && !name.is_empty()));
-    let tried = || refused.iter().map(|refused| &*refused.user).find(|user| !user.is_empty());
+    let refused = refused(hub, names, |entry| {
+        let is_of_user = !name.is_empty() && *entry.user == *name;
+        let is_from_address = address.is_some() && entry.address == address;
+        let is_of_assigned =
+            Broker::is_assigned(name) && record.is_some_and(|record| may_be_of(record, entry));
+        entry.client == shown || is_of_user || is_from_address || is_of_assigned
+    });
+    let own = refused.iter().filter(|refused| *refused.client == *shown || refused.user == name);
+    let tried = || own.map(|refused| &*refused.user).find(|user| !user.is_empty());
     let user = known.as_ref().map_or_else(tried, |known| known.user);
     let mut rules = broker.rules_about(name, user);
     if !has_session && record.is_some_and(ClientRecord::has_token_rules) {
         rules.get_or_insert_default().0.insert(0, TOKEN_RULES.to_owned());
     }
-    let others = other_clients_of(hub, name, names, now);
+
+    let of_user = members(hub, names, now, |known| known.user == Some(name) && known.name != name);
+    let at_address = address.map(|address| {
+        let address = Some(address.to_string());
+        members(hub, names, now, |known| known.address(hub) == address)
+    });
+
     let subscriptions = broker
         .subscriptions_of(name)
         .map(|(filter, qos)| Subscription { filter: filter.to_owned(), qos: qos as u8 });
@@ -344,8 +371,14 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
             .flat_map(ClientRecord::connections)
             .map(|one| past(one, broker))
             .collect(),
-        user_clients: listed(hub, listeners, &others, names, now),
-        user_clients_total: others.total,
+        user_clients: listed(hub, listeners, &of_user, names, now),
+        user_clients_total: of_user.total,
+        is_user: (names == UserNames::All).then(|| hub.logins().known_users().lists(name)),
+        address_clients: at_address
+            .iter()
+            .flat_map(|page| listed(hub, listeners, page, names, now))
+            .collect(),
+        address_clients_total: Some(at_address.as_ref().map_or(0, |page| page.total)),
         subscriptions: subscriptions.collect(),
         allowed_by_default: rules.as_ref().is_none_or(|(_, default)| *default),
         rules: rules.map(|(rules, _)| rules),
@@ -354,20 +387,31 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
     }
 }
 
-/// The clients of `user` that have another name, the most recently active first. If there is none, the
-/// latest one whose identifier was assigned.
-fn other_clients_of<'a>(hub: &'a Hub, user: &str, names: UserNames, now: Now) -> Page<'a> {
-    let offline_millis = |at: Option<Wall>| at.map_or(0, |at| now.wall.millis_since(at));
-    let named =
-        KnownClient::all(hub, true, names).filter(|known| known.user == Some(user) && known.name != user);
-    let mut named = named.map(|known| (offline_millis(known.disconnected()), known.name)).peekable();
-    let is_wanted = named.peek().is_none() && is_shown(hub, user, names);
-    let assigned = hub
-        .history()
-        .all()
-        .filter(|(name, record)| is_wanted && Broker::is_assigned(name) && record.user() == Some(user));
-    let latest = assigned.map(|(name, record)| (offline_millis(record.end().map(|(at, _)| at)), name)).min();
-    page(named.chain(latest), None, Window { offset: 0, limit: USER_CLIENTS_MAX, reverse: false })
+/// Whether `entry` fits the client of `record`, whose identifier was assigned. Entries do not keep those.
+fn may_be_of(record: &ClientRecord, entry: &Entry) -> bool {
+    let has_same_names =
+        entry.address == record.address() && entry.sent_user() == record.user().unwrap_or_default();
+    let was_connected = record.connections().any(|connection| connection.since <= entry.last);
+    entry.client.is_empty() && has_same_names && was_connected
+}
+
+/// The clients that `is_member` selects, the most recently active first. Each run of a script leaves a client
+/// with an assigned identifier, so the latest of those is listed only if there is no other.
+fn members<'a>(
+    hub: &'a Hub,
+    names: UserNames,
+    now: Now,
+    is_member: impl Fn(&KnownClient<'_>) -> bool,
+) -> Page<'a> {
+    let rank =
+        |known: KnownClient<'a>| (known.disconnected().map_or(0, |at| now.wall.millis_since(at)), known.name);
+    let mut current = KnownClient::all(hub, true, names).filter(&is_member).map(rank).peekable();
+
+    let is_empty = current.peek().is_none();
+    let assigned = hub.history().all().filter(|(name, _)| is_empty && Broker::is_assigned(name));
+    let assigned = assigned.filter_map(|(name, _)| KnownClient::find(hub, name, names));
+    let latest = assigned.filter(&is_member).map(rank).min();
+    page(current.chain(latest), None, Window { offset: 0, limit: MEMBERS_MAX, reverse: false })
 }
 
 fn past(connection: &PastConnection, broker: &Broker) -> Connection {

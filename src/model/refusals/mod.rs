@@ -10,6 +10,7 @@
 //! [`LINES_PER_MINUTE_MAX`] log lines.
 
 mod causes;
+mod changes;
 mod takeovers;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 pub use causes::Cause;
+pub use changes::Change;
 pub use takeovers::TakeoverPattern;
 
 use crate::SharedSort;
@@ -92,6 +94,8 @@ pub struct Entry {
     /// When the rejection was resolved: a later login of the client was accepted, or a new ACL allowed what
     /// was denied.
     pub ended: Option<Wall>,
+    /// What has happened since the last rejection that may have resolved it.
+    pub change: Option<Change>,
     /// Whether an ordinary habit of the client explains the last rejection. The entry is then logged and
     /// listed, but is no problem of the gateway's health.
     pub is_harmless: bool,
@@ -104,11 +108,13 @@ pub struct Entry {
     files: Arc<Files>,
 }
 
-/// The paths that remedies name.
-#[derive(Debug, Default)]
+/// What remedies say about the gateway's files.
+#[derive(Clone, Debug, Default)]
 struct Files {
     passwords: Option<Arc<str>>,
     acl: Option<Arc<str>>,
+    /// The keys of limits that the store's file keeps lower than they are configured, each with its remedy.
+    lowered_limits: Vec<(String, String)>,
 }
 
 /// A line for the log.
@@ -135,7 +141,15 @@ pub struct Refusals {
 impl Refusals {
     /// Takes the paths of the password file and of the ACL file, which remedies name.
     pub fn set_files(&mut self, passwords: Option<Arc<str>>, acl: Option<Arc<str>>) {
-        self.files = Arc::new(Files { passwords, acl });
+        let files = Arc::make_mut(&mut self.files);
+        files.passwords = passwords;
+        files.acl = acl;
+    }
+
+    /// Takes the keys of the limits that are lower than configured, each with its remedy. Raising such a limit
+    /// further would not help.
+    pub fn set_lowered_limits(&mut self, limits: Vec<(String, String)>) {
+        Arc::make_mut(&mut self.files).lowered_limits = limits;
     }
 
     /// Records `count` rejections of a client whose user name, if it has one, is known.
@@ -169,6 +183,7 @@ impl Refusals {
                 first: now.wall,
                 last: now.wall,
                 ended: None,
+                change: None,
                 is_harmless,
                 count: 0,
                 seen: now.mono,
@@ -186,6 +201,7 @@ impl Refusals {
             entry.details.clear();
         }
         entry.ended = None;
+        entry.change = None;
         entry.is_harmless = is_harmless;
         entry.sent_user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
         entry.user = if is_user_known { entry.sent_user.clone() } else { Box::default() };
@@ -199,8 +215,11 @@ impl Refusals {
         self.log_line(at, now.mono)
     }
 
-    /// A login was accepted: that ends the rejections that kept this client out. One without a client
-    /// identifier is recognized by its address and its user name.
+    /// A login was accepted: that ends the rejections that kept this client out. `who.client` is `None` if the
+    /// client sent no identifier.
+    ///
+    /// A client without an identifier is recognized by its address and its user name together. An address alone
+    /// is shared by the programs on one machine and by the devices behind a NAT.
     pub fn note_accepted(&mut self, who: Who<'_>, now: Now) {
         let is_open = |entry: &&mut Entry| entry.ended.is_none() && entry.cause.ends_with_login();
         let mut open = self.entries.iter_mut().filter(is_open).peekable();
@@ -211,11 +230,22 @@ impl Refusals {
         let user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
         let address = who.address.map(|address| address.to_canonical());
         for entry in open {
-            let is_same = match entry.client.is_empty() {
-                true => entry.address == address && (entry.sent_user.is_empty() || entry.sent_user == user),
-                false => entry.client == client,
-            };
-            entry.ended = is_same.then_some(now.wall);
+            let has_user = !entry.sent_user.is_empty();
+            let may_be_same = entry.address == address && (!has_user || entry.sent_user == user);
+            if !entry.client.is_empty() {
+                entry.ended = (entry.client == client).then_some(now.wall);
+            } else if may_be_same && has_user && client.is_empty() {
+                entry.ended = Some(now.wall);
+            } else if may_be_same {
+                entry.change.get_or_insert(Change::LoginFromAddress);
+            }
+        }
+    }
+
+    /// The gateway's settings have changed. `change_for` tells how that may have resolved an open rejection.
+    pub fn note_changes(&mut self, change_for: impl Fn(&Entry) -> Option<Change>) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.ended.is_none()) {
+            entry.change = change_for(entry).or(entry.change);
         }
     }
 
@@ -336,13 +366,30 @@ impl Entry {
         self.fill_in(self.cause.templates().0)
     }
 
-    /// The remedy for the operator.
+    /// The advice for the operator.
     pub fn hint(&self) -> String {
-        let hint = self.fill_in(self.cause.templates().1);
-        if self.cause == Cause::UnknownUser && self.hides_user() {
-            return format!("To see the name: tidegate why. {hint}");
+        self.advice(self.remedy())
+    }
+
+    /// `remedy`, or what is left to say after the latest [`Change`].
+    pub fn advice(&self, remedy: String) -> String {
+        match self.change {
+            Some(change) => change.advice(&remedy),
+            None => remedy,
         }
-        hint
+    }
+
+    fn remedy(&self) -> String {
+        let is_exceeded = |key: &str| self.cause == Cause::TooLarge && self.detail().contains(key);
+        if let Some((_, remedy)) = self.files.lowered_limits.iter().find(|(key, _)| is_exceeded(key)) {
+            return remedy.clone();
+        }
+
+        let remedy = self.fill_in(self.cause.templates().1);
+        if self.cause == Cause::UnknownUser && self.hides_user() {
+            return format!("To see the name: tidegate why. {remedy}");
+        }
+        remedy
     }
 
     fn fill_in(&self, template: &str) -> String {

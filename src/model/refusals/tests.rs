@@ -128,7 +128,7 @@ fn a_login_ends_the_rejections_that_kept_that_client_out_until_it_is_rejected_ag
     let nameless = Who { address: pump().address, ..Who::default() };
     let rejected = [
         (Cause::WrongPassword, pump(), true),
-        (Cause::TlsUntrusted, nameless, true),
+        (Cause::TlsUntrusted, nameless, false),
         (Cause::PublishDenied, pump(), false),
         (Cause::WrongPassword, Who { client: Some("pump-4"), ..pump() }, false),
         (Cause::TlsUntrusted, Who { address: Some([192, 168, 1, 64].into()), ..nameless }, false),
@@ -142,4 +142,23 @@ fn a_login_ends_the_rejections_that_kept_that_client_out_until_it_is_rejected_ag
     assert_eq!(ended, rejected.map(|(.., ends)| ends.then_some(at(5).wall)));
     refusals.note(Cause::WrongPassword, pump(), "", 1, at(9));
     assert_eq!(refusals.entries[0].ended, None);
+}
+
+#[test]
+fn a_client_without_an_identifier_is_recognized_only_by_its_address_and_its_user() {
+    let script = Who { client: None, user: Some("ann"), ..pump() };
+    let anonymous = Who { user: None, ..script };
+    for (rejected, accepted, is_resolved, change) in [
+        (script, script, true, None),
+        (script, Who { client: Some("panel"), ..script }, false, Some(Change::LoginFromAddress)),
+        (script, Who { user: Some("bob"), ..script }, false, None),
+        (anonymous, script, false, Some(Change::LoginFromAddress)),
+        (anonymous, Who { address: None, ..script }, false, None),
+    ] {
+        let mut refusals = Refusals::default();
+        refusals.note(Cause::Token, rejected, "", 1, at(0));
+        refusals.note_accepted(accepted, at(5));
+        let entry = &refusals.entries[0];
+        assert_eq!((entry.ended.is_some(), entry.change), (is_resolved, change), "{rejected:?} {accepted:?}");
+    }
 }

@@ -150,7 +150,7 @@ const SITUATIONS: &[Situation] = &[
     },
     Situation {
         name: "devices are locked out", bridge: RULE, make: lock_out,
-        says: &["3 devices cannot connect", "$bridge/"], never: &[LOSSES],
+        says: &["3 clients cannot connect", "$bridge/"], never: &[LOSSES],
     },
     Situation {
         name: "a local consumer is offline", bridge: "", make: leave_behind,
@@ -166,8 +166,8 @@ fn expire(site: &mut Site) -> &mut Site {
 
 fn lock_out(site: &mut Site) -> &mut Site {
     site.publish("plant/a", 1, 1).await_term("/acknowledged", 1);
-    for number in 0..3 {
-        let login = Login::fresh(Version::V5, &format!("$bridge/pump-{number}"));
+    for attempt in 0..9 {
+        let login = Login::fresh(Version::V5, &format!("$bridge/pump-{}", attempt % 3));
         assert!(login.ask(site.gateway.address()).unwrap().connack.reason >= 0x80);
     }
     site

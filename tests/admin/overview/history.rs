@@ -37,8 +37,10 @@ fn an_accepted_login_ends_a_rejection_though_the_device_disconnects_again() {
     let gateway = Place::new().users_stored_with(&["pump-1"], &[]).start();
     // The harness has asked without a password whether the gateway is ready.
     login("harness-probe", "pump-1").open(gateway.address()).unwrap().disconnect().unwrap();
-    assert!(login("pump-3", "pump-3").open(gateway.address()).is_err());
-    assert_eq!(overview(&gateway)["health"]["headline"], "1 device cannot connect");
+    for _ in 0..3 {
+        assert!(login("pump-3", "pump-3").open(gateway.address()).is_err());
+    }
+    assert_eq!(overview(&gateway)["health"]["headline"], "1 client cannot connect");
     let status = gateway.run(&["status"]).output.split_whitespace().collect::<Vec<_>>().join(" ");
     for part in ["there is no user of the name", "tidegate passwd"] {
         assert_eq!(status.matches(part).count(), 1, "{part} in {status}");
@@ -78,7 +80,7 @@ fn why_finds_a_device_by_its_user_and_still_knows_it_after_a_loss_of_power() {
     let gateway = place.rules("allow all pump-1/# user pump-1\n").start();
     let device = login("DVES_3A7F10", "pump-1").open(gateway.address()).unwrap();
     let said = why(&gateway, "pump-1");
-    assert!(said.starts_with("DVES_3A7F10 is connected from 127.0.0.1 as user pump-1"), "{said}");
+    assert!(said.contains("DVES_3A7F10 is connected from 127.0.0.1 as user pump-1"), "{said}");
 
     drop(device);
     await_end(&gateway, "DVES_3A7F10", "connection_lost");
@@ -95,7 +97,7 @@ fn why_finds_a_device_by_its_user_and_still_knows_it_after_a_loss_of_power() {
     let _second = login("DVES_0B11C2", "pump-1").open(gateway.address()).unwrap();
     let said = why(&gateway, "pump-1");
     for part in
-        ["a user with 2 clients", "DVES_0B11C2 at 127.0.0.1: connected", "3A7F10 at 127.0.0.1: offline"]
+        ["has 2 clients: 1 connected, 1 offline", "DVES_0B11C2 is connected", "3A7F10 has been offline"]
     {
         assert!(said.contains(part), "{part} in {said}");
     }
@@ -150,7 +152,7 @@ fn devices_that_vanish_together_make_the_headline_until_they_are_back() {
     eventually("the headline", PATIENCE + Duration::from_secs(10), || {
         std::thread::sleep(Duration::from_millis(250));
         let headline = overview(&gateway)["health"]["headline"].to_string();
-        headline.contains("6 devices went offline together").then_some(()).ok_or(headline)
+        headline.contains("6 clients went offline together").then_some(()).ok_or(headline)
     });
     let _back: Vec<_> = (0..6).map(open).collect();
     assert_eq!(overview(&gateway)["health"]["problems"], json!([]));

@@ -467,7 +467,7 @@ fn who_is_rejected_is_a_problem_until_it_is_here() {
     let mut facts = Facts { refused: vec![RejectedClient { refused, is_here: false }], ..facts() };
     let found = problems(&at(15), &facts, &mut Watch::default());
     assert_eq!((found[0].code.as_str(), found[0].count, found[0].since), ("login_refused", 28, START));
-    assert_eq!(found[0].hint, "28 times in 14 min. Correct it.");
+    assert_eq!(found[0].hint, "28 times in 14 min, most recently 1 min ago. Correct it.");
     assert_eq!(health(&found).reasons, ["It is rejected."]);
     facts.refused[0].is_here = true;
     assert!(problems(&at(15), &facts, &mut Watch::default()).is_empty());
@@ -480,7 +480,7 @@ fn devices_that_were_lost_together_make_the_headline_for_an_hour_and_are_a_notic
         [4, 60].map(|minutes| Overview::new(&at(minutes), &facts, &mut Watch::default()).health);
     assert_eq!(
         (&*soon.headline, soon.state),
-        ("12 devices went offline together 4 min ago", HealthState::Degraded)
+        ("12 clients went offline together 4 min ago", HealthState::Degraded)
     );
     assert_eq!(soon.text, "d0, d1, d2 and 9 more were lost without a DISCONNECT.");
     assert_eq!((later.state, &*later.problems[0].code), (HealthState::Ready, "devices_lost"));
@@ -505,7 +505,7 @@ fn dead_letters_are_a_notice_and_the_gateway_stays_healthy() {
     let facts = Facts { dead_letters: vec![("dead-letters".into(), 12), ("other".into(), 0)], ..facts() };
     let found = problems(&at(1), &facts, &mut Watch::default());
     assert_eq!(found.len(), 1);
-    assert_eq!(found[0].text, "12 dead letters wait in dead-letters.");
+    assert_eq!(found[0].text, "12 dead letters are queued in dead-letters.");
     assert_eq!(found[0].action.as_ref().unwrap().href, "#queue/dead-letters");
     assert_eq!(health(&found).state, HealthState::Ready);
 }

@@ -1,5 +1,5 @@
-//! Problems of local clients: rejections, dead letters, undecided transactions, silent and lost devices, and
-//! limits that forgotten sessions fill.
+//! Problems of local clients: rejections, dead letters, undecided transactions, silent and lost devices,
+//! limits that forgotten sessions fill, and settings that await a restart.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use tidegate_model::status::Status;
 use tidegate_model::text::{counted, name, span};
 
 use super::Rank::{ClientsRejected, DevicesLost, Listed};
-use super::{Diagnosis, argument};
+use super::{Diagnosis, argument, join};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::overview::{Facts, LimitUsage, RejectedClient, Silent};
 use crate::report::refused::Refused;
@@ -17,6 +17,8 @@ use crate::report::refused::Refused;
 const REJECTED_MAX: usize = 8;
 /// A client that has not retried for this long makes no headline.
 const HEADLINE_MILLIS: u64 = 600_000;
+/// A client keeps trying once it has been rejected this often. Less is a person's typing error.
+const KEEPS_TRYING_COUNT: u64 = 3;
 /// The time after which an undecided prepared transaction is reported as forgotten.
 const DECISION_MILLIS: u64 = 600_000;
 /// More silent devices than this have a common cause, and are one problem.
@@ -49,6 +51,8 @@ pub(super) enum ClientFault<'a> {
     ManySessions(LimitUsage),
     ManySubscriptions,
     LocalOnly,
+    /// The sections of the configuration that a reload could not apply.
+    RestartNeeded(&'a [String]),
 }
 
 #[derive(Debug)]
@@ -87,6 +91,7 @@ pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item 
         )
         .chain(is_above_half(facts.subscription_memory).then_some(ClientFault::ManySubscriptions))
         .chain(facts.is_local_only.then_some(ClientFault::LocalOnly))
+        .chain((!facts.needs_restart.is_empty()).then_some(ClientFault::RestartNeeded(&facts.needs_restart)))
 }
 
 /// A limit that fills steadily is announced while as much time is left as has passed.
@@ -99,7 +104,7 @@ impl<'a> Rejection<'a> {
     /// client has connected since.
     fn of(RejectedClient { refused, is_here }: &'a RejectedClient) -> Option<Self> {
         use Cause::*;
-        let cause = *Cause::ALL.iter().find(|cause| cause.code() == refused.cause)?;
+        let cause = Cause::of_code(&refused.cause)?;
         let (code, locks_out) = match cause {
             WrongPassword | UnknownUser | Nobody | Token | Scram | Method => ("login_refused", true),
             TooManyTries | LoginEnded | OtherUser | ClientId => ("login_refused", true),
@@ -123,38 +128,65 @@ impl<'a> Rejection<'a> {
         }
         Some(Self { refused, cause, code, locks_out })
     }
+
+    /// Whether the client keeps trying. One that makes up an ID for each attempt has an entry for each among `all`.
+    fn is_repeated(&self, all: &[Self]) -> bool {
+        let own = self.refused;
+        let is_alike = |other: &&Self| {
+            let has_same_user = !own.user.is_empty() && other.refused.user == own.user;
+            let is_same_client = has_same_user || other.refused.client == own.client;
+            other.cause == self.cause && other.refused.address == own.address && is_same_client
+        };
+        all.iter().filter(is_alike).map(|other| other.refused.count).sum::<u64>() >= KEEPS_TRYING_COUNT
+    }
+
+    /// Whether only the client's next attempt can show if the rejection still applies.
+    fn may_be_resolved(&self) -> bool {
+        self.refused.may_be_resolved == Some(true)
+    }
+
+    fn describe(&self, now: u64) -> Diagnosis {
+        let Refused { client, user, address, count, first, last, .. } = self.refused;
+        let device = [client, user].into_iter().find(|name| !name.is_empty());
+        let ago = span(now.saturating_sub(*last) / 1000);
+        let times = match count {
+            0 | 1 => format!("Once, {ago} ago."),
+            _ => {
+                let during = span((last.saturating_sub(*first) / 1000).max(1));
+                format!("{} in {during}, most recently {ago} ago.", counted(*count, "time", "times"))
+            }
+        };
+
+        // The headline is that of all rejections together: `rejections_headline`.
+        let severity = if self.may_be_resolved() { Info } else { Warn };
+        let diagnosis = Diagnosis::new(self.code, severity, ClientsRejected, "")
+            .text(&self.refused.text)
+            .remedy(join([&times, &self.refused.hint]))
+            .subject(device.or(address.as_ref()).map_or("", String::as_str))
+            .count(*count)
+            .since(*first);
+
+        let needs_password = matches!(self.cause, Cause::WrongPassword | Cause::UnknownUser);
+        match device {
+            _ if needs_password && !user.is_empty() && !self.may_be_resolved() => {
+                diagnosis.button("Set password", "access", user)
+            }
+            Some(device) => diagnosis.button("Details", "device", device),
+            None => diagnosis,
+        }
+    }
 }
 
 impl ClientFault<'_> {
     pub(crate) fn describe(&self, now: u64) -> Diagnosis {
         let silent_since = |device: &Silent| now.saturating_sub(u64::from(device.for_s) * 1000);
         match *self {
-            // The headline is that of all rejections together: `rejections_headline`.
-            Self::Rejected(Rejection { refused, cause, code, .. }) => {
-                let Refused { client, user, address, count, .. } = refused;
-                let device = [client, user].into_iter().find(|name| !name.is_empty());
-                let during = span((refused.last.saturating_sub(refused.first) / 1000).max(1));
-                let times =
-                    (*count > 1).then(|| format!("{} in {during}. ", counted(*count, "time", "times")));
-                let diagnosis = Diagnosis::new(code, Warn, ClientsRejected, "")
-                    .text(&refused.text)
-                    .remedy(times.unwrap_or_default() + &refused.hint)
-                    .subject(device.or(address.as_ref()).map_or("", String::as_str))
-                    .count(*count)
-                    .since(refused.first);
-                match (cause, device) {
-                    (Cause::WrongPassword | Cause::UnknownUser, _) if !user.is_empty() => {
-                        diagnosis.button("Set password", "access", user)
-                    }
-                    (_, Some(device)) => diagnosis.button("Details", "device", device),
-                    (_, None) => diagnosis,
-                }
-            }
+            Self::Rejected(ref rejection) => rejection.describe(now),
             Self::DeadLetters { queue, count, by_bridge } => {
-                let wait = counted(count, "dead letter waits", "dead letters wait");
+                let queued = counted(count, "dead letter is queued", "dead letters are queued");
                 let word = argument(queue, "QUEUE");
                 let code = if by_bridge { "link_parked" } else { "dead_letters" };
-                Diagnosis::new(code, Info, Listed, format!("{wait} in {}", name(queue)))
+                Diagnosis::new(code, Info, Listed, format!("{queued} in {}", name(queue)))
                     .remedy(format!("To inspect them: tidegate queue peek {word}. To retry them after fixing the cause: tidegate queue move {word}"))
                     .subject(queue)
                     .count(count)
@@ -170,7 +202,7 @@ impl ClientFault<'_> {
                     )
                     .remedy(FORGOTTEN_SESSIONS)
                     .count(used)
-                    .button("Show devices", "devices?connected=false&sort=last", "")
+                    .button("Show clients", "devices?connected=false&sort=last", "")
             }
             Self::ManySubscriptions => {
                 let headline = "Subscriptions use more than half of limits.subscriptions_memory_max";
@@ -181,10 +213,18 @@ impl ClientFault<'_> {
                     .remedy(FORGOTTEN_SESSIONS)
             }
             Self::LocalOnly => {
-                Diagnosis::new("local_only", Info, Listed, "Devices on other machines cannot connect")
+                Diagnosis::new("local_only", Info, Listed, "Clients on other machines cannot connect")
                     .cause("The mosquitto.conf has no listener.")
                     .remedy("Add listener 1883 and a password_file to it, and restart the gateway.")
             }
+            Self::RestartNeeded(sections) => Diagnosis::new(
+                "restart_needed",
+                Info,
+                Listed,
+                "The configuration has changes that need a restart",
+            )
+            .cause(format!("The last reload has not applied: {}.", sections.join(", ")))
+            .remedy("Restart the gateway, or undo the changes and reload."),
             Self::Undecided { count, since } => {
                 let wait = counted(count, "prepared transaction awaits", "prepared transactions await");
                 let age = span(now.saturating_sub(since) / 1000);
@@ -214,7 +254,7 @@ impl ClientFault<'_> {
             }
             Self::ManySilent(devices) => {
                 let names = some_names(devices.iter().map(|one| &one.client));
-                let all = counted(devices.len() as u64, "device", "devices");
+                let all = counted(devices.len() as u64, "client", "clients");
                 Diagnosis::new(
                     "silent",
                     Info,
@@ -231,7 +271,7 @@ impl ClientFault<'_> {
                 let millis = now.saturating_sub(since);
                 let (severity, rank) =
                     if millis < VANISHED_MILLIS { (Warn, DevicesLost) } else { (Info, Listed) };
-                let all = counted(count, "device", "devices");
+                let all = counted(count, "client", "clients");
                 let ago = span(millis / 1000);
                 let names = some_names(devices.iter().map(|(client, _)| client));
                 Diagnosis::new(
@@ -244,26 +284,28 @@ impl ClientFault<'_> {
                 .remedy(COMMON_CAUSE)
                 .count(count)
                 .since(since)
-                .button("Show devices", "devices?connected=false&sort=last", "")
+                .button("Show clients", "devices?connected=false&sort=last", "")
             }
         }
     }
 }
 
-/// The headline for devices that cannot connect, or else for clients whose requests are rejected, and the
+/// The headline for clients that keep trying to connect, or else for clients whose requests are rejected, and the
 /// latest cause.
 pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, String)> {
     let recent =
         facts.refused.iter().filter(|client| now.saturating_sub(client.refused.last) < HEADLINE_MILLIS);
-    let (locked_out, others): (Vec<_>, Vec<_>) =
-        recent.filter_map(Rejection::of).partition(|one| one.locks_out);
+    let open: Vec<_> = recent.filter_map(Rejection::of).filter(|one| !one.may_be_resolved()).collect();
+    let locked_out: Vec<_> = open.iter().filter(|one| one.locks_out && one.is_repeated(&open)).collect();
+    let others = open.iter().filter(|one| !one.locks_out).collect();
+
     let found = if locked_out.is_empty() { others } else { locked_out };
     let latest = found.first()?;
     let clients: BTreeSet<_> = found.iter().map(|one| (&one.refused.client, &one.refused.address)).collect();
     let at_least = if facts.refused_more { "At least " } else { "" };
     let headline = match clients.len() as u64 {
         count if latest.locks_out => {
-            format!("{at_least}{} cannot connect", counted(count, "device", "devices"))
+            format!("{at_least}{} cannot connect", counted(count, "client", "clients"))
         }
         _ if latest.cause == Cause::Stalled => "A stalled client was disconnected".to_owned(),
         1 => "This gateway rejects requests of a client".to_owned(),
@@ -303,7 +345,7 @@ mod tests {
         };
         let many = found(12);
         let one = found(1);
-        let text = "12 devices that send regularly are silent: <b>0, <b>1, <b>2 and 9 more.";
+        let text = "12 clients that send regularly are silent: <b>0, <b>1, <b>2 and 9 more.";
         assert_eq!((many.len(), many[0].text.as_str(), many[0].since), (1, text, 2_800_000));
         assert_eq!(one[0].text, "<b>0 has been silent for 2 h. It sent every minute before.");
         assert_eq!(one[0].action.as_ref().unwrap().href, "#device/%3Cb%3E0");

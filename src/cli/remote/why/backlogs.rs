@@ -1,0 +1,127 @@
+//! Bridges and queues, with the figures and the problems that `status` and `queue list` show.
+
+use tidegate_admin::Overview;
+use tidegate_admin::report::overview::{BridgeView, LinkView, Problem, QueueKind, QueueView};
+use tidegate_admin::report::table::bytes;
+use tidegate_model::SharedSort;
+use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::refusals::text::{grouped, word};
+use tidegate_model::text::{cause, counted, name, span};
+
+use super::shown;
+use crate::advice::Advice;
+use crate::remote::decode;
+use crate::remote::queue::list::{called, consumers_in_words};
+use crate::remote::via_upstream::AdminClient;
+use crate::text::wrapped;
+
+/// A paragraph for each bridge and queue that is called `wanted`. That of a session belongs to its client.
+pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> anyhow::Result<Vec<String>> {
+    let queues = called(reach, wanted)?;
+    let is_session = |queue: &QueueView| queue.queue_kind() == QueueKind::Session;
+    // That spares a metered uplink the overview.
+    if !queues.is_empty() && queues.iter().all(is_session) {
+        return Ok(Vec::new());
+    }
+    let overview: Overview = decode(&reach.get("/api/v1/overview?history=0")?)?;
+
+    // The queue of one central broker, or of one priority, stands for its bridge.
+    let link = BridgeQueues::parse(wanted).map_or(wanted, |queues| queues.link);
+    let is_called = |bridge: &&BridgeView| {
+        let links = overview.links_of(bridge).map(|link| &link.name);
+        links.chain([&bridge.name]).any(|name| QueueKind::Bridge.is_called(name, link))
+    };
+    let bridges = overview.bridges.iter().filter(is_called);
+    let local = queues.iter().filter(|queue| !is_session(queue) && queue.queue_kind() != QueueKind::Bridge);
+
+    let bridges = bridges.map(|one| bridge(one, &overview, advice));
+    Ok(bridges.chain(local.map(|one| queue(one, &overview, advice))).collect())
+}
+
+fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
+    let mut links: Vec<&LinkView> = overview.links_of(bridge).collect();
+    links.shared_sort_by_key(|link| !link.is_offline());
+    let mut sentences: Vec<String> = links.iter().map(|link| connection(link, overview)).collect();
+    if links.is_empty() {
+        sentences.push(format!("Bridge {} is no longer in the configuration.", name(&bridge.name)));
+    }
+    sentences.push(queued(overview.queued_for(bridge), None, bridge.oldest_ms));
+    let mut out = wrapped(&sentences.join(" "), 0);
+
+    if links.iter().any(|link| link.is_offline()) {
+        let bridge = argument(&bridge.name, "BRIDGE");
+        out += &format!("  Test each step:  {}\n", advice.command(&["tidegate", "bridge", "test", &bridge]));
+        out += &format!("  Try now:         {}\n", advice.command(&["tidegate", "queue", "retry", &bridge]));
+    }
+
+    let is_about_it = |problem: &&Problem| {
+        let is_told = links.iter().any(|link| problem.is_outage_of(&link.name));
+        !is_told && (problem.subject == bridge.name || links.iter().any(|link| link.name == problem.subject))
+    };
+    out + &problems(overview.health.problems.iter().filter(is_about_it), advice)
+}
+
+/// The state of the connection to one central broker.
+fn connection(link: &LinkView, overview: &Overview) -> String {
+    let (shown, url) = (name(&link.name), cause(&link.url));
+    if !link.is_offline() {
+        let time = span(overview.now.saturating_sub(link.since) / 1000);
+        return format!("Bridge {shown} has been connected to {url} for {time}.");
+    }
+
+    let outage = overview.health.problems.iter().find(|problem| problem.is_outage_of(&link.name));
+    let Some(outage) = outage else { return format!("Bridge {shown} is connecting to {url}.") };
+    match link.next_try_ms {
+        Some(millis) => format!("{} It tries {url} again in {}.", outage.text, span(millis.div_ceil(1000))),
+        None => format!("{} It is trying {url} again.", outage.text),
+    }
+}
+
+fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
+    let label = shown(queue.label());
+    let kind = match queue.queue_kind() {
+        QueueKind::DeadLetters => "dead-letter queue",
+        kind => kind.name(),
+    };
+    let consumers = consumers_in_words(queue).map(|consumers| format!(": {consumers}")).unwrap_or_default();
+    let mut sentences = vec![format!("{label} is a {kind}{consumers}.")];
+    sentences.push(queued(queue.messages, Some(queue.bytes), queue.oldest_ms));
+    if let Some(held) = queue.activity.map(|activity| activity.in_flight).filter(|held| *held > 0) {
+        sentences.push(format!("Consumers hold {} of them in flight, not yet acknowledged.", grouped(held)));
+    }
+    if queue.dropped > 0 {
+        let dropped = counted(queue.dropped, "message was", "messages were");
+        sentences.push(format!("{dropped} dropped for lack of room."));
+    }
+
+    let show = advice.command(&["tidegate", "queue", "show", &argument(&queue.name, "QUEUE")]);
+    let subjects = [queue.name.clone(), format!("$queue/{}", queue.name)];
+    let about_it = overview.health.problems.iter().filter(|problem| subjects.contains(&problem.subject));
+    format!("{}  All figures:  {show}\n{}", wrapped(&sentences.join(" "), 0), problems(about_it, advice))
+}
+
+/// `66 messages are queued (2 KiB), the oldest for 29 s.`
+fn queued(count: u64, size: Option<u64>, oldest_ms: Option<u64>) -> String {
+    if count == 0 {
+        return "No message is queued.".to_owned();
+    }
+    let size = size.map(|size| format!(" ({})", bytes(size))).unwrap_or_default();
+    let oldest = oldest_ms.map(|millis| format!(", the oldest for {}", span(millis / 1000)));
+    format!("{} queued{size}{}.", counted(count, "message is", "messages are"), oldest.unwrap_or_default())
+}
+
+/// A paragraph for each problem, with its remedy.
+fn problems<'a>(problems: impl Iterator<Item = &'a Problem>, advice: &Advice) -> String {
+    let mut out = String::new();
+    for problem in problems {
+        out += &format!("\n{}{}", wrapped(&problem.text, 0), wrapped(&advice.commands(&problem.hint), 2));
+    }
+    out
+}
+
+/// A name as one word of a command, or `placeholder` if it cannot be typed.
+fn argument(name: &str, placeholder: &str) -> String {
+    let mut out = String::new();
+    word(name, placeholder, &mut out);
+    out
+}

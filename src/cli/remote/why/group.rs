@@ -1,0 +1,134 @@
+//! The clients that share a user or an address.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use tidegate_admin::report::refused::Refused;
+use tidegate_admin::request::clients::{Client, ClientDetails};
+use tidegate_model::refusals::Cause;
+use tidegate_model::refusals::text::grouped;
+use tidegate_model::text::duration;
+
+use super::client::is_client;
+use super::shown;
+use crate::advice::Advice;
+use crate::text::{counted, wrapped};
+
+/// A user or an address, with its clients.
+pub(super) struct Group<'a> {
+    /// Such as `User pump-2`.
+    title: String,
+    /// The listed clients whose ID is not the name of the group itself, the most recently active first.
+    pub members: Vec<&'a Client>,
+    /// The number of further members, which the gateway has not listed.
+    unlisted: u64,
+    /// The client that has the group's name as its ID too, and whether it is connected.
+    namesake: Option<(&'a str, bool)>,
+    /// The rejections of the group's clients.
+    refused: Vec<&'a Refused>,
+}
+
+impl<'a> Group<'a> {
+    /// The user or address `name`. `None`: there is none, or its only client has the same name.
+    pub(super) fn of(name: &'a str, known: &'a ClientDetails) -> Option<Self> {
+        Self::of_user(name, known).or_else(|| Self::of_address(name, known))
+    }
+
+    fn of_user(name: &'a str, known: &'a ClientDetails) -> Option<Self> {
+        let refused: Vec<_> = known.refused.iter().filter(|refused| refused.user == name).collect();
+        let is_own_user = is_client(known) && known.user.as_deref() == Some(name);
+        let has_others = !known.user_clients.is_empty() || refused.iter().any(|one| one.client != name);
+        let is_unused = known.is_user == Some(true) && !is_own_user && refused.is_empty();
+        if !has_others && !is_unused {
+            return None;
+        }
+
+        let exists = known.is_user == Some(true) || is_own_user || !known.user_clients.is_empty();
+        let is_connected = known.client.as_ref().is_some_and(|client| client.connected);
+        Some(Self {
+            title: format!("{} {}", if exists { "User" } else { "User name" }, shown(name)),
+            members: known.user_clients.iter().collect(),
+            unlisted: known.user_clients_total.saturating_sub(known.user_clients.len() as u64),
+            namesake: is_own_user.then_some((name, is_connected)),
+            refused,
+        })
+    }
+
+    fn of_address(name: &'a str, known: &'a ClientDetails) -> Option<Self> {
+        let address = name.parse::<IpAddr>().ok()?.to_canonical().to_string();
+        let is_from_there = |refused: &&Refused| refused.address.as_ref() == Some(&address);
+        let refused: Vec<_> = known.refused.iter().filter(is_from_there).collect();
+        let total = known.address_clients_total.filter(|total| *total > 0 || !refused.is_empty())?;
+
+        Some(Self {
+            title: format!("Address {name}"),
+            members: known.address_clients.iter().collect(),
+            unlisted: total.saturating_sub(known.address_clients.len() as u64),
+            namesake: None,
+            refused,
+        })
+    }
+
+    /// How many clients the group has in each state, the worst first.
+    pub(super) fn summary(&self) -> String {
+        let title = &self.title;
+        let (rejected, connected, offline) = self.count_states();
+        let total = rejected + connected + offline + self.unlisted;
+        if total == 0 {
+            let text = format!(
+                "{title} has no recent client. If its device has never connected, check the address and port \
+                 in the device, and any firewall in between."
+            );
+            return wrapped(&text, 0);
+        }
+
+        let counts = [(rejected, "rejected"), (connected, "connected"), (offline, "offline")];
+        let counts =
+            counts.into_iter().chain([(self.unlisted, "not listed")]).filter(|(count, _)| *count > 0);
+        let states: Vec<String> =
+            counts.map(|(count, state)| format!("{} {state}", grouped(count))).collect();
+        wrapped(&format!("{title} has {}: {}.", counted(total, "client", "clients"), states.join(", ")), 0)
+    }
+
+    /// The listed clients that are rejected, connected and offline. Each has one of these states.
+    fn count_states(&self) -> (u64, u64, u64) {
+        let members = self.members.iter().map(|member| (member.client.as_str(), member.connected));
+        let (connected, offline): (Vec<_>, Vec<_>) = members.chain(self.namesake).partition(|(_, is)| *is);
+
+        let is_kept_out = |refused: &&&Refused| {
+            let keeps_out = Cause::of_code(&refused.cause).is_some_and(Cause::keeps_out);
+            keeps_out && refused.ended.is_none() && connected.iter().all(|(id, _)| *id != refused.client)
+        };
+        let rejected: BTreeSet<_> =
+            self.refused.iter().filter(is_kept_out).map(|one| (one.client.as_str(), &one.address)).collect();
+        let offline = offline.iter().filter(|(id, _)| rejected.iter().all(|(other, _)| other != id));
+        (rejected.len() as u64, connected.len() as u64, offline.count() as u64)
+    }
+
+    /// A line for each member. `None`: there is none.
+    pub(super) fn list(&self, advice: &Advice, now: u64) -> Option<String> {
+        if self.members.is_empty() {
+            return None;
+        }
+
+        let mut out: String = self.members.iter().map(|member| line(member, now)).collect();
+        if self.unlisted > 0 {
+            out += &format!("  and {} more\n", grouped(self.unlisted));
+        }
+        Some(out + &wrapped(&advice.commands("For one of them: tidegate why CLIENT"), 0))
+    }
+}
+
+fn line(client: &Client, now: u64) -> String {
+    let state = match (client.connected, client.away_since) {
+        (true, _) => "connected".to_owned(),
+        (false, Some(at)) => format!("offline for {}", duration(now.saturating_sub(at))),
+        (false, None) => "offline".to_owned(),
+    };
+    let from = client.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
+    let held = match client.under_way {
+        0 => String::new(),
+        count => format!(", holds {}", counted(count, "unacknowledged message", "unacknowledged messages")),
+    };
+    format!("  {}{from}: {state}{held}\n", shown(&client.client))
+}

@@ -1,0 +1,239 @@
+//! `tidegate why`: recently rejected clients, or all that is known under one name.
+//!
+//! A name may stand for several things at once, such as a client and its user. Each gets its paragraphs, and
+//! the bad news comes first.
+
+mod backlogs;
+mod client;
+mod group;
+#[cfg(test)]
+mod tests;
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use clap::Args;
+use tidegate_admin::report::refused::Refused;
+use tidegate_admin::request::clients::{ClientDetails, ClientEnvelope, ClientResponse};
+use tidegate_model::refusals::Cause;
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::duration;
+use tidegate_model::text::url::encode_segment;
+
+use super::decode;
+use super::local::LocalArgs;
+use super::via_upstream::{AdminClient, RemoteArgs};
+use crate::advice::Advice;
+use crate::output::{Screen, show_json, show_with_verdict};
+use crate::text::{counted, times, wrapped};
+use group::Group;
+
+/// Bytes of a name, a filter or a rule that are shown.
+const TEXT_BYTES_MAX: usize = 200;
+/// The most clients of a user or an address that are described in full. More get a line each.
+const DESCRIBED_MAX: usize = 3;
+/// The web UI and JSON put this before a client ID to name the queue of its session.
+const SESSION_PREFIX: &str = "$client/";
+
+/// The arguments of `tidegate why`.
+#[derive(Clone, Debug, Args)]
+pub struct WhyArgs {
+    /// Client ID, user, IP address, bridge or queue; default: all recently rejected clients.
+    name: Option<String>,
+    #[command(flatten)]
+    local: LocalArgs,
+    /// Prints JSON, about clients only.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+/// Queries the gateway and prints the explanation.
+pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
+    let reach = args.remote.reach(&args.local.settings())?;
+    let name = args.name.as_deref().map(|name| name.strip_prefix(SESSION_PREFIX).unwrap_or(name));
+    let body = reach.get(&name.map_or_else(|| "/api/v1/refused".to_owned(), path_of))?;
+    if args.json {
+        show_json(&body)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let ClientEnvelope { answer, now, .. } = decode(&body)?;
+    let advice = Advice::new(&args.local.settings(), &reach);
+    let (text, verdict) = match (answer, name) {
+        (ClientResponse::Refused(refused), _) => all_rejections(refused, &advice, now),
+        (ClientResponse::Client(known), Some(name)) => {
+            let text = explain(name, *known, &reach, &advice, now)?;
+            let verdict = opening(&text);
+            (text, verdict)
+        }
+        _ => bail!("unexpected response from the gateway"),
+    };
+    show_with_verdict(&text, &verdict)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn path_of(name: &str) -> String {
+    format!("/api/v1/clients/{}", encode_segment(name))
+}
+
+/// The list of rejections, and its verdict.
+fn all_rejections(mut refused: Vec<Refused>, advice: &Advice, now: u64) -> (String, String) {
+    if refused.is_empty() {
+        return ("No client has been rejected since the gateway started.\n".to_owned(), String::new());
+    }
+    if Screen::stdout().is_some() {
+        // The end of the list stays in view.
+        refused.reverse();
+    }
+    advice.fit_rejections(&mut refused);
+
+    let entries = refused.iter().map(|refused| entry(refused, now));
+    let paragraphs: Vec<String> = entries.chain(after_remedies(&refused, advice)).collect();
+    let count = counted(refused.len() as u64, "entry", "entries");
+    let more = advice.commands("For one client: tidegate why NAME");
+    (paragraphs.join("\n"), format!("{count}, the most recent last. {more}\n"))
+}
+
+/// All that is known under `name`. `known` is the gateway's answer about clients.
+fn explain(
+    name: &str,
+    mut known: ClientDetails,
+    reach: &AdminClient,
+    advice: &Advice,
+    now: u64,
+) -> anyhow::Result<String> {
+    let members = describe_members(name, &mut known, reach, now)?;
+    advice.fit_rejections(&mut known.refused);
+    let of_clients = about_clients(name, &known, members, advice, now);
+
+    let mut paragraphs = match backlogs::describe(name, reach, advice) {
+        Ok(paragraphs) => paragraphs,
+        // The queues of a large site may not fit into a remote answer.
+        Err(_) if !of_clients.is_empty() => Vec::new(),
+        Err(error) => return Err(error),
+    };
+    paragraphs.extend(of_clients);
+    Ok(if paragraphs.is_empty() { unknown(name, &known) } else { paragraphs.join("\n") })
+}
+
+/// A paragraph for each client of the user or address `name`, if they are few. Their rejections join `known`.
+fn describe_members(
+    name: &str,
+    known: &mut ClientDetails,
+    reach: &AdminClient,
+    now: u64,
+) -> anyhow::Result<Vec<String>> {
+    let members = Group::of(name, known).map(|group| group.members).unwrap_or_default();
+    if members.len() > DESCRIBED_MAX {
+        return Ok(Vec::new());
+    }
+
+    let ids: Vec<String> = members.iter().map(|member| member.client.clone()).collect();
+    let mut paragraphs = Vec::new();
+    for id in ids {
+        let ClientResponse::Client(own) = decode::<ClientEnvelope>(&reach.get(&path_of(&id))?)?.answer else {
+            bail!("unexpected response from the gateway")
+        };
+        paragraphs.extend(client::describe(&id, &own, now));
+        for refused in own.refused {
+            let is_listed = known.refused.iter().any(|listed| is_same_entry(listed, &refused));
+            if refused.client == id && !is_listed {
+                known.refused.push(refused);
+            }
+        }
+    }
+    Ok(paragraphs)
+}
+
+fn is_same_entry(one: &Refused, other: &Refused) -> bool {
+    one.cause == other.cause && one.client == other.client && one.address == other.address
+}
+
+/// What the gateway's answer about the client `name` says, without asking for more.
+pub(crate) fn about(name: &str, known: &ClientDetails, advice: &Advice, now: u64) -> String {
+    let paragraphs = about_clients(name, known, Vec::new(), advice, now);
+    if paragraphs.is_empty() {
+        return wrapped(&format!("{} is no client with a session or a recent connection.", shown(name)), 0);
+    }
+    paragraphs.join("\n")
+}
+
+/// The paragraphs about the client, the user and the address `name`. `members` describes the clients of the
+/// user or address; without it they get a line each.
+fn about_clients(
+    name: &str,
+    known: &ClientDetails,
+    members: Vec<String>,
+    advice: &Advice,
+    now: u64,
+) -> Vec<String> {
+    let group = Group::of(name, known);
+    let (open, resolved): (Vec<_>, Vec<_>) = known.refused.iter().partition(|one| one.ended.is_none());
+
+    let mut paragraphs = Vec::from_iter(group.as_ref().map(Group::summary));
+    paragraphs.extend(open.into_iter().map(|refused| entry(refused, now)));
+    paragraphs.extend(client::describe(name, known, now));
+    if members.is_empty() {
+        paragraphs.extend(group.and_then(|group| group.list(advice, now)));
+    }
+    paragraphs.extend(members);
+    paragraphs.extend(resolved.into_iter().map(|refused| entry(refused, now)));
+    paragraphs.extend(after_remedies(&known.refused, advice));
+    paragraphs
+}
+
+/// One rejection, with its remedy or with what has resolved it.
+pub(crate) fn entry(refused: &Refused, now: u64) -> String {
+    let times = times(refused.count, refused.first, refused.last, now);
+    let is_denial = Cause::DENIALS.map(Cause::code).contains(&refused.cause.as_str());
+    let ago = |at: u64| duration(now.saturating_sub(at));
+    let hint = match refused.ended {
+        Some(at) if is_denial => format!("Resolved: the ACL was changed {} ago.", ago(at)),
+        // An older gateway takes any login from the address for that of a client without an ID.
+        Some(at) if refused.client.is_empty() && refused.may_be_resolved.is_none() => {
+            format!("A client connected from this address {} ago. It may be another one.", ago(at))
+        }
+        Some(at) => format!("Resolved: it logged in {} ago.", ago(at)),
+        None => refused.hint.clone(),
+    };
+    [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&hint, 2)].concat()
+}
+
+fn after_remedies(refused: &[Refused], advice: &Advice) -> Option<String> {
+    let has_remedy = refused.iter().any(|refused| refused.ended.is_none());
+    advice.after_remedies().filter(|_| has_remedy).map(|sentence| wrapped(&sentence, 0))
+}
+
+/// The answer if nothing is known under `name`. It denies only what the gateway has looked for.
+fn unknown(name: &str, known: &ClientDetails) -> String {
+    let finding = match (known.is_user, known.address_clients_total) {
+        (Some(_), _) => "is unknown: it is no recent client's ID or address, and no user, bridge or queue.",
+        (None, Some(_)) => {
+            "has not been seen: it is no recent client's ID, user name or address, and no bridge or queue. \
+             Whether it is a user that has not logged in is told only on the gateway."
+        }
+        (None, None) => {
+            "has not been seen as a client ID or user name. The gateway's release cannot be asked about each \
+             user, address and queue."
+        }
+    };
+    let text = format!(
+        "{} {finding} The record of clients begins when the gateway starts: for the time before, search the \
+         log for this name. If a device has never connected, check its address and port, and any firewall in \
+         between.",
+        shown(name)
+    );
+    wrapped(&text, 0)
+}
+
+/// The lines of `text` above its first details, which are indented or follow a blank line.
+fn opening(text: &str) -> String {
+    text.split_inclusive('\n').take_while(|line| !line.starts_with([' ', '\n'])).collect()
+}
+
+/// A name, a filter or a rule, bounded and sanitized.
+fn shown(text: &str) -> Box<str> {
+    plain(text, TEXT_BYTES_MAX)
+}
