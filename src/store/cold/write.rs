@@ -3,6 +3,7 @@
 
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable, Table, WriteTransaction};
+use tidegate_model::storage::Space as RowSpace;
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{Message, QueueId, Seq};
 
@@ -17,6 +18,7 @@ use super::{
     SHARE, damaged, encode_queue, redb_error,
 };
 use crate::error::StoreError;
+use crate::hot::large_rows::is_much_shorter;
 use crate::hot::queue::QueueRow;
 use crate::hot::{CheckpointEntry, Hot, PackedQueue, Packing, QueuePlan, Snapshot, WrittenQueue};
 use crate::media::space::Space;
@@ -423,6 +425,15 @@ impl<'tx> Tables<'tx> {
         let old = old.map_or(0, |old| old.value().len() + name.len());
         meta.stored_bytes = meta.stored_bytes.saturating_sub(old as u64);
         meta.stored_bytes += value.map_or(0, |value| value.len() + name.len()) as u64;
+
+        // redb merges a nearly empty page with its neighbour only at a removal.
+        if let Some(value) = value
+            && space == RowSpace::Retained as u8
+            && is_much_shorter(value.len(), old.saturating_sub(name.len()))
+        {
+            self.row.remove(name.as_slice()).map_err(redb_error("remove"))?;
+            self.row.insert(name.as_slice(), value).map_err(redb_error("write"))?;
+        }
         Ok(())
     }
 }

@@ -17,6 +17,11 @@ const LARGE_BYTES_MIN: usize = 256;
 /// The least gain that is worth a checkpoint.
 const GAIN_BYTES_MIN: u64 = 64 << 10;
 
+/// Whether a value of `new` bytes in place of one of `old` bytes leaves room that is worth getting back.
+pub(crate) fn is_much_shorter(new: usize, old: usize) -> bool {
+    old >= LARGE_BYTES_MIN && new < old / 2
+}
+
 /// The lengths of the large retained values.
 #[derive(Debug, Default)]
 pub(crate) struct LargeRows {
@@ -49,7 +54,7 @@ impl LargeRows {
         let old = if new == 0 { self.lengths.remove(&hash) } else { self.lengths.insert(hash, new) };
         let old = old.unwrap_or(0);
         self.bytes = self.bytes + u64::from(new) - u64::from(old);
-        self.has_shortened |= new < old / 2;
+        self.has_shortened |= is_much_shorter(length, old as usize);
     }
 
     /// Records that a checkpoint takes all changed rows.

@@ -5,7 +5,7 @@
 //! [`Snapshot`] be taken. Bounds: the WAL's size for messages, and [`SETTLED_RUNS_MAX`].
 
 pub(crate) mod extents;
-mod large_rows;
+pub(crate) mod large_rows;
 mod leftovers;
 pub(crate) mod packed;
 pub(crate) mod queue;

@@ -222,7 +222,7 @@ fn retained_values_that_much_shorter_ones_replace_give_their_room_back() {
         let before = site.room.used;
         site.retain(|_| 10);
         site.rest();
-        assert!(site.room.used + 50 * LEN as u64 <= before, "{:?} after {before}", site.room);
+        assert!(site.room.used + 50 * LEN as u64 <= before, "{restarts}: {:?} after {before}", site.room);
     }
 }
 
