@@ -11,7 +11,7 @@
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 
 use crate::broker::access::{Place, passwd, reload};
 use crate::harness::{Gateway, PATIENCE, free_port};
@@ -19,6 +19,9 @@ use crate::interop::tools::{
     Clients, has_rx_stomp, has_stompjs, has_stompman, ruby_with_stomp, spawn_script,
 };
 use crate::stomp::client::Stomp;
+
+/// The most lines that are read ahead of the test.
+const LINES_MAX: usize = 16;
 
 #[derive(Clone, Copy)]
 enum Transport {
@@ -36,7 +39,7 @@ impl Worker {
     fn start(command: &mut Command) -> Self {
         let mut process = spawn_script(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let output = BufReader::new(process.stdout.take().unwrap());
-        let (sender, lines) = channel();
+        let (sender, lines) = sync_channel(LINES_MAX);
         std::thread::spawn(move || {
             output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });

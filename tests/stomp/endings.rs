@@ -1,5 +1,5 @@
-//! The gateway ends a connection whose client has done nothing wrong. Many libraries exit at an ERROR, so only
-//! a producer whose frames are discarded gets one.
+//! The gateway ends a connection whose client has done nothing wrong. Many libraries exit at an ERROR, so
+//! only a producer whose frames are discarded gets one.
 
 use crate::broker::access::{Place, passwd, reload};
 use crate::harness::{Gateway, GatewayOptions, PATIENCE};

@@ -1,4 +1,4 @@
-//! ACK and NACK for a message that another connection got, as from a worker that has reconnected during a job.
+//! ACK and NACK for a message that another connection got, as after a reconnect during a job.
 
 use crate::harness::Gateway;
 use crate::stomp::client::{C0, C1, C2, Frame, Stomp, assert_empty, assert_has};

@@ -66,11 +66,11 @@ impl Slot {
     /// Whether this is a STOMP connection that is closed without an ERROR frame.
     ///
     /// Libraries reconnect after a close, but many take an ERROR for their program's fault, and exit. So a
-    /// client that may come back gets none, unless frames of it are waiting: those are discarded, and only the
-    /// ERROR tells a producer that asks for no receipts.
-    pub(super) fn closes_without_error(&self, reason: CloseReason) -> bool {
+    /// client that may come back gets none, unless frames of it are waiting: those are discarded, and only
+    /// the ERROR tells a producer that asks for no receipts.
+    pub(super) fn closes_without_error(&mut self, reason: CloseReason) -> bool {
         let may_come_back = matches!(reason, CloseReason::ShuttingDown | CloseReason::NotAuthorized);
-        let is_open_stomp = matches!(&self.peer, Peer::Stomp(adapter) if adapter.is_open());
+        let is_open_stomp = self.peer.stomp().is_some_and(|adapter| adapter.is_open());
         may_come_back && is_open_stomp && !self.held && !self.blocked
     }
 

@@ -27,7 +27,7 @@ const DELIVERY_BYTES: usize = 112;
 /// The number of unacknowledged messages that a connection may have even if the pool is full.
 const DELIVERIES_MIN: usize = 16;
 /// A QoS 0 message is recorded only while fewer messages than this are unacknowledged. The broker's window
-/// does not count QoS 0, so nothing else bounds the records of a subscriber that is slow or never acknowledges.
+/// does not count QoS 0, so nothing else bounds the records of a subscriber that falls behind.
 pub(super) const QOS0_RECORDS_MAX: u32 = 1024;
 /// Records of QoS 0 leave half of the pool free, since listeners that never acknowledge keep theirs for good.
 const QOS0_RESERVE_PART: usize = 2;
@@ -90,9 +90,9 @@ impl Adapter {
         fits
     }
 
-    /// Charges the unacknowledged messages after sending a copy for a further subscription, which the broker's
-    /// window does not count. All of them are then charged until none is left. Returns `false` if they are too
-    /// many.
+    /// Charges the unacknowledged messages after sending a copy for a further subscription, which the
+    /// broker's window does not count. All of them are then charged until none is left. Returns `false` if
+    /// they are too many.
     pub(super) fn count_unacknowledged(&mut self) -> bool {
         let pool = self.receipts.pool();
         let count = self.connection.deliveries();
