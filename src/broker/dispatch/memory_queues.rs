@@ -103,8 +103,8 @@ impl Dispatcher {
             share.map_or(Seq::MAX, |share| share.memory_held_from)
         };
         while let Some(front) = self.queues[queue].front() {
-            if front.message.is_expired(&self.calendar, now.wall) {
-                self.drop_expired_front(queue, now);
+            if self.has_expired(&self.queues[queue], &front.message, &front.options, now.wall) {
+                self.drop_expired(queue, front.seq, now);
                 continue;
             }
             let Some(front) = self.queues[queue].next_matched() else { break };

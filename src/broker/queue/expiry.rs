@@ -1,6 +1,6 @@
-//! The state of a queue's search for expired messages.
+//! The state of a queue's search for expired messages, and its age limit.
 
-use tidegate_model::{Mono, Overflow};
+use tidegate_model::{Calendar, Mono, Overflow, QueueLimits, Wall};
 
 use super::Queue;
 
@@ -16,11 +16,23 @@ pub enum Pass {
     Reading,
 }
 
+impl Pass {
+    /// Whether a pass at `due` would begin sooner than this one.
+    #[inline]
+    pub(crate) fn is_later_than(self, due: Mono) -> bool {
+        match self {
+            Self::None => true,
+            Self::Due(planned) => due < planned,
+            Self::Reading => false,
+        }
+    }
+}
+
 /// Whether a queue holds messages that expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiring {
     No,
-    /// One has joined, or the queue was recovered with unknown content.
+    /// One has joined, the queue was recovered with unknown content, or it has an age limit.
     Maybe,
     /// As `Maybe`, and a pass has seen the front of the filling queue when so many messages had left it.
     FrontSeen {
@@ -28,7 +40,34 @@ pub(super) enum Expiring {
     },
 }
 
+impl Expiring {
+    /// The state of an empty queue. With an age limit, each message that joins will expire.
+    pub(super) fn of_empty(limits: &QueueLimits) -> Self {
+        if limits.age_secs_max.is_some() { Self::Maybe } else { Self::No }
+    }
+}
+
 impl Queue {
+    #[inline]
+    pub(crate) fn age_secs_max(&self) -> Option<u32> {
+        self.limits.age_secs_max
+    }
+
+    /// When a message whose age counts from `since` reaches the queue's age limit.
+    pub(crate) fn too_old_at(&self, since: Wall, calendar: &Calendar) -> Option<Wall> {
+        self.limits.age_secs_max.map(|secs| calendar.due(since, since.plus_secs(secs.into())))
+    }
+
+    /// Whether a message whose age counts from `since` has reached the queue's age limit.
+    pub(crate) fn is_too_old(&self, since: Wall, calendar: &Calendar, now: Wall) -> bool {
+        self.too_old_at(since, calendar).is_some_and(|at| at <= now)
+    }
+
+    /// As [`is_too_old`](Self::is_too_old), at the time of the queue's last pass.
+    pub(crate) fn was_too_old_at_last_pass(&self, since: Wall, calendar: &Calendar) -> bool {
+        self.is_too_old(since, calendar, self.last_pass_at)
+    }
+
     #[inline]
     pub(crate) fn may_hold_expiring(&self) -> bool {
         self.expiring != Expiring::No
@@ -53,9 +92,10 @@ impl Queue {
     }
 
     /// Records that a pass has ended at the first message that has not expired.
-    pub(crate) fn note_pass_end(&mut self) {
+    pub(crate) fn note_pass_end(&mut self, now: Wall) {
+        self.last_pass_at = now;
         if self.messages == 0 {
-            self.expiring = Expiring::No;
+            self.expiring = Expiring::of_empty(&self.limits);
         } else if self.is_filling() {
             self.expiring = Expiring::FrontSeen { departed: self.departed() };
         }

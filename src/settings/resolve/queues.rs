@@ -48,6 +48,7 @@ fn queue_def(
     let mut def = QueueDef { name: raw.name.as_str().into(), limits: limits.queue, ..QueueDef::default() };
     def.bind = binds(&key("bind"), raw, limits, check)?;
     check.apply(&format!("queue_def[{index}]"), raw, &mut def)?;
+    def.has_own_age_max = raw.age_max.is_some() && !raw.name.contains('*');
     def.limits.overflow = raw.overflow.map_or(limits.queue.overflow, |word| word.0);
     def.limits.backlog = named(&key("backlog"), raw.backlog.as_deref(), &limits.backlogs, check)?;
     if let Some(name) = &raw.dead_letter {

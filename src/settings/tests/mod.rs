@@ -389,6 +389,7 @@ fn a_queue_rule_inherits_what_it_does_not_say() {
     let a = QueueLimits {
         messages_max: Some(5),
         bytes_max: Some(1 << 20),
+        age_secs_max: None,
         overflow: Overflow::DropTail,
         backlog: None,
     };

@@ -99,7 +99,8 @@ impl Dispatcher {
     /// When the oldest message of a queue was published, whether it waits or is in flight, as far as it is
     /// known.
     pub(crate) fn oldest_of(&self, queue: &Queue) -> Option<Wall> {
-        let in_flight = |session: SessionKey, own: QueueKey| self.sessions[session].inflight().oldest_of(own);
+        let in_flight =
+            |session: SessionKey, own: QueueKey| self.oldest_in_flight(&self.sessions[session], own);
         let sent = match queue.owner() {
             Owner::Session(key) => in_flight(key, self.sessions[key].queue()),
             Owner::Group(key) => {

@@ -8,10 +8,10 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::{Mono, Now, Priority, SessionKey, Wall};
 
 use super::ShardedBridge;
+use crate::dispatch::placement::link_state;
 use crate::dispatch::session_queues::SessionQueues;
 use crate::router::Retained;
 use crate::session::table::Sessions;
@@ -63,11 +63,4 @@ impl ShardedBridge {
         }
         offline
     }
-}
-
-/// Whether the session's link is up, and since when. `None`: it has not said.
-fn link_state(client_id: &str, values: &Retained) -> Option<(bool, Wall)> {
-    let (link, _) = Priority::split(client_id)?;
-    let state = values.get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
-    Some((state.payload() == b"1", state.published()))
 }

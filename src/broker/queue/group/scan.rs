@@ -87,7 +87,10 @@ impl Group {
         if scanner.browse.is_some_and(|end| entry.seq >= end) {
             return Step::Stop;
         }
-        if entry.message.is_expired(conditions.calendar, now) {
+        let age_secs_max = self.def().and_then(|def| def.limits.age_secs_max);
+        let age_secs = || conditions.calendar.age_millis(entry.message.published(), now) / 1000;
+        let is_too_old = age_secs_max.is_some_and(|max| age_secs() >= u64::from(max));
+        if is_too_old || entry.message.is_expired(conditions.calendar, now) {
             return Step::Skip;
         }
         if let Some(selector) = &scanner.selector
