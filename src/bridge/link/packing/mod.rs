@@ -26,9 +26,11 @@ use tidegate_model::link::is_answer;
 use tidegate_model::link::placement::fnv;
 use tidegate_model::message::MessageId;
 use tidegate_model::status::PackStatus;
-use tidegate_model::{Delivery, Message, Mono, Now, Priority, Qos, pack};
+use tidegate_model::{Delivery, Message, Mono, Now, Outflow, Priority, Qos, Wall, pack};
 
+use super::age_limit::{AgeLimit, is_exempt};
 use super::mapper::Mapper;
+use super::outbox::LinkOutbox;
 use super::subscribe_first::SubscribeBarrier;
 use super::window::{Entry, Window};
 use crate::config::LinkConfig;
@@ -208,8 +210,10 @@ impl Packer {
         delivery: Delivery,
         qos: Qos,
         mapper: &Mapper,
+        age_limit: &AgeLimit,
         now: Now,
     ) {
+        let has_age_max = age_limit.is_set() && delivery.id.is_some() && !is_exempt(&delivery);
         let Delivery { id: delivery, message, retain, .. } = delivery;
         if retain {
             // This value may overtake older ones of its topic in other priorities. They lose their RETAIN
@@ -231,23 +235,54 @@ impl Packer {
         let wait_millis_min = if age > BURST_MILLIS { BURST_MILLIS } else { 0 };
         let millis = self.config.within_millis.saturating_sub(age).max(wait_millis_min);
         let due = now.mono.plus_millis(if priority == Priority::High { 0 } else { millis });
+
+        // The message waits at most half of its remaining life.
         let mut latest = Mono(u64::MAX);
+        let halfway = |millis_left: u64| now.mono.plus_millis((millis_left / 2).max(wait_millis_min));
         let expiring = message.expires().and_then(|_| mapper.map(&message, false, None, now.wall).ok());
         if let Some(secs) = expiring.and_then(|(out, _)| out.expiry_secs) {
-            // The message waits at most half of its remaining life. One second is taken off, since `secs` is
-            // rounded up.
-            latest = now.mono.plus_millis((u64::from(secs.saturating_sub(1)) * 500).max(wait_millis_min));
+            // One second is taken off, since `secs` is rounded up.
+            latest = halfway(u64::from(secs.saturating_sub(1)) * 1000);
             self.queues[priority as usize].hasten(latest);
         }
+        if has_age_max && let Some(millis_left) = age_limit.millis_left(priority, &message, now.wall) {
+            latest = latest.min(halfway(millis_left));
+            self.queues[priority as usize].hasten(latest);
+        }
+
         if priority == Priority::High
             && let Some(receipts) = &mut self.receipts
         {
             receipts.stream_mut(priority).alarm(now.mono);
         }
         let is_qos0 = delivery.is_none() || qos == Qos::AtMostOnce;
-        let member =
-            Member { delivery, id, message, retain, is_qos0, was_sent: false, due, latest, whole: None };
+        let member = Member {
+            delivery,
+            id,
+            message,
+            retain,
+            is_qos0,
+            has_age_max,
+            was_sent: false,
+            due,
+            latest,
+            whole: None,
+        };
         self.queues[priority as usize].push(member);
+    }
+
+    /// Drops the messages that have reached the age limit of their queue while they waited for a pack.
+    pub(super) fn drop_too_old(&mut self, age_limit: &AgeLimit, outbox: &mut LinkOutbox, now: Wall) {
+        for (queue, priority) in self.queues.iter_mut().zip(Priority::ALL) {
+            let mut index = 0;
+            while let Some(member) = queue.unsent(index) {
+                if !member.is_too_old(priority, age_limit, now) {
+                    index += 1;
+                } else if let Some(member) = queue.remove_unsent(index) {
+                    outbox.account(priority, member.delivery, Outflow::Expired, &member.message);
+                }
+            }
+        }
     }
 
     /// Reserves a turn to send for each pack that is due, by a placeholder in `window`. The pack itself is

@@ -13,10 +13,11 @@
 use std::collections::VecDeque;
 
 use tidegate_model::message::MessageId;
-use tidegate_model::{DeliveryId, Message, Mono, Outflow, Priority};
+use tidegate_model::{DeliveryId, Message, Mono, Outflow, Priority, Wall};
 
 use super::TRY_BYTES;
 use crate::config::pack::{QOS0_BYTES_MAX, QOS0_MESSAGES_MAX};
+use crate::link::age_limit::AgeLimit;
 use crate::link::outbox::LinkOutbox;
 use crate::orders::Tag;
 
@@ -31,6 +32,9 @@ pub(super) struct Member {
     pub retain: bool,
     /// Whether the message is forwarded with QoS 0.
     pub is_qos0: bool,
+    /// Whether the age limit applies to the message: it is from the bridge's queue, and no copy of a retained
+    /// message.
+    pub has_age_max: bool,
     /// Whether the whole message was written to a connection before.
     pub was_sent: bool,
     /// Until when the message waits for others to share its pack.
@@ -44,6 +48,13 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// Whether the message has reached the age limit of its queue before any part of it was sent.
+    #[inline]
+    pub(super) fn is_too_old(&self, priority: Priority, age_limit: &AgeLimit, now: Wall) -> bool {
+        let has_begun = || self.was_sent || self.whole.is_some();
+        self.has_age_max && !has_begun() && age_limit.is_reached(priority, &self.message, now)
+    }
+
     /// Settles the message after its pack was delivered. `is_unrouted`: the pack had no subscriber.
     pub(super) fn settle(&self, priority: Priority, is_unrouted: bool, outbox: &mut LinkOutbox) {
         match self.delivery {

@@ -4,6 +4,7 @@ use tidegate_model::link::retained::RESENT_VALUE;
 use tidegate_model::{Delivery, DeliveryId, Message, MessageHead, Mono, Priority};
 
 use super::adaptive::Flight;
+use crate::link::age_limit;
 use crate::link::rejections::{Kind, State};
 
 /// A message or pack in the window: waiting to be sent, or for the central broker's acknowledgement.
@@ -15,6 +16,7 @@ pub struct Entry {
     pub(super) retain: bool,
     pub(super) is_pack: bool,
     pub(super) is_resent_value: bool,
+    pub(super) is_exempt_from_age_max: bool,
     /// Whether the central broker may have received the message before.
     pub(super) duplicate: bool,
     pub(super) is_in_flight: bool,
@@ -45,6 +47,7 @@ impl Entry {
             duplicate,
             is_pack: false,
             is_resent_value: false,
+            is_exempt_from_age_max: false,
             is_in_flight: false,
             sent_at: Mono::default(),
             sequence: 0,
@@ -58,9 +61,11 @@ impl Entry {
     /// The entry for `delivery`, which the local broker has queued under `id`.
     #[inline]
     pub(crate) fn of(priority: Priority, id: DeliveryId, delivery: Delivery) -> Self {
+        let is_exempt_from_age_max = age_limit::is_exempt(&delivery);
         let is_resent_value = delivery.subscription_ids.is_some_and(|ids| ids.contains(&RESENT_VALUE));
         Self {
             is_resent_value,
+            is_exempt_from_age_max,
             ..Self::new(priority, id, delivery.message, delivery.retain, delivery.duplicate)
         }
     }
@@ -96,6 +101,11 @@ impl Entry {
     /// Whether the entry is a copy of a retained value that the central broker may lack, and no publication.
     pub(crate) fn is_resent_value(&self) -> bool {
         self.is_resent_value
+    }
+
+    /// Whether the entry is a job or the copy of a retained message, which is sent whatever its age.
+    pub(crate) fn is_exempt_from_age_max(&self) -> bool {
+        self.is_exempt_from_age_max
     }
 
     /// Whether the entry is a pack, or the placeholder of one.
