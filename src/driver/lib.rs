@@ -171,6 +171,9 @@ async fn serve(
     links::recall(&broker, &mut settings.bridges);
     links::prepare(&mut broker, &mut settings.bridges, clock.now());
     info!(queues, messages = waiting, millis = started.elapsed().as_millis() as u64, "store open");
+    for limit in settings.limits.age_limits() {
+        info!("{limit}");
+    }
     if let Decision::TakeOver(takeover) = decision {
         tokio::select! {
             name = signals.wait_for_stop(&hangups) => {
