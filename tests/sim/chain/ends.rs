@@ -128,7 +128,9 @@ impl World {
             message.excuses.order |= has_left && self.setup.brokers.len() > 1;
             // The backup's retained event leaves for the first time once its filter is taken out.
             message.excuses.order |= message.kind == Kind::Event && message.exclusion != Exclusion::Forwarded;
-            message.excuses.order |= self.setup.sites[index].overflow.is_some();
+            // It may have been dropped after the backup, and is not dropped again.
+            let site = &self.setup.sites[index];
+            message.excuses.order |= site.overflow.is_some() || site.age_max.is_some();
         }
     }
 

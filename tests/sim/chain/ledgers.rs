@@ -111,8 +111,12 @@ impl World {
                 return Err(format!("lost: {number} is in no ledger with a cause: {message:?}"));
             }
         }
-        for entry in matching.owners.keys() {
-            self.tally.count(format!("messages counted: {:?}", entries[*entry].cause), 1);
+        for (entry, number) in &matching.owners {
+            let cause = entries[*entry].cause;
+            self.tally.count(format!("messages counted: {cause:?}"), 1);
+            if cause == Cause::Expired && self.model.messages[*number].kind != Kind::Expiring {
+                self.tally.count("age_max: messages ended", 1);
+            }
         }
         Ok(())
     }
@@ -124,12 +128,14 @@ impl World {
             return false;
         }
         match entry.cause {
-            Cause::Expired if message.kind == Kind::Expiring => {
+            Cause::Expired => {
+                let own_secs = (message.kind == Kind::Expiring).then_some(u64::from(LIFETIME_SECS));
+                let age_max = self.setup.sites[message.site].age_max.filter(|_| !is_central);
+                let Some(secs) = own_secs.into_iter().chain(age_max).min() else { return false };
                 let age = entry.at - sent_at + self.lead_of_clocks(message.site, sent_at, entry);
                 let rounding = if is_central { ROUNDING } else { SECOND / 1000 };
-                age + rounding >= u64::from(LIFETIME_SECS) * SECOND
+                age + rounding >= secs * SECOND
             }
-            Cause::Expired => false,
             Cause::QueueFull => true,
             Cause::NoSubscriber => message.no_subscriber == Some(true),
             // forwarding-details.md: a rejected message with nothing behind it waits for the next one.

@@ -3,8 +3,9 @@
 //!
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
 //! `unpacker`, `exclude`). Then all is healthy, and `checks` compares what has arrived with what was promised
-//! (`model`, `ends`, `values`, `waits`) and with what was counted (`ledgers`).
+//! (`model`, `ends`, `values`, `waits`, `ages`) and with what was counted (`ledgers`).
 
+mod ages;
 mod budget;
 mod checks;
 mod copies;

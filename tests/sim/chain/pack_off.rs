@@ -18,6 +18,7 @@ pub fn world(behaviour: Behaviour) -> World {
     let site = SiteSetup {
         nat: None,
         budget: None,
+        age_max: None,
         host: "gateway-0",
         shape: LTE,
         clock: Clock::Battery,

@@ -60,6 +60,32 @@ fn an_early_expiry_is_noticed() {
     world.assert_fails_with("lost: ");
 }
 
+/// A site whose model knows an age limit of 25 s, while its file has `age_max`. It is offline for `outage_secs`.
+fn world_with_age_limit(age_max: &str, has_packs: bool, outage_secs: u64) -> World {
+    let mut world = world(Behaviour::default());
+    world.set_pack(has_packs);
+    world.setup.sites[0].age_max = Some(25);
+    world.edit_file("\"25s\"", age_max);
+    world.wait(10 * SECOND);
+    world.net.cut("gateway-0", outage_secs * SECOND);
+    world.wait(SECOND);
+    world.net.encoded = Some(Vec::new());
+    world.publish(0, Kind::Reading, 0);
+    world
+}
+
+#[test]
+fn an_age_limit_that_ends_a_younger_message_is_noticed() {
+    world_with_age_limit("\"10s\"", false, 20).assert_fails_with("lost: ");
+}
+
+#[test]
+fn a_message_that_is_first_sent_beyond_the_age_limit_is_noticed_with_packs_too() {
+    for has_packs in [false, true] {
+        world_with_age_limit("\"never\"", has_packs, 30).assert_fails_with("too old: ");
+    }
+}
+
 #[test]
 fn a_drop_from_a_queue_that_has_room_is_noticed() {
     let mut world = plain_world();

@@ -44,6 +44,8 @@ pub struct SiteSetup {
     pub nat: Option<u64>,
     /// In MB. The traffic of a run exceeds a day's share of the smaller ones.
     pub budget: Option<u64>,
+    /// The age limit of all queues but that for commands, in seconds. The longer outages exceed it.
+    pub age_max: Option<u64>,
 }
 
 /// How a bridge uses the central brokers.
@@ -128,6 +130,13 @@ impl Setup {
         }
     }
 
+    /// Gives some sites an age limit. `random` is a stream of its own.
+    pub fn draw_age_limits(&mut self, random: &mut Random) {
+        for site in &mut self.sites {
+            site.age_max = maybe(random, 4, &[15, 25, 60]);
+        }
+    }
+
     /// What the gateways connect to first.
     pub fn first_hop(&self) -> Host {
         if self.unpacker == Some(Unpacker::Central) { "unpacker" } else { "a" }
@@ -161,7 +170,7 @@ impl Setup {
     /// The file of the site with this index.
     pub fn gateway_config(&self, index: usize, bridge: &Bridge) -> String {
         let site = &self.sites[index];
-        let mut lines = Vec::new();
+        let mut lines = Vec::from_iter(site.age_max.map(|secs| format!("[queue]\nage_max = \"{secs}s\"")));
         let mut bound = |client, messages, overflow| {
             lines.push(format!(
                 "[[queue_rule]]\nclient = \"{client}\"\nmessages_max = {messages}\noverflow = \"{overflow}\""
@@ -170,7 +179,12 @@ impl Setup {
         if let Some(overflow) = site.overflow {
             bound("$bridge/*", BOUNDED_MESSAGES, overflow);
         }
-        site.has_small_inbox.then(|| bound("actuator", 5, "reject"));
+        if site.has_small_inbox {
+            bound("actuator", 5, "reject");
+        } else {
+            lines.push("[[queue_rule]]\nclient = \"actuator\"".to_owned());
+        }
+        lines.push("age_max = \"never\"".to_owned());
         lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
         lines.push(self.addresses(bridge.brokers));
         let keys = bridge.keys.iter().filter(|key| site.nat.is_none() || !key.starts_with("keep_alive"));
@@ -278,6 +292,7 @@ impl Setup {
             ("small queue for commands", site.has_small_inbox),
             ("on_demand", site.on_demand),
             ("NAT", site.nat.is_some()),
+            ("age_max", site.age_max.is_some()),
             ("budget", site.budget.is_some()),
             ("failover", bridge.brokers == Brokers::Failover),
             ("sharding", matches!(bridge.brokers, Brokers::Sharded(_))),
@@ -307,6 +322,7 @@ impl SiteSetup {
             on_demand: random.chance(5),
             nat: None,
             budget: None,
+            age_max: None,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tidegate_bridge::status::LinkState;
 
+use super::ages::{self, FirstSends};
 use super::ledgers::Ledgers;
 use super::model::{Excuses, Kind, Loss, Model};
 use super::setpoints::ReplayPause;
@@ -91,6 +92,7 @@ pub struct World {
     pub sites: Vec<Site>,
     pub model: Model,
     pub ledgers: Ledgers,
+    pub first_sends: FirstSends,
     pub tally: Tally,
     /// What the [`Role::Reader`] has got.
     pub read: Vec<Publish>,
@@ -116,6 +118,9 @@ impl World {
         if !SEEDS_BEFORE_BUDGETS.contains(&seed) {
             setup.draw_budgets(&mut Random(seed ^ (52 << 32)));
         }
+        if ages::may_be_drawn(seed) {
+            setup.draw_age_limits(&mut Random(seed ^ (91 << 32)));
+        }
         let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).chance(2);
         Self { has_clean_consumer, ..Self::with(setup, random, later) }
     }
@@ -132,6 +137,7 @@ impl World {
             sites: Vec::new(),
             model: Model::default(),
             ledgers: Ledgers::default(),
+            first_sends: FirstSends::default(),
             tally: Tally::default(),
             read: Vec::new(),
             waits: BTreeMap::new(),
@@ -141,6 +147,7 @@ impl World {
             has_clean_consumer: false,
             was_unsubscribed: false,
         };
+        world.net.encoded = setup.sites.iter().any(|site| site.age_max.is_some()).then(Vec::new);
         for index in 0..setup.sites.len() {
             world.add_site(index);
         }
@@ -278,6 +285,7 @@ impl World {
         for index in 0..self.gateways.len() {
             if is_due(self.gateways[index].host, self.gateways[index].next_deadline()) {
                 self.gateways[index].step(&mut self.net);
+                self.check_first_sends()?;
                 for last in &std::mem::take(&mut self.gateways[index].last_counters) {
                     self.enter(index, last)?;
                     self.on_end(index);

@@ -89,6 +89,8 @@ pub struct Gateway {
     pub restores: bool,
     /// The store is deleted before the next process starts.
     pub empties: bool,
+    /// The time of the last boot or restore. The gateway may have missed some of the time before it.
+    pub counts_time_since: u64,
     settings: Settings,
     disks: Disks,
     backup: Option<Arc<SimMedia>>,
@@ -119,6 +121,7 @@ impl Gateway {
             backup: None,
             restores: false,
             empties: false,
+            counts_time_since: 0,
             random,
             clock,
             date_error: 0,
@@ -218,6 +221,9 @@ impl Gateway {
     }
 
     fn start(&mut self, net: &mut Net) {
+        if self.booted.is_none() || self.restores {
+            self.counts_time_since = net.now;
+        }
         if self.booted.is_none() {
             let old = DATE_OF_SYSTEMD as i64 - (DATE_AT_START + net.now / 1000) as i64;
             self.date_error = if self.clock == Clock::Battery { 0 } else { old };

@@ -108,6 +108,8 @@ pub struct Net {
     pub now: u64,
     /// If `Some`, it records all that the dialing end of each connection writes and reads.
     pub capture: Option<Vec<Captured>>,
+    /// If `Some`, it records the whole packets that links encode, before their pacing delays any byte.
+    pub encoded: Option<Vec<(Host, Socket, Vec<u8>)>>,
     /// If `Some`, each attempt across an uplink ends like this.
     pub failed_dial: Option<FailedDial>,
     uplinks: BTreeMap<Host, Uplink>,
