@@ -4,6 +4,7 @@
 //! campaigns in `tests/campaigns` make them large; then the bounds on time hold too, and the figures are
 //! worth reading.
 
+mod age;
 mod beside;
 mod bodies;
 mod central;
