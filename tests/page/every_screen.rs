@@ -212,11 +212,8 @@ fn queues() -> [Queue; 7] {
 }
 
 fn losses(run: &Run) -> Vec<String> {
-    let all = [
-        format!("{REJECTED} dead-lettered by bridge up"),
-        format!("{OVERFLOW} dropped by full local queues"),
-        format!("{EXPIRED} expired in local queues"),
-    ];
+    let all =
+        [format!("{OVERFLOW} dropped by full local queues"), format!("{EXPIRED} expired in local queues")];
     all.into_iter().filter(|_| run.sent > 0).collect()
 }
 
@@ -232,6 +229,14 @@ fn check_status(site: &Site, run: &Run) {
     let brief = site.ask("status");
     brief.has(&main).has(&losses(run));
     assert_eq!(brief.0.contains("\nlosses "), run.sent > 0, "{}", brief.0);
+    assert_eq!(brief.0.contains(&format!(" {REJECTED} moved to dead letters")), run.sent > 0, "{}", brief.0);
+    // While the full queue makes the headline, the backlog of the bridge is not told as if it were that queue's.
+    assert_eq!(
+        brief.0.replace('\n', " ").contains(&format!("{DOWN} messages wait")),
+        run.sent == 0,
+        "{}",
+        brief.0
+    );
 
     let more = [
         format!("orders: {ORDERS} queued ({HELD} of them in flight), 1 consumer"),
@@ -239,9 +244,9 @@ fn check_status(site: &Site, run: &Run) {
         format!("dash (session): {DASH} queued, offline"),
         format!("dead-letters: {REJECTED} queued"),
         format!("small: {SMALL} queued, no consumer"),
-        format!("in all {LOCAL} queued"),
-        format!("to forward {DOWN} in all"),
-        format!("to forward {} in all", (FORWARDED + REJECTED) * run.sent),
+        format!("local total {LOCAL}"),
+        format!("accepted {DOWN} for forwarding"),
+        format!("accepted {} for forwarding", (FORWARDED + REJECTED) * run.sent),
         format!("received {} messages", PUBLISHED * run.sent),
         format!("delivered {HELD} messages"),
         "subscriptions 6".to_owned(),

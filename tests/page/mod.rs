@@ -147,7 +147,7 @@ fn the_page_shows_each_state_on_a_phone_and_on_a_desk_and_takes_names_for_text()
         );
         let text = browser.value("document.body.innerText").to_string();
         assert!(text.contains(HOSTILE), "{state}: {text}");
-        assert!(text.contains("To forward, in all") && text.contains("Forwarded"), "{state}: {text}");
+        assert!(text.contains("Accepted for forwarding") && text.contains("Forwarded"), "{state}: {text}");
         assert_eq!(text.contains("Dropped: QoS 0, offline"), state == "outage", "{state}: {text}");
         let charts = "[...document.querySelectorAll('figcaption')].map((one) => one.innerText)";
         let captions =

@@ -44,7 +44,7 @@ pub fn lines(usage: &DataUsage) -> Vec<String> {
             lines.push(format!("packs wait up to {} longer", duration(budget.pack_delay_ms)));
         }
     }
-    lines.push("with TCP/IP and TLS, without the traffic of other programs".to_owned());
+    lines.push("with protocol overhead, without the traffic of other programs".to_owned());
     lines
 }
 

@@ -13,6 +13,7 @@ use tidegate_model::text::{counted, span};
 use super::decode;
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
+use crate::advice::Advice;
 use crate::output::{Screen, show, show_json, show_with_verdict};
 
 /// The parameters that leave bridges out of a list of clients. An older gateway knows only the first.
@@ -49,8 +50,10 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
         bail!("unexpected response from the gateway")
     };
     let screen = Screen::stdout();
+    let rejected =
+        if screen.is_some() { rejected_note(&admin, &args.local, &clients)? } else { String::new() };
     if clients.is_empty() && screen.is_some() {
-        show("No client is connected, and none has a session.\n")?;
+        show(&format!("No client is connected, and none has a session.\n{rejected}"))?;
         return Ok(ExitCode::SUCCESS);
     }
 
@@ -58,8 +61,23 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
     let table = table(&clients, missing, now, screen.map_or(usize::MAX, |screen| screen.columns));
     let connected = grouped(clients.iter().filter(|client| client.connected).count() as u64);
     let listed = counted(clients.len() as u64, "client", "clients");
-    show_with_verdict(&table, &format!("{listed} listed, {connected} of them connected.\n"))?;
+    show_with_verdict(&(table + &rejected), &format!("{listed} listed, {connected} of them connected.\n"))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A line on the clients that are rejected and not `listed`. Empty if there are none.
+fn rejected_note(admin: &AdminClient, local: &LocalArgs, listed: &[Client]) -> anyhow::Result<String> {
+    // From afar, the rejections may be more than an answer holds.
+    let Ok(body) = admin.get("/api/v1/refused") else { return Ok(String::new()) };
+    let ClientResponse::Refused(refused) = decode::<ClientEnvelope>(&body)?.answer else {
+        bail!("unexpected response from the gateway")
+    };
+    let is_listed = |name: &str| listed.iter().any(|client| client.client == name);
+    if refused.iter().all(|one| one.ended.is_some() || is_listed(&one.client)) {
+        return Ok(String::new());
+    }
+    let advice = Advice::new(&local.settings(), admin);
+    Ok(advice.commands("Rejected clients are not listed. To see them: tidegate why") + "\n")
 }
 
 /// `missing` counts the clients that the gateway has left out.

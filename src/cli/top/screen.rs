@@ -148,6 +148,9 @@ impl QueueCounters {
         let per_s = |now: u64, then: u64| now.saturating_sub(then) as f64 / seconds;
         let mut counted = HashMap::new();
         for queue in queues {
+            // The rates of an older gateway span another time than the screen names.
+            queue.in_per_s = None;
+            queue.out_per_s = None;
             let Some(activity) = queue.activity else { continue };
             let before = if seconds > 0.0 { self.queues.get(&queue.name) } else { None };
             queue.in_per_s = before.map(|(enqueued, _)| per_s(activity.enqueued, *enqueued));

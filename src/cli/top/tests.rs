@@ -189,7 +189,7 @@ fn a_link_that_fails_is_described_with_the_step_in_words() {
     app.press(Key::Char('5'));
     app.take(Snapshot { list: List::Links, ..away });
     let Step::Details(Subject::Known(text)) = app.press(Key::Enter) else { panic!("nothing is known of it") };
-    assert!(text.contains("It fails at the connection: no route to host."), "{text}");
+    assert!(text.contains("It fails at the TCP connection: no route to host."), "{text}");
 }
 
 #[test]

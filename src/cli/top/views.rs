@@ -180,7 +180,7 @@ fn queue(queue: &QueueView, all: &[QueueView]) -> Row {
     Row {
         subject: queue.name.clone(),
         cells: vec![
-            Cell::text(list::shown_name(queue, all)),
+            Cell::text(&list::shown_name(queue, all)),
             Cell::text(if kind == QueueKind::DeadLetters { "dead" } else { kind.word() }),
             Cell::count(queue.messages),
             age(queue.oldest_ms),

@@ -44,7 +44,7 @@ fn each_term_has_the_same_value_in_status_overview_and_metrics() {
         r#"tidegate_bridge_waiting_messages{bridge="dc"} 7"#,
         "tidegate_unmatched_messages_total 8",
         "9 forwarded, 7 queued, 5 dropped",
-        "  to forward     29 in all since the start (2 from before the start, 3 moved in)\n",
+        "  accepted       29 for forwarding since the start (2 from before the start, 3 moved in)\n",
         "  forwarded      9 (6 at QoS 0)\n  queued         7",
         "  dead letters   1\n  purged         4\n  moved out      3\n  dropped        5 (QoS 0, offline)\n",
     ] {

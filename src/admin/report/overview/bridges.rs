@@ -30,6 +30,8 @@ pub struct BridgeView {
     pub jobs: Option<u64>,
     /// How several central brokers share the bridge's topics. `None`: it has one.
     pub sharding: Option<UpstreamsStatus>,
+    /// Time until the bridge resends all retained messages. `None`: no such resend is waiting.
+    pub retained_resend_ms: Option<u64>,
 }
 
 impl BridgeView {
@@ -45,6 +47,7 @@ impl BridgeView {
             sends_packs: status.links_of(&bridge.name).any(|link| link.progress.pack.is_some()),
             jobs: Some(bridge.waiting_jobs()),
             sharding: status.upstreams.iter().find(|sharding| sharding.bridge == bridge.name).cloned(),
+            retained_resend_ms: bridge.retained_resend_ms,
         }
     }
 }

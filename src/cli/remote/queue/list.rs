@@ -104,7 +104,7 @@ impl QueueList {
 
     fn row(&self, queue: &QueueView) -> [String; 7] {
         [
-            plain(shown_name(queue, &self.queues), usize::MAX).into(),
+            plain(&shown_name(queue, &self.queues), usize::MAX).into(),
             queue.queue_kind().word().to_owned(),
             grouped(queue.messages),
             bytes(queue.bytes),
@@ -117,9 +117,15 @@ impl QueueList {
 
 /// The name of `queue` in a list of `all`. A command takes a label for the named queue if there is one, so
 /// another queue with that label keeps its prefix.
-pub(crate) fn shown_name<'a>(queue: &'a QueueView, all: &[QueueView]) -> &'a str {
+pub(crate) fn shown_name(queue: &QueueView, all: &[QueueView]) -> String {
     let is_taken = all.iter().any(|other| other.name == queue.label());
-    if is_taken { &queue.name } else { queue.label() }
+    let name = if is_taken { &queue.name } else { queue.label() };
+
+    // An older gateway lists each priority of a bridge, and the bridge's name alone would claim all of them.
+    let is_priority =
+        |other: &QueueView| other.name.strip_prefix(&queue.name).is_some_and(|it| it.starts_with(':'));
+    let has_siblings = queue.queue_kind() == QueueKind::Bridge && all.iter().any(is_priority);
+    if has_siblings { format!("{name}:normal") } else { name.to_owned() }
 }
 
 /// Who takes from the queue, for a column: their number, or the state of the only one that it can have.
@@ -199,6 +205,12 @@ mod tests {
     fn only_empty_sessions_are_no_list() {
         let list = QueueList { queues: vec![queue("$client/b", "client", 0)], total: 1, empty: Some(1) };
         assert_eq!(list.table(80), "No queue holds messages.\n");
+    }
+
+    #[test]
+    fn the_normal_queue_of_an_older_gateway_is_not_named_like_its_whole_bridge() {
+        let all = [queue("$bridge/dc", "link", 60), queue("$bridge/dc:high", "link", 6)];
+        assert_eq!(all.each_ref().map(|queue| shown_name(queue, &all)), ["dc:normal", "dc:high"]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The figures of the bridges. The details of each are its ledger: what was to be forwarded is the sum of the
+//! The figures of the bridges. The details of each are its ledger: what it has accepted is the sum of the
 //! terms below it.
 
 use tidegate_admin::Overview;
@@ -15,6 +15,8 @@ use super::figures::{Block, in_brackets, short_name, terms};
 
 /// For this long after an outage has ended, the bridge's line says how long it was.
 const OUTAGE_TOLD_MILLIS: u64 = 3_600_000;
+/// Earlier outages are shown from this sum on. A shorter one may be just the first connection after a start.
+const EARLIER_OUTAGES_SECS_MIN: u64 = 10;
 
 /// A block for each of at most `named` bridges, the offline ones first, and for what they have in common.
 pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<Block> {
@@ -52,13 +54,17 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
 
     let ledger = &bridge.ledger;
     let queued = overview.queued_for(bridge);
-    lines.push(format!(
+    let mut sums = format!(
         "{} forwarded, {} queued{}, {} dropped",
         grouped(ledger.forwarded()),
         grouped(queued),
         in_brackets(&terms([(queued - ledger.waiting, "of them in named queues")])),
         grouped(ledger.dropped.values().sum()),
-    ));
+    );
+    if ledger.dead_letters > 0 {
+        sums += &format!(", {} moved to dead letters", grouped(ledger.dead_letters));
+    }
+    lines.push(sums);
 
     let mut block = Block::new("bridge", lines);
     for link in &links {
@@ -69,6 +75,11 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
     }
     add_ledger(&mut block, bridge, &links);
     block.detail_lines("traffic", bridge.usage.as_ref().map(usage::lines).unwrap_or_default());
+    for remark in
+        links.iter().filter_map(|link| link.activity.as_ref()).flat_map(|activity| &activity.remarks)
+    {
+        block.detail("note", cause(remark).into());
+    }
     block
 }
 
@@ -112,9 +123,6 @@ fn add_activity(block: &mut Block, activity: &LinkActivity) {
         block.detail("inbound", format!("{} from the central broker", messages(activity.received)));
     }
     block.detail("packs", activity.pack.as_ref().map(packs).unwrap_or_default());
-    for remark in &activity.remarks {
-        block.detail("note", cause(remark).into());
-    }
 }
 
 fn packs(pack: &PackStatus) -> String {
@@ -136,8 +144,8 @@ fn add_ledger(block: &mut Block, bridge: &BridgeView, links: &[&LinkView]) {
         (ledger.retained_resent, "retained and queued again"),
     ];
     block.detail(
-        "to forward",
-        format!("{} in all since the start{}", grouped(entered), in_brackets(&terms(sources))),
+        "accepted",
+        format!("{} for forwarding since the start{}", grouped(entered), in_brackets(&terms(sources))),
     );
 
     let unconfirmed = [(ledger.sent_qos0, "at QoS 0"), (ledger.no_subscribers, "had no subscriber there")];
@@ -210,6 +218,15 @@ fn brokers(list: &[BrokerShare]) -> String {
     list.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
+/// A sentence, with its command, for each bridge that is about to resend the retained messages.
+pub(super) fn pending_resends(overview: &Overview) -> impl Iterator<Item = String> {
+    overview.bridges.iter().filter_map(|bridge| {
+        let time = span(bridge.retained_resend_ms?.div_ceil(1000));
+        let name = short_name(&bridge.name);
+        Some(format!("All retained messages are resent to {name} in {time}. To resend them now: tidegate retained resend"))
+    })
+}
+
 /// What a metered bridge has used. `None`: it has neither a budget nor packs.
 fn metered(bridge: &BridgeView) -> Option<String> {
     let usage = bridge.usage.as_ref()?;
@@ -227,9 +244,12 @@ fn metered(bridge: &BridgeView) -> Option<String> {
     }
 }
 
-/// How long a bridge was offline in the last 24 hours; `None` if none was.
+/// How long a bridge was offline in the last 24 hours. `None`: hardly longer than in the present outage.
 fn outages(overview: &Overview) -> Option<String> {
     let history = overview.history.as_ref()?;
     let seconds: u64 = history.offline_s.iter().map(|seconds| u64::from(*seconds)).sum();
-    (seconds > 0).then(|| format!("in the last 24 h, a bridge was offline for {} in all", span(seconds)))
+    let offline = overview.links.iter().filter(|link| link.is_offline());
+    let present = offline.map(|link| overview.now.saturating_sub(link.since) / 1000).max().unwrap_or(0);
+    (seconds >= present + EARLIER_OUTAGES_SECS_MIN)
+        .then(|| format!("in the last 24 h, a bridge was offline for {} in all", span(seconds)))
 }

@@ -5,6 +5,7 @@ use tidegate_admin::Overview;
 use tidegate_admin::report::overview::{ClientsView, QueueKind, QueueView, losses_in_words};
 use tidegate_admin::report::table::bytes;
 use tidegate_admin::report::unpack;
+use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::status::{BacklogSnapshot, UnpackStatus};
 use tidegate_model::text::table::cut_middle;
@@ -125,7 +126,7 @@ fn rejected(clients: &ClientsView) -> String {
     present.map(|(count, one, many, why)| counted(count, one, many) + why).collect::<Vec<_>>().join(", ")
 }
 
-/// The local queues that hold messages.
+/// The local queues that hold messages: the headline's, and then the longest.
 fn queues(overview: &Overview, named: usize) -> Block {
     let Some(queued) = &overview.queued else {
         // An older gateway tells only its largest queues, and no sums.
@@ -143,7 +144,11 @@ fn queues(overview: &Overview, named: usize) -> Block {
         return Block::new("queues", vec!["nothing is queued for local clients".to_owned()]);
     }
 
-    let shown = &queued.largest[..named.min(queued.largest.len())];
+    let mut shown: Vec<&QueueView> = queued.largest.iter().collect();
+    let reported = overview.health.problems.iter().find(|problem| problem.in_headline);
+    shown.shared_sort_by_key(|queue| reported.is_none_or(|problem| problem.subject != queue.label()));
+    shown.truncate(named);
+
     let mut lines: Vec<String> = shown.iter().map(|queue| queue_line(queue, &queued.largest)).collect();
     let others = all.queues.saturating_sub(shown.len() as u64);
     if others > 0 {
@@ -157,7 +162,10 @@ fn queues(overview: &Overview, named: usize) -> Block {
 
     let mut block = Block::new("queues", lines);
     if all.queues > 1 {
-        block.detail("in all", format!("{} queued, counting the copy in each queue", grouped(all.messages)));
+        block.detail(
+            "local total",
+            format!("{} without bridges; a message counts in each of its queues", grouped(all.messages)),
+        );
         block.detail("by kind", terms(queued.local_kinds().map(|(words, sum)| (sum.messages, words))));
     }
     block
@@ -177,7 +185,7 @@ fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
     let in_flight = queue.activity.map_or(0, |activity| activity.in_flight);
     let mut line = format!(
         "{}{}: {} queued{}",
-        short_name(shown_name(queue, all)),
+        short_name(&shown_name(queue, all)),
         in_brackets(kind),
         grouped(queue.messages),
         in_brackets(&terms([(in_flight, "of them in flight")])),

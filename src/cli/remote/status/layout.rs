@@ -8,6 +8,7 @@ use tidegate_model::text::table::cut;
 use tidegate_model::text::wrap::{fitted, hanging, split_off_command};
 use tidegate_model::text::{counted, instant, span, version};
 
+use super::bridges::pending_resends;
 use super::figures::{Block, blocks};
 use crate::advice::Advice;
 use crate::output::Screen;
@@ -15,6 +16,8 @@ use crate::text::wrapped;
 
 /// The most bridges, and the most queues, that the brief form names.
 const NAMED_MAX: usize = 3;
+/// A line for each of this many later problems goes before a further bridge or queue.
+const LATER_PROBLEMS_MIN: usize = 2;
 /// The column at which the text of a block begins.
 const LABEL_COLUMNS: usize = 10;
 /// The column at which the text of a detail begins.
@@ -26,6 +29,9 @@ pub(super) fn whole(overview: &Overview, advice: &Advice, columns: Option<usize>
     let blocks: Vec<String> =
         blocks(overview, usize::MAX).iter().map(|block| detailed(block, columns)).collect();
     let mut out = head(overview) + &blocks.join("\n") + &loose_notes(overview);
+    for sentence in pending_resends(overview) {
+        out += &format!("\n{}", remedy(&advice.commands(&sentence), 0));
+    }
 
     let problems = problems(overview);
     if !problems.is_empty() {
@@ -34,20 +40,19 @@ pub(super) fn whole(overview: &Overview, advice: &Advice, columns: Option<usize>
     out + &problems.concat() + &after_remedies(overview, advice)
 }
 
-/// The main figures and as many problems as fit one screen. Fewer bridges and queues are named if the first
-/// problem needs their room.
+/// The main figures and as many problems as fit one screen. The first problem has its remedy, and later ones
+/// may have only their first line. Fewer bridges and queues are named if that makes room for them.
 pub(super) fn brief(overview: &Overview, advice: &Advice, Screen { columns, lines }: Screen) -> String {
     let problems: Vec<String> = problems(overview).iter().map(|problem| fitted(problem, columns)).collect();
-    let footer = |hidden: usize| {
-        let more = match hidden {
-            0 => "All figures".to_owned(),
-            _ => format!("{} and all figures", counted(hidden as u64, "more problem", "more problems")),
-        };
+    let footer = |more: &str| {
         let pointer = advice.commands(&format!("{more}: tidegate status --all"));
         fitted(&after_remedies(overview, advice), columns) + &hanging(&pointer, "", columns)
     };
-    let room = lines.saturating_sub(footer(problems.len()).lines().count());
+    let hiding =
+        |count: usize| format!("{} and all figures", counted(count as u64, "more problem", "more problems"));
+    let room = lines.saturating_sub(footer(&hiding(problems.len())).lines().count());
 
+    let later = problems.get(1..).unwrap_or_default();
     let with_first_problem = |named: usize| {
         let blocks = blocks(overview, named);
         let main = blocks.iter().filter(|block| block.is_main);
@@ -55,18 +60,24 @@ pub(super) fn brief(overview: &Overview, advice: &Advice, Screen { columns, line
         let first = problems.first().map(|first| format!("{PROBLEMS}{first}")).unwrap_or_default();
         fitted(&(head(overview) + &figures + &loose_notes(overview)), columns) + &first
     };
-    let fitting = (2..=NAMED_MAX).rev().map(with_first_problem).find(|text| text.lines().count() <= room);
-    let mut out = fitting.unwrap_or_else(|| first_lines(&with_first_problem(1), room, columns));
+    let fitting = [(NAMED_MAX, later.len().min(LATER_PROBLEMS_MIN)), (NAMED_MAX - 1, 0)]
+        .into_iter()
+        .map(|(named, reserved)| (with_first_problem(named), reserved))
+        .find(|(text, reserved)| text.lines().count() + reserved <= room);
+    let mut out =
+        fitting.map_or_else(|| first_lines(&with_first_problem(1), room, columns), |(text, _)| text);
 
-    let mut hidden = problems.len().saturating_sub(1);
-    for problem in problems.iter().skip(1) {
-        if out.lines().count() + problem.lines().count() > room {
-            break;
+    let mut is_cut = false;
+    for (at, problem) in later.iter().enumerate() {
+        let left = room.saturating_sub(out.lines().count());
+        if left == 0 {
+            return out + &footer(&hiding(later.len() - at));
         }
-        out += problem;
-        hidden -= 1;
+        let is_whole = problem.lines().count() + (later.len() - at - 1) <= left;
+        out += &first_lines(problem, if is_whole { left } else { 1 }, columns);
+        is_cut |= !is_whole;
     }
-    out + &footer(hidden)
+    out + &footer(if is_cut { "All remedies and figures" } else { "All figures" })
 }
 
 /// The gateway's name and the headline, each with an empty line below.
@@ -118,22 +129,22 @@ fn problems(overview: &Overview) -> Vec<String> {
         let notes = health.notes.as_deref().filter(|_| problem.in_headline).unwrap_or_default();
         let mut paragraph = wrapped(format!("{} {notes}", problem.text).trim_end(), 2);
         if given.insert(problem.hint.as_str()) {
-            paragraph += &remedy(&problem.hint);
+            paragraph += &remedy(&problem.hint, 4);
         }
         paragraphs.push(paragraph);
     }
 
-    let losses = overview.losses.iter().flatten().filter(|loss| !loss.hint.is_empty());
-    paragraphs.extend(losses.map(|loss| wrapped(&loss.hint, 2)));
+    for (meaning, hint) in overview.losses.iter().flatten().filter_map(|loss| loss.hint.split_once('\n')) {
+        paragraphs.push(wrapped(meaning, 2) + &remedy(hint, 4));
+    }
     paragraphs
 }
 
 /// Wraps a remedy. A command at the end of a line gets a line of its own, for copying.
-fn remedy(text: &str) -> String {
-    const INDENT: usize = 4;
+fn remedy(text: &str, indent: usize) -> String {
     let wrap = |line: &str| match split_off_command(line) {
-        Some((before, command)) => format!("{}{:INDENT$}  {command}\n", wrapped(&before, INDENT), ""),
-        None => wrapped(line, INDENT),
+        Some((before, command)) => format!("{}{:indent$}  {command}\n", wrapped(&before, indent), ""),
+        None => wrapped(line, indent),
     };
     text.split('\n').map(wrap).collect()
 }

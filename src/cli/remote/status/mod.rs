@@ -94,7 +94,7 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         Some(screen) if !args.all => say(&layout::brief(&overview, &advice, screen))?,
         screen => {
             let whole = layout::whole(&overview, &advice, screen.map(|screen| screen.columns));
-            show_with_verdict(&whole, &format!("{}.\n", overview.health.headline))?;
+            show_with_verdict(&whole, &format!("In short: {}.\n", overview.health.headline))?;
         }
     }
     Ok(ExitCode::SUCCESS)

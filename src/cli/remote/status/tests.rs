@@ -101,11 +101,37 @@ fn however_much_is_wrong_the_losses_and_the_first_remedy_stay_in_view() {
     let shown = on_terminal(&overview);
     assert!(shown.lines().count() <= 23 && shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
     for part in
-        ["and 6 more bridges: 6 offline, 42 queued", "97 queued in 97 more", "3 expired", "the uplink."]
+        ["and 7 more bridges: 7 offline, 49 queued", "98 queued in 98 more", "3 expired", "the uplink."]
     {
         assert!(shown.contains(part), "{part} is missing in\n{shown}");
     }
-    assert!(shown.lines().last().unwrap().starts_with("19 more problems and"), "{shown}");
+    assert!(shown.lines().last().unwrap().starts_with("16 more problems and"), "{shown}");
+}
+
+#[test]
+fn a_problem_without_room_for_its_remedy_keeps_its_first_line() {
+    let mut overview = outage(2, 3);
+    let long_remedy = "Try this. ".repeat(80);
+    overview.health.problems.extend(
+        ["b is full.", "c is full."].map(|text| problem(text, &(text.to_owned() + &long_remedy), false)),
+    );
+    let shown = on_terminal(&overview);
+    assert!(shown.contains("  b is full. …\n  c is full. …\nAll remedies and figures"), "{shown}");
+}
+
+#[test]
+fn the_queue_of_the_headline_is_named_before_longer_ones() {
+    let mut overview = outage(1, 8);
+    overview.health.problems[0].subject = "jobs-6".into();
+    assert!(on_terminal(&overview).contains("queues    jobs-6: 1 queued\n          jobs-0"));
+}
+
+#[test]
+fn all_names_a_pending_resend_of_retained_messages_with_its_command() {
+    let mut overview = outage(1, 0);
+    overview.bridges[0].retained_resend_ms = Some(39_500);
+    let shown = in_pipe(&overview);
+    assert!(shown.contains("to dc-0 in 40 s") && shown.contains("\n  tidegate retained resend\n"), "{shown}");
 }
 
 #[test]
