@@ -25,6 +25,7 @@ pub use changes::Change;
 pub use takeovers::TakeoverPattern;
 
 use crate::SharedSort;
+use crate::text::signing::{self, Holder};
 use crate::time::{Mono, Now, Wall};
 use takeovers::Takeovers;
 use text::plain;
@@ -423,6 +424,7 @@ impl Entry {
                 out,
             ),
             "passwords!" => text::word(self.files.passwords.as_deref().unwrap_or_default(), "FILE", out),
+            "sign_again" => out.push_str(&signing::command(Holder::Client)),
             "acl" => match self.files.acl.as_deref() {
                 Some(path) => text::name(path, out),
                 None => out.push_str("the ACL"),

@@ -30,7 +30,10 @@ pub fn command(holder: Holder) -> String {
 
 /// `sentence`, and below it the [`command`].
 pub fn advice(sentence: &str, holder: Holder) -> String {
-    let note = if holder == Holder::Server { " (for an address, write IP for DNS)" } else { "" };
+    let note = match holder {
+        Holder::Server => ". HOST is the name that its peers connect to; for an address, write IP for DNS",
+        Holder::Client => "",
+    };
     format!("{sentence}{note}:{COMMAND_START}{}", command(holder))
 }
 
