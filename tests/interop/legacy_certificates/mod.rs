@@ -6,6 +6,7 @@ mod compared;
 mod operation;
 #[path = "../../../src/files/legacy/tests/pki.rs"]
 mod pki;
+mod rejections;
 mod remedies;
 mod warnings;
 

@@ -173,6 +173,23 @@ fn nobody_is_advised_to_sign_a_ca_again() {
 }
 
 #[test]
+fn an_import_does_not_warn_of_the_version_of_a_ca() {
+    let files = Files::new();
+    files.write_pair("ca", &request("CA").self_signed());
+    let lines = "listener 8883 127.0.0.1\ncafile ca.crt\ncertfile server.crt\nkeyfile server.key\n\
+                 require_certificate true\nuse_identity_as_username true\n\
+                 connection dc\naddress localhost:8884\ntopic a out 1\nbridge_cafile ca.crt\n";
+    fs::write(files.path("mosquitto.conf"), lines).unwrap();
+    let import = || {
+        one_line(&run_program(&["import-mosquitto", &files.path("mosquitto.conf")], files.0.path()).output)
+    };
+    assert!(import().contains("client_ca_file") && !import().contains("version 1"), "{}", import());
+
+    files.write_pair("server", &request("localhost").self_signed());
+    assert!(import().contains("version 1"), "{}", import());
+}
+
+#[test]
 fn the_rsa_certificates_of_mosquittos_manual_work_at_both_ends_with_the_key() {
     let Some(_) = tools::openssl() else { return };
     let files = Files::new();

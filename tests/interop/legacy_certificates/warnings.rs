@@ -101,3 +101,20 @@ fn check_warns_of_each_file_that_was_joined_without_a_line_end() {
         assert_eq!(said.matches("2 BEGIN CERTIFICATE marks, but only 1").count(), warnings, "{said}");
     }
 }
+
+#[test]
+fn check_does_not_warn_of_the_files_that_cert_makes() {
+    let files = Files(tempfile::tempdir().unwrap());
+    let folder = files.path("");
+    let server = ["cert", "server", "--new-ca", "localhost"];
+    let device = ["cert", "device", "pump", "--output", &folder];
+    for command in [&server[..], &device] {
+        let done = run_program(&[command, &["--dir", &folder]].concat(), files.0.path());
+        assert!(done.status.success(), "{}", done.output);
+    }
+    let trust = "ca_file = 'devices-ca.pem'\nlegacy_certificates = true";
+    let config = listener(&format!("client_{trust}")).replace("server.crt", "server.pem")
+        + &bridge(&format!("{trust}\ncert_file = 'pump.pem'\nkey_file = 'pump.key'"));
+    let said = files.warnings(&config);
+    assert!(!said.contains(".pem"), "{said}");
+}
