@@ -11,6 +11,7 @@ mod durability_classes;
 mod in_flight;
 mod publisher;
 mod retained;
+mod short_hold;
 mod standby;
 mod stopped;
 mod subscriber;
