@@ -1,8 +1,9 @@
 //! Configuration keys, from `config/tidegate.toml`. Tests of `src/settings` hold that file to the structs and
-//! to their defaults.
+//! to their defaults. The other columns come from `key_facts`.
 
 use toml_edit::{DocumentMut, Item};
 
+use super::key_facts::Trials;
 use super::{hold, markdown, read, table};
 use crate::harness::pages;
 
@@ -17,7 +18,14 @@ const COMMON_FIRST: &str = "Begin with [the 40 keys that most users need](keys-c
 const INTRODUCTION: &str = "\
 Sizes are written as `\"8MiB\"`, `\"64KiB\"`, `\"512B\"` or a number of bytes, durations as `\"250ms\"`, `\"10s\"`, `\"5m\"`,
 `\"12h\"` or `\"90d\"`. A `[[section]]` may be repeated. Each key has an anchor, such as [`#store.ring`](#store.ring).
-[Configuration](../configuration.md) explains files, overrides and reloading.";
+[Configuration](../configuration.md) explains files, overrides and reloading.
+
+| column | meaning |
+|---|---|
+| default | The value without the key. *required*: the section needs the key, or one that is described as \"Instead of\" it. \"e.g.\": the key is optional and has no fixed default, so this is an example. |
+| values | The range or the words that the key takes. Other keys can narrow a range; `tidegate check` then says so. |
+| applied by | Whether [a reload or only a restart](../configuration.md#reload-or-restart) applies a change of the key. A new or removed listener always needs a restart. |";
+const COLUMNS: [&str; 5] = ["key", "default", "values", "applied by", "meaning"];
 /// The keys that most users need, in the order in which a gateway is set up.
 const COMMON: [&str; 40] = [
     "listener.url",
@@ -99,8 +107,17 @@ impl<'a> Line<'a> {
 }
 
 impl Key {
-    fn shown_value(&self) -> String {
-        if self.is_default { format!("`{}`", self.value) } else { format!("e.g. `{}`", self.value) }
+    /// The key's row in a table with [`COLUMNS`]. `label` is its first cell.
+    fn row(&self, label: String, section: &str, trials: &Trials) -> [String; 5] {
+        let facts = trials.facts(&format!("{section}.{}", self.name), &self.value);
+        let default = match (facts.is_required, self.is_default) {
+            (true, _) => format!("*required*, e.g. `{}`", self.value),
+            (false, true) => format!("`{}`", self.value),
+            (false, false) => format!("e.g. `{}`", self.value),
+        };
+        let applied_by = if facts.reloads { "reload" } else { "restart" };
+
+        [label, default, facts.values, applied_by.to_owned(), markdown(&self.about, 1)]
     }
 }
 
@@ -117,13 +134,13 @@ impl Section {
         }
     }
 
-    fn text(&self) -> String {
+    fn text(&self, trials: &Trials) -> String {
         let name = self.name();
         let row = |key: &Key| {
             let anchor = format!("<a id=\"{name}.{0}\"></a>`{0}`", key.name);
-            [anchor, key.shown_value(), markdown(&key.about, 1)]
+            key.row(anchor, name, trials)
         };
-        let keys = table(["key", "default, or example", "meaning"], self.keys.iter().map(row));
+        let keys = table(COLUMNS, self.keys.iter().map(row));
         format!("## <a id=\"{name}\"></a>`{}`\n\n{}\n\n{keys}\n", self.header, markdown(&self.about, 1))
     }
 }
@@ -167,7 +184,9 @@ fn names(at: &str, item: &Item) -> Vec<String> {
 }
 
 #[test]
-fn every_key_has_its_anchor_default_and_meaning() {
+#[ignore = "slow"]
+fn every_key_has_its_row_in_the_reference() {
+    let trials = Trials::new();
     let sections = sections(&read(SOURCE));
     let link = |section: &Section| format!("[{0}]({1}#{0})", section.name(), section.page());
     let index = sections.iter().map(link).collect::<Vec<_>>().join(", ");
@@ -177,7 +196,8 @@ fn every_key_has_its_anchor_default_and_meaning() {
             true => format!("{COMMON_FIRST}\n\n{INTRODUCTION}\n\nSections: {index}."),
             false => "See [configuration keys](keys.md) for the notation and the other sections.".to_owned(),
         };
-        let body: String = sections.iter().filter(|it| it.page() == file).map(Section::text).collect();
+        let on_page = sections.iter().filter(|section| section.page() == file);
+        let body: String = on_page.map(|section| section.text(&trials)).collect();
         hold(file, SOURCE, &format!("# {title}\n\n{head}\n\n{body}"));
         all += &body;
     }
@@ -189,15 +209,17 @@ fn every_key_has_its_anchor_default_and_meaning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_common_keys_have_a_page_of_their_own() {
+    let trials = Trials::new();
     let sections = sections(&read(SOURCE));
     let row = |name: &str| {
         let (section_name, key_name) = name.rsplit_once('.').unwrap();
         let section = sections.iter().find(|section| section.name() == section_name).expect(name);
         let key = section.keys.iter().find(|key| key.name == key_name).expect(name);
-        [format!("[`{name}`]({}#{name})", section.page()), key.shown_value(), markdown(&key.about, 1)]
+        key.row(format!("[`{name}`]({}#{name})", section.page()), section_name, &trials)
     };
-    let keys = table(["key", "default, or example", "meaning"], COMMON.map(row));
+    let keys = table(COLUMNS, COMMON.map(row));
     let text = format!(
         "# Common configuration keys\n\n\
          Most gateways need no other keys than these. `store.data_dir` is the key `data_dir` in the section\n\

@@ -5,6 +5,7 @@
 mod alerts;
 mod commands;
 mod http_api;
+mod key_facts;
 mod keys;
 mod losses;
 mod metrics;

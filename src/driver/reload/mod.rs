@@ -14,6 +14,7 @@ use tidegate_access::policy::{Access, ListenerAccess};
 use tidegate_admin::request::reload::ReloadReport;
 use tidegate_admin::request::{Reply, RequestError, Slot};
 use tidegate_model::BrokerConfig;
+use tidegate_model::text::signing::in_one_line;
 use tidegate_settings::{Listener, Loaded, Settings, SettingsError, unknown_listener};
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, info, warn};
@@ -38,6 +39,35 @@ pub struct Reload {
     pub warnings: fn(&Settings, &Access) -> Vec<String>,
     /// Changes what is logged.
     pub log: LevelSwitch,
+}
+
+impl Reload {
+    /// The sections of the configuration that have changed, but are read only at the start.
+    pub fn needs_restart(old: &Settings, new: &Settings) -> Vec<String> {
+        let open = |settings: &Settings| -> Vec<_> { settings.listeners.iter().map(fixed_part).collect() };
+        let place = |settings: &Settings| {
+            (settings.data_dir.clone(), settings.store_path.clone(), settings.mosquitto_db.clone())
+        };
+        let mqtt = |limits: &BrokerConfig| (limits.copy_per_subscription_id, limits.assign_topic_aliases);
+        let before = &old.limits;
+        let now = &new.limits;
+        let sections = [
+            ("listener", open(old) != open(new)),
+            ("store", place(old) != place(new) || store_settings(before) != store_settings(now)),
+            ("mqtt", mqtt(before) != mqtt(now)),
+            ("durability", before.hold != now.hold),
+            ("topic_rule", before.topic_rules != now.topic_rules),
+            ("backlog", before.backlogs != now.backlogs),
+            ("queue", before.queue != now.queue),
+            ("queue_rule", before.queue_rules != now.queue_rules),
+            ("queue_def", before.queue_defs != now.queue_defs),
+            ("limits", without_sections(before) != without_sections(now)),
+            ("admin", old.admin != new.admin),
+            ("clock", old.trusts_clock != new.trusts_clock),
+            ("log.format", old.log.format != new.log.format),
+        ];
+        sections.into_iter().filter(|(_, changed)| *changed).map(|(name, _)| name.to_owned()).collect()
+    }
 }
 
 /// The task that reloads the configuration.
@@ -91,7 +121,7 @@ impl Reloader {
                     "configuration reloaded"
                 );
                 for warning in &report.warnings {
-                    warn!("{warning}");
+                    warn!("{}", in_one_line(warning));
                 }
                 for unmatched in &report.unmatched {
                     warn!("{unmatched}");
@@ -122,7 +152,7 @@ impl Reloader {
         let old_rules = reactor.hub.borrow().logins().operators().rules;
         let mut acls = old_rules.iter().chain(&access.rules.rules);
         if acls.any(|acl| acl.is_converted_for_listeners()) && self.strands_a_listener(settings) {
-            self.reporter.note_restart_needed(&self.needs_restart(settings));
+            self.reporter.note_restart_needed(&Reload::needs_restart(&self.started_with, settings));
             let what = "the listeners that the ACL depends on have changed; restart the gateway";
             return Err(RequestError::rejected(SettingsError::whole(what)));
         }
@@ -132,7 +162,7 @@ impl Reloader {
             access.rules.lists_all_users = false;
         }
         if let Some((place, name)) = unknown_listener(&access.rules, &access.listeners) {
-            self.reporter.note_restart_needed(&self.needs_restart(settings));
+            self.reporter.note_restart_needed(&Reload::needs_restart(&self.started_with, settings));
             let what = format!("{place}: no open listener has the name \"{name}\" yet; restart the gateway");
             return Err(RequestError::rejected(SettingsError::whole(what)));
         }
@@ -140,7 +170,7 @@ impl Reloader {
             users: access.policy.users.as_ref().map(|users| users.len() as u64),
             rules: access.rules.rules.as_ref().map(|rules| rules.len() as u64),
             log_level: level.as_str().to_owned(),
-            needs_restart: self.needs_restart(settings),
+            needs_restart: Reload::needs_restart(&self.started_with, settings),
             bridges: Vec::new(),
             waiting: Vec::new(),
             unmatched: Vec::new(),
@@ -198,32 +228,6 @@ impl Reloader {
             settings.listeners.iter().map(|listener| (listener.url.clone(), fixed_part(listener))).collect()
         };
         restart_warnings("listener", &listeners(old), &listeners(new))
-    }
-
-    /// The sections of the configuration that have changed, but are read only at the start.
-    fn needs_restart(&self, new: &Settings) -> Vec<String> {
-        let old = &self.started_with;
-        let open = |settings: &Settings| -> Vec<_> { settings.listeners.iter().map(fixed_part).collect() };
-        let place = |settings: &Settings| (settings.data_dir.clone(), settings.store_path.clone());
-        let mqtt = |limits: &BrokerConfig| (limits.copy_per_subscription_id, limits.assign_topic_aliases);
-        let before = &old.limits;
-        let now = &new.limits;
-        let sections = [
-            ("listener", open(old) != open(new)),
-            ("store", place(old) != place(new) || store_settings(before) != store_settings(now)),
-            ("mqtt", mqtt(before) != mqtt(now)),
-            ("durability", before.hold != now.hold),
-            ("topic_rule", before.topic_rules != now.topic_rules),
-            ("backlog", before.backlogs != now.backlogs),
-            ("queue", before.queue != now.queue),
-            ("queue_rule", before.queue_rules != now.queue_rules),
-            ("queue_def", before.queue_defs != now.queue_defs),
-            ("limits", without_sections(before) != without_sections(now)),
-            ("admin", old.admin != new.admin),
-            ("clock", old.trusts_clock != new.trusts_clock),
-            ("log.format", old.log.format != new.log.format),
-        ];
-        sections.into_iter().filter(|(_, changed)| *changed).map(|(name, _)| name.to_owned()).collect()
     }
 }
 
