@@ -104,7 +104,9 @@ impl Trials {
 
     /// The range or the words that the key's own error names.
     fn values(&self, name: &str) -> String {
-        let expectation = |value: &str| expected(&self.with(name, Some(value)).err()?.what);
+        let (_, key) = name.rsplit_once('.').unwrap();
+        let own_error = |value: &str| self.with(name, Some(value)).err().filter(|it| it.key.ends_with(key));
+        let expectation = |value: &str| expected(&own_error(value)?.what);
         let Some(values) = OUT_OF_RANGE.into_iter().find_map(expectation) else { return String::new() };
         if values.starts_with('"') {
             return values.replace('"', "`");

@@ -22,9 +22,9 @@ Sizes are written as `\"8MiB\"`, `\"64KiB\"`, `\"512B\"` or a number of bytes, d
 
 | column | meaning |
 |---|---|
-| default | The value without the key. *required*: the section needs the key, or one that is described as \"Instead of\" it. \"e.g.\": the key is optional and has no fixed default, so this is an example. |
+| default | The value without the key. *required*: the section needs the key, or one that is described as \"Instead of\" it. \"e.g.\": an example of an optional key. Its meaning says what applies without it. |
 | values | The range or the words that the key takes. Other keys can narrow a range; `tidegate check` then says so. |
-| applied by | Whether [a reload or only a restart](../configuration.md#reload-or-restart) applies a change of the key. A new or removed listener always needs a restart. |";
+| applied by | Whether [a reload or only a restart](../configuration.md#reload-or-restart) applies a change of the key. A new or removed listener always needs a restart. New contents of a certificate, key, password or ACL file need only a reload. |";
 const COLUMNS: [&str; 5] = ["key", "default", "values", "applied by", "meaning"];
 /// The keys that most users need, in the order in which a gateway is set up.
 const COMMON: [&str; 40] = [
