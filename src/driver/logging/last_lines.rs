@@ -1,12 +1,11 @@
 //! Keeps the last lines from `info` up for operators, beside what goes to standard error.
 
-use std::fmt::{Debug, Write};
-
 use tidegate_admin::routes::log;
-use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
+
+use super::fields::text_of;
 
 /// The tracing layer that keeps recent lines. It sees only events that pass the log's filter.
 pub(super) struct LastLines;
@@ -21,35 +20,11 @@ impl<S: Subscriber> Layer<S> for LastLines {
     }
 }
 
-/// The message of an event, followed by its fields.
-pub(super) fn text_of(event: &Event<'_>) -> String {
-    let mut text = EventText::default();
-    event.record(&mut text);
-    text.message + &text.fields
-}
-
 /// The part of the gateway that a log target belongs to, such as `bridge` for `tidegate_bridge::io`.
 fn part(target: &str) -> &str {
     match target.strip_prefix(tidegate_settings::CRATE_PREFIX) {
         Some(ours) => ours.split("::").next().unwrap_or(ours),
         None => target.split("::").nth(1).unwrap_or(target),
-    }
-}
-
-/// An event as text.
-#[derive(Default)]
-struct EventText {
-    message: String,
-    fields: String,
-}
-
-impl Visit for EventText {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        // Writing to a `String` cannot fail.
-        let _ = match field.name() {
-            "message" => write!(self.message, "{value:?}"),
-            name => write!(self.fields, " {name}={value:?}"),
-        };
     }
 }
 

@@ -7,6 +7,7 @@
 //! An event is one line, whatever a peer has put into its text: see `one_line`. Only the format `auto` on a
 //! terminal wraps lines, and indents what follows the first.
 
+mod fields;
 mod file;
 mod last_lines;
 mod terminal;
@@ -31,6 +32,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+use fields::Fields;
 pub use file::LogFile;
 
 /// Log lines that may wait for the reader of standard error.
@@ -208,9 +210,9 @@ where
         LogFormat::Json => layer.json().flatten_event(true).with_ansi(false).boxed(),
         LogFormat::Journald => {
             let compact = Format::default().compact().without_time().with_ansi(false);
-            layer.with_ansi(false).event_format(Prioritised(compact)).boxed()
+            layer.with_ansi(false).fmt_fields(Fields).event_format(Prioritised(compact)).boxed()
         }
-        LogFormat::Human | LogFormat::Auto => layer.with_ansi(colours).boxed(),
+        LogFormat::Human | LogFormat::Auto => layer.with_ansi(colours).fmt_fields(Fields).boxed(),
     }
 }
 

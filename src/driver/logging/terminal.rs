@@ -14,7 +14,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::Context;
 
 use super::Lines;
-use super::last_lines::text_of;
+use super::fields::text_of;
 
 /// Scripts wait for this line, so it has the same form everywhere.
 const READY: &str = "ready";
