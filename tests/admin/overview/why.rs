@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::overview;
 use super::site::Site;
-use crate::broker::access::Place;
+use crate::broker::access::{Place, passwd, reload};
 use crate::broker::transports::crowding::connect_from;
-use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, Will, eventually};
 
 fn said(gateway: &Gateway, arguments: &[&str]) -> String {
     gateway.run(arguments).output.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -137,6 +137,39 @@ fn a_shared_subscription_is_counted_under_its_own_name_and_for_its_offline_membe
     let said = why(&gateway, "crew/jobs/#");
     assert!(said.contains("is a shared subscription") && said.contains("4 messages are queued"), "{said}");
     assert!(why(&gateway, "worker").contains("4 messages are queued in its shared subscriptions"));
+}
+
+#[test]
+fn a_change_of_the_password_file_is_no_longer_advised_once_it_is_in_force() {
+    for (user, applied) in [("new", "The user has been added"), ("old", "password has been changed")] {
+        let gateway = with_users(&["old"], Place::new());
+        let attempt = || login("pump", user).user(user, "typed").open(gateway.address());
+        assert!(attempt().is_err());
+        reload(&gateway);
+        assert!(why(&gateway, "pump").contains("tidegate passwd"), "a reload alone changes nothing");
+
+        passwd(gateway.folder(), &["passwords", user], "not what is typed\n");
+        reload(&gateway);
+        for said in [why(&gateway, "pump"), said(&gateway, &["status"])] {
+            assert!(said.contains(applied) && !said.contains("tidegate passwd"), "{said}");
+        }
+        assert_eq!(problems(&gateway), [(json!("login_refused"), json!("info"))]);
+
+        assert!(attempt().is_err());
+        assert!(why(&gateway, "pump").contains("Correct the password"), "the client has failed again");
+    }
+}
+
+#[test]
+fn a_change_of_the_acl_is_no_longer_advised_once_it_allows_the_will() {
+    let gateway = with_users(&["pump"], Place::new().rules("allow all a user pump\n"));
+    let mortal = Login::fresh(Version::V5, "pump").user("pump", "pump").will(Will::new("gone", "x", 0));
+    assert!(mortal.open(gateway.address()).is_err());
+    for (topic, is_advised) in [("other", true), ("gone", false)] {
+        std::fs::write(gateway.folder().join("acl"), format!("allow all {topic} user pump\n")).unwrap();
+        reload(&gateway);
+        assert_eq!(why(&gateway, "pump").contains("acl explain"), is_advised, "{topic}");
+    }
 }
 
 #[test]

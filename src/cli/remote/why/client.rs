@@ -41,7 +41,7 @@ pub(super) fn is_client(known: &ClientDetails) -> bool {
 fn state(name: &str, known: &ClientDetails, now: u64) -> String {
     let last = known.connections.first();
     let presence = match (&known.client, last.and_then(|last| last.disconnected)) {
-        (Some(client), _) if client.connected => connected(name, client),
+        (Some(client), _) if client.connected => connected(name, client, known, now),
         (Some(client), _) => offline(name, client, now),
         (None, Some(at)) => format!("{name} has been offline for {}.", duration(now.saturating_sub(at))),
         (None, None) => format!("{name} has no session."),
@@ -51,13 +51,17 @@ fn state(name: &str, known: &ClientDetails, now: u64) -> String {
     lines.iter().flatten().map(|line| wrapped(line, 0)).collect()
 }
 
-fn connected(name: &str, client: &Client) -> String {
+fn connected(name: &str, client: &Client, known: &ClientDetails, now: u64) -> String {
     let from = client.address.as_deref().unwrap_or("this machine");
     let user = as_user(client.user.as_deref());
     let protocol = client.protocol.as_deref().unwrap_or("an unknown protocol");
     let version = client.protocol_version.as_ref().map(|version| format!(" {version}")).unwrap_or_default();
     let tls = if client.tls == Some(true) { " with TLS" } else { "" };
-    let heard = client.last_ms.map(|millis| format!(" Its last packet came {} ago.", duration(millis)));
+
+    // The gateway notes the time of the last packet only to the second.
+    let exact = known.topics.iter().map(|sent| sent.last).chain(client.connected_since).max();
+    let silence = client.last_ms.map(|millis| millis.min(now.saturating_sub(exact.unwrap_or(0))));
+    let heard = silence.map(|millis| format!(" Its last packet came {} ago.", duration(millis)));
     format!(
         "{name} is connected from {from}{user}, over {protocol}{version}{tls}.{}",
         heard.unwrap_or_default()
