@@ -71,6 +71,7 @@ use transport::tls::ListenerCertificates;
 pub use error::RunError;
 pub use reload::{Load, Reload};
 pub use requests::status::Reporter;
+pub use wal_fit::lowered_limits;
 
 /// The time limit for each step of a shutdown, such as writing the last bytes to clients.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -142,12 +143,13 @@ async fn serve(
         }
         opened = opening::open(startup, &reload, &wake) => opened?,
     };
-    let Opened { mut settings, access, store, recovered, since: started } = opened;
+    let Opened { mut settings, access, store, recovered, follows_crash, since: started } = opened;
     // A reload compares with what was configured.
     let connections_max = settings.limits.connections_max;
     if let Some(descriptors) = descriptors {
         fit_connections(&mut settings, descriptors);
     }
+    let lowered_limits = lowered_limits(&settings, store.wal_bytes());
     for warning in &wal_fit::fit_to_wal(&mut settings, store.wal_bytes()) {
         warn!("{warning}");
     }
@@ -171,6 +173,9 @@ async fn serve(
     links::recall(&broker, &mut settings.bridges);
     links::prepare(&mut broker, &mut settings.bridges, clock.now());
     info!(queues, messages = waiting, millis = started.elapsed().as_millis() as u64, "store open");
+    if follows_crash {
+        opening::log_crash(&broker);
+    }
     for limit in settings.limits.age_limits() {
         info!("{limit}");
     }
@@ -191,6 +196,7 @@ async fn serve(
     let login_threads = reactor::logins::threads();
     hub.logins_mut().set_threads(login_threads);
     hub.set_access(access, clock.now());
+    hub.set_lowered_limits(lowered_limits);
     let reactor = Rc::new(Reactor::new(hub, store, clock, settings.limits.store_queue_bytes_max));
     let (port_tx, port_rx) = mpsc::channel(PORT_REQUESTS_MAX);
     let (requester, admin_requests) = request::request_channel();

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tidegate_access::policy::Access;
+use tidegate_broker::Broker;
 use tidegate_files::links::{self, LinkError};
 use tidegate_model::Recovered;
+use tidegate_model::text::counted;
 use tidegate_settings::{Listener, Settings};
-use tidegate_store::{Store, StoreError, StoreOptions, is_in_use};
+use tidegate_store::{Store, StoreError, StoreOptions, is_in_use, was_left_open};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
@@ -50,6 +52,8 @@ pub struct Opened {
     pub store: Store,
     /// The rows and queues that recovery found in the store.
     pub recovered: Recovered,
+    /// Whether the last run has ended without closing the store.
+    pub follows_crash: bool,
     /// When opening began.
     pub since: Instant,
 }
@@ -68,10 +72,12 @@ pub async fn open(mut startup: Startup, reload: &Reload, wake: &Arc<Notify>) -> 
         let options = StoreOptions::new(startup.settings.store_path.clone(), &startup.settings.limits);
         let options = StoreOptions { defers_rows: true, ..options };
         let wake = Arc::clone(wake);
-        let opening =
-            tokio::task::spawn_blocking(move || Store::open(options, Arc::new(move || wake.notify_one())));
+        let opening = tokio::task::spawn_blocking(move || {
+            let follows_crash = was_left_open(&options.path);
+            (follows_crash, Store::open(options, Arc::new(move || wake.notify_one())))
+        });
         let extending = tokio::task::spawn_local(extend_start_timeout());
-        let opened = opening.await.map_err(RunError::OpenThread)?;
+        let (follows_crash, opened) = opening.await.map_err(RunError::OpenThread)?;
         extending.abort();
         match opened {
             // Another spare was faster, and may not have given the file its name yet.
@@ -91,10 +97,19 @@ pub async fn open(mut startup: Startup, reload: &Reload, wake: &Arc<Notify>) -> 
                 {
                     warn!("pid_file {} cannot be written: {error}", path.display());
                 }
-                return Ok(Opened { settings, access, store, recovered, since });
+                return Ok(Opened { settings, access, store, recovered, follows_crash, since });
             }
         }
     }
+}
+
+/// Logs that the last run did not stop cleanly, and what `broker` has restored of it.
+pub fn log_crash(broker: &Broker) {
+    let filled: Vec<u64> = broker.queues().map(|queue| queue.messages).filter(|count| *count > 0).collect();
+    let recovered = counted(filled.iter().sum(), "queued message", "queued messages");
+    // A message counts once for each queue that holds it.
+    let sum = if filled.len() > 1 { format!(", summed over {} queues", filled.len()) } else { String::new() };
+    warn!("the last run did not stop cleanly; {recovered} recovered{sum}");
 }
 
 /// Writes the process ID to `path`. Only the gateway that has locked the store may call this, or a second

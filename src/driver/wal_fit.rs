@@ -19,6 +19,17 @@ const LINK_ADDS_BYTES: u64 = 128 << 10;
 
 /// Lowers the limits that are too large for a write-ahead log of the given size. Returns a warning for each.
 pub(crate) fn fit_to_wal(settings: &mut Settings, wal_bytes: u64) -> Vec<String> {
+    let lowered = lower_limits(settings, wal_bytes).into_iter().map(|(_, warning)| warning);
+    lowered.chain(lacks_disk(&settings.limits)).collect()
+}
+
+/// The keys of the limits that a write-ahead log of the given size keeps lower than `settings` say, each with
+/// its warning.
+pub fn lowered_limits(settings: &Settings, wal_bytes: u64) -> Vec<(String, String)> {
+    lower_limits(&mut settings.clone(), wal_bytes)
+}
+
+fn lower_limits(settings: &mut Settings, wal_bytes: u64) -> Vec<(String, String)> {
     let mut lowered = Vec::new();
     let limits = &mut settings.limits;
     limits.wal_bytes = wal_bytes;
@@ -40,16 +51,19 @@ pub(crate) fn fit_to_wal(settings: &mut Settings, wal_bytes: u64) -> Vec<String>
             lowered.push((format!("packet_max of the bridge {}", link.name), most));
         }
     }
-    let store = settings.store_path.display();
-    let warning = |key: &str, most: u64| {
-        format!(
-            "{key} is lowered to {}: the store's file has a write-ahead log of {}, which it keeps. For larger messages set store.ring, stop the gateway, write a \
-             copy with `tidegate store backup COPY`, and put that in the place of {store}",
+
+    // Unlike a file that is moved into its place, a restored store keeps its owner.
+    let with_warning = |(key, most): (String, u64)| {
+        let warning = format!(
+            "{key} is lowered to {}, because the store's file keeps its write-ahead log of {}. To give it the \
+             size of store.ring, stop the gateway and run: tidegate store backup COPY && tidegate store restore \
+             COPY",
             bytes(most),
             bytes(wal_bytes)
-        )
+        );
+        (key, warning)
     };
-    lowered.into_iter().map(|(key, most)| warning(&key, most)).chain(lacks_disk(&settings.limits)).collect()
+    lowered.into_iter().map(with_warning).collect()
 }
 
 /// A warning if `store.disk_max` leaves hardly any room for messages beside the store's reserve, which must

@@ -1,8 +1,11 @@
 //! The log tells an outage and a crash to their ends.
 
 use super::site::Site;
+use crate::broker::access::Place;
+use crate::harness::{Login, Version};
 
 const RULE: &str = "out = [{ filter = 'plant/#' }]";
+const UNCLEAN: &str = "the last run did not stop cleanly";
 
 #[test]
 fn each_outage_is_logged_until_its_backlog_has_left() {
@@ -21,4 +24,25 @@ fn a_backlog_that_was_purged_is_not_logged_as_forwarded() {
     site.cut().publish("plant/a", 1, 6).run(&["queue", "purge", "dc", "--yes"]).mend();
     site.gateway.await_line(&["bridge dc has no backlog any more: 0 messages forwarded", "6 purged"]);
     assert!(!site.gateway.log().contains("has forwarded its backlog"));
+}
+
+#[test]
+fn only_a_start_after_a_crash_says_so() {
+    let mut site = Site::start(RULE);
+    assert!(site.gateway.stop().success());
+    site.gateway.restart();
+    assert!(!site.gateway.log().contains(UNCLEAN));
+
+    site.cut().publish("plant/a", 1, 3).kill_and_restart();
+    site.gateway.await_line(&["WARN", UNCLEAN, "3 queued messages recovered"]);
+    site.mend().gateway.await_line(&["bridge dc has forwarded its backlog: 3 messages"]);
+}
+
+#[test]
+fn the_fields_of_a_line_are_no_arguments_of_its_command() {
+    let gateway = Place::new().users_stored_with(&["pump"], &[]).start();
+    assert!(Login::fresh(Version::V5, "pump").user("pump", "wrong").open(gateway.address()).is_err());
+    let line = "&& tidegate reload  # cause=\"wrong_password\"";
+    gateway.await_line(&[line]);
+    assert!(gateway.run(&["log"]).output.contains(line));
 }
