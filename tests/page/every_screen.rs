@@ -309,6 +309,16 @@ fn check_client_lists(site: &Site, run: &Run) {
     assert!(asked.contains(&format!(" {SHARED} messages are queued")), "{asked}");
 }
 
+fn check_why(site: &Site) {
+    for Queue { name, queued, in_flight, .. } in queues() {
+        let told = site.ask(&format!("why '{name}'"));
+        told.has(&[format!("{queued} messages are queued")]);
+        assert_eq!(told.0.replace('\n', " ").contains("in flight"), in_flight > 0, "{}", told.0);
+    }
+    site.ask("why orders").has(&[format!("hold {HELD} of them")]);
+    site.ask("why crew-1").has(&[format!("{SHARED} messages are queued")]);
+}
+
 /// Waits until the page has a row of a table whose cells begin with these texts.
 fn shows_row(browser: &mut Browser, cells: &[&str]) {
     let has_cells = "(row) => cells.every((text, at) => (row.cells[at]?.innerText + ' ').startsWith(text))";
@@ -355,6 +365,7 @@ fn check_all(browser: &mut Browser, site: &Site, run: &Run) {
     check_status(site, run);
     check_queue_lists(site);
     check_client_lists(site, run);
+    check_why(site);
     check_web_ui(browser, site, run);
 }
 

@@ -165,7 +165,9 @@ pub(crate) fn details(queue: &QueueView) -> String {
     let size = bytes(queue.bytes);
     out += &format!("  queued     {} ({size}){}\n", grouped(queue.messages), oldest.unwrap_or_default());
     let (Some(activity), Some(consumers)) = (queue.activity, consumers_in_words(queue)) else { return out };
-    out += &format!("  in flight  {} of these\n  taken by   {consumers}\n", grouped(activity.in_flight));
+    let has_one_owner = matches!(queue.queue_kind(), QueueKind::Bridge | QueueKind::Session);
+    out += &format!("  in flight  {} of these\n", grouped(activity.in_flight));
+    out += &format!("  {:<11}{consumers}\n", if has_one_owner { "state" } else { "taken by" });
 
     // The ledger of a bridge has the outcomes that its queues cannot know.
     if queue.queue_kind() == QueueKind::Bridge {
