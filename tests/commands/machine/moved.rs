@@ -136,6 +136,18 @@ fn the_sandbox_of_the_unit_applies_to_its_file_and_to_roots_draft_but_not_to_a_u
 }
 
 #[test]
+fn check_without_sudo_judges_the_store_of_the_service_and_not_one_in_the_users_home() {
+    let Some(machine) = site("") else { return };
+    machine.run(ROOT, "chmod 750 /var/lib/tidegate", 0);
+    for user in [OPERATOR, SERVICE] {
+        let check = format!("cd /; HOME=/home/pi sudo -u {user} tidegate check");
+        let told = ask(&machine, &check, 0);
+        assert!(told.contains("\"/var/lib/tidegate\"") && !told.contains("/home/pi"), "{told}");
+        assert_eq!(told.contains("run this with sudo"), user == OPERATOR, "{told}");
+    }
+}
+
+#[test]
 fn the_rule_of_the_fleet_is_no_loss_and_hides_none() {
     for (line, is_lossy) in [("queue_qos0_messages true\n", false), ("", true)] {
         let Some(machine) = site(&format!("{line}{BRIDGE}")) else { return };
