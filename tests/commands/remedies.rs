@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use tempfile::TempDir;
 
-use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Proxy, Version};
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually};
 use crate::interop::import::HASH;
 
 const QUEUE: &str = "$queue/orders";
@@ -86,4 +86,22 @@ fn config(uplink: &Proxy, files: &TempDir, more: &str) -> String {
         uplink.address()
     );
     text.replace("{files}", &files.path().display().to_string())
+}
+
+#[test]
+fn the_remedy_for_a_failed_lookup_names_the_container_only_in_one() {
+    // No DNS label is that long, so the lookup fails without a query.
+    let host = format!("{}.invalid", "x".repeat(64));
+    let config = format!(
+        "[[bridge]]\nname = 'dc'\nclient_id = 'g'\nurl = 'mqtt://{host}'\nout = [{{ filter = 'a' }}]"
+    );
+    for (kind, is_named) in [("oci", true), ("lxc", false)] {
+        let gateway = GatewayOptions::new().config(&config).variable("container", kind).start();
+        gateway.await_failed_link("dc");
+        let overview = eventually("the remedy", PATIENCE, || {
+            let (_, overview) = gateway.get("/api/v1/overview");
+            if overview.contains("Check the host name") { Ok(overview) } else { Err(overview) }
+        });
+        assert_eq!(overview.contains("set dns: in its Compose file"), is_named, "{overview}");
+    }
 }
