@@ -229,7 +229,7 @@ fn retained_values_that_much_shorter_ones_replace_give_their_room_back() {
 #[test]
 fn retained_values_that_only_keep_changing_cause_no_checkpoints() {
     let mut site = Site::new(None);
-    let long_and_short = |round: u8| move |n: u8| if (n + round) % 2 == 0 { LEN } else { 10 };
+    let long_and_short = |round: u8| move |n: u8| if (n + round).is_multiple_of(2) { LEN } else { 10 };
     site.retain(long_and_short(0));
     site.fill_to(85);
     site.rest();

@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_day_with_a_reconnect_each_minute_costs_at_most_ten_more_resends_than_one_an_hour() {
-        let count = |is_metered| resends(is_metered, |second| second % 60 == 0).len();
+        let count = |is_metered| resends(is_metered, |second: u64| second.is_multiple_of(60)).len();
         assert_eq!(count(true), 24);
         assert!(count(false) <= 34, "{}", count(false));
     }
