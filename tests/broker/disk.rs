@@ -362,6 +362,14 @@ fn a_packet_that_the_wal_of_an_older_file_does_not_take_is_refused_and_others_go
     gateway.await_line(&["limits.packet_max is lowered to 5.5 MiB", "tidegate store backup"]);
     let mut camera = Login::fresh(Version::V5, "camera").open(gateway.address()).unwrap();
     assert!(camera.publish(&noise("plant/1", 1, 7 << 20)).is_err());
+    for command in ["check", "why"] {
+        let said = gateway.run(&[command]).output.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            said.contains("limits.packet_max is lowered") && said.contains("store restore COPY"),
+            "{said}"
+        );
+        assert!(!said.contains("Raise the limit"), "{said}");
+    }
     // A record has three quarters of the WAL. What is retained takes its place twice.
     let mut camera = Login::fresh(Version::V5, "camera").open(gateway.address()).unwrap();
     let picture = noise("plant/1", 1, 5 << 20);
@@ -373,7 +381,8 @@ fn a_packet_that_the_wal_of_an_older_file_does_not_take_is_refused_and_others_go
     assert!(gateway.stop().success());
     let copy = gateway.folder().join("copy.db");
     assert!(gateway.run(&["store", "backup", copy.to_str().unwrap()]).status.success());
-    std::fs::rename(&copy, gateway.store_file()).unwrap();
+    assert!(gateway.run(&["store", "restore", copy.to_str().unwrap()]).status.success());
+    assert!(!gateway.run(&["check"]).output.contains("is lowered"));
     gateway.restart();
     let mut camera = Login::fresh(Version::V5, "camera").open(gateway.address()).unwrap();
     assert!(camera.publish(&noise("plant/1", 1, 7 << 20)).unwrap() < 0x80);
