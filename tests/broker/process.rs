@@ -28,15 +28,17 @@ fn a_stop_does_not_wait_for_a_stalled_reader_of_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let fifo = folder.path().join("fifo");
     let script = folder.path().join("stalled");
+    // Nobody reads the pipe, and `dd` fills it to the last byte.
     let lines = format!(
-        "#!/bin/sh\nmkfifo {fifo}\nexec {} \"$@\" 1<>{fifo} 2>&1\n",
+        "#!/bin/sh\nmkfifo {fifo}\nexec 1<>{fifo}\ndd if=/dev/zero of={fifo} bs=4096 oflag=nonblock\n\
+         exec {} \"$@\" 2>&1\n",
         program_word(),
         fifo = shell_word(&fifo)
     );
     write_script(&script, &lines);
     let mut gateway = GatewayOptions::new().verbose().program(Some(script)).start();
 
-    // A line for each message fills the pipe, and the queue before it.
+    // A line for each message fills the queue before the pipe.
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
     for qos in [0; 6000].into_iter().chain([1]) {
         device.publish(&Message::new("t", "x", qos)).unwrap();
