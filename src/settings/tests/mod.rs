@@ -1,6 +1,7 @@
 //! Loading: layers, places of complaints, checks that involve several keys, and the files that are shipped.
 
 mod admin;
+mod age_limits;
 mod bridges;
 mod fleet;
 mod layers;
