@@ -18,20 +18,6 @@ write_files:
       # The configuration of this gateway. docs/configuration.md explains all of it.
       # After a change: tidegate check, then tidegate reload.
 
-      [mqtt]
-      # A message that matches several subscriptions of a client is sent once for
-      # each subscription identifier. Node-RED needs that with MQTT 5.0.
-      copy_per_subscription_id = true
-      # Mosquitto's clients disconnect at a topic with a control character, such as
-      # a line end. So a device cannot publish one.
-      reject_control_characters = true
-
-      [store]
-      # Sessions that are offline or acknowledge nothing get half of the disk together.
-      # Then they miss new messages, and each one is counted. With false, they may
-      # fill the disk, and publishers are rejected.
-      stalled_sessions_give_way = true
-
       # Where devices connect. 0.0.0.0 stands for all addresses of this machine.
       [[listener]]
       url = "mqtt://0.0.0.0:1883"
@@ -39,10 +25,6 @@ write_files:
       # Who may connect. To add a user: tidegate passwd FILE NAME, then tidegate reload.
       [access]
       password_file = "passwords"
-
-      # The web UI, for browsers on this machine: sudo tidegate open
-      [admin]
-      http = "127.0.0.1:9883"
 
       # The bridge to the central broker. What cannot be sent waits on the disk.
       [[bridge]]
@@ -64,6 +46,24 @@ write_files:
       remote_prefix = "%g/"
       # QoS 0 messages are kept through an outage too.
       keep_qos0 = true
+
+      # The web UI, for browsers on this machine: sudo tidegate open
+      [admin]
+      http = "127.0.0.1:9883"
+
+      [mqtt]
+      # A message that matches several subscriptions of a client is sent once for
+      # each subscription identifier. Node-RED needs that with MQTT 5.0.
+      copy_per_subscription_id = true
+      # Mosquitto's clients disconnect at a topic with a control character, such as
+      # a line end. So a device cannot publish one.
+      reject_control_characters = true
+
+      [store]
+      # Sessions that are offline or acknowledge nothing get half of the disk together.
+      # Then they miss new messages, and each one is counted. With false, they may
+      # fill the disk, and publishers are rejected.
+      stalled_sessions_give_way = true
 
 runcmd:
   # The package lies on the image or on a server of yours; --force-confold keeps the configuration from above.
