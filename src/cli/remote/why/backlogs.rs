@@ -122,6 +122,6 @@ fn problems<'a>(problems: impl Iterator<Item = &'a Problem>, advice: &Advice) ->
 /// A name as one word of a command, or `placeholder` if it cannot be typed.
 fn argument(name: &str, placeholder: &str) -> String {
     let mut out = String::new();
-    word(name, placeholder, &mut out);
+    word(&shown(name), placeholder, &mut out);
     out
 }
