@@ -139,7 +139,7 @@ fn a_failing_command_and_an_expiring_token_are_named_in_the_status() {
         let has_failed = command["stage"] == "credentials" && command["last_error"].is_string();
         (has_failed && token["token_expires"] == expiry * 1000).then_some(())
     });
-    let said = gateway.run(&["status"]).output;
+    let said = gateway.run(&["status"]).output.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(said.contains("password_command: sh failed (exit status: 7): not signed in"), "{said}");
     gateway.assert_serves();
 }
