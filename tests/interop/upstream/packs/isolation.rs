@@ -98,8 +98,7 @@ fn a_pack_that_an_in_rule_holds_is_a_problem_in_status_health_and_log() {
 fn values_beyond_the_retained_limit_are_retained_by_mosquitto_and_an_odd_topic_cuts_no_link() {
     let Some(tools) = Tools::find() else { return };
     let mosquitto = Upstream::start(&tools);
-    // One of the three is the state of the bridge.
-    let (unpacker, mut sites) = beside(&mosquitto, &format!("{BACK}[limits]\nretained_messages_max = 3\n"));
+    let (unpacker, mut sites) = beside(&mosquitto, &format!("{BACK}[limits]\nretained_messages_max = 2\n"));
     sites.subscribe("sites/+/last", 1).unwrap();
     for number in 1..=5 {
         let topic = format!("value/{number}");
