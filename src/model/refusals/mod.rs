@@ -233,9 +233,13 @@ impl Refusals {
         for entry in open {
             let has_user = !entry.sent_user.is_empty();
             let may_be_same = entry.address == address && (!has_user || entry.sent_user == user);
+            let is_same = may_be_same && has_user && client.is_empty();
+            // A listener without its TLS files rejects all clients alike, so any of them shows the repair.
+            let is_repaired = may_be_same && entry.cause == Cause::TlsListener;
+
             if !entry.client.is_empty() {
                 entry.ended = (entry.client == client).then_some(now.wall);
-            } else if may_be_same && has_user && client.is_empty() {
+            } else if is_same || is_repaired {
                 entry.ended = Some(now.wall);
             } else if may_be_same {
                 entry.change.get_or_insert(Change::LoginFromAddress);
