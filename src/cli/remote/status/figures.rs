@@ -233,6 +233,10 @@ fn backlog_file(backlog: &BacklogSnapshot) -> String {
 fn memory(overview: &Overview) -> Block {
     let process = &overview.process;
     let most = process.memory_max_bytes.map(|most| format!("the limits allow up to {}", bytes(most)));
-    let line = format!("{} resident{}", bytes(process.memory_bytes), in_brackets(&most.unwrap_or_default()));
-    Block { is_main: false, ..Block::new("memory", vec![line]) }
+    let line = format!(
+        "{} of resident memory{}",
+        bytes(process.memory_bytes),
+        in_brackets(&most.unwrap_or_default())
+    );
+    Block { is_main: false, ..Block::new("process", vec![line]) }
 }
