@@ -22,7 +22,7 @@ use crate::text::{counted, wrapped};
 /// A list of the screen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum View {
-    /// Who is connected, and who is offline.
+    /// Who is connected, and who is away.
     #[default]
     #[value(alias = "clients")]
     Devices,
@@ -30,7 +30,7 @@ pub enum View {
     Queues,
     /// The topics with the most messages.
     Topics,
-    /// Who was rejected.
+    /// Who was turned away.
     #[value(alias = "rejected")]
     Refused,
     /// Bridges to central brokers.
