@@ -158,9 +158,10 @@ impl OpenBatch {
     #[inline(never)]
     fn remove_leading_fillers(&mut self) {
         let is_filler = |op: &Op| is_placeholder(op) || matches!(op, Op::SplitPoint);
-        let front = self.ops.iter().take_while(|op| is_filler(op) || matches!(op, Op::Settle { .. })).count();
-        self.first = self.first.max(Place(self.offset + front as u64));
-        let removed = self.ops.extract_if(..front, |op| is_filler(op)).count();
+        let front_len =
+            self.ops.iter().take_while(|op| is_filler(op) || matches!(op, Op::Settle { .. })).count();
+        self.first = self.first.max(Place(self.offset + front_len as u64));
+        let removed = self.ops.extract_if(..front_len, |op| is_filler(op)).count();
         self.offset += removed as u64;
         self.fillers -= removed;
         self.memory -= removed * size_of::<Op>();
@@ -170,8 +171,8 @@ impl OpenBatch {
     /// Takes the operations for the store, without the cancelled ones. [`clear`](Self::clear) must follow.
     pub(super) fn take(&mut self) -> Vec<Op> {
         self.offset = self.end().0;
-        let room = self.ops.len().min(OPS_KEPT_MAX);
-        let mut ops = std::mem::replace(&mut self.ops, Vec::with_capacity(room));
+        let next_capacity = self.ops.len().min(OPS_KEPT_MAX);
+        let mut ops = std::mem::replace(&mut self.ops, Vec::with_capacity(next_capacity));
         if self.fillers > 0 {
             ops.retain(|op| !is_placeholder(op));
         }

@@ -46,12 +46,12 @@ enum Read {
 /// an idle connection does not need are boxed, because this task is most of its memory.
 pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers: Option<SharedLayers>) {
     // Bytes since others had their turn.
-    let mut taken = 0;
+    let mut turn_bytes = 0;
     loop {
         match poll_fn(|cx| poll_turn(&reactor, id, &mut read, layers.as_ref(), cx)).await {
             Read::Bytes(_, Turn::End) => break Box::pin(linger(&reactor, id, &mut read)).await,
             Read::Bytes(_, Turn::Congested) => {
-                taken = 0;
+                turn_bytes = 0;
                 Box::pin(wait_for_drain(&reactor)).await;
             }
             Read::Bytes(_, Turn::Blocked) => {
@@ -63,10 +63,10 @@ pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers:
                 }
             }
             Read::Bytes(bytes, Turn::Continue) => {
-                taken += bytes;
-                if taken >= reactor.hub.borrow().turn_bytes_max(id) {
+                turn_bytes += bytes;
+                if turn_bytes >= reactor.hub.borrow().turn_bytes_max(id) {
                     // The kernel may have more: let the others have their turn, and the flusher.
-                    taken = 0;
+                    turn_bytes = 0;
                     tokio::task::yield_now().await;
                 }
             }

@@ -240,7 +240,7 @@ impl Hub {
             self.deadlines.set(&mut self.slots, key, now.mono.plus_millis(GRACE_MILLIS));
         }
         if executed == Executed::Continue && goes_on && !self.slots[key].blocked {
-            self.feed_partial(key, now);
+            self.handle_buffered(key, now);
             self.note_misbehavior(key, now);
         }
         let Some(key) = self.slots.key(id) else { return };

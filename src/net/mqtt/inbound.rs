@@ -20,7 +20,7 @@ use crate::adapter::{Credentials, Step};
 use crate::traffic::Traffic;
 
 impl Adapter {
-    pub(super) fn event(
+    pub(super) fn translate_event(
         &mut self,
         event: Event<'_>,
         used: usize,

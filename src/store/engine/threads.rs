@@ -73,7 +73,7 @@ impl WriterThread {
             if signals.ending == Ending::Abandon || self.shared.has_failed() {
                 return Ok(());
             }
-            let is_done = matches!(signals.outcome, Some(Outcome::Done { .. }));
+            let is_checkpoint_done = matches!(signals.outcome, Some(Outcome::Done { .. }));
             match signals.outcome {
                 Some(outcome) => worker.writer.end_checkpoint(outcome),
                 None if worker.is_blocked() && timed_out => worker.writer.retry_after_full(),
@@ -83,7 +83,7 @@ impl WriterThread {
             if signals.wants_checkpoint {
                 worker.checkpoint(Cause::Close);
             }
-            if is_done && self.shared.room_report.is_tight() {
+            if is_checkpoint_done && self.shared.room_report.is_tight() {
                 // Messages were settled during the checkpoint, and a publisher may be waiting for their
                 // space.
                 worker.checkpoint(Cause::Threshold);

@@ -113,9 +113,9 @@ impl Worker {
         }
         let (blocked, urgent) = self.stage_all()?;
         self.blocked = blocked;
-        let due = self.flush_by.is_some_and(|at| Instant::now() >= at);
+        let is_overdue = self.flush_by.is_some_and(|at| Instant::now() >= at);
         let is_large = || self.writer.gathered_bytes() >= LINGER_BYTES_MAX;
-        if urgent || due || closing || is_large() {
+        if urgent || is_overdue || closing || is_large() {
             self.commit()?;
         }
         let deadline = || self.flush_by.unwrap_or_else(|| Instant::now() + self.linger);
@@ -140,18 +140,18 @@ impl Worker {
                     continue;
                 }
             };
-            let wants = batch.urgent;
+            let is_batch_urgent = batch.urgent;
             let memory = batch.memory as u64;
             loop {
                 match self.writer.stage(batch)? {
                     Staged::Taken => break,
-                    Staged::FlushFirst(back) => {
-                        batch = back;
+                    Staged::FlushFirst(unstaged) => {
+                        batch = unstaged;
                         urgent = false;
                         self.commit()?;
                     }
-                    Staged::NoRoom(back, bytes) => {
-                        self.queue.push_front(Item::Batch(back));
+                    Staged::NoRoom(unstaged, bytes) => {
+                        self.queue.push_front(Item::Batch(unstaged));
                         self.checkpoint(Cause::Room(bytes));
                         // No commit can be delayed now, so the running checkpoint need not be throttled.
                         self.shared.cold.region().throttle.store(false, Ordering::Relaxed);
@@ -159,7 +159,7 @@ impl Worker {
                     }
                 }
             }
-            urgent |= wants;
+            urgent |= is_batch_urgent;
             self.shared.counters.pending_bytes.fetch_sub(memory, Ordering::Relaxed);
         }
         Ok((false, urgent))

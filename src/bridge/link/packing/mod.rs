@@ -214,11 +214,11 @@ impl Packer {
         now: Now,
     ) {
         let has_age_max = age_limit.is_set() && delivery.id.is_some() && !is_exempt(&delivery);
-        let Delivery { id: delivery, message, retain, .. } = delivery;
+        let Delivery { id: delivery_id, message, retain, .. } = delivery;
         if retain {
             // This value may overtake older ones of its topic in other priorities. They lose their RETAIN
             // flag, so that they cannot replace it.
-            let others = self.queues.iter_mut().zip(Priority::ALL).filter(|(_, of)| *of != priority);
+            let others = self.queues.iter_mut().zip(Priority::ALL).filter(|(_, other)| *other != priority);
             let retained = others.flat_map(|(queue, _)| queue.members_mut()).filter(|member| member.retain);
             for member in retained {
                 let is_older = member.message.published() <= message.published();
@@ -229,12 +229,12 @@ impl Packer {
             self.last_id.number += 1;
             self.last_id
         });
-        let age = now.wall.millis_since(message.published());
+        let age_millis = now.wall.millis_since(message.published());
         // After an outage every message is overdue. Without a short wait the first would leave in a tiny
         // pack.
-        let wait_millis_min = if age > BURST_MILLIS { BURST_MILLIS } else { 0 };
-        let millis = self.config.within_millis.saturating_sub(age).max(wait_millis_min);
-        let due = now.mono.plus_millis(if priority == Priority::High { 0 } else { millis });
+        let wait_millis_min = if age_millis > BURST_MILLIS { BURST_MILLIS } else { 0 };
+        let wait_millis = self.config.within_millis.saturating_sub(age_millis).max(wait_millis_min);
+        let due = now.mono.plus_millis(if priority == Priority::High { 0 } else { wait_millis });
 
         // The message waits at most half of its remaining life.
         let mut latest = Mono(u64::MAX);
@@ -255,9 +255,9 @@ impl Packer {
         {
             receipts.stream_mut(priority).alarm(now.mono);
         }
-        let is_qos0 = delivery.is_none() || qos == Qos::AtMostOnce;
+        let is_qos0 = delivery_id.is_none() || qos == Qos::AtMostOnce;
         let member = Member {
-            delivery,
+            delivery: delivery_id,
             id,
             message,
             retain,
