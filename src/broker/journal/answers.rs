@@ -144,11 +144,13 @@ impl Journal {
         if !matches!(event, ClientEvent::Published { .. } | ClientEvent::Released { .. }) {
             self.end_hold_of(conn);
         }
+
         let condition = Condition { batch: after.0, ..Condition::default() };
         let bytes = ANSWER_BYTES + lists_bytes(&event) as u32;
         // Deliveries are bounded by their consumer's window or by the store's queue.
         let cause = (!matches!(event, ClientEvent::Deliver(_))).then_some(conn);
         self.lines.push(Waiter { session, conn, event, condition, bytes });
+
         if self.has_many_answers() {
             self.note_over_mark(cause);
         }
@@ -210,6 +212,7 @@ impl Journal {
         let is_relaxed = matches!(policy, AckPolicy::Relaxed(..));
         let condition = Condition { batch: self.open, place, is_relaxed };
         let waiter = Waiter { session, conn, event, condition, bytes: ANSWER_BYTES };
+
         match policy {
             AckPolicy::Sync | AckPolicy::Auto | AckPolicy::Relaxed(..) => {
                 self.urgent |= !is_relaxed;
@@ -224,6 +227,7 @@ impl Journal {
                 }
             }
         }
+
         if self.has_many_answers() {
             self.note_over_mark(Some(conn));
         }
@@ -252,6 +256,7 @@ impl Journal {
         if self.lines.first_common().is_some_and(|condition| self.is_met(condition, now)) {
             return self.lines.pop_common();
         }
+
         while let Some(condition) = self.lines.first_ready(now) {
             if self.is_met(condition, now) {
                 return self.lines.pop_ready();
@@ -346,6 +351,7 @@ impl Journal {
     pub(crate) fn discard_batch(&mut self) {
         assert!(!self.batch.has_work(), "I1: what was to be written is written");
         self.free_cancelled_answers();
+
         let submitted = self.submitted();
         let mut is_needed = self.urgent;
         for condition in self.lines.conditions_mut().filter(|condition| condition.batch > submitted) {
@@ -357,6 +363,7 @@ impl Journal {
             self.need(submitted);
             self.lines.wake_all();
         }
+
         self.reset();
     }
 

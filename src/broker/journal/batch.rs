@@ -119,6 +119,7 @@ impl OpenBatch {
             self.memory -= COPY_BYTES;
             return false;
         }
+
         let memory = message.memory();
         self.cancel(place, memory);
         true
@@ -161,6 +162,7 @@ impl OpenBatch {
         let front_len =
             self.ops.iter().take_while(|op| is_filler(op) || matches!(op, Op::Settle { .. })).count();
         self.first = self.first.max(Place(self.offset + front_len as u64));
+
         let removed = self.ops.extract_if(..front_len, |op| is_filler(op)).count();
         self.offset += removed as u64;
         self.fillers -= removed;
@@ -173,6 +175,7 @@ impl OpenBatch {
         self.offset = self.end().0;
         let next_capacity = self.ops.len().min(OPS_KEPT_MAX);
         let mut ops = std::mem::replace(&mut self.ops, Vec::with_capacity(next_capacity));
+
         if self.fillers > 0 {
             ops.retain(|op| !is_placeholder(op));
         }

@@ -79,6 +79,7 @@ pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers:
             }
         }
     }
+
     reactor.remove(id);
 }
 
@@ -93,6 +94,7 @@ fn poll_turn(
     if reactor.store_queue_is_full() {
         return Poll::Ready(Read::Paused);
     }
+
     let mut hub = reactor.hub.borrow_mut();
     if layers.is_none()
         && let Some((buffer, missing)) = hub.lend_buffer(id)
@@ -107,6 +109,7 @@ fn poll_turn(
     if hub.queue_for_reading(id, || reactor.now()) {
         return Poll::Ready(Read::Bytes(0, Turn::Blocked));
     }
+
     let mut scratch = reactor.scratch.borrow_mut();
     let room = hub.read_bytes_max(id);
     let mut buffer = ReadBuf::new(&mut scratch[..room]);
@@ -117,6 +120,7 @@ fn poll_turn(
     if ready!(polled).is_err() || buffer.filled().is_empty() {
         return Poll::Ready(Read::Over);
     }
+
     let turn = match layers {
         None => receive(reactor, &mut hub, id, buffer.filled()),
         Some(layers) => receive_through(reactor, &mut hub, id, layers, buffer.filled_mut()),
@@ -143,6 +147,7 @@ fn poll_in_place(
         hub.return_buffer(id, buffer);
         return result.map(|_| Read::Over);
     };
+
     let now = reactor.now();
     let turn = hub.received_in_place(id, buffer, bytes, now);
     reactor.submit_if_large(hub, now);

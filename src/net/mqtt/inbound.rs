@@ -79,6 +79,7 @@ impl Adapter {
                 };
             }
         };
+
         Step::Command { used, command }
     }
 
@@ -90,6 +91,7 @@ impl Adapter {
             expires: expires(&publish.properties, now.wall),
             properties: properties(&publish.properties),
         };
+
         let message = Message::within(shared, self.connection.topic(publish.topic), publish.payload, head);
         ClientCommand::Publish(PublishRequest { tag: publish.packet_id.map_or(ReplyTag(0), tag), message })
     }

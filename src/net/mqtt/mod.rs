@@ -110,6 +110,7 @@ impl Adapter {
                     Event::Puback(_) | Event::Pubcomp(_) => self.tcp_ack.acknowledged(),
                     _ => {}
                 }
+
                 self.translate_event(event, consumed, shared, now, answers, traffic)
             }
             Ok(Received::Incomplete { needed }) => Step::Incomplete { need: needed },

@@ -67,19 +67,23 @@ impl WriterThread {
             let Some(sleep_policy) = self.worker().as_ref().map(Worker::sleep_policy) else { return Ok(()) };
             self.inbox.wait(sleep_policy);
             let timed_out = Instant::now() >= sleep_policy.until;
+
             let mut guard = self.worker();
             let Some(worker) = guard.as_mut() else { return Ok(()) };
             let signals = self.inbox.take(&mut worker.queue);
             if signals.ending == Ending::Abandon || self.shared.has_failed() {
                 return Ok(());
             }
+
             let is_checkpoint_done = matches!(signals.outcome, Some(Outcome::Done { .. }));
             match signals.outcome {
                 Some(outcome) => worker.writer.end_checkpoint(outcome),
                 None if worker.is_blocked() && timed_out => worker.writer.retry_after_full(),
                 None => {}
             }
+
             worker.turn(signals.ending == Ending::Close)?;
+
             if signals.wants_checkpoint {
                 worker.checkpoint(Cause::Close);
             }
@@ -91,6 +95,7 @@ impl WriterThread {
             if (timed_out && worker.is_idle()) || self.shared.pending_filters.is_full() {
                 worker.checkpoint(Cause::Idle);
             }
+
             if signals.ending == Ending::Close {
                 if !worker.is_blocked() && worker.queue.is_empty() {
                     return self.last_checkpoint(worker);

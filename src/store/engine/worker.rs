@@ -111,13 +111,16 @@ impl Worker {
             self.writer.write_scratch()?;
             self.scratch_tried = Instant::now();
         }
+
         let (blocked, urgent) = self.stage_all()?;
         self.blocked = blocked;
+
         let is_overdue = self.flush_by.is_some_and(|at| Instant::now() >= at);
         let is_large = || self.writer.gathered_bytes() >= LINGER_BYTES_MAX;
         if urgent || is_overdue || closing || is_large() {
             self.commit()?;
         }
+
         let deadline = || self.flush_by.unwrap_or_else(|| Instant::now() + self.linger);
         self.flush_by = self.writer.has_staged().then(deadline);
         Ok(())
@@ -140,6 +143,7 @@ impl Worker {
                     continue;
                 }
             };
+
             let is_batch_urgent = batch.urgent;
             let memory = batch.memory as u64;
             loop {
@@ -159,6 +163,7 @@ impl Worker {
                     }
                 }
             }
+
             urgent |= is_batch_urgent;
             self.shared.counters.pending_bytes.fetch_sub(memory, Ordering::Relaxed);
         }
@@ -181,12 +186,14 @@ impl Worker {
 
     fn commit(&mut self) -> Result<(), StoreError> {
         if let Some(committed) = self.writer.flush()? {
+            // Another thread may have failed the store meanwhile. Then nothing is acknowledged (I7).
             if self.shared.has_failed() {
                 return Ok(());
             }
             self.worked_at = Instant::now();
             self.shared.events.push(StoreEvent::Committed(committed));
         }
+
         self.checkpoint(Cause::Threshold);
         Ok(())
     }

@@ -215,6 +215,7 @@ impl Packer {
     ) {
         let has_age_max = age_limit.is_set() && delivery.id.is_some() && !is_exempt(&delivery);
         let Delivery { id: delivery_id, message, retain, .. } = delivery;
+
         if retain {
             // This value may overtake older ones of its topic in other priorities. They lose their RETAIN
             // flag, so that they cannot replace it.
@@ -225,10 +226,12 @@ impl Packer {
                 member.retain = !(is_older && member.message.topic_bytes() == message.topic_bytes());
             }
         }
+
         let id = message.id().unwrap_or_else(|| {
             self.last_id.number += 1;
             self.last_id
         });
+
         let age_millis = now.wall.millis_since(message.published());
         // After an outage every message is overdue. Without a short wait the first would leave in a tiny
         // pack.
@@ -255,6 +258,7 @@ impl Packer {
         {
             receipts.stream_mut(priority).alarm(now.mono);
         }
+
         let is_qos0 = delivery_id.is_none() || qos == Qos::AtMostOnce;
         let member = Member {
             delivery: delivery_id,
