@@ -28,7 +28,9 @@ impl BrokerConfig {
     /// The age limit of the named queue `name`, which `def` defines. A dead letter keeps its age, so a general
     /// limit could end it before anybody has seen it. Its queue therefore has only a limit of its own.
     pub fn age_secs_max_of(&self, name: &str, def: &QueueDef) -> Option<u32> {
-        def.limits.age_secs_max.filter(|_| def.has_own_age_max || !self.is_dead_letter_queue(name))
+        let secs_max = def.limits.age_secs_max?;
+        let applies = def.has_own_age_max || !self.is_dead_letter_queue(name);
+        applies.then_some(secs_max)
     }
 
     /// Each age limit, and each exception to the general one. Empty if no queue has a limit.

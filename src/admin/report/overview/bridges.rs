@@ -123,7 +123,7 @@ impl LinkActivity {
             resent: link.resent,
             received: link.received,
             reconnects: link.reconnects,
-            ended_outage_ms: last_outage_ms.filter(|_| is_up),
+            ended_outage_ms: if is_up { last_outage_ms } else { None },
             remarks: rejected.chain(link.remarks.iter().cloned()).collect(),
             pack: link.progress.pack.clone(),
         }

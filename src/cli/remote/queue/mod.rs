@@ -263,7 +263,7 @@ impl CommonArgs {
 
     /// The terminal, unless the output is for a program.
     fn screen(&self) -> Option<Screen> {
-        Screen::stdout().filter(|_| !self.json)
+        if self.json { None } else { Screen::stdout() }
     }
 
     fn list(&self) -> anyhow::Result<ExitCode> {

@@ -51,7 +51,10 @@ impl CommonArgs {
         };
         let found = list::called(&self.reach().ok()?, queue).ok()?;
         let is_of_clients = |kind| matches!(kind, QueueKind::Session | QueueKind::Shared);
-        let first = found.first().filter(|_| found.iter().all(|one| is_of_clients(one.queue_kind())))?;
+        if !found.iter().all(|one| is_of_clients(one.queue_kind())) {
+            return None;
+        }
+        let first = found.first()?;
 
         let mut client = String::new();
         let owner = match first.queue_kind() {

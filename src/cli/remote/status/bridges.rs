@@ -87,7 +87,9 @@ fn state(link: &LinkView, now: u64) -> String {
     let millis = now.saturating_sub(link.since);
     let mut line = format!("{}: {} for {}", short_name(&link.name), link.state_word(), span(millis / 1000));
     let outage = link.activity.as_ref().and_then(|activity| activity.ended_outage_ms);
-    if let Some(outage) = outage.filter(|_| millis < OUTAGE_TOLD_MILLIS) {
+    if let Some(outage) = outage
+        && millis < OUTAGE_TOLD_MILLIS
+    {
         line += &format!(", after an outage of {}", span(outage.div_ceil(1000)));
     }
     line

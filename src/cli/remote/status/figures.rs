@@ -192,7 +192,7 @@ fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
     );
     // Dead letters wait for an operator, so it is no news that they have no consumer.
     let is_unread_dead = queue.queue_kind() == QueueKind::DeadLetters && queue.consumers == 0;
-    if let Some(consumers) = consumers_in_words(queue).filter(|_| !is_unread_dead) {
+    if !is_unread_dead && let Some(consumers) = consumers_in_words(queue) {
         line += &format!(", {consumers}");
     }
     line

@@ -126,7 +126,7 @@ fn problems(overview: &Overview) -> Vec<String> {
     let mut given = BTreeSet::from([""]);
     let mut paragraphs = Vec::new();
     for problem in reported.into_iter().chain(others) {
-        let notes = health.notes.as_deref().filter(|_| problem.in_headline).unwrap_or_default();
+        let notes = if problem.in_headline { health.notes.as_deref().unwrap_or_default() } else { "" };
         let mut paragraph = wrapped(format!("{} {notes}", problem.text).trim_end(), 2);
         if given.insert(problem.hint.as_str()) {
             paragraph += &remedy(&problem.hint, 4);
@@ -151,7 +151,10 @@ fn remedy(text: &str, indent: usize) -> String {
 
 fn after_remedies(overview: &Overview, advice: &Advice) -> String {
     let has_remedy = overview.health.problems.iter().any(|problem| !problem.hint.is_empty());
-    advice.after_remedies().filter(|_| has_remedy).map(|sentence| wrapped(&sentence, 0)).unwrap_or_default()
+    match advice.after_remedies() {
+        Some(sentence) if has_remedy => wrapped(&sentence, 0),
+        _ => String::new(),
+    }
 }
 
 /// At most `lines` of `text`, with `…` if there are more.

@@ -203,7 +203,8 @@ pub(crate) fn entry(refused: &Refused, now: u64) -> String {
 
 fn after_remedies(refused: &[Refused], advice: &Advice) -> Option<String> {
     let has_remedy = refused.iter().any(|refused| refused.ended.is_none());
-    advice.after_remedies().filter(|_| has_remedy).map(|sentence| wrapped(&sentence, 0))
+    let sentence = advice.after_remedies()?;
+    has_remedy.then(|| wrapped(&sentence, 0))
 }
 
 /// The answer if nothing is known under `name`. It denies only what the gateway has looked for.
