@@ -12,6 +12,8 @@ readonly ZIGBUILD_VERSION=0.24.1
 readonly RUST_MIN=1.90
 # The memory for one compiler. That of our largest crate takes 1.1 GB.
 readonly COMPILER_MIB=1200
+# What tests/run turns on in our crates. It only opens their insides to tests. cross/try takes it too, so no library is built twice.
+readonly TEST_FEATURES=(--workspace --features "simulation tidegate-broker/simulation tidegate-model/testing tidegate-access/testing")
 # Where the kernel is told which emulator runs which programs.
 readonly BINFMT=/proc/sys/fs/binfmt_misc
 
@@ -253,11 +255,12 @@ need_c_compiler() { install_missing missing_c_compiler; }
 
 # `build_and_run PROFILE ARGUMENT...`: ends in the program for this machine. Without an argument it serves.
 build_and_run() {
-    local profile="$1"
+    local profile="$1" features=()
     shift
+    if [ "$profile" = dev ]; then features=("${TEST_FEATURES[@]}"); fi
     need_c_compiler
     need_rust
-    cargo build --manifest-path "$ROOT/Cargo.toml" --locked --profile "$profile" --bin tidegate
+    cargo build --manifest-path "$ROOT/Cargo.toml" --locked --profile "$profile" "${features[@]}" --bin tidegate
     exec "$CARGO_TARGET_DIR/${profile/dev/debug}/tidegate" "${@:-run}"
 }
 
