@@ -1,4 +1,4 @@
-# Shared by the scripts beside it and by tests/run: targets, tools, and how cargo is called for a target.
+# Shared by the scripts in cross and by tests/run: targets, tools, and how cargo is called for a target.
 #
 # Everything that is installed is named when it is installed: Debian packages (with sudo), Rust targets (with rustup), and
 # zig with cargo-zigbuild from PyPI into a folder of their own below the build folder. zig is linker, C compiler and C

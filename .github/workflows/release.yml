@@ -34,10 +34,10 @@ jobs:
           compression-level: 0
           # For a job that is run again.
           overwrite: true
-      - run: cross/smoke-test
+      - run: cross/tests/smoke-test
       - name: Install the packages that will be published
-        run: for package in target/cross/release/*.deb; do sudo cross/package-test "$package"; done
-      - run: sudo cross/container-test
+        run: for package in target/cross/release/*.deb; do sudo cross/tests/package-test "$package"; done
+      - run: sudo cross/tests/container-test
       - run: cross/images
 
   publish:

@@ -52,4 +52,4 @@ jobs:
           persist-credentials: false
       - run: rustup default 1.95.0
       - run: cross/package amd64
-      - run: sudo cross/move-test target/cross/packages/tidegate_*_amd64.deb
+      - run: sudo cross/tests/move-test target/cross/packages/tidegate_*_amd64.deb

@@ -30,7 +30,7 @@ const ELSEWHERE: [(&str, &str); 23] = [
     ("mount", "mounts disks"),
     ("umount", "mounts disks"),
     ("update-initramfs", "changes how the machine boots"),
-    ("docker", "needs Docker; cross/container-test builds and runs the same files"),
+    ("docker", "needs Docker; cross/tests/container-test builds and runs the same files"),
     ("ssh", "goes to another machine"),
     ("ansible-playbook", "goes to other machines"),
     ("aws", "goes to a cloud"),
@@ -216,7 +216,7 @@ fn every_command_of_the_manual_that_stays_on_this_machine_works() {
         tools::apart().map(|apart| run(page, commands, folder.path(), apart))
     };
     // The walk-throughs begin with no gateway, and have tests of their own. The page on Mosquitto needs
-    // systemd, so `cross/move-test` runs its commands, and `cross/container-test` those for containers.
+    // systemd, so `cross/tests/move-test` runs its commands, and `cross/tests/container-test` those for containers.
     let has_own_test = |name: &str| {
         walkthroughs::PAGES.contains(&name) || ["docs/mosquitto.md", "docs/containers.md"].contains(&name)
     };

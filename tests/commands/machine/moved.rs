@@ -1,4 +1,4 @@
-//! A gateway on a mosquitto.conf, on a machine that also has the package's file and unit. `cross/move-test`
+//! A gateway on a mosquitto.conf, on a machine that also has the package's file and unit. `cross/tests/move-test`
 //! does the same under systemd.
 
 use super::*;

@@ -44,7 +44,7 @@ property() { booted systemctl show --property "$1" --value tidegate; }
 
 boot() {
     local tries=0
-    "$ROOT/cross/boot" "$SYSTEM" "$GROUP" </dev/null >"$PLACE/boot.log" 2>&1 &
+    "$ROOT/cross/tests/boot" "$SYSTEM" "$GROUP" </dev/null >"$PLACE/boot.log" 2>&1 &
     BOOT=$!
     until INIT="$(pgrep --parent "$BOOT" --exact systemd)" && booted systemctl is-system-running --wait >/dev/null 2>&1; do
         kill -0 "$BOOT" 2>/dev/null || die "systemd does not start in the root, see $PLACE/boot.log"

@@ -1,8 +1,8 @@
-# The part of cross/container-test that pastes the commands of docs/containers.md, for a new site and for a moved one.
+# The part of cross/tests/container-test that pastes the commands of docs/containers.md, for a new site and for a moved one.
 
 readonly PAGE=containers.md
 
-docker() { "$ROOT/cross/no-engine/docker" "$@"; }
+docker() { "$ROOT/cross/tests/no-engine/docker" "$@"; }
 # A folder stands for the stick.
 mountpoint() { test -d "$1"; }
 

@@ -1,4 +1,4 @@
-"""The steps of cross/pi-test, which checks the arguments: install, cut the power, drain, compare."""
+"""The steps of cross/tests/pi-test, which checks the arguments: install, cut the power, drain, compare."""
 
 import os
 import random

@@ -29,7 +29,7 @@ bridge_cafile /opt/ca.pem
 cleansession false
 topic {USER}/# out 1 "" mosquitto/
 """
-RECIPES = Path(__file__).resolve().parents[2] / "docs/central-brokers.md"
+RECIPES = Path(__file__).resolve().parents[3] / "docs/central-brokers.md"
 # The lines that the manual gives a central Mosquitto.
 RECIPE = RECIPES.read_text(encoding="utf-8").split("## What the central broker needs\n")[1].split("```")[1]
 CENTRAL_CONFIG = f"""{RECIPE.removeprefix("text")}
