@@ -106,14 +106,16 @@ impl Site {
             office.publish_all(vec![Message::new(topic, "x", 1); count as usize], 20).unwrap();
         }
 
-        // An expired message is found at the latest when its client returns.
+        // An expired message is found at the latest when its client returns, and stays until it is read from disk.
         std::thread::sleep(Duration::from_millis(2100));
-        leave_session(gateway, "stale", "offers/#");
+        let stale = Login::persistent(Version::V5, "stale").open(gateway.address()).unwrap();
         gateway.await_status("the end of the messages that do not stay", |status| {
             let up = status["bridges"].as_array()?.iter().find(|bridge| bridge["name"] == "up")?;
             let has_expired = status["traffic"]["undelivered"]["expired"] == EXPIRED;
             (up["ledger"]["waiting"] == 0 && has_expired).then_some(())
         });
+        stale.disconnect().unwrap();
+
         (office, self.worker())
     }
 
@@ -143,7 +145,9 @@ impl Site {
 
     /// What a command shows on a terminal.
     fn ask(&self, command: &str) -> Screen {
-        Screen::new(on_terminal(&format!("{command} --data-dir {}/data", self.gateway.folder().display())))
+        let lines = on_terminal(&format!("{command} --data-dir {}/data", self.gateway.folder().display()));
+        println!("$ tidegate {command}\n{}\n", lines.join("\n"));
+        Screen::new(lines)
     }
 
     fn ask_from_afar(&self, command: &str) -> Screen {
