@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::table::Heading::{self, Number, Text};
 use tidegate_model::text::wrap::COLUMNS;
@@ -91,8 +92,11 @@ fn append_summary(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize,
     for report in reports {
         *versions.entry(&report.version).or_default() += 1;
     }
-    let most = versions.iter().max_by_key(|(_, count)| **count).map(|(version, _)| *version);
-    let others = versions.iter().filter(|(version, _)| Some(**version) != most).take(3);
+    // Of versions that are equally common, the older ones are named, since they await their upgrade.
+    let mut versions = Vec::from_iter(versions);
+    versions.shared_sort_by_key(|(version, _)| version_numbers(version));
+    let most = versions.iter().max_by_key(|(_, count)| *count).map(|(version, _)| *version);
+    let others = versions.iter().filter(|(version, _)| Some(*version) != most).take(3);
     parts.extend(others.map(|(version, count)| match count {
         1 => format!("1 runs {version}."),
         _ => format!("{count} run {version}."),
@@ -102,6 +106,11 @@ fn append_summary(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize,
     }
     out.push_str(&parts.join(" "));
     out.push('\n');
+}
+
+/// The key by which 0.10.0 follows 0.9.0.
+fn version_numbers(version: &str) -> Vec<u64> {
+    version.split(['.', '-']).map_while(|number| number.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -183,6 +192,17 @@ mod tests {
         assert!(lines[at + 1].starts_with(&format!("{:13}degraded  9 s ", "")), "{text}");
         assert!(lines[at + 1].contains(" full ") && lines[at + 1].ends_with("disk_full"), "{text}");
         assert!(lines.iter().all(|line| line.chars().count() <= COLUMNS), "{text}");
+    }
+
+    #[test]
+    fn halfway_through_an_upgrade_the_older_versions_are_named() {
+        let mut table = Table::default();
+        for version in ["0.9.0", "0.10.0", "0.8.0"] {
+            let report = Report { at: NOW, version: version.into(), ..Report::default() };
+            table.receive(&format!("at-{version}/online"), b"1", NOW);
+            table.receive(&format!("at-{version}/health"), &report.to_json(), NOW);
+        }
+        assert_eq!(render(&table, false, NOW), "All 3 gateways are healthy. 1 runs 0.8.0. 1 runs 0.9.0.\n");
     }
 
     #[test]
