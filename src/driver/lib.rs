@@ -249,7 +249,7 @@ async fn serve(
     let ports = spawn_local(requests::serve_ports(Rc::clone(&reactor), port_rx));
     spawn_local(requests::disk::watch(Rc::clone(&reactor), store));
     spawn_local(requests::queue_ages::read(Rc::clone(&reactor)));
-    spawn_local(certificate_watch.run());
+    spawn_local(certificate_watch.run(Rc::clone(&reactor)));
     spawn_local(requests::status::serve(Rc::clone(&reactor), Rc::clone(&reporter), status_rx));
     spawn_local(requests::remote::serve(Rc::clone(&reactor), settings.admin.socket.clone()));
     spawn_local(requests::status::sample_each_minute(Rc::clone(&reactor), Rc::clone(&reporter)));

@@ -5,8 +5,8 @@ use tidegate_access::Identity;
 use tidegate_access::explain::in_short;
 use tidegate_model::api::{Refusal, SubscribeOutcome, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::{escaped, owner};
+use tidegate_model::refusals::{Cause, Lack};
 use tidegate_model::text::waiting;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{ConnId, ConnectRequest, GroupKey, Message, Properties, PublishOutcome, SessionKey};
@@ -16,7 +16,7 @@ use super::observe::notices::Why;
 use super::plan::verdict_on_full_disk;
 use super::space::{Claim, NoSpace};
 use crate::queue::overflow::OverflowOutcome;
-use crate::router::{Route, RuleIndex, Sink};
+use crate::router::{Retained, Route, RuleIndex, Sink};
 
 /// The most bytes of a queue's name that a reason shows.
 const OWNER_BYTES_MAX: usize = 60;
@@ -29,7 +29,12 @@ impl Dispatcher {
     /// Records for operators that the session's client was refused a request about `about`. `why` is not
     /// called for a repetition.
     #[cold]
-    pub(crate) fn notice(&mut self, key: SessionKey, about: &str, why: impl FnOnce(&Self) -> Why) {
+    pub(crate) fn notice<W: Into<Why>>(
+        &mut self,
+        key: SessionKey,
+        about: &str,
+        why: impl FnOnce(&Self) -> W,
+    ) {
         if self.sessions[key].kind().is_client() {
             self.notice_any(key, about, why);
         }
@@ -37,15 +42,20 @@ impl Dispatcher {
 
     /// Records for operators that a client or a bridge was refused a request concerning `about`, such as a
     /// topic. For a bridge, use it only for refusals that the bridge cannot resolve by itself.
-    pub(crate) fn notice_any(&mut self, key: SessionKey, about: &str, why: impl FnOnce(&Self) -> Why) {
+    pub(crate) fn notice_any<W: Into<Why>>(
+        &mut self,
+        key: SessionKey,
+        about: &str,
+        why: impl FnOnce(&Self) -> W,
+    ) {
         let session = &self.sessions[key];
         if let Some(conn) = session.conn()
             && self.observer.is_new_refusal(conn, about)
         {
             let client = session.client_id().clone();
             let user = session.user().cloned();
-            let (cause, detail) = why(self);
-            self.observer.refused(conn, client, user, about, cause, detail);
+            let why = why(self).into();
+            self.observer.refused(conn, client, user, about, why);
         }
     }
 
@@ -57,19 +67,19 @@ impl Dispatcher {
         self.notice(key, topic, |dispatcher| match refused {
             PublishOutcome::TooLarge | PublishOutcome::PackRejected => {
                 let bytes = message.payload().len();
-                (Cause::PayloadTooLarge, format!("a payload of {bytes} bytes to {}", shortened(topic)))
+                (Cause::PayloadTooLarge, format!("a payload of {bytes} bytes to {}", shortened(topic))).into()
             }
             PublishOutcome::NotAuthorized => {
                 let rights = dispatcher.sessions[key].rights();
                 let why = rights.map(|rights| in_short(rights, &rights.write(topic))).unwrap_or_default();
-                (Cause::PublishDenied, format!("{topic}{why}"))
+                (Cause::PublishDenied, format!("{topic}{why}")).into()
             }
             PublishOutcome::QuotaExceeded if dispatcher.sessions[key].lacks_room_for_identifier(message) => {
                 let what = "unreleased QoS 2 messages take as much memory as limits.session_state_max allows";
-                (Cause::QueueFull, format!("{}: {what}", shortened(topic)))
+                (Cause::QueueFull, format!("{}: {what}", shortened(topic))).into()
             }
             PublishOutcome::QuotaExceeded => dispatcher.why_no_room(message, &routes, rule_index),
-            _ => (Cause::TopicRefused, dispatcher.why_no_topic(topic, message.properties())),
+            _ => (Cause::TopicRefused, dispatcher.why_no_topic(topic, message.properties())).into(),
         });
     }
 
@@ -100,6 +110,7 @@ impl Dispatcher {
         let topic = shortened(message.topic());
         let claim = Claim::new(message.size(), self.classes.treatment(rule_index).disk_part);
         let filter = self.classes.rule(rule_index).map_or("", |rule| &rule.filter);
+
         let mut stalled = None;
         for route in routes {
             let key = match route.sink {
@@ -110,7 +121,9 @@ impl Dispatcher {
             let whose = owner(self.queue_summary(queue).name, OWNER_BYTES_MAX);
             if let Some(shortage) = self.disk_shortage(key, claim) {
                 let why = self.disk.explain(key, queue, shortage.cause, self.owners(), &whose, filter);
-                let why = (Cause::DiskFull, format!("{topic}: {why}"));
+                let lack =
+                    Some(Lack::DiskShare { queue: key, bytes: claim.size, disk_part: claim.disk_part });
+                let why = Why { cause: Cause::DiskFull, detail: format!("{topic}: {why}"), lack };
                 match shortage.cause {
                     NoSpace::Stalled => stalled = Some(why),
                     _ if verdict_on_full_disk(queue, shortage) == OverflowOutcome::Refuse => return why,
@@ -121,19 +134,41 @@ impl Dispatcher {
                 let waiting = waiting(queue.messages());
                 let full =
                     if whose.starts_with("the queue ") { whose } else { format!("the queue of {whose}") };
-                return (Cause::QueueFull, format!("{topic}: {full} is full, {waiting} in it"));
+                let detail = format!("{topic}: {full} is full, {waiting} in it");
+                let lack = Some(Lack::Queue { queue: key, messages: queue.messages() });
+                return Why { cause: Cause::QueueFull, detail, lack };
             }
         }
+
         if let Some(why) = stalled {
             return why;
         }
         if self.disk.store_is_full() {
-            return (Cause::DiskFull, format!("{topic}: the disk is full"));
+            let detail = format!("{topic}: the disk is full");
+            return Why { cause: Cause::DiskFull, detail, lack: Some(Lack::Disk) };
         }
         if !topic::is_queue(message.topic()) {
-            return (Cause::RetainedFull, message.topic().to_owned());
+            // No deletion helps a message that is too large for the store.
+            let is_at_limit = !self.retained.values().has_room_for(message);
+            let lack = is_at_limit.then(|| Lack::Retained { bytes: Retained::cost(message) });
+            return Why { cause: Cause::RetainedFull, detail: message.topic().to_owned(), lack };
         }
-        (Cause::QueueFull, format!("{topic}: {}", self.why_no_queue(message.topic())))
+        (Cause::QueueFull, format!("{topic}: {}", self.why_no_queue(message.topic()))).into()
+    }
+
+    /// Whether there is room again where a rejected message has found none.
+    pub(crate) fn has_room_after(&self, lack: Lack) -> bool {
+        match lack {
+            // A slow consumer makes room for one message now and then, and its queue still needs the remedy.
+            Lack::Queue { queue, messages } => {
+                self.queues.get(queue).is_none_or(|queue| queue.messages() * 2 < messages)
+            }
+            Lack::DiskShare { queue, bytes, disk_part } if self.queues.get(queue).is_some() => {
+                self.disk_shortage(queue, Claim::new(bytes, disk_part)).is_none()
+            }
+            Lack::DiskShare { .. } | Lack::Disk => !self.disk.store_is_full(),
+            Lack::Retained { bytes } => self.retained.values().has_room_for_new_topic(bytes),
+        }
     }
 
     /// The limit that keeps the named queue `topic` from being made.
@@ -262,7 +297,13 @@ impl Dispatcher {
             _ if request.will.is_some() && !is_of_another => (Cause::WillDenied, will.to_owned()),
             _ => (Cause::OtherUser, String::new()),
         };
-        self.observer.refused(conn, (*request.client_id).into(), identity.user.clone(), "", cause, detail);
+        self.observer.refused(
+            conn,
+            (*request.client_id).into(),
+            identity.user.clone(),
+            "",
+            (cause, detail).into(),
+        );
     }
 }
 

@@ -115,3 +115,22 @@ fn a_denied_topic_is_told_only_while_it_stops_its_queue() {
     assert_eq!((cause, &*detail), (Cause::ReadDenied, "orders/secret, which stops the queue jobs"));
     assert!(rig.deliveries(worker).is_empty());
 }
+
+#[test]
+fn a_lack_of_disk_space_ends_when_the_disk_has_room_again() {
+    let mut rig = Rig::new();
+    let (forgotten, _) = rig.durable("forgotten");
+    rig.subscribe(forgotten, "old", Qos::AtLeastOnce);
+    rig.lose(forgotten);
+    let publisher = rig.transient("p");
+    rig.publish(publisher, "old", &"x".repeat(300_000), Qos::AtLeastOnce, 1);
+    rig.heard(publisher);
+
+    rig.fill_disk(95);
+    rig.publish(publisher, "old", "x", Qos::AtLeastOnce, 2);
+    let lack = rig.broker.observer_mut().take_notices()[0].lack.unwrap();
+    assert!(!rig.broker.has_room_after(lack));
+
+    rig.fill_disk(10);
+    assert!(rig.broker.has_room_after(lack));
+}

@@ -86,7 +86,7 @@ impl Unpack {
         }
         self.unsynced.add(&mut dispatcher.journal, memory);
         self.stats.dead_letters += 1;
-        self.report(dispatcher, arrival, queue, Cause::BadPack, &why);
+        self.report(dispatcher, arrival, queue, (Cause::BadPack, why.to_string()).into());
         Ok(())
     }
 }

@@ -99,7 +99,7 @@ impl Unpack {
         // The consumer may only be restarting, so the gateway keeps its messages for a while.
         if self.waits_for_subscriber(&dispatcher.limits, arrival, head, unwanted) {
             let why = unwanted.explain();
-            self.report(dispatcher, arrival, Some(&head.queue), Cause::PackRejected, &why);
+            self.report(dispatcher, arrival, Some(&head.queue), (Cause::PackRejected, why.clone()).into());
             return Outcome::NotNow(why);
         }
         if let Err(setback) = self.store_unwanted(dispatcher, arrival, head, unwanted) {

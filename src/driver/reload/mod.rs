@@ -22,6 +22,7 @@ use tracing::{error, info, warn};
 use crate::links::RunningLinks;
 use crate::logging::LevelSwitch;
 use crate::reactor::Reactor;
+use crate::requests::certificates::note_changed_files;
 use crate::requests::status::Reporter;
 use crate::transport::tls::{Certificates, Renewal};
 
@@ -184,6 +185,7 @@ impl Reloader {
         // Nothing fails from here on.
         self.reload.log.set(level);
         renewal.put_into_force();
+        note_changed_files(&self.certificates, reactor);
         let now = reactor.now();
         reactor.hub.borrow_mut().set_access(access, now);
         reactor.hub.borrow_mut().broker_mut().set_unpack(&settings.limits);

@@ -141,8 +141,12 @@ pub fn refused(hub: &Hub, names: UserNames, wanted: impl Fn(&Entry) -> bool) -> 
         UserNames::All => entry.for_operator(),
     });
     let mut entries: Vec<Entry> = entries.filter(|entry| wanted(entry)).collect();
-    for entry in entries.iter_mut().filter(|entry| has_outlived_session(hub, entry)) {
-        entry.change = Some(Change::SessionEnded);
+    for entry in &mut entries {
+        if has_outlived_session(hub, entry) {
+            entry.change = Some(Change::SessionEnded);
+        } else if entry.lack.is_some_and(|lack| hub.broker().has_room_after(lack)) {
+            entry.change = Some(Change::RoomMade);
+        }
     }
 
     let connected = connected_as(hub, &entries);

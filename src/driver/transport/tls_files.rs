@@ -30,6 +30,25 @@ impl FileVersions {
     }
 }
 
+/// The version of one file that is in force, and since when.
+#[derive(Clone, Debug)]
+pub(crate) struct FileInForce {
+    version: FileVersions,
+    pub since: Instant,
+}
+
+impl FileInForce {
+    /// The file at `path`, which is about to be read.
+    pub(crate) fn new(path: Option<&PathBuf>) -> Self {
+        Self { version: FileVersions::of([path]), since: Instant::now() }
+    }
+
+    /// Takes the place of `before`. A file that was only read again has been in force all along.
+    pub(crate) fn follow(&mut self, before: &Self) {
+        self.since = if self.version == before.version { before.since } else { Instant::now() };
+    }
+}
+
 /// An unbroken series of failed attempts to load the files.
 #[derive(Clone, Debug)]
 pub(crate) struct LoadFailure {

@@ -3,6 +3,36 @@
 //! Only the client's next attempt shows whether it has. Until then the rejection stays open, and its advice
 //! names the change instead of asking for it again.
 
+use crate::QueueKey;
+
+/// What had no room for a rejected message. With this the broker can tell later whether that has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lack {
+    /// A queue was at its own limit.
+    Queue {
+        /// The full queue.
+        queue: QueueKey,
+        /// The messages that it held.
+        messages: u64,
+    },
+    /// A queue got no more of its disk.
+    DiskShare {
+        /// The queue that was to get the message.
+        queue: QueueKey,
+        /// The size of the message.
+        bytes: u32,
+        /// The percentage at which the disk counts as full for the message's topic.
+        disk_part: Option<u8>,
+    },
+    /// The store's disk was full for everybody.
+    Disk,
+    /// The retained messages were at a limit.
+    Retained {
+        /// The memory that the message would take among them.
+        bytes: u64,
+    },
+}
+
 /// A change that may have resolved a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
@@ -16,6 +46,12 @@ pub enum Change {
     WillAllowed,
     /// The session of another user that had the client's ID has ended.
     SessionEnded,
+    /// A listener has loaded a changed `client_ca_file`.
+    ClientCaChanged,
+    /// A listener has loaded a changed `cert_file`.
+    CertificateChanged,
+    /// The [`Lack`] of room has ended.
+    RoomMade,
     /// The rejected client gave too few names to be recognized, and some client has logged in from its address.
     LoginFromAddress,
 }
@@ -29,6 +65,9 @@ impl Change {
             Self::AnonymousAdmitted => "A listener admits clients without a login now",
             Self::WillAllowed => "The ACL allows this will now",
             Self::SessionEnded => "That session has ended since",
+            Self::ClientCaChanged => "A listener has loaded a changed client_ca_file since",
+            Self::CertificateChanged => "The gateway has loaded a new certificate since",
+            Self::RoomMade => "There is room again",
             Self::LoginFromAddress => {
                 return format!(
                     "A client has connected from this address since. It may be another one, and then this \

@@ -6,7 +6,7 @@
 //! peers is truncated and sanitized. A user name that the gateway does not know may be a token, so only
 //! [`Entry::for_operator`] shows it.
 //!
-//! Bounds: [`ENTRIES_MAX`] entries of at most 460 bytes, of which the least recent is evicted, and
+//! Bounds: [`ENTRIES_MAX`] entries of at most 490 bytes, of which the least recent is evicted, and
 //! [`LINES_PER_MINUTE_MAX`] log lines.
 
 mod causes;
@@ -21,7 +21,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 pub use causes::Cause;
-pub use changes::Change;
+pub use changes::{Change, Lack};
 pub use takeovers::TakeoverPattern;
 
 use crate::SharedSort;
@@ -71,6 +71,15 @@ pub struct Rejection<'a> {
     pub detail: &'a str,
     /// The number of rejections to record.
     pub count: u64,
+    /// See [`Entry::lack`].
+    pub lack: Option<Lack>,
+}
+
+impl<'a> Rejection<'a> {
+    /// One rejection of a client whose user name, if it has one, is known.
+    pub fn new(cause: Cause, who: Who<'a>, detail: &'a str) -> Self {
+        Self { cause, who, is_user_known: true, is_harmless: false, detail, count: 1, lack: None }
+    }
 }
 
 /// What is known of one client and one cause.
@@ -97,6 +106,8 @@ pub struct Entry {
     pub ended: Option<Wall>,
     /// What has happened since the last rejection that may have resolved it.
     pub change: Option<Change>,
+    /// What had no room at the last rejection, if that was its cause.
+    pub lack: Option<Lack>,
     /// Whether an ordinary habit of the client explains the last rejection. The entry is then logged and
     /// listed, but is no problem of the gateway's health.
     pub is_harmless: bool,
@@ -162,12 +173,12 @@ impl Refusals {
         count: u64,
         now: Now,
     ) -> Option<Line<'_>> {
-        self.record(Rejection { cause, who, is_user_known: true, is_harmless: false, detail, count }, now)
+        self.record(Rejection { count, ..Rejection::new(cause, who, detail) }, now)
     }
 
     /// Records a rejection. Returns a line for the log if one is due.
     pub fn record(&mut self, rejection: Rejection<'_>, now: Now) -> Option<Line<'_>> {
-        let Rejection { cause, who, is_user_known, is_harmless, detail, count } = rejection;
+        let Rejection { cause, who, is_user_known, is_harmless, detail, count, lack } = rejection;
         let client = plain(who.client.unwrap_or_default(), CLIENT_BYTES_MAX);
         let address = who.address.map(|address| address.to_canonical());
         let is_same =
@@ -185,6 +196,7 @@ impl Refusals {
                 last: now.wall,
                 ended: None,
                 change: None,
+                lack,
                 is_harmless,
                 count: 0,
                 seen: now.mono,
@@ -203,6 +215,7 @@ impl Refusals {
         }
         entry.ended = None;
         entry.change = None;
+        entry.lack = lack;
         entry.is_harmless = is_harmless;
         entry.sent_user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
         entry.user = if is_user_known { entry.sent_user.clone() } else { Box::default() };
@@ -252,6 +265,18 @@ impl Refusals {
         for entry in self.entries.iter_mut().filter(|entry| entry.ended.is_none()) {
             entry.change = change_for(entry).or(entry.change);
         }
+    }
+
+    /// A listener has loaded changed TLS files at `loaded`. A client that was rejected later has met them already.
+    pub fn note_new_tls_files(&mut self, change: Change, loaded: Mono) {
+        self.note_changes(|entry| {
+            let remedy = match entry.cause {
+                Cause::TlsAuthority | Cause::TlsSigner => Change::ClientCaChanged,
+                Cause::TlsUntrusted => Change::CertificateChanged,
+                _ => return None,
+            };
+            (remedy == change && entry.seen < loaded).then_some(change)
+        });
     }
 
     /// The ACL has changed: that ends the denials whose topics or filters `allows` now lets their client use.

@@ -189,6 +189,35 @@ fn the_end_of_another_users_session_is_no_longer_advised_once_it_has_ended() {
 }
 
 #[test]
+fn room_is_advised_only_to_the_client_that_still_lacks_it() {
+    let config = "[limits]\nretained_messages_max = 1\n\
+                  [[queue_def]]\nname = 'jobs'\nmessages_max = 1\noverflow = 'reject'\n";
+    let gateway = GatewayOptions::new().config(config).start();
+    let [mut office, mut lamp] =
+        ["office", "lamp"].map(|id| Login::fresh(Version::V5, id).open(gateway.address()).unwrap());
+    let mut send_job = || office.publish(&Message::new("$queue/jobs", "x", 1)).unwrap() < 0x80;
+    let mut retain = |topic, payload| lamp.publish(&Message::retained(topic, payload, 1)).unwrap() < 0x80;
+    let advised = || {
+        [
+            why(&gateway, "office").contains("raise messages_max"),
+            why(&gateway, "lamp").contains("delete unused"),
+        ]
+    };
+    assert_eq!([send_job(), send_job()], [true, false]);
+    assert_eq!([retain("old", "x"), retain("new", "x")], [true, false]);
+    assert_eq!(advised(), [true, true]);
+
+    assert!(gateway.run(&["queue", "purge", "jobs", "--yes"]).status.success());
+    assert_eq!(advised(), [false, true]);
+    assert!(retain("old", ""));
+    assert_eq!(advised(), [false, false]);
+    assert!(why(&gateway, "lamp").contains("There is room again"));
+
+    assert_eq!([send_job(), send_job()], [true, false]);
+    assert_eq!(advised(), [true, false]);
+}
+
+#[test]
 fn the_login_of_a_neighbour_does_not_resolve_a_client_without_a_name() {
     let gateway = with_users(&["dashboard"], Place::new());
     let anonymous = Login::fresh(Version::V311, "");

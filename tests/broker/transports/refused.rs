@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use super::World;
-use crate::harness::{Ca, Far, GatewayOptions, Login, PATIENCE, Tunnel, Version, free_port};
+use crate::harness::{Ca, Far, GatewayOptions, Login, PATIENCE, Tunnel, Version, eventually, free_port};
 
 fn say(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -38,6 +38,34 @@ fn certificates_that_are_not_trusted_are_told_by_their_fault_on_either_side() {
         assert!(Login::fresh(Version::V5, "x").open(tunnel.address()).is_err());
         world.gateway.await_line(&["at 127.0.0.1", words]);
     }
+}
+
+#[test]
+fn a_change_of_the_ca_file_is_advised_only_until_it_is_made() {
+    let world = World::new();
+    let stranger = Ca::new("somebody else");
+    let foreign = stranger.sign("pump", world.folder());
+    let tunnel = Tunnel::to(Far::Tls(world.mutual, world.ca.client(Some(&foreign))));
+    let is_advised = || world.gateway.run(&["why", "--json"]).output.contains("add its CA to that file");
+    let reject = || {
+        assert!(Login::fresh(Version::V5, "pump").open(tunnel.address()).is_err());
+        eventually("the advice", PATIENCE, || is_advised().then_some(()).ok_or("none".to_owned()));
+    };
+    let is_advised_after_reload = || {
+        assert!(world.gateway.run(&["reload"]).status.success());
+        is_advised()
+    };
+
+    reject();
+    assert!(is_advised_after_reload(), "the file is the same");
+
+    let [file, added] = ["ca.pem", "added.pem"].map(|name| world.folder().join(name));
+    Ca::new("the wrong one").write(&added);
+    std::fs::write(&file, [&file, &added].map(|path| std::fs::read(path).unwrap()).concat()).unwrap();
+    assert!(!is_advised_after_reload());
+
+    reject();
+    assert!(is_advised_after_reload(), "the client has met the changed file");
 }
 
 #[test]

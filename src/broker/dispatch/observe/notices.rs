@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use tidegate_model::ConnId;
-use tidegate_model::refusals::Cause;
+use tidegate_model::refusals::{Cause, Lack};
 
 use super::Observer;
 
@@ -15,7 +15,18 @@ use super::Observer;
 const NOTICES_MAX: usize = 32;
 
 /// The cause of a refusal, and particulars for the operator, such as the topic or the limit.
-pub(crate) type Why = (Cause, String);
+#[derive(Clone, Debug)]
+pub(crate) struct Why {
+    pub(crate) cause: Cause,
+    pub(crate) detail: String,
+    pub(crate) lack: Option<Lack>,
+}
+
+impl From<(Cause, String)> for Why {
+    fn from((cause, detail): (Cause, String)) -> Self {
+        Self { cause, detail, lack: None }
+    }
+}
 
 /// A request of a client that the broker has refused.
 #[derive(Clone, Debug)]
@@ -30,6 +41,8 @@ pub struct Notice {
     pub cause: Cause,
     /// The particulars, such as a topic or a limit, worded to fit into the sentence of `cause`.
     pub detail: String,
+    /// What had no room for the request, if that is the cause.
+    pub lack: Option<Lack>,
     /// How many times in a row the same request was refused.
     pub count: u64,
     /// The subject of the request, such as its topic, by which a repetition is recognized.
@@ -64,11 +77,20 @@ impl Observer {
         client: Arc<str>,
         user: Option<Arc<str>>,
         about: &str,
-        cause: Cause,
-        detail: String,
+        why: Why,
     ) {
+        let Why { cause, detail, lack } = why;
         if self.notices.len() < NOTICES_MAX {
-            self.notices.push(Notice { conn, client, user, cause, detail, count: 1, about: about.into() });
+            self.notices.push(Notice {
+                conn,
+                client,
+                user,
+                cause,
+                detail,
+                lack,
+                count: 1,
+                about: about.into(),
+            });
         }
     }
 }
@@ -79,7 +101,13 @@ mod tests {
 
     fn refuse(observer: &mut Observer, about: &str) {
         if observer.is_new_refusal(ConnId(1), about) {
-            observer.refused(ConnId(1), "pump".into(), None, about, Cause::QueueFull, about.to_owned());
+            observer.refused(
+                ConnId(1),
+                "pump".into(),
+                None,
+                about,
+                (Cause::QueueFull, about.to_owned()).into(),
+            );
         }
     }
 

@@ -162,15 +162,25 @@ impl Retained {
         if !is_near_limit || self.exempt.contains(message.topic()) {
             return Ok(bytes);
         }
+        self.check_limits(may_lack_slot, may_lack_bytes.then_some(bytes))?;
+        Ok(bytes)
+    }
 
+    /// Whether a message of this [`cost`](Self::cost) would fit under a topic that has none yet.
+    pub(crate) fn has_room_for_new_topic(&self, cost: u64) -> bool {
+        self.check_limits(true, Some(self.bytes + cost)).is_ok()
+    }
+
+    /// Checks one more topic, if `adds_topic`, and a growth to `bytes`. Exempt topics do not count.
+    fn check_limits(&self, adds_topic: bool, bytes: Option<u64>) -> Result<(), RetainedLimit> {
         let exempt = || self.exempt.iter().filter_map(|topic| self.get(topic));
-        if may_lack_slot && self.len() - exempt().count() >= self.messages_max {
+        if adds_topic && self.len() - exempt().count() >= self.messages_max {
             return Err(RetainedLimit::Messages);
         }
-        if may_lack_bytes && bytes - exempt().map(Self::cost).sum::<u64>() > self.bytes_max {
+        if bytes.is_some_and(|bytes| bytes - exempt().map(Self::cost).sum::<u64>() > self.bytes_max) {
             return Err(RetainedLimit::Bytes);
         }
-        Ok(bytes)
+        Ok(())
     }
 
     /// Forgets the topic's message and hands it back.
