@@ -135,8 +135,10 @@ fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords, continu
 fn commands(words: &[&str], continues_command: bool) -> Vec<Range<usize>> {
     let indent = words.iter().take_while(|word| word.is_empty()).count();
     shell::commands(words, |at| {
-        let is_set_off = at > 0 && (at == indent || words[at - 1].ends_with(':'));
-        (is_set_off && PROGRAMS.contains(&words[at])) || (continues_command && at == indent)
+        // Blanks that align a command behind its colon are empty words.
+        let word_before = || words[..at].iter().rfind(|word| !word.is_empty());
+        let is_set_off = || at > 0 && word_before().is_none_or(|word| word.ends_with(':'));
+        (PROGRAMS.contains(&words[at]) && is_set_off()) || (continues_command && at == indent)
     })
 }
 
@@ -206,6 +208,13 @@ impl Lines<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_that_is_aligned_behind_its_label_can_be_pasted() {
+        let text = fitted("  Try now:    tidegate queue retry datacenter --data-dir /srv/data", 50);
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        assert_eq!(lines, ["Try now:", "tidegate queue retry datacenter \\", "--data-dir /srv/data"]);
+    }
 
     #[test]
     fn a_paragraph_is_indented_and_its_long_words_stay_whole() {
