@@ -50,10 +50,13 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
         bail!("unexpected response from the gateway")
     };
     let screen = Screen::stdout();
-    let rejected =
-        if screen.is_some() { rejected_note(&admin, &args.local, &clients)? } else { String::new() };
+    let notes = if screen.is_some() {
+        legend(&clients) + &rejected_note(&admin, &args.local, &clients)?
+    } else {
+        String::new()
+    };
     if clients.is_empty() && screen.is_some() {
-        show(&format!("No client is connected, and none has a session.\n{rejected}"))?;
+        show(&format!("No client is connected, and none has a session.\n{notes}"))?;
         return Ok(ExitCode::SUCCESS);
     }
 
@@ -61,8 +64,30 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
     let table = table(&clients, missing, now, screen.map_or(usize::MAX, |screen| screen.columns));
     let connected = grouped(clients.iter().filter(|client| client.connected).count() as u64);
     let listed = counted(clients.len() as u64, "client", "clients");
-    show_with_verdict(&(table + &rejected), &format!("{listed} listed, {connected} of them connected.\n"))?;
+    show_with_verdict(&(table + &notes), &format!("{listed} listed, {connected} of them connected.\n"))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// What the table alone would leave a reader to guess about these clients.
+fn legend(clients: &[Client]) -> String {
+    let has_other_queue = |client: &Client| {
+        let has_shared_backlog = client.backlog.is_some_and(|backlog| backlog.shared > 0);
+        let holds_jobs = client.under_way > client.queued();
+        has_shared_backlog || holds_jobs
+    };
+
+    let mut out = String::new();
+    if clients.iter().any(is_lost) {
+        out += "A lost client went offline without a DISCONNECT.\n";
+    }
+    if clients.iter().any(has_other_queue) {
+        out += "QUEUED leaves out the messages of named queues and shared subscriptions.\n";
+    }
+    out
+}
+
+fn is_lost(client: &Client) -> bool {
+    !client.connected && matches!(client.disconnect_reason.as_deref(), Some("connection_lost" | "keep_alive"))
 }
 
 /// A line on the clients that are rejected and not `listed`. Empty if there are none.
@@ -104,10 +129,10 @@ fn row(client: &Client, now: u64) -> [String; 7] {
     let tls = (client.tls == Some(true)).then_some("TLS");
     let protocol = [client.protocol.as_deref(), client.protocol_version.as_deref(), tls];
     let protocol = protocol.into_iter().flatten().collect::<Vec<_>>().join(" ");
-    let state = match client.disconnect_reason.as_deref() {
-        _ if client.connected => "connected",
-        Some("connection_lost" | "keep_alive") => "lost",
-        _ => "offline",
+    let state = match client.connected {
+        true => "connected",
+        false if is_lost(client) => "lost",
+        false => "offline",
     };
     let silent_ms = client.last_ms.or_else(|| client.away_since.map(|since| now.saturating_sub(since)));
     let last_seen = match silent_ms.map(|millis| millis / 1000) {
@@ -130,6 +155,15 @@ fn row(client: &Client, now: u64) -> [String; 7] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_legend_explains_only_what_the_table_has() {
+        let lost = Client { disconnect_reason: Some("keep_alive".into()), ..Client::default() };
+        let worker = Client { connected: true, under_way: 4, ..lost.clone() };
+        assert_eq!(legend(&[Client::default()]), "");
+        assert_eq!(legend(&[lost]), "A lost client went offline without a DISCONNECT.\n");
+        assert!(legend(&[worker]).starts_with("QUEUED leaves out"));
+    }
 
     #[test]
     fn a_client_that_has_left_without_a_disconnect_is_lost() {

@@ -447,7 +447,7 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
     assert_eq!(found[9], None);
     assert_eq!(
         found[10].as_deref(),
-        Some("jobs is full and drops messages. 7 were dropped in the last hour.")
+        Some("The queue jobs is full and drops messages. 7 were dropped in the last hour.")
     );
     assert!(found[60].is_some() && found[80].is_none());
 }

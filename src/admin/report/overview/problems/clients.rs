@@ -187,7 +187,7 @@ impl ClientFault<'_> {
                 let word = argument(queue, "QUEUE");
                 let code = if by_bridge { "link_parked" } else { "dead_letters" };
                 Diagnosis::new(code, Info, Listed, format!("{queued} in {}", name(queue)))
-                    .remedy(format!("To inspect them: tidegate queue peek {word}. To retry them after fixing the cause: tidegate queue move {word}"))
+                    .remedy(format!("To inspect them: tidegate queue peek {word}. After the fix, to return them to their queues: tidegate queue move {word}"))
                     .subject(queue)
                     .count(count)
                     .button("Details", "queue", queue)
