@@ -1,10 +1,14 @@
 //! The link's part in keeping retained values equal on both sides: it tells the local broker what it sends
-//! with RETAIN, and when the central broker has read that. The local broker decides what to send again. Pure.
+//! with RETAIN, and when the central broker has taken that. The local broker decides what to send again. Pure.
 //!
-//! Nothing acknowledges a message of QoS 0, so a probe follows it. Bounds: one probe, and one entry for each
-//! message in flight.
+//! A message of QoS 1 is confirmed only by its own answer: a central broker at its rate limit may skip it, and
+//! it may reach its age limit before it is sent again. Nothing acknowledges a message of QoS 0, so a probe
+//! follows it.
+//!
+//! Bounds: one probe, and [`UNCONFIRMED_MAX`] entries.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use tidegate_model::api::RetainedReport;
 use tidegate_model::{LinkCommand, Message};
@@ -12,8 +16,28 @@ use tidegate_model::{LinkCommand, Message};
 use super::outbox::LinkOutbox;
 use crate::orders::OutMessage;
 
-/// Tells the local broker which retained messages the link has sent on this connection, and how many of them
-/// the central broker has read, so that lost retained values can be sent again.
+/// One entry for each packet identifier, and one for the messages of QoS 0 between two of them.
+const UNCONFIRMED_MAX: usize = 2 * u16::MAX as usize;
+
+/// What the central broker's answer means for the retained messages of a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The central broker has them, or will never take them.
+    Final,
+    /// The central broker lacks them, and may take them later.
+    NotNow,
+}
+
+/// The retained messages of one packet, or of several in a row with QoS 0.
+#[derive(Debug)]
+struct Unconfirmed {
+    /// The packet's number among all sends of the link. `None`: QoS 0.
+    sequence: Option<u64>,
+    numbers: Range<u64>,
+}
+
+/// Tells the local broker which retained messages the link has sent on this connection, and which of them
+/// the central broker has taken, so that lost retained values can be sent again.
 #[derive(Debug, Default)]
 pub(super) struct RetainedReports {
     /// Whether the protocol supports retained messages.
@@ -22,10 +46,10 @@ pub(super) struct RetainedReports {
     /// central broker will acknowledge it (false for QoS 0).
     staged: Option<(Message, bool)>,
     sent: u64,
+    /// How many retained messages were sent up to and including the latest confirmed one.
     confirmed: u64,
-    /// For each retained message in flight: its number among all sends of the link, and how many retained
-    /// messages its acknowledgement proves to have arrived.
-    in_flight: VecDeque<(u64, u64)>,
+    /// In the order of their sending.
+    unconfirmed: VecDeque<Unconfirmed>,
     /// How many retained messages were sent up to and including the latest one of QoS 0.
     last_unacknowledged: u64,
     /// While a ping is unanswered: how many retained messages its answer will prove to have arrived.
@@ -66,23 +90,37 @@ impl RetainedReports {
     /// Tells the local broker that `message` was sent with RETAIN. `sequence` is its packet's number among
     /// all sends of the link, or `None` for QoS 0.
     pub(super) fn sent(&mut self, message: Message, sequence: Option<u64>, outbox: &mut LinkOutbox) {
+        let number = self.sent;
         self.sent += 1;
-        match sequence {
-            Some(sequence) => self.in_flight.push_back((sequence, self.sent)),
-            None => self.last_unacknowledged = self.sent,
+        if sequence.is_none() {
+            self.last_unacknowledged = self.sent;
         }
-        self.report(RetainedReport::Sent(message), outbox);
+
+        let follows_probe = self.probed == Some(number);
+        match self.unconfirmed.back_mut() {
+            Some(last) if last.sequence == sequence && last.numbers.end == number && !follows_probe => {
+                last.numbers.end = self.sent;
+            }
+            _ => self.unconfirmed.push_back(Unconfirmed { sequence, numbers: number..self.sent }),
+        }
+        if self.unconfirmed.len() > UNCONFIRMED_MAX {
+            self.unconfirmed.pop_front();
+        }
+
+        self.report(RetainedReport::Sent { message, number }, outbox);
     }
 
-    /// Reports the retained messages up to the send number `sequence` as arrived: the central broker has
-    /// answered that send, so it has read all before it.
+    /// Handles the central broker's answer to the send number `sequence`, which also shows that it has read the
+    /// messages of QoS 0 before that.
     #[inline]
-    pub(super) fn answered(&mut self, sequence: u64, outbox: &mut LinkOutbox) {
-        while let Some(&(oldest, count)) = self.in_flight.front()
-            && oldest <= sequence
-        {
-            self.in_flight.pop_front();
-            self.confirm(count, outbox);
+    pub(super) fn answered(&mut self, sequence: u64, answer: Answer, outbox: &mut LinkOutbox) {
+        let mut not_later = self.unconfirmed.iter().take_while(|sent| sent.sequence <= Some(sequence));
+        let Some(at) = not_later.position(|sent| sent.sequence == Some(sequence)) else { return };
+        let Some(Unconfirmed { numbers, .. }) = self.unconfirmed.remove(at) else { return };
+
+        self.confirm_qos0_before(numbers.start, outbox);
+        if answer == Answer::Final {
+            self.confirm(numbers, outbox);
         }
     }
 
@@ -101,19 +139,30 @@ impl RetainedReports {
         self.probed.is_some()
     }
 
-    /// Reports the retained messages that were sent before the ping as arrived, now that the central broker
-    /// has answered all pings.
+    /// Reports the retained messages of QoS 0 that were sent before the ping as arrived, now that the central
+    /// broker has answered all pings.
     pub(super) fn probe_answered(&mut self, outbox: &mut LinkOutbox) {
         if let Some(count) = self.probed.take() {
-            self.confirm(count, outbox);
+            self.confirm_qos0_before(count, outbox);
         }
     }
 
-    fn confirm(&mut self, count: u64, outbox: &mut LinkOutbox) {
-        if count > self.confirmed {
-            let messages = count - std::mem::replace(&mut self.confirmed, count);
-            self.report(RetainedReport::Confirmed { messages }, outbox);
+    fn confirm_qos0_before(&mut self, end: u64, outbox: &mut LinkOutbox) {
+        let mut at = 0;
+        while let Some(sent) = self.unconfirmed.get(at)
+            && sent.numbers.end <= end
+        {
+            if sent.sequence.is_some() {
+                at += 1;
+            } else if let Some(sent) = self.unconfirmed.remove(at) {
+                self.confirm(sent.numbers, outbox);
+            }
         }
+    }
+
+    fn confirm(&mut self, numbers: Range<u64>, outbox: &mut LinkOutbox) {
+        self.confirmed = self.confirmed.max(numbers.end);
+        self.report(RetainedReport::Confirmed(numbers), outbox);
     }
 }
 
@@ -123,24 +172,51 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn an_answer_confirms_all_that_was_sent_before_and_a_probe_confirms_the_rest() {
-        let mut reports = RetainedReports::new(true);
-        let mut outbox = LinkOutbox::default();
-        for sequence in [None, Some(7), None] {
-            reports.sent(Message::new("t", b"", MessageHead::default()), sequence, &mut outbox);
+    fn send(reports: &mut RetainedReports, sequences: &[Option<u64>]) {
+        for sequence in sequences {
+            reports.sent(
+                Message::new("t", b"", MessageHead::default()),
+                *sequence,
+                &mut LinkOutbox::default(),
+            );
         }
-        reports.answered(7, &mut outbox);
+    }
+
+    fn confirmed_by(event: impl FnOnce(&mut LinkOutbox)) -> Vec<u64> {
+        let mut outbox = LinkOutbox::default();
+        event(&mut outbox);
+        let mut confirmed = Vec::new();
+        while let Some((_, command)) = outbox.poll_command() {
+            if let ClientCommand::Link(LinkCommand::Retained(RetainedReport::Confirmed(numbers))) = command {
+                confirmed.extend(numbers);
+            }
+        }
+        confirmed
+    }
+
+    #[test]
+    fn qos0_is_confirmed_by_a_later_answer_or_probe() {
+        let mut reports = RetainedReports::new(true);
+        send(&mut reports, &[None, Some(7), None]);
+        assert_eq!(confirmed_by(|outbox| reports.answered(7, Answer::Final, outbox)), [0, 1]);
+
         assert!(reports.take_probe() && !reports.take_probe());
-        reports.probe_answered(&mut outbox);
+        send(&mut reports, &[None]);
+        assert_eq!(confirmed_by(|outbox| reports.probe_answered(outbox)), [2]);
+        assert!(reports.take_probe());
+        assert_eq!(confirmed_by(|outbox| reports.probe_answered(outbox)), [3]);
         assert!(!reports.take_probe());
-        let confirmed =
-            std::iter::from_fn(|| outbox.poll_command()).filter_map(|(_, command)| match command {
-                ClientCommand::Link(LinkCommand::Retained(RetainedReport::Confirmed { messages })) => {
-                    Some(messages)
-                }
-                _ => None,
-            });
-        assert_eq!(confirmed.collect::<Vec<_>>(), [2, 1]);
+    }
+
+    #[test]
+    fn qos1_is_confirmed_only_by_its_own_final_answer() {
+        let mut reports = RetainedReports::new(true);
+        send(&mut reports, &[Some(1), Some(2), Some(3), Some(3), None]);
+        assert!(reports.take_probe());
+
+        assert!(confirmed_by(|outbox| reports.answered(2, Answer::NotNow, outbox)).is_empty());
+        assert_eq!(confirmed_by(|outbox| reports.answered(3, Answer::Final, outbox)), [2, 3]);
+        assert_eq!(confirmed_by(|outbox| reports.probe_answered(outbox)), [4]);
+        assert_eq!(confirmed_by(|outbox| reports.answered(1, Answer::Final, outbox)), [0]);
     }
 }

@@ -97,8 +97,8 @@ impl Rig {
     }
 
     fn confirm(&mut self, message: Message) {
-        self.report(RetainedReport::Sent(message));
-        self.report(RetainedReport::Confirmed { messages: 1 });
+        self.report(RetainedReport::Sent { message, number: 1 });
+        self.report(RetainedReport::Confirmed(1..2));
     }
 
     /// Runs rounds until a value is due, and returns its payload. `None`: no work is left.
@@ -137,10 +137,22 @@ fn the_present_value_is_resent_when_an_older_one_arrived_last() {
 }
 
 #[test]
+fn a_skipped_value_is_resent_although_a_later_one_was_confirmed() {
+    let mut rig = Rig::new();
+    let skipped = rig.publish("t/b", b"skipped");
+    let later = rig.publish("t/a", b"later");
+    rig.report(RetainedReport::Sent { message: skipped, number: 0 });
+    rig.confirm(later);
+    rig.report(RetainedReport::Down);
+    rig.report(RetainedReport::Up { standby: None, retains: true });
+    assert_eq!(rig.first_resent(), Some(b"skipped".to_vec()));
+}
+
+#[test]
 fn a_deletion_that_was_in_flight_at_a_disconnect_is_resent() {
     let mut rig = Rig::new();
     let deletion = rig.publish("t/a", b"");
-    rig.report(RetainedReport::Sent(deletion));
+    rig.report(RetainedReport::Sent { message: deletion, number: 0 });
     rig.report(RetainedReport::Down);
     rig.report(RetainedReport::Up { standby: None, retains: true });
     assert_eq!(rig.first_resent(), Some(Vec::new()));
