@@ -331,13 +331,18 @@ impl World {
             .publish(number, Publish { retain: false, ..message });
         self.run(20 * SECOND)?;
         // time.md: a bridge that a reload has started waits two minutes for an unset clock.
-        let links = &self.gateways[site].process.as_ref().unwrap().links;
-        if let Some(millis) = links.iter().filter_map(|link| link.status.snapshot().clock_wait_ms).max() {
+        if let Some(millis) = self.clock_wait_millis(site) {
             self.run(millis.min(100_000) * 1000 + 20 * SECOND)?;
         }
         self.model
             .consumer_of(number as usize)
             .ok_or_else(|| format!("slow: {number} does not arrive at rest"))
+    }
+
+    /// How much longer the site says that its messages may wait for the clock.
+    pub fn clock_wait_millis(&self, site: usize) -> Option<u64> {
+        let links = &self.gateways[site].process.as_ref().unwrap().links;
+        links.iter().filter_map(|link| link.status.snapshot().clock_wait_ms).max()
     }
 
     pub fn retained_at(&mut self, host: Host, filter: &str) -> Result<BTreeMap<String, usize>, String> {

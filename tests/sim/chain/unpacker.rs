@@ -193,8 +193,14 @@ impl World {
             if self.sites[site].bridge.pack.is_none() || self.setup.sites[site].nat.is_some() {
                 continue;
             }
-            let number = self.publish(site, Kind::Expiring, 0);
-            self.run(60 * SECOND)?;
+            let mut number = self.publish(site, Kind::Expiring, 0);
+            self.run(5 * SECOND)?;
+            // time.md: a message can expire while its bridge waits for the clock. The next one must arrive.
+            if let Some(millis) = self.clock_wait_millis(site) {
+                self.run(millis.min(120_000) * 1000)?;
+                number = self.publish(site, Kind::Expiring, 0);
+            }
+            self.run(55 * SECOND)?;
             let message = &self.model.messages[number];
             if message.arrived_at.is_none() {
                 return Err(format!("expired: {number} was fresh: {message:?}"));
