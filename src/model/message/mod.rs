@@ -158,7 +158,7 @@ impl Message {
     /// As [`new`](Self::new), but shares `whole` where the topic lies in it and a large payload makes up all
     /// but an eighth of it: the rest, the start of the next packet for instance, would stay in memory with
     /// the message.
-    #[inline]
+    #[inline(always)]
     pub fn within(whole: Option<&Bytes>, topic: &str, payload: &[u8], head: MessageHead) -> Self {
         let place = |part: &[u8], whole: &Bytes| {
             let at = (part.as_ptr() as usize).checked_sub(whole.as_ptr() as usize)?;
