@@ -321,9 +321,13 @@ impl World {
         }
         let (number, message) = self.model.create(site, Kind::State, variant, 0);
         self.model.messages[number as usize].is_retained = false;
-        // It replaces no value, so one that was excluded may still be resent behind it.
+        // It replaces no value, so one that was excluded may still be resent behind it. So may one that has
+        // reached its age limit; forwarding-details.md: a value is resent after the backlog.
+        let age_max = self.setup.sites[site].age_max.map_or(u64::MAX, |secs| secs * SECOND);
         for earlier in self.model.sent(site).filter(|earlier| earlier.topic == message.topic) {
-            earlier.excuses.order |= earlier.exclusion == Exclusion::Either;
+            let is_too_old = earlier.sent_at.is_some_and(|at| self.net.now - at >= age_max);
+            earlier.excuses.order |=
+                earlier.exclusion == Exclusion::Either || (earlier.is_retained && is_too_old);
         }
         self.clients
             .get_mut(&Role::Device(site))
