@@ -29,6 +29,8 @@ const LIST_CHANGE: u64 = 180 * SECOND;
 const QUIET: u64 = 60 * SECOND;
 /// packs.md: the pause between two tries is at most as long as the unpacker has been silent.
 const RECEIPT_PAUSE: u64 = 330 * SECOND;
+/// time.md: the longest wait of a bridge for a date that is unset or doubted.
+const CLOCK_WAIT: u64 = 120 * SECOND;
 /// uplink-details.md: the search for the interval of pings ends within this time.
 const PING_SEARCH: u64 = 1_800 * SECOND;
 const COMMANDS: u64 = 50;
@@ -88,6 +90,7 @@ impl World {
         let healthy_at = self.net.now;
         let allowed = RECOVERY + pause + 3 * self.ideal_drain();
         self.come_to_rest()?;
+        let allowed = allowed + self.awaited_clock_at.saturating_sub(healthy_at).min(CLOCK_WAIT);
         // forwarding-details.md, "Dead letters": a rejected message may be retried for minutes.
         let arrivals = self.model.messages.iter().filter(|message| !message.was_rejected());
         let arrivals = arrivals.filter(|message| !self.may_wait_long(message));
@@ -188,6 +191,9 @@ impl World {
         while self.net.now < busy_at + QUIET {
             self.run(5 * SECOND)?;
             self.check_headlines()?;
+            if (0..self.sites.len()).any(|site| self.clock_wait_millis(site).is_some()) {
+                self.awaited_clock_at = self.net.now;
+            }
             let statuses =
                 self.gateways.iter().filter_map(|one| Some(one.process.as_ref()?.overview(&self.net)));
             // forwarding-details.md: a rejected message with nothing behind it waits for the next one.
@@ -345,7 +351,7 @@ impl World {
 
     /// How much longer the site says that its messages may wait for the clock.
     pub fn clock_wait_millis(&self, site: usize) -> Option<u64> {
-        let links = &self.gateways[site].process.as_ref().unwrap().links;
+        let links = &self.gateways[site].process.as_ref()?.links;
         links.iter().filter_map(|link| link.status.snapshot().clock_wait_ms).max()
     }
 

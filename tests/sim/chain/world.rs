@@ -103,6 +103,8 @@ pub struct World {
     pub store_replaced_at: Option<u64>,
     /// When a scripted broker first forgot its sessions.
     pub forgot_at: Option<u64>,
+    /// When a bridge last held messages for the clock while the world came to rest.
+    pub awaited_clock_at: u64,
     /// Whether a restart of a scripted broker ends the consumer's session, while it keeps those of bridges.
     pub has_clean_consumer: bool,
     /// Whether a consumer has ever lost its session.
@@ -144,6 +146,7 @@ impl World {
             is_warming_up: true,
             store_replaced_at: None,
             forgot_at: None,
+            awaited_clock_at: 0,
             has_clean_consumer: false,
             was_unsubscribed: false,
         };
