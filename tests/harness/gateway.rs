@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -105,7 +106,14 @@ impl GatewayOptions {
     }
 
     fn prepare_in(self, folder: TempDir) -> Gateway {
-        Gateway { options: self, folder, port: free_port(), stomp_port: free_port(), child: None }
+        Gateway {
+            options: self,
+            folder,
+            port: free_port(),
+            stomp_port: free_port(),
+            child: None,
+            file_rss_max: AtomicU64::new(0),
+        }
     }
 }
 
@@ -126,6 +134,8 @@ pub struct Gateway {
     port: u16,
     stomp_port: u16,
     child: Option<Child>,
+    /// The largest [`Self::file_rss`] that this process had at a request for its status.
+    file_rss_max: AtomicU64,
 }
 
 impl Gateway {
@@ -231,6 +241,7 @@ impl Gateway {
         assert!(self.child.is_none(), "the gateway runs already");
         std::fs::create_dir_all(self.folder().join("data")).expect("the temporary folder can be written");
         let child = self.command(self.port, self.stomp_port, &self.log_file()).spawn();
+        self.file_rss_max.store(0, Relaxed);
         self.child =
             Some(child.unwrap_or_else(|error| panic!("cannot start {}: {error}", program().display())));
     }
@@ -330,8 +341,10 @@ impl Gateway {
     }
 
     /// The peak of [`rss`](Self::rss) so far. Linux keeps only the peak of the sum with [`Self::file_rss`].
+    /// Pages of the program that the kernel has evicted since are still in that sum.
     pub fn peak_rss(&self) -> u64 {
-        self.memory("VmHWM:").saturating_sub(self.file_rss()).max(self.rss())
+        let file_rss = self.file_rss().max(self.file_rss_max.load(Relaxed));
+        self.memory("VmHWM:").saturating_sub(file_rss).max(self.rss())
     }
 
     /// Resident pages of the program and its libraries, in bytes.
@@ -340,11 +353,15 @@ impl Gateway {
     }
 
     fn memory(&self, name: &str) -> u64 {
-        let path = format!("/proc/{}/status", self.pid().as_raw_nonzero());
-        let text = std::fs::read_to_string(path).expect("the process runs");
-        let line = text.lines().find_map(|line| line.strip_prefix(name)).expect("every process has one");
+        self.memory_if_running(name).expect("the process runs")
+    }
+
+    fn memory_if_running(&self, name: &str) -> Option<u64> {
+        let path = format!("/proc/{}/status", self.child.as_ref()?.id());
+        let text = std::fs::read_to_string(path).ok()?;
+        let line = text.lines().find_map(|line| line.strip_prefix(name))?;
         let kib: u64 = line.trim().trim_end_matches(" kB").parse().expect("a number");
-        kib << 10
+        Some(kib << 10)
     }
 
     /// `GET path` of the admin interface: status code and body.
@@ -358,6 +375,7 @@ impl Gateway {
 
     /// `GET /status`.
     pub fn status(&self) -> Value {
+        self.file_rss_max.fetch_max(self.memory_if_running("RssFile:").unwrap_or(0), Relaxed);
         let (code, body) = self.get("/status");
         assert_eq!(code, 200, "{body}");
         serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error} in {body}"))
