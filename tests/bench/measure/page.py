@@ -10,7 +10,7 @@ from .tables.card import HEADLINE_LOADS
 MEASUREMENTS = "docs/measurements.md"
 README = "README.md"
 HEADLINES = ("power-cut", "card")
-QUOTES = ("home", "mixed-site", "heavy-load", "memory", "speed", "waiting-publisher")
+QUOTES = ("home", "mixed-site", "heavy-load", "memory", "speed", "waiting-publisher", "waiting-for-disk")
 
 
 def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder: Path) -> None:

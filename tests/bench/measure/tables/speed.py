@@ -18,9 +18,10 @@ ROWS = {
     "dp": "QoS 2 to a persistent session, 20 in flight",
     "m16k": "QoS 1, 16 KiB, 2 publishers with 20 in flight each",
     "wp1": "1 publisher that waits for each PUBACK, to a persistent session",
+    "e1": "the same while that session is offline",
 }
 # The rows that README quotes, by the names of their markers.
-QUOTED = {"speed": "bp", "waiting-publisher": "wp1"}
+QUOTED = {"speed": "bp", "waiting-publisher": "wp1", "waiting-for-disk": "e1"}
 
 
 def measure(bench: Bench) -> Table:
@@ -48,17 +49,17 @@ def measure(bench: Bench) -> Table:
 
 
 def _quote(row: dict[str, Any]) -> str:
-    own, peer = (
-        statistics.median(steps[0]["deliveries_per_s"] for steps in row[name])
-        for name in ("tidegate", "mosquitto")
-    )
+    own, peer = (_rate([steps[0] for steps in row[name]]) for name in ("tidegate", "mosquitto"))
     return f"{figure(own)} messages a second (Mosquitto {figure(peer)})"
 
 
 def _cell(what: str, runs: list[dict[str, Any]]) -> str:
     if wrong := [fault for one in runs for fault in one["wrong"]]:
         raise NotMeasured(f"{what}: {'; '.join(wrong)}")
-    rate, cpu = (
-        statistics.median(one[key] for one in runs) for key in ("deliveries_per_s", "cpu_us_per_message")
-    )
-    return f"{figure(rate)}; {figure(cpu)} µs"
+    cpu = statistics.median(one["cpu_us_per_message"] for one in runs)
+    return f"{figure(_rate(runs))}; {figure(cpu)} µs"
+
+
+def _rate(runs: list[dict[str, Any]]) -> float:
+    """Messages that are delivered in a second, or acknowledged if the subscriber is offline."""
+    return statistics.median(float(one.get("deliveries_per_s", one["messages_per_s"])) for one in runs)
