@@ -119,8 +119,9 @@ impl RetainedReports {
         let Some(Unconfirmed { numbers, .. }) = self.unconfirmed.remove(at) else { return };
 
         self.confirm_qos0_before(numbers.start, outbox);
-        if answer == Answer::Final {
-            self.confirm(numbers, outbox);
+        match answer {
+            Answer::Final => self.confirm(numbers, outbox),
+            Answer::NotNow => self.report(RetainedReport::Rejected(numbers), outbox),
         }
     }
 

@@ -204,3 +204,35 @@ fn fleet_reports_return_after_a_start_during_a_trouble() {
         assert_fresh_report_arrives(&mut world);
     }
 }
+
+#[test]
+fn a_retained_message_that_expires_while_it_is_rejected_deletes_the_older_one() {
+    for code in [0x83, QUOTA_EXCEEDED] {
+        let mut world = healthy_site(1, Tells::Nothing);
+        world.retain("s/expiring", "old", QOS1);
+        world.retain("s/lasting", "old", QOS1);
+        world.run(5 * SECOND);
+        let connects = world.sum(|link| link.counters.connects);
+
+        let (answer, until) = (TroubleAnswer::Code(code), world.net.now + 10 * SECOND);
+        world.central("a").broker.trouble =
+            Some(Trouble { packet: mqtt::PUBLISH, answer, alternates: false, until });
+        let expires = Some(tidegate_model::Wall(world.at().wall.0 + 3_000));
+        let head = MessageHead { qos: QOS1, retain: true, expires, ..MessageHead::default() };
+        world.publish(world.device, "s/expiring", "new", head);
+        world.retain("s/lasting", "new", QOS1);
+        world.arrived.clear();
+        world.run(10 * SECOND + HEALING);
+
+        let retained = &world.centrals["a"].retained;
+        assert_eq!(retained.get("s/expiring"), None, "{code:#x}");
+        assert_eq!(retained["s/lasting"], "new");
+        assert_eq!(
+            world.arrived.iter().filter(|one| one.topic == "s/lasting").count(),
+            1,
+            "no needless copy"
+        );
+        assert_eq!(world.sum(|link| link.counters.connects), connects, "on the same connection");
+        assert_fresh_messages_arrive(&mut world);
+    }
+}
