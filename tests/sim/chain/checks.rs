@@ -256,7 +256,7 @@ impl World {
             None if letter.payload.is_empty() && self.model.rejected_deletions.contains_key(&topic) => {
                 "dead letters: deletions"
             }
-            // bridges.md, "Leave topics out".
+            // bridges.md, "Exclude topics".
             _ if self.was_excluded_beside_a_rejection(machine, &letter.topic) => "dead letters: excluded",
             other => {
                 return Err(format!("dead letter: nobody has rejected {number:?} on {topic}: {other:?}"));
@@ -285,7 +285,7 @@ impl World {
             return Ok(());
         }
         // packs.md: receipts leave no old value.
-        // forwarding-details.md, "Retained values": a lost session may take an hour.
+        // forwarding-details.md, "Retained messages": a lost session may take an hour.
         if self.setup.receipts
             && self.setup.unpacker.is_some()
             && self.forgot_at.is_none()

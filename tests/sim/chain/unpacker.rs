@@ -92,7 +92,7 @@ impl Operator {
         now + downtime
     }
 
-    /// forwarding.md, "Retained values": an unpacker cannot resend the values of a store that it has lost.
+    /// forwarding.md, "Retained messages": an unpacker cannot resend the values of a store that it has lost.
     /// Gateways that connect to it do not see that the central broker needs them.
     pub fn excuse_lost_values(&self, world: &mut World) {
         let broker_forgets = world.forgot_at.is_some()
