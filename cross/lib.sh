@@ -290,6 +290,9 @@ std_sources() {
 
 has_std() { compgen -G "$(rustc --print sysroot)/lib/rustlib/$1/lib/libstd-*" >/dev/null; }
 
+# Whether the compiler in use is rustup's. If Debian's comes first in PATH, it does not see what rustup installs.
+uses_rustup() { has rustup && [[ "$(rustup which rustc 2>/dev/null)" == "$(rustc --print sysroot)"/* ]]; }
+
 # Sets STD_ARGS to nothing when the target's standard library is there or can be had, else to what builds it. On 32-bit
 # musl it is always built, for musl 1.2. That has not been shown to carry the clock past 2038: see "Limits" in README.md.
 need_std() {
@@ -298,14 +301,14 @@ need_std() {
     unset RUSTC_BOOTSTRAP RUST_LIBC_UNSTABLE_MUSL_V1_2_3
     if [[ "$target" != arm*musl* ]]; then
         has_std "$target" && return
-        if has rustup; then
+        if uses_rustup; then
             say "installing the standard library for $target"
             if rustup target add "$target"; then return; fi
             echo "$0: it cannot be had from here; it is built instead"
         fi
     fi
     if [ -z "$(std_sources)" ]; then
-        if has rustup; then
+        if uses_rustup; then
             say "installing the sources of the standard library"
             rustup component add rust-src
         else

@@ -63,7 +63,7 @@ is_installed() { [ "$(cat "$1/installed" 2>/dev/null)" = "${*:2}" ]; }
 need_rust_component() {
     if cargo "$2" --version >/dev/null 2>&1; then return; fi
     say "installing the Rust component $1"
-    if has rustup; then rustup component add "$1"; else install_packages "$3"; fi
+    if uses_rustup; then rustup component add "$1"; else install_packages "$3"; fi
 }
 
 # What every step needs.
