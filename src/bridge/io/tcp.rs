@@ -135,15 +135,19 @@ impl TcpHandle {
         }
     }
 
-    /// Makes the close discard what the peer has not acknowledged, and send RST. After an ordinary close the
-    /// kernel would go on sending it, in front of the next login.
+    /// Discards what the peer has not acknowledged, and sends RST. After an ordinary close the kernel would
+    /// go on sending it, in front of the next login.
     pub fn abort(&self) {
         let Some(connection) = &self.0 else { return };
+        let Some(socket) = &connection.socket else { return };
         if self.unacked_bytes() == Some(0) {
             return;
         }
-        // This fails only for a connection that is gone already.
-        if connection.socket.as_ref().is_some_and(|socket| socket.set_linger(Some(Duration::ZERO)).is_ok()) {
+
+        // Linux resets the connection at once. Other kernels reset it at the last close, which can be late: a
+        // starting `password_command` holds a copy of each descriptor until its exec.
+        let is_reset = rustix::net::connect_unspec(socket).is_ok();
+        if is_reset || socket.set_linger(Some(Duration::ZERO)).is_ok() {
             connection.change(|state| {
                 state.tally.handle_aborted();
                 state.phase = Phase::Counted;
@@ -286,10 +290,11 @@ mod tests {
     #[tokio::test]
     async fn an_aborted_connection_sends_nothing_more() {
         let (near, mut far, written) = stalled().await;
+        let _held_by_a_starting_command = SockRef::from(near.tcp()).try_clone().unwrap();
         near.handle().abort();
         drop(near);
         let mut read = Vec::new();
-        let end = far.read_to_end(&mut read).await;
+        let end = tokio::time::timeout(Duration::from_secs(10), far.read_to_end(&mut read)).await.unwrap();
         assert_eq!(end.unwrap_err().kind(), ErrorKind::ConnectionReset);
         assert!(read.len() < written);
     }
