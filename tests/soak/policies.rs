@@ -73,12 +73,14 @@ fn run(policy: &str, messages: u64, random: &mut Random) {
         let count = random.between(1, GROUP_MAX);
         accepted += publish(&mut publisher, sent, count);
         sent += count;
-        if random.chance(40) {
+        // The consumer stays away until the queue has overflowed, since it could otherwise keep up to the end.
+        if sent > QUEUE_MAX && random.chance(40) {
             visit(&gateway, random.between(1, 2 * GROUP_MAX), &mut order);
             await_absence(&gateway);
         }
         let (queued, dropped) = account(&gateway);
         assert_eq!(accepted, order.taken + queued + dropped, "{policy}: after {sent} messages, {order:?}");
+        assert!(queued <= QUEUE_MAX, "{policy}: {queued} are queued after {sent} messages");
     }
     visit(&gateway, u64::MAX, &mut order);
     await_absence(&gateway);
