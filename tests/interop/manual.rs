@@ -151,6 +151,10 @@ fn step(out: &mut String, number: usize, command: &str) {
         _ => None,
     };
     writeln!(out, "echo '$ {quoted}'").unwrap();
+    // Without `--dir`, this command is for a gateway that has no CA yet.
+    if command.contains("--new-ca") && !command.contains("--dir") {
+        out.push_str("rm \"$ETC\"/{devices-ca,server}.{pem,key}\n");
+    }
     match begun {
         Some(sign) => {
             let line = command.split(" #").next().unwrap().trim_end();
