@@ -48,7 +48,7 @@ fn central_acl(block: &str) -> String {
     let tutorial = manual_block("docs/tutorial.md", "mosquitto/acl");
     let mut acl = tutorial.split("EOF").nth(1).unwrap().trim_start_matches('\'').to_owned();
     for (part, lines) in [
-        ("", manual_block("docs/bridges.md", "user sender")),
+        ("", manual_block("docs/device-commands.md", "user sender")),
         ("", "user unpacker\ntopic readwrite #".to_owned()),
         ("[fleet]", manual_block("docs/fleet.md", "%u/health")),
         ("spBv1.0/", manual_block("docs/devices.md", "pattern ")),

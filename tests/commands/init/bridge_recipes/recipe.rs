@@ -79,7 +79,7 @@ pub fn all() -> Vec<Recipe> {
 
 /// "Send commands to a device".
 pub fn for_commands() -> Recipe {
-    let is_it = |it: &Recipe| it.page == "docs/bridges.md" && it.block.contains("+/commands/#");
+    let is_it = |it: &Recipe| it.page == "docs/device-commands.md" && it.block.contains("+/commands/#");
     all().into_iter().find(is_it).unwrap()
 }
 

@@ -7,12 +7,12 @@ use crate::interop::tools::Clients;
 #[test]
 fn the_acl_lines_for_mosquitto_carry_readings_commands_reports_and_remote_inspection() {
     let acl = [
-        manual_block("docs/bridges.md", "user sender"),
+        manual_block("docs/device-commands.md", "user sender"),
         manual_block("docs/fleet.md", "%u/health"),
         manual_block("docs/fleet.md", "+/ask"),
     ]
     .join("\n");
-    let in_rule = manual_block("docs/bridges.md", "filter = \"+/commands/#\"");
+    let in_rule = manual_block("docs/device-commands.md", "filter = \"+/commands/#\"");
     let watch = manual_block("docs/fleet.md", "tidegate fleet");
     let inspect = manual_block("docs/fleet.md", "--via");
     let central = "-h broker.example.com -p 8884 --cafile ca.crt -q 1";
