@@ -142,7 +142,7 @@ fn a_device_logs_in_with_its_certificate_and_the_printed_keys_lock_no_other_out(
 fn the_manuals_commands_serve_firmware_that_knows_only_rsa() {
     let Some(_) = tools::openssl() else { return };
     let folder = initialized();
-    let (gateway, port) = serving_after(folder, &manual_block("docs/routine.md", "RSA"));
+    let (gateway, port) = serving_after(folder, &manual_block("docs/listeners.md", "RSA"));
     let only_rsa =
         "-tls1_2 -sigalgs RSA+SHA256 -cipher ECDHE-RSA-AES128-GCM-SHA256 -CAfile rsa/devices-ca.pem";
     handshake(gateway.folder(), port, only_rsa).unwrap();

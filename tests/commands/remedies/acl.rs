@@ -37,7 +37,7 @@ fn the_lines_for_a_viewer_leave_the_others_their_queues() {
 
 #[test]
 fn the_line_for_a_lost_device_takes_its_queues_too() {
-    assert_page_shuts_out_only("pump-1", "docs/routine.md");
+    assert_page_shuts_out_only("pump-1", "docs/listeners.md");
 }
 
 #[test]
