@@ -63,6 +63,6 @@ fn without_lines(text: &str, is_removed: impl Fn(&str, &str) -> bool) -> String 
     kept
 }
 
-fn key_of(line: &str) -> Option<&str> {
+pub fn key_of(line: &str) -> Option<&str> {
     Some(line.split_once(" = ")?.0)
 }

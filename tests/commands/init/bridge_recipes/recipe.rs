@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::LEFT_OUT;
+use super::paste::key_of;
 use crate::harness::{Page, diff_lines, manual_block, pages, written};
 
 /// The words by which a page says where a block goes. If it offers several places, each is tried.
@@ -99,7 +100,8 @@ fn bridge_diffs(page: &Page) -> impl Iterator<Item = &str> {
 fn from_diff(page: &Page, diff: &str) -> Recipe {
     let apply = paragraphs_around(page, diff).iter().find_map(|paragraph| what_follows(paragraph));
     let apply = apply.unwrap_or_else(|| panic!("{}: say \"reload\" or \"restart\":\n{diff}", page.name));
-    Recipe::new(&page.name, &diff_lines(diff, '+'), Place::Bridge, apply)
+    let removed_keys = diff_lines(diff, '-').lines().filter_map(key_of).map(str::to_owned).collect();
+    Recipe { removed_keys, ..Recipe::new(&page.name, &diff_lines(diff, '+'), Place::Bridge, apply) }
 }
 
 fn what_follows(paragraph: &str) -> Option<Apply> {
@@ -149,7 +151,7 @@ fn instructions(page: &Page, block: &str, paragraph: &str) -> Option<Vec<Recipe>
     let ways: Vec<Recipe> = places.map(|(_, place)| way(place)).collect();
     // At the end of the bridge, a key would belong to its last rule.
     if block.starts_with("[[bridge]]") && ways.iter().any(|way| way.place == Place::Bridge) {
-        assert!(paragraph.contains("above its first rule"), "{}: say where the keys go:\n{block}", page.name);
+        assert!(paragraph.contains("#add-a-recipe"), "{}: link to where the keys go:\n{block}", page.name);
     }
     (!ways.is_empty()).then_some(ways)
 }
