@@ -12,10 +12,10 @@ const PLACES: [(&str, Place); 5] = [
     ("below its rules", Place::End),
     ("your bridge", Place::Bridge),
     ("conf.d/", Place::ConfD),
-    ("in place of the table", Place::Tables),
+    ("instead of the table", Place::Tables),
 ];
 /// The words before a key of the bridge that the reader is to remove.
-const REMOVALS: [&str; 3] = ["in place of `", "Remove the bridge's `", "remove the line `"];
+const REMOVALS: [&str; 3] = ["instead of `", "Remove the bridge's `", "remove the line `"];
 /// The example that may replace the tutorial's file.
 const EXAMPLE: &str = include_str!("../../../../config/examples/gateway.toml");
 
