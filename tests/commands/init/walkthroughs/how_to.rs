@@ -195,8 +195,8 @@ tidegate queue peek datacenter --config gateway.toml | grep sensors/a
 }
 
 #[test]
-fn why_gives_the_answer_that_the_readme_shows() {
-    let answer = manual_block("README.md", "is rejected");
+fn why_gives_the_answer_that_the_manual_shows() {
+    let answer = manual_block("docs/troubleshooting.md", "is rejected");
     walk_on_the_tutorials_site(&format!(
         "
 ```sh
