@@ -83,6 +83,7 @@ take_later_steps() {
     has_level saved
     follow 'tidegate support'
     tar --list --file support.tar.gz >/dev/null
+    follow 'SERVICE check'
     follow 'tidegate --version'
     has_level saved
 }

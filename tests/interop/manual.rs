@@ -14,7 +14,7 @@ use crate::harness::{Page, moved, pages, program, words};
 use crate::interop::tools;
 
 /// Commands that are not run here, by their first word, and why.
-const ELSEWHERE: [(&str, &str); 23] = [
+const ELSEWHERE: [(&str, &str); 24] = [
     ("cross/", "builds or emulates; cross/README.md says how it is tested"),
     ("tests/run", "runs this test"),
     ("cargo", "builds"),
@@ -22,6 +22,7 @@ const ELSEWHERE: [(&str, &str); 23] = [
     ("ls", "looks at what a build made"),
     ("apt", "installs packages"),
     ("apt-get", "installs packages"),
+    ("dpkg", "unpacks a package that a build made"),
     ("sudoedit", "opens an editor"),
     ("journalctl", "needs systemd"),
     ("mdadm", "formats disks"),
