@@ -6,9 +6,11 @@ use std::fs;
 use clap::builder::StyledStr;
 use clap::{Arg, Command};
 
-use super::{hold, is_writing, markdown, path, table};
+use super::{hold, is_writing, markdown, path, read, table};
 
 const SOURCE: &str = "the help texts in src/cli";
+/// The section of the index that no help text has.
+const WHICH_FILE: &str = "tests/reference/which_file.txt";
 
 fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|it| it.get_name() != "help" && !it.is_hide_set())
@@ -79,6 +81,7 @@ fn every_command_has_its_page_with_all_options() {
         rows.push([format!("[`{name}`]({page})"), markdown(&plain(command.get_about()), 1)]);
     }
     assert_eq!(fs::read_dir(folder).unwrap().count(), rows.len(), "a page is left of a command that is gone");
-    let text = format!("# Commands\n\n{}\n{}", table(["command", "purpose"], rows), after_help(&program));
-    hold("commands.md", SOURCE, &text);
+    let index = table(["command", "purpose"], rows);
+    let text = format!("# Commands\n\n{index}\n{}{}", after_help(&program), read(WHICH_FILE));
+    hold("commands.md", &format!("{SOURCE} and {WHICH_FILE}"), &text);
 }
