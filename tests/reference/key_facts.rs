@@ -113,7 +113,10 @@ impl Trials {
         }
 
         let range = values.replace(&format!("to {}", u64::MAX), "or more");
-        match WORDS.into_iter().find(|word| self.with(name, Some(&format!("'{word}'"))).is_ok()) {
+        // Some durations take zero, which turns their feature off, although their range begins higher.
+        let zero = (!range.starts_with('0')).then_some("0s");
+        let mut words = WORDS.into_iter().chain(zero);
+        match words.find(|word| self.with(name, Some(&format!("'{word}'"))).is_ok()) {
             Some(word) => format!("{range}, or `{word}`"),
             None => range,
         }
@@ -214,6 +217,7 @@ fn the_trials_find_the_values_of_a_key() {
     let trials = Trials::new();
     assert_eq!(trials.values("limits.packet_max"), "1KiB to 256MiB");
     assert_eq!(trials.values("queue.messages_max"), "1 or more, or `unlimited`");
+    assert_eq!(trials.values("admin.silent_after"), "5m to 6d, or `0s`");
     assert_eq!(trials.values("access.default"), "`deny` or `allow`");
 }
 

@@ -14,7 +14,6 @@ const PAGES: [(&str, &str); 3] = [
     ("keys-bridge.md", "Configuration keys: bridges"),
     ("keys-limits.md", "Configuration keys: limits"),
 ];
-const COMMON_FIRST: &str = "Begin with [the 40 keys that most users need](keys-common.md).";
 const INTRODUCTION: &str = "\
 Sizes are written as `\"8MiB\"`, `\"64KiB\"`, `\"512B\"` or a number of bytes, durations as `\"250ms\"`, `\"10s\"`, `\"5m\"`,
 `\"12h\"` or `\"90d\"`. A `[[section]]` may be repeated. Each key has an anchor, such as [`#store.ring`](#store.ring).
@@ -24,8 +23,10 @@ Sizes are written as `\"8MiB\"`, `\"64KiB\"`, `\"512B\"` or a number of bytes, d
 |---|---|
 | default | The value without the key. *required*: the section needs the key, or one that is described as \"Instead of\" it. \"e.g.\": an example of an optional key. Its meaning says what applies without it. |
 | values | The range or the words that the key takes. Other keys can narrow a range; `tidegate check` then says so. |
-| applied by | Whether [a reload or only a restart](../configuration.md#reload-or-restart) applies a change of the key. A new or removed listener always needs a restart. New contents of a certificate, key, password or ACL file need only a reload. |";
+| applied by | Whether [a reload or only a restart](../configuration.md#reload-or-restart) applies a change of the key. A new or removed listener always needs a restart. New contents of a password or ACL file need only a reload, and [a renewed certificate](../listeners.md#renew-a-certificate) needs none. |";
 const COLUMNS: [&str; 5] = ["key", "default", "values", "applied by", "meaning"];
+/// The key whose value a store keeps from its creation. Loading a configuration cannot show that.
+const FIXED_IN_THE_STORE: &str = "store.ring";
 /// The keys that most users need, in the order in which a gateway is set up.
 const COMMON: [&str; 40] = [
     "listener.url",
@@ -107,15 +108,21 @@ impl<'a> Line<'a> {
 }
 
 impl Key {
-    /// The key's row in a table with [`COLUMNS`]. `label` is its first cell.
-    fn row(&self, label: String, section: &str, trials: &Trials) -> [String; 5] {
-        let facts = trials.facts(&format!("{section}.{}", self.name), &self.value);
+    /// The key's row in a table with [`COLUMNS`].
+    fn row(&self, section: &str, trials: &Trials) -> [String; 5] {
+        let name = format!("{section}.{}", self.name);
+        let label = format!("<a id=\"{name}\"></a>`{}`", self.name);
+        let facts = trials.facts(&name, &self.value);
         let default = match (facts.is_required, self.is_default) {
             (true, _) => format!("*required*, e.g. `{}`", self.value),
             (false, true) => format!("`{}`", self.value),
             (false, false) => format!("e.g. `{}`", self.value),
         };
-        let applied_by = if facts.reloads { "reload" } else { "restart" };
+        let applied_by = match facts.reloads {
+            true => "reload",
+            false if name == FIXED_IN_THE_STORE => "[a new store](../limits.md#larger-messages)",
+            false => "restart",
+        };
 
         [label, default, facts.values, applied_by.to_owned(), markdown(&self.about, 1)]
     }
@@ -136,11 +143,7 @@ impl Section {
 
     fn text(&self, trials: &Trials) -> String {
         let name = self.name();
-        let row = |key: &Key| {
-            let anchor = format!("<a id=\"{name}.{0}\"></a>`{0}`", key.name);
-            key.row(anchor, name, trials)
-        };
-        let keys = table(COLUMNS, self.keys.iter().map(row));
+        let keys = table(COLUMNS, self.keys.iter().map(|key| key.row(name, trials)));
         format!("## <a id=\"{name}\"></a>`{}`\n\n{}\n\n{keys}\n", self.header, markdown(&self.about, 1))
     }
 }
@@ -173,6 +176,19 @@ fn sections(text: &str) -> Vec<Section> {
     sections
 }
 
+/// Links to the [`COMMON`] keys, with a line for each section.
+fn common_keys(sections: &[Section]) -> String {
+    let mut text = "Most gateways need no other keys than these:\n\n".to_owned();
+    let keys = COMMON.map(|name| name.rsplit_once('.').unwrap());
+    for of_section in keys.chunk_by(|one, next| one.0 == next.0) {
+        let name = of_section[0].0;
+        let section = sections.iter().find(|section| section.name() == name).expect(name);
+        let links = of_section.iter().map(|(_, key)| format!("[`{key}`]({}#{name}.{key})", section.page()));
+        text += &format!("- `{}`: {}\n", section.header, links.collect::<Vec<_>>().join(", "));
+    }
+    text
+}
+
 /// The full names of the keys that a configuration sets.
 fn names(at: &str, item: &Item) -> Vec<String> {
     let below = |(key, item): (&str, &Item)| names(format!("{at}.{key}").trim_start_matches('.'), item);
@@ -193,7 +209,7 @@ fn every_key_has_its_row_in_the_reference() {
     let mut all = String::new();
     for (file, title) in PAGES {
         let head = match file == PAGES[0].0 {
-            true => format!("{COMMON_FIRST}\n\n{INTRODUCTION}\n\nSections: {index}."),
+            true => format!("{}\n{INTRODUCTION}\n\nSections: {index}.", common_keys(&sections)),
             false => "See [configuration keys](keys.md) for the notation and the other sections.".to_owned(),
         };
         let on_page = sections.iter().filter(|section| section.page() == file);
@@ -206,26 +222,6 @@ fn every_key_has_its_row_in_the_reference() {
     assert!(names.len() > 150, "only {} keys found", names.len());
     let missing: Vec<_> = names.iter().filter(|name| !all.contains(&format!("id=\"{name}\""))).collect();
     assert!(missing.is_empty(), "{SOURCE} lacks {missing:?}");
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_common_keys_have_a_page_of_their_own() {
-    let trials = Trials::new();
-    let sections = sections(&read(SOURCE));
-    let row = |name: &str| {
-        let (section_name, key_name) = name.rsplit_once('.').unwrap();
-        let section = sections.iter().find(|section| section.name() == section_name).expect(name);
-        let key = section.keys.iter().find(|key| key.name == key_name).expect(name);
-        key.row(format!("[`{name}`]({}#{name})", section.page()), section_name, &trials)
-    };
-    let keys = table(COLUMNS, COMMON.map(row));
-    let text = format!(
-        "# Common configuration keys\n\n\
-         Most gateways need no other keys than these. `store.data_dir` is the key `data_dir` in the section\n\
-         `[store]`. [Configuration keys](keys.md) has the notation and all other keys.\n\n{keys}"
-    );
-    hold("keys-common.md", SOURCE, &text);
 }
 
 #[test]
