@@ -3,6 +3,10 @@
 //! A store that is short of room reclaims it when it is idle. Publishers may be waiting for that room, so no
 //! other checkpoint need ever come. Each reason ends with the checkpoint that it causes, unless that one
 //! fails or makes progress, so an idle store stops writing.
+//!
+//! "Short of room" means three quarters full, and "idle" a pause of `IDLE_AFTER`. Typical gains are the space
+//! between the messages that a selector has left, and that of retained messages which were deleted or replaced
+//! by much shorter ones.
 
 use super::Snapshot;
 
