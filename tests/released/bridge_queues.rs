@@ -8,15 +8,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use super::{image, record, recorded_store};
+use super::{image, record, recorded_store, releases_since};
 use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::stomp::client::{Stomp, drain};
 
-/// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 11] = [
-    "a973308", "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef",
-    "e89d062a", "4757a3e2", "38e2a7f1",
-];
+/// The oldest release that writes such a store.
+const FIRST_RELEASE: &str = "a973308";
 /// The store and the second file: where they lie in the gateway's folder, and their names in `tests/data`.
 const FILES: [(&str, &str); 2] =
     [("data/tidegate.db", "bridge-queues.lz4"), ("card/backlog.db", "backlog.lz4")];
@@ -164,7 +161,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 #[test]
 #[ignore = "slow"]
 fn the_priorities_rings_filters_and_second_file_of_every_release_open_whole() {
-    for release in RELEASES {
+    for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         check(&FILES.map(|(_, name)| recorded_store(release, name)));
     }

@@ -7,14 +7,11 @@ use serde_json::Value;
 use tidegate_files::system_clock::date;
 
 use super::surfaces::{Surface, assert_offered};
-use super::{data, folder_with, image, record, recorded_store};
+use super::{data, folder_with, image, record, recorded_store, releases_since};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
-/// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 9] = [
-    "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2",
-    "38e2a7f1",
-];
+/// The oldest release that writes such a store.
+const FIRST_RELEASE: &str = "4e769ba7";
 const FILES: [&str; 2] = ["budget.lz4", "budget-surfaces.txt"];
 
 /// The date of the recipe in seconds since the Unix epoch: 10 December 2026, far from a renewal.
@@ -78,7 +75,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 
 #[test]
 fn the_budget_of_every_release_keeps_its_count_and_its_grant() {
-    for release in RELEASES {
+    for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         let figures = check(&recorded_store(release, FILES[0]));
         assert_offered(&data(release).join(FILES[1]), &figures);

@@ -1,10 +1,10 @@
 //! The recipe of a store whose bridge excludes topics, and the check that a lifted exclusion is noticed.
 
-use super::{folder_with, image, record, recorded_store};
+use super::{folder_with, image, record, recorded_store, releases_since};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
-/// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 6] = ["35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2", "38e2a7f1"];
+/// The oldest release that writes such a store.
+const FIRST_RELEASE: &str = "35fd5a5c";
 const FILE: &str = "exclusions.lz4";
 
 /// The bridge leads to `central`, a port of 127.0.0.1. Its rule drops RETAIN, so only the stored exclusions
@@ -48,7 +48,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 
 #[test]
 fn a_topic_that_any_release_excluded_gets_its_value_forwarded_when_the_filter_is_removed() {
-    for release in RELEASES {
+    for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         check(&recorded_store(release, FILE));
     }

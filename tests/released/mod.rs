@@ -20,16 +20,23 @@ mod times;
 mod turns;
 mod unpacker;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
 use surfaces::{Surface, assert_offered};
 
 /// All releases, the oldest first.
-const RELEASES: [&str; 12] = [
-    "0.1.0", "a973308", "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef",
-    "e89d062a", "4757a3e2", "38e2a7f1",
-];
+fn releases() -> Vec<&'static str> {
+    include_str!("releases.txt").lines().filter(|line| !line.starts_with('#')).collect()
+}
+
+/// The release `first` and all later ones.
+fn releases_since(first: &str) -> Vec<&'static str> {
+    let mut all = releases();
+    let at = all.iter().position(|release| *release == first).expect("it is in releases.txt");
+    all.split_off(at)
+}
 
 fn data(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release)
@@ -87,6 +94,15 @@ fn open_copy(store: &[u8]) -> (Gateway, Gateway, crate::harness::Client) {
 }
 
 #[test]
+fn the_table_of_releases_names_each_recorded_one() {
+    let names = std::fs::read_dir(data("")).unwrap().map(|entry| entry.unwrap().file_name());
+    let names = names.map(|name| name.into_string().unwrap());
+    let recorded: BTreeSet<_> = names.filter(|name| data(name).join("store.lz4").exists()).collect();
+    let listed: BTreeSet<_> = releases().into_iter().map(String::from).collect();
+    assert_eq!(listed, recorded, "tests/released/releases.txt, and the folders of tests/data");
+}
+
+#[test]
 fn what_the_recipe_leaves_is_what_the_check_wants() {
     let gateway = killed();
     let store = std::fs::read(gateway.store_file()).unwrap();
@@ -100,7 +116,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 
 #[test]
 fn the_store_of_every_release_opens_with_all_that_it_held() {
-    for release in RELEASES {
+    for release in releases() {
         eprintln!("--- release {release}");
         let store = recorded_store(release, "store.lz4");
         let (gateway, _upstream, mut central) = open_copy(&store);
@@ -111,7 +127,7 @@ fn the_store_of_every_release_opens_with_all_that_it_held() {
 #[test]
 #[ignore = "slow"]
 fn nothing_that_a_release_offered_has_gone_or_means_something_else() {
-    for release in RELEASES {
+    for release in releases() {
         let store = recorded_store(release, "store.lz4");
         let (gateway, _upstream, _central) = open_copy(&store);
         assert_offered(&data(release).join("surfaces.txt"), &Surface::of(&gateway));

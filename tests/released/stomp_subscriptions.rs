@@ -1,13 +1,12 @@
 //! The recipe of a store whose durable STOMP subscriptions share a name, and the check that each still belongs
 //! to its program.
 
-use super::{folder_with, image, record, recorded_store};
+use super::{folder_with, image, record, recorded_store, releases_since};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
 use crate::stomp::client::{Frame, Stomp};
 
-/// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 8] =
-    ["d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2", "38e2a7f1"];
+/// The oldest release that writes such a store.
+const FIRST_RELEASE: &str = "d2043c16";
 const FILE: &str = "stomp-subscriptions.lz4";
 
 /// The `client-id` and the topic of each subscription, and its backlog. The first message of a backlog is
@@ -57,7 +56,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 
 #[test]
 fn the_stomp_subscriptions_of_every_release_stay_with_their_programs() {
-    for release in RELEASES {
+    for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         check(&recorded_store(release, FILE));
     }

@@ -3,14 +3,11 @@
 //! Mosquitto 2.0.11 wrote `tests/data/mosquitto-db.img`. The file holds the retained value `on` of `state/pump`,
 //! and the session `panel` with the messages 1 to 3 of `alarms/door`.
 
-use super::{data, folder_with, image, record, recorded_store};
+use super::{data, folder_with, image, record, recorded_store, releases_since};
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
-/// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 9] = [
-    "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a", "4757a3e2",
-    "38e2a7f1",
-];
+/// The oldest release that writes such a store.
+const FIRST_RELEASE: &str = "4e769ba7";
 const FILE: &str = "takeover.lz4";
 
 fn options() -> GatewayOptions {
@@ -51,7 +48,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 
 #[test]
 fn the_takeover_of_every_release_keeps_its_data_and_is_not_repeated() {
-    for release in RELEASES {
+    for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         check(&recorded_store(release, FILE));
     }

@@ -6,14 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{data, folder_with, image, record};
+use super::{data, folder_with, image, record, releases_since};
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
-/// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 10] = [
-    "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a",
-    "4757a3e2", "38e2a7f1",
-];
+/// The oldest release that writes such a store.
+const FIRST_RELEASE: &str = "b3c877bb";
 /// The store, and one line for each message that the release's program has sent from it.
 const FILES: [&str; 2] = ["times.lz4", "times.txt"];
 /// Each round has one message of each.
@@ -57,7 +54,7 @@ fn sent_from(store: &[u8]) -> String {
 #[test]
 #[ignore = "slow"]
 fn the_messages_of_every_release_leave_with_the_times_and_ids_that_it_gave_them() {
-    for release in RELEASES {
+    for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         let [store, sent] = FILES.map(|name| std::fs::read(data(release).join(name)).unwrap());
         let sent = String::from_utf8(sent).unwrap();

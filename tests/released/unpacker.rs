@@ -13,15 +13,12 @@ use serde_json::{Value, json};
 use tidegate_model::pack::checksum;
 
 use super::surfaces::{Surface, assert_offered};
-use super::{data, folder_with, image, record, recorded_store};
+use super::{data, folder_with, image, record, recorded_store, releases_since};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::stomp::client::drain;
 
-/// The releases that write such a store, the oldest first.
-const RELEASES: [&str; 10] = [
-    "b3c877bb", "4e769ba7", "d2043c16", "5c7f97e7", "35fd5a5c", "6c34e89c", "454c2fef", "e89d062a",
-    "4757a3e2", "38e2a7f1",
-];
+/// The oldest release that writes such a store.
+const FIRST_RELEASE: &str = "b3c877bb";
 const FILES: [&str; 2] = ["unpacker.lz4", "unpacker-surfaces.txt"];
 
 /// The numbers in the IDs of the readings before the stop and before the kill. The gaps make several ranges.
@@ -117,7 +114,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 #[test]
 #[ignore = "slow"]
 fn the_unpacker_of_every_release_goes_on_dropping_repeated_packs_and_completes_its_pieces() {
-    for release in RELEASES {
+    for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         let figures = check(&recorded_store(release, FILES[0]));
         assert_offered(&data(release).join(FILES[1]), &figures);
