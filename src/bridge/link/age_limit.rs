@@ -5,6 +5,7 @@
 //! Jobs and copies of retained messages are exempt.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tidegate_model::limits::age::{EXEMPT_FROM_AGE_MAX, sweep_interval};
 use tidegate_model::link::retained::RESENT_VALUE;
@@ -50,6 +51,12 @@ impl AgeLimit {
             self.sweep_at = self.sweep_after(now);
         }
         is_due
+    }
+
+    /// The limit that applies to `delivery` from the queue of `priority`, if any.
+    pub(super) fn age_max(&self, priority: Priority, delivery: &Delivery) -> Option<Duration> {
+        let secs = self.secs[priority as usize]?;
+        (!is_exempt(delivery)).then(|| Duration::from_secs(secs.into()))
     }
 
     /// The milliseconds until `message` reaches the limit of the queue of `priority`, if that has one.

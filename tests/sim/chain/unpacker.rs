@@ -195,8 +195,9 @@ impl World {
             }
             let mut number = self.publish(site, Kind::Expiring, 0);
             self.run(5 * SECOND)?;
-            // time.md: a message can expire while its bridge waits for the clock. The next one must arrive.
-            if let Some(millis) = self.clock_wait_millis(site) {
+            // time.md: a message can expire in the wait for an unset clock, but not in that for a doubted date.
+            let is_set = self.gateways[site].process.as_ref().unwrap().hub().broker().calendar().is_set();
+            if !is_set && let Some(millis) = self.clock_wait_millis(site) {
                 self.run(millis.min(120_000) * 1000)?;
                 number = self.publish(site, Kind::Expiring, 0);
             }
