@@ -34,8 +34,9 @@ pub struct LoginProbe {
 impl LoginProbe {
     /// Prepares test logins at the first address of `config`.
     pub fn new(config: &LinkConfig) -> Self {
-        // The probe acknowledges no message, so whatever waits at the central broker stays there.
-        let config = LinkConfig { presence: None, inbound_window: 1, ..config.clone() };
+        // The probe acknowledges no message, so whatever waits at the central broker stays there. It keeps
+        // the bridge's Receive Maximum, because FlashMQ cuts the session's queue to that length.
+        let config = LinkConfig { presence: None, ..config.clone() };
         Self { session: upstream::begin(&config), found_no_session: false, is_rejected: false }
     }
 
@@ -115,6 +116,17 @@ mod tests {
     use super::*;
     use crate::config::address::Address;
     use crate::config::kind::Kind;
+
+    #[test]
+    fn a_test_login_announces_the_receive_maximum_of_the_bridge() {
+        const RECEIVE_MAXIMUM_500: [u8; 3] = [0x21, 0x01, 0xf4];
+        let addresses = vec![Address { host: "h".into(), port: 1, tls: false }];
+        let config =
+            LinkConfig { addresses, client_id: "site".into(), inbound_window: 500, ..LinkConfig::default() };
+        let mut connect = BytesMut::new();
+        LoginProbe::new(&config).open(Credentials::default(), Mono(0), &mut connect).unwrap();
+        assert!(connect.windows(3).any(|bytes| bytes == RECEIVE_MAXIMUM_500), "{connect:?}");
+    }
 
     #[test]
     fn an_upstream_that_speaks_first_gets_its_answer() {

@@ -1,7 +1,7 @@
 //! `tidegate bridge test`, and the test of `tidegate init`, against a Mosquitto with a private CA.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use super::{files, init, said};
 use crate::commands::terminal::Desk;
 use crate::harness::{
-    Ca, Gateway, GatewayOptions, Login, PATIENCE, Version, eventually, free_port, needs, program_word,
-    run_program,
+    Ca, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually, free_port, needs,
+    program_word, run_program,
 };
 use crate::interop::tools;
 
@@ -56,7 +56,7 @@ impl Central {
         command.args(["-c", "mosquitto.conf"]).current_dir(path).stdout(Stdio::null());
         let child = command.stderr(fs::File::create(path.join("log")).unwrap()).spawn().unwrap();
         let central = Self { folder, url: format!("mqtts://localhost:{port}"), plain, child };
-        central.await_log(" running");
+        central.await_start();
         Some(central)
     }
 
@@ -64,11 +64,10 @@ impl Central {
         self.folder.path().join("ca.pem").display().to_string()
     }
 
-    fn await_log(&self, part: &str) -> String {
-        eventually(part, PATIENCE, || {
-            let log = fs::read_to_string(self.folder.path().join("log")).unwrap();
-            if log.contains(part) { Ok(log) } else { Err(log) }
-        })
+    /// Waits for the listener that opens last.
+    fn await_start(&self) {
+        let log = || fs::read_to_string(self.folder.path().join("log")).unwrap();
+        eventually("Mosquitto", PATIENCE, || TcpStream::connect(self.plain).map_err(|_| log()));
     }
 
     fn bridge(&self, password: &str) -> String {
@@ -216,6 +215,37 @@ fn each_failure_is_reported_at_its_step() {
         let (ended, said) = tested(&config, arguments);
         assert!(ended == Some(code) && said.contains(part), "{config}\n{said}");
     }
+}
+
+#[test]
+fn a_test_with_the_own_client_id_announces_the_bridges_window_and_takes_no_command() {
+    const RECEIVE_MAXIMUM_500: [u8; 3] = [0x21, 0x01, 0xf4];
+    let central = Gateway::start();
+    let site = Login::persistent(Version::V5, "site");
+    let mut session = site.open(central.address()).unwrap();
+    session.subscribe("commands/#", 1).unwrap();
+    session.disconnect().unwrap();
+    let mut office = Login::fresh(Version::V5, "office").open(central.address()).unwrap();
+    office.publish_all((0..200).map(|_| Message::new("commands/valve", "open", 1)), 20).unwrap();
+
+    let (tap, sent) = std::sync::mpsc::sync_channel(100);
+    let uplink = Proxy::watched(central.address(), move || {
+        let tap = tap.clone();
+        [Box::new(move |bytes| drop(tap.try_send(bytes.to_vec()))), Box::new(|_| {})]
+    })
+    .unwrap();
+    let config = format!(
+        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://{}'\nclient_id = 'site'\ninbound_window = 500\n\
+         out = [{{ filter = 'sensors/#' }}]\nin = [{{ filter = 'commands/#' }}]\n",
+        uplink.address()
+    );
+    let (code, said) = tested(&config, &["--own-client-id"]);
+    assert_eq!(code, Some(0), "{said}");
+    let sent: Vec<u8> = sent.try_iter().flatten().collect();
+    assert!(sent.windows(3).any(|bytes| bytes == RECEIVE_MAXIMUM_500), "{sent:?}");
+
+    office.publish(&Message::new("commands/valve", "end", 1)).unwrap();
+    assert_eq!(site.open(central.address()).unwrap().messages_until("end").unwrap().len(), 200);
 }
 
 #[test]
