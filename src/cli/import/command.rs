@@ -203,6 +203,13 @@ impl Files for Disk {
         std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
     }
 
+    fn umask(&self) -> Option<u32> {
+        // The system call would change it for a moment, for all threads.
+        let status = std::fs::read_to_string("/proc/self/status").ok()?;
+        let digits = status.lines().find_map(|line| line.strip_prefix("Umask:"))?;
+        u32::from_str_radix(digits.trim(), 8).ok()
+    }
+
     fn hostname(&self) -> Option<String> {
         let name = rustix::system::uname().nodename().to_str().ok()?.to_owned();
         Some(name).filter(|name| !name.is_empty())

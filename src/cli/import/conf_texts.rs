@@ -102,6 +102,10 @@ impl Files for Reader<'_> {
         Disk.absolute(path)
     }
 
+    fn umask(&self) -> Option<u32> {
+        Disk.umask()
+    }
+
     fn hostname(&self) -> Option<String> {
         Disk.hostname()
     }

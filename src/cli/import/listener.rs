@@ -1,7 +1,7 @@
 //! Listeners. One that cannot be reproduced exactly is left out.
 
 use core::fmt;
-use core::net::{IpAddr, SocketAddr};
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use tidegate_settings::excludes;
@@ -10,10 +10,10 @@ use super::access::Policy;
 use super::error::ValueError;
 use super::general::connections_of_listeners;
 use super::options::NO_PSK;
-use super::report::{LineOutcome, Report, SourceLine};
+use super::report::{LineId, LineOutcome, Report, SourceLine};
 use super::source::{Line, Section, Source};
 use super::toml::Table;
-use super::{Draft, Paths, value};
+use super::{Draft, Paths, Target, value};
 
 /// The most listeners that a gateway can have.
 const LISTENERS_MAX: usize = 16;
@@ -21,6 +21,8 @@ pub(super) const PORT_DEFAULT: i64 = 1883;
 const CONNECTIONS_MOST: i64 = 1_000_000;
 /// Mosquitto's default for topic aliases per client.
 const ALIASES_DEFAULT: i64 = 10;
+/// The mode that Mosquitto gives a Unix socket, whatever the umask.
+const SOCKET_MODE: u32 = 0o770;
 
 /// Adds a `[[listener]]` to `draft` for each of Mosquitto's listeners that can be imported, and reports the
 /// others. Returns the mosquitto.conf sections of the imported ones.
@@ -41,6 +43,7 @@ pub fn listeners<'a>(
     }
     let is_local_only = is_local_only(source);
     let mut connections_total = 0u64;
+    let mut for_ipv6_alone = Vec::new();
     for (index, section) in source.listeners.iter().enumerate() {
         let mut listener = Listener {
             section,
@@ -49,7 +52,9 @@ pub fn listeners<'a>(
             is_local_only,
             report,
             paths,
+            target: draft.target,
             table: Table::element("listener"),
+            ipv6_alone_at: None,
         };
         let written = match (draft.listeners.len(), &common_obstacle) {
             (_, Some(obstacle)) => Err(obstacle.clone()),
@@ -64,11 +69,15 @@ pub fn listeners<'a>(
         match written {
             Ok(connections) => {
                 connections_total = connections_total.saturating_add(connections);
+                for_ipv6_alone.extend(listener.ipv6_alone_at.zip(socket(address(&listener.table))));
                 draft.listeners.push(std::mem::take(&mut listener.table));
                 kept.push(section);
             }
             Err(obstacle) => left_out(section, &obstacle, paths, report),
         }
+    }
+    for (line, bound) in for_ipv6_alone {
+        warn_of_ipv4(line, bound.port(), draft, report);
     }
     connections_of_listeners(connections_total, &mut draft.limits);
     aliases(source, draft, report);
@@ -137,12 +146,25 @@ fn address(table: &Table) -> Option<&Path> {
     url.split_once("://").map(|(_, rest)| Path::new(rest))
 }
 
+/// The IP address and port in a listener's [`address`].
+fn socket(address: Option<&Path>) -> Option<SocketAddr> {
+    // A WebSocket URL may have a path after the port.
+    address?.iter().next()?.to_str()?.replace("localhost", "127.0.0.1").parse().ok()
+}
+
+/// Warns that `[::]` admits IPv4 clients on `port`, which `line` keeps out of Mosquitto. A listener on `0.0.0.0`
+/// takes those clients for itself.
+fn warn_of_ipv4(line: LineId, port: u16, draft: &Draft, report: &mut Report) {
+    let all_ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+    if !draft.listeners.iter().any(|other| socket(address(other)) == Some(all_ipv4)) {
+        let what = "IPv4 clients are admitted too, unless net.ipv6.bindv6only is set; to keep them out, \
+                    write one of this machine's IPv6 addresses after the port";
+        report.warns(line, what);
+    }
+}
+
 /// Whether a listener cannot bind `address` because another one is bound to `by`.
 fn is_taken(address: Option<&Path>, by: Option<&Path>) -> bool {
-    // A WebSocket URL may have a path after the port.
-    let socket = |path: Option<&Path>| {
-        path?.iter().next()?.to_str()?.replace("localhost", "127.0.0.1").parse::<SocketAddr>().ok()
-    };
     match (socket(address), socket(by)) {
         (Some(address), Some(by)) => excludes(address, by),
         _ => address == by,
@@ -249,7 +271,10 @@ pub(super) struct Listener<'a> {
     is_local_only: bool,
     pub report: &'a mut Report,
     pub paths: &'a Paths<'a>,
+    target: Target,
     table: Table,
+    /// The line by which Mosquitto listens on every IPv6 address, and on none of IPv4.
+    ipv6_alone_at: Option<LineId>,
 }
 
 impl<'a> Listener<'a> {
@@ -420,19 +445,13 @@ impl<'a> Listener<'a> {
         if let Some(domain) = domain {
             self.report.carried(domain.id, "in the URL");
         }
-        let Some(line) = line else { return Ok(address) };
-        match (host, family) {
-            (None, Some("ipv6")) => {
-                let what = "IPv4 clients are served too, unless net.ipv6.bindv6only is set";
-                self.report.differs(domain.map_or(line.id, |domain| domain.id), what);
+        if address.is_ipv6() && address.is_unspecified() {
+            if host.is_some() || domain.is_some() {
+                self.ipv6_alone_at = domain.or(self.get("bind_address")).or(line).map(|line| line.id);
+            } else if let Some(line) = line {
+                let what = "[::] is every address, IPv4 too; write 0.0.0.0 where the kernel has no IPv6";
+                self.report.carried(line.id, what);
             }
-            (None, None) if address.is_ipv6() => {
-                self.report.carried(
-                    line.id,
-                    "[::] is every address, IPv4 too; write 0.0.0.0 where the kernel has no IPv6",
-                );
-            }
-            _ => {}
         }
         Ok(address)
     }
@@ -453,7 +472,24 @@ impl<'a> Listener<'a> {
         }
         let path = self.paths.resolve(&path, line, self.report);
         self.set(line, "url", format!("mqtt+unix://{}", path.display()));
+        self.socket_mode(line);
         Ok(false)
+    }
+
+    /// Opens a Unix socket to its group, as Mosquitto does.
+    fn socket_mode(&mut self, line: &Line) {
+        let mut mode = SOCKET_MODE;
+        if self.target == Target::Memory {
+            // A site may rely on its umask to admit other users too.
+            mode |= self.paths.files.umask().map_or(0, |umask| 0o777 & !umask);
+        }
+        self.set(line, "mode", format!("{mode:04o}"));
+
+        if self.target != Target::Memory {
+            let what = "the socket has the gateway's group, which is tidegate for the service; add the user \
+                        of each program that connects: usermod -aG tidegate USER";
+            self.report.differs(line.id, what);
+        }
     }
 
     /// Converts `enable_proxy_protocol` to `proxy_protocol`.

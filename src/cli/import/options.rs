@@ -230,7 +230,8 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
         Bool(
             false,
             Lost,
-            "clients choose their own client IDs; write %u for %c in the ACL, and remove the line",
+            "clients choose their own client IDs; write %u for %c in the ACL, put \
+             access.sessions = \"of-user\" into conf.d/sessions.toml, and remove the line",
         ),
     ),
     listener(

@@ -99,3 +99,18 @@ fn each_option_of_a_bridge_is_carried_over_or_named_with_its_remedy_and_in_the_m
     manual.sort_unstable();
     assert_eq!(manual, left_out, "the manual names what is left out");
 }
+
+#[test]
+fn only_the_switch_for_tls_is_a_lost_protection_if_it_is_invalid() {
+    for (option, value, outcome, has_tls) in [
+        ("bridge_tls_use_os_certs", "True", Lost, true),
+        ("bridge_tls_use_os_certs", "", Lost, true),
+        ("bridge_tls_use_os_certs", "false", Same, false),
+        ("bridge_insecure", "False", Dropped, false),
+    ] {
+        let (import, loaded) =
+            imported(&format!("connection up\naddress up.example.com\ntopic # out 1\n{option} {value}\n"));
+        assert_eq!(said(&import, option).0, outcome, "{option} {value}");
+        assert_eq!(loaded.settings.bridges[0].addresses[0].tls, has_tls, "{option} {value}");
+    }
+}

@@ -53,6 +53,10 @@ impl Files for Memory {
         Path::new("/").join(path)
     }
 
+    fn umask(&self) -> Option<u32> {
+        Some(0o022)
+    }
+
     fn hostname(&self) -> Option<String> {
         Some("gate".to_owned())
     }

@@ -275,3 +275,16 @@ fn log_type_all_logs_no_message_and_names_the_flag_that_does() {
         assert!(warning.contains("WARN") && warning.contains(" -v"), "{warning}");
     }
 }
+
+#[test]
+fn a_unix_socket_adds_the_rights_of_its_group_to_what_the_umask_gives() {
+    let site = Site::new(&format!("{OPEN}listener 0 {{dir}}/mqtt.sock\n"));
+    for (umask, mode) in [("077", 0o770), ("022", 0o775), ("000", 0o777)] {
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"umask "$0"; exec "$@""#, umask]).arg(program());
+        let gateway = site.run_with(command);
+        let found = fs::metadata(site.path("mqtt.sock")).unwrap().permissions().mode();
+        assert_eq!(found & 0o777, mode, "umask {umask}");
+        gateway.stop();
+    }
+}
