@@ -34,7 +34,7 @@ fn a_confined_mosquitto_leaves_its_tests_to_the_rest_where_they_fail() {
     let list = folder.path().join("left-out");
     let mut test = Command::new(env::current_exe().unwrap());
     test.args(["--include-ignored", "messages_reach_mosquitto_over_a_websocket"]);
-    test.env("PATH", folder.path()).env("CI", "1").env_remove("TIDEGATE_ALLOW_SKIP");
+    test.env("PATH", folder.path()).env("TIDEGATE_NO_SKIP", "1");
     assert!(test.env("TIDEGATE_LEFT_OUT", &list).output().unwrap().status.success());
     assert!(std::fs::read_to_string(list).unwrap().contains("AppArmor"));
     let rest = test.env_remove("TIDEGATE_LEFT_OUT").output().unwrap();

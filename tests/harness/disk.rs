@@ -70,7 +70,7 @@ fn mount_virtual(kind: &str, options: &str, at: PathBuf) -> Option<Mount> {
 }
 
 impl Disk {
-    /// A disk of that size; `None` where this process may not mount, which fails the test under `CI`.
+    /// A disk of that size; `None` where this process may not mount, see [`needs::lack`].
     pub fn mount(mebibytes: u64) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let at = folder.path().join("disk");

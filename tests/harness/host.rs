@@ -1,8 +1,8 @@
 //! Keeps the state of this machine out of the tests' results.
 //!
-//! The program rightly reacts to an installed package, to a clock that may not be set, and to a store in
-//! RAM. A *launcher* is a script that starts it without the first two. A test that minds the third asks for a
-//! [`folder_on_disk`].
+//! The program rightly reacts to an installed package, to a clock that may not be set, to `sudo`, and to a
+//! store in RAM. A *launcher* is a script that starts it without the first three. A test that minds the last
+//! asks for a [`folder_on_disk`].
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -63,6 +63,9 @@ impl Launcher {
         if waits_for_time_server() || has_just_booted() {
             // `check` reads no clock, and would print the key.
             lines += "[ \"$1\" = check ] || export TIDEGATE__CLOCK__TRUSTED=true\n";
+        }
+        if env::var_os("SUDO_USER").is_some() {
+            lines += "unset SUDO_USER\n";
         }
         if lines.is_empty() {
             return None;

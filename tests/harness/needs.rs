@@ -1,6 +1,6 @@
 //! What a test needs beyond Rust and the base system, and what happens without it.
 //!
-//! A test whose tool is missing says so and returns. With `CI` set it fails, unless `TIDEGATE_ALLOW_SKIP=1`.
+//! A test whose tool is missing says so and returns. With `TIDEGATE_NO_SKIP` set it fails.
 //!
 //! With `TIDEGATE_LEFT_OUT=FILE`, a test that needs more than Mosquitto returns whatever is installed, and
 //! adds its name and the reason to the file. `tests/run` sets that, and `tests/run rest` runs those tests.
@@ -105,9 +105,9 @@ pub fn root_with_mounts() -> Option<()> {
     Some(())
 }
 
-/// The test cannot run, for this reason. That fails it under `CI`, and skips it elsewhere.
+/// The test cannot run, for this reason. That fails it under `TIDEGATE_NO_SKIP`, and skips it elsewhere.
 pub fn lack(reason: &str) {
-    let may_skip = env::var_os("CI").is_none() || env::var("TIDEGATE_ALLOW_SKIP").is_ok_and(|is| is == "1");
+    let may_skip = env::var_os("TIDEGATE_NO_SKIP").is_none();
     // `tests/run` needs no root, and `tests/run rest` tries the test again.
     let is_left_out = env::var_os(LEFT_OUT).is_some();
     assert!(may_skip || is_left_out, "{reason}; see tests/README.md");

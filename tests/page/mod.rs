@@ -1,7 +1,7 @@
 //! The web UI in a headless Chromium: what it shows in each state of a gateway, on a phone and on a desk,
 //! light and dark.
 //!
-//! Pictures are left in `target/page/`. Without a Chromium the tests say so and do not run; in CI they fail.
+//! Pictures are left in `target/page/`. Without a Chromium the tests say so and do not run; in `tests/run rest` they fail.
 
 mod accessibility;
 mod details;

@@ -31,6 +31,7 @@ impl Site {
         let mut command = Command::new("unshare");
         command.current_dir(self.folder.path()).args(["--mount", "sh", "-c", script, "sh"]);
         command.args(["setpriv", "--clear-groups", &format!("--reuid={user}"), &format!("--regid={user}")]);
+        command.env_remove("SUDO_USER");
         command
     }
 

@@ -32,6 +32,7 @@ impl Site {
             .arg(self.path("lib"));
         command.args(["setpriv", "--clear-groups", &format!("--reuid={user}"), &format!("--regid={user}")]);
         command.arg(self.path("program")).env_remove("XDG_STATE_HOME").env_remove("STATE_DIRECTORY");
+        command.env_remove("SUDO_USER");
         command.env("HOME", if user == 0 { "/var/lib/root" } else { "/var/lib/mosquitto" });
         command
     }
