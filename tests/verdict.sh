@@ -36,7 +36,7 @@ print_verdict() {
     fi
     slow="$(count_results ignored "$LOGS"/*.log)"
     left_out="$(sort -u -k1,1 "$LEFT_OUT/"{blackbox,alone})"
-    printf '%7d left out: it is slow\n' "$slow"
+    printf '%7d left out: it is slow, or depends on the version of a peer\n' "$slow"
     sed -n 's/.*\t/left out: /p' <<<"$left_out" | sort | uniq -c
     left_out="$(grep -c . <<<"$left_out" || true)"
     echo "$((passed - left_out)) passed, $failed failed, $skipped skipped, $((slow + left_out)) left to \"tests/run rest\""

@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tidegate_mqtt::Version;
 
 use crate::harness::{Client, Filter, Login, Message, PATIENCE, eventually, free_port, program, run_program};
+use crate::interop::oracle::Oracle;
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
 
@@ -138,17 +139,29 @@ pub fn carries(mut writer: Client, topic: &str, mut reader: Client, admin_writes
 }
 
 /// The decisions of a broker, and the topics that came over its bridge meanwhile, in order.
-fn served(address: SocketAddr, central: &Upstream) -> (String, Vec<String>) {
+fn served(address: SocketAddr, central: &Upstream) -> String {
     let mut far = Login::fresh(Version::V311, "far").open(central.address()).unwrap();
     far.subscribe("up/#", 1).unwrap();
-    let said = decisions(address);
+    let mut said = decisions(address);
     open(address, "admin").publish(&Message::new("home/last", "end", 1)).unwrap();
-    let topics = far.messages_until("end").unwrap().into_iter().map(|message| message.topic);
-    (said, topics.collect())
+    for message in far.messages_until("end").unwrap() {
+        let _ = writeln!(said, "forwarded: {}", message.topic);
+    }
+    said
 }
 
 #[test]
 fn an_imported_configuration_lets_the_same_clients_do_the_same_and_forwards_the_same() {
+    compare_rights(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn an_import_gives_the_rights_that_the_installed_mosquitto_gives() {
+    compare_rights(Oracle::Installed);
+}
+
+fn compare_rights(oracle: Oracle) {
     let Some(tools) = Tools::find() else { return };
     let central = Upstream::start(&tools);
     let folder = tempfile::Builder::new().prefix("tidegate-import-").tempdir().unwrap();
@@ -170,10 +183,13 @@ fn an_imported_configuration_lets_the_same_clients_do_the_same_and_forwards_the_
     let root = if rustix::process::geteuid().is_root() { "user root\n" } else { "" };
     std::fs::write(file("run.conf"), format!("{root}{config}")).unwrap();
 
-    let mut mosquitto = Command::new(&tools.mosquitto);
-    let mosquitto = Process::start(mosquitto.arg("-c").arg(file("run.conf")), &file("mosquitto.txt"));
-    let before = served(address, &central);
-    mosquitto.stop();
+    let before = oracle.text("rights.txt", || {
+        let mut mosquitto = Command::new(&tools.mosquitto);
+        let mosquitto = Process::start(mosquitto.arg("-c").arg(file("run.conf")), &file("mosquitto.txt"));
+        let said = served(address, &central);
+        mosquitto.stop();
+        said
+    });
 
     let [source, output] = ["mosquitto.conf", "new"].map(|name| file(name).display().to_string());
     let import = run_program(&["import-mosquitto", &source, "--output", &output], folder.path());
@@ -184,8 +200,7 @@ fn an_imported_configuration_lets_the_same_clients_do_the_same_and_forwards_the_
     let after = served(address, &central);
     tidegate.stop();
 
-    assert_eq!(after.0, before.0, "{}", import.output);
-    assert_eq!(after.1, before.1, "{}", import.output);
-    let counts = ["true", "false"].map(|word| before.0.lines().filter(|line| line.ends_with(word)).count());
-    assert!(counts.iter().all(|count| *count > 10) && before.1.len() > 5, "{counts:?} {:?}", before.1);
+    assert_eq!(after, before, "{}", import.output);
+    let count = |word| before.matches(word).count();
+    assert!(count("true") > 10 && count("false") > 10 && count("forwarded") > 5, "{before}");
 }

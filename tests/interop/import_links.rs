@@ -14,6 +14,7 @@ use crate::harness::{
     run_program,
 };
 use crate::interop::import::{HASH, Process};
+use crate::interop::oracle::Oracle;
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
 
@@ -143,10 +144,19 @@ fn await_bridge(sides: &mut [(Client, Client, &str); 2]) {
 
 #[test]
 fn imported_bridges_carry_the_same_messages_both_ways_under_the_same_names() {
+    compare_bridges(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn imported_bridges_carry_what_those_of_the_installed_mosquitto_carry() {
+    compare_bridges(Oracle::Installed);
+}
+
+fn compare_bridges(oracle: Oracle) {
     let Some(tools) = Tools::find() else { return };
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let mut all = Vec::new();
-    for imported in [false, true] {
+    let run = |imported: bool| {
         let central = Upstream::start(&tools);
         let edge = Edge::new(format!(
             "listener {} 127.0.0.1\nallow_anonymous true\nmax_inflight_messages 100\nmax_queued_messages 5000\n\
@@ -155,11 +165,13 @@ fn imported_bridges_carry_the_same_messages_both_ways_under_the_same_names() {
             central.address(),
         ));
         let process = if imported { edge.tidegate() } else { edge.mosquitto(&tools) };
-        all.push(carried(address, central.address()));
+        let sides = carried(address, central.address());
         process.stop();
-    }
-    assert_eq!(all[1], all[0], "at the edge, and at the central broker");
-    assert!(all[0].iter().all(|side| side.len() > 2 * PUBLISHED.len()), "{all:?}");
+        assert!(sides.iter().all(|side| side.len() > 2 * PUBLISHED.len()), "{sides:?}");
+        format!("At the edge:\n{}\n\nAt the central broker:\n{}\n", sides[0].join("\n"), sides[1].join("\n"))
+    };
+    let expected = oracle.text("bridges.txt", || run(false));
+    assert_eq!(run(true), expected);
 }
 
 /// Whether clients come in, and what their names let them publish, one line for each question.
@@ -193,6 +205,16 @@ fn admitted(port: u16, ca: &Ca, folder: &Path) -> Vec<String> {
 
 #[test]
 fn imported_tls_listeners_let_the_same_certificates_in_under_the_same_names() {
+    compare_tls_listeners(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn imported_tls_listeners_admit_whom_the_installed_mosquitto_admits() {
+    compare_tls_listeners(Oracle::Installed);
+}
+
+fn compare_tls_listeners(oracle: Oracle) {
     let Some(tools) = Tools::find() else { return };
     let files = tempfile::tempdir().unwrap();
     std::fs::create_dir(files.path().join("foreign")).unwrap();
@@ -203,8 +225,7 @@ fn imported_tls_listeners_let_the_same_certificates_in_under_the_same_names() {
     std::fs::write(at("passwd"), format!("bob:{HASH}\n")).unwrap();
     std::fs::write(at("acl"), "topic readwrite end\npattern readwrite end\npattern readwrite %u/#\n")
         .unwrap();
-    let mut all = Vec::new();
-    for named in [true, false] {
+    for (named, file) in [(true, "tls-identities.txt"), (false, "tls-passwords.txt")] {
         let port = free_port();
         let witness = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let names = if named { "use_identity_as_username true\n" } else { "" };
@@ -219,25 +240,37 @@ fn imported_tls_listeners_let_the_same_certificates_in_under_the_same_names() {
             at("server.key"),
             witness.port(),
         ));
-        for imported in [false, true] {
+        let run = |imported: bool| {
             let process = if imported { edge.tidegate() } else { edge.mosquitto(&tools) };
             open(witness, "witness");
-            all.push(admitted(port, &ca, files.path()));
+            let said = admitted(port, &ca, files.path());
             process.stop();
-        }
+            said.join("\n") + "\n"
+        };
+        let expected = oracle.text(file, || run(false));
+        assert_eq!(run(true), expected);
+        assert!(expected.contains("refused"), "{expected}");
+        assert_eq!(expected.contains("gets 1 of ann's messages"), named, "{expected}");
     }
-    assert_eq!((&all[1], &all[3]), (&all[0], &all[2]));
-    let ann = all[0].iter().filter(|line| line.ends_with("gets 1 of ann's messages")).count();
-    assert!(ann > 0 && all[0].iter().any(|line| line.ends_with("refused")), "{all:?}");
 }
 
 #[test]
 fn everything_that_mosquitto_tells_about_itself_has_its_topic_here() {
+    compare_sys_topics(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn each_sys_topic_of_the_installed_mosquitto_exists_here() {
+    compare_sys_topics(Oracle::Installed);
+}
+
+fn compare_sys_topics(oracle: Oracle) {
     let Some(tools) = Tools::find() else { return };
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let edge =
         Edge::new(format!("listener {} 127.0.0.1\nallow_anonymous true\nsys_interval 1\n", address.port()));
-    let [theirs, ours] = [false, true].map(|imported| {
+    let topics = |imported: bool| {
         let process = if imported { edge.tidegate() } else { edge.mosquitto(&tools) };
         let mut client = open(address, "dashboard");
         client.subscribe("$SYS/#", 0).unwrap();
@@ -255,7 +288,11 @@ fn everything_that_mosquitto_tells_about_itself_has_its_topic_here() {
         });
         process.stop();
         topics
-    });
-    assert!(theirs.len() > 30, "{theirs:?}");
-    assert_eq!(theirs.difference(&ours).collect::<Vec<_>>(), Vec::<&String>::new());
+    };
+    let theirs =
+        oracle.text("sys-topics.txt", || topics(false).into_iter().map(|topic| topic + "\n").collect());
+    let ours = topics(true);
+    let missing: Vec<_> = theirs.lines().filter(|topic| !ours.contains(*topic)).collect();
+    assert!(theirs.lines().count() > 30, "{theirs}");
+    assert!(missing.is_empty(), "{missing:?}");
 }

@@ -15,6 +15,7 @@ mod import_links;
 mod legacy_certificates;
 mod manual;
 mod mosquitto_db;
+mod oracle;
 mod reader;
 mod refusals;
 mod restarts;

@@ -18,6 +18,7 @@ use crate::harness::{
     run_program,
 };
 use crate::interop::import::Process;
+use crate::interop::oracle::Oracle;
 use crate::interop::tools;
 
 /// Messages for each session.
@@ -269,12 +270,27 @@ fn the_importer_names_the_file_and_properties_and_open_handshakes_survive() {
 
 #[test]
 fn another_format_stops_the_start_a_damaged_file_does_not_and_a_used_store_takes_nothing() {
+    assert_unusable_files(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn damage_is_located_in_the_file_of_the_installed_mosquitto() {
+    assert_unusable_files(Oracle::Installed);
+}
+
+fn assert_unusable_files(oracle: Oracle) {
     let Some(site) = Site::new() else { return };
-    let values = (0..10).map(|at| Message::retained(&format!("state/{at}"), "on", 1));
-    site.with_mosquitto(|publisher| publisher.publish_all(values, 1).unwrap());
     let path = site.file("mosquitto.db");
     let config = site.file("mosquitto.conf").display().to_string();
-    let whole = fs::read(&path).unwrap();
+    // The default ID has the host name, which the recorded file must not depend on.
+    site.add("remote_clientid site-7\n");
+    let whole = oracle.bytes("ten-values.img", || {
+        let values = (0..10).map(|at| Message::retained(&format!("state/{at}"), "on", 1));
+        site.with_mosquitto(|publisher| publisher.publish_all(values, 1).unwrap());
+        fs::read(&path).unwrap()
+    });
+
     fs::write(&path, [&whole[..22], &[5], &whole[23..]].concat()).unwrap();
     let stopped = run_program(&["run", "--config", &config], site.folder.path());
     assert!(!stopped.status.success() && stopped.output.contains("has format 5"), "{}", stopped.output);

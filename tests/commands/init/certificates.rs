@@ -128,14 +128,16 @@ fn a_device_logs_in_with_its_certificate_and_the_printed_keys_lock_no_other_out(
             format!("-V 5 -h 127.0.0.1 -p {port} --cafile devices-ca.pem {login} -q 1 -m x -t {topic}");
         let done =
             Command::new(&publisher).args(line.split(' ')).current_dir(gateway.folder()).output().unwrap();
-        (done.status.success(), said(&done))
+        done.status.success()
     };
-    assert_eq!(publish_as("-u pump-1 -P secret", "pump-1/level"), (true, String::new()));
-    assert!(!publish_as("-u pump-9", "pump-9/level").0, "a name alone is no login");
+    assert!(publish_as("-u pump-1 -P secret", "pump-1/level"));
+    assert!(!publish_as("-u pump-9", "pump-9/level"), "a name alone is no login");
     let publish = |owner: &str, topic| publish_as(&format!("--cert {owner}.pem --key {owner}.key"), topic);
-    assert_eq!(publish("pump-9", "pump-9/level"), (true, String::new()));
-    assert!(publish("pump-9", "pump-1/level").1.contains("Not authorized"));
-    assert!(!publish("server", "gw/level").0, "the gateway's certificate is no login");
+    assert!(publish("pump-9", "pump-9/level"));
+    publish("pump-9", "pump-1/valve");
+    gateway.await_line(&["may not publish to pump-1/valve"]);
+    assert!(!gateway.log().contains("/level"), "each may publish to its own topic: {}", gateway.log());
+    assert!(!publish("server", "gw/level"), "the gateway's certificate is no login");
 }
 
 #[test]

@@ -1,17 +1,16 @@
-//! Logins and their revocation on a mosquitto.conf: Mosquitto decides, then tidegate with the same files.
+//! Logins and their revocation on a mosquitto.conf: both brokers decide alike on the same files.
 
 use super::*;
 use crate::harness::Message;
 
-impl Site {
-    /// Starts Mosquitto, and then tidegate, on `config`. Returns what `scenario` has seen with each.
-    fn with_both<T>(&self, config: &str, prepare: impl Fn(), scenario: impl Fn(&Process) -> T) -> [T; 2] {
-        prepare();
-        let mosquitto = self.mosquitto(config);
-        let expected = scenario(&mosquitto);
-        mosquitto.stop();
+/// Of the empty password, as mosquitto_passwd writes it.
+const EMPTY_HASH: &str = "$7$101$s21YNeSDCqY6GTsf$BdIGiSwtqQ02Y0Jzk52WgmuBnRJIYbtxoZJBhhEdq8kAqXmkWB+xj/x8oNmNTec9QamPTl2FhcqovIfqR1iuow==";
 
-        prepare();
+/// Starts one of the two brokers on the text of a mosquitto.conf.
+type Start = fn(&Site, &str) -> Process;
+
+impl Site {
+    fn tidegate_on_conf(&self, config: &str) -> Process {
         self.write("run.conf", config);
         let mut command = Command::new(program());
         command
@@ -20,10 +19,7 @@ impl Site {
             .arg(self.path("run.conf"))
             .arg("--data-dir")
             .arg(self.path("data"));
-        let tidegate = Process::start(&mut command, &self.path("tidegate.txt"));
-        let seen = scenario(&tidegate);
-        tidegate.stop();
-        [expected, seen]
+        Process::start(&mut command, &self.path("tidegate.txt"))
     }
 
     fn mosquitto_passwd(&self, arguments: &[&str]) {
@@ -41,6 +37,16 @@ fn gets_in(address: SocketAddr, user: Option<&str>, password: Option<&str>) -> b
 
 #[test]
 fn an_empty_password_never_matches_and_an_empty_user_name_is_anonymous() {
+    assert_empty_credentials(Site::tidegate_on_conf);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn the_installed_mosquitto_treats_empty_credentials_alike() {
+    assert_empty_credentials(Site::mosquitto);
+}
+
+fn assert_empty_credentials(start: Start) {
     let Some(site) = Site::find() else { return };
     for allows_anonymous in [false, true] {
         let address = loopback();
@@ -49,34 +55,42 @@ fn an_empty_password_never_matches_and_an_empty_user_name_is_anonymous() {
             address.port(),
             site.shown("passwd")
         );
-        let prepare = || {
-            site.passwords("passwd", &["ann"]);
-            site.mosquitto_passwd(&["-b", "passwd", "locked", ""]);
-        };
-        let [expected, seen] = site.with_both(&config, prepare, |_| {
-            drop(open(address, &login("ann")));
-            [Some("locked"), Some("ann"), Some(""), None]
-                .map(|user| [Some("secret"), Some(""), None].map(|password| gets_in(address, user, password)))
-        });
-        assert_eq!(seen, expected, "{config}");
-        assert_eq!([seen[0], seen[2]], [[false; 3], [allows_anonymous; 3]]);
+        site.write("passwd", &format!("ann:{HASH}\nlocked:{EMPTY_HASH}\n"));
+        let broker = start(&site, &config);
+        drop(open(address, &login("ann")));
+
+        let seen = [Some("locked"), Some("ann"), Some(""), None]
+            .map(|user| [Some("secret"), Some(""), None].map(|password| gets_in(address, user, password)));
+        let anonymous = [allows_anonymous; 3];
+        assert_eq!(seen, [[false; 3], [true, false, false], anonymous, anonymous], "{config}");
+        broker.stop();
     }
 }
 
 #[test]
 fn a_reload_locks_out_the_last_user_of_a_password_file() {
+    assert_last_user_is_locked_out(Site::tidegate_on_conf);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn the_installed_mosquitto_locks_out_its_last_user_too() {
+    assert_last_user_is_locked_out(Site::mosquitto);
+}
+
+fn assert_last_user_is_locked_out(start: Start) {
     let Some(site) = Site::find() else { return };
     let address = loopback();
     let config = format!("listener {} 127.0.0.1\npassword_file {}\n", address.port(), site.shown("passwd"));
-    let prepare = || site.passwords("passwd", &["ann"]);
-    let gets_in_again = site.with_both(&config, prepare, |broker| {
-        let mut ann = open(address, &login("ann"));
-        site.mosquitto_passwd(&["-D", "passwd", "ann"]);
-        broker.hang_up();
-        ann.closed().unwrap();
-        gets_in(address, Some("ann"), Some("secret"))
-    });
-    assert_eq!(gets_in_again, [false, false]);
+    site.passwords("passwd", &["ann"]);
+    let broker = start(&site, &config);
+    let mut ann = open(address, &login("ann"));
+
+    site.mosquitto_passwd(&["-D", "passwd", "ann"]);
+    broker.hang_up();
+    ann.closed().unwrap();
+    assert!(!gets_in(address, Some("ann"), Some("secret")));
+    broker.stop();
 }
 
 #[test]

@@ -14,6 +14,7 @@ use tidegate_mqtt::Version;
 
 use crate::harness::{Client, Login, PATIENCE, Stopped, eventually, free_port, program, run_program};
 use crate::interop::import::{HASH, Process, carries, login};
+use crate::interop::oracle::Oracle;
 use crate::interop::tools::mosquitto;
 
 /// Files of a folder, in no particular order. Those that do not end in `.conf` are not read.
@@ -141,6 +142,16 @@ fn assert_has_both(said: &str) {
 
 #[test]
 fn included_files_are_read_in_the_order_of_mosquitto_and_the_last_one_holds() {
+    compare_included_files(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn included_files_are_read_in_the_order_of_the_installed_mosquitto() {
+    compare_included_files(Oracle::Installed);
+}
+
+fn compare_included_files(oracle: Oracle) {
     let Some(site) = Site::find() else { return };
     for (n, name) in INCLUDED.iter().enumerate() {
         site.write(&format!("conf.d/{name}"), &format!("max_packet_size {}\n", PACKET_BYTES + n));
@@ -155,35 +166,45 @@ fn included_files_are_read_in_the_order_of_mosquitto_and_the_last_one_holds() {
         let client = open(address, &Login::fresh(Version::V5, "c"));
         client.connack.packet_max.unwrap()
     };
-    let mosquitto = site.mosquitto(&config);
-    let before = bound();
-    mosquitto.stop();
+    let describe = |files: &[&str], bound| format!("{}\nlargest packet: {bound}\n", files.join("\n"));
+    let expected = oracle.text("included-files.txt", || {
+        let mosquitto = site.mosquitto(&config);
+        let bound = bound();
+        mosquitto.stop();
+        let log = std::fs::read_to_string(site.path("mosquitto.txt")).unwrap();
+        let loaded = log.lines().filter(|line| line.contains("Loading config file "));
+        let read: Vec<&str> = loaded.filter_map(|line| line.rsplit('/').next()).collect();
+        describe(&read, bound)
+    });
+
     let import = site.import(&config, "new");
     assert_eq!(import.status.code(), Some(0), "{}", import.output);
     let tidegate = site.tidegate("new");
-    assert_eq!(bound(), before, "{}", import.output);
-    tidegate.stop();
-
-    let log = std::fs::read_to_string(site.path("mosquitto.txt")).unwrap();
-    let read: Vec<&str> = log
-        .lines()
-        .filter_map(|line| line.split_once("Loading config file ").map(|(_, path)| path))
-        .filter_map(|path| path.rsplit('/').next())
-        .collect();
     let told: Vec<&str> = import
         .output
         .lines()
         .filter(|line| line.contains(": max_packet_size: "))
         .filter_map(|line| line.split_once("/conf.d/")?.1.split(':').next())
         .collect();
-    assert_eq!(told, read);
-    assert_eq!(read.len(), INCLUDED.len() - 2);
+    assert_eq!(describe(&told, bound()), expected, "{}", import.output);
+    assert_eq!(told.len(), INCLUDED.len() - 2);
+    tidegate.stop();
+}
+
+#[test]
+fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do_the_same() {
+    compare_common_rules(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn listeners_with_common_rules_decide_as_the_installed_mosquitto() {
+    compare_common_rules(Oracle::Installed);
 }
 
 /// Two listeners, each in a file of its own: one for anybody on this machine, one for users; the same rules
 /// for both.
-#[test]
-fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do_the_same() {
+fn compare_common_rules(oracle: Oracle) {
     let Some(site) = Site::find() else { return };
     let [local, users] = [loopback(), loopback()];
     site.passwords("passwd", &["admin", "ann", "bob"]);
@@ -217,10 +238,16 @@ fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do
         site.doors(users, &mut said);
         said
     };
-    let mosquitto = site.mosquitto(&config);
-    let before = decisions();
-    assert!(site.publish(local, &["-u", "ann", "-P", "Secret"]).success(), "it has no passwords to check");
-    mosquitto.stop();
+    let before = oracle.text("common-rules.txt", || {
+        let _mosquitto = site.mosquitto(&config);
+        let said = decisions();
+        assert!(
+            site.publish(local, &["-u", "ann", "-P", "Secret"]).success(),
+            "it has no passwords to check"
+        );
+        said
+    });
+
     let import = site.import(&config, "new");
     assert_eq!(import.status.code(), Some(0), "{}", import.output);
     assert!(import.output.contains("the rights of any user that it names"), "{}", import.output);
@@ -232,10 +259,20 @@ fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do
     assert_has_both(&before);
 }
 
-/// Two listeners with users and rules of their own. One broker here has one of each: the second listener is
-/// left out, until a second broker serves it.
 #[test]
 fn a_listener_with_other_passwords_and_rules_lets_nobody_in_until_it_has_a_broker_of_its_own() {
+    compare_separate_rules(Oracle::Recorded);
+}
+
+#[test]
+#[ignore = "peer version"]
+fn listeners_with_separate_rules_decide_as_the_installed_mosquitto() {
+    compare_separate_rules(Oracle::Installed);
+}
+
+/// Two listeners with users and rules of their own. One broker here has one of each: the second listener is
+/// left out, until a second broker serves it.
+fn compare_separate_rules(oracle: Oracle) {
     let Some(site) = Site::find() else { return };
     let addresses = [loopback(), loopback()];
     site.passwords("passwd-0", &["admin", "ann"]);
@@ -259,9 +296,12 @@ fn a_listener_with_other_passwords_and_rules_lets_nobody_in_until_it_has_a_broke
     };
     let per_listener = |lines: &str| format!("per_listener_settings true\n{lines}");
     let both = per_listener(&listeners.concat());
-    let mosquitto = site.mosquitto(&both);
-    let before = [decisions(0), decisions(1)];
-    mosquitto.stop();
+    let before = [0, 1].map(|n| {
+        oracle.text(&format!("separate-rules-{n}.txt"), || {
+            let _mosquitto = site.mosquitto(&both);
+            decisions(n)
+        })
+    });
 
     let import = site.import(&both, "new");
     assert_eq!(import.status.code(), Some(3), "{}", import.output);

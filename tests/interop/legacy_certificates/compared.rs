@@ -29,6 +29,14 @@ fn log(files: &Files) -> String {
 }
 
 fn assert_devices(broker: &Path, cases: &[Case]) {
+    for (case, enters) in cases.iter().zip(admissions(broker, cases)) {
+        assert_eq!(enters, [case.rejection.is_none(); 2], "{broker:?}: {}", case.label);
+    }
+}
+
+/// Whether the device of each case gets in, with each version of TLS.
+fn admissions(broker: &Path, cases: &[Case]) -> Vec<[bool; 2]> {
+    let mut admissions = Vec::new();
     for cases in cases.chunks(AT_ONCE) {
         let files = Files::new();
         let ports: Vec<_> = cases.iter().map(|_| free_port()).collect();
@@ -51,11 +59,11 @@ fn assert_devices(broker: &Path, cases: &[Case]) {
                 TcpStream::connect(("127.0.0.1", port)).map_err(|_| log(&files))
             });
             let devices = VERSIONS.map(|version| files.device(case.own.identity(&case.chain), version));
-            let enters = devices.map(|device| log_in(port, &device).is_some());
-            assert_eq!(enters, [case.rejection.is_none(); 2], "{broker:?}: {}", case.label);
+            admissions.push(devices.map(|device| log_in(port, &device).is_some()));
         }
         assert!(!log(&files).contains("rejects all clients"), "{}", log(&files));
     }
+    admissions
 }
 
 fn assert_servers(broker: &Path, cases: &[Case]) {
@@ -115,16 +123,40 @@ fn a_listener_admits_the_same_devices_as_mosquitto() {
 }
 
 #[test]
-fn a_listed_device_signs_for_nobody_else_as_in_mosquitto() {
-    compare(assert_devices, &cases::of_listed_devices());
+fn a_listed_device_signs_for_nobody_else() {
+    assert_devices(&program(), &cases::of_listed_devices());
 }
 
 #[test]
-fn a_listener_admits_the_same_self_signed_devices_as_mosquitto() {
-    compare(assert_devices, &cases::of_self_signed_devices());
+#[ignore = "peer version"]
+fn a_listed_device_signs_for_nobody_else_in_the_installed_mosquitto() {
+    let Some([mosquitto, _]) = tools::mosquitto() else { return };
+    assert_devices(&mosquitto, &cases::of_listed_devices());
 }
 
 #[test]
+fn a_listener_admits_a_self_signed_device_that_is_listed_and_valid() {
+    assert_devices(&program(), &cases::of_self_signed_devices());
+}
+
+#[test]
+#[ignore = "peer version"]
+fn the_installed_mosquitto_admits_the_same_self_signed_devices() {
+    /// Mosquitto rejects these with OpenSSL 3.5.9, as tidegate does, and admits them with 3.5.10.
+    const BY_VERSION: [&str; 3] =
+        ["revoked by itself", "without a CRL of its own", "version 1, an outdated CRL"];
+    let Some([mosquitto, _]) = tools::mosquitto() else { return };
+    let (by_version, agreed): (Vec<_>, Vec<_>) =
+        cases::of_self_signed_devices().into_iter().partition(|case| BY_VERSION.contains(&case.label));
+    assert_devices(&mosquitto, &agreed);
+
+    let found = admissions(&mosquitto, &by_version);
+    let [older, newer] = [false, true].map(|enters| [[enters; 2]; BY_VERSION.len()]);
+    assert!(found == older || found == newer, "{BY_VERSION:?}: {found:?}");
+}
+
+#[test]
+#[ignore = "peer version"]
 fn mosquitto_rejects_the_devices_of_just_those_entries_that_check_warns_of() {
     let Some([mosquitto, _]) = tools::mosquitto() else { return };
     assert_devices(&mosquitto, &cases::of_signers());

@@ -175,6 +175,7 @@ fn is_resumed(bytes: &[u8]) -> bool {
 }
 
 #[test]
+#[ignore = "peer version"]
 fn later_tls_connections_to_mosquitto_are_resumed() {
     let Some([mosquitto, _]) = mosquitto() else { return };
     let central = Central::start(&mosquitto);
