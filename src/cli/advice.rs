@@ -2,17 +2,19 @@
 //!
 //! The gateway words a remedy once, for its log, JSON and the web UI. Pasted as it is, a command in it would
 //! reach the default gateway, or lack the rights. So each command that takes them gets the flags that
-//! selected this gateway, and the `sudo` with which it was asked.
+//! selected this gateway, and the `sudo` with which it was asked. A command for a remote gateway must not reach
+//! the asker's own: a remedy says where to run it, and a further question gets the remote flags.
 
 use std::path::{Path, PathBuf};
 
-use tidegate_admin::report::refused::Refused;
 use tidegate_files::sudo;
 use tidegate_model::refusals::text::is_unprintable;
-use tidegate_model::text::shell::{self, CLAUSE_ENDS};
+use tidegate_model::text::remedy::{CommandPlace, Remedy, RemedyStep};
+use tidegate_model::text::{name, shell};
 
 use crate::import::direct::is_mosquitto_conf;
 use crate::remote::via_upstream::AdminClient;
+use crate::text::wrapped;
 use crate::{SettingsArgs, lookup};
 
 /// The name of the admin socket in the data folder, unless `admin.socket` is set.
@@ -21,13 +23,15 @@ const SOCKET_NAME: &str = "admin.sock";
 /// How the asker reaches a gateway, and what that runs on. The default adds no flags and names no file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Advice {
-    /// The asker's `--config` and `--data-dir`, as words for a shell.
+    /// The flags with which the asker has selected the gateway, as words for a shell.
     flags: Vec<String>,
     /// The flags for commands that would not find this gateway's configuration by themselves.
     explicit_flags: Vec<String>,
     /// See [`sudo::prefix`].
     sudo: &'static str,
     configuration: Configuration,
+    /// The name of the gateway, if it is a remote one.
+    remote: Option<Box<str>>,
 }
 
 /// What a gateway reads its keys from.
@@ -46,7 +50,14 @@ pub(crate) enum Configuration {
 impl Advice {
     /// For the gateway that the flags `asked` have selected. A remote one has no use for local paths.
     pub(crate) fn new(asked: &SettingsArgs, admin: &AdminClient) -> Self {
-        let AdminClient::Local(socket) = admin else { return Self::default() };
+        let socket = match admin {
+            AdminClient::Local(socket) => socket,
+            AdminClient::Remote(remote) => {
+                let flags = remote.flags.clone();
+                return Self { flags, remote: Some(name(&remote.gateway.name)), ..Self::default() };
+            }
+        };
+
         let started = lookup::started_with(socket).unwrap_or_else(|| asked.clone());
         let flags = flags_of(asked);
         let explicit_flags = if flags.is_empty() { flags_of(&started) } else { flags.clone() };
@@ -57,7 +68,7 @@ impl Advice {
             Some(file) => Configuration::Toml(file),
             None => Configuration::Defaults,
         };
-        Self { flags, explicit_flags, sudo: sudo::prefix(), configuration }
+        Self { flags, explicit_flags, sudo: sudo::prefix(), configuration, remote: None }
     }
 
     /// For the gateway of `status --socket`, a flag that no other command takes.
@@ -73,59 +84,60 @@ impl Advice {
         &self.configuration
     }
 
-    /// Fits the remedy of each rejection.
-    pub(crate) fn fit_rejections(&self, rejections: &mut [Refused]) {
-        for rejection in rejections {
-            rejection.hint = self.commands(&rejection.hint);
-        }
-    }
-
     /// The sentence that follows all remedies on a mosquitto.conf, since they may name keys of our own.
     pub(crate) fn after_remedies(&self) -> Option<String> {
         let Configuration::Mosquitto { conf_d } = &self.configuration else { return None };
         Some(format!("Settings that Mosquitto lacks go into {}/*.toml.", path_word(conf_d, "conf.d")))
     }
 
-    /// `sentences` with the flags in their commands. A changed command follows a colon and ends its line, so
-    /// that no punctuation is copied with its last word.
-    pub(crate) fn commands(&self, sentences: &str) -> String {
-        let words = shell::words(sentences);
-        let mut lines = Vec::new();
-        let mut done = 0;
-        for place in shell::commands(&words, |at| begins_command(&words, at)) {
-            let clause = words[place.clone()].join(" ");
-            let command = clause.trim_end_matches(CLAUSE_ENDS).trim_matches(['(', ')', '`']);
-            let parts = shell::words(command);
-            let parts: Vec<String> =
-                parts.split(|word| *word == "&&").map(|part| self.command(part)).collect();
-            let fitted = parts.join(" && ");
-            if fitted != command {
-                let before = words[done..place.start].join(" ");
-                lines.push(format!("{}: {fitted}", before.trim_end_matches(':')));
-                done = place.end;
-            }
+    /// `remedy` as lines that are indented by `indent`. Each command has a line of its own, for copying.
+    pub(crate) fn remedy(&self, remedy: &Remedy, indent: usize) -> String {
+        let steps: Vec<RemedyStep> = remedy.steps().iter().map(|step| self.step(step)).collect();
+        let mut out = String::new();
+        for paragraph in steps.split_inclusive(|step| step.command.is_some()) {
+            let texts: Vec<&str> = paragraph.iter().map(|step| step.text.as_str()).collect();
+            let text = texts.join(" ");
+            out += &match paragraph.last().and_then(|step| step.command.as_ref()) {
+                Some(command) => format!("{}{:indent$}  {command}\n", wrapped(&(text + ":"), indent), ""),
+                None => wrapped(&text, indent),
+            };
         }
-        if done < words.len() {
-            lines.push(words[done..].join(" "));
-        }
-        lines.join("\n")
+        out
     }
 
-    /// One command, with the asker's `sudo`, and with the flags if it takes them.
+    /// A warning of the log with its commands fitted. Each ends a line, so that no punctuation is copied with it.
+    pub(crate) fn commands(&self, warning: &str) -> String {
+        let line = |step: &RemedyStep| match self.step(step) {
+            RemedyStep { text, command: Some(command), .. } => format!("{text}: {command}"),
+            RemedyStep { text, .. } => text,
+        };
+        Remedy::from_prose(warning).steps().iter().map(line).collect::<Vec<_>>().join("\n")
+    }
+
+    /// One command, with the asker's `sudo`, and with the flags if it takes them. If the gateway may be a remote
+    /// one, this is only for commands that can ask it. Others belong in a [`remedy`](Self::remedy).
     pub(crate) fn command(&self, words: &[&str]) -> String {
-        let dashed = words.iter().position(|word| word.starts_with("'-"));
-        let (front, names) = words.split_at(dashed.unwrap_or(words.len()));
-        let mut out = front.to_vec();
-        if is_local_command(&[words, &["--config", "FILE", "--data-dir", "DIR"]].concat()) {
-            out.extend(self.flags_for(words).iter().map(String::as_str));
+        if self.remote.is_some() {
+            return shell::with_flags(words, &self.flags);
         }
-        // The shell removes the quotes, and a client named `--yes` would then be a flag.
-        if !names.is_empty() {
-            out.push("--");
-            out.extend(names);
+        let selecting = shell::with_flags(words, &["--config FILE --data-dir DIR".to_owned()]);
+        let flags = if is_own_command(&shell::words(&selecting)) { self.flags_for(words) } else { &[] };
+        let sudo = if is_own_command(words) { self.sudo } else { "" };
+        format!("{sudo}{}", shell::with_flags(words, flags))
+    }
+
+    fn step(&self, step: &RemedyStep) -> RemedyStep {
+        let mut step = step.clone();
+        if step.place != Some(CommandPlace::Gateway) {
+            return step;
         }
-        let sudo = if is_local_command(words) { self.sudo } else { "" };
-        format!("{sudo}{}", out.join(" "))
+        match &self.remote {
+            Some(gateway) => step.text += &format!(" (on the gateway {gateway})"),
+            None => {
+                step.command = step.command.map(|line| shell::map_chain(&line, |words| self.command(words)))
+            }
+        }
+        step
     }
 
     fn flags_for(&self, command: &[&str]) -> &[String] {
@@ -155,17 +167,8 @@ fn flags_of(args: &SettingsArgs) -> Vec<String> {
     config.chain(folder).collect()
 }
 
-fn begins_command(words: &[&str], at: usize) -> bool {
-    let Some(before) = words[..at].last() else { return false };
-    match words[at] {
-        "tidegate" => before.ends_with(':') || before.eq_ignore_ascii_case("run"),
-        word => ["(tidegate", "`tidegate"].contains(&word),
-    }
-}
-
-/// Whether `words` are a whole command line. Advice for another machine, such as
-/// `tidegate status at the unpacker`, is none.
-fn is_local_command(words: &[&str]) -> bool {
+/// Whether `words` are a whole command line of this program.
+fn is_own_command(words: &[&str]) -> bool {
     words.first() == Some(&"tidegate") && crate::command().try_get_matches_from(words).is_ok()
 }
 
@@ -179,6 +182,7 @@ mod tests {
             sudo: "",
             explicit_flags: vec!["-c /b".into()],
             configuration: Configuration::Mosquitto { conf_d: "/m/conf.d".into() },
+            remote: None,
         }
     }
 
@@ -223,5 +227,20 @@ mod tests {
         {
             assert_eq!(advice.commands(text), text);
         }
+    }
+
+    #[test]
+    fn only_a_command_for_this_gateway_is_fitted_to_its_asker() {
+        let remedy = Remedy::from("It failed.")
+            .run("Ask", "tidegate status")
+            .run_elsewhere("There", "tidegate status");
+        let there = "There:\n  tidegate status\n";
+        assert_eq!(advice().remedy(&remedy, 0), format!("It failed. Ask:\n  tidegate status -c /a\n{there}"));
+
+        let remote = Advice { remote: Some("mill".into()), ..advice() };
+        assert_eq!(
+            remote.remedy(&remedy, 0),
+            format!("It failed. Ask (on the gateway mill):\n  tidegate status\n{there}")
+        );
     }
 }

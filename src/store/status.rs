@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tidegate_model::status::{BacklogSnapshot, LossStatus, StoreStatus, causes};
+use tidegate_model::text::remedy::Remedy;
 
 use crate::{BacklogStatus, Counters, Loss, StoreTools, Unavailable};
 
@@ -46,7 +47,8 @@ impl From<&Loss> for LossStatus {
             at_least: loss.at_least,
             causes: loss.codes(),
             text: loss.to_string(),
-            remedy: loss.remedy().to_owned(),
+            remedy: loss.remedy().to_string(),
+            steps: loss.remedy(),
         }
     }
 }
@@ -57,13 +59,16 @@ fn backlog_snapshot(backlog: &BacklogStatus) -> BacklogSnapshot {
         None if backlog.is_full => "full",
         None => "in_use",
     };
-    let remedy =
-        |why: &Unavailable| format!("{}. {}", sentence(why), why.remedy(&backlog.name, &backlog.path));
+    let remedy = backlog
+        .away
+        .as_ref()
+        .map(|why| Remedy::from(sentence(why) + ".").then(why.remedy(&backlog.name, &backlog.path)));
     BacklogSnapshot {
         name: backlog.name.to_string(),
         file: backlog.path.display().to_string(),
         state: state.to_owned(),
-        away: backlog.away.as_ref().map(remedy),
+        away: remedy.as_ref().map(Remedy::to_string),
+        steps: remedy.unwrap_or_default(),
         stored_bytes: backlog.stored_bytes,
         file_bytes: backlog.file_bytes,
         bytes_written: backlog.written_bytes,

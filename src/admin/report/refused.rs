@@ -1,6 +1,7 @@
 //! Rejected clients, as status and routes report them.
 
 use serde::{Deserialize, Serialize};
+use tidegate_model::text::remedy::{Remedy, RemedyStep};
 
 /// A client that was rejected, limited or disconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +17,9 @@ pub struct Refused {
     pub address: Option<String>,
     /// What was rejected, such as a topic; empty if the cause says all.
     pub detail: String,
+    /// The latest topic or filter that the ACL has denied. `None`: the cause is another one, or the topic has
+    /// more than 160 bytes.
+    pub topic: Option<String>,
     /// The time of the first rejection, in milliseconds since 1970.
     pub first: u64,
     /// The time of the last rejection, in milliseconds since 1970.
@@ -29,6 +33,15 @@ pub struct Refused {
     pub count: u64,
     /// What happened: a sentence.
     pub text: String,
-    /// The remedy, as text for a person.
+    /// The remedy as one text for a person, made from `steps`.
     pub hint: String,
+    /// The remedy, step by step.
+    pub steps: Vec<RemedyStep>,
+}
+
+impl Refused {
+    /// The remedy, also from a gateway that sends no steps.
+    pub fn remedy(&self) -> Remedy {
+        Remedy::received(&self.steps, &self.hint)
+    }
 }

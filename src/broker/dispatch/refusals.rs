@@ -72,7 +72,7 @@ impl Dispatcher {
             PublishOutcome::NotAuthorized => {
                 let rights = dispatcher.sessions[key].rights();
                 let why = rights.map(|rights| in_short(rights, &rights.write(topic))).unwrap_or_default();
-                (Cause::PublishDenied, format!("{topic}{why}")).into()
+                Why::denied(Cause::PublishDenied, topic, &why)
             }
             PublishOutcome::QuotaExceeded if dispatcher.sessions[key].lacks_room_for_identifier(message) => {
                 let what = "unreleased QoS 2 messages take as much memory as limits.session_state_max allows";
@@ -123,7 +123,8 @@ impl Dispatcher {
                 let why = self.disk.explain(key, queue, shortage.cause, self.owners(), &whose, filter);
                 let lack =
                     Some(Lack::DiskShare { queue: key, bytes: claim.size, disk_part: claim.disk_part });
-                let why = Why { cause: Cause::DiskFull, detail: format!("{topic}: {why}"), lack };
+                let why =
+                    Why { cause: Cause::DiskFull, detail: format!("{topic}: {why}"), lack, topic: None };
                 match shortage.cause {
                     NoSpace::Stalled => stalled = Some(why),
                     _ if verdict_on_full_disk(queue, shortage) == OverflowOutcome::Refuse => return why,
@@ -136,7 +137,7 @@ impl Dispatcher {
                     if whose.starts_with("the queue ") { whose } else { format!("the queue of {whose}") };
                 let detail = format!("{topic}: {full} is full, {waiting} in it");
                 let lack = Some(Lack::Queue { queue: key, messages: queue.messages() });
-                return Why { cause: Cause::QueueFull, detail, lack };
+                return Why { cause: Cause::QueueFull, detail, lack, topic: None };
             }
         }
 
@@ -145,13 +146,13 @@ impl Dispatcher {
         }
         if self.disk.store_is_full() {
             let detail = format!("{topic}: the disk is full");
-            return Why { cause: Cause::DiskFull, detail, lack: Some(Lack::Disk) };
+            return Why { cause: Cause::DiskFull, detail, lack: Some(Lack::Disk), topic: None };
         }
         if !topic::is_queue(message.topic()) {
             // No deletion helps a message that is too large for the store.
             let is_at_limit = !self.retained.values().has_room_for(message);
             let lack = is_at_limit.then(|| Lack::Retained { bytes: Retained::cost(message) });
-            return Why { cause: Cause::RetainedFull, detail: message.topic().to_owned(), lack };
+            return Why { cause: Cause::RetainedFull, detail: message.topic().to_owned(), lack, topic: None };
         }
         (Cause::QueueFull, format!("{topic}: {}", self.why_no_queue(message.topic()))).into()
     }
@@ -221,22 +222,22 @@ impl Dispatcher {
                     let shared = filter.is_shared() || topic::is_queue(&filter.filter);
                     in_short(rights, &rights.subscribe(&filter.filter, shared))
                 });
-                (Cause::SubscribeDenied, format!("{filter}{}", why.unwrap_or_default()))
+                Why::denied(Cause::SubscribeDenied, filter, &why.unwrap_or_default())
             }
             SubscribeOutcome::QuotaExceeded => {
                 let why = dispatcher.why_no_subscription(key, filter);
-                (Cause::FilterRefused, format!("{}: {why}", shortened(filter)))
+                (Cause::FilterRefused, format!("{}: {why}", shortened(filter))).into()
             }
             SubscribeOutcome::SharedNoLocal => {
-                (Cause::FilterRefused, format!("{filter}: a shared subscription cannot have No Local"))
+                (Cause::FilterRefused, format!("{filter}: a shared subscription cannot have No Local")).into()
             }
             SubscribeOutcome::FilterInvalid if dispatcher.access.rejects_characters_of(filter) => {
-                (Cause::FilterRefused, format!("\"{}\" {HAS_CONTROL_CHARACTER}", shortened(filter)))
+                (Cause::FilterRefused, format!("\"{}\" {HAS_CONTROL_CHARACTER}", shortened(filter))).into()
             }
             SubscribeOutcome::FilterInvalid | SubscribeOutcome::Granted(_) => {
                 let why = Filter::parse(filter, &dispatcher.limits).err();
                 let why = why.map_or_else(|| "is not valid".to_owned(), |error| error.to_string());
-                (Cause::FilterRefused, format!("\"{}\" {why}", shortened(filter)))
+                (Cause::FilterRefused, format!("\"{}\" {why}", shortened(filter))).into()
             }
         });
     }
@@ -249,7 +250,13 @@ impl Dispatcher {
         let Some(session) = group.stopped_by_acl(front, &self.sessions) else { return };
         let queue = owner(group.name(), OWNER_BYTES_MAX);
         let detail = format!("{}, which stops {queue}", shortened(front.message.topic()));
-        self.notice(session, &detail, |_| (Cause::ReadDenied, detail.clone()));
+        let topic = Some(front.message.topic().into());
+        self.notice(session, &detail, |_| Why {
+            cause: Cause::ReadDenied,
+            detail: detail.clone(),
+            lack: None,
+            topic,
+        });
     }
 
     /// Records for operators why a connection request was refused.
@@ -297,12 +304,13 @@ impl Dispatcher {
             _ if request.will.is_some() && !is_of_another => (Cause::WillDenied, will.to_owned()),
             _ => (Cause::OtherUser, String::new()),
         };
+        let topic = (cause == Cause::WillDenied).then(|| will.into());
         self.observer.refused(
             conn,
             (*request.client_id).into(),
             identity.user.clone(),
             "",
-            (cause, detail).into(),
+            Why { cause, detail, lack: None, topic },
         );
     }
 }

@@ -102,7 +102,7 @@ fn rejected_note(admin: &AdminClient, local: &LocalArgs, listed: &[Client]) -> a
         return Ok(String::new());
     }
     let advice = Advice::new(&local.settings(), admin);
-    Ok(advice.commands("Rejected clients are not listed. To see them: tidegate why") + "\n")
+    Ok(format!("Rejected clients are not listed. To see them: {}\n", advice.command(&["tidegate", "why"])))
 }
 
 /// `missing` counts the clients that the gateway has left out.

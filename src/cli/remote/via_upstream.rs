@@ -6,12 +6,16 @@ use anyhow::Context;
 use clap::Args;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::fleet::requester::Gateway;
+use tidegate_model::text::shell::quoted;
 
 use super::fleet::{Login, check_topic, random_id};
 use crate::SettingsArgs;
+use crate::advice::path_word;
 
 /// The HTTP status of a successful request.
 const OK: u16 = 200;
+/// The default of `fleet.topic`.
+const DEFAULT_TOPIC: &str = "tidegate";
 /// The heading of [`RemoteArgs`] in the help.
 pub(crate) const REMOTE_HEADING: &str = "Remote gateway (read-only, through its central broker)";
 
@@ -41,7 +45,7 @@ pub(crate) struct RemoteArgs {
     #[arg(long, value_name = "FILE", requires = "cert_file", global = true)]
     key_file: Option<PathBuf>,
     /// The gateways' `fleet.topic`.
-    #[arg(long, value_name = "TOPIC", default_value = "tidegate", global = true)]
+    #[arg(long, value_name = "TOPIC", default_value = DEFAULT_TOPIC, global = true)]
     topic: String,
 }
 
@@ -51,7 +55,15 @@ pub enum AdminClient {
     /// A gateway on this machine, with the path of its admin socket.
     Local(PathBuf),
     /// A gateway behind the central broker.
-    Remote(Box<Gateway>),
+    Remote(Box<RemoteGateway>),
+}
+
+/// A gateway behind the central broker.
+#[derive(Clone, Debug)]
+pub struct RemoteGateway {
+    pub(crate) gateway: Gateway,
+    /// The flags that have selected it, for a shell.
+    pub(crate) flags: Vec<String>,
 }
 
 impl RemoteArgs {
@@ -73,7 +85,25 @@ impl RemoteArgs {
             client_id: None,
         };
         let broker = login.config().context("--via")?;
-        Ok(AdminClient::Remote(Box::new(Gateway { broker, topic: self.topic.clone(), name: name.clone() })))
+        let gateway = Gateway { broker, topic: self.topic.clone(), name: name.clone() };
+        Ok(AdminClient::Remote(Box::new(RemoteGateway { gateway, flags: self.flags() })))
+    }
+
+    fn flags(&self) -> Vec<String> {
+        let topic = (self.topic != DEFAULT_TOPIC).then(|| self.topic.clone());
+        let texts =
+            [("gateway", &self.gateway), ("via", &self.via), ("username", &self.username), ("topic", &topic)];
+        let files = [
+            ("password-file", &self.password_file),
+            ("ca-file", &self.ca_file),
+            ("cert-file", &self.cert_file),
+            ("key-file", &self.key_file),
+        ];
+
+        let texts = texts.into_iter().filter_map(|(flag, text)| Some((flag, quoted(text.as_ref()?))));
+        let files =
+            files.into_iter().filter_map(|(flag, file)| Some((flag, path_word(file.as_ref()?, "FILE"))));
+        texts.chain(files).map(|(flag, word)| format!("--{flag} {word}")).collect()
     }
 }
 
@@ -85,7 +115,7 @@ impl AdminClient {
     pub fn get(&self, path: &str) -> Result<String, ClientError> {
         let gateway = match self {
             Self::Local(socket) => return client::get(socket, path),
-            Self::Remote(gateway) => gateway,
+            Self::Remote(remote) => &remote.gateway,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let answer = runtime.block_on(gateway.get(path, &random_id()));

@@ -47,6 +47,9 @@ impl Censor {
         }
         let named = variables.iter().filter(|(name, _)| is_secret(&name.to_lowercase()));
         secrets.extend(named.map(|(_, value)| value.clone()));
+        // In the command of a remedy, a name is quoted for the shell.
+        let quoted: Vec<String> = secrets.iter().map(|secret| secret.replace('\'', r"'\''")).collect();
+        secrets.extend(quoted);
         let mut secrets: Vec<String> =
             secrets.into_iter().filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect();
         secrets.shared_sort_by_key(|secret| std::cmp::Reverse(secret.len()));

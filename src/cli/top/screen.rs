@@ -49,6 +49,8 @@ pub struct Snapshot {
     /// `None` in the first snapshot.
     pub rates: Option<Rates>,
     pub list: List,
+    /// How commands reach this gateway.
+    pub advice: Advice,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -207,22 +209,14 @@ impl Source {
             }
             View::Topics => List::Topics(self.get::<Topics>("/api/v1/topics")?.topics),
             View::Refused => {
-                let ClientResponse::Refused(mut refused) =
-                    self.get::<ClientEnvelope>("/api/v1/refused")?.answer
+                let ClientResponse::Refused(refused) = self.get::<ClientEnvelope>("/api/v1/refused")?.answer
                 else {
                     anyhow::bail!("unexpected response from the gateway")
                 };
-                self.advice.fit_rejections(&mut refused);
-                if let Some(sentence) = self.advice.after_remedies() {
-                    // Each rejection has a screen of its own.
-                    for rejection in &mut refused {
-                        rejection.hint += &format!("\n{sentence}");
-                    }
-                }
                 List::Refused(refused)
             }
         };
-        Ok(Snapshot { rates: self.history.rates(&overview), overview, list })
+        Ok(Snapshot { rates: self.history.rates(&overview), overview, list, advice: self.advice.clone() })
     }
 
     /// The text of the details view for `subject`, or the error that fetching it gave.
@@ -237,10 +231,9 @@ impl Source {
 
     fn client(&self, name: &str) -> anyhow::Result<String> {
         let envelope: ClientEnvelope = self.get(&format!("/api/v1/clients/{}", encode_segment(name)))?;
-        let ClientResponse::Client(mut known) = envelope.answer else {
+        let ClientResponse::Client(known) = envelope.answer else {
             anyhow::bail!("unexpected response from the gateway")
         };
-        self.advice.fit_rejections(&mut known.refused);
         Ok(why::about(name, &known, &self.advice, envelope.now))
     }
 

@@ -36,6 +36,7 @@ fn snapshot() -> Snapshot {
         },
         rates: Some(Rates { seconds: 9.0, received: Some(4.3), waiting: 4.1, ..Rates::default() }),
         list: List::Devices(vec![device("plc", 1.2), away, device("\u{1b}[31mzigbee", 1.9)]),
+        ..Snapshot::default()
     }
 }
 

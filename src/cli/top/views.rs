@@ -9,6 +9,7 @@ use tidegate_admin::request::clients::Client;
 use tidegate_admin::request::messages::Topic;
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::table::cut_middle;
 use tidegate_model::text::{cause, span};
 
@@ -16,7 +17,7 @@ use super::app::{Subject, TopAction};
 use super::screen::{List, Snapshot};
 use super::table::{Cell, Column, Row};
 use crate::remote::queue::list;
-use crate::remote::why::entry;
+use crate::remote::why::entries;
 use crate::text::{counted, wrapped};
 
 /// A list of the screen.
@@ -259,13 +260,12 @@ pub fn details(snapshot: &Snapshot, subject: &str) -> Subject {
         List::Topics(_) => {
             let mut word = String::new();
             tidegate_model::refusals::text::word(subject, "FILTER", &mut word);
-            let sudo = tidegate_files::sudo::prefix();
-            Subject::Known(format!("To see its messages:\n\n  {sudo}tidegate watch {word}\n"))
+            let watch = Remedy::new().run("To see its messages", format!("tidegate watch {word}"));
+            Subject::Known(snapshot.advice.remedy(&watch, 0))
         }
         List::Refused(all) => {
-            let about = all.iter().filter(|refused| key(refused) == subject);
-            let texts: Vec<String> = about.map(|refused| entry(refused, snapshot.overview.now)).collect();
-            Subject::Known(texts.join("\n"))
+            let about: Vec<_> = all.iter().filter(|refused| key(refused) == subject).cloned().collect();
+            Subject::Known(entries(&about, &snapshot.advice, snapshot.overview.now))
         }
         List::Links => {
             let found = snapshot.overview.links.iter().find(|link| link.name == subject);

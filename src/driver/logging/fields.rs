@@ -7,7 +7,7 @@ use std::fmt::{self, Debug, Write};
 
 use tidegate_admin::report::log_line::FIELDS_COMMENT;
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::wrap::split_off_command;
+use tidegate_model::text::shell::ends_with_command;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::field::RecordFields;
@@ -45,7 +45,7 @@ struct EventText {
 
 impl EventText {
     fn has_fields_behind_command(&self) -> bool {
-        !self.fields.is_empty() && split_off_command(&self.message).is_some()
+        !self.fields.is_empty() && ends_with_command(&self.message)
     }
 
     fn joined(&self) -> String {

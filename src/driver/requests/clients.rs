@@ -15,6 +15,7 @@ use tidegate_broker::{Broker, SessionBacklog, SessionStatus};
 use tidegate_model::api::Will;
 use tidegate_model::refusals::{Cause, Change, Entry};
 use tidegate_model::text::counted;
+use tidegate_model::text::remedy::Remedy;
 use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
 use tidegate_net::hub::{ClientRecord, Hub, PastConnection};
 use tidegate_net::origin::{Origin, PeerAddress};
@@ -152,19 +153,22 @@ pub fn refused(hub: &Hub, names: UserNames, wanted: impl Fn(&Entry) -> bool) -> 
     let connected = connected_as(hub, &entries);
     entries
         .iter()
-        .map(|entry| Refused {
+        .map(|entry| (entry, remedy(entry, &connected)))
+        .map(|(entry, remedy)| Refused {
             cause: entry.cause.code().to_owned(),
             client: entry.client.to_string(),
             user: entry.user.to_string(),
             address: entry.address.map(|address| address.to_string()),
             detail: entry.detail(),
+            topic: entry.denied_topic().map(str::to_owned),
             first: hub.broker().calendar().date(entry.first).0,
             last: hub.broker().calendar().date(entry.last).0,
             ended: entry.ended.map(|at| hub.broker().calendar().date(at).0),
             may_be_resolved: Some(entry.change.is_some()),
             count: entry.count,
             text: entry.text(),
-            hint: hint(entry, &connected),
+            hint: remedy.to_string(),
+            steps: remedy.steps().to_vec(),
         })
         .collect()
 }
@@ -192,13 +196,14 @@ fn connected_as<'a>(hub: &Hub, entries: &'a [Entry]) -> BTreeMap<&'a str, u64> {
 }
 
 /// The remedy for a rejection. It does not suggest a new password while other devices use the present one.
-fn hint(entry: &Entry, connected: &BTreeMap<&str, u64>) -> String {
+fn remedy(entry: &Entry, connected: &BTreeMap<&str, u64>) -> Remedy {
     match connected.get(&*entry.user) {
-        Some(&count) if count > 0 && entry.cause == Cause::WrongPassword => entry.advice(format!(
-            "Correct the password in the device. A new password for this user would disconnect {}.",
-            counted(count, "connected client", "connected clients")
-        )),
-        _ => entry.hint(),
+        Some(&count) if count > 0 && entry.cause == Cause::WrongPassword => {
+            let others = counted(count, "connected client", "connected clients");
+            let warning = format!("A new password for this user would disconnect {others}.");
+            entry.advice(Remedy::from("Correct the password in the device.").say(warning))
+        }
+        _ => entry.remedy(),
     }
 }
 

@@ -4,6 +4,7 @@
 //! names the change instead of asking for it again.
 
 use crate::QueueKey;
+use crate::text::remedy::Remedy;
 
 /// What had no room for a rejected message. With this the broker can tell later whether that has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +59,7 @@ pub enum Change {
 
 impl Change {
     /// The advice after this change, for a rejection whose remedy was `remedy`.
-    pub(super) fn advice(self, remedy: &str) -> String {
+    pub(super) fn advice(self, remedy: Remedy) -> Remedy {
         let applied = match self {
             Self::UserAdded => "The user has been added since",
             Self::PasswordChanged => "The user's password has been changed since",
@@ -69,12 +70,11 @@ impl Change {
             Self::CertificateChanged => "The gateway has loaded a new certificate since",
             Self::RoomMade => "There is room again",
             Self::LoginFromAddress => {
-                return format!(
-                    "A client has connected from this address since. It may be another one, and then this \
-                     still applies. {remedy}"
-                );
+                let doubt = "A client has connected from this address since. It may be another one, and then \
+                             this still applies.";
+                return Remedy::from(doubt).then(remedy);
             }
         };
-        format!("{applied}, so the client's next attempt may succeed.")
+        format!("{applied}, so the client's next attempt may succeed.").into()
     }
 }

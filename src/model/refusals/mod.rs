@@ -6,7 +6,7 @@
 //! peers is truncated and sanitized. A user name that the gateway does not know may be a token, so only
 //! [`Entry::for_operator`] shows it.
 //!
-//! Bounds: [`ENTRIES_MAX`] entries of at most 490 bytes, of which the least recent is evicted, and
+//! Bounds: [`ENTRIES_MAX`] entries of at most 1 KiB, of which the least recent is evicted, and
 //! [`LINES_PER_MINUTE_MAX`] log lines.
 
 mod causes;
@@ -25,8 +25,10 @@ pub use changes::{Change, Lack};
 pub use takeovers::TakeoverPattern;
 
 use crate::SharedSort;
+use crate::text::remedy::Remedy;
 use crate::text::signing::{self, Holder};
 use crate::time::{Mono, Now, Wall};
+use causes::StepTemplate;
 use takeovers::Takeovers;
 use text::plain;
 
@@ -69,6 +71,8 @@ pub struct Rejection<'a> {
     pub is_harmless: bool,
     /// What was refused.
     pub detail: &'a str,
+    /// The topic or filter that the ACL has denied, if that is the cause.
+    pub topic: Option<&'a str>,
     /// The number of rejections to record.
     pub count: u64,
     /// See [`Entry::lack`].
@@ -78,7 +82,16 @@ pub struct Rejection<'a> {
 impl<'a> Rejection<'a> {
     /// One rejection of a client whose user name, if it has one, is known.
     pub fn new(cause: Cause, who: Who<'a>, detail: &'a str) -> Self {
-        Self { cause, who, is_user_known: true, is_harmless: false, detail, count: 1, lack: None }
+        Self {
+            cause,
+            who,
+            is_user_known: true,
+            is_harmless: false,
+            detail,
+            topic: None,
+            count: 1,
+            lack: None,
+        }
     }
 }
 
@@ -96,7 +109,7 @@ pub struct Entry {
     /// The client's IP address.
     pub address: Option<IpAddr>,
     /// What was refused lately, the latest one last.
-    details: Vec<Box<str>>,
+    details: Vec<Detail>,
     /// The time of the first rejection.
     pub first: Wall,
     /// The time of the last rejection.
@@ -118,6 +131,15 @@ pub struct Entry {
     /// Log lines since the last hourly one.
     lines: usize,
     files: Arc<Files>,
+}
+
+/// One thing that was refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Detail {
+    /// Words for the sentence of the cause.
+    text: Box<str>,
+    /// [`Rejection::topic`] as the client sent it, unless it is longer than [`DETAIL_BYTES_MAX`].
+    topic: Option<Box<str>>,
 }
 
 /// What remedies say about the gateway's files.
@@ -178,7 +200,7 @@ impl Refusals {
 
     /// Records a rejection. Returns a line for the log if one is due.
     pub fn record(&mut self, rejection: Rejection<'_>, now: Now) -> Option<Line<'_>> {
-        let Rejection { cause, who, is_user_known, is_harmless, detail, count, lack } = rejection;
+        let Rejection { cause, who, is_user_known, is_harmless, detail, topic, count, lack } = rejection;
         let client = plain(who.client.unwrap_or_default(), CLIENT_BYTES_MAX);
         let address = who.address.map(|address| address.to_canonical());
         let is_same =
@@ -220,7 +242,8 @@ impl Refusals {
         entry.sent_user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
         entry.user = if is_user_known { entry.sent_user.clone() } else { Box::default() };
         entry.files = Arc::clone(&self.files);
-        let is_new = entry.add_detail(plain(detail, DETAIL_BYTES_MAX));
+        let topic = topic.filter(|topic| topic.len() <= DETAIL_BYTES_MAX).map(Box::from);
+        let is_new = entry.add_detail(Detail { text: plain(detail, DETAIL_BYTES_MAX), topic });
         if entry.logged.is_none_or(|logged| now.mono.millis_since(logged) >= HOUR_MILLIS) {
             entry.lines = 0;
         } else if !is_new || entry.lines >= DETAILS_MAX {
@@ -286,7 +309,7 @@ impl Refusals {
             |entry: &&mut Entry| entry.ended.is_none() && Cause::DENIALS.contains(&entry.cause);
         for entry in self.entries.iter_mut().filter(is_open_denial) {
             let mut denied = entry.details.clone();
-            denied.retain(|detail| !entry.topic_in(detail).is_some_and(|topic| allows(entry, topic)));
+            denied.retain(|detail| !detail.topic.as_ref().is_some_and(|topic| allows(entry, topic)));
             if denied.is_empty() {
                 entry.ended = Some(now.wall);
             } else {
@@ -356,8 +379,8 @@ impl Entry {
     }
 
     /// Returns whether the detail is new.
-    fn add_detail(&mut self, detail: Box<str>) -> bool {
-        if detail.is_empty() {
+    fn add_detail(&mut self, detail: Detail) -> bool {
+        if detail.text.is_empty() {
             return false;
         }
         if let Some(at) = self.details.iter().position(|known| *known == detail) {
@@ -365,13 +388,14 @@ impl Entry {
             self.details[at..].rotate_left(1);
             return false;
         }
-        let kept: usize = self.details.iter().map(|detail| detail.len()).sum();
-        if self.details.len() < DETAILS_MAX && kept + detail.len() <= DETAIL_BYTES_MAX {
+        let kept: usize = self.details.iter().map(|detail| detail.text.len()).sum();
+        if self.details.len() < DETAILS_MAX && kept + detail.text.len() <= DETAIL_BYTES_MAX {
             self.details.push(detail);
             return true;
         }
         while self.details.len() > 1
-            && self.details.iter().map(|detail| detail.len()).sum::<usize>() > DETAIL_BYTES_MAX - detail.len()
+            && self.details.iter().map(|detail| detail.text.len()).sum::<usize>()
+                > DETAIL_BYTES_MAX - detail.text.len()
         {
             self.details.pop();
         }
@@ -385,10 +409,17 @@ impl Entry {
     /// What was rejected; empty where the cause says all. Names are listed, while of sentences only the
     /// latest is returned.
     pub fn detail(&self) -> String {
+        let mut texts = self.details.iter().map(|detail| &*detail.text);
         match self.cause.lists_names() {
-            true => self.details.join("; "),
-            false => self.details.last().map_or_else(String::new, ToString::to_string),
+            true => texts.collect::<Vec<_>>().join("; "),
+            false => texts.next_back().unwrap_or_default().to_owned(),
         }
+    }
+
+    /// The latest topic or filter that the ACL has denied, as the client sent it. `None`: the cause is another
+    /// one, or the topic was too long to keep.
+    pub fn denied_topic(&self) -> Option<&str> {
+        self.details.last()?.topic.as_deref()
     }
 
     /// The message for the operator.
@@ -397,27 +428,36 @@ impl Entry {
     }
 
     /// The advice for the operator.
-    pub fn hint(&self) -> String {
-        self.advice(self.remedy())
+    pub fn remedy(&self) -> Remedy {
+        self.advice(self.remedy_of_cause())
     }
 
     /// `remedy`, or what is left to say after the latest [`Change`].
-    pub fn advice(&self, remedy: String) -> String {
+    pub fn advice(&self, remedy: Remedy) -> Remedy {
         match self.change {
-            Some(change) => change.advice(&remedy),
+            Some(change) => change.advice(remedy),
             None => remedy,
         }
     }
 
-    fn remedy(&self) -> String {
+    fn remedy_of_cause(&self) -> Remedy {
         let is_exceeded = |key: &str| self.cause == Cause::TooLarge && self.detail().contains(key);
-        if let Some((_, remedy)) = self.files.lowered_limits.iter().find(|(key, _)| is_exceeded(key)) {
-            return remedy.clone();
+        if let Some((_, warning)) = self.files.lowered_limits.iter().find(|(key, _)| is_exceeded(key)) {
+            return Remedy::from_prose(warning);
         }
 
-        let remedy = self.fill_in(self.cause.templates().1);
+        let mut remedy = Remedy::new();
         if self.cause == Cause::UnknownUser && self.hides_user() {
-            return format!("To see the name: tidegate why. {remedy}");
+            remedy = remedy.run("To see the name", "tidegate why");
+        }
+        for step in self.cause.templates().1 {
+            remedy = match *step {
+                StepTemplate::Say(text) => remedy.say(self.fill_in(text)),
+                StepTemplate::Run(text, command) => remedy.run(self.fill_in(text), self.fill_in(command)),
+                StepTemplate::RunElsewhere(text, command) => {
+                    remedy.run_elsewhere(self.fill_in(text), self.fill_in(command))
+                }
+            };
         }
         remedy
     }
@@ -447,11 +487,9 @@ impl Entry {
             "user!" => text::word(&self.user, "USER", out),
             "login!" if self.sent_user.is_empty() => out.push('-'),
             "login!" => text::word(&self.user, "USER", out),
-            "topic!" => text::word(
-                self.details.last().and_then(|last| self.topic_in(last)).unwrap_or_default(),
-                "TOPIC",
-                out,
-            ),
+            "topic!" => {
+                text::word(&plain(self.denied_topic().unwrap_or_default(), DETAIL_BYTES_MAX), "TOPIC", out)
+            }
             "passwords!" => text::word(self.files.passwords.as_deref().unwrap_or_default(), "FILE", out),
             "sign_again" => out.push_str(&signing::command(Holder::Client)),
             "acl" => match self.files.acl.as_deref() {
@@ -459,16 +497,6 @@ impl Entry {
                 None => out.push_str("the ACL"),
             },
             other => unreachable!("the table names {other}"),
-        }
-    }
-
-    /// The topic or filter that the ACL has denied. Except for a will, one clause with the reason follows it
-    /// in the detail.
-    fn topic_in<'a>(&self, detail: &'a str) -> Option<&'a str> {
-        match detail.rsplit_once(", ") {
-            _ if detail.ends_with('…') => None,
-            Some((topic, _)) if !matches!(self.cause, Cause::WillDenied | Cause::WillDropped) => Some(topic),
-            _ => Some(detail),
         }
     }
 

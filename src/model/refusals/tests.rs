@@ -32,7 +32,7 @@ fn the_sentence_names_who_and_why_and_the_hint_can_be_copied() {
     let entry = refusals.note(Cause::WrongPassword, pump(), "", 1, at(0)).unwrap().entry;
     assert_eq!(entry.text(), "pump-3 at 192.168.1.63 is rejected: wrong password for user ann.");
     let command = "tidegate passwd /etc/tidegate/passwords ann && tidegate reload";
-    assert!(entry.hint().ends_with(command), "{}", entry.hint());
+    assert!(entry.remedy().to_string().ends_with(command), "{}", entry.remedy());
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn the_remedy_for_a_denial_names_the_path_of_the_acl() {
     let mut refusals = Refusals::default();
     refusals.set_files(None, Some("/etc/tidegate/acl".into()));
     for cause in [Cause::PublishDenied, Cause::SubscribeDenied, Cause::WillDenied, Cause::WillDropped] {
-        let hint = refusals.note(cause, pump(), "plant/1", 1, at(0)).unwrap().entry.hint();
+        let hint = refusals.note(cause, pump(), "plant/1", 1, at(0)).unwrap().entry.remedy().to_string();
         assert!(hint.to_lowercase().contains("edit /etc/tidegate/acl"), "{hint}");
     }
 }
@@ -53,7 +53,7 @@ fn each_cause_makes_sentences_whatever_is_known() {
         for who in [nobody, pump(), hostile] {
             let mut refusals = Refusals::default();
             let entry = refusals.note(*cause, who, "{detail}", 1, at(0)).unwrap().entry;
-            let text = format!("{} {}", entry.text(), entry.hint());
+            let text = format!("{} {}", entry.text(), entry.remedy());
             assert!(!text.contains(char::is_control) && !text.contains("  "), "{text}");
             assert!(!text.contains("{who}?[ ") || who == hostile, "{text}");
         }
@@ -161,4 +161,17 @@ fn a_client_without_an_identifier_is_recognized_only_by_its_address_and_its_user
         let entry = &refusals.entries[0];
         assert_eq!((entry.ended.is_some(), entry.change), (is_resolved, change), "{rejected:?} {accepted:?}");
     }
+}
+
+#[test]
+fn a_denied_topic_is_known_whatever_its_sentence_says() {
+    let mut refusals = Refusals::default();
+    let denial = Rejection::new(Cause::ReadDenied, pump(), "a, b, which stops the queue c, d");
+    let entry = refusals.record(Rejection { topic: Some("a, b"), ..denial }, at(0)).unwrap().entry;
+    assert!(entry.remedy().to_string().ends_with("read 'a, b'"), "{}", entry.remedy());
+
+    refusals.note_new_acl(|_, topic| topic != "a, b", at(1));
+    assert_eq!(refusals.entries()[0].ended, None);
+    refusals.note_new_acl(|_, topic| topic == "a, b", at(2));
+    assert_eq!(refusals.entries()[0].ended, Some(at(2).wall));
 }

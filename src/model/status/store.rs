@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::ByCause;
+use crate::text::remedy::Remedy;
 
 /// The store's space, and its counters since it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -82,6 +83,9 @@ pub struct BacklogSnapshot {
     pub state: String,
     /// Why the file is unavailable and what to do, as text for a person; `None`: the file is in use.
     pub away: Option<String>,
+    /// `away` as steps, for the problem in the overview.
+    #[serde(skip)]
+    pub steps: Remedy,
     /// Stored size of the messages in the file, in bytes.
     pub stored_bytes: u64,
     /// Disk space used by the file, in bytes.
@@ -114,4 +118,7 @@ pub struct LossStatus {
     pub text: String,
     /// What to do about the cause.
     pub remedy: String,
+    /// `remedy` as steps, for the problem in the overview.
+    #[serde(skip)]
+    pub steps: Remedy,
 }

@@ -1,6 +1,7 @@
 //! Text for and from people: counts, durations, sizes, URLs and tables. Text from peers is bounded and
 //! sanitized.
 
+pub mod remedy;
 pub mod shell;
 pub mod signing;
 pub mod table;

@@ -7,6 +7,22 @@ use std::ops::Range;
 
 /// The marks that end a clause, and with it a command.
 pub const CLAUSE_ENDS: [char; 3] = ['.', ',', ';'];
+/// The word behind which a program takes nothing for a flag.
+pub const END_OF_FLAGS: &str = "--";
+/// The programs with which the commands in our advice begin.
+const PROGRAMS: [&str; 11] = [
+    "tidegate",
+    "sudo",
+    "chgrp",
+    "chmod",
+    "chown",
+    "echo",
+    "hostnamectl",
+    "iconv",
+    "openssl",
+    "setfacl",
+    "ssh",
+];
 
 /// `text` as one word of a command.
 pub fn quoted(text: &str) -> String {
@@ -32,9 +48,42 @@ pub fn words(line: &str) -> Vec<&str> {
     }
 }
 
-/// The positions of the commands among [`words`]. A command begins outside quotation marks, at a position for
-/// which `begins_at` holds, and ends with its clause.
-pub fn commands(words: &[&str], begins_at: impl Fn(usize) -> bool) -> Vec<Range<usize>> {
+/// `line` with each of the commands that `&&` joins replaced by what `change` makes of its [`words`].
+pub fn map_chain(line: &str, change: impl Fn(&[&str]) -> String) -> String {
+    let commands: Vec<String> = words(line).split(|word| *word == "&&").map(change).collect();
+    commands.join(" && ")
+}
+
+/// The command of these [`words`] with more `flags`. A name that begins with a dash comes behind them and
+/// [`END_OF_FLAGS`]: the shell removes its quotes, and a client named `--yes` would then be a flag.
+pub fn with_flags(words: &[&str], flags: &[String]) -> String {
+    let dashed = words.iter().position(|word| word.starts_with("'-"));
+    let (front, names) = words.split_at(dashed.unwrap_or(words.len()));
+
+    let mut out = front.strip_suffix(&[END_OF_FLAGS]).unwrap_or(front).to_vec();
+    out.extend(flags.iter().map(String::as_str));
+    if !names.is_empty() {
+        out.push(END_OF_FLAGS);
+        out.extend(names);
+    }
+    out.join(" ")
+}
+
+/// Whether whatever is appended to `line` would be pasted with a command.
+pub fn ends_with_command(line: &str) -> bool {
+    let words = words(line);
+    let last = commands(&words, false).pop();
+    last.is_some_and(|last| last.end == words.len()) && !line.ends_with(CLAUSE_ENDS)
+}
+
+/// The positions of the commands among the [`words`] of a line of prose. Nothing else searches prose for them.
+///
+/// A command begins outside quotation marks, and ends with its clause. With `is_continued`, the line begins
+/// within a command of the line above.
+pub(super) fn commands(words: &[&str], is_continued: bool) -> Vec<Range<usize>> {
+    let indent = words.iter().take_while(|word| word.is_empty()).count();
+    let begins_at = |at: usize| begins_command(words, at) || (is_continued && at == indent);
+
     let mut found = Vec::new();
     let mut is_quotation = false;
     let mut at = 0;
@@ -52,6 +101,18 @@ pub fn commands(words: &[&str], begins_at: impl Fn(usize) -> bool) -> Vec<Range<
         at += 1;
     }
     found
+}
+
+/// A command is set off by a colon or an indent. Within a sentence only one of two words counts, as in "and run
+/// tidegate reload.", since more words may be the rest of that sentence.
+fn begins_command(words: &[&str], at: usize) -> bool {
+    // Blanks that align a command behind its colon are empty words.
+    let before = || words[..at].iter().rfind(|word| !word.is_empty());
+    match words[at..] {
+        ["(tidegate", next, ..] => next.ends_with(")."),
+        ["tidegate", next, ..] if before() == Some(&"run") => next.ends_with(CLAUSE_ENDS),
+        _ => at > 0 && PROGRAMS.contains(&words[at]) && before().is_none_or(|word| word.ends_with(':')),
+    }
 }
 
 /// The length of the quoted word with which `text` begins; 0 if it begins with none.
@@ -74,14 +135,14 @@ mod tests {
 
     fn found(text: &str) -> Vec<String> {
         let words = words(text);
-        let commands = commands(&words, |at| words[at] == "ls");
+        let commands = commands(&words, false);
         commands.into_iter().map(|command| words[command].join(" ")).collect()
     }
 
     #[test]
     fn a_quotation_holds_no_command() {
-        assert_eq!(found(r#"Set a = "b\" ls c\\", then ls d. Done"#), ["ls d."]);
-        assert_eq!(found(r#"Set a = 'b" ls c' and ls 'd"', or ls e"#), [r#"ls 'd"',"#, "ls e"]);
+        assert_eq!(found(r#"Set a = "b\": echo c\\", then: echo d. Done"#), ["echo d."]);
+        assert_eq!(found(r#"Set a = 'b": echo c' and: echo 'd"', or: echo e"#), [r#"echo 'd"',"#, "echo e"]);
     }
 
     proptest::proptest! {
@@ -90,9 +151,9 @@ mod tests {
         #[test]
         fn a_quoted_name_is_one_word_and_does_not_end_its_command(name in r#"[a '"\\.,;:-]{0,8}"#) {
             let word = quoted(&name);
-            let command = format!("ls {word} 'x y'.");
-            assert_eq!(words(&command), ["ls", &word, "'x y'."]);
-            assert_eq!(found(&format!("Run {command} It's done")), [command]);
+            let command = format!("echo {word} 'x y'.");
+            assert_eq!(words(&command), ["echo", &word, "'x y'."]);
+            assert_eq!(found(&format!("Run: {command} It's done")), [command]);
         }
     }
 }

@@ -3,8 +3,6 @@
 //! A command behind a colon, or on an indented line of its own, can be pasted: it stays on one line, or else
 //! continues with a backslash. So can `key = value`, which stays on one line.
 
-use std::ops::Range;
-
 use super::shell;
 use super::table::width;
 
@@ -13,20 +11,6 @@ pub const COLUMNS: usize = 80;
 /// The widest label, with the spaces after it, below which a line continues.
 const LABEL_COLUMNS_MAX: usize = 16;
 
-/// The programs with which the commands in our advice begin.
-const PROGRAMS: [&str; 11] = [
-    "tidegate",
-    "sudo",
-    "chgrp",
-    "chmod",
-    "chown",
-    "echo",
-    "hostnamectl",
-    "iconv",
-    "openssl",
-    "setfacl",
-    "ssh",
-];
 /// The shell's line continuation, for a command that is wrapped.
 const CONTINUED: &str = " \\";
 
@@ -70,14 +54,6 @@ pub fn hanging(line: &str, prefix: &str, columns: usize) -> String {
     }
 }
 
-/// The sentences of `line` and the command with which it ends, if it does.
-pub fn split_off_command(line: &str) -> Option<(String, String)> {
-    let words = shell::words(line);
-    let last = commands(&words, false).pop()?;
-    let is_end = last.end == words.len() && !line.ends_with(shell::CLAUSE_ENDS);
-    is_end.then(|| (words[..last.start].join(" "), words[last].join(" ")))
-}
-
 /// The column at which the wrapped rest of `line` continues: after its label, or else a little beyond its
 /// indent.
 fn continuation(line: &str) -> usize {
@@ -90,7 +66,7 @@ fn continuation(line: &str) -> usize {
 /// With `continues_command`, the line begins within a command of the line above.
 fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords, continues_command: bool) -> String {
     let words = shell::words(line);
-    let commands = commands(&words, continues_command);
+    let commands = shell::commands(&words, continues_command);
     let mut lines = Lines { out: String::new(), column: 0, gap: 0, prefix, columns };
     let mut setting_end = 0;
     for (at, word) in words.iter().enumerate() {
@@ -130,16 +106,6 @@ fn fill(line: &str, prefix: &str, columns: usize, long_words: LongWords, continu
         }
     }
     lines.out + "\n"
-}
-
-fn commands(words: &[&str], continues_command: bool) -> Vec<Range<usize>> {
-    let indent = words.iter().take_while(|word| word.is_empty()).count();
-    shell::commands(words, |at| {
-        // Blanks that align a command behind its colon are empty words.
-        let word_before = || words[..at].iter().rfind(|word| !word.is_empty());
-        let is_set_off = || at > 0 && word_before().is_none_or(|word| word.ends_with(':'));
-        (PROGRAMS.contains(&words[at]) && is_set_off()) || (continues_command && at == indent)
-    })
 }
 
 /// The words of the `key = value` that begins at word `at`, if it is to stay on one line. One that is wider

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use tidegate_model::text::remedy::Remedy;
+use tidegate_model::text::shell::quoted;
+
 use crate::error::StoreError;
 
 /// Why a backlog file is not in use.
@@ -53,38 +56,32 @@ impl Unavailable {
     }
 
     /// The remedy for the operator. `name` is the file's name in the configuration.
-    pub fn remedy(&self, name: &str, path: &Path) -> String {
+    pub fn remedy(&self, name: &str, path: &Path) -> Remedy {
         let path = path.display();
-        let discard =
-            format!("To discard its messages, stop the gateway and run: tidegate store forget {name}");
+        let forget = format!("tidegate store forget {}", quoted(name));
+        let or_discard = |repair: String| {
+            Remedy::from(repair).run("To discard its messages, stop the gateway and run", &forget)
+        };
         match self {
-            Self::Missing => {
-                format!("Mount its disk, or bring {path} back; it is reopened automatically. {discard}")
-            }
-            Self::Exchanged | Self::Stale => {
-                format!(
-                    "Bring the right disk or file back to {path}; it is reopened automatically. {discard}"
-                )
-            }
-            Self::Taken(other) => {
-                format!(
-                    "Mount both disks where they were, or give \"{name}\" a `file` other than that of \"{other}\". Nothing is lost."
-                )
-            }
-            Self::Ahead => {
-                format!(
-                    "Bring the newer store back, or, if this one is to stay, move {path} away: a new file is created. If messages wait in it, first stop the gateway and run: tidegate store forget {name}"
-                )
-            }
-            Self::Foreign => {
-                format!("Move {path} away, and a new file is created, or give `file` another path.")
-            }
-            Self::Hangs => format!(
-                "Check the disk of {path} and its cable (dmesg). The file is reopened automatically when the disk answers. {discard}"
-            ),
-            Self::Failed(_) => format!(
-                "Check the disk of {path}; the file is tried again. If a part of it cannot be read, restart the gateway: it copies everything else. {discard}"
-            ),
+            Self::Missing => or_discard(format!("Mount its disk, or bring {path} back; it is reopened automatically.")),
+            Self::Exchanged | Self::Stale => or_discard(format!("Bring the right disk or file back to {path}; it is reopened automatically.")),
+            Self::Taken(other) => Remedy::from(format!(
+                "Mount both disks where they were, or give \"{name}\" a `file` other than that of \"{other}\". \
+                 Nothing is lost."
+            )),
+            Self::Ahead => Remedy::from(format!(
+                "Bring the newer store back, or, if this one is to stay, move {path} away: a new file is created."
+            ))
+            .run("If messages wait in it, first stop the gateway and run", &forget),
+            Self::Foreign => format!("Move {path} away, and a new file is created, or give `file` another path.").into(),
+            Self::Hangs => or_discard(format!(
+                "Check the disk of {path} and its cable (dmesg). The file is reopened automatically when the \
+                 disk answers."
+            )),
+            Self::Failed(_) => or_discard(format!(
+                "Check the disk of {path}; the file is tried again. If a part of it cannot be read, restart the \
+                 gateway: it copies everything else."
+            )),
         }
     }
 }

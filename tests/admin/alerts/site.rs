@@ -124,8 +124,8 @@ impl Site {
 
     /// Runs the first command of the problem's remedy, and returns its output.
     pub fn run_remedy(&self, problem: &Problem, flags: &[&str]) -> String {
-        let (_, rest) = problem.hint.split_once(": tidegate ").expect(&problem.hint);
-        let mut words: Vec<&str> = rest.split(". ").next().unwrap().split(' ').collect();
+        let command = problem.steps.iter().find_map(|step| step.command.as_ref()).expect(&problem.hint);
+        let mut words: Vec<&str> = command.split(' ').skip(1).collect();
         words.extend(flags);
         let done = self.gateway.run(&words);
         assert!(done.status.success(), "{words:?}: {}", done.output);

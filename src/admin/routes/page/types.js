@@ -23,13 +23,15 @@
  * @property {History} [history]
  */
 
+/** @typedef {{ text: string, command: string | null, place: 'gateway' | 'elsewhere' | null }} RemedyStep */
+
 /**
  * @typedef {object} Problem
  * @property {string} code
  * @property {'info' | 'warn' | 'bad'} severity
  * @property {string} subject
  * @property {string} text
- * @property {string} hint
+ * @property {RemedyStep[]} steps
  * @property {{ label: string, href: string } | null} action
  * @property {boolean} in_headline
  */
@@ -265,7 +267,7 @@
  * @property {number} last
  * @property {number} count
  * @property {string} text
- * @property {string} hint
+ * @property {RemedyStep[]} steps
  */
 
 /** @typedef {{ topic: string, at: number, qos: number, bytes: number, text?: string, hex?: string }} Message */

@@ -6,6 +6,7 @@ import { capitalized } from './format.js';
 import { reload, state } from './state.js';
 
 /** @import { Child, Props } from './dom.js' */
+/** @import { RemedyStep } from './types.js' */
 
 export const NO_AUTOCORRECT = { autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' };
 
@@ -43,9 +44,9 @@ export const foldedList = (items, shown) => h('div', {},
   items.length > shown
     && h('details', {}, h('summary', {}, `${items.length - shown} more`), h('ul', {}, items.slice(shown))));
 
-/** A hint, with its commands marked up for copying. @param {string} text */
-export const hint = (text) =>
-  text.split(/(tidegate [a-z][^)]*?)(?=\)|\. [A-Z]|\.?$)/).map((part, at) => (at % 2 ? h('code', {}, part) : part));
+/** A remedy. Each command is marked for copying, and ends its line. @param {RemedyStep[]} steps */
+export const remedySteps = (steps) => steps.map(({ text, command }) =>
+  h('span', {}, command ? [`${text}: `, h('code', {}, command), h('br', {})] : `${text} `));
 
 /** Elements whose action is running. Disabling them would take the keyboard focus away. */
 const busy = new WeakSet();

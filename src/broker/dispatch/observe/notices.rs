@@ -20,11 +20,19 @@ pub(crate) struct Why {
     pub(crate) cause: Cause,
     pub(crate) detail: String,
     pub(crate) lack: Option<Lack>,
+    pub(crate) topic: Option<Box<str>>,
+}
+
+impl Why {
+    /// The ACL has denied `topic`. `reason` follows it in the sentence.
+    pub(crate) fn denied(cause: Cause, topic: &str, reason: &str) -> Self {
+        Self { cause, detail: format!("{topic}{reason}"), lack: None, topic: Some(topic.into()) }
+    }
 }
 
 impl From<(Cause, String)> for Why {
     fn from((cause, detail): (Cause, String)) -> Self {
-        Self { cause, detail, lack: None }
+        Self { cause, detail, lack: None, topic: None }
     }
 }
 
@@ -43,6 +51,8 @@ pub struct Notice {
     pub detail: String,
     /// What had no room for the request, if that is the cause.
     pub lack: Option<Lack>,
+    /// The topic or filter that the ACL has denied, if that is the cause.
+    pub topic: Option<Box<str>>,
     /// How many times in a row the same request was refused.
     pub count: u64,
     /// The subject of the request, such as its topic, by which a repetition is recognized.
@@ -79,7 +89,7 @@ impl Observer {
         about: &str,
         why: Why,
     ) {
-        let Why { cause, detail, lack } = why;
+        let Why { cause, detail, lack, topic } = why;
         if self.notices.len() < NOTICES_MAX {
             self.notices.push(Notice {
                 conn,
@@ -88,6 +98,7 @@ impl Observer {
                 cause,
                 detail,
                 lack,
+                topic,
                 count: 1,
                 about: about.into(),
             });

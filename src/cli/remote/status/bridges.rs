@@ -9,6 +9,7 @@ use tidegate_model::SharedSort;
 use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::status::{BrokerShare, PackStatus, UpstreamsStatus};
+use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{cause, counted, messages, span, volume};
 
 use super::figures::{Block, in_brackets, short_name, terms};
@@ -221,11 +222,12 @@ fn brokers(list: &[BrokerShare]) -> String {
 }
 
 /// A sentence, with its command, for each bridge that is about to resend the retained messages.
-pub(super) fn pending_resends(overview: &Overview) -> impl Iterator<Item = String> {
+pub(super) fn pending_resends(overview: &Overview) -> impl Iterator<Item = Remedy> {
     overview.bridges.iter().filter_map(|bridge| {
         let time = span(bridge.retained_resend_ms?.div_ceil(1000));
         let name = short_name(&bridge.name);
-        Some(format!("All retained messages are resent to {name} in {time}. To resend them now: tidegate retained resend"))
+        let plan = format!("All retained messages are resent to {name} in {time}.");
+        Some(Remedy::from(plan).run("To resend them now", "tidegate retained resend"))
     })
 }
 

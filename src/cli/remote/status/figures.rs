@@ -135,7 +135,7 @@ fn queues(overview: &Overview, named: usize) -> Block {
         let mut lines: Vec<_> =
             filled.clone().take(named).map(|queue| queue_line(queue, &overview.queues)).collect();
         if filled.count() > named || overview.queues.last().is_some_and(|last| is_cut_at(last, overview)) {
-            lines.push("and perhaps more: tidegate queue list".to_owned());
+            lines.push("and perhaps more, which queue list shows".to_owned());
         }
         return Block::new("queues", lines);
     };

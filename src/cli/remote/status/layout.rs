@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tidegate_admin::Overview;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::table::cut;
-use tidegate_model::text::wrap::{fitted, hanging, split_off_command};
+use tidegate_model::text::wrap::{fitted, hanging};
 use tidegate_model::text::{counted, instant, span, version};
 
 use super::bridges::pending_resends;
@@ -29,11 +29,11 @@ pub(super) fn whole(overview: &Overview, advice: &Advice, columns: Option<usize>
     let blocks: Vec<String> =
         blocks(overview, usize::MAX).iter().map(|block| detailed(block, columns)).collect();
     let mut out = head(overview) + &blocks.join("\n") + &loose_notes(overview);
-    for sentence in pending_resends(overview) {
-        out += &format!("\n{}", remedy(&advice.commands(&sentence), 0));
+    for resend in pending_resends(overview) {
+        out += &format!("\n{}", advice.remedy(&resend, 0));
     }
 
-    let problems = problems(overview);
+    let problems = problems(overview, advice);
     if !problems.is_empty() {
         out += PROBLEMS;
     }
@@ -43,9 +43,10 @@ pub(super) fn whole(overview: &Overview, advice: &Advice, columns: Option<usize>
 /// The main figures and as many problems as fit one screen. The first problem has its remedy, and later ones
 /// may have only their first line. Fewer bridges and queues are named if that makes room for them.
 pub(super) fn brief(overview: &Overview, advice: &Advice, Screen { columns, lines }: Screen) -> String {
-    let problems: Vec<String> = problems(overview).iter().map(|problem| fitted(problem, columns)).collect();
+    let problems: Vec<String> =
+        problems(overview, advice).iter().map(|problem| fitted(problem, columns)).collect();
     let footer = |more: &str| {
-        let pointer = advice.commands(&format!("{more}: tidegate status --all"));
+        let pointer = format!("{more}: {}", advice.command(&["tidegate", "status", "--all"]));
         fitted(&after_remedies(overview, advice), columns) + &hanging(&pointer, "", columns)
     };
     let hiding =
@@ -120,7 +121,7 @@ fn loose_notes(overview: &Overview) -> String {
 
 /// A paragraph for each problem, the headline's first, and for each loss that has a remedy. A remedy that
 /// several problems share is given once.
-fn problems(overview: &Overview) -> Vec<String> {
+fn problems(overview: &Overview, advice: &Advice) -> Vec<String> {
     let health = &overview.health;
     let (reported, others): (Vec<_>, Vec<_>) = health.problems.iter().partition(|one| one.in_headline);
     let mut given = BTreeSet::from([""]);
@@ -129,24 +130,15 @@ fn problems(overview: &Overview) -> Vec<String> {
         let notes = if problem.in_headline { health.notes.as_deref().unwrap_or_default() } else { "" };
         let mut paragraph = wrapped(format!("{} {notes}", problem.text).trim_end(), 2);
         if given.insert(problem.hint.as_str()) {
-            paragraph += &remedy(&problem.hint, 4);
+            paragraph += &advice.remedy(&problem.remedy(), 4);
         }
         paragraphs.push(paragraph);
     }
 
     for (meaning, hint) in overview.losses.iter().flatten().filter_map(|loss| loss.hint.split_once('\n')) {
-        paragraphs.push(wrapped(meaning, 2) + &remedy(hint, 4));
+        paragraphs.push(wrapped(meaning, 2) + &wrapped(hint, 4));
     }
     paragraphs
-}
-
-/// Wraps a remedy. A command at the end of a line gets a line of its own, for copying.
-fn remedy(text: &str, indent: usize) -> String {
-    let wrap = |line: &str| match split_off_command(line) {
-        Some((before, command)) => format!("{}{:indent$}  {command}\n", wrapped(&before, indent), ""),
-        None => wrapped(line, indent),
-    };
-    text.split('\n').map(wrap).collect()
 }
 
 fn after_remedies(overview: &Overview, advice: &Advice) -> String {

@@ -78,7 +78,7 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         show_json(&reach.get("/api/v1/overview")?)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut overview = ask(&reach)?;
+    let overview = ask(&reach)?;
     if !args.alert.is_empty() {
         return alert(&args.alert, &overview);
     }
@@ -87,9 +87,6 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         Some(socket) => Advice::of_socket(socket),
         None => Advice::new(&settings, &reach),
     };
-    for problem in &mut overview.health.problems {
-        problem.hint = advice.commands(&problem.hint);
-    }
     match Screen::stdout() {
         Some(screen) if !args.all => say(&layout::brief(&overview, &advice, screen))?,
         screen => {

@@ -6,6 +6,7 @@ use tidegate_admin::report::table::bytes;
 use tidegate_model::SharedSort;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::refusals::text::{grouped, word};
+use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{cause, counted, name, span};
 
 use super::shown;
@@ -50,8 +51,10 @@ fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
 
     if links.iter().any(|link| link.is_offline()) {
         let bridge = argument(&bridge.name, "BRIDGE");
-        out += &format!("  Test each step:  {}\n", advice.command(&["tidegate", "bridge", "test", &bridge]));
-        out += &format!("  Try now:         {}\n", advice.command(&["tidegate", "queue", "retry", &bridge]));
+        let remedy = Remedy::new()
+            .run("Test each step", format!("tidegate bridge test {bridge}"))
+            .run("Try now", format!("tidegate queue retry {bridge}"));
+        out += &advice.remedy(&remedy, 2);
     }
 
     let is_about_it = |problem: &&Problem| {
@@ -114,7 +117,7 @@ fn queued(count: u64, size: Option<u64>, oldest_ms: Option<u64>) -> String {
 fn problems<'a>(problems: impl Iterator<Item = &'a Problem>, advice: &Advice) -> String {
     let mut out = String::new();
     for problem in problems {
-        out += &format!("\n{}{}", wrapped(&problem.text, 0), wrapped(&advice.commands(&problem.hint), 2));
+        out += &format!("\n{}{}", wrapped(&problem.text, 0), advice.remedy(&problem.remedy(), 2));
     }
     out
 }

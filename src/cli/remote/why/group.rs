@@ -115,7 +115,8 @@ impl<'a> Group<'a> {
         if self.unlisted > 0 {
             out += &format!("  and {} more\n", grouped(self.unlisted));
         }
-        Some(out + &wrapped(&advice.commands("For one of them: tidegate why CLIENT"), 0))
+        let why = advice.command(&["tidegate", "why", "CLIENT"]);
+        Some(out + &wrapped(&format!("For one of them: {why}"), 0))
     }
 }
 

@@ -87,13 +87,10 @@ fn all_rejections(mut refused: Vec<Refused>, advice: &Advice, now: u64) -> (Stri
         // The end of the list stays in view.
         refused.reverse();
     }
-    advice.fit_rejections(&mut refused);
 
-    let entries = refused.iter().map(|refused| entry(refused, now));
-    let paragraphs: Vec<String> = entries.chain(after_remedies(&refused, advice)).collect();
     let count = counted(refused.len() as u64, "entry", "entries");
-    let more = advice.commands("For one client: tidegate why NAME");
-    (paragraphs.join("\n"), format!("{count}, the most recent last. {more}\n"))
+    let more = advice.command(&["tidegate", "why", "NAME"]);
+    (entries(&refused, advice, now), format!("{count}, the most recent last. For one client: {more}\n"))
 }
 
 /// All that is known under `name`. `known` is the gateway's answer about clients.
@@ -105,7 +102,6 @@ fn explain(
     now: u64,
 ) -> anyhow::Result<String> {
     let members = describe_members(name, &mut known, reach, now)?;
-    advice.fit_rejections(&mut known.refused);
     let of_clients = about_clients(name, &known, members, advice, now);
 
     let mut paragraphs = match backlogs::describe(name, reach, advice) {
@@ -173,32 +169,39 @@ fn about_clients(
     let (open, resolved): (Vec<_>, Vec<_>) = known.refused.iter().partition(|one| one.ended.is_none());
 
     let mut paragraphs = Vec::from_iter(group.as_ref().map(Group::summary));
-    paragraphs.extend(open.into_iter().map(|refused| entry(refused, now)));
+    paragraphs.extend(open.into_iter().map(|refused| entry(refused, advice, now)));
     paragraphs.extend(client::describe(name, known, now));
     if members.is_empty() {
         paragraphs.extend(group.and_then(|group| group.list(advice, now)));
     }
     paragraphs.extend(members);
-    paragraphs.extend(resolved.into_iter().map(|refused| entry(refused, now)));
+    paragraphs.extend(resolved.into_iter().map(|refused| entry(refused, advice, now)));
     paragraphs.extend(after_remedies(&known.refused, advice));
     paragraphs
 }
 
+/// A paragraph for each rejection.
+pub(crate) fn entries(refused: &[Refused], advice: &Advice, now: u64) -> String {
+    let entries = refused.iter().map(|refused| entry(refused, advice, now));
+    entries.chain(after_remedies(refused, advice)).collect::<Vec<_>>().join("\n")
+}
+
 /// One rejection, with its remedy or with what has resolved it.
-pub(crate) fn entry(refused: &Refused, now: u64) -> String {
+fn entry(refused: &Refused, advice: &Advice, now: u64) -> String {
     let times = times(refused.count, refused.first, refused.last, now);
     let is_denial = Cause::DENIALS.map(Cause::code).contains(&refused.cause.as_str());
     let ago = |at: u64| duration(now.saturating_sub(at));
-    let hint = match refused.ended {
+    let head = wrapped(&refused.text, 0) + &wrapped(&times, 2);
+    let outcome = match refused.ended {
         Some(at) if is_denial => format!("Resolved: the ACL was changed {} ago.", ago(at)),
         // An older gateway takes any login from the address for that of a client without an ID.
         Some(at) if refused.client.is_empty() && refused.may_be_resolved.is_none() => {
             format!("A client connected from this address {} ago. It may be another one.", ago(at))
         }
         Some(at) => format!("Resolved: it logged in {} ago.", ago(at)),
-        None => refused.hint.clone(),
+        None => return head + &advice.remedy(&refused.remedy(), 2),
     };
-    [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&hint, 2)].concat()
+    head + &wrapped(&outcome, 2)
 }
 
 fn after_remedies(refused: &[Refused], advice: &Advice) -> Option<String> {

@@ -83,5 +83,5 @@ fn a_name_is_called_unknown_only_if_the_gateway_has_looked_everywhere() {
 #[test]
 fn an_older_gateway_is_not_believed_that_a_client_without_an_id_has_logged_in() {
     let refused = Refused { ended: Some(1000), may_be_resolved: None, ..wrong_password("", "") };
-    assert!(flat(&entry(&refused, 2000)).ends_with("1.0 s ago. It may be another one."));
+    assert!(flat(&entry(&refused, &Advice::default(), 2000)).ends_with("1.0 s ago. It may be another one."));
 }

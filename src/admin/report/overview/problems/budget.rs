@@ -3,6 +3,7 @@
 use tidegate_model::status::{
     BridgeStatus, BudgetHold, BudgetStatus, DataUsage, LinkSnapshot, Status, TopPublisher,
 };
+use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{name, span, volume};
 
 use super::Rank::Blocked;
@@ -119,7 +120,7 @@ impl BudgetFault {
         };
         Diagnosis::new(code, Warn, Blocked, headline)
             .cause(join([fate, &used, &inbound.unwrap_or_default(), &outlook]))
-            .remedy(format!("{remedy} For more in this period: {grant}"))
+            .remedy(Remedy::from(remedy).run("For more in this period", grant))
             .count(bridge.backlog())
             .since(if over == 0 { now.saturating_sub(held_ms) } else { 0 })
     }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use tidegate_model::status::Status;
 use tidegate_model::text::name;
+use tidegate_model::text::remedy::Remedy;
+use tidegate_model::text::signing::in_one_line;
 
 use super::Diagnosis;
 use super::Rank::{DevicesLost, FailsLater};
@@ -17,7 +19,7 @@ pub struct UnusableCertificate {
     pub owner: CertificateOwner,
     /// The file's path, or those of a certificate and a key that do not fit together.
     pub files: Arc<str>,
-    /// The file and what is wrong with it. It may end with a command.
+    /// The file and what is wrong with it, as the log has it. It may end with a command.
     pub error: Arc<str>,
 }
 
@@ -61,10 +63,10 @@ impl UnusableCertificate {
             CertificateOwner::Link(link) => ("bridge", link, FailsLater, "so its next connection will fail"),
         };
         let headline = format!("The {kind} {} has unusable TLS files", name(subject));
-        // No full stop follows the error, since it would be pasted with a command.
+        let logged = in_one_line(&self.error);
         Diagnosis::new("certificate_unusable", Warn, rank, headline)
             .cause(format!("It cannot load {}, {effect}.", self.files))
-            .remedy(format!("Correct this, which needs no reload: {}", self.error))
+            .remedy(Remedy::from_prose(&format!("Correct this, which needs no reload: {logged}")))
             .subject(subject)
     }
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 
 use tidegate_model::refusals::Cause;
 use tidegate_model::status::Status;
+use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, name, span};
 
 use super::Rank::{ClientsRejected, DevicesLost, Listed};
-use super::{Diagnosis, argument, join};
+use super::{Diagnosis, argument};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::overview::{Facts, LimitUsage, RejectedClient, Silent};
 use crate::report::refused::Refused;
@@ -27,9 +28,6 @@ const SILENT_MAX: usize = 3;
 const VANISHED_MILLIS: u64 = 3_600_000;
 /// The remedy when many devices fail together.
 const COMMON_CAUSE: &str = "Check what they share, such as a switch, a power supply or an access point.";
-/// The remedy when sessions fill a limit.
-const FORGOTTEN_SESSIONS: &str = "Delete the sessions that nobody will resume (see \"Forgotten sessions\" in \
-                                  docs/limits.md), or raise the limit. To list them: tidegate session list";
 
 #[derive(Debug)]
 pub(super) enum ClientFault<'a> {
@@ -161,7 +159,7 @@ impl<'a> Rejection<'a> {
         let severity = if self.may_be_resolved() { Info } else { Warn };
         let diagnosis = Diagnosis::new(self.code, severity, ClientsRejected, "")
             .text(&self.refused.text)
-            .remedy(join([&times, &self.refused.hint]))
+            .remedy(Remedy::from(times).then(self.refused.remedy()))
             .subject(device.or(address.as_ref()).map_or("", String::as_str))
             .count(*count)
             .since(*first);
@@ -186,8 +184,12 @@ impl ClientFault<'_> {
                 let queued = counted(count, "dead letter is queued", "dead letters are queued");
                 let word = argument(queue, "QUEUE");
                 let code = if by_bridge { "link_parked" } else { "dead_letters" };
+                let remedy = Remedy::new().run("To inspect them", format!("tidegate queue peek {word}")).run(
+                    "After the fix, to return them to their queues",
+                    format!("tidegate queue move {word}"),
+                );
                 Diagnosis::new(code, Info, Listed, format!("{queued} in {}", name(queue)))
-                    .remedy(format!("To inspect them: tidegate queue peek {word}. After the fix, to return them to their queues: tidegate queue move {word}"))
+                    .remedy(remedy)
                     .subject(queue)
                     .count(count)
                     .button("Details", "queue", queue)
@@ -200,7 +202,7 @@ impl ClientFault<'_> {
                         "At the limit, new persistent sessions are rejected. A device may ask for one under a \
                          new client ID each time.",
                     )
-                    .remedy(FORGOTTEN_SESSIONS)
+                    .remedy(forgotten_sessions())
                     .count(used)
                     .button("Show clients", "devices?connected=false&sort=last", "")
             }
@@ -210,7 +212,7 @@ impl ClientFault<'_> {
                     .cause(
                         "Near the limit, new ones are rejected. Offline sessions and named queues count too.",
                     )
-                    .remedy(FORGOTTEN_SESSIONS)
+                    .remedy(forgotten_sessions())
             }
             Self::LocalOnly => {
                 Diagnosis::new("local_only", Info, Listed, "Clients on other machines cannot connect")
@@ -234,20 +236,20 @@ impl ClientFault<'_> {
                     Listed,
                     format!("{wait} commit or rollback, the oldest for {age}"),
                 )
-                .remedy("To list them: tidegate txn list")
+                .remedy(Remedy::new().run("To list them", "tidegate txn list"))
                 .count(count)
                 .since(since)
             }
             Self::Silent(device) => {
                 let headline =
                     format!("{} has been silent for {}", name(&device.client), span(device.for_s.into()));
+                let why = format!("tidegate why {}", argument(&device.client, "CLIENT"));
+                let remedy =
+                    Remedy::from("Check the device's power and network. This notice expires after a week.")
+                        .run("For its last connections", why);
                 Diagnosis::new("silent", Info, Listed, headline)
                     .cause(format!("It sent every {} before.", interval(device.every_s)))
-                    .remedy(format!(
-                        "Check the device's power and network. This notice expires after a week. For its \
-                         last connections: tidegate why {}",
-                        argument(&device.client, "CLIENT")
-                    ))
+                    .remedy(remedy)
                     .subject(&device.client)
                     .since(silent_since(device))
                     .button("Details", "device", &device.client)
@@ -288,6 +290,13 @@ impl ClientFault<'_> {
             }
         }
     }
+}
+
+/// The remedy when sessions fill a limit.
+fn forgotten_sessions() -> Remedy {
+    let delete = "Delete the sessions that nobody will resume (see \"Forgotten sessions\" in docs/limits.md), or \
+                  raise the limit.";
+    Remedy::from(delete).run("To list them", "tidegate session list")
 }
 
 /// The headline for clients that keep trying to connect, or else for clients whose requests are rejected, and the

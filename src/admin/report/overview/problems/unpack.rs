@@ -2,6 +2,7 @@
 
 use tidegate_model::status::{FailingSite, Status};
 use tidegate_model::text::counted;
+use tidegate_model::text::remedy::Remedy;
 
 use super::Diagnosis;
 use super::Rank::{Blocked, Listed};
@@ -35,14 +36,15 @@ impl UnpackFault<'_> {
             Self::Failing { count, first } => {
                 let headline =
                     format!("The packs of {} are not taken in full", counted(count, "site", "sites"));
+                let remedy = Remedy::from(
+                    "Start the consumer, add an out rule, make room, or correct the ACL or the limit.",
+                )
+                .run("To list the sites", "tidegate status --all")
+                .run("To find a full session", "tidegate session list")
+                .run("To unpack dead letters afterwards", "tidegate queue move dead-letters");
                 Diagnosis::new("unpack_failing", Warn, Blocked, headline)
                     .cause(format!("{}.", failing(first)))
-                    .remedy(
-                        "Start the consumer, add an out rule, make room, or correct the ACL or the limit. \
-                         To list the sites: tidegate status --all. \
-                         To find a full session: tidegate session list. \
-                         To unpack dead letters afterwards: tidegate queue move dead-letters",
-                    )
+                    .remedy(remedy)
                     .count(count)
                     .since(now.saturating_sub(first.age_ms))
             }

@@ -6,7 +6,7 @@ import { DAY_MS, ago, counted, duration, number, rate, roughDuration } from '../
 import { pager, pagingOf, refilter, search, select, table, toolbar } from '../list.js';
 import { link } from '../route.js';
 import { isOperator } from '../state.js';
-import { foldedList, hint, note, pill, section, toggle } from '../widgets.js';
+import { foldedList, note, pill, remedySteps, section, toggle } from '../widgets.js';
 
 /** @import { Client, ClientList, Refused } from '../types.js' */
 
@@ -80,7 +80,7 @@ export function rejections(all, now, isLinked, title = 'Rejected') {
     }
     return h('li', {},
       h('span', { class: 'dot warn' }),
-      h('div', {}, one.text, h('small', {}, `${times}${ago(now - one.last)}. `, hint(one.hint))),
+      h('div', {}, one.text, h('small', {}, `${times}${ago(now - one.last)}. `, remedySteps(one.steps))),
       one.user && /password|unknown_user/.test(one.cause) && isOperator()
         ? h('a', { class: 'button', href: link('access', one.user) }, 'Set password')
         : isLinked && name && h('a', { class: 'button', href: link('device', name) }, 'Details'));

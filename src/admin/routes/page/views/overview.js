@@ -6,7 +6,7 @@ import { h } from '../dom.js';
 import { counted, duration, number, packed, rate, shortened, size } from '../format.js';
 import { link, setParams } from '../route.js';
 import { state } from '../state.js';
-import { actions, columns, hint, note, properties, section, toggle } from '../widgets.js';
+import { actions, columns, note, properties, remedySteps, section, toggle } from '../widgets.js';
 import { LINK_PROBLEMS, ledger, linkRow } from './bridge.js';
 import { busyQueueTable } from './queues.js';
 
@@ -83,8 +83,8 @@ const standsAlone = (problem) => !LINK_PROBLEMS.includes(problem.code);
 function remedy(all) {
   const problem = all.filter(standsAlone).find((one) => one.in_headline);
   if (!problem) return false;
-  const { text, offer } = advice(problem);
-  return [text && h('p', { class: 'remedy' }, hint(text)), offer && actions(offer)];
+  const offer = offeredButton(problem);
+  return [problem.steps.length > 0 && h('p', { class: 'remedy' }, remedySteps(problem.steps)), offer && actions(offer)];
 }
 
 /** The problems beside the headline's, and the remedies for losses. @param {Overview} overview */
@@ -96,21 +96,19 @@ function problems({ health, losses }) {
   return rows.length > 0 && section('problems', 'Problems', h('ul', {}, rows));
 }
 
-/** The remedy and the button of a problem. @param {Problem} problem */
-function advice({ hint: whole, action }) {
+/** The button of a problem, if this user may use it. @param {Problem} problem */
+function offeredButton({ action }) {
   const setsPassword = action?.href.startsWith('#access');
   const offered = !(setsPassword && state.login.rights === 'viewer') && action;
-  // A button replaces the commands of the hint. A new password is only the last resort, so that hint stays whole.
-  const text = offered && !setsPassword ? whole.replace(/[A-Z][^.]*: tidegate [a-z].*?(\. (?=[A-Z])|$)/g, '').trim() : whole;
-  return { text, offer: offered && h('a', { class: 'button', href: offered.href }, offered.label) };
+  return offered && h('a', { class: 'button', href: offered.href }, offered.label);
 }
 
 /** @param {Problem} problem */
 function problemRow(problem) {
-  const { text, offer } = advice(problem);
+  const offer = offeredButton(problem);
   return h('li', {},
     h('span', { class: `dot ${problem.severity}`, role: 'img', 'aria-label': SEVERITIES[problem.severity] }),
-    h('div', {}, problem.text, h('small', {}, hint(text))),
+    h('div', {}, problem.text, h('small', {}, remedySteps(problem.steps))),
     offer);
 }
 
