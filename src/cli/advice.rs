@@ -17,9 +17,6 @@ use crate::remote::via_upstream::AdminClient;
 use crate::text::wrapped;
 use crate::{SettingsArgs, lookup};
 
-/// The name of the admin socket in the data folder, unless `admin.socket` is set.
-const SOCKET_NAME: &str = "admin.sock";
-
 /// How the asker reaches a gateway, and what that runs on. The default adds no flags and names no file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Advice {
@@ -74,7 +71,7 @@ impl Advice {
     /// For the gateway of `status --socket`, a flag that no other command takes.
     pub(crate) fn of_socket(socket: &Path) -> Self {
         let mut asked = lookup::started_with(socket).unwrap_or_default();
-        if asked.config.is_none() && socket.ends_with(SOCKET_NAME) {
+        if asked.config.is_none() && socket.ends_with(lookup::SOCKET_NAME) {
             asked.data_dir = Some(socket.with_file_name("."));
         }
         Self::new(&asked, &AdminClient::Local(socket.to_owned()))

@@ -105,3 +105,23 @@ fn the_remedy_for_a_failed_lookup_names_the_container_only_in_one() {
         assert_eq!(overview.contains("set dns: in its Compose file"), is_named, "{overview}");
     }
 }
+
+#[test]
+fn a_reload_with_a_mistyped_key_is_a_problem_until_one_succeeds() {
+    let gateway = GatewayOptions::new().config("[queue]\n").expect_error("was not reloaded").start();
+    let file = gateway.folder().join("tidegate.toml");
+    for (text, exit_code, problem) in [
+        ("[queue]\nmesages_max = 5\n", 2, Some("reload_failed")),
+        ("[queue]\nmessages_max = 5\n", 3, Some("restart_needed")),
+        ("[queue]\n", 0, None),
+    ] {
+        fs::write(&file, text).unwrap();
+        assert_eq!(gateway.run(&["reload"]).status.code(), Some(exit_code));
+        let status = gateway.run(&["status", "--overview"]);
+        assert!(status.status.success(), "{}", status.output);
+        for code in ["reload_failed", "restart_needed"] {
+            assert_eq!(status.output.contains(code), problem == Some(code), "{}", status.output);
+        }
+    }
+    gateway.assert_serves();
+}

@@ -6,7 +6,7 @@
 //!
 //! Bound: one number per hour for a day.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use heapless::Deque;
@@ -17,6 +17,7 @@ use super::report::{
     kilobytes,
 };
 use crate::Overview;
+use crate::report::overview::problems::shorten;
 use crate::report::overview::{Problem, Severity};
 
 const MINUTE_MILLIS: u64 = 60_000;
@@ -118,7 +119,6 @@ impl Reporter {
             _ => overview.now,
         };
         self.since = Some((is_degraded, since));
-        let short = |problem: &&Problem| plain(&problem.short(), PROBLEM_BYTES_MAX).into_string();
         let flow = &overview.flow;
         let disk = &overview.disk;
         Report {
@@ -129,7 +129,7 @@ impl Reporter {
             up_s: overview.now.saturating_sub(overview.gateway.started) / 1000,
             state: if is_degraded { DEGRADED } else { "ready" }.to_owned(),
             since: since / 1000,
-            problems: problems.iter().take(PROBLEMS_MAX).map(short).collect(),
+            problems: listed(problems),
             r#in: flow.in_per_s.map(|rate| (rate * 10.0).round() / 10.0),
             waiting: flow.waiting,
             oldest_s: flow.oldest_ms.map(|millis| millis / 1000),
@@ -144,6 +144,15 @@ impl Reporter {
             data_kb: data(overview),
         }
     }
+}
+
+/// The `problems` as a report has them. A client that is rejected for two causes is named once.
+fn listed(mut problems: Vec<&Problem>) -> Vec<String> {
+    let short = |problem: &&Problem| plain(&problem.short(), PROBLEM_BYTES_MAX).into_string();
+    let mut seen = BTreeSet::new();
+    problems.retain(|problem| seen.insert(short(problem)));
+    shorten(&mut problems, PROBLEMS_MAX, |problem| &problem.code);
+    problems.iter().map(short).collect()
 }
 
 fn ledgers(overview: &Overview) -> BTreeMap<String, BTreeMap<String, u64>> {
@@ -275,5 +284,20 @@ mod tests {
         let json = report.to_json();
         assert!(json.len() < 400, "{} bytes", json.len());
         assert_eq!(serde_json::from_slice::<Report>(&json).unwrap(), report);
+    }
+
+    #[test]
+    fn rejected_clients_are_named_once_and_hide_no_other_problem() {
+        let mut overview = overview(0, "connected", &["reload_failed"]);
+        let rejected = (0..20).map(|n| Problem {
+            code: "login_refused".into(),
+            subject: (n / 2).to_string(),
+            ..Problem::default()
+        });
+        overview.health.problems.splice(..0, rejected);
+
+        let listed = reporter().sample(&overview).unwrap().problems;
+        assert_eq!(listed[..2], ["login_refused:0", "login_refused:1"]);
+        assert_eq!(listed[PROBLEMS_MAX - 1..], ["reload_failed"]);
     }
 }

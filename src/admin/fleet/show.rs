@@ -30,8 +30,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
         return "No gateway has reported to this broker yet.\n".to_owned();
     }
     let gateways = table.worst_first();
-    let needs_attention =
-        gateways.iter().filter(|(_, gateway)| gateway.state() != GatewayState::Ready).count();
+    let needs_attention = gateways.iter().filter(|(_, gateway)| gateway.needs_attention()).count();
     let shown = if all { gateways.len() } else { needs_attention.min(LISTED_MAX) };
     let mut out = String::new();
     if shown > 0 {
@@ -211,5 +210,17 @@ mod tests {
         assert!(render(&table, false, NOW).starts_with("No gateway"));
         table.receive("a/online", b"1", NOW);
         assert_eq!(render(&table, false, NOW), "The only gateway is healthy.\n");
+    }
+
+    #[test]
+    fn a_ready_gateway_is_listed_for_a_failed_reload_but_for_no_other_notice() {
+        let mut table = Table::default();
+        for (name, problem) in [("a", "restart_needed"), ("b", "reload_failed")] {
+            let report = Report { problems: vec![problem.into()], ..Report::default() };
+            table.receive(&format!("{name}/online"), b"1", NOW);
+            table.receive(&format!("{name}/health"), &report.to_json(), NOW);
+        }
+        let text = render(&table, false, NOW);
+        assert!(text.contains(" ready ") && text.ends_with("reload_failed\n1 more is healthy.\n"), "{text}");
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! Bounds: [`GATEWAYS_MAX`] gateways, each with one report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use tidegate_bridge::io::diagnose::TEST_PAYLOAD;
@@ -13,6 +13,7 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::{SharedSort, natural_order};
 
 use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
+use crate::report::overview::problems::RELOAD_FAILED;
 
 /// Gateways that are remembered; those beyond are counted.
 pub(crate) const GATEWAYS_MAX: usize = 10_000;
@@ -71,6 +72,12 @@ impl Gateway {
         }
     }
 
+    /// Whether an operator has to act. A gateway whose reload has failed is ready, but may not start again.
+    pub(crate) fn needs_attention(&self) -> bool {
+        self.state() != GatewayState::Ready
+            || self.report.as_ref().is_some_and(|report| report.has(RELOAD_FAILED))
+    }
+
     /// When the gateway entered its state, in seconds since 1970. If it went offline unobserved, this is the
     /// time of its last report.
     pub fn since(&self) -> Option<u64> {
@@ -126,7 +133,9 @@ impl Table {
     /// All gateways, the worst state first, and within a state the one that entered it earliest.
     pub fn worst_first(&self) -> Vec<(&str, &Gateway)> {
         let mut all: Vec<_> = self.gateways.iter().map(|(name, gateway)| (&**name, gateway)).collect();
-        let rank = |gateway: &Gateway| (gateway.state(), gateway.since().unwrap_or(u64::MAX));
+        let rank = |gateway: &Gateway| {
+            (gateway.state(), !gateway.needs_attention(), gateway.since().unwrap_or(u64::MAX))
+        };
         all.shared_sort_by(|a, b| rank(a.1).cmp(&rank(b.1)).then_with(|| natural_order(a.0, b.0)));
         all
     }
@@ -172,6 +181,9 @@ fn read(payload: &[u8]) -> Option<Report> {
         return None;
     }
     let mut report: Report = serde_json::from_slice(payload).ok()?;
+    // Gateways up to 0.10.0 name a client once for each cause of its rejection.
+    let mut seen = BTreeSet::new();
+    report.problems.retain(|problem| seen.insert(problem.clone()));
     report.problems.truncate(PROBLEMS_MAX);
     for problem in &mut report.problems {
         *problem = plain(problem, PROBLEM_BYTES_MAX).into_string();
@@ -240,8 +252,9 @@ mod tests {
     #[test]
     fn hostile_values_stay_short_texts_and_take_bounded_room() {
         let mut table = Table::default();
+        let problems: Vec<_> = (30..50).map(|count| "x\n".repeat(count)).collect();
         let evil = serde_json::json!({
-            "version": "\u{1b}[2J".repeat(40), "state": "<b>", "problems": vec!["x\n".repeat(40); 20],
+            "version": "\u{1b}[2J".repeat(40), "state": "<b>", "problems": problems,
             "at": u64::MAX, "every_s": u64::MAX, "in": -1e300, "unknown": {"a": [1]},
         });
         table.receive("\u{1b}[31mevil/health", evil.to_string().as_bytes(), 0);

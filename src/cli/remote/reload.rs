@@ -20,8 +20,7 @@ const UNPROCESSABLE: u16 = 422;
 
 /// Makes the running gateway reload its configuration, passwords, ACL and certificates.
 pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
-    // Finding the socket loads the configuration, so an invalid one fails here before the gateway is asked.
-    let socket = args.socket().map_err(unchanged)?;
+    let socket = args.configured_socket().map_err(|error| with_invalid_file(args, error))?;
     match client::post(&socket, "/reload") {
         Ok(body) => {
             let report: ReloadReport = serde_json::from_str(&body)?;
@@ -44,6 +43,18 @@ pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
         }
         Err(error) => bail!(error),
     }
+}
+
+/// The error of a reload with a configuration that this command cannot load. The gateway is asked all the same,
+/// so that it lists the failure as after a SIGHUP.
+fn with_invalid_file(args: &SettingsArgs, error: SettingsError) -> SettingsError {
+    let answer = args.socket_despite_mistakes().map(|socket| client::post(&socket, "/reload"));
+    if !matches!(answer, Some(Ok(_))) {
+        return unchanged(error);
+    }
+    let what =
+        format!("{}\nthe gateway, which has other flags or rights, has reloaded all the same", error.what);
+    SettingsError { what, ..error }
 }
 
 fn unchanged(error: SettingsError) -> SettingsError {

@@ -147,9 +147,16 @@ impl Reloader {
             Ok((loaded, access, renewal))
         };
         let read = tokio::task::spawn_blocking(read).await.map_err(RequestError::rejected)?;
-        let (loaded, mut access, renewal) = read?;
+        let read = read.and_then(|(loaded, access, renewal)| {
+            let level =
+                self.reload.log.prepare(&loaded.settings.log.level).map_err(RequestError::rejected)?;
+            Ok((loaded, access, renewal, level))
+        });
+        // A start reads the same files. What fails further down only needs a restart.
+        self.reporter.note_reload_failed(read.is_err());
+        let (loaded, mut access, renewal, level) = read?;
+
         let settings = &loaded.settings;
-        let level = self.reload.log.prepare(&settings.log.level).map_err(RequestError::rejected)?;
         let old_rules = reactor.hub.borrow().logins().operators().rules;
         let mut acls = old_rules.iter().chain(&access.rules.rules);
         if acls.any(|acl| acl.is_converted_for_listeners()) && self.strands_a_listener(settings) {

@@ -8,7 +8,7 @@ use std::fs;
 
 use crate::harness::{Disk, Login, Message, PATIENCE, Version};
 use crate::stomp::client::Stomp;
-use rules::{BLOCKED, NO_TRAFFIC};
+use rules::{BLOCKED, NO_TRAFFIC, RELOAD_FAILED};
 use site::{ALLOW_ALL, Site};
 
 const SMALL_QUEUE: &str = "[[queue_rule]]\nclient = 'retired'\nmessages_max = 1\n";
@@ -175,4 +175,27 @@ fn a_disk_that_hangs_is_told_everywhere_until_it_answers() {
     site.await_metrics("disk_hangs", false);
     assert_eq!(site.cron_exit_codes(), [0, 0]);
     site.assert_forwards(&Login::fresh(Version::V5, "pump"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failed_reload_raises_its_alerts_while_the_gateway_stays_ready() {
+    let acl = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&acl, ALLOW_ALL).unwrap();
+    let config = format!("[access]\nacl_file = '{}'\n", acl.path().display());
+    let site =
+        Site::start_with(&config, ALLOW_ALL, |options| options.expect_error("was not reloaded").start());
+
+    fs::write(&acl, "hunter2 all #\n").unwrap();
+    site.gateway.signal_reload();
+    let during = site.await_metrics("reload_failed", true);
+    assert_eq!(site.gateway.status()["health"]["state"], "ready");
+    assert_eq!(site.cron_exit_codes(), [0, 0]);
+    let (_, overview) = site.gateway.get("/api/v1/overview");
+    assert!(overview.contains("tidegate check") && !overview.contains("hunter2"), "{overview}");
+    site.assert_forwards(&Login::fresh(Version::V5, "pump"));
+
+    fs::write(&acl, ALLOW_ALL).unwrap();
+    site.gateway.signal_reload();
+    RELOAD_FAILED.assert_fires(&during, &site.await_metrics("reload_failed", false));
 }

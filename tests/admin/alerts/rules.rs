@@ -9,6 +9,8 @@ const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/config/prometheus/tide
 
 pub const BLOCKED: Rule = Rule { names: ["TidegateBlocked", "TidegateGatewayBlocked"], minutes: 16 };
 pub const NO_TRAFFIC: Rule = Rule { names: ["TidegateNoTraffic", "TidegateGatewayNoTraffic"], minutes: 120 };
+pub const RELOAD_FAILED: Rule =
+    Rule { names: ["TidegateReloadFailed", "TidegateGatewayReloadFailed"], minutes: 16 };
 
 /// The value of each series of one scrape.
 pub type Samples = BTreeMap<String, String>;

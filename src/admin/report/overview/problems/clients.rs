@@ -1,5 +1,5 @@
 //! Problems of local clients: rejections, dead letters, undecided transactions, silent and lost devices,
-//! limits that forgotten sessions fill, and settings that await a restart.
+//! and limits that forgotten sessions fill.
 
 use std::collections::BTreeSet;
 
@@ -49,8 +49,6 @@ pub(super) enum ClientFault<'a> {
     ManySessions(LimitUsage),
     ManySubscriptions,
     LocalOnly,
-    /// The sections of the configuration that a reload could not apply.
-    RestartNeeded(&'a [String]),
 }
 
 #[derive(Debug)]
@@ -89,7 +87,6 @@ pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item 
         )
         .chain(is_above_half(facts.subscription_memory).then_some(ClientFault::ManySubscriptions))
         .chain(facts.is_local_only.then_some(ClientFault::LocalOnly))
-        .chain((!facts.needs_restart.is_empty()).then_some(ClientFault::RestartNeeded(&facts.needs_restart)))
 }
 
 /// A limit that fills steadily is announced while as much time is left as has passed.
@@ -219,14 +216,6 @@ impl ClientFault<'_> {
                     .cause("The mosquitto.conf has no listener.")
                     .remedy("Add listener 1883 and a password_file to it, and restart the gateway.")
             }
-            Self::RestartNeeded(sections) => Diagnosis::new(
-                "restart_needed",
-                Info,
-                Listed,
-                "The configuration has changes that need a restart",
-            )
-            .cause(format!("The last reload has not applied: {}.", sections.join(", ")))
-            .remedy("Restart the gateway, or undo the changes and reload."),
             Self::Undecided { count, since } => {
                 let wait = counted(count, "prepared transaction awaits", "prepared transactions await");
                 let age = span(now.saturating_sub(since) / 1000);
