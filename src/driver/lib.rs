@@ -266,7 +266,7 @@ async fn serve(
         certificates,
         started_with: settings,
         links: running,
-        reporter,
+        reporter: Rc::clone(&reporter),
     };
     spawn_local(reloader.serve(Rc::clone(&reactor)));
     signals::notify_ready();
@@ -286,6 +286,9 @@ async fn serve(
         // messages would be sent again after the next start.
         let _is_late = tokio::time::timeout(SHUTDOWN_TIME_MAX, ports).await;
         disconnect_all(&reactor).await;
+    }
+    reporter.log_remaining_losses(&reactor.hub.borrow(), reactor.now());
+    if ended.is_ok() {
         reactor.close_store().map_err(RunError::CloseStore)?;
         info!("stopped");
     } else {

@@ -2,7 +2,7 @@
 
 use super::site::Site;
 use crate::broker::access::Place;
-use crate::harness::{Login, Version};
+use crate::harness::{GatewayOptions, Login, Message, Version, free_port};
 
 const RULE: &str = "out = [{ filter = 'plant/#' }]";
 const UNCLEAN: &str = "the last run did not stop cleanly";
@@ -45,4 +45,32 @@ fn the_fields_of_a_line_are_no_arguments_of_its_command() {
     let line = "&& tidegate reload  # cause=\"wrong_password\"";
     gateway.await_line(&[line]);
     assert!(gateway.run(&["log"]).output.contains(line));
+}
+
+#[test]
+fn after_a_stop_in_an_outage_the_log_has_counted_each_dropped_message() {
+    let config = format!(
+        "[queue]\nmessages_max = 2\noverflow = 'drop-tail'\n\
+         [[bridge]]\nname = 'dc'\nclient_id = 'site'\nurl = 'mqtt://127.0.0.1:{}'\n{RULE}\n",
+        free_port()
+    );
+    let mut gateway = GatewayOptions::new().config(&config).start();
+    gateway.await_failed_link("dc");
+    let mut dash = Login::persistent(Version::V5, "dash").open(gateway.address()).unwrap();
+    dash.subscribe("plant/#", 1).unwrap();
+    dash.disconnect().unwrap();
+
+    let fates = ["dropped by bridge dc", "dropped by full local queues"];
+    let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
+    for count in [3, 42] {
+        pump.publish_all((0..count).map(|_| Message::new("plant/a", "1", 1)), 20).unwrap();
+        for fate in fates {
+            gateway.await_line(&["WARN", &format!(" 1 message {fate}")]);
+        }
+    }
+    assert!(gateway.stop().success());
+    let log = gateway.log();
+    for fate in fates {
+        assert!(log.matches(fate).count() == 2 && log.contains(&format!(" 42 messages {fate}")), "{log}");
+    }
 }

@@ -112,9 +112,9 @@ impl Told {
 
         let forwarded = messages(link.acked_since_login);
         match unforwarded.since(before) {
-            Some(others) => {
-                Some(format!("has no backlog any more: {forwarded} forwarded on this connection; {others}"))
-            }
+            Some(others) => Some(format!(
+                "has no backlog any more: {forwarded} forwarded on this connection; {others} in all"
+            )),
             None if link.acked_since_login > 0 => {
                 Some(format!("has forwarded its backlog: {forwarded} on this connection"))
             }
@@ -196,6 +196,6 @@ mod tests {
         assert_eq!(told.backlog_left(&link(0, None, 0), &before, 2000), None);
         told.outage_ended(&link(0, None, 0), outage(1), Mono(0));
         let line = told.backlog_left(&link(0, None, 1), &Terms { expired: 5, ..before }, 2000).unwrap();
-        assert_eq!(line, "has no backlog any more: 1 message forwarded on this connection; 5 expired");
+        assert_eq!(line, "has no backlog any more: 1 message forwarded on this connection; 5 expired in all");
     }
 }
