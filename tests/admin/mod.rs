@@ -4,6 +4,7 @@ mod alerts;
 mod check_warnings;
 mod http_api;
 mod overview;
+mod remote;
 mod retained_messages;
 pub mod web_access;
 mod web_logins;

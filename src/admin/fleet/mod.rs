@@ -11,6 +11,7 @@
 //! | `show`, `alert`, `metrics` | that state for a terminal, for monitors and for Prometheus; pure |
 //! | `exporter` | serves those metrics over HTTP |
 //! | `request` | the wire format of a remote request and its response; pure |
+//! | `fit` | cuts a response to its size; pure |
 //! | `requester`, `responder` | send and answer remote requests |
 //!
 //! Remote requests are read-only and never return payloads. Reports are untrusted input: their sizes are
@@ -18,6 +19,7 @@
 
 pub mod alert;
 pub mod exporter;
+pub mod fit;
 pub mod listen;
 pub mod metrics;
 pub mod notify;

@@ -12,6 +12,8 @@
 const ANSWER_TO: &str = "Answer-To: ";
 /// Longest response in bytes.
 pub const ANSWER_BYTES_MAX: usize = 64 << 10;
+/// The part of that for the body.
+pub(crate) const BODY_BYTES_MAX: usize = ANSWER_BYTES_MAX - "200\n\n".len();
 
 /// What `fleet.remote = "see"` allows: whole paths, and prefixes that end with `/`.
 const READ_ONLY_PATHS: [&str; 10] = [
@@ -54,21 +56,22 @@ impl FleetRequest {
         Some(Self { path, answer_to: answer_to.map(str::to_owned) })
     }
 
+    /// The path without its query.
+    pub(crate) fn route(&self) -> &str {
+        self.path.split('?').next().unwrap_or_default()
+    }
+
     /// Whether [`READ_ONLY_PATHS`] allows the request's path.
     pub(crate) fn is_read_only(&self) -> bool {
-        let path = self.path.split('?').next().unwrap_or_default();
+        let path = self.route();
         let allows_path =
             |allowed: &&str| path == *allowed || (allowed.ends_with('/') && path.starts_with(*allowed));
         READ_ONLY_PATHS.iter().any(allows_path) && self.path.bytes().all(|byte| byte.is_ascii_graphic())
     }
 }
 
-/// Encodes a response. One that is too long is replaced by an error, never truncated.
+/// Encodes a response. Its body has at most [`BODY_BYTES_MAX`].
 pub(crate) fn write_answer(code: u16, body: &str) -> String {
-    if body.len() > ANSWER_BYTES_MAX - 8 {
-        let error = r#"{"error":"the answer is longer than 64 KiB: ask at the gateway itself"}"#;
-        return format!("413\n\n{error}");
-    }
     format!("{code}\n\n{body}")
 }
 
@@ -109,11 +112,9 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_whole_or_says_that_it_is_too_long() {
+    fn an_answer_is_read_as_it_was_written() {
         let answer = write_answer(200, "{\n\n}");
         assert_eq!(read_answer(answer.as_bytes()), Some((200, "{\n\n}")));
-        let long = write_answer(200, &"x".repeat(ANSWER_BYTES_MAX));
-        assert!(long.len() < 200 && read_answer(long.as_bytes()).unwrap().0 == 413);
         assert_eq!(read_answer(b"what?"), None);
     }
 }

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use tidegate_model::link::ANSWERS;
 use tidegate_model::{Message, MessageHead, Properties};
 
-use super::request::{FleetRequest, write_answer};
+use super::fit::fit;
+use super::request::{BODY_BYTES_MAX, FleetRequest, write_answer};
 use crate::client::{self, ClientError};
 use crate::request::clients::KNOWN_USERS_ONLY;
 
@@ -50,12 +51,13 @@ fn response_to(socket: &Path, request: &FleetRequest) -> String {
         let error = "remote access is read-only and excludes payloads";
         return write_answer(403, &json!({ "error": error }).to_string());
     }
-    match client::get(socket, &as_viewer(&request.path)) {
-        Ok(body) if request.path.starts_with("/queues/peek") => write_answer(200, &without_payloads(&body)),
-        Ok(body) => write_answer(200, &body),
-        Err(ClientError::Refused { code, body }) => write_answer(code, &body),
-        Err(error) => write_answer(503, &json!({ "error": error.to_string() }).to_string()),
-    }
+    let (code, body) = match client::get(socket, &as_viewer(&request.path)) {
+        Ok(body) if request.route() == "/queues/peek" => (200, without_payloads(&body)),
+        Ok(body) => (200, body),
+        Err(ClientError::Refused { code, body }) => (code, body),
+        Err(error) => (503, json!({ "error": error.to_string() }).to_string()),
+    };
+    write_answer(code, &fit(request.route(), body, BODY_BYTES_MAX))
 }
 
 /// Adds the parameter that hides unknown user names to `path`. The Unix socket would otherwise answer as to

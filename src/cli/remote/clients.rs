@@ -92,7 +92,7 @@ fn is_lost(client: &Client) -> bool {
 
 /// A line on the clients that are rejected and not `listed`. Empty if there are none.
 fn rejected_note(admin: &AdminClient, local: &LocalArgs, listed: &[Client]) -> anyhow::Result<String> {
-    // From afar, the rejections may be more than an answer holds.
+    // An older gateway fails if its remote answer is too large.
     let Ok(body) = admin.get("/api/v1/refused") else { return Ok(String::new()) };
     let ClientResponse::Refused(refused) = decode::<ClientEnvelope>(&body)?.answer else {
         bail!("unexpected response from the gateway")

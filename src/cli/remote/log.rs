@@ -7,12 +7,12 @@ use clap::Args;
 use tidegate_admin::report::log_line;
 use tidegate_admin::routes::log::{Line, Lines};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::{counted, instant};
+use tidegate_model::text::{counted, instant, name};
 
-use super::decode;
 use super::local::LocalArgs;
-use super::via_upstream::RemoteArgs;
-use crate::output::{Screen, safe_json, time_column};
+use super::via_upstream::{AdminClient, RemoteArgs};
+use super::{decode, omissions};
+use crate::output::{Screen, note, safe_json, time_column};
 use crate::say;
 
 /// Polling interval of `--follow`.
@@ -41,6 +41,17 @@ pub fn log(args: &LogArgs) -> anyhow::Result<ExitCode> {
         let body = admin.get(&format!("/api/v1/log?after={after}"))?;
         let found: Lines = decode(&body)?;
         say(&shown(&found, args.json, Screen::stdout())?)?;
+        note(&omissions(&body));
+        if let AdminClient::Remote(remote) = &admin
+            && after == 0
+            && !args.json
+        {
+            note(&format!(
+                "Any command in these lines is to be run on the gateway {}.\n",
+                name(&remote.gateway.name)
+            ));
+        }
+
         if !args.follow {
             return Ok(ExitCode::SUCCESS);
         }

@@ -24,8 +24,30 @@ pub(crate) mod why;
 
 use anyhow::Context;
 use serde::de::DeserializeOwned;
+use tidegate_admin::fleet::fit::omitted;
+use tidegate_model::refusals::text::grouped;
+use tidegate_model::text::name;
 
 /// Parses a JSON response of the admin interface.
 pub(crate) fn decode<T: DeserializeOwned>(body: &str) -> anyhow::Result<T> {
     serde_json::from_str(body).context("the gateway's response is not compatible with this version")
+}
+
+/// A line on what a remote gateway has cut from its response `body`. Empty if that is whole.
+pub(crate) fn omissions(body: &str) -> String {
+    let mut parts = Vec::new();
+    for (path, count) in omitted(body) {
+        let list = match path.rsplit('.').next().unwrap_or_default() {
+            // No screen shows it.
+            "history" => continue,
+            "refused" => "rejections",
+            "links" => "connections of bridges",
+            list => list,
+        };
+        parts.push(format!("{} of the {}", grouped(count), name(list).replace('_', " ")));
+    }
+    if parts.is_empty() {
+        return String::new();
+    }
+    format!("Not listed, since a remote answer has at most 64 KiB: {}.\n", parts.join(", "))
 }

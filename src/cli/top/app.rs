@@ -1,6 +1,7 @@
 //! What keys do, and the lines of the screen.
 
 use tidegate_model::refusals::text::plain;
+use tidegate_model::text::counted;
 use tidegate_model::text::table::cut;
 use tidegate_model::text::wrap::{fitted, hanging};
 
@@ -247,6 +248,10 @@ impl App {
         let mut lines = self.header(ONCE_COLUMNS);
         lines.push(String::new());
         lines.extend(self.list(ONCE_COLUMNS, rows_max, usize::MAX).into_iter().map(|line| line.text));
+        let missing = self.rows().len().saturating_sub(rows_max) as u64 + self.snapshot.unlisted;
+        if missing > 0 {
+            lines.push(format!("{} not listed.", counted(missing, "more row is", "more rows are")));
+        }
         lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
     }
 

@@ -78,8 +78,8 @@ pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
     if args.once || !terminal::is_interactive() {
         std::thread::sleep(ONCE_INTERVAL);
         app.take(source.snapshot(&app.query(ONCE_ROWS))?);
-        // Two lines of figures may wrap, and an empty line and the headings follow.
-        let room = |screen: Screen| screen.lines.saturating_sub(app.header(screen.columns).len() + 4);
+        // Two lines of figures may wrap. An empty line, the headings and the count of further rows follow.
+        let room = |screen: Screen| screen.lines.saturating_sub(app.header(screen.columns).len() + 5);
         let rows = Screen::stdout().map_or(ONCE_ROWS, |screen| room(screen).clamp(1, ONCE_ROWS));
         show(&app.once(rows))?;
         return Ok(ExitCode::SUCCESS);

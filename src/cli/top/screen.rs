@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tidegate_admin::Overview;
 use tidegate_admin::client::{self, ClientError};
+use tidegate_admin::fleet::fit::omitted;
 use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueView};
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{Client, ClientEnvelope, ClientResponse};
@@ -49,6 +50,8 @@ pub struct Snapshot {
     /// `None` in the first snapshot.
     pub rates: Option<Rates>,
     pub list: List,
+    /// The entries of the list that the gateway has not sent.
+    pub unlisted: u64,
     /// How commands reach this gateway.
     pub advice: Advice,
 }
@@ -181,42 +184,61 @@ impl Source {
         decode(&body)
     }
 
+    /// A response, and how many entries a remote gateway has cut from its `list`.
+    fn get_list<T: DeserializeOwned>(&self, path: &str, list: &str) -> anyhow::Result<(T, u64)> {
+        let body = self.admin.get(path)?;
+        Ok((decode(&body)?, omitted(&body).remove(list).unwrap_or(0)))
+    }
+
     /// Fetches a snapshot.
     ///
     /// # Errors
     /// When the gateway does not answer.
     pub fn snapshot(&mut self, query: &SnapshotQuery) -> anyhow::Result<Snapshot> {
-        let overview: Overview = self.get("/api/v1/overview?history=0")?;
-        let list = match query.view {
-            View::Links => List::Links,
+        let (overview, unlisted_links) = self.get_list::<Overview>("/api/v1/overview?history=0", "links")?;
+        let (list, unlisted) = match query.view {
+            View::Links => (List::Links, unlisted_links),
             View::Devices => {
                 let sort = query.sort;
                 let find = encode_segment(&query.find);
                 let limit = query.rows;
                 let path = format!("/api/v1/clients?{WITHOUT_BRIDGES}&sort={sort}&find={find}&limit={limit}");
-                let ClientResponse::Clients(clients) = self.get::<ClientEnvelope>(&path)?.answer else {
+                let ClientEnvelope { total, answer: ClientResponse::Clients(clients), .. } =
+                    self.get(&path)?
+                else {
                     anyhow::bail!("unexpected response from the gateway")
                 };
-                List::Devices(clients)
+                let unlisted = total.unwrap_or(0).saturating_sub(clients.len() as u64);
+                (List::Devices(clients), unlisted)
             }
             // A remote gateway is asked again and again over its uplink, so it shows only its largest queues.
             View::Queues => {
                 let most =
                     if matches!(self.admin, AdminClient::Remote(_)) { QUEUES_SHOWN_MAX } else { QUEUES_MAX };
-                let mut queues = list::longest(&self.admin, most)?.queues;
+                let list::QueueList { mut queues, total, .. } = list::longest(&self.admin, most)?;
                 self.counted.add_rates(&mut queues, overview.now);
-                List::Queues(queues)
+                let unlisted = total.saturating_sub(queues.len() as u64);
+                (List::Queues(queues), unlisted)
             }
-            View::Topics => List::Topics(self.get::<Topics>("/api/v1/topics")?.topics),
+            View::Topics => {
+                let (found, unlisted) = self.get_list::<Topics>("/api/v1/topics", "topics")?;
+                (List::Topics(found.topics), unlisted)
+            }
             View::Refused => {
-                let ClientResponse::Refused(refused) = self.get::<ClientEnvelope>("/api/v1/refused")?.answer
-                else {
+                let (envelope, unlisted) = self.get_list::<ClientEnvelope>("/api/v1/refused", "refused")?;
+                let ClientResponse::Refused(refused) = envelope.answer else {
                     anyhow::bail!("unexpected response from the gateway")
                 };
-                List::Refused(refused)
+                (List::Refused(refused), unlisted)
             }
         };
-        Ok(Snapshot { rates: self.history.rates(&overview), overview, list, advice: self.advice.clone() })
+        Ok(Snapshot {
+            rates: self.history.rates(&overview),
+            overview,
+            list,
+            unlisted,
+            advice: self.advice.clone(),
+        })
     }
 
     /// The text of the details view for `subject`, or the error that fetching it gave.

@@ -27,7 +27,7 @@ use tidegate_model::refusals::text::plain;
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
 use crate::advice::Advice;
-use crate::output::{Screen, show, show_json, show_with_verdict};
+use crate::output::{Screen, note, show, show_json, show_with_verdict};
 use crate::say;
 
 /// The exit code when a condition of `--alert` is met.
@@ -99,7 +99,10 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
 
 fn ask(reach: &AdminClient) -> anyhow::Result<Overview> {
     match reach.get("/api/v1/overview") {
-        Ok(answer) => super::decode(&answer),
+        Ok(answer) => {
+            note(&super::omissions(&answer));
+            super::decode(&answer)
+        }
         Err(ClientError::Refused { code: 404, .. }) => {
             bail!("the running gateway is too old for this form: add --json, or restart it with this release")
         }

@@ -1,0 +1,233 @@
+//! Cuts a remote answer to its size. Pure.
+//!
+//! A site in lasting trouble has the longest lists, just when it is asked. So lists lose their least important
+//! entries until the answer fits, and the field `omitted` counts them by the path of their list. The JSON keeps
+//! its form, so that older command lines can read it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+use tidegate_model::SharedSort;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::refusals::text::plain;
+
+/// The entries that an answer lacks, by the path of their list, such as `health.problems`.
+pub type Omitted = BTreeMap<String, u64>;
+
+/// The field of an answer with its [`Omitted`].
+const OMITTED: &str = "omitted";
+/// The room that is kept for that field.
+const OMITTED_BYTES_MAX: usize = 1 << 10;
+/// A larger entry is cut itself, so that one with a very long topic does not displace all others.
+const ENTRY_BYTES_MAX: usize = 8 << 10;
+/// A smaller value stays whole. It may be a code, or a list of fixed length.
+const CUT_BYTES_MIN: usize = 256;
+/// The routes whose answer allows no further field, each with the JSON pointer of its list. The first entry of
+/// that list has the field [`OMITTED`].
+const BARE_LISTS: [(&str, &str); 2] = [("/queues", "/queues"), ("/queues/peek", "/messages/0")];
+/// The routes with pages, each with its list, and the field of an entry that serves as the cursor `next`.
+const PAGES: [(&str, &str, &str); 2] =
+    [("/api/v1/clients", "clients", "client"), ("/api/v1/queues", "queues", "name")];
+
+/// The answer `body` of `route` in at most `bytes_max`.
+pub(crate) fn fit(route: &str, body: String, bytes_max: usize) -> String {
+    if body.len() <= bytes_max {
+        return body;
+    }
+    let Ok(mut answer @ Value::Object(_)) = serde_json::from_str(&body) else {
+        return plain(&body, bytes_max).into();
+    };
+    let room = bytes_max - OMITTED_BYTES_MAX;
+    let mut omitted = Omitted::new();
+
+    if let Some((_, pointer)) = BARE_LISTS.iter().find(|(bare, _)| *bare == route)
+        && let Some(list) = answer.pointer_mut(pointer)
+    {
+        cut(list, pointer.split('/').nth(1).unwrap_or_default(), room, &mut omitted);
+        if let Some(Value::Object(first)) = list.get_mut(0) {
+            first.insert(OMITTED.to_owned(), json!(omitted));
+        }
+        return answer.to_string();
+    }
+
+    // The lists of an overview's history belong together, and only the web UI shows them.
+    if let Some(history) = answer.as_object_mut().and_then(|fields| fields.remove("history")) {
+        omitted.insert("history".to_owned(), history["up"].as_array().map_or(0, Vec::len) as u64);
+    }
+    let page = PAGES.iter().find(|(paged, ..)| *paged == route);
+    let cursor_bytes_max = if page.is_some() { ENTRY_BYTES_MAX } else { 0 };
+    cut(&mut answer, "", room - cursor_bytes_max, &mut omitted);
+
+    if let Some(&(_, list, cursor)) = page
+        && omitted.contains_key(list)
+        && let Some(last) = answer[list].as_array().and_then(|entries| entries.last())
+    {
+        answer["next"] = last[cursor].clone();
+    }
+    if let (Some(missed), Some(lines)) = (answer["missed"].as_u64(), omitted.get("lines")) {
+        answer["missed"] = json!(missed + lines);
+    }
+    answer[OMITTED] = json!(omitted);
+    answer.to_string()
+}
+
+/// What the answer `body` lacks. Empty if it is whole.
+pub fn omitted(body: &str) -> Omitted {
+    let answer: Value = serde_json::from_str(body).unwrap_or_default();
+    let first_entries = BARE_LISTS.iter().filter_map(|(_, pointer)| answer.pointer(pointer)?.get(0));
+    let found = first_entries.chain([&answer]).find_map(|holder| holder.get(OMITTED));
+    found.and_then(|counts| serde_json::from_value(counts.clone()).ok()).unwrap_or_default()
+}
+
+/// Cuts `value`, which is at `path` in the answer, to `room` bytes.
+fn cut(value: &mut Value, path: &str, room: usize, omitted: &mut Omitted) {
+    if bytes(value) <= room.max(CUT_BYTES_MIN) {
+        return;
+    }
+    match value {
+        Value::Object(fields) => cut_fields(fields, path, room, omitted),
+        Value::Array(entries) => cut_list(entries, path, room, omitted),
+        // JSON's escapes can double the length of a plain text.
+        Value::String(text) => *text = plain(text, room.saturating_sub(r#""""#.len()) / 2).into(),
+        _ => {}
+    }
+}
+
+/// The small fields stay whole, and the large ones share the rest of the room equally.
+fn cut_fields(fields: &mut Map<String, Value>, path: &str, room: usize, omitted: &mut Omitted) {
+    let name_bytes: usize = fields.keys().map(|name| name.len() + r#""":,"#.len()).sum();
+    let mut room = room.saturating_sub(name_bytes + "{}".len());
+    let mut by_size: Vec<_> = fields.iter_mut().map(|(name, value)| (bytes(value), name, value)).collect();
+    by_size.shared_sort_by_key(|(size, ..)| Reverse(*size));
+
+    while let Some((_, name, value)) = by_size.pop() {
+        let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+        cut(value, &path, room / (by_size.len() + 1), omitted);
+        room = room.saturating_sub(bytes(value));
+    }
+}
+
+/// Keeps the most important entries that fit, in their order.
+fn cut_list(entries: &mut Vec<Value>, path: &str, room: usize, omitted: &mut Omitted) {
+    let mut order: Vec<usize> = (0..entries.len()).collect();
+    order.shared_sort_by_key(|at| (Reverse(importance(path, &entries[*at])), *at));
+
+    let mut is_kept = vec![false; entries.len()];
+    let mut used = "[]".len();
+    for at in order {
+        let mut within = Omitted::new();
+        // A list within a list is a pair, such as a user property.
+        if !entries[at].is_array() {
+            cut(&mut entries[at], path, ENTRY_BYTES_MAX, &mut within);
+        }
+        used += bytes(&entries[at]) + ",".len();
+        if used > room {
+            break;
+        }
+        is_kept[at] = true;
+        for (path, count) in within {
+            *omitted.entry(path).or_default() += count;
+        }
+    }
+
+    let mut verdicts = is_kept.iter();
+    entries.retain(|_| verdicts.next() == Some(&true));
+    if entries.len() < is_kept.len() {
+        omitted.insert(path.to_owned(), (is_kept.len() - entries.len()) as u64);
+    }
+}
+
+/// How much an `entry` of the list at `path` matters. Among equals the earlier one stays: most lists have the
+/// largest, the worst or the latest first.
+fn importance(path: &str, entry: &Value) -> u64 {
+    let number = |field: &str| entry[field].as_u64().unwrap_or(0);
+    match path {
+        "lines" => number("number"),
+        "refused" | "client.refused" => entry["ended"].is_null().into(),
+        "links" => (entry["state"] != "connected" && entry["connected_since"].is_null()).into(),
+        // Only the list of `/queues` has this field. It is sorted by name.
+        "queues" if entry.get("under_way").is_some() => {
+            let is_of_bridge = entry["name"].as_str().is_some_and(|name| name.starts_with(LINK_PREFIX));
+            if is_of_bridge { u64::MAX } else { number("messages") }
+        }
+        _ => 0,
+    }
+}
+
+fn bytes(value: &Value) -> usize {
+    value.to_string().len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Overview;
+    use crate::report::overview::{History, LinkView, Problem};
+    use crate::request::queues::{Peeked, QueueLine, QueueResponse};
+    use crate::routes::log::{Line, Lines};
+
+    const BYTES_MAX: usize = 64 << 10;
+
+    /// The answer as its asker reads it.
+    fn fitted<T: serde::Serialize + serde::de::DeserializeOwned>(route: &str, answer: &T) -> (T, Omitted) {
+        let body = fit(route, serde_json::to_string(answer).unwrap(), BYTES_MAX);
+        assert!(body.len() <= BYTES_MAX, "{} bytes", body.len());
+        (serde_json::from_str(&body).unwrap(), omitted(&body))
+    }
+
+    #[test]
+    fn a_log_loses_its_oldest_lines() {
+        let lines = (1..=500).map(|number| Line { number, text: "\"".repeat(150), ..Line::default() });
+        let (log, omitted) =
+            fitted("/api/v1/log", &Lines { lines: lines.collect(), missed: 3, ..Lines::default() });
+        assert!(log.lines.iter().map(|line| line.number).eq(omitted["lines"] + 1..=500));
+        assert_eq!(log.missed, omitted["lines"] + 3);
+        assert!(log.lines.len() > 150);
+    }
+
+    #[test]
+    fn a_list_by_name_keeps_the_bridges_and_the_longest_queues() {
+        let queue = |name: String, messages| QueueLine { name, messages, ..QueueLine::default() };
+        let mut all = vec![queue("$bridge/dc".into(), 0)];
+        all.extend((1..=1000).map(|n| queue(n.to_string(), n)));
+
+        let (kept, omitted) = fitted("/queues", &QueueResponse::Queues(all.clone()));
+        all.drain(1..=omitted["queues"] as usize);
+        assert_eq!(kept, QueueResponse::Queues(all));
+    }
+
+    #[test]
+    fn the_next_page_begins_with_the_first_entry_that_was_cut() {
+        let queues: Vec<_> =
+            (0..1000).map(|n| json!({ "name": format!("{n:0100}"), "messages": n })).collect();
+        let (page, omitted) = fitted("/api/v1/queues", &json!({ "queues": queues, "next": null }));
+        let kept = 1000 - omitted["queues"] as usize;
+        assert_eq!(page["queues"], json!(queues[..kept]));
+        assert_eq!(page["next"], queues[kept - 1]["name"]);
+    }
+
+    #[test]
+    fn a_message_that_is_larger_than_an_answer_hides_no_other() {
+        let properties = vec![("k".to_owned(), "\u{1}".repeat(100)); 200];
+        let huge = Peeked { topic: "\"".repeat(65_535), properties, ..Peeked::default() };
+        let (answer, omitted) =
+            fitted("/queues/peek", &QueueResponse::Messages(vec![huge, Peeked::default()], 7));
+
+        let QueueResponse::Messages(shown, 7) = answer else { panic!("{answer:?}") };
+        assert!(shown.len() == 2 && shown[0].topic.ends_with('…'));
+        assert_eq!(shown[0].properties.len() as u64 + omitted["messages.properties"], 200);
+    }
+
+    #[test]
+    fn an_overview_keeps_its_problems_and_its_offline_bridges() {
+        let link = |state: &str| LinkView { state: state.into(), ..LinkView::default() };
+        let links = [vec![link("connected"); 1000], vec![link("away")]].concat();
+        let mut whole = Overview { links, history: Some(History::default()), ..Overview::default() };
+        whole.health.problems = vec![Problem { hint: "x".repeat(1000), ..Problem::default() }; 20];
+
+        let (overview, _) = fitted("/api/v1/overview", &whole);
+        assert_eq!(overview.health, whole.health);
+        assert!(overview.links.last().unwrap().is_offline());
+    }
+}
