@@ -1,6 +1,7 @@
 //! Printed remedies are taken to a site with a backlog and a named queue, which loses nothing by them.
 
 mod acl;
+mod commands;
 mod limits;
 
 use std::fs;

@@ -1,12 +1,17 @@
-//! Long lists, and the details of a device and a bridge.
+//! Long lists, the details of a device and a bridge, and the commands of remedies.
+
+use std::time::Duration;
 
 use serde_json::json;
+use tidegate_admin::Overview;
+use tidegate_admin::report::overview::{Facts, Silent, Watch};
+use tidegate_model::status::Status;
 
 use crate::broker::access::Place;
 use crate::harness::{GatewayOptions, Login, Message, PATIENCE, Version, Will, eventually, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
-use crate::page::{click, open_with_key, show, shows};
+use crate::page::{Site, click, open_with_key, show, shows};
 
 /// Waits until the first row of the list has this name.
 fn starts_with(browser: &mut Browser, name: &str) {
@@ -136,4 +141,28 @@ fn a_device_stays_in_the_list_with_its_history_and_its_messages_can_be_watched()
     }
     show(&mut browser, "device-history");
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
+}
+
+#[test]
+fn a_click_selects_exactly_a_command_with_its_name_as_text() {
+    let Some(program) = chromium() else { return };
+    let silent = vec![Silent { client: "<b>it's  \"$x\" (1)".into(), for_s: 7200, every_s: 60 }];
+    let disk_hangs_for = Some(Duration::from_secs(30));
+    let facts = Facts { silent, disk_hangs_for, has_reload_failed: true, ..Facts::default() };
+    let site = Site::start();
+    *site.shown.lock().unwrap() = Overview::new(&Status::default(), &facts, &mut Watch::default());
+
+    let mut browser = Browser::start(program);
+    browser.open(&format!("http://{}/", site.address));
+    shows(&mut browser, "A restart of tidegate does not help.");
+    let copied = browser.value(
+        "[...document.querySelectorAll('main code')].map((code) => {
+           getSelection().selectAllChildren(code);
+           return getSelection().toString();
+         })",
+    );
+    assert_eq!(
+        copied,
+        json!(["tidegate check", "tidegate reload", r#"tidegate why '<b>it'\''s  "$x" (1)'"#])
+    );
 }

@@ -211,4 +211,12 @@ mod tests {
         let json = "{\"cause\":\"too_many_tries\",\"user\":\"T0KEN\"}\n";
         assert_eq!(without_unknown_users(&[text, kept, json].concat()), kept);
     }
+
+    #[test]
+    fn a_secret_is_hidden_in_the_command_of_a_remedy_although_it_is_quoted() {
+        let censor = Censor::new(&[""; 0], &[("TOKEN".to_owned(), "it's me".to_owned())].into());
+        let command = format!("tidegate why {}", tidegate_model::text::shell::quoted("it's me"));
+        let clean = censor.clean_json(&serde_json::json!({ "steps": [{ "command": command }] }).to_string());
+        assert!(clean.contains("tidegate why '***'"), "{clean}");
+    }
 }

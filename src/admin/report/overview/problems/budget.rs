@@ -110,7 +110,8 @@ impl BudgetFault {
             }
             None => String::new(),
         };
-        let grant = format!("tidegate bridge grant {} {}", argument(&bridge.name, "BRIDGE"), self.grant());
+        let amount = self.grant();
+        let grant = format!("tidegate bridge grant {} {amount}", argument(&bridge.name, "BRIDGE"));
         let remedy = if self.overrun_by.is_some() {
             "Have that client send less, or give its topics normal priority."
         } else if self.is_inbound {
