@@ -1,6 +1,9 @@
 //! Requests about clients and their sessions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
+use tidegate_model::refusals::Cause;
 
 use crate::report::refused::Refused;
 
@@ -181,6 +184,8 @@ pub struct ClientDetails {
     pub user_clients: Vec<Client>,
     /// The number of other clients with that user name, listed in `user_clients` or not.
     pub user_clients_total: u64,
+    /// The states of all clients with that user name; `None`: the gateway's release does not count them.
+    pub user_states: Option<ClientStates>,
     /// Whether the password file or the ACL has a user with the requested name; `None`: the caller may not
     /// learn that.
     pub is_user: Option<bool>,
@@ -189,6 +194,9 @@ pub struct ClientDetails {
     /// The number of clients with that address, listed in `address_clients` or not; `None`: the gateway's
     /// release does not look for addresses.
     pub address_clients_total: Option<u64>,
+    /// The states of all clients with that address; `None`: the name is no address, or the gateway's release
+    /// does not count them.
+    pub address_states: Option<ClientStates>,
     /// The client's subscriptions.
     pub subscriptions: Vec<Subscription>,
     /// The topics that the client has published to recently, the latest first.
@@ -201,6 +209,36 @@ pub struct ClientDetails {
     pub refused: Vec<Refused>,
     /// The client's will, until it is published or cancelled.
     pub will: Option<WillView>,
+}
+
+/// How many clients of a user or an address are in each state. Each counts once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientStates {
+    /// Clients that a recent rejection keeps from connecting.
+    pub rejected: u64,
+    /// Clients with a connection.
+    pub connected: u64,
+    /// The other clients that have a session or a recent connection.
+    pub offline: u64,
+}
+
+impl ClientStates {
+    /// Counts `members`, each an ID and whether it is connected, and the clients that `refused` keeps out.
+    pub fn count<'a>(members: &BTreeMap<&str, bool>, refused: impl Iterator<Item = &'a Refused>) -> Self {
+        let is_kept_out = |refused: &&Refused| {
+            let keeps_out = Cause::of_code(&refused.cause).is_some_and(Cause::keeps_out);
+            keeps_out && refused.ended.is_none() && members.get(refused.client.as_str()) != Some(&true)
+        };
+        let rejected: BTreeSet<_> =
+            refused.filter(is_kept_out).map(|one| (one.client.as_str(), &one.address)).collect();
+        let rejected_members: BTreeSet<_> =
+            rejected.iter().map(|(id, _)| *id).filter(|id| members.contains_key(id)).collect();
+
+        let connected = members.values().filter(|is_connected| **is_connected).count();
+        let offline = members.len() - connected - rejected_members.len();
+        Self { rejected: rejected.len() as u64, connected: connected as u64, offline: offline as u64 }
+    }
 }
 
 /// The sort order of a list of clients.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{
     CLIENTS_LISTED_MAX, Client, ClientBacklog, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
-    ClientResponse, Connection, SentTo, Sort, Subscription, UserNames, WillView,
+    ClientResponse, ClientStates, Connection, SentTo, Sort, Subscription, UserNames, WillView,
 };
 use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
@@ -353,10 +353,20 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
     }
 
     let of_user = members(hub, names, now, |known| known.user == Some(name) && known.name != name);
-    let at_address = address.map(|address| {
-        let address = Some(address.to_string());
-        members(hub, names, now, |known| known.address(hub) == address)
-    });
+    let user_states = ClientStates::count(
+        &presence(hub, names, &of_user, |known| known.user == Some(name)),
+        refused.iter().filter(|one| one.user == name),
+    );
+    let (at_address, address_states) = address
+        .map(|address| {
+            let address = Some(address.to_string());
+            let is_member = |known: &KnownClient<'_>| known.address(hub) == address;
+            let page = members(hub, names, now, is_member);
+            let refused = refused.iter().filter(|one| one.address == address);
+            let states = ClientStates::count(&presence(hub, names, &page, is_member), refused);
+            (page, states)
+        })
+        .unzip();
 
     let subscriptions = broker
         .subscriptions_of(name)
@@ -382,6 +392,8 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
             .collect(),
         user_clients: listed(hub, listeners, &of_user, names, now),
         user_clients_total: of_user.total,
+        user_states: Some(user_states),
+        address_states,
         is_user: (names == UserNames::All).then(|| hub.logins().known_users().lists(name)),
         address_clients: at_address
             .iter()
@@ -421,6 +433,18 @@ fn members<'a>(
     let assigned = assigned.filter_map(|(name, _)| KnownClient::find(hub, name, names));
     let latest = assigned.filter(&is_member).map(rank).min();
     page(current.chain(latest), None, Window { offset: 0, limit: MEMBERS_MAX, reverse: false })
+}
+
+/// Whether each client is connected that `is_member` selects, or that is on the `page` of [`members`].
+fn presence<'a>(
+    hub: &'a Hub,
+    names: UserNames,
+    page: &Page<'a>,
+    is_member: impl Fn(&KnownClient<'_>) -> bool,
+) -> BTreeMap<&'a str, bool> {
+    let listed = page.names.iter().filter_map(|name| KnownClient::find(hub, name, names));
+    let all = KnownClient::all(hub, true, names).filter(is_member).chain(listed);
+    all.map(|known| (known.name, known.conn().is_some())).collect()
 }
 
 fn past(connection: &PastConnection, broker: &Broker) -> Connection {

@@ -86,7 +86,7 @@ fn more_than_two_gigabytes_a_day_are_told_with_their_topics_and_the_key_that_hel
     {
         let health = overview(2048, 10, hold_is_off).health;
         let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
-        let text = "3.0 GB a day are written to the disk, which wears out an SD card. Most of it is for plant/# (80 %), door (15 %).";
+        let text = "At this rate 3.0 GB a day are written to the disk, which wears out an SD card. Most of it is for plant/# (80 %), door (15 %).";
         assert_eq!((problem.text.as_str(), health.state), (text, HealthState::Ready));
         assert!(problem.hint.contains(key), "{}", problem.hint);
     }
@@ -210,7 +210,7 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
     let files = BridgeFiles { bridge: "dc".into(), secret, ..BridgeFiles::default() };
     let found = problems(&status, &Facts { bridge_files: [files].into(), ..facts() }, &mut watch);
     let login = found.iter().find(|problem| problem.code == "link_login").unwrap();
-    let text = "dc has rejected the login for 16 min: the upstream refused the connection: bad user name or password.";
+    let text = "Bridge dc has been unable to log in for 16 min: the upstream refused the connection: bad user name or password.";
     assert_eq!((login.text.as_str(), login.subject.as_str()), (text, "dc"));
     let health = told(&status, &mut watch);
     assert_eq!(health.headline, "Bridge dc has been offline for 16 min");
@@ -229,7 +229,7 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
 #[test]
 fn the_problem_of_an_outage_follows_the_last_failure_and_not_the_attempt_in_progress() {
     for (rejected, code, start) in [
-        (true, "link_login", "dc has rejected the login for"),
+        (true, "link_login", "Bridge dc has been unable to log in for"),
         (false, "link_away", "Bridge dc has been offline for"),
     ] {
         for stage in [LinkStage::Credentials, LinkStage::Connect, LinkStage::Login] {

@@ -45,9 +45,10 @@ function header({ gateway }, current) {
 
 /** @param {Overview} overview */
 function footer({ gateway, disk, now }) {
+  const mark = now - gateway.started < 86_400_000 ? `, extrapolated from ${duration(now - gateway.started)}` : '';
   const written = disk.written_per_day_bytes == null
     ? `${size(disk.written_day_bytes)} so far`
-    : `${size(disk.written_per_day_bytes)} per day`;
+    : `${size(disk.written_per_day_bytes)} per day${mark}`;
   return `tidegate ${gateway.version}, up ${duration(now - gateway.started)}. Disk writes: ${written}. `
     + `Times are in ${TIME_ZONE}.`;
 }

@@ -16,6 +16,7 @@ use crate::remote::queue::list::{consumers_in_words, shown_name};
 
 /// A longer name is shortened in its middle.
 const NAME_COLUMNS_MAX: usize = 36;
+const DAY_MILLIS: u64 = 86_400_000;
 
 /// The figures on one subject.
 #[derive(Debug)]
@@ -208,7 +209,9 @@ fn disk(overview: &Overview) -> Block {
     let disk = &overview.disk;
     let room = disk.room_bytes.map(|room| format!("{} free for messages", bytes(room)));
     let full = disk.shown_full_in_s().map(|seconds| format!("full in {}", span(seconds)));
-    let written = disk.written_per_day_bytes.map(|written| format!("{} written a day", bytes(written)));
+    let has_run_a_day = overview.now.saturating_sub(overview.gateway.started) >= DAY_MILLIS;
+    let mark = if has_run_a_day { "" } else { " (extrapolated)" };
+    let written = disk.written_per_day_bytes.map(|written| format!("{} written a day{mark}", bytes(written)));
     let parts: Vec<String> = room.into_iter().chain(full).chain(written).collect();
     let line = if parts.is_empty() { "its free space is not known yet".to_owned() } else { parts.join(", ") };
 

@@ -9,7 +9,7 @@ use tidegate_model::refusals::text::{grouped, word};
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{cause, counted, name, span};
 
-use super::shown;
+use super::{expired, shown};
 use crate::advice::Advice;
 use crate::remote::decode;
 use crate::remote::queue::list::{called, consumers_in_words};
@@ -47,6 +47,7 @@ fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
         sentences.push(format!("Bridge {} is no longer in the configuration.", name(&bridge.name)));
     }
     sentences.push(queued(overview.queued_for(bridge), None, bridge.oldest_ms));
+    sentences.extend(expired(bridge.ledger.expired));
     let mut out = wrapped(&sentences.join(" "), 0);
 
     if links.iter().any(|link| link.is_offline()) {
@@ -92,6 +93,7 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     if let Some(held) = queue.activity.map(|activity| activity.in_flight).filter(|held| *held > 0) {
         sentences.push(format!("Consumers hold {} of them in flight, not yet acknowledged.", grouped(held)));
     }
+    sentences.extend(queue.activity.and_then(|activity| expired(activity.expired)));
     if queue.dropped > 0 {
         let dropped = counted(queue.dropped, "message was", "messages were");
         sentences.push(format!("{dropped} dropped for lack of room."));

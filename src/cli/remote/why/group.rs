@@ -1,11 +1,9 @@
 //! The clients that share a user or an address.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tidegate_admin::report::refused::Refused;
-use tidegate_admin::request::clients::{Client, ClientDetails};
-use tidegate_model::refusals::Cause;
+use tidegate_admin::request::clients::{Client, ClientDetails, ClientStates};
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::duration;
 
@@ -26,6 +24,8 @@ pub(super) struct Group<'a> {
     namesake: Option<(&'a str, bool)>,
     /// The rejections of the group's clients.
     refused: Vec<&'a Refused>,
+    /// The states of all its clients. `None`: the gateway is too old to count them.
+    states: Option<ClientStates>,
 }
 
 impl<'a> Group<'a> {
@@ -51,6 +51,7 @@ impl<'a> Group<'a> {
             unlisted: known.user_clients_total.saturating_sub(known.user_clients.len() as u64),
             namesake: is_own_user.then_some((name, is_connected)),
             refused,
+            states: known.user_states,
         })
     }
 
@@ -66,14 +67,17 @@ impl<'a> Group<'a> {
             unlisted: total.saturating_sub(known.address_clients.len() as u64),
             namesake: None,
             refused,
+            states: known.address_states,
         })
     }
 
     /// How many clients the group has in each state, the worst first.
     pub(super) fn summary(&self) -> String {
         let title = &self.title;
-        let (rejected, connected, offline) = self.count_states();
-        let total = rejected + connected + offline + self.unlisted;
+        let ClientStates { rejected, connected, offline } =
+            self.states.unwrap_or_else(|| self.listed_states());
+        let uncounted = if self.states.is_some() { 0 } else { self.unlisted };
+        let total = rejected + connected + offline + uncounted;
         if total == 0 {
             let text = format!(
                 "{title} has no recent client. If its device has never connected, check the address and port \
@@ -83,26 +87,15 @@ impl<'a> Group<'a> {
         }
 
         let counts = [(rejected, "rejected"), (connected, "connected"), (offline, "offline")];
-        let counts =
-            counts.into_iter().chain([(self.unlisted, "not listed")]).filter(|(count, _)| *count > 0);
+        let counts = counts.into_iter().chain([(uncounted, "not listed")]).filter(|(count, _)| *count > 0);
         let states: Vec<String> =
             counts.map(|(count, state)| format!("{} {state}", grouped(count))).collect();
         wrapped(&format!("{title} has {}: {}.", counted(total, "client", "clients"), states.join(", ")), 0)
     }
 
-    /// The listed clients that are rejected, connected and offline. Each has one of these states.
-    fn count_states(&self) -> (u64, u64, u64) {
+    fn listed_states(&self) -> ClientStates {
         let members = self.members.iter().map(|member| (member.client.as_str(), member.connected));
-        let (connected, offline): (Vec<_>, Vec<_>) = members.chain(self.namesake).partition(|(_, is)| *is);
-
-        let is_kept_out = |refused: &&&Refused| {
-            let keeps_out = Cause::of_code(&refused.cause).is_some_and(Cause::keeps_out);
-            keeps_out && refused.ended.is_none() && connected.iter().all(|(id, _)| *id != refused.client)
-        };
-        let rejected: BTreeSet<_> =
-            self.refused.iter().filter(is_kept_out).map(|one| (one.client.as_str(), &one.address)).collect();
-        let offline = offline.iter().filter(|(id, _)| rejected.iter().all(|(other, _)| other != id));
-        (rejected.len() as u64, connected.len() as u64, offline.count() as u64)
+        ClientStates::count(&members.chain(self.namesake).collect(), self.refused.iter().copied())
     }
 
     /// A line for each member. `None`: there is none.

@@ -20,9 +20,9 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::text::duration;
 use tidegate_model::text::url::encode_segment;
 
-use super::decode;
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
+use super::{decode, omissions};
 use crate::advice::Advice;
 use crate::output::{Screen, show_json, show_with_verdict};
 use crate::text::{counted, times, wrapped};
@@ -70,7 +70,7 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
         }
         _ => bail!("unexpected response from the gateway"),
     };
-    show_with_verdict(&text, &verdict)?;
+    show_with_verdict(&(text + &omissions(&body)), &verdict)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -106,7 +106,7 @@ fn explain(
 
     let mut paragraphs = match backlogs::describe(name, reach, advice) {
         Ok(paragraphs) => paragraphs,
-        // The queues of a large site may not fit into a remote answer.
+        // An older gateway fails if its remote answer is too large.
         Err(_) if !of_clients.is_empty() => Vec::new(),
         Err(error) => return Err(error),
     };
@@ -235,6 +235,12 @@ fn unknown(name: &str, known: &ClientDetails) -> String {
 /// The lines of `text` above its first details, which are indented or follow a blank line.
 fn opening(text: &str) -> String {
     text.split_inclusive('\n').take_while(|line| !line.starts_with([' ', '\n'])).collect()
+}
+
+/// The sentence on the `count` messages that have expired in a queue. `None`: none has.
+fn expired(count: u64) -> Option<String> {
+    (count > 0)
+        .then(|| format!("{} expired since the gateway started.", counted(count, "message", "messages")))
 }
 
 /// A name, a filter or a rule, bounded and sanitized.

@@ -147,7 +147,7 @@ function queues({ queued, queues: rated }) {
 
   /** @type {[number, string][]} */
   const kinds = [[queued.named.messages, 'in named queues'], [queued.sessions.messages, 'for sessions'],
-    [queued.shared.messages, 'for shared subscriptions'], [queued.dead_letters.messages, 'dead letters']];
+    [queued.shared.messages, 'for shared subscriptions'], [queued.dead_letters.messages, 'in dead-letter queues']];
   const sums = kinds.filter(([count]) => count > 0).map(([count, words]) => `${number(count)} ${words}`);
   return section('queues', 'Local queues',
     busy.length ? busyQueueTable(busy) : note('Nothing is queued for local clients.'),
