@@ -103,6 +103,9 @@ pub struct ClientBacklog {
     /// Messages that are deleted with the session: `own`, and those of each shared subscription and
     /// `auto-delete` queue that has no other member.
     pub ends_with_session: u64,
+    /// Messages for this client alone that have expired since the start; `None`: the gateway's release does not
+    /// tell.
+    pub expired: Option<u64>,
 }
 
 /// One connection of a client.

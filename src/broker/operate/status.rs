@@ -103,6 +103,8 @@ pub struct SessionBacklog {
     pub shared: u64,
     /// Messages that are deleted if the session ends now.
     pub ends_with_session: u64,
+    /// Messages that have expired since the start in the session's own queues.
+    pub expired: u64,
 }
 
 impl Broker {
@@ -234,6 +236,7 @@ impl Broker {
         for queue in tables.of(key) {
             backlog.own += queue.messages();
             backlog.own_bytes += queue.bytes();
+            backlog.expired += queue.counters().expired;
         }
         backlog.ends_with_session = backlog.own;
 

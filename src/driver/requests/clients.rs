@@ -317,8 +317,9 @@ fn client(hub: &Hub, listeners: &[Listener], known: &KnownClient<'_>, now: Now) 
     }
 }
 
-fn backlog(SessionBacklog { own, own_bytes, shared, ends_with_session }: SessionBacklog) -> ClientBacklog {
-    ClientBacklog { own, own_bytes, shared, ends_with_session }
+fn backlog(backlog: SessionBacklog) -> ClientBacklog {
+    let SessionBacklog { own, own_bytes, shared, ends_with_session, expired } = backlog;
+    ClientBacklog { own, own_bytes, shared, ends_with_session, expired: Some(expired) }
 }
 
 /// The IP address of a connection; `None` for a Unix socket.

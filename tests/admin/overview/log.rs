@@ -74,3 +74,24 @@ fn after_a_stop_in_an_outage_the_log_has_counted_each_dropped_message() {
         assert!(log.matches(fate).count() == 2 && log.contains(&format!(" 42 messages {fate}")), "{log}");
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn what_expires_in_an_outage_is_logged_and_named_by_why() {
+    let config = format!(
+        "[queue]\nage_max = '10s'\n[[bridge]]\nname = 'dc'\nclient_id = 'site'\nurl = 'mqtt://127.0.0.1:{}'\n{RULE}\n",
+        free_port()
+    );
+    let gateway = GatewayOptions::new().config(&config).start();
+    let mut dash = Login::persistent(Version::V5, "dash").open(gateway.address()).unwrap();
+    dash.subscribe("plant/#", 1).unwrap();
+    dash.disconnect().unwrap();
+    let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
+    pump.publish(&Message::new("plant/a", "1", 1)).unwrap();
+
+    for (name, place) in [("dc", "while queued for bridge dc"), ("dash", "in local queues")] {
+        gateway.await_line(&[&format!("1 message expired {place}")]);
+        let why = gateway.run(&["why", name]).output.replace('\n', " ");
+        assert!(why.contains("1 message expired since the gateway started"), "{why}");
+    }
+}

@@ -170,6 +170,8 @@
  * @property {number | null} in_per_s
  * @property {number | null} out_per_s
  * @property {number} dropped
+ * @property {number} delayed
+ * @property {boolean} paused
  * @property {{ in_flight: number, connected: number, offline: number, is_forwarded: boolean } | null} activity
  */
 /** @typedef {{ queues: QueueView[], total: number, empty: number }} QueueList */

@@ -4,7 +4,7 @@ use tidegate_admin::report::table::bytes;
 use tidegate_admin::request::clients::{Client, ClientDetails, Connection, SentTo};
 use tidegate_model::text::{duration, instant, messages};
 
-use super::shown;
+use super::{expired, shown};
 use crate::text::{counted, wrapped};
 
 /// The most topics, filters or rules that are shown.
@@ -110,7 +110,11 @@ fn backlog(client: &Client) -> String {
         });
     }
 
-    if sentences.is_empty() { "No message is queued in its session.".to_owned() } else { sentences.join(" ") }
+    if sentences.is_empty() {
+        sentences.push("No message is queued in its session.".to_owned());
+    }
+    sentences.extend(client.backlog.and_then(|backlog| expired(backlog.expired?)));
+    sentences.join(" ")
 }
 
 /// The count is a lower bound, because the messages of a fast client are only sampled.
