@@ -142,10 +142,13 @@ fn add(sum: &mut QueueSummary<'_>, part: &QueueSummary<'_>) {
     sum.messages += part.messages;
     sum.bytes += part.bytes;
     sum.inflight += part.inflight;
+    sum.delayed += part.delayed;
+    sum.paused |= part.paused;
     sum.waiting_since = sum.waiting_since.into_iter().chain(part.waiting_since).min();
 
     let (sum, part) = (&mut sum.counters, &part.counters);
     sum.enqueued += part.enqueued;
+    sum.restored += part.restored;
     sum.delivered += part.delivered;
     sum.refused += part.refused;
     sum.expired += part.expired;

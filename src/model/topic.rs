@@ -10,7 +10,7 @@ use memchr::{memchr, memchr_iter, memchr3};
 use crate::limits::BrokerConfig;
 
 /// Prefix of a shared subscription's filter (MQTT 5.0, 4.8.2).
-const SHARE_PREFIX: &str = "$share/";
+pub(crate) const SHARE_PREFIX: &str = "$share/";
 
 /// Prefix of the topics that name a queue of the broker.
 pub const QUEUE_PREFIX: &str = "$queue/";

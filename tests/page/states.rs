@@ -82,8 +82,9 @@ fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {
     link.next_attempt = is_away.then_some(START + minute * MINUTE + 34_000);
     status.bridges.push(bridge(&link, state));
     status.links.push(link);
-    let queue = |name: &str, messages: u64, oldest| QueueStatus {
-        name: name.into(),
+    let queue = |kind: QueueKind, label: &str, messages: u64, oldest| QueueStatus {
+        name: kind.broker_name(label),
+        kind,
         messages,
         bytes: messages * 200,
         oldest_age_ms: oldest,
@@ -96,11 +97,11 @@ fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {
     };
     let dead = if state == "dead-letters" { 12 } else { 0 };
     status.queues = vec![
-        busy(queue("$bridge/datacenter", waiting, Some(waiting / 250 * MINUTE)), 250),
-        queue("$queue/dead-letters", dead, (dead > 0).then_some(5_400_000)),
-        busy(queue("$queue/orders", 3, Some(900)), 12),
-        busy(queue("node-red", 0, None), 114),
-        queue(HOSTILE, 0, None),
+        busy(queue(QueueKind::Bridge, "datacenter", waiting, Some(waiting / 250 * MINUTE)), 250),
+        queue(QueueKind::Named, "dead-letters", dead, (dead > 0).then_some(5_400_000)),
+        busy(queue(QueueKind::Named, "orders", 3, Some(900)), 12),
+        busy(queue(QueueKind::Session, "node-red", 0, None), 114),
+        queue(QueueKind::Session, HOSTILE, 0, None),
     ];
     status.queues_total.count = 41;
     status

@@ -25,6 +25,11 @@ def described(head, schema):
     return {"description": description(head), **schema} if description(head) else schema
 
 
+def renamed(attributes: str) -> str:
+    """The name that serde gives a field or a variant in place of its own, if any."""
+    return "".join(re.findall(r'rename = "(\w+)"', attributes))
+
+
 def split(types):
     """`A, B<C, D>` as `A` and `B<C, D>`."""
     parts, depth = [""], 0
@@ -52,7 +57,7 @@ class Types:
     def schema(self, name):
         head, kind, body = self.items[name]
         if kind == "enum":
-            names = [re.sub(r"(?<=.)([A-Z])", r"_\1", variant).lower() for _, variant, _ in MEMBER.findall(body)]
+            names = [renamed(about) or re.sub(r"(?<=.)([A-Z])", r"_\1", variant).lower() for about, variant, _ in MEMBER.findall(body)]
             return described(head, {"type": "string", "enum": names})
         properties, required = {}, []
         for about, field, rust in MEMBER.findall(body):
@@ -63,7 +68,7 @@ class Types:
                 properties.update(inner["properties"])
                 required += inner["required"]
                 continue
-            field = "".join(re.findall(r'rename = "(\w+)"', about)) or field
+            field = renamed(about) or field
             properties[field] = described(about, self.of(rust))
             required += [field] * ("skip_serializing_if" not in about)
         return described(head, {"type": "object", "required": required, "properties": properties})

@@ -84,10 +84,16 @@ pub struct QueueLine {
     pub bytes: u64,
     /// Messages in flight to consumers or held by prepared transactions.
     pub under_way: u64,
+    /// How many of `messages` have failed, and wait for the end of their `redelivery_delay`.
+    #[serde(default)]
+    pub delayed: u64,
+    /// Whether consumers get no further messages until a delay ends, because so many are delayed.
+    #[serde(default)]
+    pub paused: bool,
     /// Consumers, subscriptions included. A bridge is its queue's only one, whether its central broker is
     /// online or not.
     pub consumers: u64,
-    /// Messages added to the queue since the start.
+    /// Messages added to the queue since the start, with those that it held then.
     pub enqueued: u64,
     /// Messages that consumers took since the start.
     pub taken: u64,

@@ -1,6 +1,7 @@
 //! Who consumes a queue. Disk space and flow control decide by it, and change nothing of it.
 
 use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::status::QueueKind;
 use tidegate_model::{Priority, QueueKey, SessionExpiry, SessionKey};
 
 use super::classes::{Treatment, is_memory};
@@ -43,6 +44,18 @@ impl<'a> Owners<'a> {
         (Sink::Group(group), self.groups[group].queue())
     }
 
+    /// Whose queue it is. Dead-letter queues are named queues here, and a queue for `memory` topics is that
+    /// of a session.
+    pub(crate) fn kind(self, queue: &Queue) -> QueueKind {
+        match queue.owner() {
+            Owner::Session(_) if self.is_bridge(queue) => QueueKind::Bridge,
+            Owner::Session(_) => QueueKind::Session,
+            Owner::Group(key) if self.groups[key].is_named() => QueueKind::Named,
+            Owner::Group(key) if is_memory(&self.groups[key]) => QueueKind::Session,
+            Owner::Group(_) => QueueKind::Shared,
+        }
+    }
+
     /// Whether a consumer of the queue is connected.
     pub(crate) fn is_connected(self, queue: &Queue) -> bool {
         self.any_consumer(queue, |session| session.conn().is_some())
@@ -81,10 +94,7 @@ impl<'a> Owners<'a> {
     /// Whether the queue belongs to a client or a shared subscription: it is neither a bridge's nor a named
     /// one.
     pub(crate) fn is_subscriber(self, queue: &Queue) -> bool {
-        match queue.owner() {
-            Owner::Session(_) => !self.is_bridge(queue),
-            Owner::Group(group) => !self.groups[group].is_named(),
-        }
+        self.kind(queue).is_of_subscribers()
     }
 
     /// The sessions that consume the queue, if it is deleted once they have disconnected. Otherwise empty.

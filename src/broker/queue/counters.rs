@@ -10,6 +10,8 @@ use super::ledger::Account;
 pub struct QueueCounters {
     /// Messages that have joined the queue.
     pub enqueued: u64,
+    /// The part of `enqueued` that the queue already held at the start.
+    pub restored: u64,
     /// Messages that a consumer has acknowledged.
     pub delivered: u64,
     /// Messages that a consumer has rejected without requeueing them.
@@ -41,6 +43,7 @@ impl QueueCounters {
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     enqueued: u64,
+    restored: u64,
     delivered: u64,
     rare: Option<Box<QueueCounters>>,
     /// The ledger, if the queue belongs to a bridge.
@@ -50,12 +53,12 @@ pub(super) struct Counts {
 impl Counts {
     /// The counts of a queue that was restored with `messages` waiting.
     pub(super) fn recovered(messages: u64) -> Self {
-        Self { enqueued: messages, ..Self::default() }
+        Self { enqueued: messages, restored: messages, ..Self::default() }
     }
 
     pub(super) fn all(&self) -> QueueCounters {
         let rare = self.rare.as_deref().copied().unwrap_or_default();
-        QueueCounters { enqueued: self.enqueued, delivered: self.delivered, ..rare }
+        QueueCounters { enqueued: self.enqueued, restored: self.restored, delivered: self.delivered, ..rare }
     }
 
     /// Counts a message that joins the queue.

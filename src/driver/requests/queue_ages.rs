@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tidegate_broker::Broker;
 use tidegate_model::QueueId;
-use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::status::QueueKind;
 
 use crate::reactor::Reactor;
 
@@ -24,6 +24,6 @@ pub(crate) async fn read(reactor: Rc<Reactor>) {
 }
 
 fn named_with_messages(broker: &Broker) -> Vec<QueueId> {
-    let named = broker.queues().filter(|queue| queue.name.starts_with(QUEUE_PREFIX) && queue.messages > 0);
+    let named = broker.queues().filter(|queue| queue.kind == QueueKind::Named && queue.messages > 0);
     named.filter_map(|queue| queue.id).collect()
 }

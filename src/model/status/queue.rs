@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ByCause;
+use super::{ByCause, QueueKind};
 
 /// Backlog and counters of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,6 +10,8 @@ use super::ByCause;
 pub struct QueueStatus {
     /// The queue's owner: a client identifier, or the name of a bridge or a shared subscription.
     pub name: String,
+    /// Whose queue it is. Here a dead-letter queue is a `queue` like any other named one.
+    pub kind: QueueKind,
     /// Messages that are queued or in flight.
     pub messages: u64,
     /// Total size of the messages in bytes.
@@ -18,6 +20,10 @@ pub struct QueueStatus {
     pub in_memory_bytes: u64,
     /// Messages that were delivered and are not yet acknowledged.
     pub inflight: u64,
+    /// How many of `messages` have failed, and wait for the end of their `redelivery_delay`.
+    pub delayed: u64,
+    /// Whether consumers get no further messages until a delay ends, because so many are delayed.
+    pub paused: bool,
     /// Age of the oldest unsettled message in milliseconds; `None` when the queue is empty or the age is not
     /// known without reading the disk.
     pub oldest_age_ms: Option<u64>,
@@ -25,12 +31,19 @@ pub struct QueueStatus {
     pub spilled: bool,
     /// Messages dropped, by cause.
     pub dropped: ByCause,
-    /// Messages added to the queue since the start.
+    /// Messages added to the queue since the start, with those that it held then.
     pub enqueued: u64,
     /// Messages that consumers took from the queue since the start.
     pub taken: u64,
     /// The number of consumers that the queue has now.
     pub consumers: u64,
+}
+
+impl QueueStatus {
+    /// The name for people, without the prefix of its kind.
+    pub fn label(&self) -> &str {
+        self.kind.label(&self.name)
+    }
 }
 
 /// Sums over all queues.

@@ -1,20 +1,10 @@
-//! Queues in the overview and in lists: their kinds, their names for people, and what they hold together.
-//!
-//! A queue has three names. The broker's is its topic or its client ID, such as `$queue/orders` and `dash`.
-//! The API's is unique: `orders`, `$client/dash`. People see its *label* beside its kind: `orders`, `dash`.
+//! Queues in the overview and in lists, and what they hold together. [`QueueKind`] gives them their names.
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::link::LINK_PREFIX;
+pub use tidegate_model::status::{QueueKind, without_queue_prefix};
 use tidegate_model::status::{QueueStatus, dropped_when_full};
-use tidegate_model::topic::QUEUE_PREFIX;
 
 use super::Overview;
-
-/// The prefix of the API's name for the queue of a session.
-const CLIENT_PREFIX: &str = "$client/";
-const SHARE_PREFIX: &str = "$share/";
-/// The prefix of a named queue in STOMP.
-const STOMP_QUEUE_PREFIX: &str = "/queue/";
 
 /// A queue with its rates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,6 +28,10 @@ pub struct QueueView {
     pub consumers: u64,
     /// Messages dropped since the start because the queue was full.
     pub dropped: u64,
+    /// How many of `messages` have failed, and wait for the end of their `redelivery_delay`.
+    pub delayed: u64,
+    /// Whether consumers get no further messages until a delay ends, because so many are delayed.
+    pub paused: bool,
     /// Who takes from the queue, and what has passed through it. Set only where queues are merged by owner.
     pub activity: Option<QueueActivity>,
 }
@@ -54,8 +48,10 @@ pub struct QueueActivity {
     pub offline: u64,
     /// Whether it is a named queue that a bridge forwards. The bridge is not counted as a consumer.
     pub is_forwarded: bool,
-    /// Messages that were added.
+    /// Messages that were added, with the `restored` ones.
     pub enqueued: u64,
+    /// Messages that the queue already held at the start.
+    pub restored: Option<u64>,
     /// Messages that consumers took.
     pub taken: u64,
     /// Messages that consumers rejected permanently, or that were redelivered too often.
@@ -98,94 +94,13 @@ pub struct QueuedSum {
     pub bytes: u64,
 }
 
-/// Whose queue it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are those of the manual")]
-pub enum QueueKind {
-    Bridge,
-    Named,
-    Session,
-    Shared,
-    DeadLetters,
-}
-
-impl QueueKind {
-    const ALL: [Self; 5] = [Self::Bridge, Self::Named, Self::Session, Self::Shared, Self::DeadLetters];
-
-    /// The kind of the queue that the broker calls `name`, and its label. `is_dead` tells whether a named
-    /// queue is a dead-letter queue.
-    pub fn of(name: &str, is_dead: impl Fn(&str) -> bool) -> (Self, &str) {
-        if let Some(label) = name.strip_prefix(QUEUE_PREFIX) {
-            return (if is_dead(label) { Self::DeadLetters } else { Self::Named }, label);
-        }
-        let prefixed = |kind: Self| Some((kind, name.strip_prefix(kind.prefix())?));
-        prefixed(Self::Bridge).or_else(|| prefixed(Self::Shared)).unwrap_or((Self::Session, name))
-    }
-
-    /// Whether a user who types `wanted` may mean the queue of this kind with this `label`. The name of a
-    /// bridge stands for the queues of all its central brokers.
-    pub fn is_called(self, label: &str, wanted: &str) -> bool {
-        let unprefixed = match self {
-            Self::Named | Self::DeadLetters => without_queue_prefix(wanted),
-            _ => wanted.strip_prefix(self.prefix()),
-        };
-        let bridge = if self == Self::Bridge { label.split('/').next() } else { None };
-        [Some(wanted), unprefixed].into_iter().flatten().any(|name| name == label || Some(name) == bridge)
-    }
-
-    /// The kind in a column of a list.
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Named => "queue",
-            Self::Shared => "shared",
-            _ => self.name(),
-        }
-    }
-
-    /// The kind in a sentence.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Bridge => "bridge",
-            Self::Named => "named queue",
-            Self::Session => "session",
-            Self::Shared => "shared subscription",
-            Self::DeadLetters => "dead letters",
-        }
-    }
-
-    /// See [`QueueView::kind`].
-    fn code(self) -> &'static str {
-        match self {
-            Self::Bridge => "link",
-            Self::Named => "queue",
-            Self::Session => "client",
-            Self::Shared => "share",
-            Self::DeadLetters => "dead",
-        }
-    }
-
-    /// What stands before the label in the API's name.
-    fn prefix(self) -> &'static str {
-        match self {
-            Self::Bridge => LINK_PREFIX,
-            Self::Named | Self::DeadLetters => "",
-            Self::Session => CLIENT_PREFIX,
-            Self::Shared => SHARE_PREFIX,
-        }
-    }
-}
-
-/// The name of a named queue in its MQTT topic or STOMP destination. `None`: `name` is neither.
-pub fn without_queue_prefix(name: &str) -> Option<&str> {
-    name.strip_prefix(QUEUE_PREFIX).or_else(|| name.strip_prefix(STOMP_QUEUE_PREFIX))
-}
-
 impl QueueView {
     /// A view without rates. `is_dead` tells whether a named queue is a dead-letter queue.
     pub fn without_rates(queue: &QueueStatus, is_dead: impl Fn(&str) -> bool) -> Self {
-        let (kind, label) = QueueKind::of(&queue.name, is_dead);
+        let holds_dead_letters = queue.kind == QueueKind::Named && is_dead(queue.label());
+        let kind = if holds_dead_letters { QueueKind::DeadLetters } else { queue.kind };
         Self {
-            name: format!("{}{label}", kind.prefix()),
+            name: kind.api_name(&queue.name),
             kind: kind.code().to_owned(),
             messages: queue.messages,
             bytes: queue.bytes,
@@ -194,6 +109,8 @@ impl QueueView {
             out_per_s: None,
             consumers: queue.consumers,
             dropped: dropped_when_full(&queue.dropped),
+            delayed: queue.delayed,
+            paused: queue.paused,
             activity: None,
         }
     }
@@ -265,48 +182,5 @@ impl QueuedView {
             messages: all.messages + sum.messages,
             bytes: all.bytes + sum.bytes,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NAMES: [&str; 5] = ["$queue/orders", "$queue/dead", "$bridge/dc/a", "orders", "$share/crew/jobs/#"];
-
-    fn view(name: &str) -> QueueView {
-        QueueView::without_rates(&QueueStatus { name: name.into(), ..QueueStatus::default() }, |it| {
-            it == "dead"
-        })
-    }
-
-    #[test]
-    fn a_queue_has_a_unique_name_and_a_label_beside_its_kind() {
-        let found = NAMES.map(view).map(|queue| format!("{} {} {}", queue.name, queue.kind, queue.label()));
-        let expected = [
-            "orders queue orders",
-            "dead dead dead",
-            "$bridge/dc/a link dc/a",
-            "$client/orders client orders",
-            "$share/crew/jobs/# share crew/jobs/#",
-        ];
-        assert_eq!(found, expected);
-    }
-
-    #[test]
-    fn a_prefix_in_a_typed_name_selects_the_kind() {
-        for (wanted, expected) in [
-            ("orders", &["$queue/orders", "orders"][..]),
-            ("$queue/orders", &["$queue/orders"]),
-            ("/queue/orders", &["$queue/orders"]),
-            ("$client/orders", &["orders"]),
-            ("dc", &["$bridge/dc/a"]),
-            ("$bridge/dc/a", &["$bridge/dc/a"]),
-            ("crew/jobs/#", &["$share/crew/jobs/#"]),
-            ("crew", &[]),
-        ] {
-            let is_called = |name: &&str| view(name).queue_kind().is_called(view(name).label(), wanted);
-            assert_eq!(Vec::from_iter(NAMES.into_iter().filter(is_called)), expected, "{wanted}");
-        }
     }
 }

@@ -1,7 +1,6 @@
 //! A queue as an operator sees it.
 
-use tidegate_model::status::{QueueStatus, causes};
-use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::status::{QueueKind, QueueStatus, causes};
 use tidegate_model::{Calendar, QueueId, QueueKey, SessionKey, Wall};
 
 use crate::dispatch::Dispatcher;
@@ -13,6 +12,8 @@ use crate::queue::{Owner, Queue, QueueCounters};
 pub struct QueueSummary<'a> {
     /// Client identifier, or `$share/<group>/<filter>`.
     pub name: &'a str,
+    /// Whose queue it is. A dead-letter queue is a named one here.
+    pub kind: QueueKind,
     /// The queue's ID in the store. `None`: the queue is only in memory.
     pub id: Option<QueueId>,
     /// Whether the queue survives a restart.
@@ -20,13 +21,17 @@ pub struct QueueSummary<'a> {
     /// Whether a consumer of the queue is connected.
     pub connected: bool,
     /// The number of consumers of a named queue. For any other queue 1 if it is `connected`, or else 0.
-    consumers: usize,
+    pub consumers: usize,
     /// The number of messages in the queue, whether they wait or are in flight.
     pub messages: u64,
     /// The total size of the queue's messages, whether they wait or are in flight.
     pub bytes: u64,
     /// Messages sent and not acknowledged.
     pub inflight: u32,
+    /// Messages that have failed, and wait for the end of their `redelivery_delay`.
+    pub delayed: u32,
+    /// Whether so many messages are delayed that consumers get no others.
+    pub paused: bool,
     /// The memory that the queue's waiting messages use.
     pub in_memory_bytes: usize,
     /// Whether some of the queue's messages are only on disk.
@@ -37,16 +42,29 @@ pub struct QueueSummary<'a> {
     pub waiting_since: Option<Wall>,
 }
 
-impl QueueSummary<'_> {
+impl<'a> QueueSummary<'a> {
+    /// The name for people, without the prefix of its kind.
+    pub fn label(&self) -> &'a str {
+        self.kind.label(self.name)
+    }
+
+    /// The queue in a sentence, with at most `bytes_max` of its label.
+    pub fn owner(&self, bytes_max: usize) -> String {
+        self.kind.owner(self.name, bytes_max)
+    }
+
     /// The queue's entry for the status.
     pub fn status(&self, calendar: &Calendar, now: Wall) -> QueueStatus {
         let counters = &self.counters;
         QueueStatus {
             name: self.name.to_owned(),
+            kind: self.kind,
             messages: self.messages,
             bytes: self.bytes,
             in_memory_bytes: self.in_memory_bytes as u64,
             inflight: self.inflight.into(),
+            delayed: self.delayed.into(),
+            paused: self.paused,
             oldest_age_ms: self.waiting_since.map(|since| calendar.age_millis(since, now)),
             spilled: self.spilled,
             dropped: causes([
@@ -76,12 +94,14 @@ impl Dispatcher {
                 (group.name(), self.groups[key].is_connected(&self.sessions))
             }
         };
+        let kind = self.owners().kind(queue);
         let consumers = match queue.owner() {
-            Owner::Group(key) if name.starts_with(QUEUE_PREFIX) => self.groups[key].members().len(),
+            Owner::Group(key) if kind == QueueKind::Named => self.groups[key].members().len(),
             _ => connected.into(),
         };
         QueueSummary {
             name,
+            kind,
             id: queue.id(),
             lasting: queue.is_lasting(),
             connected,
@@ -89,6 +109,8 @@ impl Dispatcher {
             messages: queue.messages(),
             bytes: queue.bytes(),
             inflight: queue.unsettled(),
+            delayed: 0,
+            paused: false,
             in_memory_bytes: queue.window_memory(),
             spilled: queue.is_spilled(),
             counters: queue.counters(),

@@ -390,6 +390,8 @@ fn line_of(queue: &QueueView) -> QueueLine {
         messages: queue.messages,
         bytes: queue.bytes,
         under_way: activity.in_flight,
+        delayed: queue.delayed,
+        paused: queue.paused,
         consumers: queue.consumers,
         enqueued: activity.enqueued,
         taken: activity.taken,

@@ -15,7 +15,6 @@ use tidegate_broker::operate::OperateError;
 use tidegate_model::api::{Note, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
-use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{Calendar, Message, MessageHead, Now, Properties, Qos, SharedSort, Wall, natural_order};
 use tokio::task::spawn_local;
 
@@ -142,25 +141,21 @@ fn grant(
 fn queues(broker: &Broker) -> Vec<QueueLine> {
     let mut lines: Vec<QueueLine> = broker
         .queues()
-        .filter_map(|queue| {
-            let (name, consumers) = match queue.name.strip_prefix(QUEUE_PREFIX) {
-                Some(name) => (name, broker.consumers_of(queue.name)? as u64),
-                None if queue.name.starts_with(LINK_PREFIX) => (queue.name, u64::from(queue.connected)),
-                None => return None,
-            };
-            Some(QueueLine {
-                name: name.to_owned(),
-                messages: queue.messages,
-                bytes: queue.bytes,
-                under_way: u64::from(queue.inflight),
-                consumers,
-                enqueued: queue.counters.enqueued,
-                taken: queue.counters.delivered,
-                rejected: queue.counters.refused,
-                expired: queue.counters.expired,
-                moved: queue.counters.moved,
-                purged: queue.counters.purged,
-            })
+        .filter(|queue| !queue.kind.is_of_subscribers())
+        .map(|queue| QueueLine {
+            name: queue.kind.api_name(queue.name),
+            messages: queue.messages,
+            bytes: queue.bytes,
+            under_way: u64::from(queue.inflight),
+            delayed: queue.delayed.into(),
+            paused: queue.paused,
+            consumers: queue.consumers as u64,
+            enqueued: queue.counters.enqueued,
+            taken: queue.counters.delivered,
+            rejected: queue.counters.refused,
+            expired: queue.counters.expired,
+            moved: queue.counters.moved,
+            purged: queue.counters.purged,
         })
         .collect();
     lines.shared_sort_by(|a, b| natural_order(&a.name, &b.name));

@@ -7,10 +7,8 @@ use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueActivity, QueueKin
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::{Backlog, Broker, QueueSummary};
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::status::{QueueStatus, QueueTotals};
-use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{SharedSort, Wall, natural_order};
 
 pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
@@ -36,7 +34,8 @@ pub(crate) fn queued(broker: &Broker, is_dead: impl Fn(&str) -> bool, wall: Wall
     let mut largest: Vec<Backlog<'_>> = Vec::new();
     for backlog in broker.filled_backlogs() {
         let queue = &backlog.queue;
-        let (kind, _) = QueueKind::of(queue.name, &is_dead);
+        let holds_dead_letters = queue.kind == QueueKind::Named && is_dead(queue.label());
+        let kind = if holds_dead_letters { QueueKind::DeadLetters } else { queue.kind };
         queued.add(kind, queue.messages, queue.bytes);
 
         let is_among_largest =
@@ -72,6 +71,7 @@ fn merged_view(
         offline: backlog.offline,
         is_forwarded: backlog.is_forwarded,
         enqueued: counters.enqueued,
+        restored: Some(counters.restored),
         taken: counters.delivered,
         rejected: counters.refused,
         expired: counters.expired,
@@ -90,23 +90,26 @@ pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Opt
     match which {
         QueueSelection::Named(name) => {
             let bridge = BridgeQueues::parse(name);
-            let name = broker_name(name);
-            let is_meant =
-                |queue: &str| queue == name || bridge.as_ref().is_some_and(|of| of.contains(queue));
-            let found = broker.queues().filter(|queue| is_meant(queue.name));
+            let wanted = QueueKind::parse(name);
+            let found = broker.queues().filter(|queue| {
+                (queue.kind, queue.label()) == wanted || bridge.is_some_and(|of| of.contains(queue.name))
+            });
             let queues = found.map(|queue| view(&queue)).collect();
             Some(SelectedQueues { queues, ..SelectedQueues::default() })
         }
         QueueSelection::Page(query) if query.merged => {
             let view = |backlog: &Backlog<'_>| merged_view(backlog, broker, |_| false, wall);
-            list(|| broker.backlogs().map(|backlog| (backlog.queue, backlog)), view, query)
+            list(broker, || broker.backlogs().map(|backlog| (backlog.queue, backlog)), view, query)
         }
-        QueueSelection::Page(query) => list(|| broker.queues().map(|queue| (queue, queue)), view, query),
+        QueueSelection::Page(query) => {
+            list(broker, || broker.queues().map(|queue| (queue, queue)), view, query)
+        }
     }
 }
 
 /// A page of the queues that `all` gives, each with what `view` needs to show it.
 fn list<'a, Item, All>(
+    broker: &Broker,
     all: impl Fn() -> All,
     view: impl Fn(&Item) -> QueueView,
     query: &QueueListQuery,
@@ -121,44 +124,56 @@ where
         QueueSort::Oldest => queue.waiting_since.map_or(u64::MAX, |since| since.0),
         QueueSort::Name => 0,
     };
-    let after = query.after.as_deref().map(broker_name);
-    let cursor = match after.as_deref() {
+    let names = SortNames::new(broker);
+    let after =
+        query.after.as_deref().map(QueueKind::parse).map(|(kind, label)| (kind, kind.broker_name(label)));
+    let cursor = match after.as_ref().map(|(kind, name)| names.of(*kind, name)) {
         Some(after) if query.sort != QueueSort::Name => {
-            Some((rank(&queues().find(|queue| queue.name == after)?), after))
+            Some((rank(&queues().find(|queue| names.of(queue.kind, queue.name) == after)?), after))
         }
         after => after.map(|after| (0, after)),
     };
+
     let find = query.find.to_lowercase();
     let mut empty = 0;
-    let is_found = |name: &str| name.trim_start_matches(QUEUE_PREFIX).to_lowercase().contains(&find);
-    let is_called = |name: &str, wanted: &str| {
-        let (kind, label) = QueueKind::of(name, |_| false);
-        kind.is_called(label, wanted)
+    let is_found = |queue: &QueueSummary<'_>| {
+        let name = if queue.kind == QueueKind::Named { queue.label() } else { queue.name };
+        name.to_lowercase().contains(&find)
     };
     let keys = queues()
-        .filter(|queue| find.is_empty() || is_found(queue.name))
-        .filter(|queue| query.name.as_deref().is_none_or(|wanted| is_called(queue.name, wanted)))
+        .filter(|queue| find.is_empty() || is_found(queue))
+        .filter(|queue| {
+            query.name.as_deref().is_none_or(|wanted| queue.kind.is_called(queue.label(), wanted))
+        })
         .inspect(|queue| {
             if queue.messages == 0 {
                 empty += 1;
             }
         })
         .filter(|queue| query.empty.is_none_or(|wanted| wanted == (queue.messages == 0)))
-        .map(|queue| (rank(&queue), queue.name));
+        .map(|queue| (rank(&queue), names.of(queue.kind, queue.name)));
     let window = Window { offset: query.offset, limit: query.limit.unwrap_or(0), reverse: query.reverse };
     let page = page(keys, cursor, window);
+
     let places: BTreeMap<&str, usize> = page.names.into_iter().zip(0..).collect();
-    let placed = all().filter_map(|(queue, item)| Some((*places.get(queue.name)?, view(&item))));
+    let placed =
+        all().filter_map(|(queue, item)| Some((*places.get(names.of(queue.kind, queue.name))?, view(&item))));
     let queues = placed.collect::<BTreeMap<_, _>>().into_values().collect();
     Some(SelectedQueues { queues, total: page.total, empty, has_more: page.has_more })
 }
 
-/// The broker's name for a queue that the API shows as `shown`.
-fn broker_name(shown: &str) -> String {
-    match shown.strip_prefix("$client/") {
-        Some(client) => client.to_owned(),
-        None if shown.starts_with(LINK_PREFIX) || shown.starts_with("$share/") => shown.to_owned(),
-        None => format!("{QUEUE_PREFIX}{shown}"),
+/// The unique names by which a list is sorted. The broker's own cost no allocation, but a client ID that
+/// begins with `$` may be another queue's name too. Such a session goes by its name in the API.
+struct SortNames<'a>(BTreeMap<&'a str, String>);
+
+impl<'a> SortNames<'a> {
+    fn new(broker: &'a Broker) -> Self {
+        let ambiguous = broker.sessions().map(|session| session.client_id).filter(|id| id.starts_with('$'));
+        Self(ambiguous.map(|id| (id, QueueKind::Session.api_name(id))).collect())
+    }
+
+    fn of<'b>(&'b self, kind: QueueKind, name: &'b str) -> &'b str {
+        self.0.get(name).filter(|_| kind == QueueKind::Session).map_or(name, String::as_str)
     }
 }
 
