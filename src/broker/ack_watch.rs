@@ -6,13 +6,16 @@
 //! Others acknowledge only after more messages than their prefetch allows, so a stall ends the prefetch. That
 //! hurts a program whose handlers run in threads and take longer: one ACK may settle another's message.
 //!
+//! A NACK that delays its message settles nothing, but counts as an answer.
+//!
 //! Bound: one entry for each session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidegate_model::{ConnId, Mono, SessionKey};
+use tidegate_model::{ConnId, Mono, QueueKey, SessionKey};
 
+use crate::dispatch::delays::Delays;
 use crate::dispatch::session_queues::SessionQueues;
 
 const STALL: Duration = Duration::from_secs(60);
@@ -41,6 +44,8 @@ struct Watched {
     limit: AckLimit,
     /// What the session had settled at the last check.
     settled_bytes: u64,
+    /// The session's count of delaying NACKs at the last check.
+    delaying_nacks: u16,
     /// The first check since the last acknowledgement at which the limit held messages back.
     holds_since: Option<Mono>,
 }
@@ -51,7 +56,8 @@ impl AckWatch {
         if self.watched.get(&key).is_some_and(|watched| watched.conn == conn) {
             return;
         }
-        self.watched.insert(key, Watched { conn, limit, settled_bytes: 0, holds_since: None });
+        self.watched
+            .insert(key, Watched { conn, limit, settled_bytes: 0, delaying_nacks: 0, holds_since: None });
         self.check_at.get_or_insert(now + CHECK_INTERVAL);
     }
 
@@ -65,6 +71,7 @@ impl AckWatch {
     pub(crate) fn take_stalled(
         &mut self,
         tables: SessionQueues<'_>,
+        delays: &Delays,
         now: Mono,
     ) -> Vec<(SessionKey, AckLimit)> {
         let mut stalled = Vec::new();
@@ -73,7 +80,7 @@ impl AckWatch {
         }
         self.watched.retain(|key, watched| tables.sessions.of_conn(watched.conn) == Some(*key));
         for (key, watched) in &mut self.watched {
-            if watched.sample(*key, tables, now) >= STALL {
+            if watched.sample(*key, tables, delays, now) >= STALL {
                 stalled.push((*key, watched.limit));
             }
         }
@@ -87,18 +94,27 @@ impl AckWatch {
 
 impl Watched {
     /// Returns how long the limit has held messages back without an acknowledgement.
-    fn sample(&mut self, key: SessionKey, tables: SessionQueues<'_>, now: Mono) -> Duration {
+    fn sample(&mut self, key: SessionKey, tables: SessionQueues<'_>, delays: &Delays, now: Mono) -> Duration {
+        let session = tables.session(key);
         let settled_bytes = tables.of(key).map(|queue| queue.settled_bytes()).sum();
-        if settled_bytes != self.settled_bytes {
+        if settled_bytes != self.settled_bytes || session.delaying_nacks() != self.delaying_nacks {
             self.settled_bytes = settled_bytes;
+            self.delaying_nacks = session.delaying_nacks();
             self.holds_since = None;
         }
+
+        let has_in_flight = |queue: QueueKey| tables.queues[queue].unsettled() > delays.count(queue);
         let awaits_ack = match self.limit {
-            AckLimit::Prefetch(messages) => tables.session(key).inflight().count() >= messages,
+            AckLimit::Prefetch(messages) => session.inflight().count() >= messages,
             // One large message can fill the window. Jobs of named queues do not count: they may take long.
-            AckLimit::Window => tables.of(key).any(|queue| queue.unsettled() > 0),
+            AckLimit::Window => session.queues(tables.groups).any(has_in_flight),
         };
-        let holds = awaits_ack && tables.of(key).any(|queue| queue.has_waiting());
+        // No ACK would bring the messages of a paused queue.
+        let has_more = |queue: QueueKey| {
+            delays.first_due(queue).is_some()
+                || (tables.queues[queue].has_waiting() && !delays.is_paused(queue))
+        };
+        let holds = awaits_ack && session.queues(tables.groups).any(has_more);
         self.holds_since = holds.then(|| self.holds_since.unwrap_or(now));
         self.holds_since.map_or(Duration::ZERO, |since| now.since(since))
     }

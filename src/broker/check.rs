@@ -87,7 +87,9 @@ impl Broker {
             + self.unpack.timers();
         let is_count = |(_, timer): &&(_, Timer)| matches!(timer, Timer::CountUnmatched(_));
         let counts = self.dispatcher.timers.all().iter().filter(is_count).count();
-        assert_eq!(timers + counts, self.dispatcher.timers.all().len(), "I4: deadlines");
+        let is_of_delay = |(_, timer): &&(_, Timer)| matches!(timer, Timer::DelayEnd(..) | Timer::Resume(_));
+        let of_delays = self.dispatcher.timers.all().iter().filter(is_of_delay).count();
+        assert_eq!(timers + counts + of_delays, self.dispatcher.timers.all().len(), "I4: deadlines");
         let uncounted =
             self.dispatcher.queues.iter().filter(|(_, queue)| queue.uncounted().is_some()).count();
         assert!(uncounted <= counts, "unmatched messages are being counted");
@@ -100,7 +102,7 @@ impl Broker {
 }
 
 fn check_queues(dispatcher: &Dispatcher, transactions: &Transactions) {
-    let mut memory = 0;
+    let mut memory = dispatcher.delays.check(&dispatcher.timers);
     let mut loads = 0;
     let mut seen = HashSet::new();
     for (key, queue) in dispatcher.queues.iter() {
@@ -124,7 +126,7 @@ fn check_queues(dispatcher: &Dispatcher, transactions: &Transactions) {
             .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
             .filter(|slot| slot.queue == queue_ref)
             .count();
-        assert_eq!(in_flight, queue.unsettled() as usize, "I4: deliveries in flight");
+        assert_eq!(in_flight, dispatcher.in_flight_from(key) as usize, "I4: deliveries in flight");
     }
     let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight().iter());
     memory += slots

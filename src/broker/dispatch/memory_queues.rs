@@ -95,6 +95,10 @@ impl Dispatcher {
         let group = &self.groups[key];
         let Some(session) = group.members().first().map(|member| member.session) else { return };
         let queue = group.queue();
+        if self.delays.holds_back(queue) && !self.redeliver_due(session, queue, now) {
+            return;
+        }
+
         let share = self.sessions[session].share();
         // Messages from this sequence number on must wait for older ones in other queues.
         let held_from = if self.sessions[session].has_older_first(&self.queues) {

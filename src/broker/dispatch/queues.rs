@@ -6,6 +6,7 @@ use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{GroupKey, Now, Outflow, QueueKey, Seq, topic};
 
 use super::Dispatcher;
+use super::delays::delay_after;
 use super::named::dead_letters::{DeadLetter, Reason};
 use super::named::limits_of_queue;
 use crate::queue::expiry::Pass;
@@ -34,6 +35,7 @@ impl Dispatcher {
     /// Removes a queue with everything in it.
     pub(crate) fn remove_queue(&mut self, key: QueueKey) {
         self.timers.set_pass(key, &mut self.queues[key], Pass::None);
+        self.release_delayed(key);
         let mut queue = self.queues.remove(key);
         self.blockages.forget(key);
         self.ledgers.close(key, &mut queue);
@@ -70,8 +72,8 @@ impl Dispatcher {
         groups
     }
 
-    /// Returns an unacknowledged message to its place in a group's queue, or makes it a dead letter if it has
-    /// failed too often. Returns the group, whose deliveries the caller must resume.
+    /// Returns an unacknowledged message to its place in a group's queue, now or after its delay. One that has
+    /// failed too often becomes a dead letter. Returns the group, whose deliveries the caller must resume.
     pub(crate) fn give_back(&mut self, slot: Slot, attempt: Attempt, now: Now) -> Option<GroupKey> {
         let Slot { seq, size, queue: from, held, .. } = slot;
         let mut held = held?;
@@ -86,12 +88,27 @@ impl Dispatcher {
             queue.settle(size, Outflow::DeadLetter, &mut self.budget);
             queue.settle_stored_in(&mut self.journal, seq, size);
             self.groups.forget_message(queue, seq);
+        } else if attempt == Attempt::Failed
+            && let Some(delay) = self.groups[group?].def().and_then(|def| delay_after(held.redeliveries, def))
+        {
+            // The window may be evicted and read again meanwhile.
+            queue.keep_out_of_turn(seq);
+            self.delays.insert(from.key, seq, held, now.mono + delay, &mut self.timers, &mut self.budget);
         } else {
-            queue.give_back(Entry { seq, message: held.message, options: held.options }, &mut self.budget);
-            self.groups[group?].rescan(seq, queue.spilled_from());
-            self.groups[group?].offer_to_bridges(seq);
+            self.put_back(from.key, held.into_entry(seq));
         }
         group
+    }
+
+    /// Lets a message that was handed out wait in its place again, where selectors and bridges find it too.
+    pub(super) fn put_back(&mut self, key: QueueKey, entry: Entry) {
+        let seq = entry.seq;
+        let queue = &mut self.queues[key];
+        queue.give_back(entry, &mut self.budget);
+        if let Some(group) = queue.owner().group() {
+            self.groups[group].rescan(seq, queue.spilled_from());
+            self.groups[group].offer_to_bridges(seq);
+        }
     }
 
     /// Forgets earlier deliveries of the message `seq`, so that it is not resent. For a message that is

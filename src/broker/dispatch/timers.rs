@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidegate_model::{Mono, QueueKey, SessionKey};
+use tidegate_model::{Mono, QueueKey, Seq, SessionKey};
 
 use crate::queue::expiry::Pass;
 use crate::queue::table::Queues;
@@ -21,6 +21,10 @@ pub(crate) enum Timer {
     Prepared(Box<str>),
     /// Expired messages are removed from the front of the queue.
     Expiry(QueueRef),
+    /// The `redelivery_delay` of this message is over.
+    DelayEnd(QueueKey, Seq),
+    /// The queue's deliveries go on. This timer is never cancelled, since it harms no later queue with that key.
+    Resume(QueueKey),
     /// The next part of a bridge's queue is read, to count the messages that no `out` rule matches any more.
     CountUnmatched(QueueRef),
     /// Large messages whose pieces have stopped coming are dropped.

@@ -122,14 +122,14 @@ impl Broker {
     /// [`OperateError`] says why it stays.
     pub fn delete_queue(&mut self, name: &str) -> Result<u64, OperateError> {
         let key = named_queue(name, &self.dispatcher.groups).ok_or(OperateError::NoSuchQueue)?;
-        let queue = &self.dispatcher.queues[self.dispatcher.groups[key].queue()];
+        let queue = self.dispatcher.groups[key].queue();
         if self.dispatcher.limits.queue_defs.iter().any(|def| &*def.name == name) {
             return Err(OperateError::Defined);
         }
-        if !self.dispatcher.groups[key].members().is_empty() || queue.unsettled() > 0 {
+        if !self.dispatcher.groups[key].members().is_empty() || self.dispatcher.in_flight_from(queue) > 0 {
             return Err(OperateError::InUse);
         }
-        let messages = queue.messages();
+        let messages = self.dispatcher.queues[queue].messages();
         self.dispatcher.delete_group(key);
         Ok(messages)
     }

@@ -124,19 +124,17 @@ impl PageReader {
 
 /// The first part of `range` of a queue in memory, with what is in flight.
 pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<Seq>) -> Part {
-    let queue = &dispatcher.queues[key];
-    let waiting =
-        std::iter::successors(queue.next_waiting(range.start), |last| queue.next_waiting(last.seq + 1));
-    let mut entries: Vec<Entry> = waiting.take(PART_MESSAGES_MAX as usize).cloned().collect();
+    let first = dispatcher.next_queued(key, range.start);
+    let queued = std::iter::successors(first, |last| dispatcher.next_queued(key, last.seq + 1));
+    let mut entries: Vec<Entry> = queued.take(PART_MESSAGES_MAX as usize).collect();
     let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
-    if let Owner::Group(group) = queue.owner() {
-        let members = dispatcher.groups[group].members().iter();
-        let slots = members.flat_map(|member| dispatcher.sessions[member.session].inflight().iter());
-        entries.extend(slots.filter(|slot| slot.queue.key == key).filter_map(|slot| {
-            let held = slot.held.as_ref()?;
-            Some(Entry { seq: slot.seq, message: held.message.clone(), options: held.options.clone() })
-        }));
-    }
+
+    // A session that has left a shared subscription may still hold messages of it.
+    let queue = dispatcher.queues.reference(key);
+    let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight().iter());
+    let in_flight = slots.filter(|slot| slot.queue == queue);
+    entries.extend(in_flight.filter_map(|slot| Some(slot.held.clone()?.into_entry(slot.seq))));
+
     entries.retain(|entry| (range.start..next).contains(&entry.seq));
     entries.shared_sort_by_key(|entry| entry.seq);
     Part { entries, next, is_unavailable: false }

@@ -183,13 +183,15 @@ impl<'a> Step<'a> {
         for entry in part.entries {
             let seq = entry.seq;
             bytes += u64::from(entry.message.size());
+            let is_queued =
+                dispatcher.queues[self.key].waits(seq) || dispatcher.delays.contains(self.key, seq);
             let done = match action {
                 SearchAction::Show => {
                     found.messages.push((seq, entry.message));
                     Ok(0)
                 }
                 // It is in flight to a consumer.
-                _ if !dispatcher.queues[self.key].waits(seq) => Ok(0),
+                _ if !is_queued => Ok(0),
                 SearchAction::Purge => {
                     let is_purged = take_out(dispatcher, self.key, &entry, Discard::Purged);
                     if is_purged {

@@ -1,4 +1,4 @@
-//! What a connection does at named queues: its consumers, and where it has acknowledged a message.
+//! What a connection does at named queues: its consumers, and where it has answered a delivery.
 
 use std::collections::BTreeMap;
 
@@ -19,34 +19,39 @@ pub(super) struct Consumers {
     served: ServedQueues,
 }
 
-/// The named queues of which a connection has acknowledged a message, also by consumers that have ended.
+/// The named queues of which a connection has answered a delivery, also by consumers that have ended.
 #[derive(Debug, Default)]
 pub(crate) struct ServedQueues(Vec<Served>);
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Served {
     queue: QueueRef,
     /// The highest [number](super::inflight::Held::number) of an acknowledged delivery.
-    acknowledged: u64,
+    acknowledged: Option<u64>,
+    /// The number of the delivery that was answered last, if that was a NACK in a queue with a delay.
+    rejected: Option<u64>,
 }
 
 impl ServedQueues {
-    /// Whether the delivery `number` was sent after all that the connection has acknowledged of `queue`. The
-    /// worker may then never have looked at it, while it has skipped an earlier one.
+    /// Whether the delivery `number` was sent after all that the connection has acknowledged of `queue`, or
+    /// after the one that it has just rejected. The worker may then never have looked at it, while it has
+    /// skipped an earlier one.
     pub(crate) fn excuses(&self, queue: QueueRef, number: u64) -> bool {
-        self.0.iter().any(|served| served.queue == queue && served.acknowledged < number)
+        let of_queue = self.0.iter().filter(|served| served.queue == queue);
+        of_queue.flat_map(|served| [served.acknowledged, served.rejected]).flatten().any(|last| last < number)
     }
 
-    /// Records an acknowledged delivery. At the bound, the queue that was added first is forgotten.
-    fn insert(&mut self, queue: QueueRef, number: u64) {
-        if let Some(served) = self.0.iter_mut().find(|served| served.queue == queue) {
-            served.acknowledged = served.acknowledged.max(number);
-            return;
-        }
-        if self.0.len() == SERVED_QUEUES_MAX {
-            self.0.remove(0);
-        }
-        self.0.push(Served { queue, acknowledged: number });
+    /// The record of `queue`. At the bound, a new one replaces that of the queue that was added first.
+    #[inline]
+    fn entry(&mut self, queue: QueueRef) -> &mut Served {
+        let at = self.0.iter().position(|served| served.queue == queue).unwrap_or_else(|| {
+            if self.0.len() == SERVED_QUEUES_MAX {
+                self.0.remove(0);
+            }
+            self.0.push(Served { queue, acknowledged: None, rejected: None });
+            self.0.len() - 1
+        });
+        &mut self.0[at]
     }
 }
 
@@ -65,8 +70,14 @@ impl Session {
         self.consumers.iter().flat_map(|consumers| consumers.groups.values().copied())
     }
 
-    pub(crate) fn start_consumer(&mut self, id: ConsumerId, group: GroupKey) {
-        self.consumers.get_or_insert_default().groups.insert(id, group);
+    /// Adds a consumer of the named queue `group`. It has come for more jobs, so an earlier NACK at `queue`
+    /// excuses none of them.
+    pub(crate) fn start_consumer(&mut self, id: ConsumerId, group: GroupKey, queue: QueueRef) {
+        let consumers = self.consumers.get_or_insert_default();
+        consumers.groups.insert(id, group);
+        if let Some(served) = consumers.served.0.iter_mut().find(|served| served.queue == queue) {
+            served.rejected = None;
+        }
     }
 
     /// Removes a consumer, and returns its named queue.
@@ -81,7 +92,22 @@ impl Session {
 
     /// Records that the client has acknowledged the delivery `number` of the named queue `queue`.
     pub(crate) fn note_served(&mut self, queue: QueueRef, number: u64) {
-        self.consumers.get_or_insert_default().served.insert(queue, number);
+        let served = self.consumers.get_or_insert_default().served.entry(queue);
+        served.acknowledged = served.acknowledged.max(Some(number));
+        served.rejected = None;
+    }
+
+    /// Records the NACK of the delivery `number` of a named queue with a `redelivery_delay`.
+    pub(crate) fn note_rejected(&mut self, queue: QueueRef, number: u64) {
+        self.consumers.get_or_insert_default().served.entry(queue).rejected = Some(number);
+    }
+
+    /// The excuses that hold however a worker leaves. A delaying NACK brings the next job at once, which a
+    /// worker that exits at each failure never tries.
+    pub(crate) fn excused_by_nacks(&self) -> ServedQueues {
+        let all = self.consumers.iter().flat_map(|consumers| &consumers.served.0);
+        let after_nack = all.filter(|served| served.rejected.is_some());
+        ServedQueues(after_nack.map(|served| Served { acknowledged: None, ..*served }).collect())
     }
 
     pub(crate) fn take_served(&mut self) -> ServedQueues {
@@ -102,7 +128,7 @@ mod tests {
         let last = u32::try_from(SERVED_QUEUES_MAX).unwrap();
         let mut served = ServedQueues::default();
         for serial in (0..=last).chain([last]) {
-            served.insert(queue(serial), 1);
+            served.entry(queue(serial)).acknowledged = Some(1);
         }
         assert_eq!([0, 1, last].map(|serial| served.excuses(queue(serial), 2)), [false, true, true]);
     }

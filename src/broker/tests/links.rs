@@ -1,3 +1,4 @@
+mod delayed_jobs;
 mod first_jobs;
 mod keep_qos0;
 mod removed_rules;

@@ -19,7 +19,8 @@ impl Dispatcher {
         let scanners = self.groups[key].scanners();
         for &at in &scanners {
             loop {
-                let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits);
+                let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
+                    .with_pause(self.delays.holds_back(queue));
                 let found = self.groups[key].scan_window(at, &self.queues[queue], conditions, now.wall);
                 let Some(entry) = found else { break };
                 if !self.groups[key].members()[at].browses() {
@@ -41,7 +42,8 @@ impl Dispatcher {
     /// Requests messages from the store for the queue's browsers and consumers with a selector, if they have
     /// seen all that are in memory.
     pub(crate) fn request_scan_page(&mut self, queue: QueueKey) {
-        let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits);
+        let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
+            .with_pause(self.delays.holds_back(queue));
         if let Some(key) = self.queues[queue].owner().group()
             && let Some(page) = self.groups[key].page_to_scan(&self.queues[queue], conditions)
         {
@@ -62,7 +64,8 @@ impl Dispatcher {
             // Once a consumer has taken the message, the other readers skip it. A browser takes nothing.
             let mut is_taken = false;
             readers.retain(|&at| {
-                let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits);
+                let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
+                    .with_pause(self.delays.holds_back(queue));
                 let group = &mut self.groups[key];
                 let step =
                     if is_taken { Step::Skip } else { group.scan_stored(at, &entry, conditions, now.wall) };

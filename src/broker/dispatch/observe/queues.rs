@@ -94,6 +94,7 @@ impl Dispatcher {
                 (group.name(), self.groups[key].is_connected(&self.sessions))
             }
         };
+        let key = self.key_of(queue);
         let kind = self.owners().kind(queue);
         let consumers = match queue.owner() {
             Owner::Group(key) if kind == QueueKind::Named => self.groups[key].members().len(),
@@ -108,9 +109,9 @@ impl Dispatcher {
             consumers,
             messages: queue.messages(),
             bytes: queue.bytes(),
-            inflight: queue.unsettled(),
-            delayed: 0,
-            paused: false,
+            inflight: self.in_flight_from(key),
+            delayed: self.delays.count_waiting(key),
+            paused: self.delays.is_paused(key),
             in_memory_bytes: queue.window_memory(),
             spilled: queue.is_spilled(),
             counters: queue.counters(),
@@ -135,6 +136,14 @@ impl Dispatcher {
             0 => queue.waiting_since(),
             _ => queue.next_matched().map(|entry| entry.message.published()),
         };
-        sent.into_iter().chain(waiting).min()
+        let delayed = self.delays.next(self.key_of(queue), 0).map(|(_, held)| held.message.published());
+        [sent, waiting, delayed].into_iter().flatten().min()
+    }
+
+    fn key_of(&self, queue: &Queue) -> QueueKey {
+        match queue.owner() {
+            Owner::Session(key) => self.sessions[key].queue(),
+            Owner::Group(key) => self.groups[key].queue(),
+        }
     }
 }

@@ -50,6 +50,7 @@ impl Consumer {
     fn can_receive(&self, session: &Session, size: u32, conditions: Conditions<'_>) -> bool {
         match self.browse {
             Some(_) => self.active && session.ready().is_some(),
+            None if conditions.is_paused => false,
             None => {
                 self.has_room(size, conditions.budget) && session.takes(size, conditions.inflight_bytes_max)
             }

@@ -136,9 +136,9 @@ impl Groups {
     }
 
     /// The `auto-delete` queues that are to be deleted now: they have no member, and nothing is in flight.
-    pub(crate) fn take_unused(&mut self, queues: &Queues) -> Vec<GroupKey> {
+    pub(crate) fn take_unused(&mut self, has_in_flight: impl Fn(QueueKey) -> bool) -> Vec<GroupKey> {
         self.unused.retain(|key| self.table.get(*key).is_some_and(Group::is_unused));
-        let is_idle = |key: &GroupKey| queues[self.table[*key].queue].unsettled() == 0;
+        let is_idle = |key: &GroupKey| !has_in_flight(self.table[*key].queue);
         let idle = self.unused.iter().copied().filter(is_idle).collect();
         self.unused.retain(|key| !is_idle(key));
         idle

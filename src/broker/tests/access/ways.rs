@@ -3,9 +3,10 @@
 use tidegate_model::limits::WHOLE_DISK;
 use tidegate_model::pack::{self, Head, Item, Writer};
 use tidegate_model::selector::Selector;
-use tidegate_model::{Durability, TopicRule};
+use tidegate_model::{Durability, QueueDef, TopicRule};
 
 use super::*;
+use crate::DurableName;
 use crate::tests::queues::{QUEUE, consumer};
 
 const ALLOWED: &str = "allow everything";
@@ -38,6 +39,9 @@ const WAYS: &[(&str, Way)] = &[
     ("queued in a named queue", |scene| scene.queued(QUEUE, QUEUE)),
     ("queued by a subscription that has ended", Scene::queued_and_unsubscribed),
     ("resent", Scene::resent),
+    ("delayed in a named queue", |scene| scene.delayed(QUEUE, QUEUE)),
+    ("delayed in a durable subscription", |scene| scene.delayed("#", "secret/a")),
+    ("delayed in memory", |scene| scene.delayed("#", "secret/memory")),
     ("$SYS for a new subscription", |scene| scene.sys("$SYS/#", false)),
     ("$SYS at the interval", |scene| scene.sys("$SYS/#", true)),
     ("$SYS for a shared subscription", |scene| scene.sys("$share/g/$SYS/#", true)),
@@ -75,6 +79,7 @@ fn arrives(way: Way, new_rules: &'static str) -> bool {
     };
     let limits = BrokerConfig {
         topic_rules: vec![in_memory],
+        queue_defs: vec![QueueDef { redelivery_delay_millis: 1000, ..QueueDef::default() }],
         unpack: vec!["secret/pack".into()],
         ..BrokerConfig::default()
     };
@@ -145,6 +150,24 @@ impl Scene {
         self.rig.lose(self.reader);
         self.reload();
         self.reader = log_in_reader(&mut self.rig);
+    }
+
+    fn delayed(&mut self, filter: &str, topic: &str) {
+        self.reader = ConnId(1000);
+        let name = DurableName { client_id: "".into(), name: "s".into(), filter: Some(filter.into()) };
+        let now = self.rig.now();
+        self.rig
+            .broker
+            .open_durable_subscription(self.reader, name, None, identity(Some("ann")), now)
+            .unwrap();
+        self.rig.turn();
+        self.rig.subscribe(self.reader, filter, ONE);
+
+        self.publish(topic, ONE);
+        let failed = self.rig.deliveries(self.reader).remove(0);
+        self.rig.reject(self.reader, failed.id.unwrap(), true);
+        self.reload();
+        self.rig.advance_secs(1);
     }
 
     fn sys(&mut self, filter: &str, at_the_interval: bool) {

@@ -1,0 +1,140 @@
+//! The ways out of [`Delays`](crate::dispatch::delays::Delays): back into a named queue, to a durable
+//! subscription, or out of the queue for a limit or an operator.
+
+use tidegate_model::status::UndeliveredCause;
+use tidegate_model::{Mono, Now, QueueKey, Seq, SessionKey};
+
+use crate::dispatch::classes::is_memory;
+use crate::dispatch::{Dispatcher, Timer};
+use crate::journal::Moment;
+use crate::queue::window::Entry;
+use crate::queue::{Discard, Owner};
+use crate::session::Outgoing;
+use crate::session::inflight::Held;
+
+impl Dispatcher {
+    /// The number of the queue's messages that consumers or prepared transactions hold.
+    pub(crate) fn in_flight_from(&self, key: QueueKey) -> u32 {
+        self.queues[key].unsettled() - self.delays.count(key)
+    }
+
+    /// The queue's first message in memory from `seq` on that waits or is delayed.
+    pub(crate) fn next_queued(&self, key: QueueKey, seq: Seq) -> Option<Entry> {
+        match self.delayed_in_turn(key, seq) {
+            Some((seq, held)) => Some(held.clone().into_entry(seq)),
+            None => self.queues[key].next_waiting(seq).cloned(),
+        }
+    }
+
+    /// The queue's first delayed message from `from` on, unless an earlier one waits in memory or in the store.
+    pub(crate) fn delayed_in_turn(&self, key: QueueKey, from: Seq) -> Option<(Seq, &Held)> {
+        let (seq, held) = self.delays.next(key, from)?;
+        let queue = &self.queues[key];
+        let first_waiting = queue.next_waiting(from).map_or(queue.spilled_from(), |entry| entry.seq);
+        (seq < first_waiting).then_some((seq, held))
+    }
+
+    /// Handles [`Timer::DelayEnd`].
+    pub(crate) fn end_delay(&mut self, key: QueueKey, seq: Seq, now: Now) {
+        if self.owners().is_subscriber(&self.queues[key]) {
+            self.delays.make_due(key, seq, &self.budget);
+        } else if let Some(held) = self.take_delayed(key, seq) {
+            self.put_back(key, held.into_entry(seq));
+        }
+        self.resume_queue(key, now);
+    }
+
+    /// Delivers what the queue's consumers can take now, if it still exists.
+    pub(crate) fn resume_queue(&mut self, key: QueueKey, now: Now) {
+        let Some(queue) = self.queues.get(key) else { return };
+        match queue.owner() {
+            Owner::Session(session) => self.pump_session(session, now),
+            Owner::Group(group) if is_memory(&self.groups[group]) => self.pump_memory(group, now),
+            Owner::Group(group) => {
+                self.pump_group(group, now);
+                self.idle_group(group, now);
+            }
+        }
+    }
+
+    /// Sends the due messages of the queue `key` to its durable subscription, as far as that has room. Returns
+    /// whether the queue's other messages may follow.
+    #[inline(never)]
+    pub(in crate::dispatch) fn redeliver_due(
+        &mut self,
+        session: SessionKey,
+        key: QueueKey,
+        now: Now,
+    ) -> bool {
+        while let Some((seq, held)) = self.delays.first_due(key) {
+            if self.has_expired(&self.queues[key], &held.message, &held.options, now.wall) {
+                self.stats.dropped_expired += 1;
+                self.note_undelivered(key, UndeliveredCause::Expired, 1);
+                self.discard_delayed(key, seq, Discard::Expired);
+            } else if !self.sessions[session].may_receive(&held.message) {
+                self.stats.dropped_denied += 1;
+                self.note_undelivered(key, UndeliveredCause::Denied, 1);
+                self.discard_delayed(key, seq, Discard::Denied);
+            } else if self.sessions[session].takes(held.message.size(), self.limits.inflight_bytes_max) {
+                self.send_due(session, key, seq);
+            } else {
+                return false;
+            }
+        }
+        !self.delays.is_paused(key)
+    }
+
+    fn send_due(&mut self, session: SessionKey, key: QueueKey, seq: Seq) {
+        let Some(held) = self.take_delayed(key, seq) else { return };
+        self.budget.add_unsettled(held.memory());
+        let queue = self.queues.reference(key);
+        let message = &held.message.clone();
+        let options = held.options.clone();
+        self.send(session, Outgoing { queue, seq, message, options, held: Some(held), after: Moment::PAST });
+    }
+
+    /// Removes the message `seq` from its queue and from the store. Returns `false` if it is not delayed.
+    pub(crate) fn discard_delayed(&mut self, key: QueueKey, seq: Seq, cause: Discard) -> bool {
+        // The queue may have waited only for this message. The caller can be in the middle of a publish, so
+        // deliveries go on in the next turn.
+        let was_held_back = self.delays.holds_back(key);
+        let Some(held) = self.take_delayed(key, seq) else { return false };
+        if was_held_back {
+            self.timers.set(Mono(0), Timer::Resume(key));
+        }
+
+        let queue = &mut self.queues[key];
+        queue.discard_handed_out(&held.message, cause, &mut self.budget);
+        queue.settle_stored_in(&mut self.journal, seq, held.message.size());
+        self.groups.forget_message(queue, seq);
+        true
+    }
+
+    /// Ends the delays of a durable subscription whose connection is gone. Its next one begins at the front of
+    /// the queue, and counts the failures anew.
+    pub(crate) fn end_delays_of(&mut self, session: SessionKey) {
+        let own = self.sessions[session].queue();
+        for key in self.sessions[session].queues(&self.groups) {
+            while let Some(entry) = self.take_oldest_delayed(key) {
+                if key == own {
+                    self.sessions[session].flag_as_repeated(entry.seq);
+                }
+                self.put_back(key, entry);
+            }
+        }
+    }
+
+    /// Frees the delayed messages of a queue that is about to be removed.
+    pub(in crate::dispatch) fn release_delayed(&mut self, key: QueueKey) {
+        while self.take_oldest_delayed(key).is_some() {}
+    }
+
+    fn take_oldest_delayed(&mut self, key: QueueKey) -> Option<Entry> {
+        let (seq, _) = self.delays.next(key, 0)?;
+        self.take_delayed(key, seq).map(|held| held.into_entry(seq))
+    }
+
+    fn take_delayed(&mut self, key: QueueKey, seq: Seq) -> Option<Box<Held>> {
+        self.delays.take(key, seq, &mut self.timers, &mut self.budget)
+    }
+}
