@@ -63,6 +63,41 @@ fn one_click_purges_a_backlog_on_disk_although_a_device_publishes() {
 }
 
 #[test]
+fn one_click_purges_a_session_behind_the_messages_that_await_a_resend() {
+    let Some(program) = chromium() else { return };
+    let gateway = gateway();
+    let mut pump = Login::persistent(Version::V5, "pump").open(gateway.address()).unwrap();
+    pump.subscribe("plant/valve", 1).unwrap();
+    fill(&gateway, "plant/valve", 1);
+    pump.take().unwrap();
+    pump.disconnect().unwrap();
+    fill(&gateway, "plant/valve", 899);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    prepare_purge(&mut browser, "$client/pump");
+    shows(&mut browser, "Messages, in queue order");
+    click(&mut browser, "Delete all");
+    await_messages(&gateway, "pump", 1);
+    await_messages(&gateway, "$bridge/dc", 900);
+}
+
+#[test]
+fn the_queue_of_a_clean_session_shows_only_its_figures() {
+    let Some(program) = chromium() else { return };
+    let gateway = gateway();
+    let mut screen = Login::fresh(Version::V5, "screen").open(gateway.address()).unwrap();
+    screen.subscribe("plant/level", 1).unwrap();
+    fill(&gateway, "plant/level", 2);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    browser.value("location.hash = '#queue/' + encodeURIComponent('$client/screen')");
+    shows(&mut browser, "In flight: 2.");
+    shows(&mut browser, "The session is not persistent");
+}
+
+#[test]
 fn one_click_moves_back_dead_letters_that_are_on_disk() {
     let Some(program) = chromium() else { return };
     let gateway = gateway();

@@ -22,7 +22,7 @@ use tidegate_model::text::units::Volume;
 use super::queues::call;
 use super::{acl, no_answer};
 use crate::http::authorize::{Actor, User, name, refuse};
-use crate::report::overview::QueueView;
+use crate::report::overview::{QueueKind, QueueView};
 use crate::request::queues::{
     Granted, QueueListQuery, QueueRequest, QueueResponse, QueueSelection, SelectedQueues,
 };
@@ -82,7 +82,7 @@ async fn queues(State(broker): State<Requester>, Query(query): Query<QueueListQu
 
 async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Result<Json<Value>> {
     // The totals of the bridge's queues would include the messages that do have a rule.
-    if name.starts_with("$bridge/") && name.ends_with(UNMATCHED_SUFFIX) {
+    if QueueKind::parse(&name).0 == QueueKind::Bridge && name.ends_with(UNMATCHED_SUFFIX) {
         let error = "the messages of a removed rule have no totals here; request /messages below this path";
         return Err(refuse(StatusCode::NOT_FOUND, "unknown_queue", error).into());
     }
@@ -119,10 +119,11 @@ struct ChangeBody {
 /// Fails if more messages wait than the user has seen.
 async fn check_seen(broker: &Requester, name: &str, seen: Option<u64>) -> Result<()> {
     let Some(seen) = seen else { return Ok(()) };
-    let QueueResponse::Queues(queues) = call(broker, QueueRequest::Queues, "").await? else {
+    let QueueResponse::Messages(_, waiting) =
+        call(broker, QueueRequest::Peek(name.to_owned(), 0), "").await?
+    else {
         return Err(no_answer("unexpected response from the broker").into());
     };
-    let waiting = queues_named(name, queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
     let error = format!("the queue now holds {}: check again", text::messages(waiting));
     if waiting > seen { Err(refuse(StatusCode::CONFLICT, "changed", error).into()) } else { Ok(()) }
 }

@@ -2,18 +2,20 @@
 
 use tidegate_model::{CloseReason, Message, Now};
 
-use super::names::{Selection, check_readable, named_queue};
+use super::names::{Selection, check_readable, named_queue, refuse_subscribers};
 use super::search::{MoveContext, Step};
 use super::transfer::{Move, Target, purge};
 use super::{Condition, Found, OperateError, Progress, SearchAction, SearchRange, load_waiting};
 use crate::Broker;
 
 impl Broker {
-    /// Removes some of what waits in the queue.
+    /// Removes some of what waits in a named queue or for a bridge. The front of a subscriber's queue may have
+    /// to stay, so that one is purged by a [`search`](Self::search).
     ///
     /// # Errors
     /// [`OperateError`] says why nothing was done.
     pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, OperateError> {
+        refuse_subscribers(name, &self.dispatcher.groups)?;
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
         if selection.only_unmatched {
             return self.work_on_unmatched(name, SearchAction::Purge, now);
@@ -29,6 +31,7 @@ impl Broker {
     /// # Errors
     /// [`OperateError`] says why nothing, or nothing more, was done.
     pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, OperateError> {
+        refuse_subscribers(name, &self.dispatcher.groups)?;
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
         if selection.only_unmatched {
             return self.work_on_unmatched(name, SearchAction::Move(to), now);
@@ -71,7 +74,14 @@ impl Broker {
         stretch: SearchRange,
         now: Now,
     ) -> Result<Option<Found>, OperateError> {
+        if matches!(action, SearchAction::Move(_)) {
+            refuse_subscribers(name, &self.dispatcher.groups)?;
+        }
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
+        if stretch.is_stale(&selection) {
+            return Err(OperateError::Renumbered);
+        }
+
         let changes_queues = action != SearchAction::Show;
         let Some(step) = Step::first(&selection, stretch, &self.dispatcher.queues) else {
             if changes_queues {
@@ -121,6 +131,7 @@ impl Broker {
     /// # Errors
     /// [`OperateError`] says why it stays.
     pub fn delete_queue(&mut self, name: &str) -> Result<u64, OperateError> {
+        refuse_subscribers(name, &self.dispatcher.groups)?;
         let key = named_queue(name, &self.dispatcher.groups).ok_or(OperateError::NoSuchQueue)?;
         let queue = self.dispatcher.groups[key].queue();
         if self.dispatcher.limits.queue_defs.iter().any(|def| &*def.name == name) {

@@ -7,8 +7,14 @@
 //! | `$bridge/dc/a` | all queues for its central broker `a` |
 //! | either with `:high`, `:live`, `:normal` or `:low` | those of that priority |
 //! | either with `:unmatched` | all, but only the messages that wait for a removed rule |
+//! | `$client/pump` | those of a persistent session or a durable subscription |
+//! | `$share/GROUP/FILTER` | that of the shared subscription |
+//!
+//! A bare name never means a session: a script that purges a queue which does not exist yet must not hit a
+//! client of that name.
 
 use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::status::QueueKind;
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
@@ -21,10 +27,11 @@ use crate::queue::table::Queues;
 /// The queues that an operator works on, in the order in which a bridge sends them.
 #[derive(Debug)]
 pub(super) struct Selection {
+    pub(super) kind: QueueKind,
     /// The queues, each with a number that is stable across calls. A bridge's stored queue is followed by its
     /// memory queue.
     pub(super) queues: Vec<(u64, QueueKey)>,
-    /// The bridge sessions that own the queues. Empty for a named queue.
+    /// The bridge sessions that own the queues. Empty for the other kinds.
     pub(super) sessions: Vec<SessionKey>,
     pub(super) only_unmatched: bool,
 }
@@ -32,11 +39,41 @@ pub(super) struct Selection {
 impl Selection {
     /// Resolves a queue name in an operator's command.
     pub(super) fn of(name: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
-        let SessionQueues { sessions: all, groups, .. } = tables;
-        if let Some(group) = named_queue(name, groups) {
-            let queues = vec![(0, groups[group].queue())];
-            return Ok(Self { queues, sessions: Vec::new(), only_unmatched: false });
+        if let Some(group) = named_queue(name, tables.groups) {
+            return Ok(Self::local(QueueKind::Named, vec![(0, tables.groups[group].queue())]));
         }
+        match QueueKind::parse(name) {
+            (QueueKind::Session, client_id) => Self::of_session(client_id, tables),
+            (QueueKind::Shared, _) => Self::of_shared(name, tables),
+            _ => Self::of_bridge(name, tables),
+        }
+    }
+
+    fn local(kind: QueueKind, queues: Vec<(u64, QueueKey)>) -> Self {
+        Self { kind, queues, sessions: Vec::new(), only_unmatched: false }
+    }
+
+    fn of_session(client_id: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
+        let is_bridge = tables.sessions.of_link(client_id).is_some();
+        let key =
+            tables.sessions.of_client(client_id).filter(|_| !is_bridge).ok_or(OperateError::NoSuchQueue)?;
+        // Any other session keeps no copy of what is in flight, and its backlog can be read only in order.
+        if !tables.own(key).is_lasting() {
+            return Err(OperateError::NotPersistent);
+        }
+        Ok(Self::local(QueueKind::Session, (0..).zip(tables.session(key).queues(tables.groups)).collect()))
+    }
+
+    /// Without a persistent member the queue is in memory, and its messages get new numbers when it spills.
+    /// So does the queue in the selection, by which a search notices that.
+    fn of_shared(name: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
+        let group = *tables.groups.by_name().get(name).ok_or(OperateError::NoSuchQueue)?;
+        let key = tables.groups[group].queue();
+        Ok(Self::local(QueueKind::Shared, vec![(tables.queues[key].spills().into(), key)]))
+    }
+
+    fn of_bridge(name: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
+        let SessionQueues { sessions: all, groups, .. } = tables;
         let bridge = BridgeQueues::parse(name).ok_or(OperateError::NoSuchQueue)?;
         let mut found: Vec<_> =
             all.by_client().iter().filter(|(client_id, _)| bridge.contains(client_id)).collect();
@@ -49,7 +86,7 @@ impl Selection {
         let sessions: Vec<SessionKey> = found.into_iter().map(|(_, key)| *key).collect();
         let numbered = |(at, key): (u64, &SessionKey)| (2 * at..).zip(all[*key].queues(groups));
         let queues = (0..).zip(&sessions).flat_map(numbered).collect();
-        Ok(Self { queues, sessions, only_unmatched: bridge.only_unmatched })
+        Ok(Self { kind: QueueKind::Bridge, queues, sessions, only_unmatched: bridge.only_unmatched })
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = QueueKey> {
@@ -80,6 +117,14 @@ impl Selection {
 /// The named queue that is called `name` in a command.
 pub(super) fn named_queue(name: &str, groups: &Groups) -> Option<GroupKey> {
     groups.by_name().get(&*format!("{QUEUE_PREFIX}{name}")).copied()
+}
+
+/// Fails if `name` stands for the queue of a session or a shared subscription, whether that exists or not.
+pub(super) fn refuse_subscribers(name: &str, groups: &Groups) -> Result<(), OperateError> {
+    if QueueKind::parse(name).0.is_of_subscribers() && named_queue(name, groups).is_none() {
+        return Err(OperateError::OfSubscribers);
+    }
+    Ok(())
 }
 
 /// Fails if the queue's next messages are in an unavailable backlog file.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tidegate_model::api::Selector;
 use tidegate_model::message::fields::Dated;
 use tidegate_model::message::probe::Probe;
+use tidegate_model::status::QueueKind;
 use tidegate_model::{Message, Now, QueueKey, Seq, Wall};
 
 use super::names::Selection;
@@ -78,6 +79,14 @@ pub struct SearchRange {
     pub count: usize,
 }
 
+impl SearchRange {
+    /// Whether the range continues a search through a shared subscription that has been renumbered since.
+    pub(super) fn is_stale(&self, selection: &Selection) -> bool {
+        let is_known = selection.queues.iter().any(|(number, _)| *number == self.from >> SEQ_BITS);
+        selection.kind == QueueKind::Shared && self.from > 0 && !is_known
+    }
+}
+
 /// What one call has found.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
@@ -85,7 +94,7 @@ pub struct Found {
     pub messages: Vec<(Seq, Message)>,
     /// Messages moved or removed.
     pub done: u64,
-    /// The number of matching messages that could not be moved, and the reason for the first.
+    /// The number of matching messages that could not be moved or removed, and the reason for the first.
     pub stay: Option<(u64, OperateError)>,
     /// Whether messages were skipped because their backlog file is unavailable.
     pub is_incomplete: bool,
@@ -185,10 +194,15 @@ impl<'a> Step<'a> {
             bytes += u64::from(entry.message.size());
             let is_queued =
                 dispatcher.queues[self.key].waits(seq) || dispatcher.delays.contains(self.key, seq);
+            let awaits_resend = !dispatcher.sessions.may_drop(dispatcher.queues[self.key].owner(), seq);
             let done = match action {
                 SearchAction::Show => {
                     found.messages.push((seq, entry.message));
                     Ok(0)
+                }
+                // A device that misses the end of a QoS 2 handshake takes a later message for a duplicate.
+                _ if self.selection.kind.is_of_subscribers() && (!is_queued || awaits_resend) => {
+                    Err(OperateError::AlreadySent)
                 }
                 // It is in flight to a consumer.
                 _ if !is_queued => Ok(0),

@@ -29,10 +29,18 @@ impl Queue {
         assert!(all.len() as u64 + unstored == self.messages, "nothing is forgotten");
         self.id = Some(id);
         self.scratch = scratch;
+        self.spills = self.spills.wrapping_add(1);
+        // A page that an operator has asked for has the old numbers.
+        self.settled_during_read = None;
         self.tail = all.len() as Seq + 1;
         self.loaded_to = self.tail;
         self.handed_to = 1;
         all
+    }
+
+    /// How often [`spill_to_disk`](Self::spill_to_disk) has renumbered the messages. The count wraps around.
+    pub(crate) fn spills(&self) -> u8 {
+        self.spills
     }
 
     /// Makes a scratch queue volatile again if it is empty, or if its consumer has caught up and all waiting

@@ -249,6 +249,18 @@ fn a_pause_ends_when_drop_head_has_taken_the_delayed_jobs() {
 }
 
 #[test]
+fn a_purge_of_the_delayed_jobs_ends_the_pause() {
+    for (topic, name) in TOPICS.into_iter().zip(["jobs", "$client/dsub/s", "$client/dsub/s"]) {
+        let mut site = Site::new(topic, 1);
+        site.fail_until_paused();
+        assert_eq!(site.rig.peek(name).len(), 4);
+        // One step takes three jobs of this size.
+        assert_eq!(site.rig.purge_by_search(name), Ok((3, 0)));
+        assert_eq!([0, 2].map(|seconds| site.done_after(seconds).len()), [1, 0]);
+    }
+}
+
+#[test]
 fn a_move_takes_delayed_jobs_in_their_order() {
     let mut site = Site::new(QUEUE, 1);
     site.put(&["delayed", "in flight", "waiting"]);

@@ -62,9 +62,7 @@ impl QueueList {
     /// The table of `queue list` for a terminal of `columns`, and what it leaves out. It has no empty queues
     /// of sessions and shared subscriptions, of which there can be thousands.
     pub(super) fn table(&self, columns: usize) -> String {
-        let is_listed = |queue: &&QueueView| {
-            queue.messages > 0 || !matches!(queue.queue_kind(), QueueKind::Session | QueueKind::Shared)
-        };
+        let is_listed = |queue: &&QueueView| queue.messages > 0 || !queue.queue_kind().is_of_subscribers();
         let rows: Vec<_> = self.queues.iter().filter(is_listed).map(|queue| self.row(queue)).collect();
         let head = [
             Text("QUEUE"),
@@ -115,11 +113,16 @@ impl QueueList {
     }
 }
 
-/// The name of `queue` in a list of `all`. A command takes a label for the named queue if there is one, so
-/// another queue with that label keeps its prefix.
+/// The name of `queue` in a list of `all`. It keeps its prefix if a command would take its label for
+/// another queue: named queues come first, then bridges.
 pub(crate) fn shown_name(queue: &QueueView, all: &[QueueView]) -> String {
-    let is_taken = all.iter().any(|other| other.name == queue.label());
-    let name = if is_taken { &queue.name } else { queue.label() };
+    let label = queue.label();
+    let comes_last = queue.queue_kind().is_of_subscribers();
+    let takes_label = |other: &QueueView| {
+        other.name == label
+            || (comes_last && other.kind != queue.kind && other.queue_kind().is_called(other.label(), label))
+    };
+    let name = if all.iter().any(takes_label) { &queue.name } else { label };
 
     // An older gateway lists each priority of a bridge, and the bridge's name alone would claim all of them.
     let is_priority =
@@ -213,6 +216,13 @@ mod tests {
     fn the_normal_queue_of_an_older_gateway_is_not_named_like_its_whole_bridge() {
         let all = [queue("$bridge/dc", "link", 60), queue("$bridge/dc:high", "link", 6)];
         assert_eq!(all.each_ref().map(|queue| shown_name(queue, &all)), ["dc:normal", "dc:high"]);
+    }
+
+    #[test]
+    fn a_session_whose_label_means_another_queue_keeps_its_prefix() {
+        let others = [queue("jobs", "queue", 1), queue("$bridge/dc/a", "link", 1)];
+        let shown = |id| shown_name(&queue(&format!("$client/{id}"), "client", 1), &others);
+        assert_eq!(["$queue/jobs", "dc", "pump"].map(shown), ["$client/$queue/jobs", "$client/dc", "pump"]);
     }
 
     #[test]

@@ -72,8 +72,8 @@ enum QueueJob {
     },
     /// Shows the first messages without removing them.
     Peek {
-        /// Queue name, or a bridge name for all its queues. '$bridge/NAME:unmatched' selects messages whose
-        /// rule was removed.
+        /// A name from `queue list`, also that of a session or a shared subscription. '$bridge/NAME:unmatched'
+        /// selects messages whose rule was removed.
         queue: String,
         /// Number of messages, at most 1000.
         #[arg(long, default_value_t = PEEK_COUNT)]
@@ -83,8 +83,8 @@ enum QueueJob {
     },
     /// Prints messages as JSON lines without removing them.
     Export {
-        /// Queue name, or a bridge name for all its queues. '$bridge/NAME:unmatched' selects messages whose
-        /// rule was removed.
+        /// A name from `queue list`, also that of a session or a shared subscription. '$bridge/NAME:unmatched'
+        /// selects messages whose rule was removed.
         queue: String,
         #[command(flatten)]
         filter: FilterArgs,
@@ -107,10 +107,10 @@ enum QueueJob {
         #[command(flatten)]
         filter: FilterArgs,
     },
-    /// Deletes all messages, except those in flight to local consumers.
+    /// Deletes all messages, except those that a local consumer has been sent and must still acknowledge.
     Purge {
-        /// Queue name, or a bridge name for all its queues. '$bridge/NAME:unmatched' selects messages whose
-        /// rule was removed.
+        /// Queue name, a bridge name for all its queues, '$client/ID' or '$share/GROUP/FILTER'.
+        /// '$bridge/NAME:unmatched' selects messages whose rule was removed.
         queue: String,
         /// Does not ask for confirmation on a terminal.
         #[arg(long, short)]
@@ -153,10 +153,10 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
         return Ok(search::usage());
     }
     let job = common.with_plain_names(&args.what)?;
-    run(&job, common).map_err(|error| {
+    run(&job, common).or_else(|error| {
         // A gateway that has not answered would not answer a second request either.
         let is_unanswered = matches!(error.downcast_ref(), Some(client::ClientError::Io(_)));
-        if is_unanswered { error } else { common.explain_failure(&job).unwrap_or(error) }
+        if is_unanswered { Err(error) } else { common.retry_or_explain(&args.what, error) }
     })
 }
 
@@ -311,8 +311,11 @@ impl CommonArgs {
     /// arrivals in one queue cannot starve the next.
     fn purge(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
         self.socket()?;
-        let filled = self.queues_named(queue)?.iter().filter(|line| line.messages > 0).count();
-        let is_whole_queue = filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
+        let lines = self.queues_named(queue)?;
+        let filled = lines.iter().filter(|line| line.messages > 0).count();
+        // The queues of subscribers have no line. Only a search counts the messages that they keep.
+        let is_whole_queue =
+            !lines.is_empty() && filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
         let path = format!("/queues/purge?queue={}", encode_segment(queue));
         if is_whole_queue { self.work("Deleted", &path) } else { self.work_on("Deleted", &path, filter) }
     }
@@ -322,7 +325,10 @@ impl CommonArgs {
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Ok(true);
         }
-        let lines = self.queues_named(queue)?;
+        let mut lines = self.queues_named(queue)?;
+        if lines.is_empty() {
+            lines.extend(self.subscribers_called(queue)?.iter().filter(|one| one.name == queue).map(line_of));
+        }
         if lines.is_empty() {
             bail!("there is no queue \"{}\"", name(queue));
         }

@@ -1,11 +1,13 @@
 //! The names that `tidegate queue` takes: those that the screens print, and a named queue's topic.
 
-use anyhow::anyhow;
-use tidegate_admin::report::overview::{QueueKind, without_queue_prefix};
-use tidegate_model::refusals::text::word;
+use std::process::ExitCode;
+
+use anyhow::{anyhow, bail};
+use tidegate_admin::report::overview::{QueueKind, QueueView, without_queue_prefix};
+use tidegate_model::refusals::text::{plain, word};
 use tidegate_model::text::name;
 
-use super::{CommonArgs, QueueJob, list};
+use super::{CommonArgs, QueueJob, list, run};
 
 impl QueueJob {
     /// The queue that the job works on, and the target of a move.
@@ -38,41 +40,65 @@ impl CommonArgs {
         Ok(job)
     }
 
-    /// Why `job` has failed, if it names the queue of a session or of a shared subscription. The gateway
-    /// would call such a queue unknown, although `queue list` shows it.
-    pub(super) fn explain_failure(&self, job: &QueueJob) -> Option<anyhow::Error> {
-        let (QueueJob::Peek { queue, .. }
-        | QueueJob::Export { queue, .. }
-        | QueueJob::Move { queue, .. }
-        | QueueJob::Purge { queue, .. }
-        | QueueJob::Delete { queue }) = job
-        else {
-            return None;
+    /// Handles the `error` of a job whose name may be the label of a session or of a shared subscription. The
+    /// gateway knows those queues only with their prefix. A job that reads is run again with it. One that
+    /// deletes is not, since a script that means a named queue must not hit a client of that name.
+    pub(super) fn retry_or_explain(&self, job: &QueueJob, error: anyhow::Error) -> anyhow::Result<ExitCode> {
+        let mut prefixed = job.clone();
+        let [Some(typed), _] = prefixed.names_mut() else { return Err(error) };
+        let found = self.subscribers_called(typed).unwrap_or_default();
+        let Some(queue) = found.iter().find(|queue| queue.name == *typed).or(found.first()) else {
+            return Err(error);
         };
-        let found = list::called(&self.reach().ok()?, queue).ok()?;
-        let is_of_clients = |kind| matches!(kind, QueueKind::Session | QueueKind::Shared);
-        if !found.iter().all(|one| is_of_clients(one.queue_kind())) {
-            return None;
+        let had_prefix = std::mem::replace(typed, queue.name.clone()) == queue.name;
+        if let [one, other, ..] = &found[..]
+            && !had_prefix
+        {
+            bail!(
+                "several queues have that name: write {} or {}",
+                argument(&one.name, "QUEUE"),
+                argument(&other.name, "QUEUE")
+            );
         }
-        let first = found.first()?;
 
-        let mut client = String::new();
-        let owner = match first.queue_kind() {
-            QueueKind::Session => {
-                word(first.label(), "CLIENT", &mut client);
-                "its session"
+        let what = format!("\"{}\" is the queue of a {}", name(queue.label()), queue.kind_name());
+        let sudo = tidegate_files::sudo::prefix();
+        let command = |verb: &str| format!("{sudo}tidegate queue {verb} {}", argument(&queue.name, "QUEUE"));
+        Err(match job {
+            QueueJob::Show { .. } | QueueJob::Peek { .. } | QueueJob::Export { .. } if !had_prefix => {
+                return run(&prefixed, self);
             }
-            _ => {
-                client.push_str("CLIENT");
-                "the session of its last member"
+            QueueJob::Purge { filter, .. } if !had_prefix => {
+                anyhow!("{what}. To purge it, name it in full: {}{}", command("purge"), filter.arguments())
             }
-        };
-        Some(anyhow!(
-            "\"{}\" is the queue of a {}, which only subscribers can read. To delete its messages, end {owner}: \
-             {}tidegate session end {client}",
-            name(first.label()),
-            first.kind_name(),
-            tidegate_files::sudo::prefix(),
-        ))
+            QueueJob::Move { .. } => {
+                anyhow!("{what}, whose messages cannot be moved. To copy them: {}", command("export"))
+            }
+            QueueJob::Delete { .. } if queue.queue_kind() == QueueKind::Session => anyhow!(
+                "{what}, and ends only with it. To delete both: {sudo}tidegate session end {}",
+                argument(queue.label(), "CLIENT")
+            ),
+            QueueJob::Delete { .. } => {
+                anyhow!(
+                    "{what}, and ends when its last member leaves. To delete its messages: {}",
+                    command("purge")
+                )
+            }
+            _ => error,
+        })
     }
+
+    /// The queues of sessions and shared subscriptions that `typed` may mean. None if it means another queue.
+    pub(super) fn subscribers_called(&self, typed: &str) -> anyhow::Result<Vec<QueueView>> {
+        let found = list::called(&self.reach()?, typed)?;
+        let are_all = found.iter().all(|queue| queue.queue_kind().is_of_subscribers());
+        Ok(if are_all { found } else { Vec::new() })
+    }
+}
+
+/// A name as one word of a command, or `placeholder` if it cannot be typed.
+fn argument(text: &str, placeholder: &str) -> String {
+    let mut out = String::new();
+    word(&plain(text, usize::MAX), placeholder, &mut out);
+    out
 }

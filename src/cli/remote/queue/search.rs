@@ -8,6 +8,7 @@ use tidegate_admin::request::conditions::{ConditionError, Conditions};
 use tidegate_admin::request::queues::{FoundPart, Peeked, QueueResponse};
 use tidegate_admin::routes::transfer;
 use tidegate_model::text::counted;
+use tidegate_model::text::shell::quoted;
 use tidegate_model::text::url::encode_segment;
 
 use super::{CommonArgs, STUCK_AFTER, after};
@@ -53,10 +54,18 @@ impl FilterArgs {
         false
     }
 
+    /// The flags as they are typed, each after a blank.
+    pub(super) fn arguments(&self) -> String {
+        self.given().map(|(name, value)| format!(" --{name} {}", quoted(value))).collect()
+    }
+
     fn query(&self) -> String {
-        let parts = [("where", &self.selector), ("since", &self.since), ("until", &self.until)];
-        let parts = parts.into_iter().filter_map(|(name, value)| value.as_ref().map(|value| (name, value)));
-        parts.map(|(name, value)| format!("&{name}={}", encode_segment(value))).collect()
+        self.given().map(|(name, value)| format!("&{name}={}", encode_segment(value))).collect()
+    }
+
+    fn given(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = [("where", &self.selector), ("since", &self.since), ("until", &self.until)];
+        all.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)))
     }
 }
 

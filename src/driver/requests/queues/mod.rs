@@ -51,9 +51,12 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             return drop(spawn_local(search::peek(Rc::clone(reactor), name, count, reply)));
         }
         QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
-        QueueRequest::Purge(name) => {
-            progress(broker.purge_some(&name, now).map(|part| (part.done, part.left)))
-        }
+        QueueRequest::Purge(name) => match broker.purge_some(&name, now) {
+            Err(OperateError::OfSubscribers) => {
+                return drop(spawn_local(search::purge_some(Rc::clone(reactor), name, reply)));
+            }
+            purged => progress(purged.map(|part| (part.done, part.left))),
+        },
         QueueRequest::Delete(name) => {
             let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
             progress(deleted.map(|messages| (messages, 0)))

@@ -61,9 +61,42 @@ pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, repl
             Err(error) => break if seen.is_empty() { Err(error) } else { Ok(()) },
         }
     };
-    let waiting =
-        reactor.hub.borrow().broker().messages_in(&search.queue).unwrap_or(0).max(seen.len() as u64);
-    let _ = reply.send(ended.map(|()| QueueResponse::Messages(seen, waiting)));
+    let waiting = ended.and_then(|()| messages_in(&reactor, &search.queue));
+    let shown = seen.len() as u64;
+    let _ = reply.send(waiting.map(|waiting| QueueResponse::Messages(seen, waiting.max(shown))));
+}
+
+/// Answers a purge without a cursor for the queue of a session or a shared subscription. The search begins at
+/// the front, and goes past the messages that have to stay until it has removed some.
+pub(super) async fn purge_some(reactor: Rc<Reactor>, queue: String, reply: Reply<QueueResponse>) {
+    let result = purge_first_part(&reactor, queue).await;
+    reply_when_durable(reactor, result, reply).await;
+}
+
+async fn purge_first_part(reactor: &Reactor, queue: String) -> Result<QueueResponse, RequestError> {
+    let filter = MessageFilter::default();
+    let mut search = Search { queue, filter, action: QueueAction::Purge, count: usize::MAX, from: 0, end: 0 };
+    let mut done = 0;
+    let mut spared = 0;
+    for _ in 0..POLLS_MAX {
+        let Some(found) = step(reactor, &search, Wall(0))? else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        done = found.done;
+        spared += found.stay.map_or(0, |(count, _)| count);
+        let Some(next) = found.next else { return Ok(QueueResponse::Progress(done, 0)) };
+        if done > 0 {
+            break;
+        }
+        search.from = next;
+        search.end = found.end;
+    }
+    Ok(QueueResponse::Progress(done, messages_in(reactor, &search.queue)?.saturating_sub(spared)))
+}
+
+fn messages_in(reactor: &Reactor, queue: &str) -> Result<u64, RequestError> {
+    reactor.hub.borrow().broker().messages_in(queue).map_err(RequestError::rejected)
 }
 
 /// Runs one step of a search and replies. A purge or a move is answered only once it is durable.
