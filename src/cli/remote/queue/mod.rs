@@ -123,7 +123,7 @@ enum QueueJob {
         /// Bridge name, or its queue '$bridge/NAME'.
         queue: String,
     },
-    /// Deletes an unused queue and its messages.
+    /// Deletes a queue that has no consumer, without asking. Its queued messages are lost.
     Delete {
         /// Queue name. For a bridge's queue, remove the bridge first.
         queue: String,
