@@ -6,6 +6,7 @@ mod machine;
 mod manual;
 mod names;
 mod packages;
+mod queue_import;
 mod queue_names;
 mod remedies;
 pub mod screen;

@@ -2,17 +2,18 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, stdin};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail};
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::request::queues::QueueResponse;
+use tidegate_model::text::counted;
 use tidegate_model::text::url::encode_segment;
-use tidegate_model::text::{counted, messages};
 
 use super::CommonArgs;
+use crate::failure;
 use crate::remote::decode;
 
 /// Bytes of one request, unless a single line is longer.
@@ -27,68 +28,82 @@ impl CommonArgs {
             }
             None => Box::new(stdin().lock()),
         };
-        let mut done = 0;
-        let mut first = 1;
-        let mut text = String::new();
-        for (number, line) in (1..).zip(lines.lines()) {
-            let line = line?;
-            if !text.is_empty() && text.len() + line.len() > REQUEST_BYTES {
-                done += self.put(queue, &text, first).map_err(|error| so_far(done, &error))?;
-                first = number;
-                text = String::new();
-            }
-            text += &line;
-            text.push('\n');
-        }
-        if !text.trim().is_empty() {
-            done += self.put(queue, &text, first).map_err(|error| so_far(done, &error))?;
-        }
-        self.print_as("Imported", &QueueResponse::Progress(done, 0))
-    }
-
-    /// Imports lines, the first of which has the number `first`; returns the count of messages.
-    fn put(&self, queue: &str, text: &str, first: u64) -> anyhow::Result<u64> {
         let path = format!("/api/v1/queues/{}/import", encode_segment(queue));
-        let body = client::post_text(&self.socket()?, &path, text).map_err(|error| match error {
-            ClientError::Refused { body, .. } => anyhow!(in_file(&body, first)),
-            error => error.into(),
-        })?;
-        let answer: Value = decode(&body)?;
-        match (answer["imported"].as_u64(), answer["left"].as_u64()) {
-            (Some(done), Some(0)) => Ok(done),
-            (Some(done), _) => {
-                let done = messages(done);
-                bail!("the queue is full: imported {done} from line {first} on, and not the others")
+        let mut import = Import { socket: self.socket()?, path, pending: Vec::new(), done: 0 };
+        if let Err(error) = import.all(lines) {
+            bail!(
+                "{} imported. {}",
+                counted(import.done, "message was", "messages were"),
+                failure::message(&error)
+            );
+        }
+        self.print_as("Imported", &QueueResponse::Progress(import.done, 0))
+    }
+}
+
+/// An import in progress.
+struct Import {
+    socket: PathBuf,
+    path: String,
+    /// The lines of the next request, each with its number in the file. None is blank.
+    pending: Vec<(u64, String)>,
+    /// The messages that the gateway has confirmed.
+    done: u64,
+}
+
+impl Import {
+    fn all(&mut self, lines: impl BufRead) -> anyhow::Result<()> {
+        let mut bytes = 0;
+        for (number, line) in (1..).zip(lines.lines()) {
+            let line = line.map_err(|error| self.bad_line(number, &error.to_string()))?;
+            if bytes + line.len() > REQUEST_BYTES {
+                self.flush()?;
+                bytes = 0;
             }
-            _ => bail!("unexpected response from the gateway"),
+            if !line.trim().is_empty() {
+                bytes += line.len() + 1;
+                self.pending.push((number, line));
+            }
+        }
+        self.flush()
+    }
+
+    /// Sends the pending lines. The gateway stops at a message that it cannot take, and gives the reason only
+    /// if that is the first of a request. So the rest is sent again.
+    fn flush(&mut self) -> anyhow::Result<()> {
+        while let Some(&(first, _)) = self.pending.first() {
+            let text: String = self.pending.iter().flat_map(|(_, line)| [line, "\n"]).collect();
+            let body = client::post_text(&self.socket, &self.path, &text)
+                .map_err(|error| self.explain(first, error))?;
+            let answer: Value = decode(&body)?;
+            let done =
+                answer["imported"].as_u64().filter(|done| (1..=self.pending.len() as u64).contains(done));
+            let done = done.context("unexpected response from the gateway")?;
+            self.pending.drain(..done as usize);
+            self.done += done;
+        }
+        Ok(())
+    }
+
+    /// The error of the request that begins with the line `first`, as one about the file.
+    fn explain(&self, first: u64, error: ClientError) -> anyhow::Error {
+        let ClientError::Refused { code: 400..500, body, .. } = &error else {
+            return anyhow!(
+                "The gateway has confirmed none from line {first} on: {}",
+                failure::message(&error.into())
+            );
+        };
+        let answer: Value = serde_json::from_str(body).unwrap_or_default();
+        // The gateway numbers the lines of one request.
+        let line = answer["line"].as_u64().and_then(|line| self.pending.get(line.checked_sub(1)? as usize));
+        match (line, answer["detail"].as_str()) {
+            (Some((number, _)), Some(detail)) => self.bad_line(*number, detail),
+            _ => anyhow!("Those from line {first} on were not: {}", answer["error"].as_str().unwrap_or(body)),
         }
     }
-}
 
-/// The gateway numbers the lines of one request. This turns its error into one about the file.
-fn in_file(body: &str, first: u64) -> String {
-    let error: Value = serde_json::from_str(body).unwrap_or_default();
-    match (error["line"].as_u64(), error["detail"].as_str()) {
-        (Some(line), Some(detail)) => format!("line {}: {detail}", first + line.saturating_sub(1)),
-        _ => format!("from line {first} on: {}", error["error"].as_str().unwrap_or(body)),
-    }
-}
-
-fn so_far(done: u64, error: &anyhow::Error) -> anyhow::Error {
-    anyhow!("{} imported. {error}", counted(done, "message was", "messages were"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mistake_is_told_with_its_line_in_the_file() {
-        assert_eq!(in_file(r#"{"line":3,"detail":"expected payload"}"#, 401), "line 403: expected payload");
-        assert_eq!(in_file(r#"{"line":1,"detail":"expected payload"}"#, 1), "line 1: expected payload");
-        assert_eq!(
-            in_file(r#"{"error":"the queue is in use"}"#, 401),
-            "from line 401 on: the queue is in use"
-        );
+    fn bad_line(&self, number: u64, detail: &str) -> anyhow::Error {
+        let first = self.pending.first().map_or(number, |(first, _)| *first);
+        anyhow!("Those from line {first} on were not, because of line {number}: {detail}")
     }
 }
