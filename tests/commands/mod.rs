@@ -8,6 +8,7 @@ mod names;
 mod packages;
 mod queue_import;
 mod queue_names;
+mod queue_screens;
 mod remedies;
 pub mod screen;
 mod session_end;

@@ -1,4 +1,4 @@
-//! The buttons that purge a queue and move dead letters back.
+//! The page of a queue, and its buttons that purge it and move dead letters back.
 
 use serde_json::{Value, json};
 
@@ -7,6 +7,7 @@ use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
 use crate::page::{click, open_with_key, shows};
 use crate::stomp::client::Stomp;
+use crate::stomp::delays::{LONG_DELAY, pause_queues};
 
 /// A gateway whose bridge is offline.
 fn gateway() -> Gateway {
@@ -143,4 +144,23 @@ fn a_purge_that_cannot_finish_says_why() {
     click(&mut browser, "Delete all");
     shows(&mut browser, "Stopped after 30 s without progress, with 7 messages left.");
     assert_eq!(browser.value("steps"), 6);
+}
+
+#[test]
+fn a_paused_queue_shows_how_many_messages_are_delayed() {
+    let Some(program) = chromium() else { return };
+    let gateway = GatewayOptions::new()
+        .config(LONG_DELAY)
+        .set(&format!("admin.http=127.0.0.1:{}", free_port()))
+        .start();
+    let _worker = pause_queues(&gateway);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    for (name, topic) in [("jobs", "$queue/jobs"), ("$client/dsub/billing", "bills")] {
+        browser.value(&format!("location.hash = '#queue/' + encodeURIComponent({})", json!(name)));
+        for text in [topic, "Delayed after a failure: 2.", "paused until a delay ends"] {
+            shows(&mut browser, text);
+        }
+    }
 }

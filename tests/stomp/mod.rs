@@ -9,6 +9,7 @@ pub mod client;
 mod closing;
 mod commits;
 mod connect;
+pub mod delays;
 mod durable;
 mod durable_nack;
 mod endings;

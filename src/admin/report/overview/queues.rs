@@ -171,7 +171,7 @@ impl QueuedView {
             ("in named queues", self.named),
             ("for sessions", self.sessions),
             ("for shared subscriptions", self.shared),
-            ("dead letters", self.dead_letters),
+            ("in dead-letter queues", self.dead_letters),
         ]
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct QueueList {
     /// The longest first.
     pub queues: Vec<QueueView>,
     /// The number of all queues.
-    total: u64,
+    pub total: u64,
     /// The number of all empty queues; `None`: not known.
     empty: Option<u64>,
 }
@@ -94,6 +94,20 @@ impl QueueList {
             Some(filled) => format!("{} messages.\n", counted(filled, "queue holds", "queues hold")),
             None => format!("The gateway has {}.\n", counted(self.total, "queue", "queues")),
         }
+    }
+
+    /// What the list for pipes leaves out, as a line. `None`: no such queue holds messages.
+    pub(super) fn left_out_of_pipe(&self) -> Option<String> {
+        let filled = || self.queues.iter().filter(|queue| queue.messages > 0);
+        let omitted = filled().filter(|queue| queue.queue_kind().is_of_subscribers());
+        let count: u64 = omitted.map(|queue| queue.messages).sum();
+        let at_least = if self.filled() == Some(filled().count() as u64) { "" } else { "at least " };
+        (count > 0).then(|| {
+            format!(
+                "In a pipe, this list omits sessions and shared subscriptions, which hold {at_least}{}.\n",
+                counted(count, "message", "messages")
+            )
+        })
     }
 
     fn filled(&self) -> Option<u64> {
@@ -170,13 +184,32 @@ pub(crate) fn details(queue: &QueueView) -> String {
     let (Some(activity), Some(consumers)) = (queue.activity, consumers_in_words(queue)) else { return out };
     let has_one_owner = matches!(queue.queue_kind(), QueueKind::Bridge | QueueKind::Session);
     out += &format!("  in flight  {} of these\n", grouped(activity.in_flight));
+    if queue.delayed > 0 {
+        out += &format!("  delayed    {} of these, after a failure\n", grouped(queue.delayed));
+    }
+    if queue.paused {
+        out += "  paused     until a delay ends: delayed messages fill its share of memory\n";
+    }
     out += &format!("  {:<11}{consumers}\n", if has_one_owner { "state" } else { "taken by" });
 
-    // The ledger of a bridge has the outcomes that its queues cannot know.
+    // The ledger of a bridge has the other outcomes, which its queues cannot know.
     if queue.queue_kind() == QueueKind::Bridge {
+        if activity.expired > 0 {
+            out += &format!("  expired    {} since the gateway started\n", grouped(activity.expired));
+        }
         return out;
     }
-    out += &format!("  added      {} since the gateway started\n", grouped(activity.enqueued));
+
+    let added = grouped(activity.enqueued.saturating_sub(activity.restored.unwrap_or(0)));
+    out += &match activity.restored {
+        Some(0) => format!("  added      {added} since the gateway started\n"),
+        Some(kept) => format!(
+            "  kept       {} from before the start\n  added      {added} since the gateway started\n",
+            grouped(kept)
+        ),
+        // An older gateway has only the sum.
+        None => format!("  added      {added}, with what it held when the gateway started\n"),
+    };
     out += &format!("  delivered  {}\n", grouped(activity.taken));
     let rare = [
         ("rejected", activity.rejected, " by consumers, or redelivered too often"),

@@ -267,9 +267,22 @@ impl CommonArgs {
     }
 
     fn list(&self) -> anyhow::Result<ExitCode> {
-        let Some(screen) = self.screen() else { return self.print(&self.get("/queues")?) };
+        let Some(screen) = self.screen() else { return self.list_for_programs() };
         let found = list::longest(&self.reach()?, usize::MAX)?;
         output::show_with_verdict(&found.table(screen.columns), &found.summary())?;
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints the named queues and those of bridges. A person who watches the pipe is told of the others.
+    fn list_for_programs(&self) -> anyhow::Result<ExitCode> {
+        self.print(&self.get("/queues")?)?;
+        if !self.json
+            && io::stderr().is_terminal()
+            && let Ok(all) = list::longest(&self.reach()?, usize::MAX)
+            && let Some(note) = all.left_out_of_pipe()
+        {
+            output::note(&note);
+        }
         Ok(ExitCode::SUCCESS)
     }
 
