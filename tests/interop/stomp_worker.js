@@ -12,12 +12,13 @@ const brokerURL = `ws://127.0.0.1:${port}`;
 // Each library reads this object whenever it connects.
 const connectHeaders = { host: '/', login: 'worker', passcode: firstPassword };
 
-/** @type {{body: string, acknowledge: () => void}[]} */
+/** @typedef {{ack: () => void, nack: () => void}} Answers */
+/** @type {{body: string, answers: Answers}[]} */
 const held = [];
 
-/** @param {string} body @param {() => void} acknowledge */
-function hold(body, acknowledge) {
-  held.push({ body, acknowledge });
+/** @param {string} body @param {Answers} answers */
+function hold(body, answers) {
+  held.push({ body, answers });
   console.log(`got ${body}`);
 }
 
@@ -32,7 +33,8 @@ function runStompit() {
   const channel = new Channel(new ConnectFailover([{ host: '127.0.0.1', port: Number(port), connectHeaders }]));
   channel.subscribe({ destination: QUEUE, ...SUBSCRIPTION }, (error, message) => {
     if (error) return fail(error);
-    message.readString('utf-8', (error, body) => (error ? fail(error) : hold(body, () => channel.ack(message))));
+    const answers = { ack: () => channel.ack(message), nack: () => channel.nack(message) };
+    message.readString('utf-8', (error, body) => (error ? fail(error) : hold(body, answers)));
   });
 }
 
@@ -40,7 +42,7 @@ function runStompjs() {
   const { Client } = require('@stomp/stompjs');
   const client = new Client({ brokerURL, connectHeaders, reconnectDelay: RECONNECT_MS });
   client.onStompError = (frame) => fail(frame.headers.message);
-  client.onConnect = () => client.subscribe(QUEUE, (job) => hold(job.body, () => job.ack()), { ...SUBSCRIPTION });
+  client.onConnect = () => client.subscribe(QUEUE, (job) => hold(job.body, job), { ...SUBSCRIPTION });
   client.activate();
 }
 
@@ -49,7 +51,7 @@ function runRxStomp() {
   const client = new RxStomp();
   client.configure({ brokerURL, connectHeaders, reconnectDelay: RECONNECT_MS });
   client.stompErrors$.subscribe((frame) => fail(frame.headers.message));
-  client.watch(QUEUE, { ...SUBSCRIPTION }).subscribe((job) => hold(job.body, () => job.ack()));
+  client.watch(QUEUE, { ...SUBSCRIPTION }).subscribe((job) => hold(job.body, job));
   client.activate();
 }
 
@@ -60,7 +62,7 @@ function runOldStompjs() {
   socket.onerror = () => {};
   const client = Stomp.over(socket);
   client.heartbeat = { outgoing: 0, incoming: 0 };
-  const subscribe = () => client.subscribe(QUEUE, (job) => hold(job.body, () => job.ack()), { ...SUBSCRIPTION });
+  const subscribe = () => client.subscribe(QUEUE, (job) => hold(job.body, job), { ...SUBSCRIPTION });
   const reconnect = (end) => (end.headers ? fail(end.headers.message) : setTimeout(runOldStompjs, RECONNECT_MS));
   client.connect({ ...connectHeaders }, subscribe, reconnect);
 }
@@ -70,7 +72,11 @@ function obey(line) {
   if (line === 'finish') {
     const job = held.shift();
     console.log(`finishes ${job.body}`);
-    job.acknowledge();
+    job.answers.ack();
+  } else if (line === 'fail') {
+    const job = held.shift();
+    console.log(`fails ${job.body}`);
+    job.answers.nack();
   } else {
     connectHeaders.passcode = line.split(' ')[1];
     console.log(line);

@@ -17,7 +17,11 @@ QUEUE = "/queue/jobs"
 RECONNECT_SECONDS = 0.2
 
 passwords = [sys.argv[2]]
-held: queue.Queue[tuple[str, Callable[[], object]]] = queue.Queue()
+held: queue.Queue[tuple[str, Callable[[bool], object]]] = queue.Queue()
+
+
+class JobFailedError(Exception):
+    """The test has made a job fail."""
 
 
 def say(line: str) -> None:
@@ -25,17 +29,19 @@ def say(line: str) -> None:
     os.write(sys.stdout.fileno(), f"{line}\n".encode())
 
 
-def hold(body: str, acknowledge: Callable[[], object]) -> None:
-    held.put((body, acknowledge))
+def hold(body: str, answer: Callable[[bool], object]) -> None:
+    """`answer` is told whether the job has succeeded."""
+    held.put((body, answer))
     say(f"got {body}")
 
 
 def obey(set_password: Callable[[str], None]) -> None:
     for line in sys.stdin:
-        if line.strip() == "finish":
-            body, acknowledge = held.get()
-            say(f"finishes {body}")
-            acknowledge()
+        if line.strip() in ("finish", "fail"):
+            succeeds = line.strip() == "finish"
+            body, answer = held.get()
+            say(f"finishes {body}" if succeeds else f"fails {body}")
+            answer(succeeds)
         else:
             set_password(line.split()[1])
             say(line.strip())
@@ -47,16 +53,17 @@ def run_stomp_py() -> None:
     connections: list[stomp.Connection12] = []
     offline = (stomp.exception.ConnectFailedException, stomp.exception.NotConnectedException, OSError)
 
-    def acknowledge(frame: stomp.utils.Frame) -> None:
+    def answer(frame: stomp.utils.Frame, succeeds: bool) -> None:
+        send = connections[-1].ack if succeeds else connections[-1].nack
         with contextlib.suppress(*offline):
-            connections[-1].ack(frame.headers["ack"])
+            send(frame.headers["ack"])
 
     class Listener(stomp.ConnectionListener):
         def __init__(self) -> None:
             self.disconnected = threading.Event()
 
         def on_message(self, frame: stomp.utils.Frame) -> None:
-            hold(frame.body, lambda: acknowledge(frame))
+            hold(frame.body, lambda succeeds: answer(frame, succeeds))
 
         def on_error(self, frame: stomp.utils.Frame) -> None:
             say(f"error {frame.headers['message']}")
@@ -94,10 +101,15 @@ async def run_stompman() -> None:
         servers[0] = stompman.ConnectionParameters("127.0.0.1", PORT, "worker", password)
 
     async def handle(frame: stompman.MessageFrame) -> None:
-        """The library sends the ACK when this returns."""
-        finished = asyncio.Event()
-        hold(frame.body.decode(), lambda: loop.call_soon_threadsafe(finished.set))
-        await finished.wait()
+        """The library sends the ACK when this returns, and a NACK when it raises."""
+        outcome: asyncio.Future[bool] = loop.create_future()
+        hold(frame.body.decode(), lambda succeeds: loop.call_soon_threadsafe(outcome.set_result, succeeds))
+        if not await outcome:
+            raise JobFailedError
+
+    def report(error: Exception, _: stompman.MessageFrame) -> None:
+        if not isinstance(error, JobFailedError):
+            say(f"error {error}")
 
     client = stompman.Client(
         servers=servers,
@@ -108,7 +120,7 @@ async def run_stompman() -> None:
     )
     async with client:
         headers = {"prefetch-count": "1"}
-        await client.subscribe(QUEUE, handle, headers=headers, on_suppressed_exception=lambda error, _: say(f"error {error}"))
+        await client.subscribe(QUEUE, handle, headers=headers, on_suppressed_exception=report)
         await asyncio.to_thread(obey, set_password)
 
 

@@ -1,4 +1,5 @@
 //! A worker on each STOMP library holds a job while its connection ends, and reconnects as the manual says.
+//! With `redelivery_delay` it also outlasts an outage of its database, as does a worker on MQTT.
 //!
 //! The test steers the worker line by line, so that no timing decides how often a job runs:
 //!
@@ -6,27 +7,43 @@
 //! |---|---|
 //! | gets a job, and holds it | `got JOB` |
 //! | reads `finish`, and acknowledges the oldest job that it holds | `finishes JOB` |
+//! | reads `fail`, and rejects that job | `fails JOB` |
 //! | reads `password WORD`, and logs in with that from then on | the same line |
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::{Duration, Instant};
 
 use crate::broker::access::{Place, passwd, reload};
-use crate::harness::{Gateway, PATIENCE, free_port};
+use crate::harness::{Gateway, GatewayOptions, PATIENCE, free_port};
 use crate::interop::tools::{
     Clients, has_rx_stomp, has_stompjs, has_stompman, ruby_with_stomp, spawn_script,
 };
 use crate::stomp::client::Stomp;
+use crate::stomp::delays::SHORT_DELAY;
 
 /// The most lines that are read ahead of the test.
 const LINES_MAX: usize = 16;
+/// How long a worker's database is away.
+const OUTAGE: Duration = Duration::from_secs(10);
+const JOBS: usize = 20;
 
 #[derive(Clone, Copy)]
 enum Transport {
     Tcp,
     WebSocket,
+}
+
+impl Transport {
+    fn port(self, gateway: &Gateway, web_port: u16) -> u16 {
+        match self {
+            Self::Tcp => gateway.stomp_address().port(),
+            Self::WebSocket => web_port,
+        }
+    }
 }
 
 /// A running worker, which is killed at drop.
@@ -36,7 +53,10 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(command: &mut Command) -> Self {
+    fn start(program: impl AsRef<OsStr>, script: &str, port: u16, library: &str) -> Self {
+        let script = format!("{}/tests/interop/{script}", env!("CARGO_MANIFEST_DIR"));
+        let mut command = Command::new(program);
+        command.args([&script, &port.to_string(), "worker", library]);
         let mut process = spawn_script(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let output = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = sync_channel(LINES_MAX);
@@ -103,13 +123,8 @@ fn assert_lives_on(program: impl AsRef<OsStr>, script: &str, library: &str, tran
     let web_port = free_port();
     let (options, folder) = Place::new().users_stored_with(&["office", "worker"], &[]).options();
     let mut gateway = options.listen(&format!("ws://127.0.0.1:{web_port}")).start_in(folder);
-    let port = match transport {
-        Transport::Tcp => gateway.stomp_address().port(),
-        Transport::WebSocket => web_port,
-    };
-    let script = format!("{}/tests/interop/{script}", env!("CARGO_MANIFEST_DIR"));
-    let mut worker =
-        Worker::start(Command::new(program).args([&script, &port.to_string(), "worker", library]));
+    let port = transport.port(&gateway, web_port);
+    let mut worker = Worker::start(program, script, port, library);
 
     hand_out(&gateway, &worker, "through a restart");
     assert!(gateway.stop().success());
@@ -191,4 +206,95 @@ fn a_worker_on_rx_stomp_lives_through_the_ends_of_its_connection() {
 fn a_worker_on_rubys_stomp_lives_through_the_ends_of_its_connection() {
     let Some(ruby) = ruby_with_stomp() else { return };
     assert_lives_on(ruby, "stomp_worker.rb", "stomp", Transport::Tcp);
+}
+
+/// Fails each job for [`OUTAGE`] from the first one on, and then finishes all. A dead letter would be missing.
+fn work_through_outage(gateway: &Gateway, mut worker: Worker, after_failure: impl Fn(&mut Worker)) {
+    let mut open: BTreeSet<String> = (0..JOBS).map(|job| job.to_string()).collect();
+    let mut office = Stomp::open(gateway.stomp_address());
+    for job in &open {
+        office.put("jobs", job);
+    }
+
+    let mut began = None;
+    while !open.is_empty() {
+        let line = worker.lines.recv_timeout(OUTAGE + PATIENCE).expect("each job comes again");
+        let job = line.strip_prefix("got ").expect(&line);
+        if began.get_or_insert_with(Instant::now).elapsed() < OUTAGE {
+            worker.tell("fail");
+            worker.prints(&format!("fails {job}"));
+            after_failure(&mut worker);
+        } else {
+            worker.finishes(job);
+            assert!(open.remove(job), "job {job} is done once");
+        }
+    }
+    await_all_done(gateway);
+}
+
+fn assert_outlasts_outage(program: impl AsRef<OsStr>, script: &str, library: &str, transport: Transport) {
+    let web_port = free_port();
+    let gateway =
+        GatewayOptions::new().config(SHORT_DELAY).listen(&format!("ws://127.0.0.1:{web_port}")).start();
+    let worker = Worker::start(program, script, transport.port(&gateway, web_port), library);
+    work_through_outage(&gateway, worker, |_| {});
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_on_stomp_py_outlasts_an_outage_of_its_database() {
+    let Some(clients) = Clients::find() else { return };
+    assert_outlasts_outage(clients.python, "stomp_worker.py", "stomp.py", Transport::Tcp);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_on_stompman_outlasts_an_outage_of_its_database() {
+    let Some(clients) = Clients::find().filter(has_stompman) else { return };
+    assert_outlasts_outage(clients.python, "stomp_worker.py", "stompman", Transport::Tcp);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_on_stompit_outlasts_an_outage_of_its_database() {
+    let Some(clients) = Clients::find() else { return };
+    assert_outlasts_outage(clients.node, "stomp_worker.js", "stompit", Transport::Tcp);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_on_stompjs_outlasts_an_outage_of_its_database() {
+    let Some(clients) = Clients::find() else { return };
+    assert_outlasts_outage(clients.node, "stomp_worker.js", "@stomp/stompjs", Transport::WebSocket);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_on_the_old_stompjs_outlasts_an_outage_of_its_database() {
+    let Some(clients) = Clients::find().filter(has_stompjs) else { return };
+    assert_outlasts_outage(clients.node, "stomp_worker.js", "stompjs", Transport::WebSocket);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_on_rx_stomp_outlasts_an_outage_of_its_database() {
+    let Some(clients) = Clients::find().filter(has_rx_stomp) else { return };
+    assert_outlasts_outage(clients.node, "stomp_worker.js", "rx-stomp", Transport::WebSocket);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_on_rubys_stomp_outlasts_an_outage_of_its_database() {
+    let Some(ruby) = ruby_with_stomp() else { return };
+    assert_outlasts_outage(ruby, "stomp_worker.rb", "stomp 1.2", Transport::Tcp);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_mqtt_worker_that_exits_at_each_failure_outlasts_an_outage_of_its_database() {
+    let Some(clients) = Clients::find() else { return };
+    // Without a delay, even slow restarts would use up so few redeliveries.
+    let gateway = GatewayOptions::new().config(&format!("{SHORT_DELAY}redeliveries_max = 5\n")).start();
+    let start = || Worker::start(&clients.python, "worker_paho.py", gateway.address().port(), "paho");
+    work_through_outage(&gateway, start(), |worker| *worker = start());
 }
