@@ -134,7 +134,8 @@ fn every_job_arrives_in_the_end_through_rejections_cuts_kills_and_new_lists() {
 fn run_seed(seed: u64) -> Tally {
     let mut tally = Tally::default();
     let hosts = HOSTS[seed as usize % HOSTS.len()];
-    let mut world = site_with(seed, hosts, QueueDef::default());
+    let redelivery_delay_millis = if seed.is_multiple_of(3) { 5_000 } else { 0 };
+    let mut world = site_with(seed, hosts, QueueDef { redelivery_delay_millis, ..QueueDef::default() });
     let bridge = with_ids(world.random.chance(2));
     tally.count("seeds with live_first", bridge.live_first.into());
     // Jobs are on disk before the central broker answers, so a fault finds them in flight.
@@ -181,7 +182,12 @@ fn run_round(world: &mut World, bridge: &LinkConfig, sent: &mut u64) -> Vec<u64>
         // It leaves with the jobs that its acknowledgements have made room for.
         done = worker.work(world);
         world.run(SECOND / 4);
-        worker.leave(world);
+        if world.broker().limits().queue_defs[0].redelivery_delay_millis > 0 {
+            // A crash fails the oldest of them.
+            world.command(worker.0, ClientCommand::Lost);
+        } else {
+            worker.leave(world);
+        }
     }
     let until_fault = world.random.between(SECOND / 2, 2 * SECOND);
     world.run(until_fault);

@@ -112,6 +112,12 @@ pub enum Action {
     },
     /// A restart with topic rules.
     SetRules,
+    /// A restart with a `redelivery_delay` for the defined queues and the durable subscription.
+    SetDelay {
+        millis: u64,
+    },
+    /// An operator purges a message of a session or of the shared subscription.
+    PurgeSubscriber,
     /// A worker with a clean session and QoS 2 connects, or vanishes.
     CleanWorker,
     /// A restart with nearly full memory pools.

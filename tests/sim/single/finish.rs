@@ -31,6 +31,10 @@ impl World {
         for _ in 0..DRAINS_MAX {
             self.reconnect();
             self.finish_work()?;
+            // The rollback of a prepared transaction delays its jobs.
+            if self.gateway().has_delayed() {
+                self.pass(1_000);
+            }
             for _ in 0..4 {
                 self.round(Pace::Full)?;
             }

@@ -115,6 +115,8 @@ pub struct Setup {
     pub has_card: bool,
     /// The pools of memory are nearly used up.
     pub has_full_pools: bool,
+    /// The `redelivery_delay` of each definition.
+    pub delay_millis: u64,
     /// Planted fault: early acknowledgements go on while the disk stalls.
     pub trusts_disk: bool,
 }
@@ -200,6 +202,9 @@ impl Gateway {
         if setup.rules {
             limits.topic_rules = rules();
         }
+        for def in &mut limits.queue_defs {
+            def.redelivery_delay_millis = setup.delay_millis;
+        }
         if setup.has_card {
             card::place_queues(&mut limits);
         }
@@ -239,6 +244,11 @@ impl Gateway {
 
     pub fn now(&self) -> Now {
         self.timeline.at(Mono(self.mono))
+    }
+
+    /// Some message waits for the end of its `redelivery_delay`.
+    pub fn has_delayed(&self) -> bool {
+        self.hub.broker().queues().any(|queue| queue.delayed > 0)
     }
 
     /// The store is so far behind that nothing may be read.

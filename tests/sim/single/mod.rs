@@ -4,6 +4,7 @@
 mod action;
 mod card;
 mod client;
+mod delays;
 mod failing;
 mod finish;
 mod frames;
@@ -12,6 +13,7 @@ mod jobs;
 pub mod machine;
 mod network;
 mod packets;
+mod purges;
 mod queue_action;
 mod queues;
 mod roles;
@@ -45,6 +47,8 @@ const WITH_CARD: std::ops::Range<u64> = 1..31;
 const WITH_AUTO_HOLD: std::ops::Range<u64> = 1..41;
 /// Seeds that every run of the tests repeats with consumers that fail.
 const WITH_FAILING_CONSUMERS: std::ops::Range<u64> = 1..41;
+/// Seeds that every run of the tests repeats with delays and purges.
+const WITH_DELAYS: std::ops::Range<u64> = 1..41;
 /// One of so many seeds must catch a planted fault.
 const PLANTED_SEEDS: u64 = 300;
 
@@ -53,11 +57,12 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send) -> Tally {
 }
 
 /// Each line has a seed and its kind: `devices`, `rules`, `card` or `any`. `auto` follows if a campaign has
-/// drawn that hold.
+/// drawn that hold, and then `delays` if it has drawn those.
 fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
     FAILED_ONCE.lines().filter(|line| !line.contains(" chain #")).filter_map(|line| {
         let (number, theme) = line.split('#').next()?.trim().split_once(' ')?;
         let n = number.parse().expect("a line of seeds.txt begins with a number");
+        let (theme, has_delays) = theme.strip_suffix(" delays").map_or((theme, false), |theme| (theme, true));
         let (theme, is_auto) = theme.strip_suffix(" auto").map_or((theme, false), |theme| (theme, true));
         let list = if theme == "devices" {
             action::steps_about(Theme::Devices, n, STEPS)
@@ -68,7 +73,8 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
         } else {
             action::steps(n, STEPS)
         };
-        Some((n, if is_auto { action::with_auto_hold(list) } else { list }))
+        let list = if is_auto { action::with_auto_hold(list) } else { list };
+        Some((n, if has_delays { delays::with_delays_and_purges(list, n) } else { list }))
     })
 }
 
@@ -125,11 +131,38 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
 fn nothing_is_lost_to_a_nack_or_with_a_clean_worker() {
     let seeds = seeds_in("TIDEGATE_SIM_FAILING_SEEDS").unwrap_or(WITH_FAILING_CONSUMERS);
     let steps = |n| failing::with_failing_consumers(action::steps_about(Theme::Both, n, STEPS), n);
-    all(seeds.map(|n| (n, steps(n)))).require(&[
+    all(seeds.map(|n| (n, maybe_with_delays(steps(n), n)))).require(&[
         "NACKs on the durable subscription",
         "dead letters returned to the durable subscription",
         "QoS 2 jobs left by a clean worker",
     ]);
+}
+
+/// Every third seed of a campaign has delays and purges.
+fn maybe_with_delays(list: Vec<Step>, n: u64) -> Vec<Step> {
+    if n.is_multiple_of(3) { delays::with_delays_and_purges(list, n) } else { list }
+}
+
+fn steps_with_delays(n: u64) -> Vec<Step> {
+    delays::with_delays_and_purges(failing::with_failing_consumers(action::steps(n, STEPS), n), n)
+}
+
+#[test]
+#[ignore = "slow"]
+fn what_was_promised_is_kept_through_delays_and_purges() {
+    let seeds = seeds_in("TIDEGATE_SIM_DELAY_SEEDS").unwrap_or(WITH_DELAYS);
+    all(seeds.map(|n| (n, steps_with_delays(n)))).require(&[
+        "steps with delayed messages",
+        "steps with a paused queue",
+        "purged for subscribers",
+        "spared by a purge",
+    ]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_simulation_notices_a_delay_that_is_too_short() {
+    is_noticed_in(steps_with_delays, Planted { halves_delay: true, ..Planted::default() });
 }
 
 #[test]
@@ -216,7 +249,7 @@ fn campaign() {
         (true, true) => card::with_card(steps_with_rules(n), n),
     };
     let list = |n: u64| if n.is_multiple_of(5) { list(n) } else { action::with_auto_hold(list(n)) };
-    all(seeds.map(|n| (n, list(n))));
+    all(seeds.map(|n| (n, maybe_with_delays(list(n), n))));
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub struct Queue {
     /// A full queue refuses messages.
     messages_max: Option<u64>,
     /// It is declared in the configuration.
-    defined: bool,
+    pub defined: bool,
 }
 
 const PLAIN: Queue = Queue {

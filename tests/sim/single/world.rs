@@ -28,6 +28,8 @@ pub struct Planted {
     pub card_lies: bool,
     /// Early acknowledgements go on while the disk stalls.
     pub trusts_disk: bool,
+    /// The gateway has half of the `redelivery_delay` that the model knows.
+    pub halves_delay: bool,
 }
 
 /// How the power fails.
@@ -239,12 +241,17 @@ impl World {
         let full = self.gateway().hub.broker().gauges().store_full;
         self.tally.count("steps with a full store", u64::from(full));
         self.count_card();
+        let is_paused = self.gateway().hub.broker().queues().any(|queue| queue.paused);
+        self.tally.count("steps with a paused queue", is_paused.into());
+        let has_delayed = self.gateway().has_delayed();
+        self.tally.count("steps with delayed messages", has_delayed.into());
         self.gateway().check()
     }
 
     pub(super) fn pass(&mut self, millis: u64) {
         self.machine.pass(millis);
         self.model.elapsed += millis;
+        self.job_model.elapsed += millis;
         self.gateway().mono += millis * 1000;
         let wall = self.machine.reference();
         for client in self.clients.iter().filter(|client| client.is_open()) {
@@ -304,6 +311,7 @@ impl World {
             }
             Action::Work { worker, action } => return self.work(*worker, action),
             Action::CleanWorker => self.toggle_clean_worker(),
+            Action::PurgeSubscriber => return self.purge_subscriber(),
             Action::Operator(operation) => self.operate(*operation),
             fault => return self.fault(fault),
         }
@@ -342,6 +350,11 @@ impl World {
             Action::SetRules => {
                 self.setup.rules = true;
                 self.model.set_rules();
+                return self.restart();
+            }
+            Action::SetDelay { millis } => {
+                self.setup.delay_millis = if self.planted.halves_delay { millis / 2 } else { *millis };
+                self.job_model.delay_millis = *millis;
                 return self.restart();
             }
             Action::FillPools => {

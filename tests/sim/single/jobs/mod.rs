@@ -95,6 +95,10 @@ pub struct JobModel {
     /// The gateway's time: now, and the latest that it ever was.
     pub wall: u64,
     pub wall_max: u64,
+    /// Milliseconds that have passed, whatever the clocks say.
+    pub elapsed: u64,
+    /// The `redelivery_delay` of the defined queues and of the durable subscription.
+    pub delay_millis: u64,
     process: u64,
     /// Jobs that operators were told they removed, and those that were found missing.
     pub removed: u64,
@@ -195,6 +199,12 @@ impl JobModel {
     pub fn consumed(&self, job: &Job) -> Known {
         let by_txs = job.consumed_by.iter().map(|tx| self.txs[*tx].is_done()).max();
         job.consumed.max(by_txs.unwrap_or(Known::No))
+    }
+
+    /// The job's delay in this queue, as far as it is certain: a move ends it.
+    pub fn delay_of(&self, job: u64, queue: usize) -> u64 {
+        let is_delayed = QUEUES[queue].defined && self.job(job).is_some_and(|job| !job.moved);
+        if is_delayed { self.delay_millis } else { 0 }
     }
 
     pub fn may_expire(&self, job: &Job) -> bool {

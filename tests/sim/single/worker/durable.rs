@@ -27,6 +27,7 @@ impl Worker {
     pub(super) fn durable_message(
         &mut self,
         message: &frames::Message,
+        delay_millis: u64,
         model: &mut TopicModel,
     ) -> CheckResult {
         let n = number(&message.body).unwrap_or(0);
@@ -45,6 +46,10 @@ impl Worker {
             model.durable_holders.remove(&n);
         }
         model.arrived(DURABLE_SUB, &arrival)?;
+        // A publisher's resend makes a second copy, which has not failed.
+        if model.sent(n).is_some_and(|sent| sent.attempts == 1) {
+            self.nacks.check(message.sub, n, delay_millis, model.elapsed)?;
+        }
         let ack_ids = message.ack_ids.clone();
         self.taken.push_back(Unacked { job: n, sub: message.sub, queue: None, ack_ids, within: false });
         Ok(())
@@ -60,6 +65,9 @@ impl Worker {
         let taken = self.taken.remove(at).unwrap();
         self.durable_seen.remove(&taken.job);
         self.write_answer(Request::Other, &taken, answer, None);
+        if answer == Answer::Requeue {
+            self.nacks.note(taken.sub, taken.job, model.elapsed);
+        }
         let was_owed = model.durable_holders.get(&taken.job) == Some(&(self.number, taken.sub));
         if was_owed {
             model.owe_durably(taken.job);

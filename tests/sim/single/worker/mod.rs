@@ -8,6 +8,7 @@ use tidegate_model::ConnId;
 use tidegate_stomp::client::{Client, Extra, Login};
 use tidegate_stomp::{AckMode, Command, DecodeLimits, FrameWriter, HeartBeat, Version};
 
+use super::delays::Nacks;
 use super::frames::{self, Incoming};
 use super::jobs::transaction::{DONE, NOTHING};
 use super::jobs::{Answer, Delivered, JobModel};
@@ -76,6 +77,7 @@ pub struct Worker {
     tx: Option<usize>,
     /// What came to the durable subscription on this connection.
     durable_seen: BTreeSet<Number>,
+    nacks: Nacks,
 }
 
 impl Worker {
@@ -93,6 +95,7 @@ impl Worker {
             taken: VecDeque::new(),
             tx: None,
             durable_seen: BTreeSet::new(),
+            nacks: Nacks::default(),
         }
     }
 
@@ -155,6 +158,7 @@ impl Worker {
             }
         }
         self.subs.clear();
+        self.nacks = Nacks::default();
         self.durable_seen.clear();
         match self.tx.take() {
             Some(tx) => job_model.narrow(tx, NOTHING, "its connection ended before it"),
@@ -323,6 +327,9 @@ impl Worker {
             } else {
                 for (job, queue) in &jobs {
                     job_model.answer(*job, *queue, answer);
+                    if answer == Answer::Requeue {
+                        self.nacks.note(taken.sub, *job, job_model.elapsed);
+                    }
                 }
                 for n in covers.iter().rev() {
                     drop(self.taken.remove(*n));
@@ -464,7 +471,9 @@ impl Worker {
         let Some(sub) = self.subs.get(&message.sub).copied() else {
             return Err(format!("a message for subscription {}, which never was", message.sub));
         };
-        let Some(queue) = sub.queue else { return self.durable_message(message, model) };
+        let Some(queue) = sub.queue else {
+            return self.durable_message(message, job_model.delay_millis, model);
+        };
         let job = number(&message.body).unwrap_or(0);
         let auto = sub.mode == AckMode::Auto;
         let conn = self.wire.as_ref().map(|wire| wire.id).unwrap_or_default();
@@ -479,6 +488,7 @@ impl Worker {
             auto,
         };
         job_model.delivered(&delivered, lives)?;
+        self.nacks.check(message.sub, job, job_model.delay_of(job, queue), job_model.elapsed)?;
         if sub.browses || auto {
             return Ok(());
         }
