@@ -1,0 +1,171 @@
+//! The gate with real hashes, whose jobs the tests run by hand.
+
+use super::*;
+use crate::password::{SALT_BYTES, Stored};
+
+const HOUR: u64 = 3600;
+
+fn policy() -> Policy {
+    let users = format!("ann:{}\n", Stored::create(b"right", &[3; SALT_BYTES]));
+    let users = Some(Arc::new(Users::parse(&users).unwrap()));
+    Policy { users, failures_per_minute: 2, ..Policy::default() }
+}
+
+fn login(user: &str, password: &str) -> Login {
+    Login {
+        user: Some(user.into()),
+        password: Some(password.as_bytes().into()),
+        certificate_user: None,
+        address: AddressKey(Some(9)),
+        anonymous_allowed: false,
+    }
+}
+
+fn run(gate: &mut Gate, now: Mono) -> Option<(u64, LoginResult)> {
+    let mut ready = Vec::new();
+    let job = gate.next_job(&mut ready, now);
+    match job {
+        Some(job) => gate.finish(job.run(HOUR, &mut HashMemory::default()), now),
+        None => ready.pop(),
+    }
+}
+
+fn ann() -> LoginResult {
+    Ok(by_password(&"ann".into()))
+}
+
+#[test]
+fn a_right_password_is_checked_once_and_remembered() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    let now = Mono(0);
+    assert_eq!(gate.begin(1, login("ann", "right"), 0, now), Begin::Wait);
+    assert_eq!(gate.begin(2, login("ann", "right"), 0, now), Begin::Wait);
+    assert_eq!(run(&mut gate, now), Some((1, ann())));
+    assert_eq!(run(&mut gate, now), Some((2, ann())), "the second one needs no job");
+    assert_eq!(gate.begin(3, login("ann", "right"), 0, now), Begin::Done(ann()));
+    assert_eq!(gate.begin(4, login("ann", "wrong"), 0, now), Begin::Wait);
+    assert_eq!(run(&mut gate, now), Some((4, Err(Denied::Credentials))));
+}
+
+#[test]
+fn as_many_passwords_are_checked_at_a_time_as_threads_and_memory_allow() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    let now = Mono(0);
+    for id in 0..9 {
+        assert_eq!(gate.begin(id, login("ann", &id.to_string()), 0, now), Begin::Wait);
+    }
+    let mut jobs = Vec::new();
+    let mut take = |gate: &mut Gate| {
+        let before = jobs.len();
+        jobs.extend(std::iter::from_fn(|| gate.next_job(&mut Vec::new(), now)));
+        jobs.len() - before
+    };
+    assert_eq!(take(&mut gate), 1, "one at a time unless more is said");
+    gate.set_threads(4);
+    assert_eq!(take(&mut gate), 0, "there is memory for one");
+    gate.set_policy(Policy { hash_memory_bytes_max: 3 * (7168 << 10), ..policy() });
+    assert_eq!((take(&mut gate), take(&mut gate)), (2, 0));
+    gate.set_policy(Policy { hash_memory_bytes_max: u64::MAX, ..policy() });
+    assert_eq!(take(&mut gate), 1, "as many as threads");
+    let done = jobs.remove(0).run(HOUR, &mut HashMemory::default());
+    gate.finish(done, now);
+    assert!(gate.next_job(&mut Vec::new(), now).is_some());
+}
+
+#[test]
+fn another_hash_forgets_what_was_remembered_and_a_job_in_flight_starts_over() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    let now = Mono(0);
+    gate.begin(1, login("ann", "right"), 0, now);
+    run(&mut gate, now);
+    gate.set_policy(gate.policy().clone());
+    assert_eq!(gate.begin(2, login("ann", "right"), 0, now), Begin::Done(ann()), "nothing has changed");
+    gate.begin(3, login("ann", "wrong"), 0, now);
+    let job = gate.next_job(&mut Vec::new(), now).unwrap();
+    let users = format!("ann:{}\n", Stored::create(b"wrong", &[4; SALT_BYTES]));
+    let users = Some(Arc::new(Users::parse(&users).unwrap()));
+    gate.set_policy(Policy { users, ..policy() });
+    assert_eq!(gate.begin(4, login("ann", "right"), 0, now), Begin::Wait, "no longer remembered");
+    assert_eq!(gate.finish(job.run(HOUR, &mut HashMemory::default()), now), None);
+    assert_eq!(run(&mut gate, now), Some((3, ann())), "by the new file");
+    assert_eq!(run(&mut gate, now), Some((4, Err(Denied::Credentials))));
+}
+
+#[test]
+fn an_address_with_too_many_wrong_passwords_waits_but_for_remembered_ones() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    let now = Mono(0);
+    gate.begin(1, login("ann", "right"), 0, now);
+    run(&mut gate, now);
+    for (id, user) in [(2, "ann"), (3, "nobody")] {
+        assert_eq!(gate.begin(id, login(user, "wrong"), 0, now), Begin::Wait);
+        assert_eq!(run(&mut gate, now), Some((id, Err(Denied::Credentials))));
+    }
+    assert_eq!(gate.begin(4, login("ann", "wrong"), 0, now), Begin::Done(Err(Denied::TooManyFailures)));
+    assert_eq!(gate.begin(5, login("ann", "right"), 0, now), Begin::Done(ann()));
+    assert_eq!(gate.begin(6, login("ann", "other"), 0, Mono(60_000_000)), Begin::Wait);
+}
+
+#[test]
+fn who_presents_nothing_is_anonymous_where_that_is_allowed() {
+    let nothing = |allowed| Login { user: None, password: None, anonymous_allowed: allowed, ..login("", "") };
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    assert_eq!(gate.begin(1, nothing(true), 0, Mono(0)), Begin::Done(Ok(Identity::default())));
+    assert_eq!(gate.begin(1, nothing(false), 0, Mono(0)), Begin::Done(Err(Denied::Anonymous)));
+    let with_certificate = Login { certificate_user: Some("unit".into()), ..nothing(false) };
+    let Begin::Done(Ok(identity)) = gate.begin(1, with_certificate, 0, Mono(0)) else { panic!() };
+    assert_eq!((identity.user.as_deref(), identity.method), (Some("unit"), Method::Certificate));
+    let mut open = Gate::new(Policy::default(), &[0; 32]);
+    let claimed = Login { anonymous_allowed: true, ..login("root", "whatever") };
+    let unproven = open.begin(1, claimed, 0, Mono(0));
+    assert_eq!(unproven, Begin::Done(Ok(Identity::default())), "a name that nobody checks is no name");
+}
+
+#[test]
+fn a_disconnected_client_costs_no_hash_and_the_queue_is_bounded() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    for id in 0..WAITING_MAX as u64 {
+        assert_eq!(gate.begin(id, login("ann", &id.to_string()), 0, Mono(0)), Begin::Wait);
+    }
+    assert_eq!(gate.begin(9, login("ann", "x"), 0, Mono(0)), Begin::Done(Err(Denied::Busy)));
+    for id in 0..WAITING_MAX as u64 {
+        gate.forget(id);
+    }
+    assert!(gate.next_job(&mut Vec::new(), Mono(0)).is_none());
+}
+
+#[test]
+fn addresses_of_one_network_count_as_one() {
+    let v6 = |last: u8, fourth: u8| {
+        let mut octets = [0x20, 1, 0xd, 0xb8, 0, 0, 0, fourth, 0, 0, 0, 0, 0, 0, 0, 0];
+        octets[15] = last;
+        address_key(&octets)
+    };
+    assert_eq!(v6(1, 7), v6(2, 7));
+    assert_ne!(v6(1, 7), v6(1, 8));
+    assert_ne!(address_key(&[10, 0, 0, 1]), address_key(&[10, 0, 0, 2]));
+    assert_eq!(address_key(&[]), AddressKey(None));
+}
+
+#[test]
+fn a_remembered_password_is_exempt_only_from_an_address_that_has_used_it_and_never_in_the_web_ui() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    let now = Mono(0);
+    let from = |last, password| Login { address: address_key(&[10, 0, 0, last]), ..login("ann", password) };
+    for last in [1, 2] {
+        assert_eq!(gate.begin(1, from(last, "right"), 0, now), Begin::Wait, "it waits like a wrong one");
+        assert_eq!(run(&mut gate, now), Some((1, ann())));
+    }
+    assert_eq!(gate.begin_operator(2, from(1, "right"), now), Begin::Done(ann()));
+    assert_eq!(gate.begin(3, from(3, "right"), 0, now), Begin::Wait);
+    for last in [1, 1, 2, 2, 3, 3] {
+        gate.limiter.failed(from(last, "").address, now);
+    }
+    let locked = Err(Denied::TooManyFailures);
+    assert_eq!(run(&mut gate, now), Some((3, locked.clone())), "it was in line when the bound was reached");
+    assert_eq!(gate.begin(4, from(3, "right"), 0, now), Begin::Done(locked.clone()));
+    for last in [1, 2] {
+        assert_eq!(gate.begin(5, from(last, "right"), 0, now), Begin::Done(ann()));
+        assert_eq!(gate.begin_operator(6, from(last, "right"), now), Begin::Done(locked.clone()));
+    }
+}
