@@ -14,6 +14,7 @@
 //! like a wrong one, so the time of the answer reveals nothing before the attempt is counted. Bounds:
 //! [`WAITING_MAX`], [`WAITING_BYTES_MAX`], [`LOGIN_BYTES_MAX`], [`VERIFIED_MAX`].
 
+mod queue;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ use crate::password::HashMemory;
 use crate::token::{TokenKeys, is_jwt};
 use crate::users::Users;
 use crate::{AddressKey, Denied, Identity, Login, Method};
+use queue::{LoginQueue, Source, Waiting};
 
 /// Logins that may wait for their turn.
 pub const WAITING_MAX: usize = 4096;
@@ -142,14 +144,6 @@ fn folded(address: AddressKey) -> u64 {
     address.0.map_or(0, |key| (key >> 64) as u64 | key as u64)
 }
 
-/// A login that waits for its turn.
-#[derive(Debug)]
-struct Waiting {
-    id: u64,
-    login: Login,
-    bytes: usize,
-}
-
 /// Decides logins.
 #[derive(Debug)]
 pub struct Gate {
@@ -161,11 +155,8 @@ pub struct Gate {
     /// The keys of `verified`, oldest first.
     order: VecDeque<CacheKey>,
     pub(crate) limiter: Limiter,
-    waiting: VecDeque<Waiting>,
-    waiting_bytes: usize,
+    queue: LoginQueue,
     pub(crate) exchanges: Exchanges,
-    /// Jobs in progress.
-    jobs_running: usize,
     /// The number of threads that run jobs.
     threads: usize,
 }
@@ -180,10 +171,8 @@ impl Gate {
             key: hmac::Key::new(hmac::HMAC_SHA256, seed),
             verified: HashMap::new(),
             order: VecDeque::new(),
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            queue: LoginQueue::default(),
             exchanges: Exchanges::default(),
-            jobs_running: 0,
             threads: 1,
         }
     }
@@ -210,7 +199,7 @@ impl Gate {
     fn may_start_job(&self) -> bool {
         let each = self.policy.users.as_ref().map_or(0, |users| users.memory()).max(1);
         let fitting = usize::try_from(self.policy.hash_memory_bytes_max / each).unwrap_or(usize::MAX);
-        self.jobs_running < fitting.clamp(1, self.threads)
+        self.queue.jobs_running() < fitting.clamp(1, self.threads)
     }
 
     /// What clients are checked against.
@@ -238,6 +227,7 @@ impl Gate {
         let cache_key = self.cache_key(&login);
         if let Some(verified) =
             self.verified.get(&cache_key).filter(|known| known.was_used_from(login.address))
+            && !self.queue.contains(Source { address: login.address, cache_key })
         {
             return Begin::Done(Ok(by_password(&verified.user)));
         }
@@ -251,8 +241,7 @@ impl Gate {
         if !self.has_room(bytes) {
             return Begin::Done(Err(Denied::Busy));
         }
-        self.waiting_bytes += bytes;
-        self.waiting.push_back(Waiting { id, login, bytes });
+        self.queue.push_back(Waiting { id, login, cache_key, bytes });
         Begin::Wait
     }
 
@@ -267,8 +256,8 @@ impl Gate {
 
     /// Whether one more login that uses `bytes` of memory may wait.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        self.waiting.len() + self.exchanges.len() < WAITING_MAX
-            && self.waiting_bytes + self.exchanges.bytes() + bytes <= WAITING_BYTES_MAX
+        self.queue.len() + self.exchanges.len() < WAITING_MAX
+            && self.queue.bytes() + self.exchanges.bytes() + bytes <= WAITING_BYTES_MAX
     }
 
     /// Removes a client that disconnected while it waited or was challenged.
@@ -276,37 +265,38 @@ impl Gate {
         if self.exchanges.take(id).is_some() {
             return;
         }
-        let bytes = &mut self.waiting_bytes;
-        self.waiting.retain(|waiting| {
-            let stays = waiting.id != id;
-            if !stays {
-                *bytes -= waiting.bytes;
-            }
-            stays
-        });
+        self.queue.remove(id);
     }
 
     /// Logins that wait, without those that are being checked.
     pub fn waiting(&self) -> usize {
-        self.waiting.len()
+        self.queue.len()
+    }
+
+    /// Whether [`next_job`](Self::next_job) would take a login now. A driver that asked while all jobs are
+    /// busy would spin.
+    #[inline]
+    pub fn has_jobs(&self) -> bool {
+        self.waiting() > 0 && self.may_start_job() && self.queue.has_next()
     }
 
     /// The next login to check, if one more job may run. Waiting logins that can now be decided without a job
     /// are appended to `ready`.
     pub fn next_job(&mut self, ready: &mut Vec<(u64, LoginResult)>, now: Mono) -> Option<Job> {
         while self.may_start_job()
-            && let Some(Waiting { id, login, bytes }) = self.waiting.pop_front()
+            && let Some(waiting) = self.queue.take_next()
         {
-            self.waiting_bytes -= bytes;
-            let cache_key = self.cache_key(&login);
+            let source = waiting.source();
+            let Waiting { id, login, cache_key, .. } = waiting;
             if !self.limiter.allows(login.address, now) {
                 ready.push((id, Err(Denied::TooManyFailures)));
             } else if self.limiter.is_repeated(login.address, cache_key) {
                 ready.push((id, Err(Denied::Credentials)));
             } else if let Some(verified) = self.verified.get_mut(&cache_key) {
                 ready.push((id, Ok(verified.use_from(login.address))));
+                self.queue.promote(source);
             } else {
-                self.jobs_running += 1;
+                self.queue.start_job(source);
                 return Some(Job {
                     id,
                     login,
@@ -322,15 +312,20 @@ impl Gate {
     /// Takes a job's result, and returns the login's ID and outcome. Returns `None` if the policy has changed
     /// meanwhile, so that the login is checked again.
     pub fn finish(&mut self, done: Done, now: Mono) -> Option<(u64, LoginResult)> {
-        self.jobs_running =
-            self.jobs_running.checked_sub(1).expect("a result is of a job that was handed out");
         let Done { job, found } = done;
+        let source = Source { address: job.login.address, cache_key: job.cache_key };
+        self.queue.end_job(source);
         if job.policy_version != self.policy_version {
-            self.waiting.push_front(Waiting { id: job.id, login: job.login, bytes: 0 });
+            let Job { id, login, cache_key, .. } = job;
+            self.queue.push_front(Waiting { id, login, cache_key, bytes: 0 });
             return None;
         }
+
         let verdict = match found {
-            CheckOutcome::Password => Ok(self.remember(job.cache_key, &job.login)),
+            CheckOutcome::Password => {
+                self.queue.promote(source);
+                Ok(self.remember(job.cache_key, &job.login))
+            }
             CheckOutcome::Token(identity) => Ok(identity),
             CheckOutcome::Denied(Denied::Credentials) => {
                 self.limiter.wrong_password(job.login.address, job.cache_key, now);
@@ -397,16 +392,15 @@ impl Job {
         }
         let user = self.login.user.as_deref().unwrap_or_default();
         let Some(users) = &self.policy.users else { return CheckOutcome::Denied(Denied::Credentials) };
-        let Some(stored) = users.find(user) else {
-            // An unknown user must take as long as a wrong password, or the time would reveal who exists.
-            let _for_timing = users.decoy().is_some_and(|decoy| decoy.verify(password, memory));
-            return CheckOutcome::Denied(Denied::Credentials);
-        };
-        if stored.verify(password, memory) {
-            CheckOutcome::Password
-        } else {
-            CheckOutcome::Denied(Denied::Credentials)
+        let stored = users.find(user);
+        if stored.is_some_and(|stored| stored.verify(password, memory)) {
+            return CheckOutcome::Password;
         }
+
+        if let Some(decoy) = users.decoy_after(stored) {
+            std::hint::black_box(decoy.verify(password, memory));
+        }
+        CheckOutcome::Denied(Denied::Credentials)
     }
 }
 

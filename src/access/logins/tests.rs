@@ -169,3 +169,88 @@ fn a_remembered_password_is_exempt_only_from_an_address_that_has_used_it_and_nev
         assert_eq!(gate.begin_operator(6, from(last, "right"), now), Begin::Done(locked.clone()));
     }
 }
+
+/// A gate with two threads, and memory for both.
+fn roomy_gate() -> Gate {
+    let mut gate =
+        Gate::new(Policy { hash_memory_bytes_max: u64::MAX, failures_per_minute: 0, ..policy() }, &[0; 32]);
+    gate.set_threads(2);
+    gate
+}
+
+fn finish(gate: &mut Gate, job: Job) -> Option<(u64, LoginResult)> {
+    gate.finish(job.run(HOUR, &mut HashMemory::default()), Mono(0))
+}
+
+#[test]
+fn no_job_is_announced_while_the_memory_for_hashes_is_taken() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    gate.set_threads(2);
+    gate.begin(1, login("ann", "wrong"), 0, Mono(0));
+    gate.begin(2, login("ann", "right"), 0, Mono(0));
+
+    let job = gate.next_job(&mut Vec::new(), Mono(0)).unwrap();
+    assert!(!gate.has_jobs());
+
+    finish(&mut gate, job);
+    assert!(gate.has_jobs());
+    assert_eq!(run(&mut gate, Mono(0)), Some((2, ann())));
+}
+
+#[test]
+fn a_login_that_waits_for_an_equal_one_holds_up_no_other() {
+    let mut gate = roomy_gate();
+    gate.begin(1, login("ann", "right"), 0, Mono(0));
+    gate.begin(2, login("ann", "right"), 0, Mono(0));
+    gate.next_job(&mut Vec::new(), Mono(0)).unwrap();
+    assert!(!gate.has_jobs());
+
+    gate.begin(3, login("bob", "other"), 0, Mono(0));
+    assert_eq!(gate.next_job(&mut Vec::new(), Mono(0)).unwrap().id, 3);
+}
+
+#[test]
+fn equal_logins_are_decided_in_their_order() {
+    let mut gate = roomy_gate();
+    for (id, user) in [(1, "ann"), (2, "bob"), (3, "ann"), (4, "eve"), (5, "ann")] {
+        gate.begin(id, login(user, "right"), 0, Mono(0));
+    }
+    assert_eq!(run(&mut gate, Mono(0)), Some((1, ann())));
+    assert_eq!(gate.begin(6, login("ann", "right"), 0, Mono(0)), Begin::Wait);
+
+    let mut ready = Vec::new();
+    assert_eq!(gate.next_job(&mut ready, Mono(0)).unwrap().id, 2);
+    assert_eq!(ready, [(3, ann()), (5, ann()), (6, ann())]);
+    assert_eq!(gate.begin(7, login("ann", "right"), 0, Mono(0)), Begin::Done(ann()));
+}
+
+#[test]
+fn logins_on_a_unix_socket_keep_their_order_when_another_address_proves_their_password() {
+    let local = || Login { address: AddressKey(None), ..login("ann", "right") };
+    let mut gate = roomy_gate();
+    gate.begin(1, local(), 0, Mono(0));
+    gate.begin(2, login("ann", "right"), 0, Mono(0));
+    let slow_job = gate.next_job(&mut Vec::new(), Mono(0)).unwrap();
+    assert_eq!(run(&mut gate, Mono(0)), Some((2, ann())));
+
+    assert_eq!(gate.begin(3, local(), 0, Mono(0)), Begin::Wait);
+    assert_eq!(finish(&mut gate, slow_job), Some((1, ann())));
+    assert_eq!(run(&mut gate, Mono(0)), Some((3, ann())));
+}
+
+#[test]
+fn each_rejection_costs_about_as_much_as_the_costliest_hash() {
+    let costly = Stored::create(b"right", &[3; SALT_BYTES]);
+    let mut text = format!("ann:{costly}\n");
+    for iterations in [101, 5_000, 17_000, 18_000, 30_000] {
+        text += &format!("u{iterations}:$7${iterations}${}${}==\n", "A".repeat(16), "A".repeat(86));
+    }
+    let users = Users::parse(&text).unwrap();
+    let costly = users.find("ann").unwrap();
+
+    for user in users.names().into_iter().chain(["nobody"]) {
+        let own = users.find(user);
+        let rounds: u64 = own.into_iter().chain(users.decoy_after(own)).map(Stored::rounds).sum();
+        assert!(rounds.abs_diff(costly.rounds()) <= costly.rounds() / 2, "{user}: {rounds}");
+    }
+}

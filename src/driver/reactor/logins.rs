@@ -19,8 +19,9 @@ use super::Reactor;
 
 /// Threads that check logins, on a machine with as many processors.
 const THREADS_MAX: usize = 4;
-/// The nice value of the login threads. Beside a thread of normal priority they get a tenth of a processor.
-const NICENESS: i32 = 10;
+/// The nice value of the login threads. Beside a thread of normal priority they get a quarter of a processor.
+/// With less, one busy program on the gateway would keep devices from logging in for minutes.
+const NICENESS: i32 = 5;
 
 /// The idle time after which a login thread frees its hash memory.
 const IDLE: Duration = Duration::from_secs(10);

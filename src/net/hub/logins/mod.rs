@@ -123,10 +123,10 @@ impl Logins {
         &self.known_users
     }
 
-    /// Whether logins wait for a job.
+    /// Whether a login waits whose job can start now.
     #[inline]
     pub fn has_jobs(&self) -> bool {
-        self.gate.waiting() > 0
+        self.gate.has_jobs()
     }
 
     /// Applies new access settings. Returns their ACL, and the sorted IDs of the `clients` whose login is no
