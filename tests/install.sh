@@ -34,6 +34,7 @@ missing_peers() {
     has ip || echo iproute2
     has openssl || echo openssl
     has curl || echo curl
+    has strace || echo strace
     has jq || echo jq
     has python3 || echo python3
     python3 -c 'import venv, ensurepip' 2>/dev/null || echo python3-venv

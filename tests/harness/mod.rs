@@ -22,6 +22,7 @@ mod pki;
 mod ports;
 mod proxy;
 mod random;
+pub mod strace;
 mod tunnel;
 mod wait;
 

@@ -45,6 +45,11 @@ pub struct Tunnel {
 impl Tunnel {
     /// Listens on a port of its own.
     pub fn to(far: Far) -> Self {
+        Self::with_sub_protocol(far, "mqtt")
+    }
+
+    /// The same, with the sub-protocol that a WebSocket asks for.
+    pub fn with_sub_protocol(far: Far, sub_protocol: &'static str) -> Self {
         let listener = StdListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("sockets can be made to not block");
         let address = listener.local_addr().expect("a bound socket has an address");
@@ -55,7 +60,7 @@ impl Tunnel {
                 let listener = TcpListener::from_std(listener).expect("a listening socket");
                 tokio::select! {
                     _ = stopped => {}
-                    () = accept(listener, far) => {}
+                    () = accept(listener, far, sub_protocol) => {}
                 }
             });
         });
@@ -77,23 +82,23 @@ impl Drop for Tunnel {
     }
 }
 
-async fn accept(listener: TcpListener, far: Far) {
+async fn accept(listener: TcpListener, far: Far, sub_protocol: &'static str) {
     while let Ok((near, _)) = listener.accept().await {
         let far = far.clone();
         // An end that fails closes the near side, which is what the client sees.
-        tokio::spawn(async move { drop(carry(near, far).await) });
+        tokio::spawn(async move { drop(carry(near, far, sub_protocol).await) });
     }
 }
 
-async fn carry(mut near: TcpStream, far: Far) -> io::Result<()> {
+async fn carry(mut near: TcpStream, far: Far, sub_protocol: &'static str) -> io::Result<()> {
     near.set_nodelay(true)?;
     match far {
         Far::Tls(port, config) => {
             let mut far = tls(port, config).await?;
             copy_bidirectional(&mut near, &mut far).await.map(drop)
         }
-        Far::Ws(port, frame) => websocket(near, dial(port).await?, frame).await,
-        Far::Wss(port, config, frame) => websocket(near, tls(port, config).await?, frame).await,
+        Far::Ws(port, frame) => websocket(near, dial(port).await?, frame, sub_protocol).await,
+        Far::Wss(port, config, frame) => websocket(near, tls(port, config).await?, frame, sub_protocol).await,
         Far::Unix(path) => {
             copy_bidirectional(&mut near, &mut UnixStream::connect(path).await?).await.map(drop)
         }
@@ -120,9 +125,10 @@ async fn websocket<S: AsyncRead + AsyncWrite + Unpin>(
     near: TcpStream,
     far: S,
     frame_max: usize,
+    sub_protocol: &'static str,
 ) -> io::Result<()> {
     let mut request = "ws://localhost/mqtt".into_client_request().map_err(io::Error::other)?;
-    request.headers_mut().insert("Sec-WebSocket-Protocol", HeaderValue::from_static("mqtt"));
+    request.headers_mut().insert("Sec-WebSocket-Protocol", HeaderValue::from_static(sub_protocol));
     let (far, _) = client_async(request, far).await.map_err(io::Error::other)?;
     let (mut out, mut back) = far.split();
     let (mut read, mut write) = near.into_split();
@@ -144,6 +150,7 @@ async fn websocket<S: AsyncRead + AsyncWrite + Unpin>(
         while let Some(message) = back.next().await {
             match message.map_err(io::Error::other)? {
                 Message::Binary(bytes) => write.write_all(&bytes).await?,
+                Message::Text(text) => write.write_all(text.as_bytes()).await?,
                 Message::Close(_) => break,
                 _ => {}
             }

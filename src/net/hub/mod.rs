@@ -113,7 +113,7 @@ impl Hub {
             slots: Connections::default(),
             newcomers: Newcomers::default(),
             logins: Logins::new(&limits),
-            buffers: ReadBuffers::new(limits.read_buffers_bytes_max),
+            buffers: ReadBuffers::new(limits.read_buffers_bytes_max, crate::stomp::frame_bytes_max(&limits)),
             read_order: ReadOrder::new(limits.read_buffers_bytes_max),
             held: HeldCommands::new(limits.read_buffers_bytes_max),
             busy: BusyPublishers::default(),

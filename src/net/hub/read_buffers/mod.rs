@@ -4,6 +4,10 @@
 //! the packet's own buffer, which becomes the message. After two large packets of the same length the next
 //! one is expected to match, and is read at once into a buffer of that length.
 //!
+//! A STOMP frame without `content-length` is *open-ended*: only its last byte tells its length. It is read in
+//! usual portions into a buffer that grows. A large one reserves room for the longest frame. If reservations
+//! grew instead, many such frames could fill the memory while none of them is complete.
+//!
 //! Invariant: `bytes` is the capacity of all buffers, those that are lent included. Bounds:
 //! `read_buffers_bytes_max`, and one spare buffer of at most [`EXPECTED_BYTES_MAX`].
 
@@ -21,6 +25,11 @@ use reservations::Reservations;
 const UNRESERVED_BYTES_MAX: usize = 4 << 10;
 /// Packets from this size on need a reservation.
 const LARGE_BYTES_MIN: usize = 64 << 10;
+/// While memory for small packets is getting short, an open-ended frame needs a reservation from this size on.
+/// It then waits with one usual read in its buffer, like a large packet that announces its length.
+const CROWDED_OPEN_ENDED_BYTES_MIN: usize = 16 << 10;
+/// A message shares its read buffer if the unused rest is at most this part of the packet.
+pub(super) const SLACK_PART: usize = 8;
 /// The smallest packet length that is predicted and read in place. Shorter packets fit into a usual read.
 const EXPECTED_BYTES_MIN: usize = 16 << 10;
 /// The largest packet length that is predicted and read in place. Longer packets need several reads anyway.
@@ -47,6 +56,8 @@ pub(super) struct Input {
     partial: Vec<u8>,
     /// The length of the first packet in `partial`, once known.
     need: usize,
+    /// Whether `need` is only a lower bound.
+    is_open_ended: bool,
     reserved: Reserved,
     /// Whether the packets of the last read averaged at least [`COARSE_BYTES_MIN`].
     is_coarse: bool,
@@ -74,6 +85,17 @@ impl Input {
     /// Sets the length that the input must reach before it is decoded again.
     pub(super) fn expect(&mut self, bytes: usize) {
         self.need = bytes;
+        self.is_open_ended = false;
+    }
+
+    /// As [`expect`](Self::expect), for an open-ended frame.
+    pub(super) fn expect_at_least(&mut self, bytes: usize) {
+        self.need = bytes;
+        self.is_open_ended = true;
+    }
+
+    pub(super) fn is_open_ended(&self) -> bool {
+        self.is_open_ended
     }
 
     pub(super) fn has_reservation(&self) -> bool {
@@ -87,7 +109,11 @@ impl Input {
     /// Whether the next read may go into a buffer of the packet's own.
     #[inline]
     pub(super) fn is_read_in_place(&self) -> bool {
-        if self.partial.is_empty() { self.is_steady } else { self.has_reservation() && self.missing() > 0 }
+        if self.partial.is_empty() {
+            self.is_steady
+        } else {
+            self.has_reservation() && self.missing() > 0 && !self.is_open_ended
+        }
     }
 
     pub(super) fn is_coarse(&self) -> bool {
@@ -117,15 +143,18 @@ impl Input {
 pub(super) struct ReadBuffers {
     bytes: u64,
     bytes_max: u64,
+    /// What an open-ended frame reserves.
+    open_ended_bytes_max: usize,
     reservations: Reservations,
     /// A buffer for the next large packet.
     spare: Vec<u8>,
 }
 
 impl ReadBuffers {
-    pub(super) fn new(bytes_max: u64) -> Self {
+    pub(super) fn new(bytes_max: u64, frame_bytes_max: u64) -> Self {
         let reservations = Reservations::new(bytes_max - bytes_max / SMALL_PACKETS_PART);
-        Self { bytes: 0, bytes_max, reservations, spare: Vec::new() }
+        let open_ended_bytes_max = frame_bytes_max.min(bytes_max) as usize;
+        Self { bytes: 0, bytes_max, open_ended_bytes_max, reservations, spare: Vec::new() }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -134,7 +163,7 @@ impl ReadBuffers {
 
     #[inline]
     pub(super) fn unreserved_bytes(&self) -> u64 {
-        self.bytes.saturating_sub(self.reservations.bytes())
+        self.bytes.saturating_sub(self.reservations.allocated_bytes())
     }
 
     #[cfg(test)]
@@ -147,10 +176,13 @@ impl ReadBuffers {
         let len = input.partial.len();
         let wanted = len + bytes.len();
         if wanted > before {
-            let room = input.need.min((before * 2).max(UNRESERVED_BYTES_MAX));
-            // Allocate a reserved packet at once, because growing might copy it.
-            let room = if input.has_reservation() { input.need } else { room }.max(wanted);
-            input.partial.reserve_exact(room - len);
+            let room = match (input.has_reservation(), input.is_open_ended) {
+                (false, _) => input.need.min((before * 2).max(UNRESERVED_BYTES_MAX)),
+                // Allocate a reserved packet at once, because growing might copy it.
+                (true, false) => input.need,
+                (true, true) => self.open_ended_bytes_max.min(wanted + wanted / SLACK_PART),
+            };
+            input.partial.reserve_exact(room.max(wanted) - len);
         }
         input.partial.extend_from_slice(bytes);
         self.bytes += (input.partial.capacity() - before) as u64;
@@ -262,22 +294,40 @@ impl ReadBuffers {
     ) {
         let Slot { id, ref input, ending, held, .. } = slots[key];
         let arrived = input.partial.len();
-        let bytes = input.need;
+        let bytes = if input.is_open_ended { self.open_ended_bytes(&slots[key]) } else { input.need };
+        let unallocated =
+            if input.is_open_ended { bytes.saturating_sub(input.partial.capacity()) } else { 0 };
         let is_large = arrived > 0 && !ending && self.needs_reservation(bytes);
         match (input.reserved, is_large) {
             (Reserved::No, false) | (Reserved::Waiting, true) => return,
             // The packet is complete, and its command is held.
             (Reserved::Yes, _) if held => return,
-            (Reserved::Yes, true) if self.reservations.note_progress(id, bytes, arrived, now) => return,
+            (Reserved::Yes, true) if self.reservations.note_progress(id, bytes, arrived, now) => {
+                return self.reservations.set_unallocated(id, unallocated);
+            }
             _ => self.release_reservation(slots, key, now),
         }
         if is_large && self.reservations.has_room(bytes) {
             slots[key].input.reserved = Reserved::Yes;
             self.reservations.grant(id, bytes, arrived, now);
+            self.reservations.set_unallocated(id, unallocated);
         } else if is_large {
             slots[key].input.reserved = Reserved::Waiting;
             self.reservations.enqueue(id, bytes);
             traffic.large_packets_held_back += 1;
+        }
+    }
+
+    /// The length that the connection's open-ended frame is taken to have.
+    fn open_ended_bytes(&self, slot: &Slot) -> usize {
+        let input = &slot.input;
+        let is_crowded = self.unreserved_bytes() > self.bytes_max / SMALL_PACKETS_PART / 4;
+        let asks_early = is_crowded || input.reserved != Reserved::No;
+        let large_from = if asks_early { CROWDED_OPEN_ENDED_BYTES_MIN } else { LARGE_BYTES_MIN };
+        if slot.attached && input.need >= large_from {
+            input.need.max(self.open_ended_bytes_max)
+        } else {
+            input.need
         }
     }
 
@@ -291,6 +341,9 @@ impl ReadBuffers {
             let input = &mut slots.get_mut(id).expect("a closed connection does not wait").input;
             input.reserved = Reserved::Yes;
             self.reservations.grant(id, bytes, input.partial.len(), now);
+            if input.is_open_ended {
+                self.reservations.set_unallocated(id, bytes.saturating_sub(input.partial.capacity()));
+            }
             slots.unblock(id);
         }
     }

@@ -25,6 +25,8 @@ struct Reservation {
     bytes: usize,
     /// The bytes of the packet that have arrived.
     arrived: usize,
+    /// The part of `bytes` that the growing buffer of an open-ended frame does not have yet.
+    unallocated: usize,
     granted: Mono,
     heard: Mono,
 }
@@ -44,6 +46,8 @@ pub(super) struct Reservations {
     waiting: VecDeque<(ConnId, usize)>,
     /// Sum of the packets' lengths.
     bytes: u64,
+    /// Sum of their unallocated parts.
+    unallocated: u64,
     /// The limit for `bytes`. A single packet may exceed it.
     bytes_max: u64,
 }
@@ -53,8 +57,22 @@ impl Reservations {
         Self { bytes_max, ..Self::default() }
     }
 
+    #[cfg(test)]
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The memory of the buffers that have a reservation.
+    #[inline]
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        self.bytes - self.unallocated
+    }
+
+    pub(super) fn set_unallocated(&mut self, id: ConnId, bytes: usize) {
+        if let Some(reservation) = self.granted.get_mut(&id) {
+            self.unallocated = self.unallocated - reservation.unallocated as u64 + bytes as u64;
+            reservation.unallocated = bytes;
+        }
     }
 
     pub(super) fn holders(&self) -> impl Iterator<Item = ConnId> {
@@ -72,7 +90,7 @@ impl Reservations {
 
     pub(super) fn grant(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) {
         self.bytes += bytes as u64;
-        self.granted.insert(id, Reservation { bytes, arrived, granted: now, heard: now });
+        self.granted.insert(id, Reservation { bytes, arrived, unallocated: 0, granted: now, heard: now });
     }
 
     pub(super) fn enqueue(&mut self, id: ConnId, bytes: usize) {
@@ -103,7 +121,10 @@ impl Reservations {
     /// Removes the connection's reservation, or its request for one.
     pub(super) fn remove(&mut self, id: ConnId) {
         match self.granted.remove(&id) {
-            Some(reservation) => self.bytes -= reservation.bytes as u64,
+            Some(reservation) => {
+                self.bytes -= reservation.bytes as u64;
+                self.unallocated -= reservation.unallocated as u64;
+            }
             None => self.waiting.retain(|(waiting, _)| *waiting != id),
         }
     }

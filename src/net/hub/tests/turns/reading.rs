@@ -3,7 +3,7 @@
 use super::*;
 
 /// What a driver does with a socket in which `bytes` wait: one read. Says how many bytes that took.
-fn read(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
+pub(super) fn read(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
     let now = rig.now();
     let (taken, turn) = match rig.hub.lend_buffer(id) {
         Some((buffer, _)) if bytes.is_empty() => {
@@ -15,14 +15,21 @@ fn read(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
             buffer.extend_from_slice(&bytes[..taken]);
             (taken, rig.hub.received_in_place(id, buffer, taken, now))
         }
-        None if rig.hub.queue_for_reading(id, || now) => (0, Turn::Blocked),
-        None => {
-            let taken = bytes.len().min(rig.hub.read_bytes_max(id));
-            (taken, rig.hub.received(id, &bytes[..taken], now))
-        }
+        None => return read_through_layers(rig, id, bytes),
     };
     rig.write();
     (taken, turn)
+}
+
+/// The same with TLS or WebSocket, where no packet is read in place.
+pub(super) fn read_through_layers(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
+    let now = rig.now();
+    if rig.hub.queue_for_reading(id, || now) {
+        rig.write();
+        return (0, Turn::Blocked);
+    }
+    let taken = bytes.len().min(rig.hub.read_bytes_max(id));
+    (taken, rig.receive(id, &bytes[..taken]))
 }
 
 #[test]
