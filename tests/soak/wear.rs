@@ -7,10 +7,13 @@ use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::Gateway;
+use crate::harness::strace::Strace;
+use crate::harness::{Gateway, Login, Message, Version};
 use crate::soak::parameter;
 use crate::soak::wire::{Content, Order, Wire};
 
@@ -114,6 +117,11 @@ fn gateway_cost(
     if let Some(reader) = reader {
         reader.join().unwrap().unwrap();
     }
+    cost_between(before, after, commits)
+}
+
+/// The cost of each of `commits` between two [readings](reading), and all their syncs.
+fn cost_between(before: [u64; 4], after: [u64; 4], commits: u64) -> (Cost, u64) {
     let [syncs, groups, process, device] = std::array::from_fn(|at| after[at] - before[at]);
     let each = |amount: u64| amount as f64 / commits as f64;
     (Cost { process: each(process), device: each(device), syncs: each(syncs), commits: groups }, syncs)
@@ -207,5 +215,50 @@ fn a_commit_writes_hardly_more_than_what_it_holds() {
                 bound(outage, if noise { OUTAGE_NOISE_RATIO_MAX } else { OUTAGE_RATIO_MAX });
             }
         }
+    }
+}
+
+/// A collector that sends 50 readings a second without waiting. Its consumer answers after 15 ms, and once a
+/// second after 30 ms. A sync takes 20 ms, as on an SD card.
+#[test]
+#[ignore = "slow"]
+fn a_steady_stream_to_a_consumer_that_is_just_quicker_than_the_disk_writes_next_to_nothing() {
+    let is_campaign = parameter::<u64>("TIDEGATE_SOAK_COMMITS").is_some();
+    let (warm_up, count) = if is_campaign { (400, 1000) } else { (50, 100) };
+    let gateway = Gateway::start();
+    let slow_syncs = ["--trace=fdatasync", "--inject=fdatasync:delay_exit=20ms"];
+    let Some(slow_disk) = Strace::attach(&gateway, &slow_syncs) else { return };
+
+    let mut consumer = Wire::open(gateway.address(), "soak-consumer", false).unwrap();
+    consumer.subscribe("plant/#").unwrap();
+    let reader = std::thread::spawn(move || {
+        let mut numbers = Vec::new();
+        while (numbers.len() as u64) < warm_up + count {
+            assert!(consumer.receive(&mut |arrived| numbers.push(arrived.number)).unwrap() > 0);
+            sleep(Duration::from_millis(if numbers.len() % 50 == 0 { 30 } else { 15 }));
+            consumer.acknowledge().unwrap();
+        }
+        numbers
+    });
+
+    let mut collector = Login::fresh(Version::V311, "collector").open(gateway.address()).unwrap();
+    let mut stream = |numbers: std::ops::Range<u64>| {
+        for number in numbers {
+            let message = Message::new(TOPIC, number.to_be_bytes(), 1);
+            let id = collector.next_id();
+            collector.send(&Message { id, ..message }).unwrap();
+            sleep(Duration::from_millis(20));
+        }
+        reading(&gateway)
+    };
+    let before = stream(0..warm_up);
+    let after = stream(warm_up..warm_up + count);
+
+    let (cost, syncs) = cost_between(before, after, count);
+    cost.print("tidegate, a steady stream", 1);
+    assert!(reader.join().unwrap().into_iter().eq(0..warm_up + count));
+    assert!(slow_disk.count("fdatasync") > 0, "no sync was slowed");
+    if is_campaign {
+        assert!(syncs <= count / 50, "{cost:?}");
     }
 }

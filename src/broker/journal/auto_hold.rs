@@ -17,7 +17,10 @@
 //! probed ever more rarely.
 //!
 //! Consumers that are no slower than a commit need neither credit nor a probe: any publisher gets a
-//! [short hold](super::short_hold) for them.
+//! [short hold](super::short_hold) for them. An acknowledgement within that time costs no credit, since a
+//! commit would have taken as long. Otherwise a steady stream would have no credit left when its consumer is
+//! late once. Only a *tight loop* pays: a connection that has always waited for its acknowledgement, and sends
+//! on at once. Its debt spares it the probes, each of which would stall it.
 //!
 //! Holds and probes end early, before they fill the [client's window](super::client_window).
 //!
@@ -39,6 +42,8 @@ const HOLD_MICROS_MAX: i64 = AUTO_HOLD_MILLIS_MAX as i64 * 1000;
 const HOLD_MICROS_MIN: i64 = 5_000;
 /// The most that a timer fires late. This counts as part of the hold.
 const TIMER_SLACK_MICROS: u64 = 2_000;
+/// The longest pause of a tight loop between an acknowledgement and its next message.
+const TIGHT_LOOP_PAUSE_MICROS_MAX: u64 = 1_000;
 /// The part of each pause that a publisher earns as credit.
 const CREDIT_PERCENT: i64 = 30;
 /// The most credit: a little more than one hold, so that one does not shorten the next.
@@ -68,6 +73,10 @@ pub struct HoldCredit {
     interval_micros: Option<u64>,
     /// When the latest hold ends. A longer wait is caused by the disk, and costs no credit.
     held_until: Mono,
+    /// The end of the latest short hold that a message qualified for. Until then waiting costs no credit.
+    free_until: Mono,
+    /// Whether this connection has ever published while an acknowledgement was outstanding.
+    has_sent_ahead: bool,
     window: ClientWindow,
     misses: Misses,
     /// The acknowledgement of the running probe, and those behind it. They wait even after a commit.
@@ -93,6 +102,8 @@ impl HoldCredit {
             last_event: now,
             interval_micros: None,
             held_until: Mono(0),
+            free_until: Mono(0),
+            has_sent_ahead: false,
             window: ClientWindow::default(),
             misses: Misses::default(),
             in_probe: 0,
@@ -110,6 +121,7 @@ impl HoldCredit {
     /// Forgets the window when the connection ends. The next one may come from another library.
     pub(crate) fn reset_connection(&mut self) {
         self.window = ClientWindow::default();
+        self.has_sent_ahead = false;
     }
 
     /// The time since the publisher's last message or acknowledgement.
@@ -131,6 +143,14 @@ impl HoldCredit {
         self.interval_micros = Some(self.interval_micros.map_or(0, |longest| longest.max(pause)));
         let earned = signed(pause) * CREDIT_PERCENT / 100;
         self.micros = (self.micros + earned).min(CREDIT_MICROS_MAX);
+
+        self.has_sent_ahead |= !self.window.is_empty();
+        let is_tight_loop = !self.has_sent_ahead && pause <= TIGHT_LOOP_PAUSE_MICROS_MAX;
+        if let Some(hold) = short_hold
+            && !is_tight_loop
+        {
+            self.free_until = now + hold;
+        }
 
         let policy = match self.probe {
             // Messages that follow during a probe are held too, so that a stream causes no commit.
@@ -213,7 +233,10 @@ impl HoldCredit {
         // A silence that is no longer than the publisher's own interval does not count as waiting.
         let blocked_from = self.last_event.0 + self.interval_micros.take().unwrap_or(0);
         let blocked = signed(now.min(self.held_until).0.saturating_sub(blocked_from));
-        self.micros = (self.micros - blocked).max(-CREDIT_MICROS_MAX);
+        if now > self.free_until {
+            self.micros = (self.micros - blocked).max(-CREDIT_MICROS_MAX);
+        }
+
         self.misses.on_ack(now);
         self.window.on_ack(now);
         if self.window.is_empty() {

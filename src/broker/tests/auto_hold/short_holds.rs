@@ -120,3 +120,38 @@ fn a_short_hold_asks_for_no_tcp_acknowledgement_of_its_own() {
     }
     assert!(probed().broker.is_holding(PUBLISHER));
 }
+
+/// Runs for a second, at whose start the consumer answers 15 ms later than usual.
+fn second_with_a_late_consumer(site: &mut Site) -> [Outcome; 2] {
+    let usual = site.round_trip_millis;
+    site.round_trip_millis = usual.map(|millis| millis + 15);
+    let while_late = site.run(50);
+
+    site.round_trip_millis = usual;
+    [while_late, site.run(950)]
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_steady_stream_has_credit_left_when_its_quick_consumer_is_late() {
+    for (commit_millis, round_trip, interval) in [(20, 15, 20), (10, 9, 20), (10, 8, 30), (20, 15, 50)] {
+        // The stream begins in the debt of a tight loop.
+        let mut site = looping(AckHold::Auto, commit_millis, round_trip);
+        settled(&mut site);
+        site.habit = Habit::Every(interval, 1);
+        site.run(2 * WARM_MILLIS);
+
+        let outcomes = (0..10).flat_map(|_| second_with_a_late_consumer(&mut site));
+        let commits: u64 = outcomes.map(|outcome| outcome.commits).sum();
+        assert!(commits <= 2, "{commit_millis}, {round_trip}, {interval} ms: {commits} commits");
+    }
+}
+
+#[test]
+fn a_late_consumer_causes_no_probe_of_a_tight_loop() {
+    let mut site = looping(AckHold::Auto, 10, 2);
+    settled(&mut site);
+    for outcome in (0..5).flat_map(|_| second_with_a_late_consumer(&mut site)) {
+        assert!(outcome.slowest_millis <= 20, "{outcome:?}");
+    }
+}
