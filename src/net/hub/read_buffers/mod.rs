@@ -234,6 +234,7 @@ impl ReadBuffers {
             let before = input.partial.capacity();
             input.partial.reserve_exact(missing);
             self.bytes += (input.partial.capacity() - before) as u64;
+            self.reservations.set_unallocated(slot.id, 0);
             return Some((std::mem::take(&mut input.partial), missing));
         }
         let bytes = input.last_length as usize;
@@ -295,8 +296,7 @@ impl ReadBuffers {
         let Slot { id, ref input, ending, held, .. } = slots[key];
         let arrived = input.partial.len();
         let bytes = if input.is_open_ended { self.open_ended_bytes(&slots[key]) } else { input.need };
-        let unallocated =
-            if input.is_open_ended { bytes.saturating_sub(input.partial.capacity()) } else { 0 };
+        let unallocated = bytes.saturating_sub(input.partial.capacity());
         let is_large = arrived > 0 && !ending && self.needs_reservation(bytes);
         match (input.reserved, is_large) {
             (Reserved::No, false) | (Reserved::Waiting, true) => return,
@@ -313,9 +313,18 @@ impl ReadBuffers {
             self.reservations.set_unallocated(id, unallocated);
         } else if is_large {
             slots[key].input.reserved = Reserved::Waiting;
+            self.shrink(&mut slots[key].input);
             self.reservations.enqueue(id, bytes);
             traffic.large_packets_held_back += 1;
         }
+    }
+
+    /// Frees the unused part of a buffer that must wait. A packet that began in the last read of a large one
+    /// was allocated whole, under that one's reservation.
+    fn shrink(&mut self, input: &mut Input) {
+        let (mut buffer, _) = self.take(input);
+        buffer.shrink_to_fit();
+        self.put_back(input, buffer);
     }
 
     /// The length that the connection's open-ended frame is taken to have.
@@ -341,9 +350,7 @@ impl ReadBuffers {
             let input = &mut slots.get_mut(id).expect("a closed connection does not wait").input;
             input.reserved = Reserved::Yes;
             self.reservations.grant(id, bytes, input.partial.len(), now);
-            if input.is_open_ended {
-                self.reservations.set_unallocated(id, bytes.saturating_sub(input.partial.capacity()));
-            }
+            self.reservations.set_unallocated(id, bytes.saturating_sub(input.partial.capacity()));
             slots.unblock(id);
         }
     }

@@ -25,7 +25,7 @@ struct Reservation {
     bytes: usize,
     /// The bytes of the packet that have arrived.
     arrived: usize,
-    /// The part of `bytes` that the growing buffer of an open-ended frame does not have yet.
+    /// The part of `bytes` that the packet's buffer does not have yet.
     unallocated: usize,
     granted: Mono,
     heard: Mono,

@@ -72,6 +72,7 @@ fn large_messages_take_few_reads_also_if_they_do_not_fit_into_the_buffers_togeth
     for form in [Form::Mqtt, Form::StompWithLength, Form::OpenEnded] {
         for reader in [read as Reader, read_through_layers] {
             for count in [1, 100] {
+                println!("{count} of {form:?}");
                 let mut rig = rig();
                 let ids: Vec<_> = (0..count).map(|_| log_in(&mut rig, form)).collect();
                 let bytes = message(form, BODY_BYTES).repeat(2);
