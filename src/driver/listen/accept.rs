@@ -138,7 +138,7 @@ fn admit(
     let Some(id) = reactor.hub.borrow_mut().open(protocol, origin, now) else {
         return;
     };
-    reactor.watch_deadlines(&reactor.hub.borrow());
+    reactor.watch_deadlines(&reactor.hub.borrow(), now);
     let (read, half) = stream.split();
     let Incoming { layers, early } = incoming;
     let io = PeerIo::Socket {
