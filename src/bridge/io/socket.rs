@@ -115,6 +115,22 @@ impl Socket {
     pub async fn turn(&mut self, want_read: bool) -> Turn {
         let Self { stream, input, output, unflushed, .. } = self;
         let turn = poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await;
+        self.end_turn(turn)
+    }
+
+    /// As [`turn`](Self::turn), but a write does not complete it.
+    pub async fn read(&mut self) -> Turn {
+        let Self { stream, input, output, unflushed, .. } = self;
+        let turn = poll_fn(|cx| match poll_turn(&mut **stream, input, output, unflushed, true, cx) {
+            // The read is pending, and so is the write of any output that is left.
+            Poll::Ready(Ok(Turn::Written)) => Poll::Pending,
+            other => other,
+        })
+        .await;
+        self.end_turn(turn)
+    }
+
+    fn end_turn(&mut self, turn: io::Result<Turn>) -> Turn {
         self.is_closed_by_peer = match &turn {
             Ok(turn) => matches!(turn, Turn::Lost(_)),
             // A FIN without the close_notify of TLS.

@@ -1,0 +1,65 @@
+//! What the rest of the process asks of a running link.
+//!
+//! Signals are rare, and a link has a turn for each message. So the wait for them lasts from turn to turn: to
+//! begin and cancel it takes a lock for each kind of signal.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::status::LinkStatus;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Signal {
+    /// An operator has asked for a retry.
+    Retry,
+    /// The status has a health report, a reload or a new configuration.
+    News,
+    /// The link is to stop. This comes once.
+    Shutdown,
+}
+
+pub(super) struct Signals {
+    status: Arc<LinkStatus>,
+    /// `None`: the shutdown has been signalled.
+    shutdown: Option<watch::Receiver<bool>>,
+    wait: Pin<Box<dyn Future<Output = Signal> + Send>>,
+}
+
+impl Signals {
+    pub(super) fn new(status: Arc<LinkStatus>, shutdown: watch::Receiver<bool>) -> Self {
+        let shutdown = Some(shutdown);
+        Self { wait: Box::pin(wait(Arc::clone(&status), shutdown.clone())), status, shutdown }
+    }
+
+    /// Waits for the next signal. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Signal {
+        let signal = self.wait.as_mut().await;
+        if signal == Signal::Shutdown {
+            self.shutdown = None;
+        }
+        self.wait = Box::pin(wait(Arc::clone(&self.status), self.shutdown.clone()));
+        signal
+    }
+}
+
+async fn wait(status: Arc<LinkStatus>, shutdown: Option<watch::Receiver<bool>>) -> Signal {
+    let stop = async {
+        match shutdown {
+            Some(mut shutdown) => stop_asked(&mut shutdown).await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        () = status.retry_asked() => Signal::Retry,
+        () = status.has_news() => Signal::News,
+        () = stop => Signal::Shutdown,
+    }
+}
+
+/// Ends when the link is to stop.
+pub(super) async fn stop_asked(shutdown: &mut watch::Receiver<bool>) {
+    // An error means that nobody can ask any more: the process is going down.
+    drop(shutdown.wait_for(|stop| *stop).await);
+}
