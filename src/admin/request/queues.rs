@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::status::DataUsage;
+use tidegate_model::status::{DataUsage, QueueKind};
 
 use super::conditions::MessageFilter;
 use crate::report::overview::QueueView;
@@ -78,6 +78,8 @@ pub struct SelectedQueues {
 pub struct QueueLine {
     /// The queue's name, without `$queue/`. A bridge's queue is `$bridge/<link>`.
     pub name: String,
+    /// Whose queue it is. Here a dead-letter queue is a `queue` like any other named one.
+    pub kind: Option<QueueKind>,
     /// Messages that are queued or in flight.
     pub messages: u64,
     /// Total size of the messages in bytes.
@@ -107,6 +109,14 @@ pub struct QueueLine {
     /// Messages that an operator removed since the start.
     #[serde(default)]
     pub purged: u64,
+}
+
+impl QueueLine {
+    /// The name without `$bridge/`, if this is a bridge's queue. An older gateway tells that only by the name.
+    pub fn of_bridge(&self) -> Option<&str> {
+        let (by_name, label) = QueueKind::parse(&self.name);
+        (self.kind.unwrap_or(by_name) == QueueKind::Bridge).then_some(label)
+    }
 }
 
 /// A message as a peek shows it.

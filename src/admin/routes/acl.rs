@@ -50,6 +50,6 @@ async fn may_be_a_bridge(broker: &Requester, name: &str) -> Result<bool, Request
     let QueueResponse::Queues(queues) = call(broker, QueueRequest::Queues, "").await? else {
         return Err(NoReply::Timeout.into());
     };
-    let mut bridges = queues.iter().filter_map(|queue| queue.name.strip_prefix(LINK_PREFIX));
+    let mut bridges = queues.iter().filter_map(|queue| queue.of_bridge());
     Ok(bridges.any(|one| bridge(one) == bridge(name)))
 }

@@ -5,8 +5,9 @@ use tidegate_access::Identity;
 use tidegate_access::explain::in_short;
 use tidegate_model::api::{Refusal, SubscribeOutcome, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::refusals::text::{escaped, owner};
+use tidegate_model::refusals::text::escaped;
 use tidegate_model::refusals::{Cause, Lack};
+use tidegate_model::status::QueueKind;
 use tidegate_model::text::waiting;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{ConnId, ConnectRequest, GroupKey, Message, Properties, PublishOutcome, SessionKey};
@@ -118,7 +119,7 @@ impl Dispatcher {
                 Sink::Group(key) => self.groups[key].queue(),
             };
             let queue = &self.queues[key];
-            let whose = owner(self.queue_summary(queue).name, OWNER_BYTES_MAX);
+            let whose = self.queue_summary(queue).owner(OWNER_BYTES_MAX);
             if let Some(shortage) = self.disk_shortage(key, claim) {
                 let why = self.disk.explain(key, queue, shortage.cause, self.owners(), &whose, filter);
                 let lack =
@@ -248,7 +249,7 @@ impl Dispatcher {
         let group = &self.groups[key];
         let Some(front) = self.queues[group.queue()].front() else { return };
         let Some(session) = group.stopped_by_acl(front, &self.sessions) else { return };
-        let queue = owner(group.name(), OWNER_BYTES_MAX);
+        let queue = QueueKind::Named.owner(group.name(), OWNER_BYTES_MAX);
         let detail = format!("{}, which stops {queue}", shortened(front.message.topic()));
         let topic = Some(front.message.topic().into());
         self.notice(session, &detail, |_| Why {

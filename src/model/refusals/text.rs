@@ -73,15 +73,6 @@ pub fn word(text: &str, unknown: &str, out: &mut String) {
     }
 }
 
-/// A queue's name for people, such as `the queue jobs`.
-pub fn owner(queue: &str, bytes_max: usize) -> String {
-    let known =
-        [("$queue/", "the queue "), ("$bridge/", "the bridge "), ("$share/", "the shared subscription ")];
-    let found = known.iter().find_map(|(prefix, what)| Some((*what, queue.strip_prefix(prefix)?)));
-    let (what, name) = found.unwrap_or(("", queue));
-    format!("{what}{}", plain(name, bytes_max))
-}
-
 /// A number with thousands separators.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
@@ -122,16 +113,6 @@ mod tests {
         assert_eq!(of("--delete"), "'--delete'");
         assert_eq!(of("cut…"), "USER");
         assert_eq!(of(""), "USER");
-    }
-
-    #[test]
-    fn queues_are_named_with_their_kind() {
-        let names =
-            ["$bridge/datacenter", "$queue/orders", "$share/g/a/#", "pump-3"].map(|name| owner(name, 48));
-        assert_eq!(
-            names,
-            ["the bridge datacenter", "the queue orders", "the shared subscription g/a/#", "pump-3"]
-        );
     }
 
     #[test]

@@ -40,6 +40,16 @@ pub struct QueueStatus {
 }
 
 impl QueueStatus {
+    /// Whether the queue's consumer is no bridge. A bridge's queue for `memory` topics is listed as a
+    /// session's, under the name that the broker derives from the bridge's.
+    pub fn is_local(&self) -> bool {
+        match self.kind {
+            QueueKind::Bridge => false,
+            QueueKind::Session => !self.name.starts_with("$memory/$bridge/"),
+            QueueKind::Shared | QueueKind::DeadLetters | QueueKind::Named => true,
+        }
+    }
+
     /// The name for people, without the prefix of its kind.
     pub fn label(&self) -> &str {
         self.kind.label(&self.name)

@@ -41,17 +41,6 @@ impl QueueKind {
     /// Every variant.
     pub const ALL: [Self; 5] = [Self::Bridge, Self::Session, Self::Shared, Self::DeadLetters, Self::Named];
 
-    /// The kind that the prefix of `name` suggests, and the label.
-    pub fn of(name: &str, is_dead: impl Fn(&str) -> bool) -> (Self, &str) {
-        match name.strip_prefix(QUEUE_PREFIX) {
-            Some(label) => (if is_dead(label) { Self::DeadLetters } else { Self::Named }, label),
-            None => match Self::parse(name) {
-                found @ (Self::Bridge | Self::Shared, _) => found,
-                _ => (Self::Session, name),
-            },
-        }
-    }
-
     /// The kind and the label that a request asks for with this name of the API.
     pub fn parse(api_name: &str) -> (Self, &str) {
         let prefixed = |kind: Self| Some((kind, api_name.strip_prefix(kind.prefix())?));

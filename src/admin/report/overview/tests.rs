@@ -438,7 +438,12 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
         if minute >= 10 {
             status.traffic.dropped.insert("queue_full_oldest".into(), 7);
             let dropped = [("queue_full_oldest".to_owned(), 7)].into();
-            status.queues.push(QueueStatus { name: "$queue/jobs".into(), dropped, ..QueueStatus::default() });
+            status.queues.push(QueueStatus {
+                name: "$queue/jobs".into(),
+                kind: QueueKind::Named,
+                dropped,
+                ..QueueStatus::default()
+            });
         }
         watch.look(&status);
         found.push(problems(&status, &facts(), &mut watch).first().map(|problem| problem.text.clone()));

@@ -195,7 +195,9 @@ impl Watch {
             return;
         }
         let queues = status.queues.iter().take(QUEUES_SHOWN_MAX);
-        let queues = queues.map(|queue| (queue.name.as_str().into(), queue.enqueued, queue.taken)).collect();
+        let queues = queues
+            .map(|queue| (queue.kind.api_name(&queue.name).into(), queue.enqueued, queue.taken))
+            .collect();
         self.rate_samples.push_back(CounterSample { at: now, received, sent, queues });
         let is_old = |sample: &CounterSample| now.saturating_sub(sample.at) > SAMPLE_MILLIS_MAX;
         while self.rate_samples.len() > SAMPLES_MAX
@@ -253,7 +255,7 @@ impl Watch {
         self.per_s(|sample| Some(sample.sent))
     }
 
-    /// Messages a second that are added to the queue `name`, and that are taken from it.
+    /// Messages a second that are added to the queue that the API calls `name`, and that are taken from it.
     pub(crate) fn queue_per_s(&self, name: &str) -> (Option<f64>, Option<f64>) {
         let find = |sample: &CounterSample| {
             sample.queues.iter().find(|(known, ..)| **known == *name).map(|(_, a, b)| (*a, *b))

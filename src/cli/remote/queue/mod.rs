@@ -15,7 +15,6 @@ use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::report::overview::{QueueKind, QueueView};
 use tidegate_admin::request::queues::{PEEK_COUNT, QueueLine, QueueResponse};
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{messages, name};
@@ -303,8 +302,7 @@ impl CommonArgs {
         let is_whole =
             |queue: &&QueueView| queue.activity.is_some() || queue.queue_kind() != QueueKind::Bridge;
         let mut parts: Vec<String> = found.iter().filter(is_whole).map(list::details).collect();
-        let has_priorities =
-            lines.iter().any(|line| line.name.starts_with(LINK_PREFIX) && line.name.contains(':'));
+        let has_priorities = lines.iter().filter_map(QueueLine::of_bridge).any(|name| name.contains(':'));
         if has_priorities || parts.is_empty() {
             parts.push(show::queues(&lines, screen.columns));
         }
@@ -406,6 +404,7 @@ fn line_of(queue: &QueueView) -> QueueLine {
     let activity = queue.activity.unwrap_or_default();
     QueueLine {
         name: queue.name.clone(),
+        kind: Some(queue.queue_kind()),
         messages: queue.messages,
         bytes: queue.bytes,
         under_way: activity.in_flight,

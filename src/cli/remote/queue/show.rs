@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 
 use tidegate_admin::report::table::bytes;
 use tidegate_admin::request::queues::{FoundPart, Peeked, QueueLine, QueueResponse, TransactionLine};
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::{counted, instant, messages, table};
@@ -41,7 +40,7 @@ pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> 
 /// A table of the queues that one name selects, such as the priorities of a bridge.
 pub(super) fn queues(lines: &[QueueLine], columns: usize) -> String {
     let row = |line: &QueueLine| {
-        let name = match line.name.strip_prefix(LINK_PREFIX) {
+        let name = match line.of_bridge() {
             // The name of the bridge alone would stand for all its queues.
             Some(link) if !link.contains(':') => format!("{link}:normal"),
             Some(with_priority) => with_priority.to_owned(),
