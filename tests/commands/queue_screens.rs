@@ -29,6 +29,7 @@ fn each_screen_counts_the_delayed_messages_of_a_paused_queue() {
 
     for name in ["jobs", "dsub/billing"] {
         assert_shows(&gateway, &format!("queue show {name}"), &["in flight 0", "delayed 2", "paused until"]);
+        assert_shows(&gateway, &format!("why {name}"), &["2 messages are delayed", "is paused"]);
         let of_api = gateway.get(&format!("/api/v1/queues?name={name}")).1;
         for body in [of_api, gateway.run(&["queue", "show", name, "--json"]).output] {
             let queue = &serde_json::from_str::<Value>(&body).unwrap()["queues"][0];

@@ -16,13 +16,17 @@ use crate::remote::queue::list::{called, consumers_in_words};
 use crate::remote::via_upstream::AdminClient;
 use crate::text::wrapped;
 
-/// A paragraph for each bridge and queue that is called `wanted`. That of a session belongs to its client.
+/// A paragraph for each bridge and queue that is called `wanted`. That of a session belongs to its client,
+/// and has one here only for its delayed messages.
 pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> anyhow::Result<Vec<String>> {
     let queues = called(reach, wanted)?;
     let is_session = |queue: &QueueView| queue.queue_kind() == QueueKind::Session;
+    let delays_of_session = queues.iter().filter(|queue| is_session(queue)).filter_map(|queue| {
+        Some(wrapped(&format!("In the queue of {}, {}", shown(queue.label()), delays(queue)?), 0))
+    });
     // That spares a metered uplink the overview.
     if !queues.is_empty() && queues.iter().all(is_session) {
-        return Ok(Vec::new());
+        return Ok(delays_of_session.collect());
     }
     let overview: Overview = decode(&reach.get("/api/v1/overview?history=0")?)?;
 
@@ -36,7 +40,7 @@ pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> an
     let local = queues.iter().filter(|queue| !is_session(queue) && queue.queue_kind() != QueueKind::Bridge);
 
     let bridges = bridges.map(|one| bridge(one, &overview, advice));
-    Ok(bridges.chain(local.map(|one| queue(one, &overview, advice))).collect())
+    Ok(bridges.chain(local.map(|one| queue(one, &overview, advice))).chain(delays_of_session).collect())
 }
 
 fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
@@ -93,6 +97,7 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     if let Some(held) = queue.activity.map(|activity| activity.in_flight).filter(|held| *held > 0) {
         sentences.push(format!("Consumers hold {} of them in flight, not yet acknowledged.", grouped(held)));
     }
+    sentences.extend(delays(queue));
     sentences.extend(queue.activity.and_then(|activity| expired(activity.expired)));
     if queue.dropped > 0 {
         let dropped = counted(queue.dropped, "message was", "messages were");
@@ -100,9 +105,19 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     }
 
     let show = advice.command(&["tidegate", "queue", "show", &argument(&queue.name, "QUEUE")]);
-    let subjects = [queue.name.clone(), format!("$queue/{}", queue.name)];
+    let subjects = [queue.name.clone(), queue.queue_kind().broker_name(queue.label())];
     let about_it = overview.health.problems.iter().filter(|problem| subjects.contains(&problem.subject));
     format!("{}  All figures:  {show}\n{}", wrapped(&sentences.join(" "), 0), problems(about_it, advice))
+}
+
+/// How many messages wait for their `redelivery_delay`, and whether they pause the queue.
+fn delays(queue: &QueueView) -> Option<String> {
+    let delayed = counted(queue.delayed, "message is", "messages are");
+    let pause = match queue.paused {
+        true => " They fill the queue's share of memory, so it is paused until a delay ends.",
+        false => "",
+    };
+    (queue.delayed > 0).then(|| format!("{delayed} delayed after a failure.{pause}"))
 }
 
 /// `66 messages are queued (2 KiB), the oldest for 29 s.`
