@@ -215,9 +215,9 @@ impl Source {
             View::Queues => {
                 let most =
                     if matches!(self.admin, AdminClient::Remote(_)) { QUEUES_SHOWN_MAX } else { QUEUES_MAX };
-                let mut queues = list::longest(&self.admin, most)?.queues;
+                let list::QueueList { mut queues, total, .. } = list::longest(&self.admin, most)?;
                 self.counted.add_rates(&mut queues, overview.now);
-                let unlisted = overview.queues_total.saturating_sub(queues.len() as u64);
+                let unlisted = total.saturating_sub(queues.len() as u64);
                 (List::Queues(queues), unlisted)
             }
             View::Topics => {

@@ -22,7 +22,7 @@ use tidegate_model::text::{messages, name};
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
 use crate::output::Screen;
-use crate::remote::decode;
+use crate::remote::{decode, omissions};
 use crate::{failure, output, say};
 use search::FilterArgs;
 
@@ -181,7 +181,7 @@ fn run(job: &QueueJob, common: &CommonArgs) -> anyhow::Result<ExitCode> {
             };
             let until = Instant::now() + STUCK_AFTER;
             loop {
-                let answer = common.get(&path)?;
+                let answer = common.get_list(&path)?;
                 if has_come(&answer) || Instant::now() > until {
                     return common.print(&answer);
                 }
@@ -256,6 +256,13 @@ impl CommonArgs {
         decode(&self.reach()?.get(path)?)
     }
 
+    /// As [`get`](Self::get), and says on standard error what a remote gateway has cut from the list.
+    fn get_list(&self, path: &str) -> anyhow::Result<QueueResponse> {
+        let body = self.reach()?.get(path)?;
+        output::note(&omissions(&body));
+        decode(&body)
+    }
+
     fn post(&self, path: &str) -> anyhow::Result<QueueResponse> {
         decode(&client::post(&self.socket()?, path)?)
     }
@@ -274,7 +281,7 @@ impl CommonArgs {
 
     /// Prints the named queues and those of bridges. A person who watches the pipe is told of the others.
     fn list_for_programs(&self) -> anyhow::Result<ExitCode> {
-        self.print(&self.get("/queues")?)?;
+        self.print(&self.get_list("/queues")?)?;
         if !self.json
             && io::stderr().is_terminal()
             && let Ok(all) = list::longest(&self.reach()?, usize::MAX)

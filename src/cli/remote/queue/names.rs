@@ -2,12 +2,14 @@
 
 use std::process::ExitCode;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use tidegate_admin::report::overview::{QueueKind, QueueView, without_queue_prefix};
 use tidegate_model::refusals::text::{plain, word};
 use tidegate_model::text::name;
+use tidegate_model::text::remedy::Remedy;
 
 use super::{CommonArgs, QueueJob, list, run};
+use crate::advice::Advice;
 
 impl QueueJob {
     /// The queue that the job works on, and the target of a move.
@@ -61,31 +63,35 @@ impl CommonArgs {
             );
         }
 
-        let what = format!("\"{}\" is the queue of a {}", name(queue.label()), queue.kind_name());
-        let sudo = tidegate_files::sudo::prefix();
-        let command = |verb: &str| format!("{sudo}tidegate queue {verb} {}", argument(&queue.name, "QUEUE"));
-        Err(match job {
+        let command = |verb: &str| format!("tidegate queue {verb} {}", argument(&queue.name, "QUEUE"));
+        let (reason, aim, command) = match job {
             QueueJob::Show { .. } | QueueJob::Peek { .. } | QueueJob::Export { .. } if !had_prefix => {
                 return run(&prefixed, self);
             }
-            QueueJob::Purge { filter, .. } if !had_prefix => {
-                anyhow!("{what}. To purge it, name it in full: {}{}", command("purge"), filter.arguments())
-            }
-            QueueJob::Move { .. } => {
-                anyhow!("{what}, whose messages cannot be moved. To copy them: {}", command("export"))
-            }
-            QueueJob::Delete { .. } if queue.queue_kind() == QueueKind::Session => anyhow!(
-                "{what}, and ends only with it. To delete both: {sudo}tidegate session end {}",
-                argument(queue.label(), "CLIENT")
+            QueueJob::Purge { filter, .. } if !had_prefix => (
+                "which is purged only by its full name",
+                "To purge it",
+                command("purge") + &filter.arguments(),
             ),
-            QueueJob::Delete { .. } => {
-                anyhow!(
-                    "{what}, and ends when its last member leaves. To delete its messages: {}",
-                    command("purge")
-                )
+            QueueJob::Move { .. } => ("whose messages cannot be moved", "To copy them", command("export")),
+            QueueJob::Delete { .. } if queue.queue_kind() == QueueKind::Session => {
+                let client = argument(queue.label(), "CLIENT");
+                ("and ends only with it", "To delete both", format!("tidegate session end {client}"))
             }
-            _ => error,
-        })
+            QueueJob::Delete { .. } => {
+                ("and ends when its last member leaves", "To delete its messages", command("purge"))
+            }
+            _ => return Err(error),
+        };
+
+        let advice = Advice::new(&self.local.settings(), &self.reach()?);
+        let remedy = advice.remedy(&Remedy::new().run(aim, command), 0);
+        bail!(
+            "\"{}\" is the queue of a {}, {reason}.\n{}",
+            name(queue.label()),
+            queue.kind_name(),
+            remedy.trim_end()
+        )
     }
 
     /// The queues of sessions and shared subscriptions that `typed` may mean. None if it means another queue.
