@@ -3,6 +3,7 @@
 //! The exception is the *copy* of a retained message, which a new subscription or a central broker needs
 //! whatever its age. A copy is always delivered. But in the queue of an offline consumer it would keep a pass
 //! from reaching the messages behind it, so there its age counts from when the consumer went offline.
+//! A connected bridge can hold its copies for weeks under a data budget, so a pass steps over those of a bridge.
 //!
 //! Copies are recognized by what is stored with them, so a restart changes nothing.
 
@@ -13,6 +14,7 @@ use tidegate_model::{DeliveryOptions, Message, QueueKey, SessionKey, Wall};
 use super::Dispatcher;
 use super::classes::is_memory;
 use super::placement::link_state;
+use crate::queue::oldest::is_marked_as_copy;
 use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue};
 use crate::session::Session;
@@ -96,8 +98,7 @@ impl Dispatcher {
 
         let session = &self.sessions[key];
         let is_copy = if session.client_id().starts_with(LINK_PREFIX) {
-            // A bridge subscribes without identifiers, so only the broker's own marks are here.
-            options.subscription_ids.is_some()
+            is_marked_as_copy(options)
         } else {
             // With Retain As Published a publication looks like a copy. It counts as one until it is replaced.
             self.retained.values().get(message.topic()).is_some_and(|value| {

@@ -92,11 +92,11 @@ impl Queue {
                 break;
             }
             added += memory;
-            self.spilled_since = entry.message.published();
+            let entry = Entry { seq: entry.seq, message: entry.message, options: entry.options };
+            self.date_spilled_by(&entry);
             if self.is_taken(entry.seq) {
                 continue;
             }
-            let entry = Entry { seq: entry.seq, message: entry.message, options: entry.options };
             self.window.push_back(entry, budget, false);
         }
         self.loaded_to = next;

@@ -45,7 +45,7 @@ impl Queue {
         {
             let Some(entry) = self.window.pop_back(budget, false) else { break };
             to = entry.seq;
-            self.spilled_since = entry.message.published();
+            self.date_spilled_by(&entry);
         }
         if to < self.loaded_to {
             self.window.shrink();

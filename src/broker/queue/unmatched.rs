@@ -9,7 +9,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidegate_model::{Seq, topic};
+use tidegate_model::{Seq, Wall, topic};
 
 use super::Queue;
 use super::window::{Entry, MemoryBudget};
@@ -117,6 +117,15 @@ impl Queue {
         let next = |entry: &&Entry| self.window.from(entry.seq + 1);
         std::iter::successors(self.window.from(unmatched.skipped_to), next)
             .find(|entry| !unmatched.has(entry))
+    }
+
+    /// As [`waiting_since`](Self::waiting_since), for the matched messages in memory.
+    pub(crate) fn matched_since(&self) -> Option<Wall> {
+        let is_unmatched =
+            |entry: &Entry| self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry));
+        let mut entries = std::iter::successors(self.next_matched(), |entry| self.window.from(entry.seq + 1));
+        let oldest = entries.find(|entry| !is_unmatched(entry) && !self.is_copy_for_bridge(entry))?;
+        Some(oldest.message.published())
     }
 
     /// Hands out the [`next_matched`](Self::next_matched) message of a queue in memory.

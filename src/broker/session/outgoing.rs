@@ -1,11 +1,12 @@
 //! The start of a QoS 1 or 2 delivery: its packet identifier, its DUP flag and its slot in the window.
 
-use tidegate_model::{Delivery, DeliveryOptions, Message, Qos, Seq};
+use tidegate_model::{Delivery, DeliveryOptions, Message, Qos, Seq, Wall};
 
 use super::Session;
 use super::inflight::{Awaits, Held, Slot};
 use crate::journal::{Journal, Moment};
 use crate::queue::QueueRef;
+use crate::queue::oldest::is_marked_as_copy;
 
 /// A message on its way from a queue to a client.
 #[derive(Debug)]
@@ -26,6 +27,11 @@ impl Outgoing<'_> {
     #[inline(always)]
     pub(crate) fn put_in_flight(self, session: &mut Session, journal: &mut Journal) -> (Delivery, Moment) {
         let Self { queue, seq, message, options, held, mut after } = self;
+        // The time of a retained message does not tell how long its copy has waited for a bridge.
+        let as_queued = || held.as_ref().map_or(&options, |held| &held.options);
+        let is_copy = options.retain && session.kind().is_bridge() && is_marked_as_copy(as_queued());
+        let published = if is_copy { Wall(0) } else { message.published() };
+
         let DeliveryOptions { qos, retain, subscription_ids } = options;
         let resent =
             if held.is_none() && !session.resend.is_empty() { session.take_resend(seq) } else { None };
@@ -49,7 +55,6 @@ impl Outgoing<'_> {
             held.as_ref().map_or((None, 0), |held| (held.consumer, held.redeliveries));
         let duplicate = resent.is_some() || repeated || redeliveries > 0;
         let size = message.size();
-        let published = message.published();
         session.inflight.insert(Slot {
             id,
             stage,

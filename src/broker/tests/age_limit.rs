@@ -273,6 +273,81 @@ fn a_bridge_is_told_to_spare_its_jobs_and_the_retained_messages_for_a_new_rule()
     assert_eq!(exempt.map(payload).collect::<Vec<_>>(), ["retained", "job"]);
 }
 
+/// A connected bridge that acknowledges nothing, with copies of 150 old retained messages in flight and queued.
+fn with_held_copies() -> (Rig, ConnId) {
+    let mut rig = started(an_hour());
+    rig.retain_states("on", 150);
+    rig.advance_secs(72 * HOUR);
+    let bridge = rig.attach_bridge("state/#");
+    rig.report_bridge(bridge, "1");
+    assert_eq!(rig.queue(BRIDGE).messages, 150);
+    (rig, bridge)
+}
+
+#[test]
+fn old_messages_leave_from_behind_the_retained_copies_that_a_bridge_holds() {
+    let (mut rig, bridge) = with_held_copies();
+    for _ in 0..2 {
+        rig.publish_copies("state/level", "old", 700);
+        rig.advance_secs(HOUR + SWEEP);
+        assert_eq!(rig.queue(BRIDGE).messages, 150);
+    }
+    rig.publish_copies("state/level", "young", 1);
+    assert_eq!(rig.drain(bridge), [vec!["on"; 150], vec!["young"]].concat());
+}
+
+#[test]
+fn a_pass_reads_past_the_stored_copies_of_a_bridge_after_a_restart() {
+    let (mut rig, _) = with_held_copies();
+    rig.publish_copies("state/level", "old", 1_200);
+    rig.kill_and_restart(1);
+    let bridge = rig.attach_bridge("other");
+    rig.report_bridge(bridge, "1");
+    rig.advance_secs(HOUR + SWEEP);
+    assert_eq!(rig.queue(BRIDGE).messages, 150);
+    assert_eq!(rig.drain(bridge), ["on"; 150]);
+}
+
+#[test]
+fn a_retained_copy_is_never_the_oldest_message_of_a_bridge() {
+    let (mut rig, bridge) = with_held_copies();
+    assert_eq!(rig.oldest_secs(BRIDGE), None);
+    rig.retain_states("published", 1);
+    rig.advance_secs(MINUTE);
+    assert_eq!(rig.oldest_secs(BRIDGE), Some(MINUTE));
+
+    // Without its session, the whole queue is on disk.
+    rig.lose(bridge);
+    assert_eq!(rig.oldest_secs(BRIDGE), Some(MINUTE));
+}
+
+#[test]
+fn a_new_message_is_the_oldest_behind_stored_copies_but_not_behind_an_unread_backlog() {
+    let (mut rig, bridge) = with_held_copies();
+    rig.lose(bridge);
+    assert_eq!(rig.oldest_secs(BRIDGE), None);
+    for minutes in [1, 2] {
+        rig.publish_copies("state/level", "reading", 1);
+        rig.advance_secs(MINUTE);
+        assert_eq!(rig.oldest_secs(BRIDGE), Some(minutes * MINUTE));
+    }
+
+    rig.kill_and_restart(1);
+    rig.publish_copies("state/level", "reading", 1);
+    assert_ne!(rig.oldest_secs(BRIDGE), Some(0));
+}
+
+#[test]
+fn a_clients_subscription_identifier_is_not_taken_for_the_mark_of_a_copy() {
+    let mut rig = started(an_hour());
+    let (conn, _) = rig.durable("a");
+    let options = SubscribeOptions { qos: Qos::AtLeastOnce, retain_as_published: true, ..Default::default() };
+    rig.subscribe_with(conn, "state/#", options, Some(EXEMPT_FROM_AGE_MAX));
+    rig.retain_states("on", 1);
+    rig.advance_secs(MINUTE);
+    assert_eq!(rig.oldest_secs("a"), Some(MINUTE));
+}
+
 #[test]
 fn old_deliveries_that_a_bridge_keeps_count_as_its_oldest_only_while_it_is_connected() {
     let mut rig = started(an_hour());

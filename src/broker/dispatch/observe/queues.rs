@@ -134,7 +134,7 @@ impl Dispatcher {
         // A message that waits because its bridge's rule was removed is not late.
         let waiting = match queue.messages_unmatched() {
             0 => queue.waiting_since(),
-            _ => queue.next_matched().map(|entry| entry.message.published()),
+            _ => queue.matched_since(),
         };
         let delayed = self.delays.next(self.key_of(queue), 0).map(|(_, held)| held.message.published());
         [sent, waiting, delayed].into_iter().flatten().min()

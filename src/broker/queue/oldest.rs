@@ -1,0 +1,51 @@
+//! The age of a queue's oldest waiting message.
+//!
+//! A bridge's queue also gets *copies* of retained messages, for a resend or a new rule. A copy has the time of
+//! its original, which says nothing of how long the queue has waited, so it is left out.
+
+use tidegate_model::{DeliveryOptions, Wall};
+
+use super::Queue;
+use super::window::Entry;
+
+/// Whether a bridge's delivery with these `options` is the copy of a retained message. A bridge subscribes
+/// without identifiers, so any that is here is the broker's own mark.
+#[inline]
+pub(crate) fn is_marked_as_copy(options: &DeliveryOptions) -> bool {
+    options.retain && options.subscription_ids.is_some()
+}
+
+impl Queue {
+    /// Whether this is a bridge's queue, and `entry` the copy of a retained message.
+    #[inline]
+    pub(crate) fn is_copy_for_bridge(&self, entry: &Entry) -> bool {
+        is_marked_as_copy(&entry.options) && self.ledger().is_some()
+    }
+
+    /// When the oldest waiting message was published, as far as it is known.
+    pub fn waiting_since(&self) -> Option<Wall> {
+        // An operator may have taken the messages straight from the store, which leaves it spilled.
+        let has_spilled = self.messages > 0 && self.is_spilled() && self.spilled_since > Wall(0);
+        self.window_since().or(has_spilled.then_some(self.spilled_since))
+    }
+
+    /// When the oldest message in the window was published.
+    pub(super) fn window_since(&self) -> Option<Wall> {
+        let oldest = self.window.iter().find(|entry| !self.is_copy_for_bridge(entry))?;
+        Some(oldest.message.published())
+    }
+
+    /// Dates the messages that are only in the store by `entry`, which borders on them.
+    #[inline]
+    pub(super) fn date_spilled_by(&mut self, entry: &Entry) {
+        if !self.is_copy_for_bridge(entry) {
+            self.date_spilled(entry.message.published());
+        }
+    }
+
+    #[inline]
+    pub(super) fn date_spilled(&mut self, since: Wall) {
+        self.spilled_since = since;
+        self.has_spilled_only_copies = false;
+    }
+}
