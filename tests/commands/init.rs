@@ -94,6 +94,24 @@ fn five_answers_make_a_gateway_that_serves_and_forwards() {
 }
 
 #[test]
+fn only_an_accepted_default_name_follows_the_host() {
+    let stored_name = |flags: &[&str]| {
+        let folder = tempfile::tempdir().unwrap();
+        init(
+            folder.path(),
+            &[&["--yes", "--no-test", "--upstream", "mqtt://127.0.0.1:2"], flags].concat(),
+            "",
+        );
+        let config = std::fs::read_to_string(folder.path().join("tidegate.toml")).ok()?;
+        Some(config.lines().find_map(|line| line.strip_prefix("gateway_id = ")).map(str::to_owned))
+    };
+    let host = tidegate_settings::Environment::of_this_process().host_name.unwrap();
+    assert_eq!(stored_name(&["--name", &host]), Some(Some(format!("{host:?}"))));
+    // On a host with a generic name, both are refused.
+    assert_eq!(stored_name(&[]), stored_name(&["--name", "%h"]));
+}
+
+#[test]
 fn half_an_answer_leaves_no_file() {
     for (arguments, typed, word) in [
         (&[][..], "site-7\n", "the answers end here"),

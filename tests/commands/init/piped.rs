@@ -13,6 +13,17 @@ fn flags(more: &str) -> Vec<&str> {
 }
 
 #[test]
+fn a_password_that_has_slipped_to_another_question_is_not_printed() {
+    for before in ["", "site\n", "site\n\npump\nsecret\n"] {
+        let folder = tempfile::tempdir().unwrap();
+        let done = init(folder.path(), &["--no-test"], &format!("{before}hunter2%q://x\n"));
+        let error = said(&done);
+        assert!(!done.status.success() && error.contains("may be a password"), "{error}");
+        assert!(!error.contains("hunter2") && !error.contains("%q"), "{error}");
+    }
+}
+
+#[test]
 fn each_device_gets_its_line_and_the_bridge_the_last_one() {
     let folder = tempfile::tempdir().unwrap();
     let done = init(folder.path(), &flags("--devices pump,fan,door"), "first\n\nthird\ncentral\n");

@@ -49,11 +49,24 @@ impl Prompt {
         default: &str,
         check: &dyn Fn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<String> {
+        Ok(self.own_text(question, flag, given, default, check)?.unwrap_or_else(|| default.to_owned()))
+    }
+
+    /// As [`text`](Self::text), but `None` if the default was accepted.
+    pub fn own_text(
+        &self,
+        question: &str,
+        flag: &str,
+        given: Option<&str>,
+        default: &str,
+        check: &dyn Fn(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<String>> {
         let is_asked = given.is_none() && !self.yes;
+        let is_piped = is_asked && !io::stdin().is_terminal();
         for _ in 0..TRIES_MAX {
             let answer = match given {
                 Some(given) => given.to_owned(),
-                None if self.yes => default.to_owned(),
+                None if self.yes => String::new(),
                 None => {
                     let is_long = question.len() + default.len() + " []: ".len() + ANSWER_COLUMNS > COLUMNS;
                     match default {
@@ -63,18 +76,18 @@ impl Prompt {
                     line(&format!("{flag} answers this question"))?
                 }
             };
-            let answer = match answer.trim() {
-                "" if is_asked => default,
-                answer => answer,
-            };
+            let is_own = given.is_some() || !answer.trim().is_empty();
+            let answer = if is_own { answer.trim() } else { default };
+
             let wrong = match answer {
                 "" => "an answer is needed".to_owned(),
                 _ => match check(answer) {
-                    Ok(()) => return Ok(answer.to_owned()),
+                    Ok(()) => return Ok(is_own.then(|| answer.to_owned())),
+                    Err(error) if is_piped && is_own => without_answer(&error, flag),
                     Err(error) => error.to_string(),
                 },
             };
-            if !is_asked || !io::stdin().is_terminal() {
+            if !is_asked || is_piped {
                 bail!("{flag}: {wrong}; nothing was written");
             }
             eprint!("{}", wrapped(&wrong, 3));
@@ -147,6 +160,18 @@ pub(crate) fn yes_or_no(answer: &str) -> Option<bool> {
 /// Whether the answer is "none", in any case.
 pub fn is_none(answer: &str) -> bool {
     answer.eq_ignore_ascii_case("none")
+}
+
+/// Why a piped answer is refused. A script whose lines have slipped gives a password to another question, so
+/// only a constant reason is shown: any other could quote a part of the answer.
+fn without_answer(error: &anyhow::Error, flag: &str) -> String {
+    match error.downcast_ref::<&'static str>() {
+        Some(reason) => (*reason).to_owned(),
+        None => format!(
+            "this line of standard input is no valid answer, and is not shown since it may be a password; check \
+             the order of the lines, or give the answer with {flag} to see what is wrong"
+        ),
+    }
 }
 
 /// One line of standard input.

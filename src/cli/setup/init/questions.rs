@@ -98,14 +98,15 @@ pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Res
         let host = Environment::of_this_process().host_name.unwrap_or_default();
         // A host name that many machines have, such as an image's default, is not offered.
         let own = if check_gateway_name("%h").is_ok() { host.as_str() } else { "" };
-        let given = prompt.text(
+        let given = prompt.own_text(
             "1. Name of this gateway",
             "--name",
             args.name.as_deref(),
             own,
             &check_gateway_name,
         )?;
-        answers.name = if given == host { "%h".to_owned() } else { given };
+        // A chosen name must outlive a renaming of the host: the central ACL may depend on it.
+        answers.name = given.unwrap_or_else(|| "%h".to_owned());
     }
     if known.get("listener").is_none() {
         let listener = listener(args, prompt)?;
@@ -300,15 +301,17 @@ fn without_tls(url: &str) -> Option<String> {
 
 /// Other bridges need the name of a queue or the subjects of a stream, for which there is no question.
 fn check_is_mqtt(url: &str) -> anyhow::Result<()> {
-    let recipe = match Kind::of(url) {
-        Kind::Mqtt => return Ok(()),
-        Kind::Stomp => "A queue of RabbitMQ or ActiveMQ",
-        Kind::Nats => "A stream of NATS",
-    };
-    bail!(
-        "init writes only MQTT bridges: answer none, and then add the recipe \"{recipe}\" of \
-         docs/central-brokers.md"
-    )
+    match Kind::of(url) {
+        Kind::Mqtt => Ok(()),
+        Kind::Stomp => bail!(
+            "init writes only MQTT bridges: answer none, and then add the recipe \"A queue of RabbitMQ or \
+             ActiveMQ\" of docs/central-brokers.md"
+        ),
+        Kind::Nats => bail!(
+            "init writes only MQTT bridges: answer none, and then add the recipe \"A stream of NATS\" of \
+             docs/central-brokers.md"
+        ),
+    }
 }
 
 fn check_devices(text: &str) -> anyhow::Result<()> {
