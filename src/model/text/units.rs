@@ -46,8 +46,8 @@ pub trait Unit: Copy + fmt::Display + FromStr<Err = UnitError> {
     /// From a TOML integer; `None` where a bare number would be ambiguous.
     fn from_number(number: u64) -> Option<Self>;
 
-    /// A suggestion for a text that is not valid.
-    fn suggestion(text: &str) -> Option<Self> {
+    /// What to write in place of a text that is not valid, in quotes. It follows "did you mean".
+    fn suggestion(text: &str) -> Option<String> {
         let _ = text;
         None
     }
@@ -68,14 +68,16 @@ const FOREIGN_SIZE_UNITS: [(&[&str], u64); 5] = [
     (&["g", "gb", "gib"], 1 << 30),
     (&["t", "tb", "tib"], 1 << 40),
 ];
-/// Units of time as other programs write them, for suggestions. A bare number means seconds in most programs.
-const FOREIGN_SPAN_UNITS: [(&[&str], u64); 6] = [
+/// Units of time as other programs write them, for suggestions.
+const FOREIGN_SPAN_UNITS: [(&[&str], u64); 8] = [
     (&["ms", "msec", "msecs", "millis", "millisecond", "milliseconds"], 1),
-    (&["", "s", "sec", "secs", "second", "seconds"], 1_000),
+    (&["s", "sec", "secs", "second", "seconds"], 1_000),
     (&["m", "min", "mins", "minute", "minutes"], 60_000),
     (&["h", "hr", "hrs", "hour", "hours"], 3_600_000),
     (&["d", "day", "days"], 86_400_000),
     (&["w", "week", "weeks"], 7 * 86_400_000),
+    (&["mo", "month", "months"], 30 * 86_400_000),
+    (&["y", "year", "years"], 365 * 86_400_000),
 ];
 
 impl Unit for Size {
@@ -88,8 +90,8 @@ impl Unit for Size {
         Some(Self(number))
     }
 
-    fn suggestion(text: &str) -> Option<Self> {
-        sum_of_parts(text, &FOREIGN_SIZE_UNITS).map(Self)
+    fn suggestion(text: &str) -> Option<String> {
+        sum_of_parts(text, &FOREIGN_SIZE_UNITS).map(|bytes| format!("\"{}\"", Self(bytes)))
     }
 }
 
@@ -114,8 +116,38 @@ impl Unit for Span {
         None
     }
 
-    fn suggestion(text: &str) -> Option<Self> {
-        sum_of_parts(text, &FOREIGN_SPAN_UNITS).map(Self)
+    /// The unit is spelled out, because a limit that is too short deletes messages.
+    fn suggestion(text: &str) -> Option<String> {
+        let text = text.trim();
+        let offer = |text: &str| {
+            let span = Self(sum_of_parts(text, &FOREIGN_SPAN_UNITS)?);
+            let spelling = if text.parse() == Ok(span) { text.to_owned() } else { span.to_string() };
+            Some(format!("\"{spelling}\" ({})", span.in_words()))
+        };
+
+        let units: Vec<&str> =
+            text.split(|c: char| !c.is_alphabetic()).filter(|unit| !unit.is_empty()).collect();
+        match units[..] {
+            [] => {
+                let [seconds, minutes, hours, days] =
+                    ["s", "m", "h", "d"].map(|unit| offer(&format!("{text}{unit}")));
+                Some(format!("{}, {}, {} or {}", seconds?, minutes?, hours?, days?))
+            }
+            // systemd reads `M` as months, and other programs as minutes.
+            ["M"] => offer(&text.replace('M', "months")),
+            _ if units.contains(&"M") => None,
+            _ => offer(text),
+        }
+    }
+}
+
+impl Span {
+    /// The duration in the largest unit that loses nothing, spelled out: `1 minute`, `36 hours`.
+    pub fn in_words(self) -> String {
+        let mut units = SPAN_UNITS.iter().zip(["day", "hour", "minute", "second", "millisecond"]);
+        let exact = units.find(|((_, factor), _)| self.0.is_multiple_of(*factor));
+        let ((_, factor), word) = exact.expect("the last unit is one");
+        super::counted(self.0 / factor, word, &format!("{word}s"))
     }
 }
 
@@ -310,7 +342,7 @@ struct Reader<T> {
 impl<T> Reader<T> {
     fn error<E: de::Error>(&self, found: impl fmt::Display, text: &str) -> E {
         let suggestion = (self.suggestion)(text)
-            .map_or_else(String::new, |suggestion| format!("; did you mean \"{suggestion}\"?"));
+            .map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"));
         E::custom(format!("expected {}, found {found}{suggestion}", self.expected))
     }
 }
@@ -354,7 +386,7 @@ macro_rules! serde_for {
                     expected: Self::EXPECTED,
                     from_text: |text| text.parse().ok(),
                     from_number: Self::from_number,
-                    suggestion: |text| Self::suggestion(text).map(|suggestion| suggestion.to_string()),
+                    suggestion: Self::suggestion,
                 })
             }
         }
@@ -382,7 +414,7 @@ impl<'de> Deserialize<'de> for SpanOrAuto {
                 text => text.parse().ok().map(|span| Self(Some(span))),
             },
             from_number: |_| None,
-            suggestion: |text| Span::suggestion(text).map(|suggestion| suggestion.to_string()),
+            suggestion: Span::suggestion,
         })
     }
 }
@@ -400,11 +432,7 @@ impl Serialize for SpanOrAuto {
 fn suggestion_or_none<T: Unit>(text: &str) -> Option<String> {
     const NO_BOUND: [&str; 7] = ["none", "never", "unlimited", "infinite", "off", "0", "-1"];
     let is_no_bound = NO_BOUND.contains(&&*text.trim().to_ascii_lowercase());
-    if is_no_bound {
-        Some(T::NONE.to_owned())
-    } else {
-        T::suggestion(text).map(|suggestion| suggestion.to_string())
-    }
+    if is_no_bound { Some(format!("\"{}\"", T::NONE)) } else { T::suggestion(text) }
 }
 
 impl Serialize for Size {
@@ -474,7 +502,7 @@ mod tests {
 
     #[test]
     fn units_of_other_programs_are_understood_well_enough_to_say_what_to_write() {
-        let size = |text| Size::suggestion(text).map(|size| size.to_string());
+        let size = Size::suggestion;
         for (text, suggestion) in [
             ("8MB", "8MiB"),
             ("64k", "64KiB"),
@@ -482,24 +510,28 @@ mod tests {
             ("2 gib", "2GiB"),
             ("100 Bytes", "100B"),
         ] {
-            assert_eq!(size(text).as_deref(), Some(suggestion), "{text}");
+            assert_eq!(size(text), Some(format!("{suggestion:?}")), "{text}");
         }
-        let span = |text| Span::suggestion(text).map(|span| span.to_string());
+        let span = Span::suggestion;
         for (text, suggestion) in [
-            ("10", "10s"),
-            ("5min", "5m"),
-            ("1h30m", "90m"),
-            ("2 weeks", "14d"),
-            ("0.5s", "500ms"),
-            ("1 H", "1h"),
+            ("7", r#""7s" (7 seconds), "7m" (7 minutes), "7h" (7 hours) or "7d" (7 days)"#),
+            ("5 Min", r#""5m" (5 minutes)"#),
+            ("1h30m", r#""90m" (90 minutes)"#),
+            ("2 weeks", r#""14d" (14 days)"#),
+            ("0.5s", r#""500ms" (500 milliseconds)"#),
+            ("1 H", r#""1h" (1 hour)"#),
+            ("1M", r#""30d" (30 days)"#),
+            ("6 M", r#""180d" (180 days)"#),
         ] {
             assert_eq!(span(text).as_deref(), Some(suggestion), "{text}");
         }
-        for text in ["", "much", "1.2.3MB", "8MB!", "0.0001s", "-5", "99999999999999999999s", "1.", "."] {
+        for text in
+            ["", "much", "1M2d", "1.2.3MB", "8MB!", "0.0001s", "-5", "99999999999999999999s", "1.", "."]
+        {
             assert_eq!((size(text), span(text)), (None, None), "{text}");
         }
-        assert_eq!(suggestion_or_none::<Count>("none").as_deref(), Some("unlimited"));
-        assert_eq!(suggestion_or_none::<Span>("0").as_deref(), Some("never"));
+        assert_eq!(suggestion_or_none::<Count>("none").as_deref(), Some("\"unlimited\""));
+        assert_eq!(suggestion_or_none::<Span>("0").as_deref(), Some("\"never\""));
     }
 
     #[test]

@@ -154,7 +154,10 @@ fn values_that_other_programs_would_take_are_answered_with_what_to_write() {
         ),
         ("access.default = 1", "\"deny\" or \"allow\""),
         ("limits.packet_max = '8MB'", "found \"8MB\"; did you mean \"8MiB\"?"),
-        ("limits.login_timeout = 10", "found 10; did you mean \"10s\"?"),
+        (
+            "limits.login_timeout = 10",
+            "found 10; did you mean \"10s\" (10 seconds), \"10m\" (10 minutes), \"10h\" (10 hours) or \"10d\" (10 days)?",
+        ),
         ("queue.bytes_max = 'none'", "did you mean \"unlimited\"?"),
         ("store.data_dir = '~/data'", "t.toml:1: store.data_dir: write the whole path in place of ~"),
         ("access.password_file = '$HOME/p'", "write the whole path in place of $HOME"),
@@ -213,7 +216,7 @@ fn every_complaint_names_place_key_and_what_is_expected() {
         ),
         (
             "limits.will_grace = 10",
-            "t.toml:1: limits.will_grace: expected a duration with its unit, such as \"250ms\", \"10s\", \"5m\", \"12h\" or \"90d\", found 10; did you mean \"10s\"?",
+            "t.toml:1: limits.will_grace: expected a duration with its unit, such as \"250ms\", \"10s\", \"5m\", \"12h\" or \"90d\", found 10; did you mean \"10s\" (10 seconds), \"10m\" (10 minutes), \"10h\" (10 hours) or \"10d\" (10 days)?",
         ),
         ("limits.will_grace = '1500ms'", "t.toml:1: limits.will_grace: expected whole seconds, found 1500ms"),
         ("limits.login_timeout = '2d'", "t.toml:1: limits.login_timeout: expected 100ms to 10m, found 2d"),
