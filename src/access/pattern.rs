@@ -75,6 +75,15 @@ pub(crate) fn widen_deny(pattern: &str) -> String {
     kept.join("/")
 }
 
+/// A filter for all that the pattern matches with any safe names.
+pub(crate) fn with_any_names(pattern: &str) -> Cow<'_, str> {
+    if !has_names(pattern) {
+        return Cow::Borrowed(pattern);
+    }
+    let levels = pattern.split('/').map(|level| if has_names(level) { "+" } else { level });
+    Cow::Owned(levels.collect::<Vec<_>>().join("/"))
+}
+
 /// Whether the filter matches the topic.
 pub(crate) fn matches(filter: &str, topic: &str) -> bool {
     filter == EVERYTHING || topic::matches(filter, topic)

@@ -12,6 +12,9 @@
 //! A rule applies to a client when all conditions after its topic hold. The first matching rule decides.
 //! Bounds: [`RULES_MAX`] rules and [`MEMBERS_MAX`] members of groups.
 
+mod candidates;
+mod shadowed;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -23,7 +26,9 @@ use tidegate_model::topic::Filter;
 
 use crate::error::{LineError, LineFault};
 use crate::lines::{Word, lines, words};
-use crate::pattern::{EVERYTHING, covers, has_names, intersection};
+use crate::pattern::{EVERYTHING, covers, has_names, intersection, with_any_names};
+
+pub use shadowed::Shadowed;
 
 /// The most rules in one ACL file.
 pub const RULES_MAX: usize = 100_000;
@@ -67,6 +72,21 @@ pub(crate) struct Conditions {
     client: Option<NamePattern>,
     pub(crate) listener: Option<Box<str>>,
     anonymous: bool,
+}
+
+impl Conditions {
+    fn exact_user(&self) -> Option<&str> {
+        self.user.as_ref()?.exact()
+    }
+
+    fn exact_client(&self) -> Option<&str> {
+        self.client.as_ref()?.exact()
+    }
+
+    /// Whether no anonymous client meets them.
+    fn needs_user(&self) -> bool {
+        self.user.is_some() || self.group.is_some()
+    }
 }
 
 /// One rule.
@@ -182,9 +202,9 @@ impl RuleSet {
                 for member in members {
                     self.by_user.entry(member.clone()).or_default().push(at);
                 }
-            } else if let Some(user) = rule.conditions.user.as_ref().and_then(NamePattern::exact) {
+            } else if let Some(user) = rule.conditions.exact_user() {
                 self.by_user.entry(user.into()).or_default().push(at);
-            } else if let Some(client) = rule.conditions.client.as_ref().and_then(NamePattern::exact) {
+            } else if let Some(client) = rule.conditions.exact_client() {
                 self.by_client.entry(client.into()).or_default().push(at);
             } else if let Some(run) = self.others.last_mut()
                 && run.end == at
@@ -212,10 +232,14 @@ impl RuleSet {
 
     fn applies(&self, rule: &Rule, user: Option<&str>, client: &str) -> bool {
         let conditions = &rule.conditions;
+        self.admits_user(conditions, user)
+            && conditions.client.as_ref().is_none_or(|pattern| pattern.matches(client))
+    }
+
+    fn admits_user(&self, conditions: &Conditions, user: Option<&str>) -> bool {
         let in_group = |group: &str| user.is_some_and(|user| self.is_member(group, user));
         conditions.user.as_ref().is_none_or(|pattern| user.is_some_and(|user| pattern.matches(user)))
             && conditions.group.as_deref().is_none_or(in_group)
-            && conditions.client.as_ref().is_none_or(|pattern| pattern.matches(client))
             && !(conditions.anonymous && user.is_some())
     }
 
@@ -250,8 +274,7 @@ impl RuleSet {
             if !rule.actions.has(Actions::WRITE) {
                 continue;
             }
-            let levels = rule.topic.split('/').map(|level| if has_names(level) { "+" } else { level });
-            if rule.allow && intersection(&levels.collect::<Vec<_>>().join("/"), filter).is_some() {
+            if rule.allow && intersection(&with_any_names(&rule.topic), filter).is_some() {
                 return true;
             }
             if !rule.allow && rule.conditions == Conditions::default() && covers(&rule.topic, filter) {
@@ -403,7 +426,7 @@ fn conditions(found: &[Word]) -> Result<Conditions, LineFault> {
             return Err(LineFault::DuplicateCondition(word.text.as_str().into()));
         }
     }
-    if conditions.anonymous && (conditions.user.is_some() || conditions.group.is_some()) {
+    if conditions.anonymous && conditions.needs_user() {
         return Err(LineFault::AnonymousUser);
     }
     Ok(conditions)

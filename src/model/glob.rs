@@ -25,3 +25,16 @@ pub fn pattern_matches(pattern: &str, text: &str) -> bool {
     }
     pattern[p..].iter().all(|byte| *byte == b'*')
 }
+
+/// Whether some text matches both patterns.
+pub fn patterns_overlap(one: &str, other: &str) -> bool {
+    fn ends(pattern: &str) -> Option<(&str, &str)> {
+        Some((pattern.split_once('*')?.0, pattern.rsplit_once('*')?.1))
+    }
+    let Some((head, tail)) = ends(one) else { return pattern_matches(other, one) };
+    let Some((other_head, other_tail)) = ends(other) else { return pattern_matches(one, other) };
+
+    // The stars of each take up whatever the other has in its middle.
+    (head.starts_with(other_head) || other_head.starts_with(head))
+        && (tail.ends_with(other_tail) || other_tail.ends_with(tail))
+}
