@@ -24,7 +24,7 @@ use crate::journal::Journal;
 use crate::session::Session;
 use crate::session::table::Sessions;
 
-pub(crate) const CLIENT_ID_PREFIX: &str = "dsub/";
+pub(crate) const CLIENT_ID_PREFIX: &str = tidegate_model::limits::DURABLE_SUBSCRIPTION_PREFIX;
 const ROW_PREFIX: &[u8] = b"durable/";
 const ROW_VERSION: u8 = 1;
 /// Memory of an owner in both tables, without its texts.

@@ -9,7 +9,9 @@ use tidegate_driver::{Load, Reload, RunError, logging};
 use tidegate_files::rights;
 use tidegate_model::text::signing::in_one_line;
 use tidegate_settings::certificates::{link_findings, server_config};
-use tidegate_settings::{Environment, Listener, Loaded, Settings, SettingsError, memory_parts, memory_sum};
+use tidegate_settings::{
+    Environment, Listener, Loaded, Settings, SettingsError, memory_parts, memory_sum,
+};
 
 use crate::import::STATE_DIRECTORY;
 use crate::import::conf_texts::ConfTexts;
@@ -185,6 +187,12 @@ fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
         machine_mib = loaded.memory_bytes.map(|bytes| bytes >> 20),
         "maximum memory that the limits allow; `tidegate check` lists the parts"
     );
+    for queue in loaded.queues_in_effect() {
+        tracing::info!("queue {}: {}", queue.name, queue.limits);
+    }
+    for note in loaded.age_notes() {
+        tracing::info!("{note}");
+    }
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }

@@ -176,9 +176,6 @@ async fn serve(
     if follows_crash {
         opening::log_crash(&broker);
     }
-    for limit in settings.limits.age_limits() {
-        info!("{limit}");
-    }
     if let Decision::TakeOver(takeover) = decision {
         tokio::select! {
             name = signals.wait_for_stop(&hangups) => {

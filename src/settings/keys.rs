@@ -5,9 +5,9 @@ use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::forward_to_deserialize_any;
 
 use crate::raw::{
-    Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawBudget, RawClock, RawDurability, RawFleet, RawIn,
-    RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule,
-    RawStore, RawTopicRule, RawUnpack, RawUpstream,
+    Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawBridgeQueue, RawBudget, RawClock, RawDurability,
+    RawFleet, RawIn, RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef,
+    RawQueueRule, RawStore, RawTopicRule, RawUnpack, RawUpstream,
 };
 
 /// A table, or a list of tables.
@@ -48,6 +48,7 @@ pub fn section(path: &str) -> Option<Section> {
         "bridge.upstream" => Section::List(fields_of::<RawUpstream>()),
         "bridge.out" => Section::List(fields_of::<RawOut>()),
         "bridge.in" => Section::List(fields_of::<RawIn>()),
+        "bridge_queue" => Section::List(fields_of::<RawBridgeQueue>()),
         "unpack" => Section::List(fields_of::<RawUnpack>()),
         "fleet" => Section::Table(fields_of::<RawFleet>()),
         "access" => Section::Table(fields_of::<RawAccess>()),

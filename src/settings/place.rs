@@ -21,6 +21,16 @@ pub enum KeySource {
     BuiltIn,
 }
 
+impl KeySource {
+    /// Whether both are lines of one file, or else the same source.
+    pub(crate) fn is_in_file_of(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Line(one, _), Self::Line(other, _)) => one == other,
+            _ => self == other,
+        }
+    }
+}
+
 impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -125,6 +135,16 @@ impl Origins {
     /// Whether `key` itself was set, and not just its section.
     pub(crate) fn is_set(&self, key: &str) -> bool {
         self.keys.contains_key(key)
+    }
+
+    /// Whether `key` is converted from a mosquitto.conf, and not from a TOML file, variable or flag beside it.
+    pub(crate) fn is_from_mosquitto(&self, key: &str) -> bool {
+        match self.of(key) {
+            KeySource::Line(file, _) | KeySource::File(file) => {
+                self.is_converted && file.extension().is_none_or(|extension| extension != "toml")
+            }
+            _ => false,
+        }
     }
 
     /// The source of `key`, or else of its section.

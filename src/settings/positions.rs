@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use tidegate_model::limits::LimitKey;
 use toml_edit::{Document, Item, TableLike};
 
 use crate::duplicates;
@@ -12,7 +13,7 @@ use crate::keys::{self, Section};
 use crate::place::{KeySource, Origins, SettingsError};
 
 /// Sections whose keys are named in hints.
-const SECTIONS: [&str; 21] = [
+const SECTIONS: [&str; 22] = [
     "listener",
     "access",
     "jwt",
@@ -29,6 +30,7 @@ const SECTIONS: [&str; 21] = [
     "bridge.upstream",
     "bridge.out",
     "bridge.in",
+    "bridge_queue",
     "unpack",
     "fleet",
     "admin",
@@ -177,12 +179,25 @@ pub(crate) fn elements(item: &Item) -> Option<Vec<(Option<usize>, &dyn TableLike
     array.iter().map(|v| Some((v.span().map(|s| s.start), v.as_inline_table()? as &dyn TableLike))).collect()
 }
 
+/// The remedy for a key that [`is_limit_of_bridge`].
+pub(crate) const LIMITS_OF_BRIDGES: &str =
+    "a bridge's queues get their limits from a separate [[bridge_queue]]";
+
+/// Whether the unknown key `name` in the section `schema` is an attempt to limit a bridge's queue there.
+pub(crate) fn is_limit_of_bridge(name: &str, schema: &str) -> bool {
+    let is_limit = name == "queue" || LimitKey::ALL.iter().any(|key| key.name() == name);
+    is_limit && matches!(schema, "bridge" | "bridge.out")
+}
+
 fn unknown_key(name: &str, schema: &str, known: &[&str]) -> String {
     let place =
         if schema.is_empty() { "at the top of the file".to_owned() } else { format!("in section {schema}") };
     // Mosquitto calls a rule's filter its `topic`.
     if name == "topic" && known.contains(&"filter") {
         return format!("unknown key {place}; did you mean \"filter\"?");
+    }
+    if is_limit_of_bridge(name, schema) {
+        return format!("unknown key {place}; {LIMITS_OF_BRIDGES}");
     }
     let sections_with_key: Vec<_> = SECTIONS
         .iter()

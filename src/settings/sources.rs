@@ -45,7 +45,7 @@ fn note(item: &mut Item, path: &str, origins: &Origins) {
 }
 
 /// A source on one line, without the value.
-fn short(place: &KeySource) -> Option<String> {
+pub(crate) fn short(place: &KeySource) -> Option<String> {
     let place = match place {
         KeySource::Flag(flag) => format!("flag {}", flag.split(' ').next().unwrap_or_default()),
         KeySource::BuiltIn => return None,

@@ -3,6 +3,7 @@
 //! for the dot and a number for an element.
 
 use crate::keys::{self, Section};
+use crate::positions::{LIMITS_OF_BRIDGES, is_limit_of_bridge};
 use crate::tree::{Step, Tree, name_key};
 
 /// Why a key of a flag or variable cannot be set.
@@ -16,6 +17,8 @@ pub enum KeyError {
     UnknownInSection { key: String, section: String, known: &'static [&'static str] },
     #[error("there is no key \"{key}\" in section {section}; did you mean \"{near}\"?")]
     MisspeltInSection { key: String, section: String, near: &'static str },
+    #[error("there is no key \"{key}\" in section {section}; {LIMITS_OF_BRIDGES}")]
+    LimitOfBridge { key: String, section: String },
     #[error("the {list} is not named; write {list}.{name}.{key} or {list}[0].{key}")]
     NoElement { list: &'static str, name: String, key: &'static str },
     #[error("there are {count} elements of {list}; the next one is number {count}")]
@@ -94,6 +97,9 @@ impl Target {
         if let Some(name) = table {
             steps.push((name, None));
             section = format!("{section}.{name}");
+        }
+        if is_limit_of_bridge(key, &section) {
+            return Err(KeyError::LimitOfBridge { key: key.to_owned(), section });
         }
         steps.push((known_key(&section, key)?, None));
         Ok(Self { steps, named })

@@ -105,9 +105,10 @@ fn an_age_limit_ends_what_was_stored_before_it_was_set() {
 fn the_log_of_the_start_and_check_name_each_age_limit() {
     let gateway = GatewayOptions::new().config(AGE_LIMITS).start();
     let checked = gateway.run(&["check"]).output;
-    for limit in
-        ["age_max is never for the queues of the client \"archive\"", "age_max is 1s for all other queues"]
-    {
+    for limit in [
+        "age_max is never for the queues of the client \"archive\"",
+        "age_max is 1 second for all other queues",
+    ] {
         gateway.await_line(&[limit]);
         assert!(checked.contains(limit), "{checked}");
     }

@@ -12,7 +12,6 @@ use tidegate_model::{
 
 use super::Dispatcher;
 use super::classes::Treatment;
-use crate::dispatch::named::limits_of_queue;
 use crate::queue::group::{Group, Member};
 use crate::queue::window::{Entry, added_memory};
 use crate::queue::{Discard, Owner, Queue};
@@ -53,7 +52,7 @@ impl Dispatcher {
             return;
         }
         let name = format!("{MEMORY_PREFIX}{}", self.sessions[session].client_id());
-        let own = limits_of_queue(&self.limits, self.sessions[session].client_id());
+        let own = self.limits.limits_of(self.sessions[session].client_id()).limits;
         let limits = QueueLimits { overflow: Overflow::DropHead, ..own };
         // A session owns only one queue, so this one belongs to a group with the session as its only member.
         let key = self.groups.next_key();

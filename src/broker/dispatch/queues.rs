@@ -8,7 +8,6 @@ use tidegate_model::{GroupKey, Now, Outflow, QueueKey, Seq, topic};
 use super::Dispatcher;
 use super::delays::delay_after;
 use super::named::dead_letters::{DeadLetter, Reason};
-use super::named::limits_of_queue;
 use crate::queue::expiry::Pass;
 use crate::queue::group::named::Attempt;
 use crate::queue::window::Entry;
@@ -28,7 +27,7 @@ impl Dispatcher {
                 self.journal.put(Space::Broker, IndexedHeaders::key(id), IndexedHeaders::default().encode());
             }
         }
-        let queue = Queue::new(owner, self.queues.new_serial(), id, limits_of_queue(&self.limits, name));
+        let queue = Queue::new(owner, self.queues.new_serial(), id, self.limits.limits_of(name).limits);
         self.add_queue(name, queue)
     }
 

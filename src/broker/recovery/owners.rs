@@ -7,7 +7,6 @@ use tidegate_model::{Now, QueueId, QueueKey, SessionKey, SharedSort, topic};
 use super::{RestoreError, stored_filter};
 use crate::dates::plan_session_end;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::named::limits_of_queue;
 use crate::queue::group::Group;
 use crate::queue::{Owner, Queue};
 use crate::session::rows::{BadRow, SessionRow, decode_group, decode_named};
@@ -105,7 +104,7 @@ impl QueueOwners {
         let found = self.queues.remove(&id).ok_or(RestoreError::MissingQueue(id.0))?;
         let serial = dispatcher.queues.new_serial();
         dispatcher.stats.restored += found.messages;
-        let queue = Queue::recovered(owner, serial, &found, limits_of_queue(&dispatcher.limits, name));
+        let queue = Queue::recovered(owner, serial, &found, dispatcher.limits.limits_of(name).limits);
         Ok(dispatcher.add_queue(name, queue))
     }
 }

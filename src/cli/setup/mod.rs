@@ -7,6 +7,7 @@ pub(crate) mod cert;
 pub(crate) mod check;
 mod doubts;
 mod hidden_files;
+mod in_effect;
 pub(crate) mod init;
 pub(crate) mod passwd;
 pub(crate) mod service;

@@ -28,7 +28,17 @@ impl Priority {
         if self == Self::Live { Self::Normal } else { self }
     }
 
-    pub(crate) fn suffix(self) -> &'static str {
+    /// The value of `priority` in the configuration that stands for this queue.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::High => "high",
+            Self::Live | Self::Normal => "normal",
+            Self::Low => "low",
+        }
+    }
+
+    /// The end of the name of this priority's queue.
+    pub fn suffix(self) -> &'static str {
         match self {
             Self::High => ":high",
             Self::Live => ":live",

@@ -8,6 +8,7 @@
 mod access;
 mod admin;
 mod bridge;
+mod bridge_queue;
 mod declare;
 mod key_levels;
 mod limits;
@@ -20,6 +21,7 @@ pub use access::{RawAccess, RawAlgorithm, RawDefault, RawDeniedWill, RawJwt, Raw
 pub use admin::{RawAdmin, RawClock, RawFleet, RawLog};
 pub(crate) use bridge::{BYTES_PER_SECOND, UPSTREAMS_MAX};
 pub use bridge::{RawBridge, RawBudget, RawIn, RawOut, RawPack, RawUpstream};
+pub use bridge_queue::RawBridgeQueue;
 pub(crate) use declare::DISK_BYTES_MAX;
 pub use declare::{MIB, Number, Seconds, Section};
 pub use key_levels::RawKey;
@@ -47,6 +49,8 @@ pub struct Raw {
     pub queue_def: Vec<RawQueueDef>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bridge: Vec<RawBridge>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bridge_queue: Vec<RawBridgeQueue>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unpack: Vec<RawUnpack>,
     pub fleet: RawFleet,

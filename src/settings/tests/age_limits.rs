@@ -3,23 +3,29 @@
 use super::Case;
 
 fn named_limits(text: &str) -> Vec<String> {
-    Case::new(text).settings().limits.age_limits().iter().map(ToString::to_string).collect()
+    let loaded = Case::new(text).load().unwrap();
+    let queues =
+        loaded.queues_in_effect().into_iter().map(|queue| format!("{}: {}", queue.name, queue.limits));
+    queues.chain(loaded.age_notes()).collect()
 }
 
 #[test]
 fn the_limits_are_named_with_their_exceptions_and_without_those_that_are_inherited() {
     let text = "queue.age_max = '7d'
-        [[queue_rule]]\nclient = '$bridge/*:high'\nage_max = 'never'
+        [[queue_rule]]\nclient = 'archive-*'\nage_max = 'never'
+        [[queue_rule]]\nclient = 'archive-covered'\nage_max = '1d'
+        [[queue_rule]]\nclient = '*-panel'\nage_max = '1m'
         [[queue_rule]]\nclient = 'inherits'\nmessages_max = 5
         [[queue_def]]\nname = 'jobs'\nage_max = '90s'\ndead_letter = 'failed'
         [[queue_def]]\nname = 'failed'
         [[queue_def]]\nname = 'dead-letters'\nage_max = '7d'";
     let expected = [
-        "age_max is never for the queues of the client \"$bridge/*:high\"",
-        "age_max is 90s for the named queue \"jobs\"",
-        "age_max is never for the named queue \"failed\"",
-        "age_max is 7d for the named queue \"dead-letters\"",
-        "age_max is 7d for all other queues except dead-letter queues",
+        "dead-letters: at most 7 days",
+        "failed: no age limit",
+        "jobs: at most 90 seconds",
+        "age_max is never for the queues of the client \"archive-*\"",
+        "age_max is 1 minute for the queues of the client \"*-panel\", unless another rule comes first",
+        "age_max is 7 days for all other queues except dead-letter queues",
     ];
     assert_eq!(named_limits(text), expected);
 }
@@ -32,7 +38,7 @@ fn no_limit_is_named_if_there_is_none() {
 #[test]
 fn a_pattern_gives_a_dead_letter_queue_no_limit() {
     let limits = Case::new("[[queue_def]]\nname = 'dead*'\nage_max = '1h'").settings().limits;
-    let of = |name| limits.age_secs_max_of(name, &limits.queue_defs[0]);
+    let of = |name| limits.queue_def(name).limits.age_secs_max;
     assert_eq!([of("dead-letters"), of("deadlines")], [None, Some(3600)]);
 }
 

@@ -2,12 +2,15 @@
 
 mod admin;
 mod age_limits;
+mod bridge_queues;
 mod bridges;
 mod fleet;
+mod ineffective;
 mod layers;
 mod listeners;
 mod memory;
 mod placeholders;
+mod random_rules;
 mod shipped;
 mod upstreams;
 
@@ -80,6 +83,12 @@ impl Case {
 
     pub(crate) fn settings(&self) -> Settings {
         self.load().unwrap().settings
+    }
+
+    /// The warnings, without the folder's name.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let folder = format!("{}/", self.folder.path().display());
+        self.load().unwrap().warnings.iter().map(|warning| warning.replace(&folder, "")).collect()
     }
 
     /// The complaint, without the folder's name.

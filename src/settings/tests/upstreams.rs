@@ -136,7 +136,9 @@ fn rules_that_drop_or_reorder_sparkplug_messages_are_warned_of() {
         (TWO, kept(all, "key = [2, 4]"), None),
         (TWO, kept(all, "remote_prefix = 'site/'\nkey = [2, 4]"), Some("set key = [3, 5]")),
     ] {
-        let warnings = Case::new(&format!("{BRIDGE}{brokers}{rules}")).load().unwrap().warnings;
+        let mut warnings = Case::new(&format!("{BRIDGE}{brokers}{rules}")).warnings();
+        // A covered rule has its own warning, whatever its topics are.
+        warnings.retain(|warning| !warning.contains("the earlier rule"));
         let is_right = warnings.iter().zip(expected).all(|(warning, part)| warning.contains(part));
         assert!(is_right && warnings.len() == expected.iter().len(), "{rules}: {warnings:?}");
     }

@@ -1,0 +1,140 @@
+//! The warnings about settings without effect, and the sound settings that look like them.
+
+use super::Case;
+use super::bridge_queues::site;
+use crate::ineffective::WARNINGS_MAX;
+use crate::resolve::ANYONE_MAY_CONNECT;
+
+/// Expects one warning, for `line` and with the words `said`, or none if those are empty.
+#[track_caller]
+fn assert_warning(case: &Case, line: usize, said: &str) {
+    let warnings = case.warnings();
+    let is_right = match &warnings[..] {
+        [] => said.is_empty(),
+        [only] => !said.is_empty() && only.starts_with(&format!("t.toml:{line}: ")) && only.contains(said),
+        _ => false,
+    };
+    let text = std::fs::read_to_string(case.path("t.toml")).unwrap();
+    assert!(is_right, "expected {said:?} for\n{text}\n{warnings:#?}");
+}
+
+/// The first of `lines` is line 5.
+pub(super) fn bridge(lines: &str) -> Case {
+    Case::new(&format!("[[bridge]]\nname = 'dc'\nclient_id = 'a'\nurl = 'mqtt://localhost:1'\n{lines}"))
+}
+
+#[test]
+fn a_name_that_fits_no_queue_gets_a_warning() {
+    for (start, said) in [
+        ("queue_rule = [{ client = '$bridge/dc:normal'", "bridge = \"dc\" and priority = \"normal\""),
+        ("queue_rule = [{ client = '$bridge/ring:low'", "bridge = \"ring\" and priority = \"low\""),
+        ("queue_rule = [{ client = '$bridge/removed'", "still governs the stored messages"),
+        ("queue_rule = [{ client = 'dc:high'", "is for a client with the ID"),
+        ("queue_rule = [{ client = '$queue/jobs'", "[[queue_def]] with name = \"jobs\""),
+        ("queue_rule = [{ client = '$bridge/ring/*:low'", ""),
+        ("queue_rule = [{ client = 'dc-panel'", ""),
+        ("bridge_queue = [{ bridge = 'rign'", "write \"ring\""),
+        ("bridge_queue = [{ bridge = 'removed'", "still governs the stored messages"),
+        ("bridge_queue = [{ bridge = 'ring', priority = 'high'", ""),
+        ("queue_def = [{ name = '/queue/jobs'", "write name = \"jobs\""),
+        ("queue_def = [{ name = '$bridge/dc'", "[[bridge_queue]] with bridge = \"dc\""),
+        ("queue_def = [{ name = 'dsub/*'", "[[queue_rule]] with client = \"dsub/*\""),
+        ("queue_def = [{ name = 'dsub/a', bind = ['a']", ""),
+    ] {
+        assert_warning(&site(&[&format!("{start}, age_max = '1d' }}]")]), 2, said);
+    }
+}
+
+#[test]
+fn a_limit_that_an_earlier_rule_hides_gets_a_warning() {
+    for (first, second, said) in [
+        ("'$bridge/*:low', overflow = 'drop-head'", "'$bridge/*'", "(t.toml:2) applies to it: no age limit"),
+        ("'$bridge/dc', age_max = '1h'", "'$bridge/*:high'", "applies to it: at most 1 hour"),
+        ("'$bridge/*'", "'$bridge/dc'", "this rule has no effect"),
+        ("'$bridge/*:high', age_max = 'never'", "'$bridge/*'", ""),
+        ("'$bridge/ring/*:low'", "'$bridge/*'", ""),
+        ("'$bridge/*'", "'*'", ""),
+    ] {
+        let rules =
+            format!("queue_rule = [{{ client = {first} }},\n{{ client = {second}, age_max = '7d' }}]");
+        assert_warning(&site(&[&rules]), 3, said);
+    }
+}
+
+#[test]
+fn a_covered_definition_gets_a_warning_for_each_value_that_differs() {
+    for (keys, said) in [
+        ("messages_max = 3, dead_letter = 'none'", "its messages_max, dead_letter;"),
+        ("redelivery_delay = '1s'", "its redelivery_delay;"),
+        ("messages_max = 9, bind = ['a']", ""),
+    ] {
+        let text = format!("queue_def = [{{ name = 'j*', messages_max = 9 }},\n{{ name = 'jobs', {keys} }}]");
+        assert_warning(&Case::new(&text), 2, said);
+    }
+}
+
+#[test]
+fn a_covered_route_gets_a_warning_if_it_differs() {
+    for (list, second, said) in [
+        ("out", "'a', remote_prefix = 's/', time_field = 't'", "their time_field; move this rule"),
+        ("out", "'a/#'", "their remote_prefix;"),
+        ("out", "'#', remote_prefix = 'n/'", "change that rule instead"),
+        ("out", "'a', priority = 'high', retain = false", "their retain;"),
+        ("out", "'a', priority = 'high'", ""),
+        ("out", "'a', remote_prefix = 's/', qos = 2", ""),
+        ("out", "'#', local_prefix = 'a/', remote_prefix = 's/a/'", ""),
+        ("out", "'$SYS/#'", ""),
+        ("in", "'a', remote_prefix = 's/', retain = false", "their retain;"),
+        ("in", "'a', remote_prefix = 's/', qos = 2", ""),
+        ("in", "'$queue/jobs', remote_prefix = 's/', retain = false", ""),
+    ] {
+        let rules = format!("{list} = [{{ filter = '#', remote_prefix = 's/' }},\n{{ filter = {second} }}]");
+        assert_warning(&bridge(&rules), 6, said);
+    }
+}
+
+#[test]
+fn a_filter_that_matches_nothing_gets_a_warning() {
+    for (exclude, filter, line, said) in [
+        ("debug/#", "debug/crash", 6, "forwards no new message"),
+        ("debug/#", "$queue/#", 6, "a wildcard forwards no named queue"),
+        ("s/camera/#", "#", 5, "write \"camera/#\""),
+        ("s/camera/#", "s/#", 0, ""),
+        ("$queue/#", "$queue/jobs", 0, ""),
+    ] {
+        let keys =
+            format!("exclude = ['{exclude}']\nout = [{{ filter = '{filter}', remote_prefix = 's/' }}]");
+        assert_warning(&bridge(&keys), line, said);
+    }
+}
+
+#[test]
+fn a_key_that_another_overrules_or_that_lacks_another_gets_a_warning() {
+    let open = format!(
+        "[[listener]]\nallow_anonymous = false\nurl = 'mqtt://0.0.0.0'\nallow_anonymous_remote = '{ANYONE_MAY_CONNECT}'"
+    );
+    let proxy = "proxy_password_file = 'p'\nproxy_password = 'x'\nproxy = 'http://h:1'\nproxy_username = 'u'";
+    for (lines, said) in [
+        (open.as_str(), "(t.toml:9) lets anyone connect"),
+        ("password_file = 'p'\npassword = 'x'", "password_file (t.toml:6) applies"),
+        (proxy, "proxy_password_file (t.toml:6) applies"),
+        ("[fleet]\nremote = 'see'", "reports to no fleet"),
+        ("[fleet]\nremote = 'see'\nbridge = 'off'", ""),
+        ("[[backlog]]\nname = 'card'\nfile = 'c.db'", "Keep this section while the file holds messages"),
+    ] {
+        assert_warning(&bridge(&format!("out = [{{ filter = '#' }}]\n{lines}")).file("p", "y"), 7, said);
+    }
+}
+
+#[test]
+fn the_warning_of_a_topic_rule_has_its_own_line_although_the_rules_are_sorted() {
+    let case = Case::new("topic_rule = [{ filter = '#' },\n{ filter = 'alarms/*' }]");
+    assert_warning(&case, 2, "* is not a wildcard");
+}
+
+#[test]
+fn a_generated_file_does_not_flood_the_log() {
+    let warnings = Case::new(&"[[queue_rule]]\nclient = '*'\n".repeat(100)).warnings();
+    assert_eq!(warnings.len(), WARNINGS_MAX + 1);
+    assert!(warnings.iter().any(|warning| warning.ends_with("are left out")));
+}
