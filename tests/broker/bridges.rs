@@ -8,6 +8,7 @@ mod dates;
 mod exclude;
 mod incoming_losses;
 mod jobs;
+mod limits;
 mod loops;
 mod on_demand;
 mod one_topic;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tidegate_model::link::placement::{Brokers, KeyLevels, backups, fnv};
 use tidegate_model::link::sharding::{ShardingConfig, TopicKeys};
+use tidegate_model::{Priority, topic};
 
 use crate::config::address::Address;
 use crate::config::rules::{Direction, RuleSet};
@@ -283,7 +284,7 @@ fn failover_millis(link: &LinkConfig) -> u64 {
 }
 
 /// Where a topic goes by the configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Destination {
     /// The name of the bridge.
     pub bridge: String,
@@ -294,27 +295,68 @@ pub struct Destination {
     /// The topic's shard, then the standbys in the order in which this gateway tries them. Empty: the bridge
     /// is not sharded.
     pub brokers: Vec<String>,
+    /// What decides about the topic. `None`: no rule forwards it.
+    pub route: Option<Route>,
+}
+
+/// The rules that decide about a forwarded topic, and the queue in which its messages wait.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The index of the first `out` rule that matches.
+    pub rule: usize,
+    /// The priority of the topic's messages.
+    pub priority: Priority,
+    /// The index of a rule that sets this priority, if one does.
+    pub priority_rule: Option<usize>,
+    /// The queue's whole name. A forwarded named queue keeps its messages itself.
+    pub queue: String,
 }
 
 /// Where the messages on a topic go, for each bridge.
 pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
-    let one = |bridge: Vec<&LinkConfig>| {
-        let first = bridge[0];
-        let list = brokers(&bridge);
-        let exclusion = first.exclusion_of(topic).map(str::to_owned);
-        let carried = RuleSet::new(Direction::Out, &first.out).map(topic).map(|(remote, rule)| {
-            let key = key_of(&remote, rule);
-            let gateway = fnv(first.via_id().as_bytes());
-            (remote, Brokers::new(list.iter().copied()).master(key, rule.masters, gateway))
-        });
-        let (topic, own) = carried.map_or((None, None), |(remote, own)| (Some(remote), own));
-        let own = own.map(|at| bridge[at]).filter(|own| !own.broker().is_empty());
-        let brokers = own.map_or_else(Vec::new, |own| {
-            [vec![own.broker().to_owned()], standby_shards(&bridge, own)].concat()
-        });
-        Destination { bridge: first.bridge().to_owned(), topic, exclusion, brokers }
+    bridges(links).into_iter().map(|bridge| destination(&bridge, topic)).collect()
+}
+
+fn destination(bridge: &[&LinkConfig], topic: &str) -> Destination {
+    let first = bridge[0];
+    let mut found = Destination { bridge: first.bridge().to_owned(), ..Destination::default() };
+    // Only a rule with its whole name forwards a named queue, and `exclude` does not apply to one.
+    if !topic::is_queue(topic) {
+        found.exclusion = first.exclusion_of(topic).map(str::to_owned);
+    } else if !first.forwarded_queues().any(|queue| queue == topic) {
+        return found;
+    }
+
+    let rules = RuleSet::new(Direction::Out, &first.out);
+    let Some((remote, rule)) = rules.map(topic) else { return found };
+    let gateway = fnv(first.via_id().as_bytes());
+    let master = Brokers::new(brokers(bridge)).master(key_of(&remote, rule), rule.masters, gateway);
+    let own = master.map_or(first, |at| bridge[at]);
+    if !own.broker().is_empty() {
+        found.brokers = [vec![own.broker().to_owned()], standby_shards(bridge, own)].concat();
+    }
+
+    found.topic = Some(remote);
+    found.route = route(&rules, rule, own, topic);
+    found
+}
+
+/// The route of `topic`, which `rule` of `rules` forwards over `link`.
+fn route(rules: &RuleSet, rule: &Rule, link: &LinkConfig, topic: &str) -> Option<Route> {
+    let is_queue = topic::is_queue(topic);
+    let priority = match is_queue {
+        true => rules.priority_of_queue(topic)?,
+        false => rules.priority_rules().priority_of(topic, false)?,
     };
-    bridges(links).into_iter().map(one).collect()
+    let sets_priority = |(filter, other): (&str, &Rule)| {
+        other.names_priority && other.priority == priority && topic::matches(filter, topic)
+    };
+    Some(Route {
+        rule: link.out.iter().position(|other| other == rule)?,
+        priority,
+        priority_rule: rules.subscriptions().position(sets_priority),
+        queue: if is_queue { topic.to_owned() } else { priority.queue_of(&link.session_id()) },
+    })
 }
 
 /// The name and the shards of each sharded bridge.

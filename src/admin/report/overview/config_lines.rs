@@ -3,34 +3,23 @@
 
 use std::path::{Path, PathBuf};
 
-use tidegate_model::glob::pattern_matches;
-use tidegate_model::topic::QUEUE_PREFIX;
-use tidegate_model::{BrokerConfig, QueueLimits};
+use tidegate_model::limits::{BridgeQueue, BridgeQueueTable, LimitKey, LimitSource, ResolvedLimits};
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::status::{QueueStatus, Status, dropped_when_full};
+use tidegate_model::{BrokerConfig, Overflow, Priority};
 
 /// The limits of queues and the ACL file, as the configuration sets them.
 #[derive(Debug, Default)]
 pub struct ConfigLines {
     is_mosquitto_conf: bool,
-    general: QueueLimits,
-    /// The pattern and the limits of each `[[queue_rule]]`.
-    rules: Vec<(Box<str>, QueueLimits)>,
-    /// The name pattern and the limits of each `[[queue_def]]`.
-    definitions: Vec<(Box<str>, QueueLimits)>,
+    limits: BrokerConfig,
     acl_file: Option<PathBuf>,
 }
 
 impl ConfigLines {
     /// Copies the queue limits. With `is_mosquitto_conf`, remedies name Mosquitto's keys.
     pub fn new(limits: &BrokerConfig, acl_file: Option<PathBuf>, is_mosquitto_conf: bool) -> Self {
-        let rules = limits.queue_rules.iter().map(|rule| (rule.client_pattern.clone(), rule.limits));
-        let definitions = limits.queue_defs.iter().map(|queue| (Box::from(&*queue.name), queue.limits));
-        Self {
-            is_mosquitto_conf,
-            general: limits.queue,
-            rules: rules.collect(),
-            definitions: definitions.collect(),
-            acl_file,
-        }
+        Self { is_mosquitto_conf, limits: limits.clone(), acl_file }
     }
 
     pub(super) fn acl_file(&self) -> Option<&Path> {
@@ -44,26 +33,91 @@ impl ConfigLines {
     /// The keys that limit `queue` and their place, such as `messages_max in [queue]`. `None`: it has no
     /// limit of its own.
     pub(super) fn queue_limit(&self, queue: &str) -> Option<String> {
-        let (sections, name, section) = match queue.strip_prefix(QUEUE_PREFIX) {
-            Some(name) => (&self.definitions, name, "[[queue_def]] with name"),
-            None => (&self.rules, queue, "[[queue_rule]] with client"),
-        };
-        let own_line = |limits, place: &str| line(limits, "messages_max", "bytes_max", place);
-        match sections.iter().find(|(pattern, _)| pattern_matches(pattern, name)) {
-            Some((pattern, limits)) => own_line(limits, &format!("the {section} = \"{pattern}\"")),
-            None if self.is_mosquitto_conf => {
-                line(&self.general, "max_queued_messages", "max_queued_bytes", "mosquitto.conf")
+        let resolved = self.limits.limits_of(queue);
+        let line = |key: LimitKey, in_mosquitto: &'static str| match resolved.source(key) {
+            _ if key.is_default_in(&resolved.limits) => None,
+            LimitSource::General if self.is_mosquitto_conf => {
+                Some((in_mosquitto, "mosquitto.conf".to_owned()))
             }
-            None => own_line(&self.general, "[queue]"),
+            _ => Some((key.name(), self.section(key, &resolved))),
+        };
+
+        match (line(LimitKey::Messages, "max_queued_messages"), line(LimitKey::Bytes, "max_queued_bytes")) {
+            (Some((one, place)), Some((other, same))) if place == same => {
+                Some(format!("{one} and {other} in {place}"))
+            }
+            (Some((one, here)), Some((other, there))) => {
+                Some(format!("{one} in {here} and {other} in {there}"))
+            }
+            (one, other) => one.or(other).map(|(key, place)| format!("{key} in {place}")),
+        }
+    }
+
+    /// The remedy for a bridge that drops messages at a limit. Each priority and shard can have its own.
+    /// `None`: only the disk limits the queue that drops.
+    pub(super) fn full_bridge_remedy(&self, bridge: &str, status: &Status) -> Option<String> {
+        let queue = self.dropping_queue(bridge, status)?;
+        let limit = self.queue_limit(&queue)?;
+
+        let resolved = self.limits.limits_of(&queue);
+        let mut bounds = [LimitKey::Messages, LimitKey::Bytes]
+            .into_iter()
+            .filter(|key| !key.is_default_in(&resolved.limits));
+        let place = match bounds.all(|key| resolved.source(key) == resolved.source(LimitKey::Overflow)) {
+            true => "there".to_owned(),
+            false => format!("in {}", self.section(LimitKey::Overflow, &resolved)),
+        };
+        Some(format!("Raise {limit}, or set overflow = \"reject\" {place}."))
+    }
+
+    /// The bridge's queue that has dropped most. The status lists only the largest queues, so failing that it
+    /// is one that can drop.
+    fn dropping_queue(&self, bridge: &str, status: &Status) -> Option<String> {
+        let is_own =
+            |queue: &&QueueStatus| BridgeQueue::parse(&queue.name).is_some_and(|it| it.bridge() == bridge);
+        let dropped = |queue: &&QueueStatus| dropped_when_full(&queue.dropped);
+        let worst =
+            status.queues.iter().filter(is_own).filter(|queue| dropped(queue) > 0).max_by_key(dropped);
+        if let Some(worst) = worst {
+            return Some(worst.name.clone());
+        }
+
+        let links = status.links_of(bridge).map(|link| format!("{LINK_PREFIX}{}", link.name));
+        let priorities = [Priority::Normal, Priority::Low, Priority::High];
+        let mut queues = links.flat_map(|link| priorities.map(|priority| priority.queue_of(&link)));
+        queues.find(|queue| {
+            matches!(self.limits.limits_of(queue).limits.overflow, Overflow::DropHead | Overflow::DropTail)
+        })
+    }
+
+    /// The section in which `key` has to be changed.
+    fn section(&self, key: LimitKey, resolved: &ResolvedLimits) -> String {
+        let limits = &self.limits;
+        let default =
+            if key.differs(&limits.queue, &resolved.limits) { "" } else { " (by default from [queue])" };
+        match resolved.source(key) {
+            LimitSource::General | LimitSource::DeadLetters => "[queue]".to_owned(),
+            LimitSource::Rule(at) => {
+                format!(
+                    "the [[queue_rule]] with client = \"{}\"{default}",
+                    limits.queue_rules[at].client_pattern
+                )
+            }
+            LimitSource::Definition(at) => {
+                format!("the [[queue_def]] with name = \"{}\"{default}", limits.queue_defs[at].name)
+            }
+            LimitSource::Table(at) => {
+                format!("the [[bridge_queue]] {}", selectors(&limits.bridge_queues[at]))
+            }
         }
     }
 }
 
-fn line(limits: &QueueLimits, messages_key: &str, bytes_key: &str, place: &str) -> Option<String> {
-    match (limits.messages_max, limits.bytes_max) {
-        (Some(_), Some(_)) => Some(format!("{messages_key} and {bytes_key} in {place}")),
-        (Some(_), None) => Some(format!("{messages_key} in {place}")),
-        (None, Some(_)) => Some(format!("{bytes_key} in {place}")),
-        (None, None) => None,
+fn selectors(table: &BridgeQueueTable) -> String {
+    match (&table.bridge, table.priority.map(Priority::word)) {
+        (Some(bridge), Some(priority)) => format!("with bridge = \"{bridge}\" and priority = \"{priority}\""),
+        (Some(bridge), None) => format!("with bridge = \"{bridge}\""),
+        (None, Some(priority)) => format!("with priority = \"{priority}\""),
+        (None, None) => "for all bridges".to_owned(),
     }
 }

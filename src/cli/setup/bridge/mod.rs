@@ -7,10 +7,11 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use tidegate_bridge::config::LinkConfig;
-use tidegate_bridge::targets::sharding::{Destination, destinations, shares};
+use tidegate_bridge::config::rules::local_filter;
+use tidegate_bridge::targets::sharding::{Destination, Route, destinations, shares};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::topic;
-use tidegate_settings::SettingsError;
+use tidegate_settings::{Loaded, SettingsError};
 
 use crate::remote::grant::{GrantArgs, grant};
 use crate::{SettingsArgs, say};
@@ -31,7 +32,7 @@ enum BridgeCommand {
     Test(test::TestArgs),
     /// Adds to the data budget of a running bridge, for this period.
     Grant(GrantArgs),
-    /// Shows which central broker gets a topic, and its standbys.
+    /// Shows a topic's rule, priority, queue limits and central broker.
     Where {
         /// The local topic, such as sensors/a.
         topic: String,
@@ -49,7 +50,8 @@ pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn locate(topic: &str, settings: &SettingsArgs) -> anyhow::Result<ExitCode> {
-    let settings = super::load(settings)?.settings;
+    let loaded = super::load(settings)?;
+    let settings = &loaded.settings;
     let shown = plain(topic, TOPIC_BYTES_MAX);
     if let Err(error) = topic::check_name(topic, &settings.limits) {
         return Err(SettingsError::whole(format!("\"{shown}\" {error}")).into());
@@ -58,10 +60,35 @@ fn locate(topic: &str, settings: &SettingsArgs) -> anyhow::Result<ExitCode> {
     if found.is_empty() {
         say("there is no [[bridge]] in this configuration\n")?;
     }
-    for destination in &found {
-        crate::output::show(&sentence(destination))?;
+    for (index, destination) in found.iter().enumerate() {
+        let mut text = sentence(destination);
+        match &destination.route {
+            Some(route) if destination.exclusion.is_none() => text += &details(&loaded, index, route),
+            None if topic::is_queue(topic) => {
+                text += "  only a rule with its whole name forwards a named queue\n"
+            }
+            _ => {}
+        }
+        crate::output::show(&text)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The deciding rules of the bridge at `index`, with their places, and the limits of the topic's queue.
+fn details(loaded: &Loaded, index: usize, route: &Route) -> String {
+    let mut bridges = loaded.settings.bridges.chunk_by(|one, other| one.bridge() == other.bridge());
+    let link = &bridges.nth(index).expect("each destination is that of a bridge")[0];
+    let place = |rule: usize, key: &str| loaded.source(&format!("bridge[{index}].out[{rule}].{key}"));
+
+    let filter = plain(&local_filter(&link.out[route.rule]), TOPIC_BYTES_MAX);
+    let mut text = format!("  rule      \"{filter}\" at {}\n", place(route.rule, "filter"));
+
+    let set_at = route.priority_rule.map(|rule| format!(", set at {}", place(rule, "priority")));
+    text += &format!("  priority  {}{}\n", route.priority.word(), set_at.unwrap_or_default());
+
+    let queue = loaded.queue_in_effect(&route.queue);
+    let limits = if queue.limits.is_empty() { "no limit but the disk" } else { &queue.limits };
+    text + &format!("  queue     {}  {limits}\n", queue.name)
 }
 
 fn sentence(destination: &Destination) -> String {
@@ -145,8 +172,8 @@ mod tests {
             sentence(&Destination {
                 bridge: "dc".into(),
                 topic: topic.map(str::to_owned),
-                exclusion: None,
                 brokers,
+                ..Destination::default()
             })
         };
         assert_eq!(destination(None, &[]), "dc: no `out` rule matches this topic\n");
