@@ -10,7 +10,7 @@ use tidegate_files::rights;
 use tidegate_model::text::signing::in_one_line;
 use tidegate_settings::certificates::{link_findings, server_config};
 use tidegate_settings::{
-    Environment, Listener, Loaded, Settings, SettingsError, memory_parts, memory_sum,
+    Environment, KeyHashes, Listener, Loaded, Settings, SettingsError, memory_parts, memory_sum,
 };
 
 use crate::import::STATE_DIRECTORY;
@@ -77,6 +77,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let reload = Reload {
         load: loader(args, &loaded, texts),
         warnings: crate::setup::check::warnings,
+        keys_at_start: Arc::new(KeyHashes::of(&loaded)),
         log: log.level_switch(),
     };
     let folder = loaded.settings.data_dir.clone();

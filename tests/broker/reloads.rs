@@ -35,6 +35,7 @@ fn each_section_that_waits_for_a_start_is_called_by_its_own_name() {
     for (text, section) in [
         ("[queue]\nmessages_max = 7", "queue"),
         ("[[queue_rule]]\nclient = 'a*'\nmessages_max = 7", "queue_rule"),
+        ("[[bridge_queue]]\nage_max = '7d'", "bridge_queue"),
         ("[[queue_def]]\nname = 'jobs'\nbind = ['jobs']", "queue_def"),
         ("[[topic_rule]]\nfilter = 'telemetry/#'\ndurability = 'relaxed'\nwithin = '1s'", "topic_rule"),
         ("[durability]\nhold = '100ms'", "durability"),
@@ -48,6 +49,58 @@ fn each_section_that_waits_for_a_start_is_called_by_its_own_name() {
         let said = format!("a restart is needed: {section}\n");
         assert!(done.output.contains(&said), "{text}: {}", done.output);
     }
+}
+
+#[test]
+fn a_reload_names_only_the_changed_keys_that_need_a_restart() {
+    let config = |age: &str, flag: bool| {
+        format!(
+            "[mqtt]\ncopy_per_subscription_id = {flag}\nreject_control_characters = {flag}\n\
+             [[bridge_queue]]\nmessages_max = 7\nage_max = '{age}'"
+        )
+    };
+    let gateway = GatewayOptions::new().config(&config("1d", false)).start();
+    gateway.status();
+    let reload_with = |text: String| {
+        std::fs::write(gateway.folder().join("tidegate.toml"), text).unwrap();
+        gateway.run(&["reload"]).output
+    };
+
+    let said = reload_with(config("7d", true));
+    assert!(
+        said.contains("keys that need it: bridge_queue.age_max, mqtt.copy_per_subscription_id\n"),
+        "{said}"
+    );
+
+    let said = reload_with(config("24h", false));
+    assert!(!said.contains("need"), "{said}");
+}
+
+#[test]
+fn a_deny_that_comes_too_late_gets_a_warning_until_it_is_moved() {
+    const ALLOW: &str = "allow all %u/# user *\n";
+    const DENY: &str = "deny everything user bob\n";
+    const WARNING: &str = "acl:2: this deny has no effect, because line 1 allows first; move it above line 1";
+    const NOT_AUTHORIZED: u8 = 0x87;
+    let place = Place::new().users_stored_with(&["ann", "bob"], &[]).rules(&format!("{ALLOW}{DENY}"));
+    let (options, folder) = place.options();
+    let gateway = options.start_in(folder);
+    let is_denied = |user: &str| {
+        let mut client = Login::fresh(Version::V5, user).user(user, user).open(gateway.address()).unwrap();
+        client.publish(&Message::new(&format!("{user}/level"), "7", 1)).unwrap() == NOT_AUTHORIZED
+    };
+
+    gateway.await_line(&[WARNING]);
+    gateway.status();
+    for command in ["check", "reload"] {
+        let done = gateway.run(&[command]);
+        assert!(done.status.success() && done.output.contains(WARNING), "{}", done.output);
+    }
+    assert_eq!(["ann", "bob"].map(is_denied), [false, false]);
+
+    std::fs::write(gateway.folder().join("acl"), format!("{DENY}{ALLOW}")).unwrap();
+    assert!(!gateway.run(&["reload"]).output.contains("this deny"));
+    assert_eq!(["ann", "bob"].map(is_denied), [false, true]);
 }
 
 #[test]

@@ -90,7 +90,12 @@ impl Trials {
 
         let changed = self.special_change(name).or_else(|| self.small_change(name, example, &values));
         let changed = changed.unwrap_or_else(|| panic!("`{name}` needs a line in {SPECIAL_CHANGES}"));
-        let reloads = Reload::needs_restart(&self.running, &changed).is_empty();
+        let mut sections = Reload::needs_restart(&self.running, &changed);
+        let reloads = sections.is_empty();
+
+        // Whatever else has changed, a reload names the key only if it needs a restart.
+        sections.extend(Reload::needs_restart(&self.running, &Settings::default()));
+        assert_eq!(Reload::is_restart_key(name, &sections), !reloads, "{name}");
 
         Facts { is_required: self.is_required(name), values, reloads }
     }

@@ -13,6 +13,9 @@ pub struct ReloadReport {
     pub log_level: String,
     /// Sections that have changed and take effect only after a restart.
     pub needs_restart: Vec<String>,
+    /// The changed keys of those sections that need the restart, such as `queue.age_max`.
+    #[serde(default)]
+    pub needs_restart_keys: Vec<String>,
     /// Warnings about the new configuration.
     pub warnings: Vec<String>,
     /// Bridges that were added, changed or removed.

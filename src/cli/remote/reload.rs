@@ -95,6 +95,9 @@ fn told(report: &ReloadReport, advice: &Advice) -> String {
         // No command is named: any unit, script or container may have started this gateway.
         text += &format!("NOT applied, a restart is needed: {}\n", report.needs_restart.join(", "));
     }
+    if !report.needs_restart_keys.is_empty() {
+        text += &format!("keys that need it: {}\n", report.needs_restart_keys.join(", "));
+    }
     for warning in &report.warnings {
         text += &format!("warning: {warning}\n");
     }

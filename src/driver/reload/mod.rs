@@ -15,7 +15,7 @@ use tidegate_admin::request::reload::ReloadReport;
 use tidegate_admin::request::{Reply, RequestError, Slot};
 use tidegate_model::BrokerConfig;
 use tidegate_model::text::signing::in_one_line;
-use tidegate_settings::{Listener, Loaded, Settings, SettingsError, unknown_listener};
+use tidegate_settings::{KeyHashes, Listener, Loaded, Settings, SettingsError, unknown_listener};
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, info, warn};
 
@@ -29,6 +29,16 @@ use crate::transport::tls::{Certificates, Renewal};
 /// The most users that a warning lists by name.
 const NAMES_MAX: usize = 5;
 
+/// The keys that need no restart, although others of their section do.
+const RELOADED_KEYS: [&str; 6] = [
+    "admin.operators",
+    "admin.viewers",
+    "listener.allow_anonymous",
+    "listener.allow_anonymous_remote",
+    "listener.trust_user_names",
+    "mqtt.reject_control_characters",
+];
+
 /// Loads the configuration as the process did when it started.
 pub type Load = Arc<dyn Fn() -> Result<Loaded, SettingsError> + Send + Sync>;
 
@@ -38,6 +48,8 @@ pub struct Reload {
     pub load: Load,
     /// The warnings that `tidegate check` has for these settings. It reads files, so it may block.
     pub warnings: fn(&Settings, &Access) -> Vec<String>,
+    /// The keys of the configuration that the process was started with.
+    pub keys_at_start: Arc<KeyHashes>,
     /// Changes what is logged.
     pub log: LevelSwitch,
 }
@@ -62,12 +74,19 @@ impl Reload {
             ("queue", before.queue != now.queue),
             ("queue_rule", before.queue_rules != now.queue_rules),
             ("queue_def", before.queue_defs != now.queue_defs),
+            ("bridge_queue", before.bridge_queues != now.bridge_queues),
             ("limits", without_sections(before) != without_sections(now)),
             ("admin", old.admin != new.admin),
             ("clock", old.trusts_clock != new.trusts_clock),
             ("log.format", old.log.format != new.log.format),
         ];
         sections.into_iter().filter(|(_, changed)| *changed).map(|(name, _)| name.to_owned()).collect()
+    }
+
+    /// Whether a change of `key` is among those for which these `sections` [need a restart](Self::needs_restart).
+    pub fn is_restart_key(key: &str, sections: &[String]) -> bool {
+        let own = key.split('.').next().unwrap_or_default();
+        sections.iter().any(|section| section == own || section == key) && !RELOADED_KEYS.contains(&key)
     }
 }
 
@@ -85,6 +104,15 @@ pub struct Reloader {
     pub links: RunningLinks,
     /// Reports the status.
     pub reporter: Rc<Reporter>,
+}
+
+/// What a reload reads and checks on another thread.
+struct Reread {
+    loaded: Loaded,
+    access: Access,
+    renewal: Renewal,
+    /// The keys that have changed since the start.
+    changed_keys: Vec<String>,
 }
 
 impl Reloader {
@@ -119,6 +147,7 @@ impl Reloader {
                     users = report.users,
                     rules = report.rules,
                     needs_restart = restart,
+                    needs_restart_keys = report.needs_restart_keys.join(", "),
                     "configuration reloaded"
                 );
                 for warning in &report.warnings {
@@ -136,25 +165,27 @@ impl Reloader {
     async fn try_run(&mut self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
         let load = Arc::clone(&self.reload.load);
         let warnings = self.reload.warnings;
+        let keys_at_start = Arc::clone(&self.reload.keys_at_start);
         let certificates = self.certificates.clone();
         let old = reactor.hub.borrow().logins().operators();
-        let read = move || -> Result<(Loaded, Access, Renewal), RequestError> {
+        let read = move || -> Result<Reread, RequestError> {
             let mut loaded = load().map_err(RequestError::rejected)?;
             let access = loaded.settings.read_access_again(&old).map_err(RequestError::rejected)?;
             let renewal = certificates.read().map_err(RequestError::rejected)?;
             reconcile_passwords(&loaded.settings);
             loaded.warnings.extend(warnings(&loaded.settings, &access));
-            Ok((loaded, access, renewal))
+            let changed_keys = keys_at_start.changed_in(&KeyHashes::of(&loaded));
+            Ok(Reread { loaded, access, renewal, changed_keys })
         };
         let read = tokio::task::spawn_blocking(read).await.map_err(RequestError::rejected)?;
-        let read = read.and_then(|(loaded, access, renewal)| {
+        let read = read.and_then(|read| {
             let level =
-                self.reload.log.prepare(&loaded.settings.log.level).map_err(RequestError::rejected)?;
-            Ok((loaded, access, renewal, level))
+                self.reload.log.prepare(&read.loaded.settings.log.level).map_err(RequestError::rejected)?;
+            Ok((read, level))
         });
         // A start reads the same files. What fails further down only needs a restart.
         self.reporter.note_reload_failed(read.is_err());
-        let (loaded, mut access, renewal, level) = read?;
+        let (Reread { loaded, mut access, renewal, mut changed_keys }, level) = read?;
 
         let settings = &loaded.settings;
         let old_rules = reactor.hub.borrow().logins().operators().rules;
@@ -174,11 +205,15 @@ impl Reloader {
             let what = format!("{place}: no open listener has the name \"{name}\" yet; restart the gateway");
             return Err(RequestError::rejected(SettingsError::whole(what)));
         }
+
+        let needs_restart = Reload::needs_restart(&self.started_with, settings);
+        changed_keys.retain(|key| Reload::is_restart_key(key, &needs_restart));
         let mut report = ReloadReport {
             users: access.policy.users.as_ref().map(|users| users.len() as u64),
             rules: access.rules.rules.as_ref().map(|rules| rules.len() as u64),
             log_level: level.as_str().to_owned(),
-            needs_restart: Reload::needs_restart(&self.started_with, settings),
+            needs_restart,
+            needs_restart_keys: changed_keys,
             bridges: Vec::new(),
             waiting: Vec::new(),
             unmatched: Vec::new(),
@@ -268,6 +303,7 @@ fn without_sections(limits: &BrokerConfig) -> BrokerConfig {
     BrokerConfig {
         queue: plain.queue,
         queue_rules: plain.queue_rules,
+        bridge_queues: plain.bridge_queues,
         queue_defs: plain.queue_defs,
         topic_rules: plain.topic_rules,
         unpack: plain.unpack,
