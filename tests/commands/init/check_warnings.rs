@@ -123,7 +123,7 @@ fn no_reading_comes_back_from_a_direct_unpacker_and_check_knows_that() {
     gateway
         .await_status("the unpacker", |status| (status["links"][0]["pack"]["direct"] == true).then_some(()));
     let checked = gateway.run(&["check"]);
-    assert!(checked.status.success() && !checked.output.contains("singly"), "{}", checked.output);
+    assert!(checked.status.success() && !checked.output.contains("unbatched"), "{}", checked.output);
 }
 
 #[test]
