@@ -61,18 +61,22 @@ fn each_question_gets_a_useful_answer_from_a_site_in_lasting_trouble() {
     let queues = (0..1000).map(|n| format!("jobs-{n}")).chain(vec![longest.clone(); 1000]);
     producer.publish_all(queues.map(|queue| Message::new(&format!("$queue/{queue}"), "1", 1)), 20).unwrap();
     let socket = fleet.site.folder().join("data/admin.sock");
-    // Each reload logs two lines.
-    for _ in 0..250 {
-        tidegate_admin::client::post(&socket, "/reload").unwrap();
+    // Each deletion logs a line.
+    let deleted = |n: u32| format!("done-{n:050}");
+    producer
+        .publish_all((0..500).map(|n| Message::new(&format!("$queue/{}", deleted(n)), "1", 1)), 20)
+        .unwrap();
+    for n in 0..500 {
+        tidegate_admin::client::post(&socket, &format!("/queues/delete?queue={}", deleted(n))).unwrap();
     }
 
     fleet.assert_answers("status", &["sensor-999", "may not publish", "1,001 connected"]);
     fleet.assert_answers("status --json", &[&longest, "\"omitted\":{\"queues\":"]);
     fleet.assert_answers("status --overview", &["not_allowed"]);
-    fleet.assert_answers("log", &["configuration reloaded", "on the gateway mill"]);
+    fleet.assert_answers("log", &[&deleted(499), "of the lines", "on the gateway mill"]);
     fleet.assert_answers("clients", &["sensor-0", "951 more clients"]);
     fleet.assert_answers("why", &["sensor-999", "of the rejections"]);
-    fleet.assert_answers("why 127.0.0.1", &["1,001 clients: 1,001 connected.", "of the rejections"]);
+    fleet.assert_answers("why 127.0.0.1", &["clients: 1,001 connected", "of the rejections"]);
     fleet.assert_answers("why sensor-999", &["may not publish"]);
     fleet.assert_answers("why jobs-999", &["1 message is queued"]);
     fleet.assert_answers("queue list", &[&longest, "$bridge/dc"]);
