@@ -14,7 +14,7 @@ const SOURCES: &str = "src/admin/report/overview/problems";
 /// Strings there that only look like a code. Any other counts as one, however it reaches its problem.
 const OTHER_WORDS: &str = "access bridge client clients deletion deletions device devices every hour listener \
                            messages minute password_command password_file queue queue_full_oldest queues \
-                           second site sites time times unset was were";
+                           second site sites time timedatectl times unset was were";
 
 /// The words in snake case that stand alone between two `quote`s.
 fn quoted_words(text: &str, quote: char) -> impl Iterator<Item = String> {
