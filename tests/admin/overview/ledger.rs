@@ -5,7 +5,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use super::site::Site;
-use crate::harness::{PATIENCE, eventually};
+use crate::harness::{Login, PATIENCE, Version, eventually};
 
 const RULE: &str = "out = [{ filter = 'plant/#' }]";
 
@@ -105,4 +105,18 @@ fn an_outage_begins_when_the_connection_ends_and_goes_on_over_a_kill_as_does_the
         |list: &str| overview["history"][list].as_array().unwrap().iter().map(|one| one.as_f64().unwrap());
     assert!(values("offline_s").sum::<f64>() >= 2.0 && values("in_per_s").sum::<f64>() > 0.0, "{overview}");
     assert_eq!(values("out_per_s").sum::<f64>(), 0.0, "{overview}");
+}
+
+#[test]
+fn the_metrics_of_clients_leave_bridges_out() {
+    let site = Site::start(RULE);
+    let open = |id| Login::persistent(Version::V5, id).open(site.gateway.address()).unwrap();
+    let _valve = open("valve");
+    open("dash").disconnect().unwrap();
+    eventually("the counts", PATIENCE, || {
+        let (_, metrics) = site.gateway.get("/metrics");
+        let has = |sample: &str| metrics.contains(&format!("\ntidegate_{sample}\n"));
+        let is_right = has("clients_connected 1") && has("clients_offline 1") && has("sessions_connected 2");
+        is_right.then_some(()).ok_or(metrics)
+    });
 }
