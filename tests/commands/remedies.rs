@@ -6,6 +6,7 @@ mod limits;
 
 use std::fs;
 use std::ops::Range;
+use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -125,4 +126,18 @@ fn a_reload_with_a_mistyped_key_is_a_problem_until_one_succeeds() {
         }
     }
     gateway.assert_serves();
+}
+
+#[test]
+fn a_mistyped_key_keeps_no_command_from_the_running_gateway() {
+    let gateway = GatewayOptions::new().config("[[queue_def]]\nname = 'jobs'\n").start();
+    fs::write(gateway.folder().join("tidegate.toml"), "[queue]\nmesages_max = 5\n").unwrap();
+    let purge = gateway.run(&["queue", "purge", "jobs"]);
+    assert!(purge.status.success() && purge.output.matches("unknown key").count() == 1, "{}", purge.output);
+
+    let bundle = gateway.folder().join("bundle.tar.gz").display().to_string();
+    assert!(gateway.run(&["support", &bundle]).status.success());
+    let part =
+        Command::new("tar").args(["-xzOf", &bundle, "tidegate-support/overview.json"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&part.stdout).contains("\"headline\""), "{part:?}");
 }

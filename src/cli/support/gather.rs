@@ -26,8 +26,8 @@ pub struct Part {
 }
 
 pub fn all(settings: &SettingsArgs) -> Vec<Part> {
-    let socket =
-        settings.load().map(|loaded| loaded.settings.admin.socket).map_err(|error| error.to_string());
+    let socket = settings.load().map(|loaded| loaded.settings.admin.socket);
+    let socket = socket.or_else(|error| settings.socket_despite_mistakes().ok_or_else(|| error.to_string()));
     let get = |path: &str| match &socket {
         Ok(socket) => client::get(socket, path).unwrap_or_else(|error| error.to_string()),
         Err(error) => error.clone(),
