@@ -50,11 +50,18 @@ impl RuleSet {
 /// Whether a rule is never reported: it is converted from Mosquitto's ACL, where the order does not count, or
 /// it is a common precaution, such as a closing `deny all #`.
 fn is_spared(rule: &Rule) -> bool {
-    let is_closing = !rule.allow
-        && rule.conditions == Conditions::default()
-        && has_all_actions(rule.actions, Actions::ALL)
-        && covers(&rule.topic, "#");
+    let is_closing = restates_default(rule) && has_all_actions(rule.actions, Actions::ALL);
     rule.file.is_some() || rule.actions == Actions::SUBSCRIBE || is_closing
+}
+
+/// Whether a rule denies its actions on all topics to all users, like `deny write #`. Moved up, it would lock
+/// every device out.
+fn restates_default(rule: &Rule) -> bool {
+    let is_for_all_users = || {
+        let others = Conditions { user: None, ..rule.conditions.clone() };
+        others == Conditions::default() && rule.conditions.user.as_ref().is_none_or(|user| &*user.0 == "*")
+    };
+    !rule.allow && covers(&rule.topic, "#") && is_for_all_users()
 }
 
 struct Search<'a> {
@@ -84,9 +91,17 @@ impl Search<'_> {
 
         let (by, has_side_effect) = match near.first_in(0..at, |allow| self.covers(allow, rule)) {
             Some(by) => (by, reads && limits_later_allow()),
-            None if self.denies_the_rest => {
-                let lets_through =
-                    |allow: &Rule| self.overlaps(allow, rule, &topic) && !self.covers(rule, allow);
+            None if self.denies_the_rest && !restates_default(rule) => {
+                // `%u/#` lets `cmd/#` through only for a user who is named `cmd`. Below an exception, such a
+                // `deny` is where its author wants it.
+                let reserves_branch = !topic.starts_with(['+', '#', '%'])
+                    && near.first_in(0..at, |allow| self.covers(rule, allow)).is_some();
+                let is_coincidence = |allow: &Rule| {
+                    reserves_branch && with_known_names(&allow.topic, allow, rule).starts_with('%')
+                };
+                let lets_through = |allow: &Rule| {
+                    self.overlaps(allow, rule, &topic) && !self.covers(rule, allow) && !is_coincidence(allow)
+                };
                 let by = near.first_in(0..at, lets_through)?;
                 if limits_later_allow() {
                     return None;
@@ -236,6 +251,9 @@ mod tests {
         for (first, rest) in [
             ("deny everything user pump-4", DEVICES),
             ("allow everything user ann", "deny all #"),
+            ("allow everything user ann", "deny all # user *"),
+            (DEVICES, "deny write #"),
+            (DEVICES, "allow write cmd/# user ann;deny write cmd/#"),
             (DEVICES, "deny subscribe exactly #"),
             (DEVICES, "deny everything anonymous"),
             (DEVICES, "deny read +/camera/# user ann;allow read # user ann"),

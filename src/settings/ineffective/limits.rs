@@ -58,7 +58,7 @@ fn covered(review: Review<'_>, index: usize) -> Option<Finding> {
     let limits = &review.settings.limits;
     let cover = covering_rule(limits, index)?;
     let of_bridge = limits.queue_rules[index].client_pattern.strip_prefix(LINK_PREFIX);
-    let table = of_bridge.map(|name| names::table_for(name, &review.settings.bridges));
+    let table = of_bridge.and_then(|name| names::equivalent_table(name, &review.settings.bridges));
 
     // Moved as it is, the rule would take its omitted limits from `[queue]`, which may drop a backlog.
     let reorder = "move its keys there, if they suit all of that rule's queues. Otherwise copy the keys that it \
@@ -79,8 +79,8 @@ fn covered(review: Review<'_>, index: usize) -> Option<Finding> {
     Some(Finding { key: format!("queue_rule[{index}].client"), what })
 }
 
-/// The keys of a rule for bridges that miss a queue in use. An earlier rule with its own value for the key is
-/// a deliberate exception, unless only the later rule names the queue's priority.
+/// The keys of a rule for bridges that miss a queue in use. An earlier rule with its own value for the key, or
+/// without any key, is a deliberate exception, unless only the later rule names the queue's priority.
 fn lost_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Finding> {
     let limits = &review.settings.limits;
     let rule = &limits.queue_rules[index];
@@ -96,7 +96,8 @@ fn lost_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Fi
     let finding = |key: LimitKey, UsedQueue { queue, resolved }: &UsedQueue<'_>| {
         let LimitSource::Rule(winner) = resolved.source(key) else { return None };
         let is_narrower = names_priority(rule) && !names_priority(&limits.queue_rules[winner]);
-        let is_exception = !is_narrower && review.origins.is_set(&path(winner, key));
+        let winner_sets = |key: LimitKey| review.origins.is_set(&path(winner, key));
+        let is_exception = !is_narrower && (winner_sets(key) || !LimitKey::ALL.into_iter().any(winner_sets));
         if is_exception || !key.differs(&rule.limits, &resolved.limits) {
             return None;
         }

@@ -83,8 +83,17 @@ fn unmatched_bridge(name: &str, links: &[LinkConfig]) -> String {
     )
 }
 
+/// The table that selects just the queues of the pattern `$bridge/<name>`, if one can. A wider table would
+/// put the limit of a live queue, a shard or a removed bridge on another backlog.
+pub(super) fn equivalent_table(name: &str, links: &[LinkConfig]) -> Option<String> {
+    let (link, priority) = name.split_once(':').unwrap_or((name, ""));
+    let bridge = link.strip_suffix("/*").unwrap_or(link);
+    let is_configured = bridge == "*" || links.iter().any(|link| link.bridge() == bridge);
+    (is_configured && matches!(priority, "" | "high" | "low")).then(|| table_for(name, links))
+}
+
 /// The table that selects what `name`, such as `dc:low`, was probably meant to.
-pub(super) fn table_for(name: &str, links: &[LinkConfig]) -> String {
+fn table_for(name: &str, links: &[LinkConfig]) -> String {
     let (link, priority) = name.split_once(':').unwrap_or((name, ""));
     let (bridge, shard) = link.split_once('/').unwrap_or((link, "*"));
     let scope = if shard == "*" { "" } else { " (for all of its shards)" };
@@ -96,7 +105,7 @@ pub(super) fn table_for(name: &str, links: &[LinkConfig]) -> String {
         selectors.push("the bridge's name".to_owned());
     }
     if priority == "live" {
-        selectors.push("priority = \"normal\"".to_owned());
+        selectors.push("priority = \"normal\" (for its whole backlog)".to_owned());
     } else if !priority.is_empty() {
         let word = nearest(priority, Priority::ALL.map(Priority::word));
         selectors.push(word.map_or("its priority".to_owned(), |word| format!("priority = \"{word}\"")));

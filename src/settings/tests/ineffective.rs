@@ -52,12 +52,26 @@ fn a_limit_that_an_earlier_rule_hides_gets_a_warning() {
         ("'$bridge/dc', age_max = '1h'", "'$bridge/*:high'", "applies to it: at most 1 hour"),
         ("'$bridge/*'", "'$bridge/dc'", "this rule has no effect"),
         ("'$bridge/*:high', age_max = 'never'", "'$bridge/*'", ""),
-        ("'$bridge/ring/*:low'", "'$bridge/*'", ""),
+        ("'$bridge/*:high'", "'$bridge/*'", ""),
+        ("'$bridge/ring/*:low', overflow = 'drop-head'", "'$bridge/*'", ""),
         ("'$bridge/*'", "'*'", ""),
     ] {
         let rules =
             format!("queue_rule = [{{ client = {first} }},\n{{ client = {second}, age_max = '7d' }}]");
         assert_warning(&site(&[&rules]), 3, said);
+    }
+}
+
+#[test]
+fn a_covered_rule_is_offered_no_table_that_would_limit_other_queues() {
+    for (name, has_table) in
+        [("dc:low", true), ("ring/*", true), ("dc:live", false), ("ring/a", false), ("dc2", false)]
+    {
+        let rules = format!(
+            "queue_rule = [{{ client = '$bridge/*' }},\n{{ client = '$bridge/{name}', age_max = '1h' }}]"
+        );
+        let warnings = site(&[&rules]).warnings();
+        assert_eq!(warnings[0].contains("[[bridge_queue]]"), has_table, "{warnings:?}");
     }
 }
 
