@@ -10,7 +10,7 @@ use crate::stomp::delays::{LONG_DELAY, pause_queues};
 /// What `command` shows on a terminal, with one blank between words. The shell gets `tail` behind it.
 fn screen(gateway: &Gateway, command: &str, tail: &str) -> String {
     let folder = gateway.folder().display();
-    let place = format!("--config '{folder}/tidegate.toml' --data-dir '{folder}/data'");
+    let place = format!("--data-dir '{folder}/data'");
     let shown = on_terminal(&format!("{command} {place} {tail}")).join(" ");
     shown.split_whitespace().collect::<Vec<_>>().join(" ")
 }

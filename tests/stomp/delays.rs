@@ -24,11 +24,13 @@ const PREFETCH: u64 = 100;
 
 /// Under [`LONG_DELAY`], pauses `jobs` and `dsub/billing` with two delayed messages each. Returns their worker.
 pub fn pause_queues(gateway: &Gateway) -> Stomp {
+    let body = "x".repeat(600_000);
     let mut worker = Stomp::open(stomp(gateway));
     for (destination, lines) in DESTINATIONS {
         worker.subscribe_to(destination, destination, &format!("ack:client-individual\n{lines}"));
         for _ in 0..2 {
-            worker.send(format!("SEND\ndestination:{destination}\n\n{}\0", "x".repeat(600_000)));
+            worker
+                .send(format!("SEND\ndestination:{destination}\ncontent-length:{}\n\n{body}\0", body.len()));
             let job = worker.message();
             worker.answer("NACK", &job, "");
         }
