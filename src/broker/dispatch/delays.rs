@@ -9,6 +9,10 @@
 //! Bound: the queues with delayed messages have equal shares of a quarter of the memory for queues. One that
 //! exceeds its share *pauses*, so that only what is already in flight can still fail. A single message pauses
 //! nothing, or one large bad job would hold up all others. All of it counts in the [`MemoryBudget`].
+//!
+//! With large jobs or prefetches, the excess of a few queues could take all memory and stop the healthy ones.
+//! So a job for which there is [no room](Delays::has_room) is delayed *in place*: it waits in its named queue,
+//! from where it can be evicted, and the queue pauses for the whole delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +54,16 @@ struct Delayed {
     waiting: BTreeMap<Seq, (Mono, Box<Held>)>,
     due: BTreeMap<Seq, Box<Held>>,
     bytes: usize,
-    is_paused: bool,
+    is_over_share: bool,
+    in_place: Option<InPlace>,
+}
+
+/// The jobs that are delayed in their queue.
+#[derive(Clone, Copy, Debug)]
+struct InPlace {
+    jobs: u32,
+    /// The end of the last delay.
+    until: Mono,
 }
 
 impl Delays {
@@ -73,6 +86,37 @@ impl Delays {
         delayed.bytes += bytes;
         delayed.waiting.insert(seq, (until, held));
         self.review_pause(key, budget);
+    }
+
+    /// Whether a job may wait here. All messages may take half of the memory for queues. A further quarter is
+    /// left to queues within their share, which should not pause for the excess of others.
+    pub(super) fn has_room(&self, key: QueueKey, held: &Held, budget: &MemoryBudget) -> bool {
+        let quarter = budget.bytes_max() / MEMORY_PART;
+        let own = self.by_queue.get(&key);
+        let share = quarter / (self.by_queue.len() + usize::from(own.is_none()));
+        let is_within_share = own.map_or(0, |own| own.bytes) + memory(held) <= share;
+        self.bytes + memory(held) <= if is_within_share { 3 * quarter } else { 2 * quarter }
+    }
+
+    /// Pauses the queue for a job that has returned to it. [`Timer::PauseEnd`] comes at `until` or later.
+    pub(super) fn delay_in_place(&mut self, key: QueueKey, until: Mono, timers: &mut Timers) {
+        let in_place =
+            self.by_queue.entry(key).or_default().in_place.get_or_insert(InPlace { jobs: 0, until });
+        timers.cancel(in_place.until, Timer::PauseEnd(key));
+        in_place.jobs += 1;
+        in_place.until = in_place.until.max(until);
+        timers.set(in_place.until, Timer::PauseEnd(key));
+    }
+
+    /// Ends the delays of the jobs that wait in the queue itself.
+    pub(super) fn end_in_place(&mut self, key: QueueKey, timers: &mut Timers) {
+        let Some(delayed) = self.by_queue.get_mut(&key) else { return };
+        if let Some(in_place) = delayed.in_place.take() {
+            timers.cancel(in_place.until, Timer::PauseEnd(key));
+        }
+        if delayed.is_empty() {
+            self.by_queue.remove(&key);
+        }
     }
 
     /// Keeps a message whose timer has come until it is [taken](Self::take).
@@ -107,9 +151,9 @@ impl Delays {
         self.bytes -= bytes;
         budget.sub_unsettled(bytes);
 
-        if delayed.len() == 0 {
+        if delayed.is_empty() {
             self.by_queue.remove(&key);
-        } else if delayed.is_paused {
+        } else if delayed.is_over_share {
             self.review_pause(key, budget);
         }
         Some(held)
@@ -123,11 +167,11 @@ impl Delays {
 
     #[inline(never)]
     fn is_paused_or_due(&self, key: QueueKey) -> bool {
-        self.by_queue.get(&key).is_some_and(|delayed| delayed.is_paused || !delayed.due.is_empty())
+        self.by_queue.get(&key).is_some_and(|delayed| delayed.is_paused() || !delayed.due.is_empty())
     }
 
     pub(crate) fn is_paused(&self, key: QueueKey) -> bool {
-        self.by_queue.get(&key).is_some_and(|delayed| delayed.is_paused)
+        self.by_queue.get(&key).is_some_and(Delayed::is_paused)
     }
 
     /// The number of the queue's messages that are here, with the due ones.
@@ -135,9 +179,11 @@ impl Delays {
         self.by_queue.get(&key).map_or(0, |delayed| delayed.len() as u32)
     }
 
-    /// The number of the queue's messages whose delay lasts.
+    /// The number of the queue's messages whose delay lasts. One that is delayed in place counts until the
+    /// pause ends, even if it is dropped before.
     pub(crate) fn count_waiting(&self, key: QueueKey) -> u32 {
-        self.by_queue.get(&key).map_or(0, |delayed| delayed.waiting.len() as u32)
+        let Some(delayed) = self.by_queue.get(&key) else { return 0 };
+        delayed.waiting.len() as u32 + delayed.in_place.map_or(0, |in_place| in_place.jobs)
     }
 
     pub(crate) fn contains(&self, key: QueueKey, seq: Seq) -> bool {
@@ -167,7 +213,7 @@ impl Delays {
         let queues = self.by_queue.len();
         if let Some(delayed) = self.by_queue.get_mut(&key) {
             let share = budget.bytes_max() / MEMORY_PART / queues;
-            delayed.is_paused = delayed.waiting.len() > 1 && delayed.bytes > share;
+            delayed.is_over_share = delayed.waiting.len() > 1 && delayed.bytes > share;
         }
     }
 
@@ -178,13 +224,17 @@ impl Delays {
         for (key, delayed) in &self.by_queue {
             let all = delayed.waiting.values().map(|(_, held)| held).chain(delayed.due.values());
             assert_eq!(all.map(|held| memory(held)).sum::<usize>(), delayed.bytes, "I4: delayed bytes");
-            assert!(delayed.len() > 0, "only a queue with delayed messages has a share");
-            assert!(!delayed.is_paused || !delayed.waiting.is_empty(), "a timer ends each pause");
+            assert!(!delayed.is_empty(), "only a queue with delayed messages has a share");
+            assert!(!delayed.is_over_share || !delayed.waiting.is_empty(), "a timer ends each pause");
+            ends.extend(delayed.in_place.map(|in_place| (in_place.until, Timer::PauseEnd(*key))));
             ends.extend(
                 delayed.waiting.iter().map(|(seq, (until, _))| (*until, Timer::DelayEnd(*key, *seq))),
             );
         }
-        let set = timers.all().iter().filter(|(_, timer)| matches!(timer, Timer::DelayEnd(..)));
+        let set = timers
+            .all()
+            .iter()
+            .filter(|(_, timer)| matches!(timer, Timer::DelayEnd(..) | Timer::PauseEnd(_)));
         assert!(set.eq(&ends), "each delay has one timer");
         assert_eq!(self.by_queue.values().map(|delayed| delayed.bytes).sum::<usize>(), self.bytes);
         self.bytes
@@ -192,6 +242,14 @@ impl Delays {
 }
 
 impl Delayed {
+    fn is_paused(&self) -> bool {
+        self.is_over_share || self.in_place.is_some()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0 && self.in_place.is_none()
+    }
+
     fn len(&self) -> usize {
         self.waiting.len() + self.due.len()
     }

@@ -90,9 +90,7 @@ impl Dispatcher {
         } else if attempt == Attempt::Failed
             && let Some(delay) = self.groups[group?].def().and_then(|def| delay_after(held.redeliveries, def))
         {
-            // The window may be evicted and read again meanwhile.
-            queue.keep_out_of_turn(seq);
-            self.delays.insert(from.key, seq, held, now.mono + delay, &mut self.timers, &mut self.budget);
+            self.delay_job(from.key, seq, held, now.mono + delay);
         } else {
             self.put_back(from.key, held.into_entry(seq));
         }

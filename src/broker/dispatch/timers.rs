@@ -23,6 +23,8 @@ pub(crate) enum Timer {
     Expiry(QueueRef),
     /// The `redelivery_delay` of this message is over.
     DelayEnd(QueueKey, Seq),
+    /// The delays of the jobs that wait in this queue itself are over.
+    PauseEnd(QueueKey),
     /// The queue's deliveries go on. This timer is never cancelled, since it harms no later queue with that key.
     Resume(QueueKey),
     /// The next part of a bridge's queue is read, to count the messages that no `out` rule matches any more.

@@ -214,6 +214,32 @@ fn a_second_queue_with_delayed_messages_halves_the_share() {
 }
 
 #[test]
+fn many_queues_of_large_failing_jobs_stop_no_healthy_one() {
+    let mut site = Site::new(QUEUE, 1);
+    let large = "x".repeat(MEMORY_BYTES / 5);
+    let failing = site.rig.transient("failing");
+    for n in 0..30 {
+        let queue = format!("$queue/failing-{n}");
+        site.rig.consume(failing, ConsumeRequest { queue: (&*queue).into(), ..consumer(n) });
+        site.rig.publish(site.publisher, &queue, &large, Qos::AtLeastOnce, 1);
+        let job = site.rig.deliveries(failing).remove(0);
+        site.rig.reject(failing, job.id.unwrap(), true);
+        assert_eq!(site.rig.queue(&queue).delayed, 1);
+    }
+
+    site.put(&["bad", "good"]);
+    site.fail();
+    assert_eq!(site.done_after(1), ["good"]);
+    assert!(site.rig.deliveries(failing).is_empty());
+
+    assert_eq!(site.rig.purge_by_search("failing-29"), Ok((1, 0)));
+    assert!(site.rig.queue("$queue/failing-28").paused && !site.rig.queue("$queue/failing-29").paused);
+    site.rig.advance_secs(1);
+    assert_eq!(site.rig.drain(failing).len(), 29);
+    assert_eq!(site.done_after(0), ["bad"]);
+}
+
+#[test]
 fn one_bad_job_larger_than_the_share_holds_up_no_other() {
     let mut site = Site::new(QUEUE, 1);
     site.put(&[&"x".repeat(MEMORY_BYTES / 3), "good"]);

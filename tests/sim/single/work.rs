@@ -109,6 +109,7 @@ impl World {
                     (0..QUEUES.len()).map(|n| (queue + n) % QUEUES.len()).map(|at| (at, purge(at)));
                 let (queue, done) = steps.find(|(_, done)| *done > 0).unwrap_or((queue, 0));
                 self.job_model.removed(queue, done, false);
+                self.job_model.operated.extend(0..QUEUES.len());
                 self.tally.count("jobs purged", done);
             }
             OperatorAction::Move { from, to } => {
@@ -121,6 +122,7 @@ impl World {
                         self.job_model.moved(from, to);
                     }
                 }
+                self.job_model.operated.insert(from);
                 self.tally.count("jobs moved", done);
             }
             OperatorAction::Delete { queue } => {

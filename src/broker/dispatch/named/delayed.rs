@@ -34,6 +34,24 @@ impl Dispatcher {
         (seq < first_waiting).then_some((seq, held))
     }
 
+    /// Delays a job that a consumer has returned to the named queue `key`.
+    pub(in crate::dispatch) fn delay_job(&mut self, key: QueueKey, seq: Seq, held: Box<Held>, until: Mono) {
+        if self.delays.has_room(key, &held, &self.budget) {
+            // The window may be evicted and read again meanwhile.
+            self.queues[key].keep_out_of_turn(seq);
+            self.delays.insert(key, seq, held, until, &mut self.timers, &mut self.budget);
+        } else {
+            self.put_back(key, held.into_entry(seq));
+            self.delays.delay_in_place(key, until, &mut self.timers);
+        }
+    }
+
+    /// Ends the delays of the jobs that wait in the queue itself, if any, and resumes its deliveries.
+    pub(crate) fn end_delays_in_place(&mut self, key: QueueKey, now: Now) {
+        self.delays.end_in_place(key, &mut self.timers);
+        self.resume_queue(key, now);
+    }
+
     /// Handles [`Timer::DelayEnd`].
     pub(crate) fn end_delay(&mut self, key: QueueKey, seq: Seq, now: Now) {
         if self.owners().is_subscriber(&self.queues[key]) {
@@ -126,6 +144,7 @@ impl Dispatcher {
 
     /// Frees the delayed messages of a queue that is about to be removed.
     pub(in crate::dispatch) fn release_delayed(&mut self, key: QueueKey) {
+        self.delays.end_in_place(key, &mut self.timers);
         while self.take_oldest_delayed(key).is_some() {}
     }
 

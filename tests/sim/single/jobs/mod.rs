@@ -99,6 +99,8 @@ pub struct JobModel {
     pub elapsed: u64,
     /// The `redelivery_delay` of the defined queues and of the durable subscription.
     pub delay_millis: u64,
+    /// The queues that an operator has purged or moved from in this process.
+    pub operated: BTreeSet<usize>,
     process: u64,
     /// Jobs that operators were told they removed, and those that were found missing.
     pub removed: u64,
@@ -131,6 +133,7 @@ impl JobModel {
     pub fn started(&mut self) {
         self.process += 1;
         self.last.clear();
+        self.operated.clear();
         for job in &mut self.jobs {
             job.holder = None;
         }
@@ -201,9 +204,12 @@ impl JobModel {
         job.consumed.max(by_txs.unwrap_or(Known::No))
     }
 
-    /// The job's delay in this queue, as far as it is certain: a move ends it.
+    /// The job's delay in this queue, as far as it is certain. A move ends it, and so can any purge or move
+    /// in its queue while memory is short (docs/reference/limits-details.md).
     pub fn delay_of(&self, job: u64, queue: usize) -> u64 {
-        let is_delayed = QUEUES[queue].defined && self.job(job).is_some_and(|job| !job.moved);
+        let is_delayed = QUEUES[queue].defined
+            && !self.operated.contains(&queue)
+            && self.job(job).is_some_and(|job| !job.moved);
         if is_delayed { self.delay_millis } else { 0 }
     }
 
