@@ -79,6 +79,7 @@ fn one_click_purges_a_session_behind_the_messages_that_await_a_resend() {
     prepare_purge(&mut browser, "$client/pump");
     shows(&mut browser, "Messages, in queue order");
     click(&mut browser, "Delete all");
+    shows(&mut browser, "1 message remains.");
     await_messages(&gateway, "pump", 1);
     await_messages(&gateway, "$bridge/dc", 900);
 }

@@ -119,11 +119,9 @@ struct ChangeBody {
 /// Fails if more messages wait than the user has seen.
 async fn check_seen(broker: &Requester, name: &str, seen: Option<u64>) -> Result<()> {
     let Some(seen) = seen else { return Ok(()) };
-    let QueueResponse::Messages(_, waiting) =
-        call(broker, QueueRequest::Peek(name.to_owned(), 0), "").await?
-    else {
-        return Err(no_answer("unexpected response from the broker").into());
-    };
+    let (_, found) = select(broker, QueueSelection::Named(name.to_owned())).await?;
+    let waiting =
+        queues_named(name, found.queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
     let error = format!("the queue now holds {}: check again", text::messages(waiting));
     if waiting > seen { Err(refuse(StatusCode::CONFLICT, "changed", error).into()) } else { Ok(()) }
 }
@@ -154,7 +152,19 @@ async fn purge(
         return Err(refuse(StatusCode::CONFLICT, "name", error).into());
     }
     check_seen(&broker, &queue, body.seen).await?;
-    Ok(progress(call(&broker, QueueRequest::Purge(queue), &name(by)).await?, "deleted"))
+    let response = call(&broker, QueueRequest::Purge(queue.clone()), &name(by)).await?;
+
+    // Whoever withdraws a command must learn that some could not be withdrawn.
+    if let QueueResponse::Progress(deleted, 0) = response
+        && QueueKind::parse(&queue).0.is_of_subscribers()
+        && let Ok(QueueResponse::Messages(_, remaining)) =
+            call(&broker, QueueRequest::Peek(queue, 0), "").await
+    {
+        return Ok(
+            Json(json!({ "api": 1, "deleted": deleted, "left": 0, "remaining": remaining })).into_response()
+        );
+    }
+    Ok(progress(response, "deleted"))
 }
 
 async fn retry(
