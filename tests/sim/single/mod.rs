@@ -131,16 +131,17 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
 fn nothing_is_lost_to_a_nack_or_with_a_clean_worker() {
     let seeds = seeds_in("TIDEGATE_SIM_FAILING_SEEDS").unwrap_or(WITH_FAILING_CONSUMERS);
     let steps = |n| failing::with_failing_consumers(action::steps_about(Theme::Both, n, STEPS), n);
-    all(seeds.map(|n| (n, maybe_with_delays(steps(n), n)))).require(&[
+    all(seeds.flat_map(|n| also_with_delays(steps(n), n))).require(&[
         "NACKs on the durable subscription",
         "dead letters returned to the durable subscription",
         "QoS 2 jobs left by a clean worker",
     ]);
 }
 
-/// Every third seed of a campaign has delays and purges.
-fn maybe_with_delays(list: Vec<Step>, n: u64) -> Vec<Step> {
-    if n.is_multiple_of(3) { delays::with_delays_and_purges(list, n) } else { list }
+/// The runs of a campaign's seed. Every third one runs a second time, with delays and purges.
+fn also_with_delays(list: Vec<Step>, n: u64) -> impl Iterator<Item = (u64, Vec<Step>)> {
+    let second = n.is_multiple_of(3).then(|| delays::with_delays_and_purges(list.clone(), n));
+    std::iter::once(list).chain(second).map(move |list| (n, list))
 }
 
 fn steps_with_delays(n: u64) -> Vec<Step> {
@@ -249,7 +250,7 @@ fn campaign() {
         (true, true) => card::with_card(steps_with_rules(n), n),
     };
     let list = |n: u64| if n.is_multiple_of(5) { list(n) } else { action::with_auto_hold(list(n)) };
-    all(seeds.map(|n| (n, maybe_with_delays(list(n), n))));
+    all(seeds.flat_map(|n| also_with_delays(list(n), n)));
 }
 
 #[test]
