@@ -106,7 +106,7 @@ enum QueueJob {
         #[command(flatten)]
         filter: FilterArgs,
     },
-    /// Deletes all messages, except those that a local consumer has been sent and must still acknowledge.
+    /// Deletes all messages, except those already sent to a local consumer.
     Purge {
         /// Queue name, a bridge name for all its queues, '$client/ID' or '$share/GROUP/FILTER'.
         /// '$bridge/NAME:unmatched' selects messages whose rule was removed.
@@ -122,9 +122,9 @@ enum QueueJob {
         /// Bridge name, or its queue '$bridge/NAME'.
         queue: String,
     },
-    /// Deletes a queue that has no consumer, without asking. Its queued messages are lost.
+    /// Deletes a queue without asking; its queued messages are lost.
     Delete {
-        /// Queue name. For a bridge's queue, remove the bridge first.
+        /// Name of a queue without a consumer. For a bridge's queue, remove the bridge first.
         queue: String,
     },
 }

@@ -63,7 +63,7 @@ impl CommonArgs {
             );
         }
 
-        let command = |verb: &str| format!("tidegate queue {verb} {}", argument(&queue.name, "QUEUE"));
+        let full_name = argument(&queue.name, "QUEUE");
         let (reason, aim, command) = match job {
             QueueJob::Show { .. } | QueueJob::Peek { .. } | QueueJob::Export { .. } if !had_prefix => {
                 return run(&prefixed, self);
@@ -71,16 +71,22 @@ impl CommonArgs {
             QueueJob::Purge { filter, .. } if !had_prefix => (
                 "which is purged only by its full name",
                 "To purge it",
-                command("purge") + &filter.arguments(),
+                format!("tidegate queue purge {full_name}") + &filter.arguments(),
             ),
-            QueueJob::Move { .. } => ("whose messages cannot be moved", "To copy them", command("export")),
+            QueueJob::Move { .. } => (
+                "whose messages cannot be moved",
+                "To copy them",
+                format!("tidegate queue export {full_name}"),
+            ),
             QueueJob::Delete { .. } if queue.queue_kind() == QueueKind::Session => {
                 let client = argument(queue.label(), "CLIENT");
                 ("and ends only with it", "To delete both", format!("tidegate session end {client}"))
             }
-            QueueJob::Delete { .. } => {
-                ("and ends when its last member leaves", "To delete its messages", command("purge"))
-            }
+            QueueJob::Delete { .. } => (
+                "and ends when its last member leaves",
+                "To delete its messages",
+                format!("tidegate queue purge {full_name}"),
+            ),
             _ => return Err(error),
         };
 
