@@ -89,6 +89,7 @@ echo secret | tidegate passwd "$ETC/passwords" ann >/dev/null
 serve
 mosquitto_pub -t sensors/a -q 1 -m "for a bridge that is taken out"
 mosquitto_sub -i old-logger -c -q 1 -t 'old/#' -E
+mosquitto_sub -i pump-2 -c -q 1 -t 'pump-2/commands/#' -E
 # shellcheck disable=SC2016
 mosquitto_sub -i worker -t '$queue/dead-letters' -E
 sed -i '/^# OLD/,$d' "$ETC/conf.d/site.toml"
