@@ -13,10 +13,11 @@ from .gateways import Mosquitto, NatsLeaf
 from .record import Record
 from .system import ROOT, SCRATCH, NotMeasured, run
 from .table import Bench, Table
-from .tables import card, drain, home, memory, power_cut, speed, traffic
+from .tables import card, drain, home, memory, power_cut, site, speed, traffic
 
-# In the order of measuring: those that count come before those that take times.
+# In the order of measuring. The site needs an idle machine. Then those that count come before those that take times.
 TABLES: dict[str, Callable[[Bench], Table]] = {
+    "site": site.measure,
     "card": card.measure,
     "power-cut": power_cut.measure,
     "home": home.measure,
@@ -85,7 +86,9 @@ def report(bench: Bench, again: list[str]) -> None:
     run("mount", "-t", "tmpfs", "tmpfs", SCRATCH)
     run("ip", "link", "set", "lo", "up")
     make_certificates()
-    measure(bench, again or list(TABLES), record, saved)
+    names = again or list(TABLES)
+    measure(bench, [name for name in names if name == "site"], record, saved)
+    measure(bench, [name for name in names if name != "site"], record, saved)
     if missing := [name for name in TABLES if name not in record.tables]:
         command = " ".join(["tests/bench/report", *["--quick"] * bench.quick, *missing])
         raise NotMeasured(f"no page is written, because tables are missing. To measure them again: {command}")

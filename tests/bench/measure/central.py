@@ -30,13 +30,15 @@ class Settings(Enum):
 
     DEFAULTS = "defaults"
     RECIPE = "recipe"
+    NO_DELAY = "recipe and `set_tcp_nodelay true`"
 
     def lines(self) -> str:
         if self is Settings.DEFAULTS:
             return ""
         page = (ROOT / "docs/central-brokers.md").read_text(encoding="utf-8")
         section = page.split("## What the central broker needs\n")[1]
-        return section.split("```text\n")[1].split("```")[0]
+        recipe = section.split("```text\n")[1].split("```")[0]
+        return f"{recipe}set_tcp_nodelay true\n" if self is Settings.NO_DELAY else recipe
 
 
 def make_certificates() -> None:

@@ -28,6 +28,29 @@ class Configured(NamedTuple):
         return max(1, self.within_seconds / WITHIN_SECONDS_MAX)
 
 
+def numbered_user(number: int) -> str:
+    return f"{USER}-{number}"
+
+
+class Passwords(NamedTuple):
+    """A password file with `USER`, and so many numbered users. All have `PASSWORD`."""
+
+    numbered_users: int = 0
+    # Even for tidegate, the system's `mosquitto_passwd` makes the hash.
+    of_mosquitto: bool = False
+
+    def write(self, file: Path, tidegate: Path | None) -> None:
+        if tidegate and not self.of_mosquitto:
+            run(tidegate, "passwd", file, USER, stdin=f"{PASSWORD}\n")
+        else:
+            file.unlink(missing_ok=True)
+            run("mosquitto_passwd", "-c", "-b", file, USER, PASSWORD)
+        lines = file.read_text().splitlines()
+        stored = next(line.partition(":")[2] for line in lines if line.startswith(f"{USER}:"))
+        lines += [f"{numbered_user(number)}:{stored}" for number in range(self.numbered_users)]
+        file.write_text("\n".join([*lines, ""]))
+
+
 class Mosquitto(NamedTuple):
     """With persistence, and without the default limit of 1,000 queued messages."""
 
@@ -35,6 +58,10 @@ class Mosquitto(NamedTuple):
     # The SQLite plugin of Mosquitto 2.1. Without it, Mosquitto saves its memory every 30 minutes.
     plugin: Path | None = None
     syncs_always: bool = False
+    # With these it also has an ACL, like tidegate. Without, it admits everybody.
+    passwords: Passwords | None = None
+    # Its default of 20 lets a bridge forward 135 readings a second over LTE.
+    in_flight_max: int | None = None
 
     def version(self) -> str:
         return run("sh", "-c", '"$0" -h | head -n1', self.program).split()[-1]
@@ -47,14 +74,21 @@ class Mosquitto(NamedTuple):
         storage = f"plugin {self.plugin}" if self.plugin else "persistence true"
         if self.syncs_always:
             storage += "\nplugin_opt_sync extra\nplugin_opt_flush_period 0"
+        window = f"max_inflight_messages {self.in_flight_max}" if self.in_flight_max else ""
+        access = "allow_anonymous true"
+        if self.passwords:
+            self.passwords.write(folder / "passwords", None)
+            (folder / "acl").write_text(f"user {USER}\ntopic readwrite #\n")
+            access = f"password_file {folder}/passwords\nacl_file {folder}/acl"
         config = folder / "mosquitto.conf"
         config.write_text(f"""
 user root
 persistence_location {data}/
 max_queued_messages 0
+{window}
 {storage}
 listener {PORT} 127.0.0.1
-allow_anonymous true
+{access}
 
 connection central
 address {CENTRAL_ADDRESS}:8883
@@ -101,6 +135,7 @@ class Tidegate(NamedTuple):
     stomp: bool = False
     # It is started like `Mosquitto` instead, and the other options do not apply.
     mosquitto_conf: bool = False
+    passwords: Passwords = Passwords()
 
     def title(self) -> str:
         if self.mosquitto_conf:
@@ -114,7 +149,7 @@ class Tidegate(NamedTuple):
         local = [f"--name={NAME}", f"--user={USER}", f"--listen=mqtt://127.0.0.1:{PORT}"]
         central = [f"--upstream=mqtts://{CENTRAL_ADDRESS}", f"--upstream-ca={ca}", "--no-test"]
         run(self.program, "init", "--output", folder, "--yes", *local, *central, *packs)
-        run(self.program, "passwd", folder / "passwords", USER, stdin=f"{PASSWORD}\n")
+        self.passwords.write(folder / "passwords", self.program)
         config = folder / "tidegate.toml"
         text = config.read_text()
         if self.anonymous:

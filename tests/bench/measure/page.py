@@ -5,20 +5,19 @@ from pathlib import Path
 
 from .system import ROOT, NotMeasured
 from .table import Table, markdown
-from .tables.card import HEADLINE_LOADS
 
 MEASUREMENTS = "docs/measurements.md"
 README = "README.md"
-HEADLINES = ("power-cut", "card")
-QUOTES = ("home", "mixed-site", "heavy-load", "memory", "speed", "waiting-publisher", "waiting-for-disk")
+HEADLINES = ("power-cut", "card", "memory", "site", "speed")
+QUOTES = ("mixed-site", "waiting-for-disk")
 
 
 def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder: Path) -> None:
-    """Writes both pages below `folder`, which may be the repository. `gateways` are the rows in README."""
+    """Writes both pages below `folder`, which may be the repository. `gateways` are the columns in README."""
     parts = {"conditions": conditions} | {name: table.markdown for name, table in tables.items()}
-    columns = [column for name in HEADLINES for column in tables[name].headlines]
-    head, *rows = zip(["broker", *gateways], *columns, strict=True)
-    headlines = f"{markdown(head, rows)}\n\n{HEADLINE_LOADS}"
+    measured = [headline for name in HEADLINES if (headline := tables[name].headline)]
+    rows = [[title, *(cells.get(gateway, "not measured") for gateway in gateways)] for title, cells in measured]
+    headlines = markdown(["", *gateways], rows)
     quotes = dict(quote for table in tables.values() for quote in table.quotes)
     readme = {"headlines": headlines} | {name: quotes[name] for name in QUOTES}
     texts = {MEASUREMENTS: _filled(MEASUREMENTS, parts), README: _filled(README, readme)}

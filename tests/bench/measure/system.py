@@ -1,11 +1,13 @@
 """Commands, processes and waits. Whatever fails raises `NotMeasured`."""
 
+import contextlib
 import ctypes
 import os
 import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[3]
 # A private tmpfs. The path is short, because those of Unix sockets must be.
@@ -46,11 +48,20 @@ def enter_new_network() -> None:
     run("ip", "link", "set", "lo", "up")
 
 
+class Usage(NamedTuple):
+    """Of all threads of a process."""
+
+    nanoseconds: int
+    # How often a thread went to sleep of its own accord.
+    wake_ups: int
+
+
 class Process:
     """A program in the background. Its output is appended to a file."""
 
     def __init__(self, output: Path, *command: str | Path) -> None:
         self.name = output.stem
+        self._wake_ups: dict[str, int] = {}
         with output.open("ab") as file:
             self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
@@ -61,6 +72,18 @@ class Process:
             return bool(run("ss", "--no-header", "--listening", "--tcp", "--numeric", f"sport = :{port}"))
 
         wait_for(f"the {self.name} to listen", listens)
+
+    def usage(self) -> Usage:
+        """The time is that of the process's CPU clock, as clock_getcpuclockid(3) gives it."""
+        clock = ctypes.c_int()
+        if ctypes.CDLL(None).clock_getcpuclockid(self.child.pid, ctypes.byref(clock)) != 0:
+            raise NotMeasured(f"the {self.name} has ended")
+        for thread in Path(f"/proc/{self.child.pid}/task").iterdir():
+            # A thread that has ended keeps its last count.
+            with contextlib.suppress(OSError):
+                count = (thread / "status").read_text().partition("\nvoluntary_ctxt_switches:")[2]
+                self._wake_ups[thread.name] = int(count.split()[0])
+        return Usage(time.clock_gettime_ns(clock.value), sum(self._wake_ups.values()))
 
     def anonymous_memory_bytes(self) -> int:
         """Without the pages of files, which the kernel can drop and read again."""

@@ -6,6 +6,9 @@ from typing import NamedTuple
 
 from .gateways import Gateway, Mosquitto, NatsLeaf, Tidegate
 
+# A row of README's table: its heading, and a cell for the title of each gateway that was measured.
+Headline = tuple[str, dict[str, str]]
+
 
 class Bench(NamedTuple):
     program: Path
@@ -44,8 +47,7 @@ class Bench(NamedTuple):
 
 class Table(NamedTuple):
     markdown: str
-    # Its columns in README. Each has a heading, and a cell for tidegate and for each of `Bench.peers`.
-    headlines: Sequence[Sequence[str]] = ()
+    headline: Headline | None = None
     # Its figures in the sentences of README: the name of a marker, and the text.
     quotes: Sequence[tuple[str, str]] = ()
 

@@ -46,9 +46,8 @@ SLEEPING = Publishing(will=True, sleeps=True, anonymous=True)
 # The cases in which the peers are measured too.
 OUTAGE = Case(SENSORS, None)
 MIXED_OUTAGE = Case(MIXED, None)
-# The cases that README compares.
+# The case that README quotes.
 MIXED_HEALTHY = Case(MIXED, LTE)
-HEAVY = Case(alike("QoS 2 to a persistent subscriber", QOS_2, dashboard_qos=2), LTE)
 CASES = [
     Case(SENSORS, LTE),
     Case(SENSORS, SATELLITE),
@@ -58,7 +57,7 @@ CASES = [
     Case(QOS_0, LTE),
     Case(QOS_0, None),
     Case(alike("QoS 2, persistent sessions", QOS_2), LTE),
-    HEAVY,
+    Case(alike("QoS 2 to a persistent subscriber", QOS_2, dashboard_qos=2), LTE),
     Case(alike("QoS 1, sleepers with a will", SLEEPING), LTE),
     Case(BURSTS, LTE),
     Case(BURSTS, None),
@@ -71,12 +70,6 @@ CASES = [
     MIXED_HEALTHY,
     MIXED_OUTAGE,
 ]
-# README has this below its table.
-HEADLINE_LOADS = (
-    f"The {SENSORS.devices()} sensors are the best case: all alike, with one reading of QoS 1 a second each. "
-    f"The [mixed site](docs/measurements.md#a-mixed-site) has {MIXED.devices()} devices of "
-    f"{len(MIXED.groups)} kinds, {MIXED.readings_per_second():.0f} readings a second, and a dashboard."
-)
 
 
 def measure(bench: Bench) -> Table:
@@ -92,16 +85,10 @@ def measure(bench: Bench) -> Table:
     wears = [job.result() for job in jobs]
     head = ["gateway", "readings", "uplink", "bytes per reading", "GB per day", "acknowledged after (median)"]
     rows = [_row(gateway, case, wear) for (gateway, case), wear in zip(runs, wears)]
-    in_outage = [wear for (_, case), wear in zip(runs, wears) if case is OUTAGE]
-    mixed = {gateway.title(): wear for (gateway, case), wear in zip(runs, wears) if case is MIXED_OUTAGE}
-    at_mixed_site = [mixed.get(gateway.title()) for gateway in (bench.plain, *bench.peers())]
-    sensors = f"{SENSORS.devices()} sensors"
-    headlines = [
-        [f"written for each reading, {sensors}", *map(_kilobytes, in_outage)],
-        ["written for each reading, mixed site", *map(_kilobytes, at_mixed_site)],
-        [f"acknowledged after, {sensors}", *map(_wait, in_outage)],
-    ]
-    return Table(markdown(head, rows), headlines, _quotes(wears))
+    mixed = {
+        gateway.title(): _kilobytes(wear) for (gateway, case), wear in zip(runs, wears) if case is MIXED_OUTAGE
+    }
+    return Table(markdown(head, rows), ("written for each reading, mixed site", mixed), _quotes(wears))
 
 
 def gigabytes(count: float) -> str:
@@ -111,9 +98,7 @@ def gigabytes(count: float) -> str:
 def _quotes(wears: list[Wear]) -> list[tuple[str, str]]:
     """`wears` begins with those of `CASES`."""
     mixed = wears[CASES.index(MIXED_HEALTHY)].bytes_per_day
-    ratio = wears[CASES.index(HEAVY)].bytes_per_day / mixed
-    times = "over ten" if ratio > 10 else figure(ratio)
-    return [("mixed-site", f"{gigabytes(mixed)} GB"), ("heavy-load", f"{times} times")]
+    return [("mixed-site", f"{gigabytes(mixed)} GB")]
 
 
 def _tidegate(bench: Bench, case: Case) -> Tidegate:
@@ -136,9 +121,7 @@ def _row(gateway: Gateway, case: Case, wear: Wear) -> list[str]:
     ]
 
 
-def _kilobytes(wear: Wear | None) -> str:
-    if wear is None:
-        return "not measured"
+def _kilobytes(wear: Wear) -> str:
     return f"{figure(round(wear.bytes_per_reading / 1000, 2))} kB"
 
 

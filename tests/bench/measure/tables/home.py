@@ -25,12 +25,11 @@ def start(bench: Bench) -> Callable[[], Table]:
     outage = Job(partial(_bytes_per_day, bench, bench.plain, None))
 
     def finish() -> Table:
-        usual = gigabytes(healthy.result())
         rows = [
-            [on_mosquitto_conf.title(), LTE.name, usual],
+            [on_mosquitto_conf.title(), LTE.name, gigabytes(healthy.result())],
             [bench.plain.title(), "down", gigabytes(outage.result())],
         ]
-        return Table(markdown(["gateway", "uplink", "GB per day"], rows), quotes=[("home", f"{usual} GB")])
+        return Table(markdown(["gateway", "uplink", "GB per day"], rows))
 
     return finish
 

@@ -46,7 +46,7 @@ def measure(bench: Bench) -> Table:
     ]
     return Table(
         markdown(["gateway", f"acknowledged readings lost in {cuts} cuts", "mean loss at a cut"], rows),
-        [["mean loss at a power cut", *(loss.at_each_cut() for loss in losses)]],
+        ("mean loss at a power cut", {title: mean for title, _, mean in rows}),
     )
 
 

@@ -21,7 +21,8 @@ ROWS = {
     "e1": "the same while that session is offline",
 }
 # The rows that README quotes, by the names of their markers.
-QUOTED = {"speed": "bp", "waiting-publisher": "wp1", "waiting-for-disk": "e1"}
+QUOTED = {"waiting-for-disk": "e1"}
+HEADLINE_ROW = "bp"
 
 
 def measure(bench: Bench) -> Table:
@@ -45,7 +46,10 @@ def measure(bench: Bench) -> Table:
         for row, title in ROWS.items()
     ]
     quotes = [(marker, _quote(results[row])) for marker, row in QUOTED.items()]
-    return Table(markdown(["load", *brokers.values()], rows), quotes=quotes)
+    peaks = {
+        title: figure(_rate([steps[0] for steps in results[HEADLINE_ROW][name]])) for name, title in brokers.items()
+    }
+    return Table(markdown(["load", *brokers.values()], rows), ("peak messages a second, QoS 1", peaks), quotes)
 
 
 def _quote(row: dict[str, Any]) -> str:
