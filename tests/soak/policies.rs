@@ -12,6 +12,8 @@ use crate::soak::wire::{Order, Wire};
 const CLIENT: &str = "soak-bounded";
 const QUEUE_MAX: u64 = 700;
 const GROUP_MAX: u64 = 300;
+/// How far `drop-head` may exceed its limit while it reads its oldest messages; see `docs/queues.md`.
+const DROP_HEAD_EXCESS_MAX: u64 = 1024;
 
 /// Publishes a group; how many messages were accepted.
 fn publish(publisher: &mut Client, first: u64, count: u64) -> u64 {
@@ -32,8 +34,7 @@ fn publish(publisher: &mut Client, first: u64, count: u64) -> u64 {
 }
 
 /// Messages that wait, and that were dropped, as the status shows it.
-fn account(gateway: &Gateway) -> (u64, u64) {
-    let status = gateway.status();
+fn account(status: &Value) -> (u64, u64) {
     let queue = status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == CLIENT).cloned();
     let queue = queue.expect("the queue is listed");
     let dropped = queue["dropped"].as_object().map_or(0, |c| c.values().filter_map(Value::as_u64).sum());
@@ -78,13 +79,17 @@ fn run(policy: &str, messages: u64, random: &mut Random) {
             visit(&gateway, random.between(1, 2 * GROUP_MAX), &mut order);
             await_absence(&gateway);
         }
-        let (queued, dropped) = account(&gateway);
+        let (queued, dropped) = account(&gateway.status());
         assert_eq!(accepted, order.taken + queued + dropped, "{policy}: after {sent} messages, {order:?}");
-        assert!(queued <= QUEUE_MAX, "{policy}: {queued} are queued after {sent} messages");
+        if queued > QUEUE_MAX {
+            let is_allowed = policy == "drop-head" && queued <= QUEUE_MAX + DROP_HEAD_EXCESS_MAX;
+            assert!(is_allowed, "{policy}: {queued} are queued after {sent} messages");
+            gateway.await_status("the end of the excess", |it| (account(it).0 <= QUEUE_MAX).then_some(()));
+        }
     }
     visit(&gateway, u64::MAX, &mut order);
     await_absence(&gateway);
-    let (queued, dropped) = account(&gateway);
+    let (queued, dropped) = account(&gateway.status());
     println!(
         "{policy}: {sent} sent, {accepted} accepted = {} delivered + {queued} queued + {dropped} dropped",
         order.taken
