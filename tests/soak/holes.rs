@@ -119,6 +119,7 @@ fn whoever_takes_every_second_message_of_a_long_backlog_leaves_no_memory_of_each
     rest.close();
     println!("after a kill and the rest: RSS at most {:.1} MiB", mib(most));
     assert!(most <= RSS_MAX, "RSS {} MiB", mib(most));
-    let (_, queues) = gateway.get("/queues");
-    assert!(queues.contains(r#""name":"readings","messages":0,"#), "{queues}");
+    let listed: serde_json::Value = serde_json::from_str(&gateway.get("/queues").1).unwrap();
+    let queue = &listed["queues"][0];
+    assert!(queue["name"] == "readings" && queue["messages"] == 0, "{listed}");
 }
