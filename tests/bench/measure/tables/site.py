@@ -35,7 +35,7 @@ class Cost(NamedTuple):
     written_bytes: float
 
     def cell(self) -> str:
-        cell = f"{figure(self.microseconds)} µs; {figure(self.wake_ups)} wake-ups"
+        cell = f"{figure(self.microseconds)} µs; {self.wake_ups:.2f} wake-ups"
         return f"{cell}; {figure(self.uplink_bytes)} B" if self.uplink_bytes else cell
 
 
