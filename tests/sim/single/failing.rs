@@ -19,7 +19,8 @@ const ONE_IN: u64 = 4;
 /// The same steps, with those of failing consumers between them.
 pub fn with_failing_consumers(list: Vec<Step>, seed: u64) -> Vec<Step> {
     let mut random = Random(seed ^ 0xfa11);
-    // On a disk that fills, a rejected message may be dropped (docs/stomp.md). So a run has one or the other.
+    // On a disk that fills, a rejected message may be dropped (docs/stomp.md). So a run that rejects has no
+    // `DiskFull`. It keeps `FillUp`, and `nack_durable` excuses the rejections that then meet a full disk.
     let rejects = random.chance(2);
     let worker = random.below(WORKERS as u64) as usize;
     let mut all = Vec::new();

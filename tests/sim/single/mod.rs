@@ -56,8 +56,8 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send) -> Tally {
     on_all_cores(seeds, |n, list| seed(n, list, Planted::default()))
 }
 
-/// Each line has a seed and its kind: `devices`, `rules`, `card` or `any`. `auto` follows if a campaign has
-/// drawn that hold, and then `delays` if it has drawn those.
+/// Each line has a seed and its kind: `devices`, `rules`, `card`, `failing` or `any`. `auto` follows if a
+/// campaign has drawn that hold, and then `delays` if it has drawn those.
 fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
     FAILED_ONCE.lines().filter(|line| !line.contains(" chain #")).filter_map(|line| {
         let (number, theme) = line.split('#').next()?.trim().split_once(' ')?;
@@ -70,6 +70,8 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
             steps_with_rules(n)
         } else if theme == "card" {
             steps_with_card(n)
+        } else if theme == "failing" {
+            steps_with_failing_consumers(n)
         } else {
             action::steps(n, STEPS)
         };
@@ -126,12 +128,15 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
     ]);
 }
 
+fn steps_with_failing_consumers(n: u64) -> Vec<Step> {
+    failing::with_failing_consumers(action::steps_about(Theme::Both, n, STEPS), n)
+}
+
 #[test]
 #[ignore = "slow"]
 fn nothing_is_lost_to_a_nack_or_with_a_clean_worker() {
     let seeds = seeds_in("TIDEGATE_SIM_FAILING_SEEDS").unwrap_or(WITH_FAILING_CONSUMERS);
-    let steps = |n| failing::with_failing_consumers(action::steps_about(Theme::Both, n, STEPS), n);
-    all(seeds.flat_map(|n| also_with_delays(steps(n), n))).require(&[
+    all(seeds.flat_map(|n| also_with_delays(steps_with_failing_consumers(n), n))).require(&[
         "NACKs on the durable subscription",
         "dead letters returned to the durable subscription",
         "QoS 2 jobs left by a clean worker",

@@ -27,7 +27,8 @@ impl World {
             WorkerAction::Consume(how) => worker.consume(how),
             WorkerAction::SubscribeDurably => worker.subscribe_durably(model),
             WorkerAction::NackDurable(answer) => {
-                let is_owed = worker.nack_durable(*answer, model);
+                let is_disk_full = self.gateway().hub.broker().gauges().store_full;
+                let is_owed = self.workers[number].nack_durable(*answer, is_disk_full, &mut self.model);
                 self.tally.count("NACKs on the durable subscription", is_owed.into());
             }
             WorkerAction::StopConsuming => worker.stop_consuming(),

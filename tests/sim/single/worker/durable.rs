@@ -56,7 +56,7 @@ impl Worker {
     }
 
     /// Answers the oldest delivery with NACK. Returns whether the model now demands the message again.
-    pub fn nack_durable(&mut self, answer: Answer, model: &mut TopicModel) -> bool {
+    pub fn nack_durable(&mut self, answer: Answer, is_disk_full: bool, model: &mut TopicModel) -> bool {
         let oldest = self.taken.iter().position(|taken| taken.queue.is_none());
         let Some(at) = oldest else { return false };
         if self.is_busy() {
@@ -67,6 +67,10 @@ impl Worker {
         self.write_answer(Request::Other, &taken, answer, None);
         if answer == Answer::Requeue {
             self.nacks.note(taken.sub, taken.job, model.elapsed);
+        }
+        // On a full disk, a message that is rejected for good may get no dead letter (docs/stomp.md).
+        if answer == Answer::Reject && is_disk_full {
+            return false;
         }
         let was_owed = model.durable_holders.get(&taken.job) == Some(&(self.number, taken.sub));
         if was_owed {
