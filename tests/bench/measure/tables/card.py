@@ -88,7 +88,7 @@ def measure(bench: Bench) -> Table:
     mixed = {
         gateway.title(): _kilobytes(wear) for (gateway, case), wear in zip(runs, wears) if case is MIXED_OUTAGE
     }
-    return Table(markdown(head, rows), ("written for each reading, mixed site", mixed), _quotes(wears))
+    return Table(markdown(head, rows), ("written to disk for each reading, mixed site", mixed), _quotes(wears))
 
 
 def gigabytes(count: float) -> str:

@@ -49,7 +49,7 @@ def measure(bench: Bench) -> Table:
     peaks = {
         title: figure(_rate([steps[0] for steps in results[HEADLINE_ROW][name]])) for name, title in brokers.items()
     }
-    return Table(markdown(["load", *brokers.values()], rows), ("peak messages a second, QoS 1", peaks), quotes)
+    return Table(markdown(["load", *brokers.values()], rows), ("messages a second, QoS 1", peaks), quotes)
 
 
 def _quote(row: dict[str, Any]) -> str:
