@@ -1,6 +1,6 @@
 //! `tidegate queue` takes each name that a screen prints, and the topic or destination of a named queue.
 
-use crate::harness::{Gateway, Login, Message, Version};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
 
 fn publish(gateway: &Gateway, topic: &str, count: usize) {
     let mut office = Login::fresh(Version::V5, "office").open(gateway.address()).unwrap();
@@ -138,5 +138,33 @@ fn a_client_that_is_called_like_a_queue_is_a_session() {
         let (_, body) = gateway.get(&format!("/api/v1/queues?sort=messages&limit=1&{after}"));
         let page: serde_json::Value = serde_json::from_str(&body).unwrap();
         assert_eq!([&page["queues"][0]["name"], &page["queues"][0]["kind"]], [name, kind]);
+    }
+}
+
+#[test]
+fn a_client_that_is_called_like_a_queue_has_the_limits_of_a_client() {
+    let config = "[[queue_def]]\nname = 'jobs'\nmessages_max = 4\noverflow = 'drop-head'\n\
+                  [[queue_rule]]\nclient = '*'\nmessages_max = 2\noverflow = 'drop-head'\n";
+    let mut gateway = GatewayOptions::new().config(config).start();
+    let mut client = Login::persistent(Version::V5, "$queue/jobs").open(gateway.address()).unwrap();
+    client.subscribe("alerts/#", 1).unwrap();
+    client.disconnect().unwrap();
+
+    for start in ["first start", "restart"] {
+        publish(&gateway, "alerts/fire", 12);
+        publish(&gateway, "$queue/jobs", 6);
+        eventually(start, PATIENCE, || {
+            let queued = ["$client/$queue/jobs", "jobs"].map(|name| shown(&gateway, name));
+            (queued == [2, 4]).then_some(()).ok_or(format!("{queued:?}"))
+        });
+
+        // The session has dropped most, so the remedy is for its queue.
+        eventually("the remedy", PATIENCE, || {
+            publish(&gateway, "alerts/fire", 1);
+            let (_, overview) = gateway.get("/api/v1/overview");
+            overview.contains("messages_max in the [[queue_rule]]").then_some(()).ok_or(overview)
+        });
+        gateway.stop();
+        gateway.restart();
     }
 }

@@ -52,7 +52,7 @@ impl Dispatcher {
             return;
         }
         let name = format!("{MEMORY_PREFIX}{}", self.sessions[session].client_id());
-        let own = self.limits.limits_of(self.sessions[session].client_id()).limits;
+        let own = self.limits.limits_of_session(self.sessions[session].client_id()).limits;
         let limits = QueueLimits { overflow: Overflow::DropHead, ..own };
         // A session owns only one queue, so this one belongs to a group with the session as its only member.
         let key = self.groups.next_key();

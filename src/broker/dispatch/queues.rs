@@ -3,7 +3,7 @@
 use hashbrown::HashSet;
 use tidegate_model::storage::Space;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::{GroupKey, Now, Outflow, QueueKey, Seq, topic};
+use tidegate_model::{GroupKey, Now, Outflow, QueueKey, QueueLimits, Seq, topic};
 
 use super::Dispatcher;
 use super::delays::delay_after;
@@ -23,12 +23,20 @@ impl Dispatcher {
         if let Some(id) = id {
             self.journal.create_queue(id);
             // With this row the store notes, from the first message on, what selectors may ask for.
-            if topic::is_queue(name) {
+            if owner.group().is_some() && topic::is_queue(name) {
                 self.journal.put(Space::Broker, IndexedHeaders::key(id), IndexedHeaders::default().encode());
             }
         }
-        let queue = Queue::new(owner, self.queues.new_serial(), id, self.limits.limits_of(name).limits);
+        let queue = Queue::new(owner, self.queues.new_serial(), id, self.limits_of(owner, name));
         self.add_queue(name, queue)
+    }
+
+    /// The configured limits of the queue that `owner` has under `name`.
+    pub(crate) fn limits_of(&self, owner: Owner, name: &str) -> QueueLimits {
+        match owner {
+            Owner::Session(_) => self.limits.limits_of_session(name).limits,
+            Owner::Group(_) => self.limits.limits_of(name).limits,
+        }
     }
 
     /// Removes a queue with everything in it.

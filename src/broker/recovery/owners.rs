@@ -104,7 +104,7 @@ impl QueueOwners {
         let found = self.queues.remove(&id).ok_or(RestoreError::MissingQueue(id.0))?;
         let serial = dispatcher.queues.new_serial();
         dispatcher.stats.restored += found.messages;
-        let queue = Queue::recovered(owner, serial, &found, dispatcher.limits.limits_of(name).limits);
+        let queue = Queue::recovered(owner, serial, &found, dispatcher.limits_of(owner, name));
         Ok(dispatcher.add_queue(name, queue))
     }
 }

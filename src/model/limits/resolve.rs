@@ -1,8 +1,9 @@
 //! Which limits a queue has, and which part of the configuration gives each.
 //!
 //! The broker, `check`, the log and the remedies all ask [`BrokerConfig::limits_of`], so they cannot disagree.
-//! Only a queue's name decides. So the backlog of a removed bridge keeps its limits, and a bridge that a reload
-//! adds gets them too.
+//! The queue's name decides. So the backlog of a removed bridge keeps its limits, and a bridge that a reload
+//! adds gets them too. A client may call itself like a named queue, so whoever has the queue of a session asks
+//! [`BrokerConfig::limits_of_session`].
 
 use super::{BrokerConfig, QueueDef, QueueLimits, QueueRule};
 use crate::Priority;
@@ -175,15 +176,20 @@ impl ResolvedLimits {
 }
 
 impl BrokerConfig {
-    /// The limits of the queue called `name`: a client identifier, `$share/<group>/<filter>`, a queue of a
-    /// bridge, or a named queue's topic.
+    /// The limits of the queue called `name`: a named queue's topic, `$share/<group>/<filter>`, or a queue of
+    /// a bridge.
     pub fn limits_of(&self, name: &str) -> ResolvedLimits {
-        if let Some(name) = name.strip_prefix(QUEUE_PREFIX) {
-            return self.limits_of_named(name);
+        match name.strip_prefix(QUEUE_PREFIX) {
+            Some(name) => self.limits_of_named(name),
+            None => self.limits_of_session(name),
         }
-        match BridgeQueue::parse(name) {
+    }
+
+    /// The limits of the queue of a client's or a bridge's session.
+    pub fn limits_of_session(&self, client_id: &str) -> ResolvedLimits {
+        match BridgeQueue::parse(client_id) {
             Some(queue) => self.limits_of_bridge(&queue),
-            None => self.first_rule(|rule| pattern_matches(&rule.client_pattern, name)),
+            None => self.first_rule(|rule| pattern_matches(&rule.client_pattern, client_id)),
         }
     }
 

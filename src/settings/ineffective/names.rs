@@ -36,8 +36,8 @@ pub(super) fn of_rule(review: Review<'_>, index: usize, queues: &[BridgeQueue<'_
 
     let what = if let Some(name) = pattern.strip_prefix(QUEUE_PREFIX) {
         format!(
-            "this rule has no effect, because a named queue has the limits of [[queue_def]] and [queue]; move \
-             its keys into a [[queue_def]] with name = \"{}\"",
+            "this rule has no effect on a named queue, which has the limits of [[queue_def]] and [queue]; \
+             move its keys into a [[queue_def]] with name = \"{}\"",
             text::topic(name)
         )
     } else if let Some(name) = pattern.strip_prefix(LINK_PREFIX) {

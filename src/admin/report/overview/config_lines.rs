@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tidegate_model::limits::{BridgeQueue, BridgeQueueTable, LimitKey, LimitSource, ResolvedLimits};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::status::{QueueStatus, Status, dropped_when_full};
+use tidegate_model::status::{QueueKind, QueueStatus, Status, dropped_when_full};
 use tidegate_model::{BrokerConfig, Overflow, Priority};
 
 /// The limits of queues and the ACL file, as the configuration sets them.
@@ -32,8 +32,11 @@ impl ConfigLines {
 
     /// The keys that limit `queue` and their place, such as `messages_max in [queue]`. `None`: it has no
     /// limit of its own.
-    pub(super) fn queue_limit(&self, queue: &str) -> Option<String> {
-        let resolved = self.limits.limits_of(queue);
+    pub(super) fn queue_limit(&self, kind: QueueKind, queue: &str) -> Option<String> {
+        let resolved = match kind {
+            QueueKind::Session => self.limits.limits_of_session(queue),
+            _ => self.limits.limits_of(queue),
+        };
         let line = |key: LimitKey, in_mosquitto: &'static str| match resolved.source(key) {
             _ if key.is_default_in(&resolved.limits) => None,
             LimitSource::General if self.is_mosquitto_conf => {
@@ -57,7 +60,7 @@ impl ConfigLines {
     /// `None`: only the disk limits the queue that drops.
     pub(super) fn full_bridge_remedy(&self, bridge: &str, status: &Status) -> Option<String> {
         let queue = self.dropping_queue(bridge, status)?;
-        let limit = self.queue_limit(&queue)?;
+        let limit = self.queue_limit(QueueKind::Bridge, &queue)?;
 
         let resolved = self.limits.limits_of(&queue);
         let mut bounds = [LimitKey::Messages, LimitKey::Bytes]
