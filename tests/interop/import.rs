@@ -57,33 +57,46 @@ const TOPICS: [&str; 15] = [
 ];
 
 /// A broker. It is killed at drop.
-pub struct Process(Child);
+pub struct Process {
+    child: Child,
+    /// Whether `stop` demands the exit status 0.
+    must_succeed: bool,
+}
 
 impl Process {
     pub fn start(command: &mut Command, log: &Path) -> Self {
         let log = File::create(log).unwrap();
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-        Self(command.spawn().unwrap())
+        Self { child: command.spawn().unwrap(), must_succeed: true }
+    }
+
+    /// Starts a Mosquitto, whose exit status is not ours to assert. 2.0.21 can crash on SIGTERM, after it has
+    /// saved its file, if a bridge is still looking up its address.
+    pub fn start_mosquitto(command: &mut Command, log: &Path) -> Self {
+        let mut process = Self::start(command, log);
+        process.must_succeed = false;
+        process
     }
 
     pub fn id(&self) -> u32 {
-        self.0.id()
+        self.child.id()
     }
 
     pub fn hang_up(&self) {
-        kill_process(Pid::from_child(&self.0), Signal::HUP).unwrap();
+        kill_process(Pid::from_child(&self.child), Signal::HUP).unwrap();
     }
 
     pub fn stop(mut self) {
-        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
-        assert!(self.0.wait().unwrap().success());
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        let status = self.child.wait().unwrap();
+        assert!(status.success() || !self.must_succeed, "the broker ended with {status}");
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
+        drop(self.child.kill());
+        drop(self.child.wait());
     }
 }
 
@@ -185,7 +198,8 @@ fn compare_rights(oracle: Oracle) {
 
     let before = oracle.text("rights.txt", || {
         let mut mosquitto = Command::new(&tools.mosquitto);
-        let mosquitto = Process::start(mosquitto.arg("-c").arg(file("run.conf")), &file("mosquitto.txt"));
+        let mosquitto =
+            Process::start_mosquitto(mosquitto.arg("-c").arg(file("run.conf")), &file("mosquitto.txt"));
         let said = served(address, &central);
         mosquitto.stop();
         said

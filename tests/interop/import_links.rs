@@ -73,7 +73,7 @@ impl Edge {
         let root = if rustix::process::geteuid().is_root() { "user root\n" } else { "" };
         std::fs::write(self.file("run.conf"), format!("{root}{}", self.config)).unwrap();
         let mut command = Command::new(&tools.mosquitto);
-        Process::start(command.arg("-c").arg(self.file("run.conf")), &self.file("mosquitto.txt"))
+        Process::start_mosquitto(command.arg("-c").arg(self.file("run.conf")), &self.file("mosquitto.txt"))
     }
 
     /// With the imported configuration.

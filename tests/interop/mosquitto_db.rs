@@ -77,8 +77,10 @@ impl Site {
     /// Runs Mosquitto while `work` uses it, with a publisher.
     fn with_mosquitto<T>(&self, work: impl FnOnce(&mut Client) -> T) -> T {
         let mut command = Command::new(&self.mosquitto);
-        let process =
-            Process::start(command.arg("-c").arg(self.file("mosquitto.conf")), &self.file("old.txt"));
+        let process = Process::start_mosquitto(
+            command.arg("-c").arg(self.file("mosquitto.conf")),
+            &self.file("old.txt"),
+        );
         let result = work(&mut self.open(&Login::fresh(Version::V5, "publisher")));
         process.stop();
         result

@@ -43,7 +43,7 @@ impl Site {
         fs::write(folder.path().join("mosquitto.conf"), gateway).unwrap();
         let mut command = Command::new(mosquitto);
         command.args(["-c", "central.conf"]).current_dir(&folder);
-        let _central = Process::start(&mut command, &folder.path().join("central.log"));
+        let _central = Process::start_mosquitto(&mut command, &folder.path().join("central.log"));
         eventually("Mosquitto", PATIENCE, || {
             TcpStream::connect(("127.0.0.1", port)).map_err(|it| it.to_string())
         });

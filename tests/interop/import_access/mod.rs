@@ -72,7 +72,10 @@ impl Site {
         let root = if rustix::process::geteuid().is_root() { "user root\n" } else { "" };
         self.write("run.conf", &format!("{root}{config}"));
         let mut command = Command::new(&self.mosquitto[0]);
-        Process::start(command.arg("-v").arg("-c").arg(self.path("run.conf")), &self.path("mosquitto.txt"))
+        Process::start_mosquitto(
+            command.arg("-v").arg("-c").arg(self.path("run.conf")),
+            &self.path("mosquitto.txt"),
+        )
     }
 
     fn import(&self, config: &str, to: &str) -> Stopped {

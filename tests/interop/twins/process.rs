@@ -105,7 +105,9 @@ impl Process {
         let status = eventually("the gateway's end", PATIENCE, || {
             self.child.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
         });
-        assert!(status.success(), "the gateway ended with {status}");
+        // A Mosquitto with a bridge can crash after it has saved its file.
+        let is_tidegate = self.command.get_program() == program();
+        assert!(status.success() || !is_tidegate, "the gateway ended with {status}");
     }
 
     pub fn kill(&mut self) {

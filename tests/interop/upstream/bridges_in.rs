@@ -36,8 +36,10 @@ impl Site {
         );
         let file = folder.path().join("mosquitto.conf");
         std::fs::write(&file, config).unwrap();
-        let process =
-            Process::start(Command::new(mosquitto).arg("-c").arg(&file), &folder.path().join("log.txt"));
+        let process = Process::start_mosquitto(
+            Command::new(mosquitto).arg("-c").arg(&file),
+            &folder.path().join("log.txt"),
+        );
         let address = (std::net::Ipv4Addr::LOCALHOST, port).into();
         Self { _process: process, _folder: folder, address }
     }

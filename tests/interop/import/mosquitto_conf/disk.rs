@@ -79,8 +79,10 @@ fn what_exceeds_the_size_limit_of_a_central_mosquitto_has_the_same_tenth_and_hol
     let Some(mosquitto) = needs::mosquitto(|| needs::program("mosquitto")) else { return };
     let central = Site::new(&format!("{OPEN}message_size_limit 10000\n"));
     let mut command = Command::new(mosquitto);
-    let _central =
-        Process::start(command.arg("-c").arg(central.path("mosquitto.conf")), &central.path("stderr"));
+    let _central = Process::start_mosquitto(
+        command.arg("-c").arg(central.path("mosquitto.conf")),
+        &central.path("stderr"),
+    );
     central.await_text("stderr", " running");
     assert_dumps_are_dropped_and_readings_arrive(&central, central.address);
 }
