@@ -17,6 +17,7 @@ const GATEWAY: &str = include_str!("../../../../config/examples/packs/gateway.to
 const CENTRAL: &str = include_str!("../../../../config/examples/packs/central.toml");
 pub(super) const BESIDE: &str = include_str!("../../../../config/examples/packs/beside.toml");
 const VECTOR: &[u8] = include_bytes!("../../../data/packs/messages.jsonl.gz");
+const READER: &str = include_str!("../../../../config/examples/packs/reader.py");
 const PACK_FORMAT: &str = "docs/reference/pack-format.md";
 
 pub(super) fn manual(name: &str) -> Page {
@@ -129,13 +130,11 @@ fn a_tidegate_beside_mosquitto_unpacks_and_publishes_back() {
 fn read_with_python(clients: &Clients, pack: &[u8]) -> Vec<Value> {
     const PRINT: &str = "import sys\nprint(json.dumps([[m['topic'], list(m['payload']), m['id'], m['time']] \
         for m in messages(open(sys.argv[1], 'rb').read())]))";
-    let manual = manual(PACK_FORMAT);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, pack).unwrap();
-    let script = manual.blocks().find(|block| block.language == "python").unwrap().text;
     let output = Command::new(&clients.python)
         .arg("-c")
-        .arg(format!("{script}\n{PRINT}"))
+        .arg(format!("{READER}\n{PRINT}"))
         .arg(file.path())
         .output()
         .unwrap();
@@ -190,9 +189,7 @@ fn the_reader_of_the_manual_stores_only_whole_messages_also_if_it_restarts_betwe
     let sent = [10, 5000, 3000, 20].map(|size| random.bytes(size));
     publish(&gateway, sent.iter().map(|payload| Message::new("sensors/spectrum", payload, 1)));
 
-    let manual = manual(PACK_FORMAT);
-    let blocks = manual.blocks().filter(|block| block.language == "python").map(|block| block.text);
-    let script = blocks.chain([ANSWER_PACKS]).collect::<Vec<_>>().join("\n");
+    let script = format!("{READER}{ANSWER_PACKS}");
     let mut command = Command::new(&clients.python);
     let mut python =
         command.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
