@@ -98,11 +98,10 @@ def generate_document():
     return yaml.safe_load(text)
 
 
-def generate_page(document, operations):
+def generate_page(document):
     text = "<!-- Generated from openapi.yaml by tests/reference. -->\n# HTTP API\n\n"
-    text += "[`openapi.yaml`](openapi.yaml) describes each parameter and response, in OpenAPI 3.1.\n\n"
-    text += document["info"]["description"] + "\n## Routes\n\n| route | access | purpose |\n|---|---|---|\n"
-    text += "".join(f"| `{route}` | {it['x-access']} | {it['summary']} |\n" for route, it in operations.items())
+    text += "[`openapi.yaml`](openapi.yaml) describes each route, with its access, parameters and responses, in OpenAPI 3.1.\n\n"
+    text += document["info"]["description"]
     text += "\n## Errors\n\n" + document["components"]["responses"]["Error"]["description"] + "\n\n| field | meaning |\n|---|---|\n"
     fields = document["components"]["schemas"]["Error"]["properties"]
     hold("http-api.md", text + "".join(f"| `{name}` | {it['description']} |\n" for name, it in fields.items()))
@@ -202,7 +201,7 @@ def main():
     document = generate_document()
     openapi_spec_validator.validate(document)
     api = Api(document)
-    generate_page(document, api.operations)
+    generate_page(document)
     differences = routes_in_the_sources() ^ set(api.operations)
     assert not differences, f"only in src/admin, or only in openapi.yaml: {differences}"
     for request, body, status in CALLS:
