@@ -1,5 +1,7 @@
 #cloud-config
-# For gateways that configure themselves at their first start. Only the first line under here and the password differ.
+# For gateways that configure themselves at their first start. Only the host name and the password differ.
+# This file sets up no login. On Raspberry Pi OS, merge its keys into the user-data that the Imager has written.
+# That file stays on the boot partition, where anybody can read the password: remove it after the first start.
 hostname: pump-1
 
 write_files:

@@ -1,12 +1,25 @@
-# Puts one configuration on all gateways:  ansible-playbook -i inventory.ini playbook.yml
+# Puts one configuration on all gateways:  ansible-playbook -i inventory.ini --ask-become-pass playbook.yml
 # Beside this file: the package, tidegate.toml, passwords (made with: tidegate passwd passwords DEVICE) and, for each gateway, the password
 # that the datacenter knows it by: secrets/NAME.
 - hosts: gateways
   tasks:
+    # Otherwise cloud-init restores the image's host name at each boot, and with it the gateway's name at the datacenter.
+    - name: Look for cloud-init
+      ansible.builtin.stat:
+        path: /etc/cloud/cloud.cfg.d
+      register: cloud_init
+
+    - name: Keep cloud-init from changing the host name
+      ansible.builtin.copy:
+        content: "preserve_hostname: true\n"
+        dest: /etc/cloud/cloud.cfg.d/99-preserve-hostname.cfg
+        mode: "0644"
+      when: cloud_init.stat.exists
+
     - name: Give the gateway its name
       ansible.builtin.hostname:
         name: "{{ inventory_hostname }}"
-      when: ansible_service_mgr == "systemd"
+      when: ansible_facts['service_mgr'] == "systemd"
 
     - name: Copy the package
       ansible.builtin.copy:
@@ -60,11 +73,11 @@
         name: tidegate
         enabled: true
         state: started
-      when: ansible_service_mgr == "systemd"
+      when: ansible_facts['service_mgr'] == "systemd"
 
   handlers:
     - name: Restart tidegate
       ansible.builtin.service:
         name: tidegate
         state: restarted
-      when: ansible_service_mgr == "systemd"
+      when: ansible_facts['service_mgr'] == "systemd"
