@@ -14,7 +14,7 @@ use crate::harness::{Page, moved, pages, program, words};
 use crate::interop::tools;
 
 /// Commands that are not run here, by their first word, and why.
-const ELSEWHERE: [(&str, &str); 24] = [
+const ELSEWHERE: [(&str, &str); 22] = [
     ("cross/", "builds or emulates; cross/README.md says how it is tested"),
     ("tests/run", "runs this test"),
     ("cargo", "builds"),
@@ -25,12 +25,10 @@ const ELSEWHERE: [(&str, &str); 24] = [
     ("dpkg", "unpacks a package that a build made"),
     ("sudoedit", "opens an editor"),
     ("journalctl", "needs systemd"),
-    ("mdadm", "formats disks"),
     ("dd", "overwrites disks"),
     ("mkfs.ext4", "formats disks"),
     ("mount", "mounts disks"),
     ("umount", "mounts disks"),
-    ("update-initramfs", "changes how the machine boots"),
     ("docker", "needs Docker; cross/tests/container-test builds and runs the same files"),
     ("ssh", "goes to another machine"),
     ("ansible-playbook", "goes to other machines"),

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::early_warnings::await_problems;
-use crate::harness::{Gateway, Login, Version, manual_block, needs};
+use crate::harness::{Gateway, Login, Version, needs};
 use crate::stomp::client::Stomp;
 
 #[test]
@@ -66,7 +66,7 @@ fn subscriptions_are_announced_before_one_is_rejected() {
 }
 
 #[test]
-fn forgotten_sessions_are_announced_and_the_manuals_pipeline_ends_only_them() {
+fn forgotten_sessions_are_announced_and_the_example_script_ends_only_them() {
     let Some(_) = needs::peer(|| needs::program("curl").and(needs::program("jq"))) else { return };
     let gateway = Gateway::with(&["limits.sessions_max=4000"]);
     let log_in = |id: &str| Login::persistent(Version::V311, id).open(gateway.address()).unwrap();
@@ -87,10 +87,9 @@ fn forgotten_sessions_are_announced_and_the_manuals_pipeline_ends_only_them() {
     await_problems(&gateway, &["many_sessions"]);
     assert!(!gateway.get("/health").1.contains("degraded"));
 
-    let data = gateway.folder().join("data").display().to_string();
-    let pipeline = manual_block("docs/limits.md", "prefix=").replace("/var/lib/tidegate", &data);
-    let done = Command::new("sh")
-        .args(["-c", &pipeline.replace("sudo ", "")])
+    let done = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/config/examples/end-sessions.sh"))
+        .arg("grafana_")
+        .arg(gateway.folder().join("data"))
         .env("no_proxy", "*")
         .output()
         .unwrap();

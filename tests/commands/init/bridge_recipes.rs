@@ -24,11 +24,9 @@ use recipe::{Place, Recipe};
 use site::{Site, Uplink};
 
 /// The blocks that are left out: their page, a part of their text, and why.
-const LEFT_OUT: [(&str, &str, &str); 12] = [
+const LEFT_OUT: [(&str, &str, &str); 11] = [
     ("README.md", "gateway-data", "a whole file, for a checkout"),
     ("docs/configuration.md", "# The configuration of this gateway", "the generated file itself"),
-    ("docs/configuration.md", "sensors/#", "a whole file, for a gateway without init"),
-    ("docs/bridges.md", "client_id", "a whole bridge, for a file that has none"),
     ("docs/work-queue.md", "[[listener]]", "it sets up a new machine, as `walkthroughs` does"),
     ("docs/unpacker.md", "", "the files of an unpacker, not of a site"),
     ("docs/cluster.md", "spread", "they need the clusters of the campaign `clusters`"),
@@ -36,6 +34,7 @@ const LEFT_OUT: [(&str, &str, &str); 12] = [
     ("docs/central-brokers.md", "nats+tls://", "Mosquitto has no streams; see `interop/upstream/peers`"),
     ("docs/cloud-services.md", "cert_file", "logins by certificate, which `manual/clouds` imitates"),
     ("docs/cloud-services.md", "azure_key_file", "its own login and topic, which `manual/clouds` imitates"),
+    ("docs/cloud-services.md", "ACCESS_TOKEN", "its own login and topic, which `manual/clouds` imitates"),
     ("docs/cloud-services.md", "cumulocity", "its own login and topic, which `manual/clouds` imitates"),
 ];
 

@@ -145,24 +145,23 @@ fn advice_works_on_a_mosquitto_conf() {
         assert_eq!(told.matches(&format!("{path}/conf.d/*.toml")).count(), 1, "{told}");
         assert!(told.contains("troubleshooting.md") && !told.contains("allow_anonymous"), "{told}");
     }
-    site.machine.write(OPERATOR, "home/broker/mosquitto.conf", &(config + &opening_line("mosquitto.conf")));
+    site.machine.write(OPERATOR, "home/broker/mosquitto.conf", &(config + &mosquittos_opening_line()));
     drop(gateway);
     let _gateway = site.start();
     anonymous.open(site.machine.address).unwrap();
 }
 
-/// The line with which the manual admits devices without a login, for that kind of file.
-fn opening_line(file: &str) -> String {
+/// The line with which the manual admits devices without a login to a `mosquitto.conf`.
+fn mosquittos_opening_line() -> String {
     let page = pages().into_iter().find(|page| page.name == "docs/troubleshooting.md").unwrap();
-    let row = page.text.lines().find(|line| line.starts_with(&format!("| `{file}`"))).unwrap();
-    format!("{}\n", row.rsplit('`').nth(1).unwrap())
+    format!("{}\n", page.quoted().find(|part| part.starts_with("allow_anonymous ")).unwrap())
 }
 
 #[test]
 fn the_manuals_line_opens_a_listener_of_a_toml_file() {
     let Some(machine) = Machine::new() else { return };
-    let listener =
-        format!("[[listener]]\nurl = 'mqtt://{}'\n{}", machine.address, opening_line("tidegate.toml"));
+    let listener = crate::harness::manual_block("docs/access.md", "allow_anonymous_remote");
+    let listener = listener.replace("0.0.0.0:1883", &machine.address.to_string()) + "\n";
     machine.write(ROOT, INSTALLED, &(listener + "[access]\npassword_file = 'passwords'\n"));
     machine.run(ROOT, "echo secret | tidegate passwd /etc/tidegate/passwords fan", 0);
     let _gateway = machine.start(SERVICE, SERVICE_START);

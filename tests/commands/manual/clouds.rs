@@ -14,7 +14,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
 use crate::harness::{
-    Ca, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, manual_block, moved, pages,
+    Ca, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, moved, pages,
 };
 
 /// The site of the recipes and of [`SERVICES`], and a second one, which writes its own name in place of that.
@@ -46,7 +46,7 @@ struct Service {
     takes_retain: bool,
 }
 
-const SERVICES: [Service; 6] = [
+const SERVICES: [Service; 7] = [
     Service {
         name: "AWS IoT Core",
         level: None,
@@ -110,6 +110,18 @@ const SERVICES: [Service; 6] = [
         slashes_max: 9,
         payload_max: 1 << 20,
         takes_retain: true,
+    },
+    Service {
+        name: "ThingsBoard",
+        level: None,
+        username: Some("ACCESS_TOKEN"),
+        password: None,
+        wants_certificate: false,
+        told: &[],
+        topics: "v1/devices/me/telemetry",
+        slashes_max: 3,
+        payload_max: 64 << 10,
+        takes_retain: false,
     },
     Service {
         name: "Cumulocity",
@@ -403,8 +415,8 @@ fn each_recipe_for_a_cloud_fits_what_the_service_documents() {
 
 #[test]
 fn the_policy_for_aws_grants_all_below_the_name_of_the_site_and_nothing_else() {
-    let policy = manual_block("docs/cloud-services.md", "iot:Connect");
-    let policy: serde_json::Value = serde_json::from_str(&policy).unwrap();
+    let policy = include_str!("../../../config/examples/aws-policy.json");
+    let policy: serde_json::Value = serde_json::from_str(policy).unwrap();
     for statement in policy["Statement"].as_array().unwrap() {
         let (kind, names) = statement["Resource"].as_str().unwrap().split_once('/').unwrap();
         assert_eq!(names, if kind.ends_with(":client") { "site-7" } else { "site-7/*" });

@@ -1,18 +1,22 @@
-//! Each whole bridge that the manual prints takes the rules of "Priorities", and keeps its one prefix.
+//! Each whole bridge that the manual prints takes a further rule with `%g`, and keeps its one prefix.
 
 use tidegate_bridge::config::LinkConfig;
 use tidegate_settings::{Environment, Overrides, load};
 
 use super::configurations;
-use crate::harness::{Page, manual_block, moved, pages};
+use crate::harness::{Page, moved, pages};
 
 const BRIDGE: &str = "[[bridge]]\n";
 const HOME_ASSISTANT: &str = include_str!("../../../config/home-assistant/DOCS.md");
-/// The examples for one site that no page repeats.
-const EXAMPLES: [&str; 3] = [
+/// A rule as the recipes write it.
+const ALARMS: &str = "[[bridge.out]]\nfilter = \"+/alarms/#\"\nremote_prefix = \"%g/\"\npriority = \"high\"";
+/// The examples that no page repeats.
+const EXAMPLES: [&str; 5] = [
     include_str!("../../../config/examples/gateway.toml"),
     include_str!("../../../config/examples/small.toml"),
     include_str!("../../../config/examples/packs/gateway.toml"),
+    include_str!("../../../config/examples/packs/beside.toml"),
+    include_str!("../../../config/examples/packs/spare.toml"),
 ];
 
 #[test]
@@ -23,7 +27,7 @@ fn each_printed_bridge_takes_a_further_rule_and_keeps_one_prefix() {
         assert!(bridge.contains("\ngateway_id = "), "{bridge}");
         assert!(!bridge.contains("= [{"), "write its rules as tables:\n{bridge}");
         let (keys, rules) = bridge.split_at(bridge.find("[[bridge.").unwrap());
-        let grown = link_of(&format!("{keys}{}\n{rules}", priorities_for(&bridge)));
+        let grown = link_of(&format!("{keys}{}\n{rules}", alarms_for(&bridge)));
         let alarms = &grown.out[0];
         assert_eq!(alarms.filter, "+/alarms/#");
         for rule in grown.out.iter().chain(&grown.inbound) {
@@ -41,15 +45,14 @@ fn whole_bridges() -> Vec<String> {
     bridges.filter(|keys| keys.contains("client_id = ")).map(|keys| format!("{BRIDGE}{keys}")).collect()
 }
 
-/// The recipe as printed for an MQTT bridge with a prefix. Any other gives it the line of its own rules, as
+/// The rule as it is for an MQTT bridge with a prefix. Any other gives it the line of its own rules, as
 /// "Add a recipe" says.
-fn priorities_for(bridge: &str) -> String {
-    let recipe = manual_block("docs/bridges.md", "+/alarms/#");
+fn alarms_for(bridge: &str) -> String {
     let own = bridge.lines().find(|line| line.starts_with("remote_")).unwrap_or_default();
     if bridge.contains("\"mqtt") && own.starts_with("remote_prefix") {
-        return recipe;
+        return ALARMS.to_owned();
     }
-    recipe.replace("remote_prefix = \"%g/\"", own)
+    ALARMS.replace("remote_prefix = \"%g/\"", own)
 }
 
 /// Loads the bridge on a machine whose name is not the site's.

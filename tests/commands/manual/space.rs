@@ -1,8 +1,6 @@
 //! "Keep space for important topics" of `docs/limits.md`, on a disk that an outage fills.
 
-use crate::harness::{
-    Gateway, GatewayOptions, Login, Message, Proxy, Random, Version, diff_lines, manual_block,
-};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Proxy, Random, Version, manual_block};
 
 const PAYLOAD_BYTES: usize = 32 << 10;
 /// So many messages are more than the disk of 24 MiB holds.
@@ -17,13 +15,14 @@ fn the_recipe_that_keeps_space_drops_only_telemetry() {
     consumer.subscribe("site/orders/#", 1).unwrap();
     let uplink = Proxy::to(central.address()).unwrap();
     uplink.cut();
+    let recipe = manual_block("docs/limits.md", "disk_part");
     let config = format!(
         "store.disk_max = '24MiB'\nstore.ring = '1MiB'\nstore.disk_reserve = '1MiB'\n\
          limits.packet_max = '64KiB'\nlimits.store_queue_max = '1MiB'\ndurability.hold = '0ms'\n\
          [[bridge]]\nname = 'datacenter'\nurl = 'mqtt://{}'\ngateway_id = 'site'\nclient_id = '%g'\n\
          subscriber_wait = '0s'\n[[bridge.out]]\nfilter = '#'\nremote_prefix = '%g/'\n{}",
         uplink.address(),
-        diff_lines(&manual_block("docs/limits.md", "disk_part"), '+')
+        recipe.strip_prefix("[[bridge]]\nname = \"datacenter\"\n").unwrap()
     );
     let gateway = GatewayOptions::new().config(&config).start();
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();

@@ -43,10 +43,14 @@ pub fn neighbour(bridges: &str, site: &str) -> Login {
     Login::fresh(Version::V311, &format!("{site}-test")).keep_alive(0).user(&user, SITE_PASSWORD)
 }
 
-/// The recipe for any MQTT broker, with the manual's rule for commands.
+/// The generated bridge without TLS, with the manual's rule for commands.
 pub fn mqtt_bridge(central: SocketAddr) -> String {
-    let bridge = manual_block(RECIPES, "mqtts://");
-    let bridge = bridge.replace("mqtts://broker.example.com", &format!("mqtt://{central}"));
+    let generated = manual_block("docs/configuration.md", "# The configuration of this gateway");
+    let bridge = generated[generated.find("[[bridge]]").unwrap()..generated.find("[admin]").unwrap()]
+        .replace("mqtts://broker.example.com:8884", &format!("mqtt://{central}"))
+        .replace("datacenter.password", "/etc/tidegate/datacenter.password")
+        .replace("\nca_file", "\n#ca_file")
+        .replace("\nmark_path", "\n#mark_path");
     let commands = "[[bridge.in]]\nfilter = '+/commands/#'\nremote_prefix = '%g/'";
     format!("[fleet]\nbridge = 'datacenter'\n{bridge}\n{commands}\n")
 }

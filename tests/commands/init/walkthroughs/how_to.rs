@@ -237,7 +237,7 @@ give this one another --data-dir
 #[test]
 fn check_and_reload_warn_of_a_recipe_on_a_bridge_without_gateway_id_until_it_has_one() {
     let config = manual_block("README.md", "[[bridge]]");
-    let priorities = manual_block("docs/bridges.md", "+/alarms/#");
+    let recipe = manual_block("docs/queues.md", "local_prefix");
     let text = format!(
         r#"
 ```sh
@@ -248,7 +248,7 @@ unshare --uts bash -e <<'END'
 hostname pi
 tidegate run --config gateway.toml >log 2>&1 &
 until grep --quiet 'admin interface is up' log; do sleep 0.02; done
-echo '{priorities}' >>gateway.toml
+echo '{recipe}' >>gateway.toml
 tidegate check --config gateway.toml
 tidegate reload --config gateway.toml
 sed --in-place 's/^#gateway_id/gateway_id/' gateway.toml

@@ -73,14 +73,16 @@ Not authorized.
 }
 
 #[test]
-fn the_whole_bridge_verifies_a_central_broker_against_its_private_ca() {
-    let bridge = manual_block("docs/bridges.md", "ca_file").replace("example.com", "example.com:8884");
+fn the_recipe_for_a_private_ca_lets_the_bridge_verify_its_central_broker() {
+    let recipe = manual_block("docs/bridges.md", "ca_file");
     walk_on_the_tutorials_site(&format!(
         "
 ```sh
-echo '{bridge}' >{CONFIG}
-sudo tidegate bridge test datacenter
 sed --in-place /^ca_file/d {CONFIG}
+mkdir --parents /etc/tidegate/conf.d
+echo '{recipe}' >/etc/tidegate/conf.d/ca.toml
+sudo tidegate bridge test datacenter
+rm /etc/tidegate/conf.d/ca.toml
 if sudo tidegate bridge test datacenter; then exit 1; fi
 ```
 ```text

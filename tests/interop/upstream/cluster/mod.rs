@@ -1,4 +1,5 @@
-//! Real clusters of three nodes as the central broker, from the files of `docs/cluster.md`. Needs root.
+//! Real clusters of three nodes as the central broker, from the files of `docs/cluster.md` and
+//! `config/examples/cluster`. Needs root.
 //!
 //! The logs of nodes and gateways are left in `target/tmp/clusters`.
 

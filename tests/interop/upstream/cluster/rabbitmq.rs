@@ -48,8 +48,8 @@ impl Broker for RabbitMq {
     }
 
     fn install(&self, machine: &Machine, _: usize, _: &[String]) {
-        machine.write("rabbitmq.conf", &manual_block(PAGE, "cluster_formation"));
-        machine.write("enabled_plugins", &manual_block(PAGE, "[rabbitmq_mqtt"));
+        machine.write("rabbitmq.conf", include_str!("../../../../config/examples/cluster/rabbitmq.conf"));
+        machine.write("enabled_plugins", include_str!("../../../../config/examples/cluster/enabled_plugins"));
         machine.run("umask 077; echo secret >.erlang.cookie");
     }
 

@@ -35,7 +35,7 @@ impl Database {
     }
 
     fn start_script(&self) -> Process {
-        let script = manual_block(PAGE, "sqlite3")
+        let script = include_str!("../../../../config/examples/packs/database.py")
             .replace("client.tls_set()", "")
             .replace("PACKS = \"", "PACKS = \"sites/")
             .replace("\"broker.example.com\", 8883", &format!("'127.0.0.1', {}", self.broker.port()));

@@ -16,6 +16,8 @@ use crate::interop::upstream::two_sites::{
 };
 
 const PAGE: &str = "docs/cluster.md";
+const SERVER_FILE: &str = include_str!("../../../../../config/examples/cluster/nats-server.conf");
+const STREAM_FILE: &str = include_str!("../../../../../config/examples/cluster/sites.json");
 pub const STREAM: &str = "SITES";
 /// NATS creates a stream only if the disk has room for all of it, so the tests scale the manual's down.
 const STREAM_BYTES_MAX: u64 = 100_000_000;
@@ -24,15 +26,14 @@ const SUBJECTS: [&str; 7] = [">", "sites.>", "*.>", "$MQTT.sub.>", "_INBOX.>", "
 
 /// The manual's `nats-server.conf`, with the users of a gateway for each of `sites`.
 pub fn server_file(sites: &[String]) -> String {
-    let file = manual_block(PAGE, "server_name");
-    let user: String = file.split_inclusive('\n').filter(|line| line.contains(SITE)).collect();
+    let user: String = SERVER_FILE.split_inclusive('\n').filter(|line| line.contains(SITE)).collect();
     let users: String = sites.iter().map(|site| user.replace(SITE, site)).collect();
-    file.replace(&user, &users)
+    SERVER_FILE.replace(&user, &users)
 }
 
 /// The manual's stream, but smaller.
 pub fn stream() -> Value {
-    let mut stream: Value = serde_json::from_str(&manual_block(PAGE, "num_replicas")).unwrap();
+    let mut stream: Value = serde_json::from_str(STREAM_FILE).unwrap();
     stream["max_bytes"] = STREAM_BYTES_MAX.into();
     stream
 }
@@ -146,5 +147,5 @@ fn the_bridge_for_a_single_server_fills_the_stream_with_the_same_rights() {
 
 #[test]
 fn the_program_advises_the_inboxes_that_the_manual_allows() {
-    assert!(manual_block(PAGE, "server_name").contains(&format!("subscribe: [\"{NATS_INBOXES}\"]")));
+    assert!(SERVER_FILE.contains(&format!("subscribe: [\"{NATS_INBOXES}\"]")));
 }
