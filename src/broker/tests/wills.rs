@@ -174,6 +174,23 @@ fn after_a_restart_a_session_that_ended_still_gets_its_grace_before_the_will() {
 }
 
 #[test]
+fn a_restored_will_whose_session_has_ended_waits_only_for_the_grace() {
+    let mut rig = Rig::new();
+    with_will(&mut rig, "clean", 600, SessionExpiry::WithConnection);
+    with_will(&mut rig, "persistent", 600, SessionExpiry::Never);
+    rig.kill_and_restart(1);
+    let watcher = watcher(&mut rig);
+
+    rig.advance_secs(29);
+    assert!(rig.payloads(watcher).is_empty());
+    rig.advance_secs(1);
+    assert_eq!(rig.drain(watcher), ["gone"]);
+    assert!(rig.broker.wills.of("persistent").is_some(), "its session lives, and so does its delay");
+    rig.advance_secs(570);
+    assert_eq!(rig.drain(watcher), ["gone"]);
+}
+
+#[test]
 fn a_retained_will_replaces_the_last_value_on_a_full_disk_too() {
     let mut rig = Rig::new();
     let conn = rig.connect_with("a", |request| {

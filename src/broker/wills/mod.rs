@@ -195,6 +195,7 @@ impl Wills {
         has_row
     }
 
+    /// Restores a stored will. The sessions must have been restored first.
     pub(crate) fn restore(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -206,7 +207,10 @@ impl Wills {
         let owner = knows_owner.then(WillOwner::default);
         let client_id: Arc<str> = client_id.into();
         let grace = now.mono.plus_millis(u64::from(dispatcher.limits.will_grace_secs) * 1000);
-        let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
+        // A will's delay ends with its session [MQTT-3.1.2-8], and a clean session has ended with the process.
+        let has_session = dispatcher.sessions.of_client(&client_id).is_some();
+        let delay_secs = if has_session { will.delay_secs } else { 0 };
+        let delay = now.mono.plus_millis(u64::from(delay_secs) * 1000);
         let mut charge = dispatcher.pools.clients.charge();
         charge.set(will_bytes(&client_id, &will, None));
         self.restored.add(client_id.clone(), &will);
