@@ -99,7 +99,7 @@ impl Broker {
             self.wills.timers().all(|timer| self.dispatcher.timers.all().contains(&timer)),
             "a will's deadline is set"
         );
-        self.wills.check_restored();
+        self.wills.check_indexes();
     }
 }
 

@@ -6,7 +6,7 @@
 //! subscription keep one order for all their messages, so they store these like others.
 
 use tidegate_model::{
-    DropCause, GroupKey, Message, Now, Overflow, Qos, QueueKey, QueueLimits, Seq, SessionKey,
+    DropCause, Durability, GroupKey, Message, Now, Overflow, Qos, QueueKey, QueueLimits, Seq, SessionKey,
     SubscribeOptions,
 };
 
@@ -26,6 +26,11 @@ impl Dispatcher {
     /// Whether this topic's messages are stored on disk, and up to which fill level.
     pub(crate) fn treatment_of(&mut self, topic: &str) -> Treatment {
         self.classes.treatment_of(topic, &mut self.router)
+    }
+
+    /// The durability that the topic rules give to this topic.
+    pub(crate) fn durability_of(&mut self, topic: &str) -> Durability {
+        self.classes.durability_of(topic, &mut self.router)
     }
 
     /// Makes sessions deliver their stored messages first if the topic rules have changed since the previous

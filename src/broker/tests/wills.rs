@@ -1,3 +1,5 @@
+mod relaxed;
+
 use tidegate_model::limits::WHOLE_DISK;
 use tidegate_model::storage::Space;
 use tidegate_model::{Capacity, Durability, TopicRule};

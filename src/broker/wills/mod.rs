@@ -1,5 +1,6 @@
 //! Wills: kept with a row while their client is connected or may still come back, and published when it does
-//! not. Those for topics that are in memory alone have no row, so they end with the process.
+//! not. A will follows the durability of its topic. With `memory` it has no row, and ends with the process.
+//! With `relaxed` its row is [postponed], and a short connection needs none.
 //!
 //! A will is published once: its row goes in the batch that enqueues the message.
 //! Its owner needs the right to publish it at that time, after a restart too.
@@ -10,6 +11,7 @@
 //! A will that the start has *restored* waits for `limits.will_grace`. It is discarded if its client is back
 //! by then, also [under a new ID](restored).
 
+mod postponed;
 mod restored;
 
 use std::sync::Arc;
@@ -19,17 +21,28 @@ use tidegate_access::Identity;
 use tidegate_model::api::Will;
 use tidegate_model::memory::{Charge, heap_bytes};
 use tidegate_model::storage::Space;
-use tidegate_model::{Mono, Now, SessionKey};
+use tidegate_model::{Durability, Mono, Now, Qos, SessionKey};
 
 use crate::dispatch::{Dispatcher, Timer};
+use crate::journal::{Journal, Moment};
 use crate::recovery::RestoreError;
 use crate::session::access::WillOwner;
 use crate::session::owner_rows;
 use crate::session::rows::{decode_will, encode_will, will_message};
+use postponed::{PostponedRows, Promise};
 use restored::RestoredWills;
 
 /// Milliseconds after which a will that found the store full is tried again.
 const WILL_RETRY_MILLIS: u64 = 5_000;
+
+/// Whether a will is in the store.
+#[derive(Clone, Copy, Debug)]
+enum Row {
+    Never,
+    Postponed(Promise),
+    /// The row has joined a batch, which may not be durable yet.
+    Stored,
+}
 
 /// A will that may still be published.
 #[derive(Debug)]
@@ -37,8 +50,7 @@ struct PendingWill {
     will: Will,
     /// The owner whose rights are checked. `None` for a bridge's will, or one stored by an older release.
     owner: Option<WillOwner>,
-    /// Whether the will is in the store.
-    has_row: bool,
+    row: Row,
     /// When the will is to be published. `None` while its client is connected.
     due: Option<Mono>,
     /// The time at which the will was due, if the broker was saturated then.
@@ -53,11 +65,19 @@ impl PendingWill {
     fn is_restored(&self) -> bool {
         self.grace_until.is_some()
     }
+
+    fn store(&mut self, client_id: &str, journal: &mut Journal) {
+        journal.put(Space::Will, client_id.as_bytes().into(), encode_will(&self.will, self.owner.is_some()));
+        if let Some(row) = self.owner.as_ref().and_then(owner_rows::will_row) {
+            journal.put(Space::Broker, owner_rows::will_key(client_id), row);
+        }
+        self.row = Row::Stored;
+    }
 }
 
 /// The memory of a will. It may outlive its session, so it counts for its client's names and token too.
 pub(crate) fn will_bytes(client_id: &str, will: &Will, identity: Option<&Identity>) -> usize {
-    // Its place in a hash table that may be half empty, and its timer.
+    // Its place in a hash table that may be half empty, and its timer or its postponed row.
     const PLACES_BYTES: usize = size_of::<(Arc<str>, PendingWill)>() * 16 / 7 + 96;
     let user = identity.and_then(|identity| identity.user.as_deref()).map_or(0, str::len);
     let token = identity.and_then(|identity| identity.rules.as_ref()).map_or(0, |rules| rules.memory());
@@ -70,7 +90,10 @@ pub(crate) fn will_bytes(client_id: &str, will: &Will, identity: Option<&Identit
 #[derive(Debug, Default)]
 pub(crate) struct Wills {
     pending: HashMap<Arc<str>, PendingWill>,
+    postponed: PostponedRows,
     restored: RestoredWills,
+    /// When the latest removal of a stored will is durable.
+    removed_at: Option<Moment>,
 }
 
 impl Wills {
@@ -107,13 +130,17 @@ impl Wills {
         if let Some(at) = pending.due {
             dispatcher.timers.cancel(at, Timer::Will(client_id.clone()));
         }
-        if pending.has_row {
+        if let Row::Postponed(promise) = pending.row {
+            self.postponed.remove(client_id.clone(), promise);
+        }
+        if let Row::Stored = pending.row {
             dispatcher.journal.delete(Space::Will, client_id.as_bytes().into());
             if pending.owner.is_some_and(|owner| owner.user.is_some() || owner.listener.is_some()) {
                 dispatcher.journal.delete(Space::Broker, owner_rows::will_key(client_id));
             }
             // If a power cut brought the row back, the will would report a lost connection that never was.
             dispatcher.journal.make_urgent();
+            self.removed_at = Some(dispatcher.journal.moment());
         }
     }
 
@@ -162,37 +189,101 @@ impl Wills {
             dispatcher.stats.denied_publishes += 1;
             return self.remove(dispatcher, client_id);
         }
-        if dispatcher.distribute(&message, message.topic(), None, now).is_err() {
+        let Ok(distributed) = dispatcher.distribute(&message, message.topic(), None, now) else {
             return self.schedule(dispatcher, client_id, now.mono.plus_millis(WILL_RETRY_MILLIS));
+        };
+
+        // The message takes the place of the row, and is durable by the same time.
+        if let Row::Postponed(Promise { login, within_millis }) = pending.row
+            && distributed.stored
+        {
+            // A kept message of QoS 0 has a deadline at its place already.
+            let place = if message.qos() == Qos::AtMostOnce { None } else { distributed.place };
+            dispatcher.journal.write_within(place, within_millis, login);
         }
+
         dispatcher.stats.wills += 1;
         self.remove(dispatcher, client_id);
     }
 
-    /// Registers the will of a client that connects. Returns whether it is written to the store, which a will
-    /// on a `memory` topic is not.
-    pub(crate) fn keep(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, will: Will) -> bool {
-        let client_id = dispatcher.sessions[key].client_id().clone();
-        let owner = dispatcher.sessions[key].will_owner();
-        let has_row = !dispatcher.treatment_of(&will.topic).in_memory;
-        if has_row {
-            dispatcher.journal.put(
-                Space::Will,
-                client_id.as_bytes().into(),
-                encode_will(&will, owner.is_some()),
-            );
-            if let Some(row) = owner.as_ref().and_then(owner_rows::will_row) {
-                dispatcher.journal.put(Space::Broker, owner_rows::will_key(&client_id), row);
-            }
-        }
-        let identity = dispatcher.sessions[key].identity();
+    /// Registers the will of a client that connects.
+    pub(crate) fn keep(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, will: Will, now: Mono) {
+        let durability = dispatcher.durability_of(&will.topic);
+        let session = &dispatcher.sessions[key];
+        let client_id = session.client_id().clone();
+        let owner = session.will_owner();
         let mut charge = dispatcher.pools.clients.charge();
-        charge.set(will_bytes(&client_id, &will, identity));
-        self.pending.insert(
-            client_id,
-            PendingWill { will, owner, has_row, due: None, deferred: None, grace_until: None, charge },
-        );
-        has_row
+        charge.set(will_bytes(&client_id, &will, session.identity()));
+        let mut pending = PendingWill {
+            will,
+            owner,
+            row: Row::Never,
+            due: None,
+            deferred: None,
+            grace_until: None,
+            charge,
+        };
+
+        let journal = &mut dispatcher.journal;
+        match durability {
+            Durability::Memory(_) => {}
+            Durability::Relaxed(within_millis) if self.may_postpone(journal, now) => {
+                let promise = Promise { login: now, within_millis };
+                self.postponed.add(client_id.clone(), promise);
+                pending.row = Row::Postponed(promise);
+            }
+            _ => pending.store(&client_id, journal),
+        }
+        self.pending.insert(client_id, pending);
+    }
+
+    /// Whether the disk keeps up with what was promised. If not, a further postponed will would add to what a
+    /// power cut can lose.
+    fn may_postpone(&mut self, journal: &mut Journal, now: Mono) -> bool {
+        self.store_due(journal, now);
+        !self.postponed.is_due(now) && journal.keeps_up(now)
+    }
+
+    /// What the CONNACK of a client that has just logged in waits for, on account of its will.
+    pub(crate) fn connack_after(&self, client_id: &str, journal: &Journal) -> Moment {
+        match self.pending.get(client_id).map(|pending| pending.row) {
+            Some(Row::Stored) => journal.moment(),
+            // No crash may bring back the will before this one. Its removal is being committed anyway.
+            Some(Row::Postponed(_)) => self.removed_at.unwrap_or(Moment::PAST),
+            Some(Row::Never) | None => Moment::PAST,
+        }
+    }
+
+    /// When [`store_due`](Self::store_due) must be called next.
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.postponed.deadline()
+    }
+
+    /// Stores the postponed rows whose time has come, as far as the journal has room.
+    pub(crate) fn store_due(&mut self, journal: &mut Journal, now: Mono) {
+        if !self.postponed.is_due(now) {
+            return;
+        }
+        while !journal.is_full()
+            && let Some((client_id, promise)) = self.postponed.pop_old(now)
+        {
+            self.store_postponed(journal, &client_id, promise);
+        }
+    }
+
+    /// Stores all postponed rows, for a normal stop.
+    pub(crate) fn store_all(&mut self, journal: &mut Journal) {
+        while let Some((client_id, promise)) = self.postponed.pop() {
+            self.store_postponed(journal, &client_id, promise);
+        }
+    }
+
+    fn store_postponed(&mut self, journal: &mut Journal, client_id: &str, promise: Promise) {
+        let Some(pending) = self.pending.get_mut(client_id) else { return };
+        pending.store(client_id, journal);
+        journal.write_within(None, promise.within_millis, promise.login);
+        journal.split_point();
     }
 
     /// Restores a stored will. The sessions must have been restored first.
@@ -217,7 +308,7 @@ impl Wills {
         let pending = PendingWill {
             will,
             owner,
-            has_row: true,
+            row: Row::Stored,
             due: None,
             deferred: None,
             grace_until: Some(grace),
@@ -263,11 +354,13 @@ impl Wills {
         self.pending.len()
     }
 
-    /// Asserts that the index counts the restored wills.
+    /// Asserts that the indexes count the restored wills and the postponed rows.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn check_restored(&self) {
+    pub(crate) fn check_indexes(&self) {
         let restored = self.pending.values().filter(|pending| pending.is_restored()).count();
         assert_eq!(restored, self.restored.pending(), "I4: restored wills");
+        let postponed = self.pending.values().filter(|pending| matches!(pending.row, Row::Postponed(_)));
+        assert_eq!(postponed.count(), self.postponed.len(), "I4: postponed wills");
     }
 
     /// The timers that wills have set.
