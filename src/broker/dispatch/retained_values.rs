@@ -35,6 +35,8 @@ pub(super) enum Write {
     Now,
     /// The write is deferred if the message has QoS 0 and its topic changes often.
     MayDefer,
+    /// The topic is `relaxed`: its latest value is written within these milliseconds.
+    Within(u16),
 }
 
 impl RetainedValues {
@@ -95,7 +97,10 @@ impl RetainedValues {
             let mut row = Vec::with_capacity(message.size() as usize);
             message.encode(&mut row);
             self.changed_at = journal.moment();
-            if is_deferred {
+            if let Write::Within(millis) = write {
+                journal.defer_rows_within(millis, now.mono);
+                journal.put_latest(Space::Retained, message.topic_bytes().into(), Some(row.into()));
+            } else if is_deferred {
                 journal.defer_rows(now.mono);
                 journal.put_latest(Space::Retained, message.topic_bytes().into(), Some(row.into()));
             } else {

@@ -11,6 +11,7 @@
 //! - A settlement waits for up to [`SETTLEMENT_MILLIS_MAX`]; its loss only repeats a message. To write it
 //!   sooner would write the messages in flight too, whose settlements follow, and so on without end.
 //!   Deferred rows have no settlements, so a batch that only they hold is due with its first settlement.
+//!   Those of `relaxed` topics have a deadline instead, since their rule asks for one commit in its time.
 //!
 //! Bound: one deadline for each operation of the batch.
 
@@ -49,6 +50,8 @@ pub(super) struct BatchHolds {
     /// When the batch must be written for the rows that nobody waits for, and that are delayed so that only
     /// their latest value is written.
     deferred_until: Option<Mono>,
+    /// The deadline that the batch has for such rows of `relaxed` topics.
+    relaxed_rows_by: Option<Mono>,
     /// The number of messages and rows in the batch that have no time of their own by which they must be
     /// written.
     unheld: usize,
@@ -78,6 +81,11 @@ impl BatchHolds {
     #[inline]
     pub(super) fn add(&mut self, deadline: Deadline) {
         self.unheld = self.unheld.saturating_sub(1);
+        self.insert(deadline);
+    }
+
+    #[inline]
+    fn insert(&mut self, deadline: Deadline) {
         if self.deadlines.back().is_none_or(|last| last.write_by <= deadline.write_by) {
             return self.deadlines.push_back(deadline);
         }
@@ -91,8 +99,16 @@ impl BatchHolds {
         self.deferred_until.get_or_insert(until);
     }
 
+    /// As [`defer`](Self::defer), but with a deadline, so that settlements wait for it too.
+    pub(super) fn defer_relaxed(&mut self, write_by: Mono) {
+        if self.relaxed_rows_by.is_none_or(|known| write_by < known) {
+            self.relaxed_rows_by = Some(write_by);
+            self.insert(Deadline { write_by, place: None, durable_by: None });
+        }
+    }
+
     pub(super) fn is_deferring(&self) -> bool {
-        self.deferred_until.is_some()
+        self.deferred_until.is_some() || self.relaxed_rows_by.is_some()
     }
 
     /// Ends the delay of the batch's write.
@@ -151,6 +167,7 @@ impl BatchHolds {
     pub(super) fn clear(&mut self) {
         self.deadlines.clear();
         self.deferred_until = None;
+        self.relaxed_rows_by = None;
         self.limit = None;
         self.unheld = 0;
         self.has_settlements = false;

@@ -4,12 +4,14 @@
 //! waits for them. Such a row is *deferred*: it holds the open batch for up to [`RETAINED_DEFER_MILLIS`], and
 //! only its latest value is written. It stays in the one batch, so it is durable together with what belongs
 //! to it, and any other commit takes it along.
+//!
+//! The retained values of `relaxed` topics are deferred with any QoS, for as long as their rule allows.
 
 use tidegate_model::Mono;
 use tidegate_model::limits::RETAINED_DEFER_MILLIS;
 use tidegate_model::storage::{Op, Space};
 
-use super::{Journal, Place};
+use super::{Journal, Place, write_time};
 
 impl Journal {
     /// Writes a row with the open batch.
@@ -34,6 +36,11 @@ impl Journal {
     /// write, so that a row that changes often is written once. This lasts until the batch goes to the store.
     pub(crate) fn defer_rows(&mut self, now: Mono) {
         self.holds.defer(now.plus_millis(RETAINED_DEFER_MILLIS));
+    }
+
+    /// As [`defer_rows`](Self::defer_rows), for rows that are to be durable within `within_millis`.
+    pub(crate) fn defer_rows_within(&mut self, within_millis: u16, now: Mono) {
+        self.holds.defer_relaxed(write_time(within_millis, now));
     }
 
     /// Writes a row, or deletes it if `value` is `None`. After [`defer_rows`](Self::defer_rows), this

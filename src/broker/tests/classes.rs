@@ -183,6 +183,33 @@ fn an_exactly_once_handshake_on_a_relaxed_topic_waits_for_nothing() {
 }
 
 #[test]
+fn the_retained_values_of_a_relaxed_topic_are_written_once_in_its_time() {
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
+        let mut world = World::with(limits(), 1);
+        // The settlement of a stored message must not end the wait either.
+        world.say("sync/a", 1);
+        world.commit();
+        for payload in [b"1", b"2", b"3"] {
+            let head = tidegate_model::MessageHead { qos, retain: true, ..Default::default() };
+            let message = tidegate_model::Message::new("relaxed/a", payload, head);
+            world.command(PUBLISHER, ClientCommand::Publish(PublishRequest { tag: ReplyTag(2), message }));
+            assert!(world.round().is_none());
+            for delivery in world.deliveries(ConnId(2)) {
+                world.settle(ConnId(2), delivery);
+            }
+            assert!(world.round().is_none());
+            world.wait(250);
+        }
+
+        let batch = world.round().unwrap();
+        let [Op::Settle { .. }, Op::Put { value, .. }] = &batch.ops[..] else { panic!("{:?}", batch.ops) };
+        let stored = tidegate_model::Message::decode(&value.to_vec().into()).unwrap();
+        assert_eq!(stored.payload(), b"3");
+        assert!(batch.urgent, "store.linger does not add to the time");
+    }
+}
+
+#[test]
 fn at_the_end_everything_that_was_acknowledged_early_is_written() {
     let mut world = World::with(limits(), 1);
     world.say("relaxed/a", 1);
