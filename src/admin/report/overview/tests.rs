@@ -86,9 +86,10 @@ fn more_than_two_gigabytes_a_day_are_told_with_their_topics_and_the_key_that_hel
     {
         let health = overview(2048, 10, hold_is_off).health;
         let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
-        let text = "At this rate 3.0 GB a day are written to the disk, which wears out an SD card. Most of it is for plant/# (80 %), door (15 %).";
+        let text = "At this rate 3.0 GB a day are written to the disk, which can wear out an ordinary SD card within a few years. Most of it is for plant/# (80 %), door (15 %).";
         assert_eq!((problem.text.as_str(), health.state), (text, HealthState::Ready));
         assert!(problem.hint.contains(key), "{}", problem.hint);
+        assert!(problem.hint.ends_with("docs/gateway.md."), "{}", problem.hint);
     }
 }
 
