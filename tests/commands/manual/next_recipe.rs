@@ -11,11 +11,12 @@ const HOME_ASSISTANT: &str = include_str!("../../../config/home-assistant/DOCS.m
 /// A rule as the recipes write it.
 const ALARMS: &str = "[[bridge.out]]\nfilter = \"+/alarms/#\"\nremote_prefix = \"%g/\"\npriority = \"high\"";
 /// The examples that no page repeats.
-const EXAMPLES: [&str; 5] = [
+const EXAMPLES: [&str; 6] = [
     include_str!("../../../config/examples/gateway.toml"),
     include_str!("../../../config/examples/small.toml"),
     include_str!("../../../config/examples/packs/gateway.toml"),
     include_str!("../../../config/examples/packs/beside.toml"),
+    include_str!("../../../config/examples/packs/central.toml"),
     include_str!("../../../config/examples/packs/spare.toml"),
 ];
 

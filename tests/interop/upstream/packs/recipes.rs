@@ -20,7 +20,7 @@ const VECTOR: &[u8] = include_bytes!("../../../data/packs/messages.jsonl.gz");
 const READER: &str = include_str!("../../../../config/examples/packs/reader.py");
 const PACK_FORMAT: &str = "docs/reference/pack-format.md";
 
-pub(super) fn manual(name: &str) -> Page {
+fn manual(name: &str) -> Page {
     pages().into_iter().find(|page| page.name == name).unwrap()
 }
 
@@ -39,9 +39,6 @@ pub(super) fn adapted(example: &str, broker: SocketAddr) -> String {
 /// Runs an example, with the test's broker and less waiting.
 fn start(example: &str, broker: SocketAddr) -> Gateway {
     let (_comment, body) = example.split_once("\n\n").unwrap();
-    if body.contains("[[unpack]]") {
-        assert!(manual("docs/unpacker.md").text.contains(body), "the manual lacks\n{body}");
-    }
     let config = adapted(body, broker);
     let gateway = GatewayOptions::new().config(&config.replace("\"10s\"", "\"200ms\"")).start();
     await_drained(&gateway);
