@@ -7,10 +7,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tidegate_model::SharedSort;
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::plain;
+
+use crate::request::queues::QueueLine;
 
 /// The entries that an answer lacks, by the path of their list, such as `health.problems`.
 pub type Omitted = BTreeMap<String, u64>;
@@ -23,15 +25,53 @@ const OMITTED_BYTES_MAX: usize = 1 << 10;
 const ENTRY_BYTES_MAX: usize = 8 << 10;
 /// A smaller value stays whole. It may be a code, or a list of fixed length.
 const CUT_BYTES_MIN: usize = 256;
-/// The routes whose answer allows no further field, each with the JSON pointer of its list. The first entry of
-/// that list has the field [`OMITTED`].
-const BARE_LISTS: [(&str, &str); 2] = [("/queues", "/queues"), ("/queues/peek", "/messages/0")];
-/// The routes with pages, each with its list, and the field of an entry that serves as the cursor `next`.
-const PAGES: [(&str, &str, &str); 2] =
-    [("/api/v1/clients", "clients", "client"), ("/api/v1/queues", "queues", "name")];
 
-/// The answer `body` of `route` in at most `bytes_max`.
-pub(crate) fn fit(route: &str, body: String, bytes_max: usize) -> String {
+/// The type of an answer, as far as it decides how that is cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AnswerKind {
+    /// A list of [`QueueLine`], sorted by name.
+    QueueLines,
+    /// The first messages of a queue.
+    Peek,
+    ClientPage,
+    QueuePage,
+    Other,
+}
+
+impl AnswerKind {
+    /// What `route` answers with.
+    pub(crate) fn of(route: &str) -> Self {
+        match route {
+            "/queues" => Self::QueueLines,
+            "/queues/peek" => Self::Peek,
+            "/api/v1/clients" => Self::ClientPage,
+            "/api/v1/queues" => Self::QueuePage,
+            _ => Self::Other,
+        }
+    }
+
+    /// The JSON pointer of the list, if the answer allows no further field. The first entry of that list then
+    /// has the field [`OMITTED`].
+    fn bare_list(self) -> Option<&'static str> {
+        match self {
+            Self::QueueLines => Some("/queues"),
+            Self::Peek => Some("/messages/0"),
+            Self::ClientPage | Self::QueuePage | Self::Other => None,
+        }
+    }
+
+    /// The list of a page, and the field of an entry that serves as the cursor `next`.
+    fn page(self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Self::ClientPage => Some(("clients", "client")),
+            Self::QueuePage => Some(("queues", "name")),
+            Self::QueueLines | Self::Peek | Self::Other => None,
+        }
+    }
+}
+
+/// The answer `body` in at most `bytes_max`.
+pub(crate) fn fit(kind: AnswerKind, body: String, bytes_max: usize) -> String {
     if body.len() <= bytes_max {
         return body;
     }
@@ -41,10 +81,10 @@ pub(crate) fn fit(route: &str, body: String, bytes_max: usize) -> String {
     let room = bytes_max - OMITTED_BYTES_MAX;
     let mut omitted = Omitted::new();
 
-    if let Some((_, pointer)) = BARE_LISTS.iter().find(|(bare, _)| *bare == route)
+    if let Some(pointer) = kind.bare_list()
         && let Some(list) = answer.pointer_mut(pointer)
     {
-        cut(list, pointer.split('/').nth(1).unwrap_or_default(), room, &mut omitted);
+        cut(kind, list, pointer.split('/').nth(1).unwrap_or_default(), room, &mut omitted);
         if let Some(Value::Object(first)) = list.get_mut(0) {
             first.insert(OMITTED.to_owned(), json!(omitted));
         }
@@ -55,11 +95,11 @@ pub(crate) fn fit(route: &str, body: String, bytes_max: usize) -> String {
     if let Some(history) = answer.as_object_mut().and_then(|fields| fields.remove("history")) {
         omitted.insert("history".to_owned(), history["up"].as_array().map_or(0, Vec::len) as u64);
     }
-    let page = PAGES.iter().find(|(paged, ..)| *paged == route);
+    let page = kind.page();
     let cursor_bytes_max = if page.is_some() { ENTRY_BYTES_MAX } else { 0 };
-    cut(&mut answer, "", room - cursor_bytes_max, &mut omitted);
+    cut(kind, &mut answer, "", room - cursor_bytes_max, &mut omitted);
 
-    if let Some(&(_, list, cursor)) = page
+    if let Some((list, cursor)) = page
         && omitted.contains_key(list)
         && let Some(last) = answer[list].as_array().and_then(|entries| entries.last())
     {
@@ -75,19 +115,20 @@ pub(crate) fn fit(route: &str, body: String, bytes_max: usize) -> String {
 /// What the answer `body` lacks. Empty if it is whole.
 pub fn omitted(body: &str) -> Omitted {
     let answer: Value = serde_json::from_str(body).unwrap_or_default();
-    let first_entries = BARE_LISTS.iter().filter_map(|(_, pointer)| answer.pointer(pointer)?.get(0));
+    let bare = [AnswerKind::QueueLines, AnswerKind::Peek];
+    let first_entries = bare.iter().filter_map(|kind| answer.pointer(kind.bare_list()?)?.get(0));
     let found = first_entries.chain([&answer]).find_map(|holder| holder.get(OMITTED));
     found.and_then(|counts| serde_json::from_value(counts.clone()).ok()).unwrap_or_default()
 }
 
 /// Cuts `value`, which is at `path` in the answer, to `room` bytes.
-fn cut(value: &mut Value, path: &str, room: usize, omitted: &mut Omitted) {
+fn cut(kind: AnswerKind, value: &mut Value, path: &str, room: usize, omitted: &mut Omitted) {
     if bytes(value) <= room.max(CUT_BYTES_MIN) {
         return;
     }
     match value {
-        Value::Object(fields) => cut_fields(fields, path, room, omitted),
-        Value::Array(entries) => cut_list(entries, path, room, omitted),
+        Value::Object(fields) => cut_fields(kind, fields, path, room, omitted),
+        Value::Array(entries) => cut_list(kind, entries, path, room, omitted),
         // JSON's escapes can double the length of a plain text.
         Value::String(text) => *text = plain(text, room.saturating_sub(r#""""#.len()) / 2).into(),
         _ => {}
@@ -95,7 +136,13 @@ fn cut(value: &mut Value, path: &str, room: usize, omitted: &mut Omitted) {
 }
 
 /// The small fields stay whole, and the large ones share the rest of the room equally.
-fn cut_fields(fields: &mut Map<String, Value>, path: &str, room: usize, omitted: &mut Omitted) {
+fn cut_fields(
+    kind: AnswerKind,
+    fields: &mut Map<String, Value>,
+    path: &str,
+    room: usize,
+    omitted: &mut Omitted,
+) {
     let name_bytes: usize = fields.keys().map(|name| name.len() + r#""":,"#.len()).sum();
     let mut room = room.saturating_sub(name_bytes + "{}".len());
     let mut by_size: Vec<_> = fields.iter_mut().map(|(name, value)| (bytes(value), name, value)).collect();
@@ -103,15 +150,15 @@ fn cut_fields(fields: &mut Map<String, Value>, path: &str, room: usize, omitted:
 
     while let Some((_, name, value)) = by_size.pop() {
         let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-        cut(value, &path, room / (by_size.len() + 1), omitted);
+        cut(kind, value, &path, room / (by_size.len() + 1), omitted);
         room = room.saturating_sub(bytes(value));
     }
 }
 
 /// Keeps the most important entries that fit, in their order.
-fn cut_list(entries: &mut Vec<Value>, path: &str, room: usize, omitted: &mut Omitted) {
+fn cut_list(kind: AnswerKind, entries: &mut Vec<Value>, path: &str, room: usize, omitted: &mut Omitted) {
     let mut order: Vec<usize> = (0..entries.len()).collect();
-    order.shared_sort_by_key(|at| (Reverse(importance(path, &entries[*at])), *at));
+    order.shared_sort_by_key(|at| (Reverse(importance(kind, path, &entries[*at])), *at));
 
     let mut is_kept = vec![false; entries.len()];
     let mut used = "[]".len();
@@ -119,7 +166,7 @@ fn cut_list(entries: &mut Vec<Value>, path: &str, room: usize, omitted: &mut Omi
         let mut within = Omitted::new();
         // A list within a list is a pair, such as a user property.
         if !entries[at].is_array() {
-            cut(&mut entries[at], path, ENTRY_BYTES_MAX, &mut within);
+            cut(kind, &mut entries[at], path, ENTRY_BYTES_MAX, &mut within);
         }
         used += bytes(&entries[at]) + ",".len();
         if used > room {
@@ -140,17 +187,15 @@ fn cut_list(entries: &mut Vec<Value>, path: &str, room: usize, omitted: &mut Omi
 
 /// How much an `entry` of the list at `path` matters. Among equals the earlier one stays: most lists have the
 /// largest, the worst or the latest first.
-fn importance(path: &str, entry: &Value) -> u64 {
-    let number = |field: &str| entry[field].as_u64().unwrap_or(0);
+fn importance(kind: AnswerKind, path: &str, entry: &Value) -> u64 {
+    if kind == AnswerKind::QueueLines {
+        let line = QueueLine::deserialize(entry).unwrap_or_default();
+        return if line.of_bridge().is_some() { u64::MAX } else { line.messages };
+    }
     match path {
-        "lines" => number("number"),
+        "lines" => entry["number"].as_u64().unwrap_or(0),
         "refused" | "client.refused" => entry["ended"].is_null().into(),
         "links" => (entry["state"] != "connected" && entry["connected_since"].is_null()).into(),
-        // Only the list of `/queues` has this field. It is sorted by name.
-        "queues" if entry.get("under_way").is_some() => {
-            let is_of_bridge = entry["name"].as_str().is_some_and(|name| name.starts_with(LINK_PREFIX));
-            if is_of_bridge { u64::MAX } else { number("messages") }
-        }
         _ => 0,
     }
 }
@@ -164,14 +209,14 @@ mod tests {
     use super::*;
     use crate::Overview;
     use crate::report::overview::{History, LinkView, Problem};
-    use crate::request::queues::{Peeked, QueueLine, QueueResponse};
+    use crate::request::queues::{Peeked, QueueResponse};
     use crate::routes::log::{Line, Lines};
 
     const BYTES_MAX: usize = 64 << 10;
 
     /// The answer as its asker reads it.
     fn fitted<T: serde::Serialize + serde::de::DeserializeOwned>(route: &str, answer: &T) -> (T, Omitted) {
-        let body = fit(route, serde_json::to_string(answer).unwrap(), BYTES_MAX);
+        let body = fit(AnswerKind::of(route), serde_json::to_string(answer).unwrap(), BYTES_MAX);
         assert!(body.len() <= BYTES_MAX, "{} bytes", body.len());
         (serde_json::from_str(&body).unwrap(), omitted(&body))
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tidegate_model::link::ANSWERS;
 use tidegate_model::{Message, MessageHead, Properties};
 
-use super::fit::fit;
+use super::fit::{AnswerKind, fit};
 use super::request::{BODY_BYTES_MAX, FleetRequest, write_answer};
 use crate::client::{self, ClientError};
 use crate::request::clients::KNOWN_USERS_ONLY;
@@ -57,7 +57,7 @@ fn response_to(socket: &Path, request: &FleetRequest) -> String {
         Err(ClientError::Refused { code, body }) => (code, body),
         Err(error) => (503, json!({ "error": error.to_string() }).to_string()),
     };
-    write_answer(code, &fit(request.route(), body, BODY_BYTES_MAX))
+    write_answer(code, &fit(AnswerKind::of(request.route()), body, BODY_BYTES_MAX))
 }
 
 /// Adds the parameter that hides unknown user names to `path`. The Unix socket would otherwise answer as to
