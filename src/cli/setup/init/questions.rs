@@ -20,6 +20,7 @@ use toml_edit::DocumentMut;
 use super::prompt::{Prompt, is_none, yes_or_no};
 use super::unpacker::Unpacker;
 use super::{InitArgs, pki};
+use crate::import::CONFIG_NAME;
 use crate::setup::passwd;
 
 /// Schemes of listeners that need a certificate, and the same without TLS.
@@ -88,6 +89,8 @@ impl Devices {
 
 /// Asks for what the flags and the `known` configuration leave open.
 pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Result<Answers> {
+    refuse_flags_against_import(args, known)?;
+
     let mut answers = Answers::default();
     let needs_bridge = known.get("bridge").is_none();
     if needs_bridge {
@@ -265,10 +268,41 @@ fn budget_bytes(text: &str) -> anyhow::Result<u64> {
     bytes.ok_or_else(|| anyhow!("write the MB a month, such as 20, 20MB or 1.5GB, from {least} to {most}"))
 }
 
+/// Refuses the flags for a listener or a bridge if the `imported` configuration has its own, which stay.
+fn refuse_flags_against_import(args: &InitArgs, imported: &DocumentMut) -> anyhow::Result<()> {
+    let of_listener = [
+        ("--listen", args.listen.is_some()),
+        ("--tls-names", args.tls_names.is_some()),
+        ("--devices", args.devices.is_some()),
+        ("--user", args.user.is_some()),
+    ];
+    let of_bridge = [
+        ("--name", args.name.is_some()),
+        ("--upstream", args.upstream.is_some()),
+        ("--upstream-user", args.upstream_user.is_some()),
+        ("--upstream-ca", args.upstream_ca.is_some()),
+        ("--metered", args.metered),
+        ("--budget", args.budget.is_some()),
+    ];
+
+    for (section, flags) in [("listener", &of_listener[..]), ("bridge", &of_bridge[..])] {
+        let given: Vec<&str> =
+            flags.iter().filter(|(_, is_given)| *is_given).map(|(flag, _)| *flag).collect();
+        if imported.contains_key(section) && !given.is_empty() {
+            bail!(
+                "{}: the imported {section}s stay as they are, so nothing was written. Leave that out, and edit \
+                 {CONFIG_NAME} afterwards",
+                given.join(", ")
+            );
+        }
+    }
+    Ok(())
+}
+
 /// A flag that had no effect is a mistake, since its user relies on it.
 pub(super) fn refuse_unused_flags(args: &InitArgs, answers: &Answers) -> anyhow::Result<()> {
     let bridge = answers.bridge.as_ref();
-    let has_devices = answers.devices.is_some();
+    let has_upstream_user = args.upstream_user.as_deref().is_some_and(|user| !is_none(user.trim()));
     let unused = [
         (args.metered && !bridge.is_some_and(|it| it.is_metered), "--metered needs an MQTT --upstream"),
         (
@@ -279,8 +313,15 @@ pub(super) fn refuse_unused_flags(args: &InitArgs, answers: &Answers) -> anyhow:
             args.budget.is_some() && !bridge.is_some_and(|it| it.is_metered),
             "--budget needs an MQTT --upstream; for another bridge, write `budget` into its [[bridge]]",
         ),
-        (args.devices.is_some() && !has_devices, "--devices: the imported listeners keep their users"),
-        (args.tls_names.is_some() && !has_devices, "--tls-names: the imported listeners stay as they are"),
+        (
+            args.renews.is_some() && bridge.is_none_or(|it| it.budget.is_none()),
+            "--renews needs a --budget in MB",
+        ),
+        (has_upstream_user && bridge.is_none(), "--upstream-user needs an --upstream"),
+        (
+            args.name.is_some() && args.from_mosquitto.is_some() && bridge.is_none(),
+            "--name needs an --upstream beside --from-mosquitto; for the web UI, set admin.name afterwards",
+        ),
     ];
     match unused.into_iter().find(|(is_unused, _)| *is_unused) {
         Some((_, what)) => bail!("{what}; nothing was written"),
