@@ -12,6 +12,7 @@ use tidegate_model::refusals::text::is_unprintable;
 use tidegate_model::text::remedy::{CommandPlace, Remedy, RemedyStep};
 use tidegate_model::text::{name, shell};
 
+use crate::flags::other_file;
 use crate::import::direct::is_mosquitto_conf;
 use crate::remote::via_upstream::AdminClient;
 use crate::text::wrapped;
@@ -56,7 +57,9 @@ impl Advice {
         };
 
         let started = lookup::started_with(socket).unwrap_or_else(|| asked.clone());
-        let flags = flags_of(asked);
+        // With another gateway's file alone, a command that deletes would be refused.
+        let has_only_other_file = asked.data_dir.is_none() && other_file::differs(asked, &started);
+        let flags = flags_of(if has_only_other_file { &started } else { asked });
         let explicit_flags = if flags.is_empty() { flags_of(&started) } else { flags.clone() };
         let configuration = match started.config {
             Some(file) if is_mosquitto_conf(&file) => {

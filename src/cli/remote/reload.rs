@@ -1,5 +1,6 @@
 //! `tidegate reload`.
 
+use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 
 use anyhow::bail;
@@ -11,9 +12,10 @@ use tidegate_model::text::{counted, waiting};
 use tidegate_settings::{KeySource, SettingsError};
 
 use super::via_upstream::AdminClient;
-use crate::advice::Advice;
-use crate::output::show_with_verdict;
-use crate::{EXIT_INCOMPLETE, SettingsArgs};
+use crate::advice::{Advice, path_word};
+use crate::flags::{self, Effect, other_file, overrides};
+use crate::output::{complain, show_with_verdict};
+use crate::{EXIT_INCOMPLETE, SettingsArgs, lookup};
 
 /// HTTP status of a configuration that is wrong.
 const UNPROCESSABLE: u16 = 422;
@@ -21,6 +23,14 @@ const UNPROCESSABLE: u16 = 422;
 /// Makes the running gateway reload its configuration, passwords, ACL and certificates.
 pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
     let socket = args.configured_socket().map_err(|error| with_invalid_file(args, error))?;
+    let started = lookup::started_with(&socket);
+    if UnixStream::connect(&socket).is_ok() {
+        flags::report(&overrides::unused_at_gateway(args, started.as_ref(), &[]), Effect::Changes)?;
+    }
+    if let Some(started) = &started {
+        warn_of_other_file(args, started);
+    }
+
     match client::post(&socket, "/reload") {
         Ok(body) => {
             let report: ReloadReport = serde_json::from_str(&body)?;
@@ -29,7 +39,7 @@ pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
                 false => "Some changes need a restart.\n",
             };
             let advice = Advice::new(args, &AdminClient::Local(socket));
-            show_with_verdict(&told(&report, &advice), verdict)?;
+            show_with_verdict(&told(&report, started.as_ref(), &advice), verdict)?;
             Ok(if report.needs_restart.is_empty() {
                 ExitCode::SUCCESS
             } else {
@@ -43,6 +53,19 @@ pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
         }
         Err(error) => bail!(error),
     }
+}
+
+/// Never an error: the unit passes its `--config` also where a drop-in starts the gateway on another file.
+fn warn_of_other_file(asked: &SettingsArgs, started: &SettingsArgs) {
+    let Some(named) = &asked.config else { return };
+    let own = match &started.config {
+        Some(file) if other_file::differs(asked, started) => {
+            format!("runs on {}", path_word(file, "another file"))
+        }
+        Some(_) => return,
+        None => "was started without a configuration file".to_owned(),
+    };
+    complain(&format!("warning: the gateway {own}, and does not read {}", path_word(named, "this file")));
 }
 
 /// The error of a reload with a configuration that this command cannot load. The gateway is asked all the same,
@@ -62,7 +85,8 @@ fn unchanged(error: SettingsError) -> SettingsError {
     SettingsError { what, ..error }
 }
 
-fn told(report: &ReloadReport, advice: &Advice) -> String {
+/// `started` has the gateway's own flags, if it tells them.
+fn told(report: &ReloadReport, started: Option<&SettingsArgs>, advice: &Advice) -> String {
     let mut text = String::from("reloaded:");
     match report.users {
         Some(users) => text += &format!(" {},", counted(users, "user", "users")),
@@ -73,6 +97,9 @@ fn told(report: &ReloadReport, advice: &Advice) -> String {
         None => text += " no ACL,",
     }
     text += &format!(" log level {}\n", report.log_level);
+    if let Some(file) = started.and_then(|started| started.config.as_ref()) {
+        text += &format!("configuration: {}\n", path_word(file, "FILE"));
+    }
     for bridge in &report.bridges {
         text += &format!("bridge \"{}\" is {}\n", bridge.name, bridge.change);
     }

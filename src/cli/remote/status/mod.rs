@@ -37,7 +37,7 @@ const EXIT_ALERT: u8 = 2;
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
     /// Admin socket of the gateway.
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["config", "data_dir"])]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["config", "data_dir", "gateway", "via"])]
     socket: Option<PathBuf>,
     /// As --config, but ignored if the file is missing; for health checks.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "socket"])]
