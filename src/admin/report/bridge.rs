@@ -4,7 +4,7 @@
 //! Times are milliseconds since 1970.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::sync::Arc;
 
 use serde::Serialize;
 use tidegate_bridge::config::kind::{Kind, dotted};
@@ -82,7 +82,7 @@ pub struct LinkDetails {
 }
 
 /// What the configuration says about the connection to one central broker.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct LinkSettings {
     /// The primary's address, and then those of the standbys.
     pub addresses: Vec<String>,
@@ -94,9 +94,9 @@ pub struct LinkSettings {
     pub user: Option<String>,
     /// Keep-alive interval in seconds.
     pub keep_alive_s: u16,
-    /// Keys and paths of the files with certificates.
+    /// For the route, which reads the files behind `user` and the certificates. The broker's thread must not.
     #[serde(skip)]
-    pub certificate_files: Vec<(&'static str, PathBuf)>,
+    pub config: Arc<LinkConfig>,
 }
 
 /// What has happened to a connection since the start.
@@ -182,8 +182,6 @@ impl BridgeEnvelope {
 
 impl From<&LinkConfig> for LinkSetup {
     fn from(config: &LinkConfig) -> Self {
-        let files =
-            config.tls.iter().flat_map(|tls| [("cert_file", &tls.cert_file), ("ca_file", &tls.ca_file)]);
         let settings = LinkSettings {
             addresses: (0..config.addresses.len()).filter_map(|index| config.url(index)).collect(),
             protocol: match (config.kind, config.protocol) {
@@ -193,9 +191,9 @@ impl From<&LinkConfig> for LinkSetup {
                 (Kind::Nats, _) => "NATS",
             },
             client_id: config.client_id.clone(),
-            user: tidegate_bridge::shown_username(config).map(str::to_owned),
+            user: None,
             keep_alive_s: config.keep_alive_secs,
-            certificate_files: files.filter_map(|(key, file)| Some((key, file.clone()?))).collect(),
+            config: Arc::new(config.clone()),
         };
         let out = config.out.iter().map(|rule| RuleView::new("out", rule));
         let rules = out.chain(config.inbound.iter().map(|rule| RuleView::new("in", rule))).collect();

@@ -24,14 +24,19 @@ async fn bridge(State(broker): State<Requester>, Path(name): Path<String>) -> Re
     let found = broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await;
     let unknown = || refuse(StatusCode::NOT_FOUND, "unknown_bridge", RequestError::NoBridge(name));
     let bridge = found.map_err(no_answer)?.ok_or_else(unknown)?;
-    // The bridges run on this thread, and must not wait for a slow disk.
-    Ok(Json(tokio::task::spawn_blocking(|| with_certificates(bridge)).await.map_err(no_answer)?))
+    // Bridges work on this thread, and must not wait for a slow disk.
+    Ok(Json(tokio::task::spawn_blocking(|| with_files(bridge)).await.map_err(no_answer)?))
 }
 
 /// Reads the files as they are now, as the next connection will.
-fn with_certificates(mut found: BridgeEnvelope) -> BridgeEnvelope {
+fn with_files(mut found: BridgeEnvelope) -> BridgeEnvelope {
     for link in &mut found.bridge.links {
-        for (key, path) in &link.settings.certificate_files {
+        let config = &link.settings.config;
+        link.settings.user = tidegate_bridge::shown_username(config).map(str::to_owned);
+
+        let files =
+            config.tls.iter().flat_map(|tls| [("cert_file", &tls.cert_file), ("ca_file", &tls.ca_file)]);
+        for (key, path) in files.filter_map(|(key, file)| Some((key, file.as_ref()?))) {
             for (subject, validity) in subjects(path, CERTIFICATES_MAX) {
                 let file = path.display().to_string();
                 let from = validity.from;
