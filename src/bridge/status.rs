@@ -1,4 +1,4 @@
-//! What other threads may know about a link: a copy that the link's thread renews after each turn.
+//! What other threads may know about a link: a copy that the link's task renews after each turn.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

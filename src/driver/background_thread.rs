@@ -1,5 +1,6 @@
-//! The background thread: bridges and the admin interface. A slow name lookup, TLS handshake or scraper there
-//! never delays local clients.
+//! The background thread: the admin interface, the files and handshakes of all bridges, and the messages of
+//! those that have no place on the event thread. A slow disk, TLS handshake or scraper there never delays local
+//! clients.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ use tidegate_bridge::io::port::PortRequests;
 
 use tidegate_admin::request::Requester;
 use tidegate_admin::{AdminOptions, Owner};
-use tidegate_bridge::io::LinkClock;
+use tidegate_bridge::io::{LinkClock, Thread};
 use tidegate_model::BrokerConfig;
 use tidegate_settings::Settings;
 use tidegate_store::StoreTools;
@@ -19,7 +20,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, warn};
 
-use crate::links::tasks::{self, Order};
+use crate::links::tasks::{self, LinkContext, Order};
 
 /// Threads for name lookups.
 const BLOCKING_THREADS_MAX: usize = 8;
@@ -53,7 +54,7 @@ pub struct BackgroundParts {
     pub limits: Arc<BrokerConfig>,
 }
 
-/// Starts the thread.
+/// Starts the thread. Call it on the event thread.
 ///
 /// # Errors
 /// If the thread cannot be spawned.
@@ -67,6 +68,7 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
         arguments: settings.admin.arguments.clone().into(),
     };
 
+    let event_thread = Thread::current();
     let (done_tx, done) = oneshot::channel();
     std::thread::Builder::new().name("side".into()).spawn(move || {
         let builder = Builder::new_current_thread()
@@ -76,7 +78,7 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
             .build_local(LocalOptions::default());
         match builder {
             Ok(runtime) => {
-                runtime.block_on(run(admin, parts));
+                runtime.block_on(run(admin, parts, event_thread));
                 runtime.shutdown_background();
             }
             Err(error) => error!(%error, "bridges and the admin interface cannot run"),
@@ -86,12 +88,13 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
     Ok(BackgroundThread { done })
 }
 
-async fn run(admin: AdminOptions, parts: BackgroundParts) {
+async fn run(admin: AdminOptions, parts: BackgroundParts, event_thread: Thread) {
     let mut tasks = tokio::task::JoinSet::new();
     let BackgroundParts {
         ports, tools, broker, mut stop, orders, clock, web_ui_password_file, limits, ..
     } = parts;
-    tasks.spawn_local(tasks::serve(orders, ports, clock, broker.clone(), stop.clone()));
+    let context = LinkContext { ports, clock, broker: broker.clone(), event_thread };
+    tasks.spawn_local(tasks::serve(orders, context, stop.clone()));
     let owner = Owner { tools, web_ui_password_file, limits };
     let shutdown = stop.clone();
     tasks.spawn_local(async move {

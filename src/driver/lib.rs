@@ -1,8 +1,9 @@
 //! Threads, sockets and clocks around the [`Hub`]. This crate moves bytes and decides nothing.
 //!
-//! One tokio `current_thread` runtime carries all client sockets and the broker. The store writes on its own
-//! thread. Bridges and the admin interface run on the background thread, handshakes and password hashes on
-//! further ones. Every channel between them is bounded.
+//! One tokio `current_thread` runtime, the *event thread*, carries all client sockets, the broker, and the
+//! messages of up to two bridges (see `links::place`). The store writes on its own thread. The background thread
+//! has the admin interface, the other bridges, and all work of a bridge that may block. The handshakes of clients
+//! and password hashes run on further threads. Every channel between them is bounded.
 //!
 //! In each round the ready sockets are read, each read being one turn of the hub. Then the flusher submits
 //! the round's operations to the store, and only then writes every dirty outbox once. See `reactor::flush`

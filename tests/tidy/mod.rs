@@ -7,6 +7,7 @@
 
 mod code;
 mod counters;
+mod link_task;
 mod manifest;
 mod prose;
 mod rust;

@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::io::port::PortPeer;
-use tidegate_bridge::io::{LinkClock, run_link};
+use tidegate_bridge::io::{LinkClock, Threads, run_link};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_model::api::Connected;
 use tidegate_model::{ClientCommand, ClientEvent, LinkCommand, Message, Qos, Timeline, Wall};
@@ -65,7 +65,8 @@ impl StandaloneLink {
         let clock = LinkClock { system: None, started: Instant::now(), timeline };
         let (ports, attaching) = mpsc::channel(1);
         let (stop, stopped) = watch::channel(false);
-        let task = tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, stopped));
+        let task =
+            tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, Threads::current(), stopped));
         (Self { status, stop, task }, attaching)
     }
 

@@ -1,24 +1,29 @@
 //! Knows whether a new login would use an expired token or client certificate. Many brokers check those only
 //! at the login, so a connection that works could not be opened again.
-//!
-//! Bounds: two `stat` calls in each [`CHECK_INTERVAL`]. A file is read only when it has changed.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tidegate_files::certificates::validity;
 use tidegate_model::{Mono, Wall};
 
-use super::credential_watch::{FileState, file_state};
-use super::credentials::password;
 use crate::config::LinkConfig;
-use crate::token::{self, Token};
+use crate::token::Token;
 
+/// How long a reading of the files is used.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// When the contents of the files expire, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Expiries {
+    pub token: Option<u64>,
+    pub certificate: Option<u64>,
+}
+
+/// A driver calls [`set_files`](Self::set_files) before each login, and before it relies on
+/// [`is_expired`](Self::is_expired) with an [outdated](Self::is_outdated) reading.
 pub(super) struct LoginExpiry {
-    password_file: ExpiringFile,
-    cert_file: ExpiringFile,
+    has_password_file: bool,
+    has_cert_file: bool,
+    files: Expiries,
     check_due: Mono,
     /// The expiries that had passed when the central broker accepted the latest login.
     tolerated: [Option<u64>; 2],
@@ -27,29 +32,32 @@ pub(super) struct LoginExpiry {
 impl LoginExpiry {
     pub(super) fn new(config: &LinkConfig) -> Self {
         Self {
-            password_file: ExpiringFile::new(config.password_file.clone()),
-            cert_file: ExpiringFile::new(config.tls.as_ref().and_then(|tls| tls.cert_file.clone())),
+            has_password_file: config.password_file.is_some(),
+            has_cert_file: config.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some()),
+            files: Expiries::default(),
             check_due: Mono(0),
             tolerated: [None; 2],
         }
     }
 
-    /// Looks at the files now.
-    pub(super) fn refresh(&mut self, now: Mono) {
+    pub(super) fn has_files(&self) -> bool {
+        self.has_password_file || self.has_cert_file
+    }
+
+    pub(super) fn is_outdated(&self, now: Mono) -> bool {
+        self.check_due <= now
+    }
+
+    pub(super) fn set_files(&mut self, files: Expiries, now: Mono) {
+        self.files = files;
         self.check_due = now + CHECK_INTERVAL;
-        self.password_file.refresh(|path| token::expiry(&password("password_file", None, Some(path)).ok()?));
-        self.cert_file.refresh(|path| Some(validity(path)?.until));
     }
 
     /// `token` is the one in use. It counts unless the file has another, since a newer one from a command
     /// would have replaced it. `date` is `None` while the clock is unset.
-    pub(super) fn is_expired(&mut self, token: Option<Token>, date: Option<Wall>, now: Mono) -> bool {
-        if self.check_due <= now {
-            self.refresh(now);
-        }
+    pub(super) fn is_expired(&self, token: Option<Token>, date: Option<Wall>, now: Mono) -> bool {
         // A failed script may have left no token at all.
-        let is_token_missing =
-            token.is_some() && self.password_file.path.is_some() && self.password_file.until.is_none();
+        let is_token_missing = token.is_some() && self.has_password_file && self.files.token.is_none();
         let mut passed = self.passed_expiries(token, date, now).into_iter().flatten();
         is_token_missing || passed.any(|until| !self.tolerated.contains(&Some(until)))
     }
@@ -57,7 +65,6 @@ impl LoginExpiry {
     /// Records an accepted login. If that seemed expired, the gateway's date is ahead, or the central broker
     /// does not check.
     pub(super) fn logged_in(&mut self, token: Option<Token>, date: Option<Wall>, now: Mono) {
-        self.refresh(now);
         self.tolerated = self.passed_expiries(token, date, now);
     }
 
@@ -65,31 +72,8 @@ impl LoginExpiry {
     fn passed_expiries(&self, token: Option<Token>, date: Option<Wall>, now: Mono) -> [Option<u64>; 2] {
         let date = date.map_or(0, |date| date.0);
         let date = token.map_or(date, |token| token.best_date(date, now));
-        let token_until = self.password_file.until.or(token.map(Token::until));
-        [token_until, self.cert_file.until].map(|until| until.filter(|until| *until < date))
-    }
-}
-
-struct ExpiringFile {
-    path: Option<PathBuf>,
-    state: FileState,
-    /// The expiry of its content, in milliseconds since the Unix epoch.
-    until: Option<u64>,
-}
-
-impl ExpiringFile {
-    fn new(path: Option<PathBuf>) -> Self {
-        Self { path, state: None, until: None }
-    }
-
-    fn refresh(&mut self, read: impl FnOnce(&Path) -> Option<u64>) {
-        let Some(path) = &self.path else { return };
-        let state = file_state(path);
-        if state != self.state {
-            self.state = state;
-            // A pipe would block.
-            self.until = if path.is_file() { read(path) } else { None };
-        }
+        let token_until = self.files.token.or(token.map(Token::until));
+        [token_until, self.files.certificate].map(|until| until.filter(|until| *until < date))
     }
 }
 
@@ -100,6 +84,8 @@ mod tests {
 
     use super::*;
     use crate::config::TlsConfig;
+    use crate::io::expiring_files::ExpiringFiles;
+    use crate::token;
 
     /// A day in 2027.
     const DATE: Option<Wall> = Some(Wall(1_800_000_000_000));
@@ -123,6 +109,7 @@ mod tests {
         let tls = Some(TlsConfig { cert_file: Some(path("cert")), ..TlsConfig::default() });
         let config = LinkConfig { password_file: Some(path("token")), tls, ..LinkConfig::default() };
         let mut expiry = LoginExpiry::new(&config);
+        let mut files = ExpiringFiles::new(&config);
         let mut now = Mono(0);
         for (name, content, used, is_expired) in [
             ("token", "hunter2", "hunter2", false),
@@ -135,6 +122,8 @@ mod tests {
             std::fs::write(path("next"), content).unwrap();
             std::fs::rename(path("next"), path(name)).unwrap();
             now = now + CHECK_INTERVAL;
+            assert!(expiry.is_outdated(now));
+            expiry.set_files(files.read(), now);
             assert_eq!(expiry.is_expired(in_use(used), DATE, now), is_expired, "{content}");
             assert_eq!(expiry.is_expired(in_use(used), None, now), content.is_empty(), "{content}");
         }
@@ -151,7 +140,7 @@ mod tests {
 
     #[test]
     fn without_a_file_the_token_in_use_counts() {
-        let mut expiry = LoginExpiry::new(&LinkConfig::default());
+        let expiry = LoginExpiry::new(&LinkConfig::default());
         assert_eq!(
             [OLD, NEW, ""].map(|it| expiry.is_expired(in_use(it), DATE, Mono(0))),
             [true, false, false]

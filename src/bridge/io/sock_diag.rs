@@ -4,20 +4,30 @@
 //! the machine for each reading. The kernel finds no socket that was reset or is closed in both directions.
 //! Emulators and minimal kernels find none at all.
 //!
+//! While a module is missing, each request waits for `modprobe`. So [`detect`] asks first, on a thread that may
+//! block, and no [`Request`] is sent before the kernel has answered that.
+//!
 //! The layouts are those of `linux/netlink.h`, `linux/inet_diag.h` and `linux/tcp.h`.
 
+use std::cell::Cell;
+use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BufMut;
-use socket2::Socket;
+use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::link::TcpProgress;
 
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
+const AF_NETLINK: i32 = 16;
+const NETLINK_SOCK_DIAG: i32 = 4;
+const NLMSG_DONE: u16 = 3;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
+const NLM_F_DUMP: u16 = 0x300;
 /// The attribute that holds `tcp_info`.
 const INET_DIAG_INFO: u16 = 2;
 const TCP_CLOSE_WAIT: u8 = 8;
@@ -27,9 +37,25 @@ const REQUEST_BYTES: u32 = 16 + 56;
 /// Room for the reply. Linux 6 needs 400 bytes.
 const REPLY_BYTES_MAX: usize = 1024;
 
+/// Whether the kernel has answered [`detect`].
+static IS_SUPPORTED: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    /// This thread's socket for requests. To open and close one takes longer than a request.
+    static NETLINK: Cell<Option<Socket>> = const { Cell::new(None) };
+}
+
+/// Offsets in the request.
+mod request_at {
+    pub const FLAGS: usize = 6;
+    pub const STATES: usize = 16 + 4;
+}
+
 /// Offsets in the reply: `nlmsghdr`, `inet_diag_msg`, and the attributes.
 mod reply_at {
     pub const TYPE: usize = 4;
+    /// Of `NLMSG_DONE`.
+    pub const ERROR: usize = 16;
     pub const RQUEUE: usize = 16 + 56;
     pub const WQUEUE: usize = 16 + 60;
     pub const ATTRIBUTES: usize = 16 + 72;
@@ -99,35 +125,64 @@ pub struct Reading {
     pub progress: Option<TcpProgress>,
 }
 
-/// Asks about the socket that is connected, or connecting, to `peer`. `None`: the kernel does not tell.
-#[cfg(target_os = "linux")]
-pub fn read(tcp: &Socket, peer: SocketAddr) -> Option<Reading> {
-    use std::io::Read;
+/// The question about one TCP socket.
+#[derive(Debug)]
+pub struct Request(Vec<u8>);
 
-    use socket2::{Domain, Protocol, Type};
+impl Request {
+    /// For the socket that is connected, or connecting, to `peer`.
+    #[cfg(target_os = "linux")]
+    pub fn new(tcp: &Socket, peer: SocketAddr) -> Option<Self> {
+        let local = tcp.local_addr().ok()?.as_socket()?;
+        // The kernel may have replaced the address that was asked for, such as 0.0.0.0.
+        let peer = tcp.peer_addr().ok().and_then(|peer| peer.as_socket()).unwrap_or(peer);
+        let interface = if peer.is_ipv4() { tcp.device_index_v4() } else { tcp.device_index_v6() };
+        let interface = interface.ok().flatten().map_or(0, u32::from);
+        Some(Self(request(local, peer, interface)))
+    }
 
-    const AF_NETLINK: i32 = 16;
-    const NETLINK_SOCK_DIAG: i32 = 4;
+    /// Always `None`: only Linux has sock_diag.
+    #[cfg(not(target_os = "linux"))]
+    pub fn new(_: &Socket, _: SocketAddr) -> Option<Self> {
+        None
+    }
 
-    let local = tcp.local_addr().ok()?.as_socket()?;
-    // The kernel may have replaced the address that was asked for, such as 0.0.0.0.
-    let peer = tcp.peer_addr().ok().and_then(|peer| peer.as_socket()).unwrap_or(peer);
-    let interface = if peer.is_ipv4() { tcp.device_index_v4() } else { tcp.device_index_v6() };
-    let interface = interface.ok().flatten().map_or(0, u32::from);
-    let domain = Domain::from(AF_NETLINK);
-    let protocol = Protocol::from(NETLINK_SOCK_DIAG);
-    let mut netlink = Socket::new(domain, Type::DGRAM.nonblocking(), Some(protocol)).ok()?;
-    // The kernel queues its reply before this call returns.
-    netlink.send(&request(local, peer, interface)).ok()?;
-    let mut reply = [0; REPLY_BYTES_MAX];
-    let length = netlink.read(&mut reply).ok()?;
-    parse(&reply[..length])
+    /// Asks the kernel, without blocking. `None`: it does not tell.
+    pub fn read(&self) -> Option<Reading> {
+        if IS_SUPPORTED.load(Ordering::Relaxed) { ask(&self.0, parse) } else { None }
+    }
 }
 
-/// Always `None`: only Linux has sock_diag.
-#[cfg(not(target_os = "linux"))]
-pub fn read(_: &Socket, _: SocketAddr) -> Option<Reading> {
-    None
+/// Finds out whether the kernel has sock_diag for TCP, unless that is known. May block.
+pub fn detect() {
+    if !cfg!(target_os = "linux") || IS_SUPPORTED.load(Ordering::Relaxed) {
+        return;
+    }
+
+    // The list of the sockets that are in no state is empty, and ends without an error.
+    let any = SocketAddr::from(([0; 4], 0));
+    let mut list = request(any, any, 0);
+    list[request_at::FLAGS..][..2].copy_from_slice(&(NLM_F_REQUEST | NLM_F_DUMP).to_ne_bytes());
+    list[request_at::STATES..][..4].fill(0);
+    let end = ask(&list, |reply| Some((u16_at(reply, reply_at::TYPE)?, u32_at(reply, reply_at::ERROR)?)));
+    IS_SUPPORTED.fetch_or(end == Some((NLMSG_DONE, 0)), Ordering::Relaxed);
+}
+
+fn ask<T>(request: &[u8], parse: fn(&[u8]) -> Option<T>) -> Option<T> {
+    let open = || {
+        let protocol = Protocol::from(NETLINK_SOCK_DIAG);
+        Socket::new(Domain::from(AF_NETLINK), Type::DGRAM.nonblocking(), Some(protocol)).ok()
+    };
+    let mut netlink = NETLINK.try_with(Cell::take).ok()?.or_else(open)?;
+
+    // The kernel queues its reply before this call returns.
+    netlink.send(request).ok()?;
+    let mut reply = [0; REPLY_BYTES_MAX];
+    let length = netlink.read(&mut reply).ok()?;
+
+    // After an error the socket is closed instead, so that no later request gets this one's reply.
+    NETLINK.set(Some(netlink));
+    parse(&reply[..length])
 }
 
 /// Encodes the netlink request for the socket between `local` and `peer`.

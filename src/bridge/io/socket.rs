@@ -4,8 +4,8 @@
 
 use std::future::poll_fn;
 use std::io::{self, Cursor};
-use std::pin::pin;
-use std::task::{Context, Poll};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
@@ -18,6 +18,8 @@ use super::tls::{describe_late, is_rejection};
 
 /// Bytes that one read takes.
 pub const READ_BYTES: usize = 16 << 10;
+/// The most bytes that one call writes. A large message is encrypted and written in several calls.
+pub const WRITE_BYTES_MAX: usize = 256 << 10;
 /// Time for a graceful close.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
@@ -45,6 +47,13 @@ pub enum Turn {
     Lost(String),
 }
 
+/// Bytes that were read and written.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Moved {
+    pub read: usize,
+    pub written: usize,
+}
+
 /// An open connection with its buffers.
 pub struct Socket {
     stream: Box<dyn Wire>,
@@ -55,6 +64,9 @@ pub struct Socket {
     pub output: BytesMut,
     /// Bytes that were written since the last complete flush. TLS may still hold them.
     unflushed: usize,
+    /// The error of a write that the next turn reports.
+    failed_write: Option<io::Error>,
+    moved: Moved,
     is_rejected: bool,
     is_closed_by_peer: bool,
 }
@@ -73,6 +85,8 @@ impl Socket {
             input: BytesMut::new(),
             output: BytesMut::new(),
             unflushed: 0,
+            failed_write: None,
+            moved: Moved::default(),
             is_rejected: false,
             is_closed_by_peer: false,
         }
@@ -110,24 +124,35 @@ impl Socket {
         self.tcp.abort();
     }
 
-    /// Writes pending output, and reads once if `want_read`. Completes when either makes progress.
-    /// Cancel-safe.
-    pub async fn turn(&mut self, want_read: bool) -> Turn {
-        let Self { stream, input, output, unflushed, .. } = self;
-        let turn = poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await;
-        self.end_turn(turn)
+    /// The bytes that were read and written since the last call.
+    pub fn take_moved(&mut self) -> Moved {
+        std::mem::take(&mut self.moved)
     }
 
-    /// As [`turn`](Self::turn), but a write does not complete it.
-    pub async fn read(&mut self) -> Turn {
-        let Self { stream, input, output, unflushed, .. } = self;
-        let turn = poll_fn(|cx| match poll_turn(&mut **stream, input, output, unflushed, true, cx) {
-            // The read is pending, and so is the write of any output that is left.
-            Poll::Ready(Ok(Turn::Written)) => Poll::Pending,
-            other => other,
+    /// Writes pending output, and reads once if `want_read`. Completes when either makes progress.
+    /// Cancel-safe.
+    pub fn turn(&mut self, want_read: bool) -> impl Future<Output = Turn> {
+        poll_fn(move |cx| self.poll_turn(want_read, cx))
+    }
+
+    /// As [`turn`](Self::turn), without waiting. `None`: there is no progress.
+    pub fn turn_now(&mut self, want_read: bool) -> impl Future<Output = Option<Turn>> {
+        poll_fn(move |cx| match self.poll_turn(want_read, cx) {
+            Poll::Ready(turn) => Poll::Ready(Some(turn)),
+            Poll::Pending => Poll::Ready(None),
         })
-        .await;
-        self.end_turn(turn)
+    }
+
+    /// Writes pending output without waiting, and returns whether that has made progress. An error is left to
+    /// the next turn.
+    pub fn write_now(&mut self) -> impl Future<Output = bool> {
+        poll_fn(|cx| {
+            let wrote = self.write(cx).unwrap_or_else(|error| {
+                self.failed_write = Some(error);
+                false
+            });
+            Poll::Ready(wrote)
+        })
     }
 
     fn end_turn(&mut self, turn: io::Result<Turn>) -> Turn {
@@ -162,58 +187,62 @@ impl Socket {
         };
         _ = timeout(CLOSE_MAX, close).await;
     }
-}
 
-fn poll_turn(
-    stream: &mut dyn Wire,
-    input: &mut BytesMut,
-    output: &mut BytesMut,
-    unflushed: &mut usize,
-    want_read: bool,
-    cx: &mut Context<'_>,
-) -> Poll<io::Result<Turn>> {
-    let wrote = poll_write(stream, output, unflushed, cx);
-    // A peer that closes the connection may have answered just before, and said why: that comes before the
-    // failed write.
-    if want_read {
-        input.reserve(READ_BYTES);
-        let mut space = (&mut *input).limit(READ_BYTES);
-        if let Poll::Ready(read) = pin!(stream.read_buf(&mut space)).poll(cx) {
-            let closed = || Turn::Lost("the central broker closed the connection".to_owned());
-            return Poll::Ready(read.map(|n| if n == 0 { closed() } else { Turn::Read }));
-        }
+    fn poll_turn(&mut self, want_read: bool, cx: &mut Context<'_>) -> Poll<Turn> {
+        let turn = ready!(self.poll_io(want_read, cx));
+        Poll::Ready(self.end_turn(turn))
     }
-    if wrote? { Poll::Ready(Ok(Turn::Written)) } else { Poll::Pending }
-}
 
-/// Writes as much as the socket takes. A TLS session holds bytes of its own, which a flush hands on.
-/// It gets no more before that, so that few bytes are hidden from the send queue.
-fn poll_write(
-    stream: &mut dyn Wire,
-    output: &mut BytesMut,
-    unflushed: &mut usize,
-    cx: &mut Context<'_>,
-) -> io::Result<bool> {
-    let mut wrote = false;
-    loop {
-        if *unflushed > 0 {
-            let Poll::Ready(done) = pin!(stream.flush()).poll(cx) else { return Ok(wrote) };
-            done?;
-            *unflushed = 0;
-            wrote = true;
+    fn poll_io(&mut self, want_read: bool, cx: &mut Context<'_>) -> Poll<io::Result<Turn>> {
+        let wrote = self.write(cx);
+        // A peer that closes the connection may have answered just before, and said why: that comes before the
+        // failed write.
+        if want_read {
+            self.input.reserve(READ_BYTES);
+            let mut space = (&mut self.input).limit(READ_BYTES);
+            if let Poll::Ready(read) = pin!(self.stream.read_buf(&mut space)).poll(cx) {
+                let bytes = read?;
+                self.moved.read += bytes;
+                let closed = || Turn::Lost("the central broker closed the connection".to_owned());
+                return Poll::Ready(Ok(if bytes == 0 { closed() } else { Turn::Read }));
+            }
         }
-        if output.is_empty() {
-            return Ok(wrote);
+        if wrote? { Poll::Ready(Ok(Turn::Written)) } else { Poll::Pending }
+    }
+
+    /// Writes as much as the socket takes, up to [`WRITE_BYTES_MAX`], and returns whether it has taken any. A TLS
+    /// session holds bytes of its own, which a flush hands on. It gets no more before that, so that few bytes are
+    /// hidden from the send queue.
+    fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        if let Some(error) = self.failed_write.take() {
+            return Err(error);
         }
-        match pin!(stream.write(output)).poll(cx) {
-            Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-            Poll::Ready(Ok(n)) => {
-                *unflushed = n;
+
+        let mut wrote = false;
+        let mut left = self.output.len().min(WRITE_BYTES_MAX);
+        loop {
+            if self.unflushed > 0 {
+                let Poll::Ready(done) = Pin::new(&mut self.stream).poll_flush(cx) else { return Ok(wrote) };
+                done?;
+                self.unflushed = 0;
                 wrote = true;
             }
-            Poll::Ready(Err(e)) => return Err(e),
-            Poll::Pending => return Ok(wrote),
+            if left == 0 {
+                return Ok(wrote);
+            }
+
+            let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write(cx, &self.output[..left]) else {
+                return Ok(wrote);
+            };
+            let bytes = written?;
+            if bytes == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            self.output.advance(bytes);
+            self.unflushed = bytes;
+            self.moved.written += bytes;
+            left -= bytes;
+            wrote = true;
         }
-        output.advance(*unflushed);
     }
 }

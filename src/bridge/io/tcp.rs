@@ -4,7 +4,7 @@
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::meter::{LOCAL_MAX, Meter, Tally};
-use super::sock_diag::{self, Reading};
+use super::sock_diag::{Reading, Request};
 
 /// Reads of a new connection after each of which the kernel is asked. A peer that rejects a handshake or a
 /// login often resets the connection, and the kernel tells nothing about it afterwards.
@@ -36,6 +36,7 @@ impl MeteredStream {
         let connection = Arc::new(Connection {
             socket: SockRef::from(&socket).try_clone().ok(),
             peer,
+            request: OnceLock::new(),
             meter: meter.clone(),
             state: Mutex::new(State { tally: Tally::new(peer.is_ipv4()), phase: Phase::Connecting }),
             began: Instant::now(),
@@ -162,6 +163,8 @@ struct Connection {
     /// count is an estimate.
     socket: Option<Socket>,
     peer: SocketAddr,
+    /// Made at the first reading, when the socket has its own address.
+    request: OnceLock<Option<Request>>,
     meter: Meter,
     state: Mutex<State>,
     began: Instant,
@@ -196,7 +199,7 @@ impl Connection {
     }
 
     fn ask_kernel(&self) -> Option<Reading> {
-        sock_diag::read(self.socket.as_ref()?, self.peer)
+        self.request.get_or_init(|| Request::new(self.socket.as_ref()?, self.peer)).as_ref()?.read()
     }
 
     /// Takes a reading from the kernel, and corrects the tally with it.
@@ -242,6 +245,7 @@ mod tests {
     use super::*;
 
     async fn pair(meter: &Meter) -> (MeteredStream, TcpStream) {
+        crate::io::sock_diag::detect();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let socket = TcpSocket::new_v4().unwrap();
         let peer = listener.local_addr().unwrap();

@@ -3,6 +3,7 @@
 
 mod ended_pack;
 mod former_filters;
+mod place;
 mod running;
 pub mod tasks;
 #[cfg(test)]

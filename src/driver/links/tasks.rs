@@ -1,6 +1,5 @@
-//! The running links: a task for each on the background thread, started and ended from the broker's thread.
-//!
-//! [`Links`] is the broker's end, [`serve`] the other one.
+//! The running links. The broker's thread orders their starts and ends through [`Links`], and [`serve`] carries
+//! those orders out on the background thread. It gives each link its [place](super::place).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,11 +12,14 @@ use tidegate_admin::request::Requester;
 use tidegate_bridge::SharedAccount;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
-use tidegate_bridge::io::{LinkClock, run_link};
+use tidegate_bridge::io::{LinkClock, Thread, Threads, run_link};
 use tidegate_bridge::status::{LinkSnapshot, LinkState, LinkStatus};
 use tidegate_model::{Mono, SharedSort};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
+use tracing::debug;
+
+use super::place::{Place, place_for};
 
 /// Orders that may wait for the background thread.
 const ORDERS_MAX: usize = 4;
@@ -26,7 +28,7 @@ const FIRST_REPORT_MAX: Duration = Duration::from_secs(2);
 /// The silence after which a central broker is assumed to have sent all that waited there.
 const SILENCE_MIN: Duration = Duration::from_secs(9);
 
-/// An order from the broker thread to the background thread, which runs the links.
+/// An order from the broker thread to the background thread, which starts and ends the links.
 #[derive(Debug)]
 pub enum Order {
     /// Start these links.
@@ -142,26 +144,50 @@ impl Links {
     }
 }
 
+/// What all links share.
+#[derive(Debug)]
+pub struct LinkContext {
+    /// Where links ask for a port.
+    pub ports: PortRequests,
+    /// The clock for their timers.
+    pub clock: LinkClock,
+    /// Requests to the broker, for fleet reports.
+    pub broker: Requester,
+    /// The thread of the broker and the local clients.
+    pub event_thread: Thread,
+}
+
 #[derive(Debug)]
 struct Running {
     name: String,
+    place: Place,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl Running {
-    fn start(
-        config: LinkConfig,
-        status: Arc<LinkStatus>,
-        ports: PortRequests,
-        clock: LinkClock,
-        broker: Requester,
-    ) -> Self {
+    fn start(config: LinkConfig, status: Arc<LinkStatus>, place: Place, context: &LinkContext) -> Self {
+        debug!(bridge = config.name, ?place, "the bridge starts");
+        let threads = match place {
+            Place::EventThread => {
+                Threads { link: context.event_thread.clone(), background: Thread::current() }
+            }
+            Place::BackgroundThread => Threads::current(),
+        };
+
+        let broker = context.broker.clone();
         let (stop, stopped) = watch::channel(false);
         let name = config.name.clone();
         let reports = config.presence.as_ref().filter(|presence| presence.health.is_some());
         let reporter = reports.map(|presence| Reporter::new(name.clone(), presence.every));
-        let link = run_link(config, ports, Arc::clone(&status), clock, stopped.clone());
+        let link = run_link(
+            config,
+            context.ports.clone(),
+            Arc::clone(&status),
+            context.clock,
+            threads,
+            stopped.clone(),
+        );
         let task = tokio::task::spawn_local(async move {
             let Some(reporter) = reporter else { return link.await };
             let (first, reported) = oneshot::channel();
@@ -172,7 +198,7 @@ impl Running {
             };
             tokio::join!(publish_reports(broker, status, reporter, first, stopped), link);
         });
-        Self { name, stop, task }
+        Self { name, place, stop, task }
     }
 }
 
@@ -189,13 +215,7 @@ async fn end(links: Vec<Running>) {
 }
 
 /// Carries orders out until `stop` becomes true; then it ends all links.
-pub async fn serve(
-    mut orders: mpsc::Receiver<Order>,
-    ports: PortRequests,
-    clock: LinkClock,
-    broker: Requester,
-    mut stop: watch::Receiver<bool>,
-) {
+pub async fn serve(mut orders: mpsc::Receiver<Order>, context: LinkContext, mut stop: watch::Receiver<bool>) {
     let mut running: Vec<Running> = Vec::new();
     loop {
         let order = tokio::select! {
@@ -204,9 +224,10 @@ pub async fn serve(
         };
         match order {
             Some(Order::Start(links)) => {
-                let start =
-                    |(config, status)| Running::start(config, status, ports.clone(), clock, broker.clone());
-                running.extend(links.into_iter().map(start));
+                for (config, status) in links {
+                    let place = place_for(&config, running.iter().map(|link| link.place));
+                    running.push(Running::start(config, status, place, &context));
+                }
             }
             Some(Order::End(names, ended)) => {
                 let (over, others) = running.into_iter().partition(|link| names.contains(&link.name));

@@ -13,6 +13,7 @@ mod cases_refused;
 mod cases_secrets;
 mod cases_tls;
 mod cases_tokens;
+mod cases_turns;
 mod upstream;
 
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use tokio::task::JoinHandle;
 use crate::config::address::Address;
 use crate::config::{LinkConfig, Protocol, Rule};
 use crate::io::connect::{Lookup, system_lookup};
-use crate::io::{LinkClock, LinkTask};
+use crate::io::task::LinkTask;
+use crate::io::{LinkClock, Threads};
 use crate::status::{LinkSnapshot, LinkStatus};
 use broker::FakeBroker;
 
@@ -90,7 +92,8 @@ impl Running {
         let (broker, ports) = FakeBroker::start();
         let status = Arc::new(LinkStatus::new(&config.name));
         let (stop, stopped) = watch::channel(false);
-        let task = tokio::spawn(LinkTask::new(config, status.clone(), clock(), lookup).run(ports, stopped));
+        let link = LinkTask::new(config, status.clone(), clock(), lookup, Threads::current());
+        let task = tokio::spawn(link.run(ports, stopped));
         Self { broker, status, stop, task }
     }
 
