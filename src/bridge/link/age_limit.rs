@@ -3,6 +3,9 @@
 //! The link checks a message before its first send, and *sweeps* all that it holds at intervals, so that old
 //! messages leave in an outage too. One that was sent before is completed: the central broker may have it.
 //! Jobs and copies of retained messages are exempt.
+//!
+//! So that no message grows too old on a working uplink, a pack waits for at most half of the time that its
+//! messages have left.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,6 +6,11 @@
 //! A connected bridge can hold its copies for weeks under a data budget, so a pass steps over those of a bridge.
 //!
 //! Copies are recognized by what is stored with them, so a restart changes nothing.
+//!
+//! The messages of a transaction can reach the limit before its commit. A subscriber of their topic still
+//! gets them if it is connected and has room at the commit. Messages that a bridge has skipped, for a removed
+//! rule or a full dead-letter queue, are not sent beyond the limit, but can keep their disk space until the
+//! next start.
 
 use tidegate_model::limits::age::EXEMPT_FROM_AGE_MAX;
 use tidegate_model::link::LINK_PREFIX;

@@ -6,6 +6,9 @@
 //! A session's queue delivers only in order, so a message of a durable subscription cannot return to it. That
 //! one stays here after its delay, and is *due* until the subscription has room in flight.
 //!
+//! `peek`, `export`, `move`, `purge` and `drop-head` reach a delayed message, but a STOMP browser does not
+//! see it. Its expiry, its age and the ACL are checked before it returns.
+//!
 //! Bound: the queues with delayed messages have equal shares of a quarter of the memory for queues. One that
 //! exceeds its share *pauses*, so that only what is already in flight can still fail. A single message pauses
 //! nothing, or one large bad job would hold up all others. All of it counts in the [`MemoryBudget`].

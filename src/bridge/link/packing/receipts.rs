@@ -2,6 +2,9 @@
 //!
 //! The window, the timeouts of the connection and the rate limits are done with a pack at its PUBACK. So a
 //! missing receipt ends no connection, and is no sign of a bad message or of a rate limit.
+//!
+//! A large message for which the unpacker has no room stays queued, and costs about twice its size. Later
+//! attempts repeat only a small last piece of it.
 
 use tidegate_model::link::placement::fnv;
 use tidegate_model::pack::{self, Outcome, Receipt, Rejected};
