@@ -80,7 +80,7 @@ impl Fields for Dated<'_> {
 }
 
 /// Whether the header `name` holds a date.
-pub(super) fn is_date(name: &str) -> bool {
+pub(crate) fn is_date(name: &str) -> bool {
     EXPIRES.contains(&name) || TIMESTAMP.contains(&name)
 }
 

@@ -32,6 +32,7 @@
 mod eval;
 mod lexer;
 mod like;
+mod mistakes;
 mod parser;
 mod probe;
 mod queued;
@@ -43,6 +44,7 @@ use std::fmt;
 use crate::memory::heap_bytes;
 pub use crate::message::fields::{Field, Fields};
 use like::Pattern;
+pub use mistakes::{Mistake, mistakes};
 
 /// Longest selector in bytes.
 pub(crate) const SELECTOR_BYTES_MAX: usize = 4096;
