@@ -11,7 +11,7 @@
 //! |---|---|
 //! | [`report`] | status, overview, metrics, `$SYS` topics: pure functions of a snapshot |
 //! | [`request`] | the bounded channel to the broker thread, and what travels through it |
-//! | [`http`] | listeners, TLS, logins, authorization; limits on connections, request size and time |
+//! | [`http`] | listeners, TLS, logins, authorization, unknown input; limits on connections, size and time |
 //! | [`client`] | the HTTP client of the command line |
 //! | [`routes`] | the handlers |
 //! | [`fleet`] | reports and requests between gateways and a central broker |
@@ -168,7 +168,8 @@ fn routers(
     let anyone = from_fn_with_state(authorizer.clone(), http::authorize::status_for_anyone);
     let figures =
         routes::router(broker.clone()).route_layer(local_or_viewers).merge(probes.route_layer(anyone));
-    let mut tcp_routes = figures.merge(routes::page::router()).merge(http::login::router(authorizer.clone()));
+    let mut tcp_routes =
+        figures.merge(routes::page::router()).merge(strict(http::login::router(authorizer.clone())));
     let viewer_routes = routes::live::router(broker.clone());
     if let Some(owner) = owner {
         let operator_routes = operator_routes(&broker, &owner, bundles.clone());
@@ -181,13 +182,18 @@ fn routers(
             .merge(http::login::socket_routes(authorizer.clone()))
             .merge(viewer_routes.clone().merge(operator_routes.clone()));
         let admit = from_fn_with_state(authorizer.clone(), http::authorize::operators);
-        tcp_routes = tcp_routes.merge(operator_routes.route_layer(admit));
+        tcp_routes = tcp_routes.merge(strict(operator_routes).route_layer(admit));
         let admit = from_fn_with_state(authorizer.clone(), http::authorize::viewers);
-        tcp_routes = tcp_routes.merge(viewer_routes.route_layer(admit));
+        tcp_routes = tcp_routes.merge(strict(viewer_routes).route_layer(admit));
     }
     let tcp_routes = tcp_routes.method_not_allowed_fallback(routes::other_method);
     let tcp_routes = tcp_routes.layer(from_fn(http::authorize::same_origin_only));
-    (socket_routes.method_not_allowed_fallback(routes::other_method), tcp_routes)
+    (strict(socket_routes).method_not_allowed_fallback(routes::other_method), tcp_routes)
+}
+
+/// Makes the routes refuse a change with input that they would ignore. It goes inside the check of rights.
+fn strict(routes: Router) -> Router {
+    routes.route_layer(from_fn(http::input::refuse_unused))
 }
 
 /// The routes that only operators may call.

@@ -101,14 +101,14 @@ async fn login(
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
     let session_secret = random().ok_or_else(no_random)?;
     let who = match credentials {
-        Presented { key: Some(key), .. } => {
+        Presented { key: Some(key), user: None, password: None } => {
             let error = "this key is invalid or has expired: get a new one with tidegate open";
             by_key(&authorizer, &key).ok_or_else(|| refuse(StatusCode::UNAUTHORIZED, "bad_key", error))
         }
-        Presented { user: Some(user), password: Some(password), .. } => {
+        Presented { key: None, user: Some(user), password: Some(password) } => {
             by_password(&authorizer, user, password, peer.as_ref()).await
         }
-        _ => Err(refuse(StatusCode::BAD_REQUEST, "what", "send a key, or a user and a password")),
+        _ => Err(refuse(StatusCode::BAD_REQUEST, "what", "send either a key, or a user and a password")),
     }?;
     info!("{} has logged in to the web UI", with_address(&who.name, peer.as_ref()));
     let answer = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));

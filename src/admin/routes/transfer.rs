@@ -1,7 +1,7 @@
 //! Messages of a queue as lines of JSON, out and in again: `GET /api/v1/queues/NAME/export` and
 //! `POST /api/v1/queues/NAME/import`.
 //!
-//! An export takes nothing out; `?where=`, `?since=` and `?until=` choose messages as in a search. It is read
+//! An export takes nothing out; `?filter=`, `?where=`, `?since=` and `?until=` choose messages. It is read
 //! from the disk a part at a time, no faster than its reader takes it. An import puts in what a request
 //! holds, all of it durable when the answer comes, and says how much found room: send the rest again. Bounds:
 //! `PART_MESSAGES` for a part, [`IMPORT_BYTES_MAX`] for a request on the Unix socket, and
@@ -18,6 +18,7 @@ use axum::{Extension, Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use tidegate_model::message::dead_letter::ORIGIN;
 use tokio::sync::mpsc;
@@ -111,6 +112,7 @@ pub fn without_payload(count: usize) -> String {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Line {
     topic: String,
     published: Option<u64>,
@@ -118,6 +120,11 @@ struct Line {
     properties: Vec<(String, String)>,
     payload: Option<String>,
     payload_base64: Option<String>,
+    // An export writes these two, which say nothing about the imported message.
+    #[serde(rename = "number")]
+    _number: Option<IgnoredAny>,
+    #[serde(rename = "payload_bytes")]
+    _payload_bytes: Option<IgnoredAny>,
 }
 
 /// What is wrong with a line of an import.
@@ -220,6 +227,7 @@ mod tests {
         assert_eq!((found[0].published, found[1].properties.len()), (Some(7), 1));
         for (text, said) in [
             ("{\"topic\":\"a\",\"payload\":\"\"}\n{", "line 2: "),
+            ("{\"topic\":\"a\",\"payload\":\"\",\"qos\":0}", "line 1: unknown field `qos`, expected"),
             ("{\"topic\":\"a\"}", "line 1: expected payload or payload_base64"),
             ("{\"topic\":\"a\",\"payload_base64\":\"?\"}", "line 1: "),
         ] {

@@ -1,0 +1,210 @@
+//! A request that changes something is refused if it has any input that its route does not use.
+//!
+//! Ignored input would count as absent, and an absent condition selects everything. So a route takes no query
+//! parameter and no body unless [`INPUTS`] lists them. Requests that only read are not checked.
+//! Bound: [`BODY_BYTES_MAX`].
+
+use std::collections::BTreeMap;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::{Query, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{Response, Result};
+use serde::de::IgnoredAny;
+use tidegate_model::refusals::text::plain;
+
+use super::authorize::refuse;
+
+/// The largest JSON body, which is also the limit of the handlers.
+const BODY_BYTES_MAX: usize = 2 << 20;
+/// The length at which a name or a path is truncated in an error.
+const NAME_BYTES_MAX: usize = 200;
+/// The names under which people try to select messages.
+const CONDITIONS: [&str; 6] = ["filter", "topic", "where", "since", "until", "count"];
+
+type Names = &'static [&'static str];
+
+/// The routes that change something and take input. A `*` stands for one segment of the path.
+const INPUTS: [(&str, Input); 20] = [
+    ("POST /api/v1/login", Input::fields(&["key", "user", "password"])),
+    ("DELETE /api/v1/clients/*", Input::parameters(&["seen"])),
+    ("POST /api/v1/queues/*/move", Input::fields(&["to", "seen"]).selects_with("/queues/move")),
+    ("POST /api/v1/queues/*/purge", Input::fields(&["name", "seen"]).selects_with("/queues/purge")),
+    ("POST /api/v1/queues/*/import", Input { has_lines: true, ..Input::NONE }),
+    ("POST /api/v1/bridges/*/grant", Input::parameters(&["bytes"])),
+    ("DELETE /api/v1/retained", Input::parameters(&["topic"])),
+    ("DELETE /api/v1/retained/matching", Input::parameters(&["filter", "after"])),
+    ("POST /api/v1/retained/resend", Input::parameters(&["bridge"])),
+    ("POST /api/v1/publish", Input::fields(&["topic", "text", "retain"])),
+    ("PUT /api/v1/users/*", Input::fields(&["password"])),
+    (
+        "POST /queues/purge",
+        Input::parameters(&["queue", "filter", "where", "since", "until", "from", "end", "count"]),
+    ),
+    (
+        "POST /queues/move",
+        Input::parameters(&["queue", "to", "filter", "where", "since", "until", "from", "end", "count"]),
+    ),
+    (
+        "POST /queues/matching/purge",
+        Input::parameters(&[
+            "queue", "filter", "where", "since", "until", "from", "end", "count", "snapshot",
+        ]),
+    ),
+    (
+        "POST /queues/matching/move",
+        Input::parameters(&["queue", "to", "filter", "where", "since", "until", "from", "end", "count"]),
+    ),
+    ("POST /queues/delete", Input::parameters(&["queue"]).selects_with("/queues/purge")),
+    ("POST /queues/retry", Input::parameters(&["queue"])),
+    ("POST /transactions/commit", Input::parameters(&["xid"])),
+    ("POST /transactions/rollback", Input::parameters(&["xid"])),
+    ("POST /store/backup", Input::parameters(&["to", "folder"])),
+];
+
+/// The input that a route uses.
+#[derive(Clone, Copy, Debug)]
+struct Input {
+    /// The parameters of the query.
+    parameters: Names,
+    /// The fields of a JSON body.
+    fields: Names,
+    /// Whether the body is JSON lines, which the handler checks.
+    has_lines: bool,
+    /// The route that does the same to only some messages.
+    selective_route: Option<&'static str>,
+}
+
+/// What is wrong with the input of a request.
+#[derive(Debug, thiserror::Error)]
+enum InputError {
+    #[error("does not take the parameter \"{}\"", plain(.0, NAME_BYTES_MAX))]
+    Parameter(String),
+    #[error("does not take the field \"{}\"", plain(.0, NAME_BYTES_MAX))]
+    Field(String),
+    #[error("does not take this body, which is no JSON object")]
+    Body,
+}
+
+/// Refuses a changing request with input that its route would ignore.
+pub(crate) async fn refuse_unused(request: Request, next: Next) -> Result<Response> {
+    if request.method().is_safe() {
+        return Ok(next.run(request).await);
+    }
+    let (mut head, body) = request.into_parts();
+    let input = Input::of(head.method.as_str(), head.uri.path());
+
+    let Query(parameters) = Query::<Vec<(String, String)>>::try_from_uri(&head.uri)?;
+    if let Some((name, _)) = parameters.into_iter().find(|(name, _)| !input.parameters.contains(&&**name)) {
+        return Err(input.refusal(&head, &InputError::Parameter(name)).into());
+    }
+    if input.has_lines {
+        return Ok(next.run(Request::from_parts(head, body)).await);
+    }
+
+    let body = to_bytes(body, BODY_BYTES_MAX).await.map_err(|error| {
+        refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", format!("the body cannot be read: {error}"))
+    })?;
+    let body = if body.trim_ascii().is_empty() { "{}".into() } else { body };
+    input.check_fields(&body).map_err(|error| input.refusal(&head, &error))?;
+
+    // A handler would skip a body of another type, and `curl -d` calls every body a form.
+    head.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(next.run(Request::from_parts(head, Body::from(body))).await)
+}
+
+impl Input {
+    const NONE: Self = Self { parameters: &[], fields: &[], has_lines: false, selective_route: None };
+
+    const fn parameters(parameters: Names) -> Self {
+        Self { parameters, ..Self::NONE }
+    }
+
+    const fn fields(fields: Names) -> Self {
+        Self { fields, ..Self::NONE }
+    }
+
+    const fn selects_with(self, route: &'static str) -> Self {
+        Self { selective_route: Some(route), ..self }
+    }
+
+    fn of(method: &str, path: &str) -> Self {
+        let request = format!("{method} {path}");
+        let is_requested = |route: &str| {
+            let mut segments = route.split('/').zip(request.split('/'));
+            route.split('/').count() == request.split('/').count()
+                && segments.all(|(known, given)| known == "*" || known == given)
+        };
+        INPUTS.iter().find(|(route, _)| is_requested(route)).map_or(Self::NONE, |(_, input)| *input)
+    }
+
+    fn check_fields(&self, body: &[u8]) -> Result<(), InputError> {
+        let fields: BTreeMap<String, IgnoredAny> =
+            serde_json::from_slice(body).map_err(|_| InputError::Body)?;
+        match fields.into_keys().find(|name| !self.fields.contains(&&**name)) {
+            Some(name) => Err(InputError::Field(name)),
+            None => Ok(()),
+        }
+    }
+
+    fn refusal(&self, head: &Parts, error: &InputError) -> Response {
+        let path = plain(head.uri.path(), NAME_BYTES_MAX);
+        let text = format!("{} {path} {error}, so nothing was changed: {}", head.method, self.remedy(error));
+        refuse(StatusCode::BAD_REQUEST, "unknown_input", text)
+    }
+
+    /// What to write instead.
+    fn remedy(&self, error: &InputError) -> String {
+        let name = match error {
+            InputError::Parameter(name) | InputError::Field(name) => name.as_str(),
+            InputError::Body => "",
+        };
+        if self.parameters.contains(&name) {
+            return format!("send {name} in the query");
+        }
+        if self.fields.contains(&name) {
+            return format!("send {name} as a field of the JSON body");
+        }
+        if let Some(route) = self.selective_route.filter(|_| CONDITIONS.contains(&name)) {
+            return format!(
+                "to select messages, use POST {route} on the socket, with filter, where, since, until or count"
+            );
+        }
+        if name == "topic" && self.parameters.contains(&"filter") {
+            return "select topics with the parameter filter".to_owned();
+        }
+
+        match (self.parameters, self.fields) {
+            ([], []) if self.has_lines => "it takes only JSON lines in the body".to_owned(),
+            ([], []) => "it takes no input".to_owned(),
+            ([], fields) => format!("it takes only a JSON object with {}", fields.join(", ")),
+            (parameters, _) => format!("it takes only a query with {}", parameters.join(", ")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_that_is_not_listed_takes_no_input() {
+        for (method, path) in
+            [("POST", "/api/v1/later"), ("PUT", "/queues/purge"), ("POST", "/queues/purge/x")]
+        {
+            let input = Input::of(method, path);
+            assert!(input.parameters.is_empty() && !input.has_lines, "{method} {path}");
+            assert!(input.check_fields(b"{}").is_ok() && input.check_fields(b"{\"queue\":1}").is_err());
+        }
+    }
+
+    #[test]
+    fn only_an_object_is_a_body() {
+        let input = Input::of("PUT", "/api/v1/users/pump");
+        for body in ["password=new", "[\"new\"]", "\"new\"", "null", "{} {\"password\":\"new\"}"] {
+            assert!(matches!(input.check_fields(body.as_bytes()), Err(InputError::Body)), "{body}");
+        }
+    }
+}
