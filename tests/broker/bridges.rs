@@ -141,7 +141,10 @@ fn an_operator_sees_and_mends_the_queue_of_a_link() {
     let seen = run(&["peek", "$bridge/central", "--count", "2"]);
     assert!(seen.starts_with("300 messages wait\n") && seen.contains("reading 0\n"), "{seen}");
     assert!(seen.contains("reading 1\n") && !seen.contains("reading 2\n"), "{seen}");
-    assert_eq!(run(&["move", "$bridge/central", "--to", "aside"]), "300 messages\n");
+    assert_eq!(
+        run(&["move", "$bridge/central", "--to", "aside"]),
+        "300 messages\nCreated the queue \"aside\".\n"
+    );
     assert_eq!(waiting(&gateway.status()), 0);
     device.publish(&Message::new("plant/a", "later", 1)).unwrap();
     eventually("the link's queue", PATIENCE, || {

@@ -22,7 +22,7 @@ fn a_named_queue_is_also_called_by_its_topic_and_its_destination() {
 
     assert_eq!(
         gateway.run(&["queue", "move", "/queue/orders", "--to", "$queue/later"]).output,
-        "3 messages\n"
+        "3 messages\nCreated the queue \"later\".\n"
     );
     assert_eq!([shown(&gateway, "orders"), shown(&gateway, "later")], [0, 3]);
 }

@@ -10,7 +10,7 @@ use crate::harness::{Client, Gateway, Login, Message, Version, Will, free_port};
 use crate::stomp::client::Stomp;
 
 /// Ann is an operator and bob a viewer. The bridge `up` is connected, and `down` is offline.
-fn site(central: &Gateway) -> Site {
+pub(super) fn site(central: &Gateway) -> Site {
     let bridge = |name: &str, port: u16| {
         let rules = "out = [{ filter = 'sensors/#' }]\nin = [{ filter = 'commands/#' }]";
         format!(
@@ -28,7 +28,7 @@ fn site(central: &Gateway) -> Site {
 }
 
 /// An offline session, a rejected login, messages of every kind, and a device that stays connected.
-fn add_devices(gateway: &Gateway) -> Client {
+pub(super) fn add_devices(gateway: &Gateway) -> Client {
     let login = |id: &str| Login::persistent(Version::V5, id).user("pump", "pump");
     let mut logger = login("logger").open(gateway.address()).unwrap();
     logger.subscribe("sensors/#", 1).unwrap();
@@ -42,7 +42,7 @@ fn add_devices(gateway: &Gateway) -> Client {
 }
 
 /// Named queues with messages, a dead letter, and two prepared transactions.
-fn add_work(gateway: &Gateway) {
+pub(super) fn add_work(gateway: &Gateway) {
     let login = "CONNECT\naccept-version:1.2\nhost:x\nlogin:ann\npasscode:ann\n\n\0";
     let mut client = Stomp::with(gateway.stomp_address(), login);
     for queue in &["orders", "orders", "old", "bad"] {

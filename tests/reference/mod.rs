@@ -12,6 +12,7 @@ mod metrics;
 mod problem_codes;
 mod protocols;
 mod sys_topics;
+mod unknown_input;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -158,6 +158,15 @@ pub struct Search {
     pub from: u64,
     /// The sequence number at which the search ends, exclusive; 0: the current end of the queue.
     pub end: u64,
+    /// The [`Counted::snapshot`] of a count, which limits the search to the messages that were counted.
+    pub snapshot: Option<String>,
+}
+
+impl Search {
+    /// A search from the head of a queue to its end, without a limit of its own for a step.
+    pub fn new(queue: String, filter: MessageFilter, action: QueueAction) -> Self {
+        Self { queue, filter, action, count: usize::MAX, from: 0, end: 0, snapshot: None }
+    }
 }
 
 /// What a search does with matching messages.
@@ -168,6 +177,8 @@ pub enum QueueAction {
         /// Whether to include the whole payloads.
         whole: bool,
     },
+    /// Counts the messages.
+    Count,
     /// Deletes the messages.
     Purge,
     /// Moves the messages to this queue, or with `None` back to their origin.
@@ -177,7 +188,7 @@ pub enum QueueAction {
 impl QueueAction {
     /// Whether the action changes the queue.
     pub fn is_change(&self) -> bool {
-        !matches!(self, Self::Show { .. })
+        matches!(self, Self::Purge | Self::Move(_))
     }
 }
 
@@ -199,6 +210,23 @@ pub struct FoundPart {
     pub next: Option<u64>,
     /// The sequence number at which the search ends. Pass it as `end` of the next step.
     pub end: u64,
+    /// The result of this step, if it is one of a count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counted: Option<Counted>,
+}
+
+/// The result of one step of a count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counted {
+    /// Matching messages in this step, including those in flight.
+    pub matches: u64,
+    /// Messages that this step has read. Stored messages that cannot match may be skipped.
+    pub searched: u64,
+    /// All messages that the queue held at the beginning of this step.
+    pub total: u64,
+    /// Fixes relative times and the end of each queue as they were at the first step. Pass it to the later
+    /// steps, and to the purge. It is valid until the gateway restarts.
+    pub snapshot: String,
 }
 
 /// A message to be imported into a queue.
@@ -236,12 +264,12 @@ pub enum QueueRequest {
     Peek(String, usize),
     /// Shows, moves or removes matching messages.
     Search(Box<Search>),
-    /// Removes messages that wait.
-    Purge(String),
+    /// Removes messages that wait, at most the given number.
+    Purge(String, usize),
     /// Deletes a queue.
     Delete(String),
-    /// Moves a queue's messages to another queue, or with `None` back to their origin.
-    Move(String, Option<String>),
+    /// Moves a queue's messages to another queue, or with `None` back to their origin; at most the given number.
+    Move(String, Option<String>, usize),
     /// Puts messages into a queue.
     Import(String, Arc<[Imported]>),
     /// Reconnects a bridge now, without waiting for its backoff.
@@ -270,7 +298,7 @@ impl QueueRequest {
             Self::Queues | Self::Peek(..) | Self::Transactions | Self::Retry(_) => false,
             Self::Search(search) => search.action.is_change(),
             Self::Grant(..) => true,
-            Self::Purge(_) | Self::Delete(_) | Self::Move(..) | Self::Import(..) | Self::Decide(..) => true,
+            Self::Purge(..) | Self::Delete(_) | Self::Move(..) | Self::Import(..) | Self::Decide(..) => true,
         }
     }
 }

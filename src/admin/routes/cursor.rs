@@ -22,7 +22,7 @@ impl Cursor {
     /// Starts at the position `from`; 0 is the head. With `whole` the messages come with their payloads.
     pub(crate) fn new(queue: String, filter: MessageFilter, whole: bool, from: u64) -> Self {
         let action = QueueAction::Show { whole };
-        Self { search: Search { queue, filter, action, count: 0, from, end: 0 }, missing: None }
+        Self { search: Search { from, ..Search::new(queue, filter, action) }, missing: None }
     }
 
     /// The next part, with at most `count` messages. The last part has no `next`.

@@ -1,12 +1,16 @@
 //! Named queues, bridge queues and prepared transactions, on the Unix socket only:
 //!
-//! `GET /queues`, `GET /queues/peek?queue=&count=`, `GET /queues/search?queue=&where=&since=&until=`,
-//! `POST /queues/{purge,delete,retry}?queue=`, `POST /queues/move?queue=&to=`, `GET /transactions` and
+//! `GET /queues`, `GET /queues/peek?queue=&count=`, `GET /queues/search?queue=`,
+//! `POST /queues/{purge,delete,retry}?queue=`, `POST /queues/move?queue=&to=`,
+//! `/queues/matching/{search,count,purge,move}`, `GET /transactions` and
 //! `POST /transactions/{commit,rollback}?xid=`.
 //!
 //! Purge and move do part of the work and return how much is left: repeat them until nothing is. With
-//! `where`, `since` or `until` they handle matching messages only and, like a search, return a cursor: repeat
-//! them with `from` and `end` until there is no `next`. A change is durable before its response.
+//! `filter`, `where`, `since` or `until` they handle matching messages only and, like a search, return a cursor:
+//! repeat them with `from` and `end` until there is no `next`. A change is durable before its response.
+//!
+//! The routes below `/queues/matching/` always return a cursor. A gateway up to 0.11.0 ignores `filter` and
+//! `snapshot`, and would purge everything. It lacks these routes, so they are safe with any gateway.
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -19,7 +23,7 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::text::messages;
 use tracing::info;
 
-use crate::request::conditions::{ConditionError, Conditions};
+use crate::request::conditions::Conditions;
 use crate::request::queues::{PEEK_COUNT, QueueAction, QueueRequest, QueueResponse, Search};
 use crate::request::{Request, RequestError, Requester};
 
@@ -54,12 +58,14 @@ fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String
         format!("moved {} of {} {to}", messages(count), shown(queue))
     };
     match (request, response) {
-        (QueueRequest::Purge(queue), &QueueResponse::Progress(count @ 1.., _)) => Some(deleted(count, queue)),
-        (QueueRequest::Move(queue, to), &QueueResponse::Progress(count @ 1.., _)) => {
+        (QueueRequest::Purge(queue, _), &QueueResponse::Progress(count @ 1.., _)) => {
+            Some(deleted(count, queue))
+        }
+        (QueueRequest::Move(queue, to, _), &QueueResponse::Progress(count @ 1.., _)) => {
             Some(moved(count, queue, to))
         }
         (QueueRequest::Search(search), QueueResponse::Found(part)) if part.done > 0 => match &search.action {
-            QueueAction::Show { .. } => None,
+            QueueAction::Show { .. } | QueueAction::Count => None,
             QueueAction::Purge => Some(deleted(part.done, &search.queue)),
             QueueAction::Move(to) => Some(moved(part.done, &search.queue, to)),
         },
@@ -89,21 +95,24 @@ struct QueueQuery {
     queue: String,
     to: Option<String>,
     count: Option<usize>,
+    filter: Option<String>,
     #[serde(rename = "where")]
     selector: Option<String>,
     since: Option<String>,
     until: Option<String>,
     from: Option<u64>,
     end: Option<u64>,
+    snapshot: Option<String>,
     whole: Option<bool>,
 }
 
 impl QueueQuery {
     fn conditions(&self) -> Conditions {
+        let filter = self.filter.clone();
         let selector = self.selector.clone();
         let since = self.since.clone();
         let until = self.until.clone();
-        Conditions { selector, since, until }
+        Conditions { filter, selector, since, until }
     }
 
     /// Whether the query has neither a condition nor a cursor.
@@ -125,6 +134,10 @@ pub(crate) fn router(broker: Requester) -> Router {
         .route("/queues/purge", post(purge))
         .route("/queues/delete", post(delete))
         .route("/queues/move", post(move_messages))
+        .route("/queues/matching/search", get(search))
+        .route("/queues/matching/count", get(count))
+        .route("/queues/matching/purge", post(purge_matching))
+        .route("/queues/matching/move", post(move_matching))
         .route("/queues/retry", post(retry))
         .route(
             "/transactions",
@@ -144,31 +157,43 @@ async fn search(State(broker): Source, Query(query): Query<QueueQuery>) -> Respo
     filtered(&broker, query, QueueAction::Show { whole }).await
 }
 
+async fn count(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
+    filtered(&broker, query, QueueAction::Count).await
+}
+
+async fn purge_matching(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
+    filtered(&broker, query, QueueAction::Purge).await
+}
+
+async fn move_matching(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
+    let to = query.to.clone();
+    filtered(&broker, query, QueueAction::Move(to)).await
+}
+
 /// Handles one part of the matching messages.
 async fn filtered(broker: &Requester, query: QueueQuery, action: QueueAction) -> Response {
-    let filter = match query.conditions().parse() {
+    let conditions = query.conditions();
+    let parsed = if action.is_change() { conditions.parse_for_change() } else { conditions.parse() };
+    let filter = match parsed {
         Ok(filter) => filter,
         Err(error) => {
-            let character = match &error {
-                ConditionError::Selector(error) => Some(error.position),
-                ConditionError::Time(_) => None,
-            };
-            let body = json!({ "error": error.to_string(), "character": character });
+            let body = json!({ "error": error.to_string(), "character": error.position() });
             return (StatusCode::BAD_REQUEST, Json(body)).into_response();
         }
     };
+
     let count = query.count.unwrap_or(if action.is_change() { usize::MAX } else { PEEK_COUNT });
     let from = query.from.unwrap_or(0);
     let end = query.end.unwrap_or(0);
-    let search = Search { queue: query.queue, filter, action, count, from, end };
+    let search = Search { queue: query.queue, filter, action, count, from, end, snapshot: query.snapshot };
     respond(broker, QueueRequest::Search(Box::new(search))).await
 }
 
 async fn purge(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     if !query.is_unfiltered() {
-        return filtered(&broker, query, QueueAction::Purge).await;
+        return purge_matching(State(broker), Query(query)).await;
     }
-    respond(&broker, QueueRequest::Purge(query.queue)).await
+    respond(&broker, QueueRequest::Purge(query.queue, query.count.unwrap_or(usize::MAX))).await
 }
 
 async fn delete(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
@@ -177,10 +202,9 @@ async fn delete(State(broker): Source, Query(query): Query<QueueQuery>) -> Respo
 
 async fn move_messages(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     if !query.is_unfiltered() {
-        let to = query.to.clone();
-        return filtered(&broker, query, QueueAction::Move(to)).await;
+        return move_matching(State(broker), Query(query)).await;
     }
-    respond(&broker, QueueRequest::Move(query.queue, query.to)).await
+    respond(&broker, QueueRequest::Move(query.queue, query.to, query.count.unwrap_or(usize::MAX))).await
 }
 
 async fn retry(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {

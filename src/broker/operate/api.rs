@@ -5,7 +5,7 @@ use tidegate_model::{CloseReason, Message, Now};
 use super::names::{Selection, check_readable, named_queue, refuse_subscribers};
 use super::search::{MoveContext, Step};
 use super::transfer::{Move, Target, purge};
-use super::{Condition, Found, OperateError, Progress, SearchAction, SearchRange, load_waiting};
+use super::{Condition, Found, OperateError, Progress, QueueEnd, SearchAction, SearchRange, load_waiting};
 use crate::Broker;
 
 impl Broker {
@@ -15,14 +15,22 @@ impl Broker {
     /// # Errors
     /// [`OperateError`] says why nothing was done.
     pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, OperateError> {
+        self.purge_up_to(name, usize::MAX, now)
+    }
+
+    /// As [`purge_some`](Self::purge_some), but at most `count` messages.
+    ///
+    /// # Errors
+    /// [`OperateError`] says why nothing was done.
+    pub fn purge_up_to(&mut self, name: &str, count: usize, now: Now) -> Result<Progress, OperateError> {
         refuse_subscribers(name, &self.dispatcher.groups)?;
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
         if selection.only_unmatched {
-            return self.work_on_unmatched(name, SearchAction::Purge, now);
+            return self.work_on_unmatched(name, SearchAction::Purge, count, now);
         }
         let key = selection.next_queue(&self.dispatcher.queues)?;
         self.pause_bridges(&selection, now);
-        let done = purge(&mut self.dispatcher, key);
+        let done = purge(&mut self.dispatcher, key, count);
         Ok(self.operate.end_step(&mut self.dispatcher, &selection, done, now))
     }
 
@@ -31,15 +39,29 @@ impl Broker {
     /// # Errors
     /// [`OperateError`] says why nothing, or nothing more, was done.
     pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, OperateError> {
+        self.move_up_to(name, to, usize::MAX, now)
+    }
+
+    /// As [`move_some`](Self::move_some), but at most `count` messages.
+    ///
+    /// # Errors
+    /// [`OperateError`] says why nothing, or nothing more, was done.
+    pub fn move_up_to(
+        &mut self,
+        name: &str,
+        to: Option<&str>,
+        count: usize,
+        now: Now,
+    ) -> Result<Progress, OperateError> {
         refuse_subscribers(name, &self.dispatcher.groups)?;
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
         if selection.only_unmatched {
-            return self.work_on_unmatched(name, SearchAction::Move(to), now);
+            return self.work_on_unmatched(name, SearchAction::Move(to), count, now);
         }
         let from = selection.next_queue(&self.dispatcher.queues)?;
         self.pause_bridges(&selection, now);
         let Self { dispatcher, links, unpack, .. } = self;
-        let done = Move { from, name, to, links, unpack }.some(dispatcher, now)?;
+        let done = Move { from, name, to, links, unpack }.some(dispatcher, count, now)?;
         Ok(self.operate.end_step(&mut self.dispatcher, &selection, done, now))
     }
 
@@ -78,12 +100,12 @@ impl Broker {
             refuse_subscribers(name, &self.dispatcher.groups)?;
         }
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
-        if stretch.is_stale(&selection) {
+        if stretch.is_stale(&selection) || condition.is_stale(&selection, &self.dispatcher.queues) {
             return Err(OperateError::Renumbered);
         }
 
-        let changes_queues = action != SearchAction::Show;
-        let Some(step) = Step::first(&selection, stretch, &self.dispatcher.queues) else {
+        let changes_queues = action.is_change();
+        let Some(step) = Step::first(&selection, condition, stretch, &self.dispatcher.queues) else {
             if changes_queues {
                 self.operate.end_job(&mut self.dispatcher, &selection, now);
             }
@@ -97,7 +119,7 @@ impl Broker {
         if matches!(action, SearchAction::Move(_)) && !dispatcher.disk().may_move() {
             return Ok(None);
         }
-        let Some(part) = step.read(dispatcher, &mut operate.reader, condition, now) else { return Ok(None) };
+        let Some(part) = step.read(dispatcher, &mut operate.reader, now) else { return Ok(None) };
         if part.is_unavailable && changes_queues {
             operate.end_job(dispatcher, &selection, now);
             return Err(OperateError::Unavailable);
@@ -115,6 +137,15 @@ impl Broker {
     /// There is no such queue.
     pub fn messages_in(&self, name: &str) -> Result<u64, OperateError> {
         Ok(Selection::of(name, self.dispatcher.session_queues())?.messages(&self.dispatcher.queues))
+    }
+
+    /// Where each of the queues that `name` selects ends now, for [`Condition::ends`].
+    ///
+    /// # Errors
+    /// There is no such queue.
+    pub fn queue_ends(&self, name: &str) -> Result<Vec<QueueEnd>, OperateError> {
+        let selection = Selection::of(name, self.dispatcher.session_queues())?;
+        Ok(selection.keys().map(|key| QueueEnd::of(key, &self.dispatcher.queues)).collect())
     }
 
     /// Loads the first messages of a named queue that has none in memory, so that a purge or a move can begin
@@ -175,9 +206,10 @@ impl Broker {
         &mut self,
         name: &str,
         action: SearchAction<'_>,
+        count: usize,
         now: Now,
     ) -> Result<Progress, OperateError> {
-        let all = SearchRange { count: usize::MAX, ..SearchRange::default() };
+        let all = SearchRange { count, ..SearchRange::default() };
         let found = self.search(name, &Condition::default(), action, all, now)?;
         let left = self.messages_in(name)?;
         match found {

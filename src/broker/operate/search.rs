@@ -10,7 +10,7 @@ use tidegate_model::api::Selector;
 use tidegate_model::message::fields::Dated;
 use tidegate_model::message::probe::Probe;
 use tidegate_model::status::QueueKind;
-use tidegate_model::{Message, Now, QueueKey, Seq, Wall};
+use tidegate_model::{Message, Now, QueueKey, Seq, Wall, topic};
 
 use super::names::Selection;
 use super::parts::{PageReader, Part, memory_part};
@@ -29,19 +29,54 @@ const SEQ_BITS: u32 = 44;
 /// The conditions by which an operator selects messages. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct Condition {
+    /// A valid topic filter. Unlike `topic` in a selector, no user property can stand in for the topic.
+    pub filter: Option<Arc<str>>,
     /// A condition on a message's headers.
     pub selector: Option<Arc<dyn Selector>>,
     /// Selects messages published at this time or later.
     pub since: Option<Wall>,
     /// Selects messages published before this time.
     pub until: Option<Wall>,
+    /// Selects only messages that were in these queues when their ends were noted.
+    pub ends: Option<Arc<[QueueEnd]>>,
+}
+
+/// Where a queue ended at some moment of this run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueEnd {
+    /// The queue's serial number.
+    pub serial: u32,
+    /// How often its messages had been renumbered.
+    pub spills: u8,
+    /// The sequence number of the next message to arrive.
+    pub tail: Seq,
+}
+
+impl QueueEnd {
+    pub(super) fn of(key: QueueKey, queues: &Queues) -> Self {
+        Self { serial: queues.reference(key).serial, spills: queues[key].spills(), tail: queues[key].tail() }
+    }
 }
 
 impl Condition {
     fn wants(&self, dated @ Dated(message, _): Dated<'_>, returns: u32) -> bool {
         self.since.is_none_or(|since| message.published() >= since)
             && self.until.is_none_or(|until| message.published() < until)
+            && self.filter.as_ref().is_none_or(|filter| topic::matches(filter, message.topic()))
             && self.selector.as_ref().is_none_or(|selector| selector.wants(dated, returns))
+    }
+
+    /// The sequence number from which the messages of a queue are not selected.
+    fn end_of(&self, now: QueueEnd) -> Seq {
+        let Some(ends) = &self.ends else { return now.tail };
+        ends.iter().find(|end| end.serial == now.serial).map_or(0, |end| end.tail)
+    }
+
+    /// Whether a queue has been renumbered since its end was noted.
+    pub(super) fn is_stale(&self, selection: &Selection, queues: &Queues) -> bool {
+        let Some(ends) = &self.ends else { return false };
+        let mut current = selection.keys().map(|key| QueueEnd::of(key, queues));
+        current.any(|now| ends.iter().any(|end| end.serial == now.serial && end.spills != now.spills))
     }
 
     pub(super) fn probe(&self) -> Option<Probe> {
@@ -62,10 +97,18 @@ impl Condition {
 pub enum SearchAction<'a> {
     /// Returns the messages, including those in flight.
     Show,
+    /// Counts the messages that `Show` would return.
+    Count,
     /// Removes the messages.
     Purge,
     /// Moves the messages to this queue. With `None`, dead letters return to their original queues.
     Move(Option<&'a str>),
+}
+
+impl SearchAction<'_> {
+    pub(super) fn is_change(self) -> bool {
+        matches!(self, Self::Purge | Self::Move(_))
+    }
 }
 
 /// Which part of a queue is to be searched.
@@ -92,8 +135,10 @@ impl SearchRange {
 pub struct Found {
     /// Messages to be shown, with their numbers.
     pub messages: Vec<(Seq, Message)>,
-    /// Messages moved or removed.
+    /// Messages counted, moved or removed.
     pub done: u64,
+    /// Messages that were read, whether they match or not.
+    pub searched: u64,
     /// The number of matching messages that could not be moved or removed, and the reason for the first.
     pub stay: Option<(u64, OperateError)>,
     /// Whether messages were skipped because their backlog file is unavailable.
@@ -115,6 +160,7 @@ pub(super) struct MoveContext<'a> {
 /// One step of a search: a range of one queue.
 pub(super) struct Step<'a> {
     selection: &'a Selection,
+    condition: &'a Condition,
     stretch: SearchRange,
     /// The number of the queue in the selection.
     number: u64,
@@ -124,7 +170,12 @@ pub(super) struct Step<'a> {
 
 impl<'a> Step<'a> {
     /// The first queue that has something to search within `stretch`.
-    pub(super) fn first(selection: &'a Selection, stretch: SearchRange, queues: &Queues) -> Option<Self> {
+    pub(super) fn first(
+        selection: &'a Selection,
+        condition: &'a Condition,
+        stretch: SearchRange,
+        queues: &Queues,
+    ) -> Option<Self> {
         let mut later = selection.queues.iter().filter(|(number, _)| *number >= stretch.from >> SEQ_BITS);
         later.find_map(|&(number, key)| {
             let queue = &queues[key];
@@ -133,8 +184,10 @@ impl<'a> Step<'a> {
             let all = if selection.only_unmatched { queue.unmatched_range()? } else { 1..queue.tail() };
             let from = within(stretch.from).map_or(all.start, |from| from.max(all.start));
             let end = within(stretch.end).map_or(all.end, |end| end.min(all.end));
+            let end = end.min(condition.end_of(QueueEnd::of(key, queues)));
             (queue.messages() > 0 && from < end).then_some(Self {
                 selection,
+                condition,
                 stretch,
                 number,
                 key,
@@ -143,14 +196,14 @@ impl<'a> Step<'a> {
         })
     }
 
-    /// The messages in the first part of the range that meet the condition. `None`: the page is on its way.
+    /// The messages in the first part of the range that may meet the condition. `None`: the page is on its way.
     pub(super) fn read(
         &self,
         dispatcher: &mut Dispatcher,
         reader: &mut PageReader,
-        condition: &Condition,
         now: Now,
     ) -> Option<Part> {
+        let condition = self.condition;
         let key = self.key;
         let range = self.range.clone();
         let mut part = match dispatcher.queues[key].is_volatile() {
@@ -166,31 +219,44 @@ impl<'a> Step<'a> {
                 );
             }
         }
-        let owner = queue.owner();
+        Some(part)
+    }
+
+    /// Removes the entries that do not meet the condition.
+    fn keep_matches(&self, dispatcher: &Dispatcher, part: &mut Part) {
+        let condition = self.condition;
+        let owner = dispatcher.queues[self.key].owner();
         let returns = |seq| match owner {
             Owner::Group(group) => dispatcher.groups[group].returns(seq),
             Owner::Session(_) => 0,
         };
         part.entries
             .retain(|entry| condition.wants(Dated(&entry.message, &dispatcher.calendar), returns(entry.seq)));
-        Some(part)
     }
 
-    /// Shows, purges or moves messages of a part, as many as are wanted and one call may take.
+    /// Shows, counts, purges or moves the matches in a part, as many as are wanted and one call may take.
     pub(super) fn act(
         &self,
         dispatcher: &mut Dispatcher,
         action: SearchAction<'_>,
-        part: Part,
+        mut part: Part,
         context: MoveContext<'_>,
         now: Now,
     ) -> Result<Found, OperateError> {
         let MoveContext { name, links, unpack } = context;
-        let mut found = Found { is_incomplete: part.is_unavailable, ..Found::default() };
+        let searched = part.entries.len() as u64;
+        let mut found = Found { searched, is_incomplete: part.is_unavailable, ..Found::default() };
+        self.keep_matches(dispatcher, &mut part);
+
         let mut next = part.next;
         let mut bytes = 0;
         for entry in part.entries {
             let seq = entry.seq;
+            if action.is_change() && self.stretch.count == 0 {
+                next = seq;
+                break;
+            }
+
             bytes += u64::from(entry.message.size());
             let is_queued =
                 dispatcher.queues[self.key].waits(seq) || dispatcher.delays.contains(self.key, seq);
@@ -199,6 +265,11 @@ impl<'a> Step<'a> {
                 SearchAction::Show => {
                     found.messages.push((seq, entry.message));
                     Ok(0)
+                }
+                // A count takes the whole part, whose page would otherwise be read again.
+                SearchAction::Count => {
+                    found.done += 1;
+                    continue;
                 }
                 // A device that misses the end of a QoS 2 handshake takes a later message for a duplicate.
                 _ if self.selection.kind.is_of_subscribers() && (!is_queued || awaits_resend) => {
@@ -245,7 +316,7 @@ impl<'a> Step<'a> {
             return Some(self.position(next));
         }
         let behind = SearchRange { from: (self.number + 1) << SEQ_BITS, ..self.stretch };
-        Self::first(self.selection, behind, queues).map(|_| behind.from)
+        Self::first(self.selection, self.condition, behind, queues).map(|_| behind.from)
     }
 
     fn position(&self, seq: Seq) -> Seq {

@@ -91,7 +91,10 @@ fn peek_the_page_and_export_see_the_same_in_all_queues_of_a_ring_with_priorities
         assert_eq!((texts(&peeked["messages"][0]), texts(&page["messages"])), (exported.clone(), exported));
         assert_eq!(run(&gateway, &["queue", "show", name]).matches("$bridge/dc/").count(), 4);
     }
-    assert_eq!(run(&gateway, &["queue", "move", "dc", "--to", "aside"]), "80 messages\n");
+    assert_eq!(
+        run(&gateway, &["queue", "move", "dc", "--to", "aside"]),
+        "80 messages\nCreated the queue \"aside\".\n"
+    );
     assert_eq!(run(&gateway, &["queue", "move", "aside", "--to", "dc"]), "80 messages\n");
     assert_eq!(run(&gateway, &["queue", "purge", "$bridge/dc:high"]), "30 messages\n");
     reload(&mut gateway, "# no bridge\n");

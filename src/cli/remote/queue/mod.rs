@@ -1,8 +1,10 @@
 //! `tidegate queue` and `tidegate txn`: the queues and the prepared transactions of a running broker.
 
+mod count;
 mod import;
 pub(crate) mod list;
 mod names;
+mod purge;
 mod search;
 mod show;
 
@@ -16,14 +18,14 @@ use tidegate_admin::client;
 use tidegate_admin::report::overview::{QueueKind, QueueView};
 use tidegate_admin::request::queues::{PEEK_COUNT, QueueLine, QueueResponse};
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
+use tidegate_model::text::name;
 use tidegate_model::text::url::encode_segment;
-use tidegate_model::text::{messages, name};
 
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
 use crate::output::Screen;
 use crate::remote::{decode, omissions};
-use crate::{failure, output, say};
+use crate::{failure, output};
 use search::FilterArgs;
 
 /// How long a long job may make no progress.
@@ -100,13 +102,13 @@ enum QueueJob {
         /// Queue name, or a bridge name for all its queues. '$bridge/NAME:unmatched' selects messages whose
         /// rule was removed.
         queue: String,
-        /// Target queue; default: each dead letter's origin.
+        /// Target queue, created if it does not exist; default: each dead letter's origin.
         #[arg(long, value_name = "QUEUE")]
         to: Option<String>,
         #[command(flatten)]
         filter: FilterArgs,
     },
-    /// Deletes all messages, except those already sent to a local consumer.
+    /// Deletes all messages or the matching ones, except those already sent to a local consumer.
     Purge {
         /// Queue name, a bridge name for all its queues, '$client/ID' or '$share/GROUP/FILTER'.
         /// '$bridge/NAME:unmatched' selects messages whose rule was removed.
@@ -148,7 +150,8 @@ enum TxnJob {
 /// `tidegate queue`.
 pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
     let common = &args.common;
-    if args.what.filter().is_some_and(|filter| !filter.validate()) {
+    let is_change = matches!(args.what, QueueJob::Move { .. } | QueueJob::Purge { .. });
+    if args.what.filter().is_some_and(|filter| !filter.validate(is_change)) {
         return Ok(search::usage());
     }
     let job = common.with_plain_names(&args.what)?;
@@ -188,19 +191,8 @@ fn run(job: &QueueJob, common: &CommonArgs) -> anyhow::Result<ExitCode> {
                 std::thread::sleep(POLL_INTERVAL);
             }
         }
-        QueueJob::Move { queue, to, filter } => {
-            let to = to.as_ref().map_or(String::new(), |to| format!("&to={}", encode_segment(to)));
-            let path = format!("/queues/move?queue={}{to}", encode_segment(queue));
-            // Even without a filter: only a search gets past messages that have to stay.
-            common.work_on("Moved", &path, filter)
-        }
-        QueueJob::Purge { queue, yes, filter }
-            if !yes && !common.json && !common.confirm_purge(queue, filter)? =>
-        {
-            say("nothing was deleted\n")?;
-            Ok(ExitCode::SUCCESS)
-        }
-        QueueJob::Purge { queue, filter, .. } => common.purge(queue, filter),
+        QueueJob::Move { queue, to, filter } => common.move_messages(queue, to.as_deref(), filter),
+        QueueJob::Purge { queue, yes, filter } => common.purge(queue, filter, *yes),
         QueueJob::Retry { queue } => {
             let answer = common.post(&format!("/queues/retry?queue={}", encode_segment(queue)))?;
             common.print(&answer)
@@ -325,45 +317,19 @@ impl CommonArgs {
         Ok(queues_named(name, lines, |line| &line.name))
     }
 
-    /// Deletes messages. If several queues have any, each is searched only up to its current end, so that new
-    /// arrivals in one queue cannot starve the next.
-    fn purge(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
+    /// Moves by a search even without a filter, since only that gets past messages that have to stay.
+    fn move_messages(&self, queue: &str, to: Option<&str>, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
         self.socket()?;
-        let lines = self.queues_named(queue)?;
-        let filled = lines.iter().filter(|line| line.messages > 0).count();
-        // The queues of subscribers have no line. Only a search counts the messages that they keep.
-        let is_whole_queue =
-            !lines.is_empty() && filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
-        let path = format!("/queues/purge?queue={}", encode_segment(queue));
-        if is_whole_queue { self.work("Deleted", &path) } else { self.work_on("Deleted", &path, filter) }
-    }
+        let path = filter.path("move", queue);
+        let Some(to) = to else { return self.work_on("Moved", &path) };
+        let exists = || self.queues_named(to).map(|lines| lines.iter().any(|line| line.name == to));
+        let is_new = !exists()?;
 
-    /// Asks for confirmation on a terminal. Without a terminal the purge goes ahead.
-    fn confirm_purge(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<bool> {
-        if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
-            return Ok(true);
+        let moved = self.work_on("Moved", &format!("{path}&to={}", encode_segment(to)));
+        if is_new && !self.json && exists().unwrap_or(false) {
+            output::note(&format!("Created the queue \"{}\".\n", name(to)));
         }
-        let mut lines = self.queues_named(queue)?;
-        if lines.is_empty() {
-            lines.extend(self.subscribers_called(queue)?.iter().filter(|one| one.name == queue).map(line_of));
-        }
-        if lines.is_empty() {
-            bail!("there is no queue \"{}\"", name(queue));
-        }
-        let waiting: u64 = lines.iter().map(|line| line.messages).sum();
-        let scope = match (filter.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
-            (true, false) => "",
-            (true, true) => "those without a rule among the ",
-            (false, _) => "the matches among the ",
-        };
-        if lines.len() > 1 {
-            output::note(&show::queues(&lines, output::columns()));
-        }
-        Ok(output::confirm(&format!(
-            "Permanently delete {scope}{} in \"{}\"?",
-            messages(waiting),
-            name(queue)
-        ))?)
+        moved
     }
 
     /// Repeats the request until everything that was queued at the start is done, or progress stops. It

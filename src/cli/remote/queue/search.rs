@@ -1,17 +1,18 @@
-//! Queue commands with a filter: `--where`, `--since`, `--until`.
+//! Queue commands with a filter: `--filter`, `--where`, `--since`, `--until`.
 
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::Args;
+use tidegate_admin::client::ClientError;
 use tidegate_admin::request::conditions::{ConditionError, Conditions};
 use tidegate_admin::request::queues::{FoundPart, Peeked, QueueResponse};
 use tidegate_admin::routes::transfer;
-use tidegate_model::text::counted;
 use tidegate_model::text::shell::quoted;
 use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{counted, messages};
 
-use super::{CommonArgs, STUCK_AFTER, after};
+use super::{CommonArgs, STUCK_AFTER, after, show};
 use crate::output::{complain, safe_json};
 use crate::{EXIT_FAILURE, EXIT_USAGE, say};
 
@@ -23,6 +24,9 @@ const EXPORT_COUNT: usize = 256;
 /// The flags that select messages in a queue.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct FilterArgs {
+    /// Only messages whose topic matches an MQTT topic filter, such as 'sensors/+/debug'.
+    #[arg(long, value_name = "FILTER")]
+    filter: Option<String>,
     /// Only messages that match a STOMP selector, such as "machine = 'press-7' AND size > 10".
     #[arg(long = "where", value_name = "SELECTOR")]
     selector: Option<String>,
@@ -34,24 +38,47 @@ pub(crate) struct FilterArgs {
     until: Option<String>,
 }
 
+/// The running gateway has no routes below `/queues/matching/`.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the running gateway is older than this command, and cannot select by --filter: restart it with this \
+     version, or use --where \"topic = 'TOPIC'\""
+)]
+pub(super) struct OlderGateway;
+
 impl FilterArgs {
     pub(super) fn is_all(&self) -> bool {
-        self.selector.is_none() && self.since.is_none() && self.until.is_none()
+        self.given().next().is_none()
     }
 
-    /// Checks the filter before any request is sent. Prints the error and returns `false` if it is invalid.
-    pub(super) fn validate(&self) -> bool {
+    pub(super) fn has_topic_filter(&self) -> bool {
+        self.filter.is_some()
+    }
+
+    /// Checks the filter before any request is sent, and prints what is wrong. Returns whether the command may
+    /// go on, which one that only reads does in spite of a mistake.
+    pub(super) fn validate(&self, is_change: bool) -> bool {
         let typed = Conditions {
+            filter: self.filter.clone(),
             selector: self.selector.clone(),
             since: self.since.clone(),
             until: self.until.clone(),
         };
-        let Err(error) = typed.parse() else { return true };
-        complain(&error.to_string());
-        if let (ConditionError::Selector(error), Some(text)) = (&error, &self.selector) {
-            eprintln!("{}", pointed_at(text, error.position));
+        let error = typed.parse().err();
+        let mistakes = typed.mistakes();
+        let is_refused = error.is_some() || (is_change && !mistakes.is_empty());
+
+        for fault in error.iter().chain(&mistakes) {
+            self.report(fault, if is_refused { "" } else { "warning: " });
         }
-        false
+        !is_refused
+    }
+
+    fn report(&self, fault: &ConditionError, prefix: &str) {
+        complain(&format!("{prefix}{fault}"));
+        if let (Some(position), Some(text)) = (fault.position(), &self.selector) {
+            eprintln!("{}", pointed_at(text, position));
+        }
     }
 
     /// The flags as they are typed, each after a blank.
@@ -59,12 +86,32 @@ impl FilterArgs {
         self.given().map(|(name, value)| format!(" --{name} {}", quoted(value))).collect()
     }
 
-    fn query(&self) -> String {
-        self.given().map(|(name, value)| format!("&{name}={}", encode_segment(value))).collect()
+    /// The request to `search`, `purge` or `move` the selected messages of a queue. An older gateway would
+    /// ignore a topic filter, so that goes to a route which it lacks.
+    pub(super) fn path(&self, verb: &str, queue: &str) -> String {
+        match self.filter {
+            Some(_) => self.matching_path(verb, queue),
+            None => format!("/queues/{verb}?{}", self.query(queue)),
+        }
+    }
+
+    /// As [`path`](Self::path), but always a request that an older gateway refuses.
+    pub(super) fn matching_path(&self, verb: &str, queue: &str) -> String {
+        format!("/queues/matching/{verb}?{}", self.query(queue))
+    }
+
+    fn query(&self, queue: &str) -> String {
+        let conditions = self.given().map(|(name, value)| format!("&{name}={}", encode_segment(value)));
+        format!("queue={}{}", encode_segment(queue), conditions.collect::<String>())
     }
 
     fn given(&self) -> impl Iterator<Item = (&str, &str)> {
-        let all = [("where", &self.selector), ("since", &self.since), ("until", &self.until)];
+        let all = [
+            ("filter", &self.filter),
+            ("where", &self.selector),
+            ("since", &self.since),
+            ("until", &self.until),
+        ];
         all.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)))
     }
 }
@@ -73,6 +120,13 @@ impl FilterArgs {
 fn pointed_at(text: &str, position: usize) -> String {
     let shown: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     format!("  {shown}\n  {}^", " ".repeat(position.saturating_sub(1)))
+}
+
+fn explain_unknown_route(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(ClientError::Refused { code: 404, .. }) => anyhow!(OlderGateway),
+        _ => error,
+    }
 }
 
 /// The exit code for an invalid filter.
@@ -96,30 +150,56 @@ impl CommonArgs {
     ) -> anyhow::Result<std::process::ExitCode> {
         let mut seen: Vec<Peeked> = Vec::new();
         let mut missing = None;
-        let path = format!("/queues/search?queue={}{}&count={count}", encode_segment(queue), filter.query());
+        let mut has_more = false;
+        let path = format!("{}&count={count}", filter.path("search", queue));
         self.each_part(&path, false, |part| {
+            has_more = part.next.is_some();
             seen.extend(part.messages);
             missing = missing.take().or(part.missing);
             Ok(seen.len() < count)
         })?;
+        let found = seen.len() as u64;
         seen.truncate(count);
-        let count = seen.len() as u64;
-        let told = self.print(&QueueResponse::Messages(seen, count))?;
-        Ok(missing.map_or(told, |missing| incomplete(&missing)))
+
+        if self.screen().is_some() {
+            let matches = counted(found, "match", "matches");
+            let total = messages(self.length(queue)?.max(found));
+            let at_least = if has_more { "At least " } else { "" };
+            show::peeked(&seen, &format!("{at_least}{matches} among {total}.\n"))?;
+        } else {
+            // Programs get the number of all matches, whatever it costs.
+            let matches = if has_more { self.all_matches(queue, filter)?.max(found) } else { found };
+            self.print(&QueueResponse::Messages(seen, matches))?;
+        }
+        Ok(missing.map_or(std::process::ExitCode::SUCCESS, |missing| incomplete(&missing)))
     }
 
-    /// Moves or removes the matching messages.
-    pub(super) fn work_on(
-        &self,
-        verb: &str,
-        path: &str,
-        filter: &FilterArgs,
-    ) -> anyhow::Result<std::process::ExitCode> {
+    fn length(&self, queue: &str) -> anyhow::Result<u64> {
+        match self.get(&format!("/queues/peek?queue={}&count=0", encode_segment(queue)))? {
+            QueueResponse::Messages(_, length) => Ok(length),
+            _ => bail!("unexpected response from the gateway"),
+        }
+    }
+
+    /// Counts the matching messages. An older gateway has to send them for that.
+    fn all_matches(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<u64> {
+        if let Some(count) = self.count(queue, filter)? {
+            return Ok(count.matches);
+        }
+        let mut matches = 0;
+        self.each_part(&format!("{}&count={EXPORT_COUNT}", filter.path("search", queue)), false, |part| {
+            matches += part.messages.len() as u64;
+            Ok(true)
+        })?;
+        Ok(matches)
+    }
+
+    /// Moves or removes the messages that `path` selects.
+    pub(super) fn work_on(&self, verb: &str, path: &str) -> anyhow::Result<std::process::ExitCode> {
         let mut done = 0;
         let mut stay = 0;
         let mut why = None;
-        let path = format!("{path}{}", filter.query());
-        let result = self.each_part(&path, true, |part| {
+        let result = self.each_part(path, true, |part| {
             done += part.done;
             stay += part.stay;
             why = why.take().or(part.why);
@@ -137,11 +217,7 @@ impl CommonArgs {
     pub(super) fn export(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<std::process::ExitCode> {
         let mut too_large = 0;
         let mut missing = None;
-        let path = format!(
-            "/queues/search?queue={}{}&count={EXPORT_COUNT}&whole=true",
-            encode_segment(queue),
-            filter.query()
-        );
+        let path = format!("{}&count={EXPORT_COUNT}&whole=true", filter.path("search", queue));
         self.each_part(&path, false, |part| {
             let mut lines = String::new();
             for message in &part.messages {
@@ -163,7 +239,7 @@ impl CommonArgs {
     }
 
     /// Requests part after part until the queue is searched or `each` returns `false`.
-    fn each_part(
+    pub(super) fn each_part(
         &self,
         path: &str,
         is_change: bool,
@@ -171,11 +247,18 @@ impl CommonArgs {
     ) -> anyhow::Result<()> {
         let mut from = 0;
         let mut end = 0;
+        let mut snapshot = String::new();
         let mut since = Instant::now();
         loop {
-            let path = format!("{path}&from={from}&end={end}");
-            let answer = if is_change { self.post(&path)? } else { self.get(&path)? };
-            let QueueResponse::Found(part) = answer else { bail!("unexpected response from the gateway") };
+            let path = format!("{path}&from={from}&end={end}{snapshot}");
+            let answer = if is_change { self.post(&path) } else { self.get(&path) };
+            let QueueResponse::Found(part) = answer.map_err(explain_unknown_route)? else {
+                bail!("unexpected response from the gateway")
+            };
+
+            if let Some(counted) = &part.counted {
+                snapshot = format!("&snapshot={}", encode_segment(&counted.snapshot));
+            }
             let next = part.next;
             if part.end > 0 {
                 end = part.end;

@@ -22,11 +22,7 @@ pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> 
     match response {
         QueueResponse::Queues(lines) => show(&queues(lines, screen.columns)),
         QueueResponse::Messages(shown, left) => {
-            let verdict = format!("{} queued.\n", counted(*left, "message is", "messages are"));
-            show_with_verdict(
-                &shown.iter().map(message).fold(verdict.clone(), |out, one| out + &one),
-                &verdict,
-            )
+            peeked(shown, &format!("{} queued.\n", counted(*left, "message is", "messages are")))
         }
         QueueResponse::Progress(done, _) | QueueResponse::Found(FoundPart { done, .. }) => {
             show(&format!("{verb} {}.\n", messages(*done)))
@@ -35,6 +31,11 @@ pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> 
         QueueResponse::Transactions(lines) => show(&transactions(lines, screen.columns)),
         QueueResponse::Done | QueueResponse::Granted(_) => show("Done.\n"),
     }
+}
+
+/// Prints messages on a terminal, below the line `verdict`.
+pub(super) fn peeked(shown: &[Peeked], verdict: &str) -> anyhow::Result<()> {
+    show_with_verdict(&shown.iter().map(message).fold(verdict.to_owned(), |out, one| out + &one), verdict)
 }
 
 /// A table of the queues that one name selects, such as the priorities of a bridge.

@@ -1,6 +1,7 @@
 //! Requests about named queues, bridge queues and prepared transactions.
 
 mod search;
+mod snapshot;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -51,9 +52,9 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             return drop(spawn_local(search::peek(Rc::clone(reactor), name, count, reply)));
         }
         QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
-        QueueRequest::Purge(name) => match broker.purge_some(&name, now) {
+        QueueRequest::Purge(name, count) => match broker.purge_up_to(&name, count, now) {
             Err(OperateError::OfSubscribers) => {
-                return drop(spawn_local(search::purge_some(Rc::clone(reactor), name, reply)));
+                return drop(spawn_local(search::purge_some(Rc::clone(reactor), name, count, reply)));
             }
             purged => progress(purged.map(|part| (part.done, part.left))),
         },
@@ -61,7 +62,7 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
             progress(deleted.map(|messages| (messages, 0)))
         }
-        QueueRequest::Move(name, to) => match broker.move_some(&name, to.as_deref(), now) {
+        QueueRequest::Move(name, to, count) => match broker.move_up_to(&name, to.as_deref(), count, now) {
             Err(error) if error.is_of_one_message() => Err(RequestError::rejected(FrontStays(error))),
             moved => progress(moved.map(|part| (part.done, part.left))),
         },

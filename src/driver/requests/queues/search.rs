@@ -7,14 +7,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tidegate_admin::request::conditions::MessageFilter;
 use tidegate_admin::request::queues::{
-    FoundPart, PAYLOAD_BYTES_MAX, Peeked, QueueAction, QueueResponse, Search,
+    Counted, FoundPart, PAYLOAD_BYTES_MAX, Peeked, QueueAction, QueueResponse, Search,
 };
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::operate::{
     Condition, Found, OPERATE_MESSAGES_MAX, OperateError, SearchAction, SearchRange,
 };
-use tidegate_model::{Message, Seq, Wall};
+use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
+use tidegate_model::{Message, Seq};
 
+use super::snapshot::Snapshot;
 use super::{peeked, reply_when_durable};
 use crate::reactor::Reactor;
 
@@ -26,6 +28,8 @@ const MISSING: &str = "messages are missing here: they are in a backlog file tha
 const POLLS_MAX: u32 = 2000;
 /// After this time a peek answers with the messages that it has.
 const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
+/// After this time a count answers with what it has, so that its caller can show the progress.
+const COUNT_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Answers a peek with the first messages of a search without conditions, so that it shows what an export
 /// writes.
@@ -33,15 +37,14 @@ pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, repl
     reactor.hub.borrow_mut().broker_mut().read_ahead(&queue);
     let filter = MessageFilter::default();
     let action = QueueAction::Show { whole: false };
-    let mut search =
-        Search { queue, filter, action, count: count.min(OPERATE_MESSAGES_MAX), from: 0, end: 0 };
+    let mut search = Search { count: count.min(OPERATE_MESSAGES_MAX), ..Search::new(queue, filter, action) };
     let mut seen = Vec::new();
     let began = Instant::now();
     let ended = loop {
         if search.count == 0 || began.elapsed() > PEEK_TIME_MAX {
             break Ok(());
         }
-        match step(&reactor, &search, Wall(0)) {
+        match step(&reactor, &search, &Condition::default()) {
             Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
             Ok(Some(found)) => {
                 seen.extend(found.messages.iter().map(|(_, message)| peeked(message, &reactor.calendar())));
@@ -68,25 +71,34 @@ pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, repl
 
 /// Answers a purge without a cursor for the queue of a session or a shared subscription. The search begins at
 /// the front, and goes past the messages that have to stay until it has removed some.
-pub(super) async fn purge_some(reactor: Rc<Reactor>, queue: String, reply: Reply<QueueResponse>) {
-    let result = purge_first_part(&reactor, queue).await;
+pub(super) async fn purge_some(
+    reactor: Rc<Reactor>,
+    queue: String,
+    count: usize,
+    reply: Reply<QueueResponse>,
+) {
+    let result = purge_first_part(&reactor, queue, count).await;
     reply_when_durable(reactor, result, reply).await;
 }
 
-async fn purge_first_part(reactor: &Reactor, queue: String) -> Result<QueueResponse, RequestError> {
+async fn purge_first_part(
+    reactor: &Reactor,
+    queue: String,
+    count: usize,
+) -> Result<QueueResponse, RequestError> {
     let filter = MessageFilter::default();
-    let mut search = Search { queue, filter, action: QueueAction::Purge, count: usize::MAX, from: 0, end: 0 };
+    let mut search = Search { count, ..Search::new(queue, filter, QueueAction::Purge) };
     let mut done = 0;
     let mut spared = 0;
     for _ in 0..POLLS_MAX {
-        let Some(found) = step(reactor, &search, Wall(0))? else {
+        let Some(found) = step(reactor, &search, &Condition::default())? else {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
         done = found.done;
         spared += found.stay.map_or(0, |(count, _)| count);
         let Some(next) = found.next else { return Ok(QueueResponse::Progress(done, 0)) };
-        if done > 0 {
+        if done > 0 || count == 0 {
             break;
         }
         search.from = next;
@@ -101,9 +113,18 @@ fn messages_in(reactor: &Reactor, queue: &str) -> Result<u64, RequestError> {
 
 /// Runs one step of a search and replies. A purge or a move is answered only once it is durable.
 pub(super) async fn search(reactor: Rc<Reactor>, search: Search, reply: Reply<QueueResponse>) {
-    let begun = reactor.now().wall;
+    let snapshot = match snapshot_of(&reactor, &search) {
+        Ok(snapshot) => snapshot,
+        Err(error) => return drop(reply.send(Err(error))),
+    };
+    let condition = condition(&reactor, &search.filter, snapshot.as_ref());
+    if let (QueueAction::Count, Some(snapshot)) = (&search.action, &snapshot) {
+        let counted = count(&reactor, search, &condition, snapshot).await;
+        return drop(reply.send(counted.map(QueueResponse::Found)));
+    }
+
     for _ in 0..POLLS_MAX {
-        match step(&reactor, &search, begun) {
+        match step(&reactor, &search, &condition) {
             Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
             Ok(Some(found)) if search.action.is_change() => {
                 let found = QueueResponse::Found(part(&reactor, &search, found));
@@ -121,23 +142,83 @@ pub(super) async fn search(reactor: Rc<Reactor>, search: Search, reply: Reply<Qu
     let _ = reply.send(Ok(QueueResponse::Found(nothing)));
 }
 
-fn step(reactor: &Reactor, search: &Search, begun: Wall) -> Result<Option<Found>, RequestError> {
-    let now = reactor.now();
+/// The snapshot that the caller has sent, or a new one for the first step of a count.
+fn snapshot_of(reactor: &Reactor, search: &Search) -> Result<Option<Snapshot>, RequestError> {
+    if let Some(text) = &search.snapshot {
+        return text.parse().map(Some).map_err(RequestError::rejected);
+    }
+    if search.action != QueueAction::Count {
+        return Ok(None);
+    }
+    let ends = reactor.hub.borrow().broker().queue_ends(&search.queue).map_err(RequestError::rejected)?;
+    Ok(Some(Snapshot { begun: reactor.now().wall, ends: ends.into() }))
+}
+
+fn condition(reactor: &Reactor, filter: &MessageFilter, snapshot: Option<&Snapshot>) -> Condition {
+    let begun = snapshot.map_or_else(|| reactor.now().wall, |snapshot| snapshot.begun);
     let calendar = reactor.calendar();
     let begun = calendar.date(begun);
-    let condition = Condition {
-        selector: search.filter.selector.clone().map(|selector| selector as _),
-        since: search.filter.since.map(|since| calendar.instant(since.at(begun))),
-        until: search.filter.until.map(|until| calendar.instant(until.at(begun))),
-    };
+    Condition {
+        filter: filter.filter.clone(),
+        selector: filter.selector.clone().map(|selector| selector as _),
+        since: filter.since.map(|since| calendar.instant(since.at(begun))),
+        until: filter.until.map(|until| calendar.instant(until.at(begun))),
+        ends: snapshot.map(|snapshot| snapshot.ends.clone()),
+    }
+}
+
+/// Counts part after part for [`COUNT_TIME_MAX`]. Clients are served between the parts.
+async fn count(
+    reactor: &Reactor,
+    mut search: Search,
+    condition: &Condition,
+    snapshot: &Snapshot,
+) -> Result<FoundPart, RequestError> {
+    let total = messages_in(reactor, &search.queue)?;
+    let mut counted = Counted { total, snapshot: snapshot.to_string(), ..Counted::default() };
+
+    // The number of messages without a rule is known only once they have been read.
+    let is_whole_queue =
+        search.filter == MessageFilter::default() && !search.queue.ends_with(UNMATCHED_SUFFIX);
+    if is_whole_queue && search.from == 0 && search.end == 0 && search.snapshot.is_none() {
+        return Ok(FoundPart {
+            counted: Some(Counted { matches: total, ..counted }),
+            ..FoundPart::default()
+        });
+    }
+
+    let mut part = FoundPart { next: Some(search.from), ..FoundPart::default() };
+    let began = Instant::now();
+    while let Some(from) = part.next
+        && began.elapsed() < COUNT_TIME_MAX
+    {
+        search.from = from;
+        let Some(found) = step(reactor, &search, condition)? else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        counted.matches += found.done;
+        counted.searched += found.searched;
+        if found.is_incomplete {
+            part.missing = Some(MISSING.to_owned());
+        }
+        part.next = found.next;
+        tokio::task::yield_now().await;
+    }
+    Ok(FoundPart { counted: Some(counted), ..part })
+}
+
+fn step(reactor: &Reactor, search: &Search, condition: &Condition) -> Result<Option<Found>, RequestError> {
+    let now = reactor.now();
     let action = match &search.action {
         QueueAction::Show { .. } => SearchAction::Show,
+        QueueAction::Count => SearchAction::Count,
         QueueAction::Purge => SearchAction::Purge,
         QueueAction::Move(to) => SearchAction::Move(to.as_deref()),
     };
     let stretch = SearchRange { from: search.from, end: search.end, count: search.count };
     let mut hub = reactor.hub.borrow_mut();
-    let found = hub.broker_mut().search(&search.queue, &condition, action, stretch, now);
+    let found = hub.broker_mut().search(&search.queue, condition, action, stretch, now);
     hub.finish_turn(now);
     drop(hub);
     reactor.flush.wake();
@@ -159,5 +240,6 @@ fn part(reactor: &Reactor, search: &Search, found: Found) -> FoundPart {
         missing: found.is_incomplete.then(|| MISSING.to_owned()),
         next: found.next,
         end: found.end,
+        counted: None,
     }
 }

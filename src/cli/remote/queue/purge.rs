@@ -1,0 +1,98 @@
+//! `tidegate queue purge`. On a terminal it counts what will go, asks, and deletes only that.
+
+use std::io::{self, IsTerminal};
+use std::process::ExitCode;
+
+use anyhow::bail;
+use tidegate_admin::Overview;
+use tidegate_admin::request::queues::QueueLine;
+use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
+use tidegate_model::refusals::text::grouped;
+use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{messages, name};
+
+use super::count::Count;
+use super::search::{FilterArgs, OlderGateway};
+use super::{CommonArgs, line_of, show};
+use crate::remote::decode;
+use crate::{output, say};
+
+impl CommonArgs {
+    /// Deletes messages. Without a terminal, or with `yes`, it does not ask.
+    pub(super) fn purge(&self, queue: &str, filter: &FilterArgs, yes: bool) -> anyhow::Result<ExitCode> {
+        self.socket()?;
+        let is_on_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
+        if yes || self.json || !is_on_terminal {
+            return self.purge_uncounted(queue, filter);
+        }
+
+        let lines = self.lines_to_purge(queue)?;
+        let count = self.count(queue, filter)?;
+        let question = match &count {
+            Some(count) => self.counted_question(queue, count)?,
+            None if filter.has_topic_filter() => bail!(OlderGateway),
+            None => uncounted_question(queue, filter, &lines),
+        };
+        if lines.len() > 1 {
+            output::note(&show::queues(&lines, output::columns()));
+        }
+        if !output::confirm(&question)? {
+            say("nothing was deleted\n")?;
+            return Ok(ExitCode::SUCCESS);
+        }
+
+        let Some(count) = count else { return self.purge_uncounted(queue, filter) };
+        let path = filter.matching_path("purge", queue);
+        self.work_on("Deleted", &format!("{path}&snapshot={}", encode_segment(&count.snapshot)))
+    }
+
+    /// If several queues have messages, each is searched only up to its current end, so that new arrivals in
+    /// one queue cannot starve the next.
+    fn purge_uncounted(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
+        let lines = self.queues_named(queue)?;
+        let filled = lines.iter().filter(|line| line.messages > 0).count();
+        // The queues of subscribers have no line. Only a search counts the messages that they keep.
+        let is_whole_queue =
+            !lines.is_empty() && filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
+        let path = filter.path("purge", queue);
+        if is_whole_queue { self.work("Deleted", &path) } else { self.work_on("Deleted", &path) }
+    }
+
+    /// The queues that the name stands for, of which there is at least one.
+    fn lines_to_purge(&self, queue: &str) -> anyhow::Result<Vec<QueueLine>> {
+        let mut lines = self.queues_named(queue)?;
+        if lines.is_empty() {
+            lines.extend(self.subscribers_called(queue)?.iter().filter(|one| one.name == queue).map(line_of));
+        }
+        if lines.is_empty() {
+            bail!("there is no queue \"{}\"", name(queue));
+        }
+        Ok(lines)
+    }
+
+    fn counted_question(&self, queue: &str, count: &Count) -> anyhow::Result<String> {
+        // If their file came back before the answer, messages would go that were not counted.
+        if let Some(missing) = &count.missing {
+            bail!("nothing was deleted, since {missing}");
+        }
+        let overview: Overview = decode(&self.reach()?.get("/api/v1/overview?history=0")?)?;
+        Ok(format!(
+            "Permanently delete {} of {} in \"{}\" on the gateway \"{}\"?",
+            grouped(count.matches),
+            messages(count.total.max(count.matches)),
+            name(queue),
+            name(&overview.gateway.name)
+        ))
+    }
+}
+
+/// The question at an older gateway.
+fn uncounted_question(queue: &str, filter: &FilterArgs, lines: &[QueueLine]) -> String {
+    let waiting: u64 = lines.iter().map(|line| line.messages).sum();
+    let scope = match (filter.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
+        (true, false) => "",
+        (true, true) => "those without a rule among the ",
+        (false, _) => "the matches among the ",
+    };
+    format!("Permanently delete {scope}{} in \"{}\"?", messages(waiting), name(queue))
+}
