@@ -23,6 +23,7 @@ mod retained;
 mod rollback;
 mod sharding;
 mod stops;
+mod threads;
 mod tokens;
 mod usage;
 
