@@ -14,6 +14,7 @@ mod durable;
 mod durable_nack;
 mod endings;
 mod framing;
+mod full_queue;
 mod headers;
 mod heart_beats;
 mod hostile;

@@ -71,6 +71,9 @@ pub struct Client {
     pub publish_qos: Vec<u8>,
     /// What is queued for the client in all its queues; `None`: it has no session.
     pub backlog: Option<ClientBacklog>,
+    /// Why the gateway does not read from the client now: it waits for `room` in a queue or on the disk, a
+    /// `consumer`, the `store`, or `read_buffers`; `None`: for nothing.
+    pub waits_for: Option<String>,
 }
 
 impl Client {

@@ -1,10 +1,11 @@
 //! What the hub asks to make clients wait: for room, for the store, or for consumers that are behind.
 
-use tidegate_model::{ClientCommand, ConnId, LinkCommand, Mono, Now};
+use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono, Now, QueueKey};
 
 use crate::Broker;
 use crate::journal::Moment;
 use crate::queue::flow_control::Wait;
+use crate::queue::overflow::OverflowOutcome;
 
 impl Broker {
     /// A counter that changes whenever a queue or the disk gains room, which is when to retry waiting
@@ -72,6 +73,18 @@ impl Broker {
             ClientCommand::Commit { .. } => true,
             _ => false,
         }
+    }
+
+    /// The queues that a message on `topic` would join. An invalid topic has none.
+    pub fn queues_of_topic(&mut self, topic: &str) -> Vec<QueueKey> {
+        self.dispatcher.queues_of_topic(topic)
+    }
+
+    /// The queues whose own limits leave no room for the message.
+    pub fn queues_without_room(&mut self, message: &Message) -> Vec<QueueKey> {
+        let mut queues = self.dispatcher.queues_of_topic(message.topic());
+        queues.retain(|key| self.dispatcher.queues[*key].verdict(message.size()) == OverflowOutcome::Refuse);
+        queues
     }
 
     /// Whether flow control still makes the publisher on `conn` wait for its consumer.

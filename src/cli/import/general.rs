@@ -215,7 +215,7 @@ impl<'a> General<'a> {
                 Ok(true) => self.report.same(line.id, "messages are retained"),
                 Ok(false) => {
                     self.set_limit(line, "retained_messages_max", 0);
-                    let what = "nothing is retained and a message with RETAIN is refused, but clients are not told so when they connect";
+                    let what = "nothing is retained and a message with RETAIN is refused, but its client stays connected";
                     self.report.differs(line.id, what);
                 }
                 Err(what) => self.report.dropped(line.id, what),

@@ -17,7 +17,7 @@ use tidegate_model::refusals::{Cause, Change, Entry};
 use tidegate_model::text::counted;
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
-use tidegate_net::hub::{ClientRecord, Hub, PastConnection};
+use tidegate_net::hub::{ClientRecord, Hub, PastConnection, WaitsFor};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Listener;
 
@@ -313,7 +313,17 @@ fn client(hub: &Hub, listeners: &[Listener], known: &KnownClient<'_>, now: Now) 
             .map(|connection| hub.broker().calendar().date(connection.since).0),
         protocol_version: connection.map(|connection| connection.version),
         backlog: hub.broker().session_backlog(known.name).map(backlog),
+        waits_for: session.conn.and_then(|conn| hub.waits_for(conn)).map(|wait| wait_code(wait).to_owned()),
         ..remembered
+    }
+}
+
+fn wait_code(wait: WaitsFor) -> &'static str {
+    match wait {
+        WaitsFor::Room => "room",
+        WaitsFor::Consumer => "consumer",
+        WaitsFor::Store => "store",
+        WaitsFor::ReadBuffers => "read_buffers",
     }
 }
 

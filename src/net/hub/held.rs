@@ -11,10 +11,8 @@ use std::collections::VecDeque;
 
 use tidegate_broker::NotNow;
 use tidegate_broker::queue::flow_control::Wait;
-use tidegate_model::{ClientCommand, ConnId, LinkCommand, Mono};
-
-/// The commands held for one reason may use the limit of the read buffers divided by this number.
-const HELD_SHARE: u64 = 2;
+use tidegate_model::limits::HELD_COMMANDS_PART;
+use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono};
 
 /// What a command waits for.
 #[derive(Debug)]
@@ -72,13 +70,26 @@ impl HeldCommands {
         self.bytes_for_consumers
     }
 
+    /// The messages that wait for room.
+    pub(super) fn messages_for_room(&self) -> impl Iterator<Item = &Message> {
+        self.list.iter().take(self.for_room).filter_map(|held| match &*held.command {
+            ClientCommand::Publish(request) => Some(&request.message),
+            _ => None,
+        })
+    }
+
+    /// What the connection's command waits for, if one is held.
+    pub(super) fn reason_of(&self, id: ConnId) -> Option<&WaitReason> {
+        self.list.iter().find(|held| held.id == id).map(|held| &held.reason)
+    }
+
     /// Whether one more command of `bytes` may wait, beside `buffered` bytes in read buffers.
     pub(super) fn fits(&self, reason: &WaitReason, bytes: u64, buffered: u64) -> bool {
         let (own, other) = match reason {
             WaitReason::Room { .. } => (self.bytes_for_room + bytes, 0),
             WaitReason::Consumer(_) => (self.bytes_for_consumers + bytes, self.bytes_for_room),
         };
-        own <= self.buffers_bytes_max / HELD_SHARE && buffered + other + own <= self.buffers_bytes_max
+        own <= self.buffers_bytes_max / HELD_COMMANDS_PART && buffered + other + own <= self.buffers_bytes_max
     }
 
     /// Holds a command that uses `bytes` of memory. `room_made` is the current value of that counter of the

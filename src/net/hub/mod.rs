@@ -48,6 +48,7 @@ pub use read_order::COARSE_READ_BYTES_MAX;
 pub use senders::MessageRates;
 #[cfg(feature = "fuzzing")]
 pub use tests::stomp_machine::{fuzz as fuzz_stomp, fuzz_bytes as fuzz_stomp_bytes};
+pub use waits::WaitsFor;
 
 use tidegate_broker::{Broker, Effect};
 use tidegate_model::refusals::{Cause, Refusals, Who};

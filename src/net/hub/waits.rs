@@ -7,17 +7,33 @@
 //! little that they write, and for messages that find no memory to wait in. Only when that is full too does
 //! the driver stop reading altogether.
 
+use std::collections::BTreeSet;
+
 use tidegate_broker::NotNow;
 use tidegate_model::{ClientCommand, ConnId, Now};
 
 use super::Hub;
 use super::busy::PASSING_MICROS;
+use super::connections::Slot;
 use super::deadlines::GRACE_MILLIS;
 use super::held::{WaitReason, memory};
 use super::input::Executed;
 
 /// The most connections that one turn resumes, for each reason to wait. Their buffered input is handled too.
 const RESUMED_PER_TURN_MAX: usize = 64;
+
+/// Why the hub does not read a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitsFor {
+    /// Its last message has found a queue or the disk full.
+    Room,
+    /// A consumer of its last message has to catch up.
+    Consumer,
+    /// The store has to catch up.
+    Store,
+    /// Its next packet is large, and the read buffers have no room for it.
+    ReadBuffers,
+}
 
 /// The result of retrying a held command.
 #[derive(PartialEq, Eq)]
@@ -33,6 +49,19 @@ impl Hub {
     /// Connections that are not read because their last command waits for room.
     pub fn waiting_for_room(&self) -> usize {
         self.held.for_room()
+    }
+
+    /// Why the connection is not read. `None`: it is read, or waits only for its turn or its own peer.
+    pub fn waits_for(&self, id: ConnId) -> Option<WaitsFor> {
+        let slot = self.slots.get(self.slots.carrier(id))?;
+        if !slot.held {
+            return slot.input.awaits_reservation().then_some(WaitsFor::ReadBuffers);
+        }
+        Some(match self.held.reason_of(slot.id) {
+            Some(WaitReason::Consumer(_)) => WaitsFor::Consumer,
+            Some(WaitReason::Room { .. }) if !self.store_is_behind => WaitsFor::Room,
+            Some(WaitReason::Room { .. }) | None => WaitsFor::Store,
+        })
     }
 
     /// Whether the command must wait, given that the store is behind.
@@ -61,8 +90,7 @@ impl Hub {
             let is_late = self.busy.note_hold(slot.id, slot.peer.deadline().is_some(), now.mono);
             let reason = WaitReason::Consumer(wait);
             if !is_late && self.held.fits(&reason, bytes, self.buffers.bytes()) {
-                slot.held = true;
-                self.held.add(slot.id, command, bytes, reason, self.broker.room_made());
+                self.add_held(key, command, bytes, reason, now);
                 return Executed::Waits;
             }
             self.broker.let_through(slot.id, if is_late { PASSING_MICROS } else { 1 }, now);
@@ -77,12 +105,24 @@ impl Hub {
         if millis == 0 || !self.held.fits(&reason, bytes, self.buffers.bytes()) {
             return self.carry_out(key, *command, false, now).unwrap_or(Executed::Continue);
         }
-        self.slots[key].held = true;
-        self.held.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
+        self.add_held(key, command, bytes, reason, now);
         if !self.store_is_behind {
             self.traffic.waited_for_room += 1;
         }
         Executed::Waits
+    }
+
+    fn add_held(
+        &mut self,
+        key: usize,
+        command: Box<ClientCommand>,
+        bytes: u64,
+        reason: WaitReason,
+        now: Now,
+    ) {
+        self.slots[key].held = true;
+        self.buffers.note_held(&mut self.slots, key, memory(&command), &reason, now.mono);
+        self.held.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
     }
 
     /// Pauses the connection at `key` if it, or one of its branches, is the `cause` that has added an answer
@@ -118,7 +158,28 @@ impl Hub {
         let released = self.retry_for_consumers(now);
         let found_room = self.held.for_room() > 0 && self.retry_for_room(now);
         let resumed = !self.paused.is_empty() && self.resume_paused(now);
-        released || found_room || resumed
+        let has_passed = self.buffers.may_pass_parked() && self.pass_parked(now);
+        released || found_room || resumed || has_passed
+    }
+
+    /// Lets large packets in that wait behind messages without room, unless they would wait for the same room.
+    /// One of them may be the result that a worker sends before it acknowledges its job.
+    #[inline(never)]
+    fn pass_parked(&mut self, now: Now) -> bool {
+        let mut topics = BTreeSet::new();
+        let mut full_queues = BTreeSet::new();
+        for message in self.held.messages_for_room() {
+            if topics.insert(message.topic()) {
+                full_queues.extend(self.broker.queues_without_room(message));
+            }
+        }
+
+        let would_park = |slot: &Slot| {
+            let Some(topic) = slot.peer.announced_topic(slot.input.bytes()) else { return false };
+            topics.contains(&*topic)
+                || self.broker.queues_of_topic(&topic).iter().any(|key| full_queues.contains(key))
+        };
+        self.buffers.grant_past_parked(&mut self.slots, would_park, now.mono)
     }
 
     /// Retries commands whose consumers have caught up or are no longer waited for.
@@ -229,6 +290,7 @@ impl Hub {
 
     /// Handles the input of a connection that is no longer held.
     fn resume_reading(&mut self, id: ConnId, executed: Executed, now: Now) {
+        self.buffers.note_released();
         self.bound_effects(now);
         let Some(key) = self.slots.key(id) else { return };
         // The client's packets of the meantime are still unread, so its silence counts from now.
@@ -258,6 +320,7 @@ impl Hub {
         if std::mem::take(&mut slot.held) {
             self.paused.forget(slot.id);
             self.held.forget(slot.id);
+            self.buffers.note_released();
         }
     }
 }

@@ -16,6 +16,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use tidegate_model::memory::{Charge, Pool};
+use tidegate_model::varint::take_varint;
 use tidegate_model::{BrokerConfig, ClientCommand, Mono, Now, Qos, ReplyTag, SessionExpiry};
 use tidegate_mqtt::connection::{Event, Received, Violation};
 use tidegate_mqtt::{Connection, ConnectionLimits, DecodeError, DecodeLimits, ReasonCode};
@@ -52,6 +53,8 @@ pub(crate) struct Adapter {
     misbehavior: Option<Box<Misbehavior>>,
     /// Whether the client has logged in as the bridge of a gateway does: see [`bridge_login`].
     has_bridge_login: bool,
+    /// Whether the gateway keeps retained messages at all.
+    retain_available: bool,
     aliases: Charge,
     pub(crate) tcp_ack: TcpAck,
 }
@@ -61,6 +64,7 @@ impl Adapter {
     pub(crate) fn new(limits: &BrokerConfig, pool: &Pool, now: Now) -> Self {
         let has_room = pool.has_room_above(ALIAS_BYTES_MAX as usize, ALIAS_OFFER_RESERVE_PART);
         let keep_alive_max = limits.keep_alive_max_secs.unwrap_or(0);
+        let retain_available = limits.retained_messages_max > 0;
         let limits = ConnectionLimits {
             decode: DecodeLimits {
                 packet_bytes_max: limits.packet_bytes_max,
@@ -84,6 +88,7 @@ impl Adapter {
             server_keep_alive: None,
             misbehavior: None,
             has_bridge_login: false,
+            retain_available,
             aliases: pool.charge(),
             tcp_ack: TcpAck::default(),
         }
@@ -238,6 +243,19 @@ impl Adapter {
         }
         is_sent
     }
+}
+
+/// The topic of the PUBLISH packet that begins with `start`. It is empty if the packet has only a topic alias.
+pub(crate) fn announced_topic(start: &[u8]) -> Option<&str> {
+    const PUBLISH: u8 = 3;
+    let (first, mut rest) = start.split_first()?;
+    if first >> 4 != PUBLISH {
+        return None;
+    }
+
+    let _remaining_length = take_varint(&mut rest)?;
+    let (length, rest) = rest.split_first_chunk()?;
+    std::str::from_utf8(rest.get(..usize::from(u16::from_be_bytes(*length)))?).ok()
 }
 
 fn count_violation(violation: &Violation, traffic: &mut Traffic) {

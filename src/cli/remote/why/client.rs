@@ -47,7 +47,8 @@ fn state(name: &str, known: &ClientDetails, now: u64) -> String {
         (None, None) => format!("{name} has no session."),
     };
     let ending = last.and_then(|last| ending(last, known.user.as_deref()));
-    let lines = [Some(presence), ending, known.client.as_ref().map(backlog)];
+    let lines =
+        [Some(presence), ending, known.client.as_ref().and_then(wait), known.client.as_ref().map(backlog)];
     lines.iter().flatten().map(|line| wrapped(line, 0)).collect()
 }
 
@@ -66,6 +67,21 @@ fn connected(name: &str, client: &Client, known: &ClientDetails, now: u64) -> St
         "{name} is connected from {from}{user}, over {protocol}{version}{tls}.{}",
         heard.unwrap_or_default()
     )
+}
+
+/// Why the gateway does not read from the client.
+fn wait(client: &Client) -> Option<String> {
+    let reason = match client.waits_for.as_deref()? {
+        "room" => "its last message waits for room in a full queue, or on the disk",
+        "consumer" => "its last message waits for a consumer to catch up",
+        "store" => "it waits for the disk to catch up",
+        "read_buffers" => {
+            "its next message is large, and waits for memory. Other large messages fill \
+             limits.read_buffers_max while they arrive, or while they wait for room in a queue"
+        }
+        _ => return None,
+    };
+    Some(format!("The gateway does not read from it now: {reason}."))
 }
 
 fn offline(name: &str, client: &Client, now: u64) -> String {

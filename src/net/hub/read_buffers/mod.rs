@@ -6,7 +6,8 @@
 //!
 //! A STOMP frame without `content-length` is *open-ended*: only its last byte tells its length. It is read in
 //! usual portions into a buffer that grows. A large one reserves room for the longest frame. If reservations
-//! grew instead, many such frames could fill the memory while none of them is complete.
+//! grew instead, many such frames could fill the memory while none of them is complete. A frame whose command is
+//! held keeps only its length.
 //!
 //! Invariant: `bytes` is the capacity of all buffers, those that are lent included. Bounds:
 //! `read_buffers_bytes_max`, and one spare buffer of at most [`EXPECTED_BYTES_MAX`].
@@ -17,8 +18,9 @@ use tidegate_model::limits::SMALL_PACKETS_PART;
 use tidegate_model::{ConnId, Mono};
 
 use super::connections::{Connections, Slot};
+use super::held::WaitReason;
 use crate::traffic::Traffic;
-use reservations::Reservations;
+use reservations::{Reservations, Stage};
 
 /// The most bytes that are allocated in advance for a packet without a reservation. Beyond that its buffer
 /// grows only with the bytes that arrive, whatever length the header announces.
@@ -146,6 +148,8 @@ pub(super) struct ReadBuffers {
     /// What an open-ended frame reserves.
     open_ended_bytes_max: usize,
     reservations: Reservations,
+    /// Whether reservations or held commands have changed since the waiting packets were last reviewed.
+    has_changed: bool,
     /// A buffer for the next large packet.
     spare: Vec<u8>,
 }
@@ -154,7 +158,14 @@ impl ReadBuffers {
     pub(super) fn new(bytes_max: u64, frame_bytes_max: u64) -> Self {
         let reservations = Reservations::new(bytes_max - bytes_max / SMALL_PACKETS_PART);
         let open_ended_bytes_max = frame_bytes_max.min(bytes_max) as usize;
-        Self { bytes: 0, bytes_max, open_ended_bytes_max, reservations, spare: Vec::new() }
+        Self {
+            bytes: 0,
+            bytes_max,
+            open_ended_bytes_max,
+            reservations,
+            has_changed: false,
+            spare: Vec::new(),
+        }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -315,6 +326,7 @@ impl ReadBuffers {
             slots[key].input.reserved = Reserved::Waiting;
             self.shrink(&mut slots[key].input);
             self.reservations.enqueue(id, bytes);
+            self.has_changed = true;
             traffic.large_packets_held_back += 1;
         }
     }
@@ -346,13 +358,71 @@ impl ReadBuffers {
             return;
         }
         self.reservations.remove(slots[key].id);
-        while let Some((id, bytes)) = self.reservations.next_that_fits() {
-            let input = &mut slots.get_mut(id).expect("a closed connection does not wait").input;
-            input.reserved = Reserved::Yes;
-            self.reservations.grant(id, bytes, input.partial.len(), now);
-            self.reservations.set_unallocated(id, bytes.saturating_sub(input.partial.capacity()));
-            slots.unblock(id);
+        self.grant_waiting(slots, now);
+    }
+
+    /// Shrinks the connection's reservation, if it has one, to the `bytes` of its command, which is now held for
+    /// `reason`.
+    pub(super) fn note_held(
+        &mut self,
+        slots: &mut Connections,
+        key: usize,
+        bytes: u64,
+        reason: &WaitReason,
+        now: Mono,
+    ) {
+        let stage = match reason {
+            WaitReason::Room { .. } => Stage::Parked,
+            WaitReason::Consumer(_) => Stage::Held,
+        };
+        self.reservations.complete(slots[key].id, usize::try_from(bytes).unwrap_or(usize::MAX), stage);
+        self.grant_waiting(slots, now);
+    }
+
+    /// Notes that a command is no longer held.
+    pub(super) fn note_released(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// Whether to call [`grant_past_parked`](Self::grant_past_parked).
+    #[inline]
+    pub(super) fn may_pass_parked(&self) -> bool {
+        self.reservations.waits_behind_parked() && self.has_changed
+    }
+
+    /// Grants reservations to the packets that [parked ones](reservations) must not hold up. `would_park` tells
+    /// whether a connection's packet would find no room either. Returns whether any was granted.
+    pub(super) fn grant_past_parked(
+        &mut self,
+        slots: &mut Connections,
+        mut would_park: impl FnMut(&Slot) -> bool,
+        now: Mono,
+    ) -> bool {
+        self.has_changed = false;
+        let mut has_granted = false;
+        while let Some((id, bytes)) =
+            self.reservations.next_that_passes(|id| slots.get(id).is_some_and(&mut would_park))
+        {
+            self.grant(slots, id, bytes, now);
+            has_granted = true;
         }
+        has_granted
+    }
+
+    /// Grants reservations in order of arrival, as far as they fit.
+    fn grant_waiting(&mut self, slots: &mut Connections, now: Mono) {
+        self.has_changed = true;
+        while let Some((id, bytes)) = self.reservations.next_that_fits() {
+            self.grant(slots, id, bytes, now);
+        }
+    }
+
+    fn grant(&mut self, slots: &mut Connections, id: ConnId, bytes: usize, now: Mono) {
+        let input = &mut slots.get_mut(id).expect("a closed connection does not wait").input;
+        input.reserved = Reserved::Yes;
+        self.reservations.grant(id, bytes, input.partial.len(), now);
+        self.reservations.set_unallocated(id, bytes.saturating_sub(input.partial.capacity()));
+        slots.unblock(id);
     }
 
     /// When the first reservation times out.

@@ -6,7 +6,12 @@
 //! disconnected. Streaming bodies to the disk would save this memory, but a slow publisher would hold up
 //! every commit.
 //!
-//! Bounds: reservations by `bytes_max`, waiters by the number of connections.
+//! A complete packet whose command waits for room is *parked*. It keeps its memory until a consumer makes that
+//! room, and the consumer may first have to send a large packet itself. So parked packets never hold up a packet
+//! for other queues: it passes the waiters that would only be parked too, and alone it may exceed the limit.
+//!
+//! Bounds: reservations by `bytes_max`, or else one packet beside the parked ones, which `held` bounds; waiters by
+//! the number of connections.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,6 +34,17 @@ struct Reservation {
     unallocated: usize,
     granted: Mono,
     heard: Mono,
+    stage: Stage,
+}
+
+/// How far a packet with a reservation has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Arriving,
+    /// Its command waits for a consumer to catch up. That wait ends by itself if the consumer stalls.
+    Held,
+    /// Its command waits for room.
+    Parked,
 }
 
 impl Reservation {
@@ -50,6 +66,8 @@ pub(super) struct Reservations {
     unallocated: u64,
     /// The limit for `bytes`. A single packet may exceed it.
     bytes_max: u64,
+    /// The number of parked packets.
+    parked: usize,
 }
 
 impl Reservations {
@@ -90,7 +108,23 @@ impl Reservations {
 
     pub(super) fn grant(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) {
         self.bytes += bytes as u64;
-        self.granted.insert(id, Reservation { bytes, arrived, unallocated: 0, granted: now, heard: now });
+        let stage = Stage::Arriving;
+        let reservation = Reservation { bytes, arrived, unallocated: 0, granted: now, heard: now, stage };
+        self.granted.insert(id, reservation);
+    }
+
+    /// Shrinks a reservation to the `bytes` of its command, which has left the buffer and waits at `stage`.
+    pub(super) fn complete(&mut self, id: ConnId, bytes: usize, stage: Stage) {
+        let Some(reservation) = self.granted.get_mut(&id) else { return };
+        let bytes = bytes.min(reservation.bytes);
+        self.bytes -= (reservation.bytes - bytes) as u64;
+        reservation.bytes = bytes;
+
+        self.parked -= usize::from(reservation.stage == Stage::Parked);
+        self.parked += usize::from(stage == Stage::Parked);
+        reservation.stage = stage;
+
+        self.set_unallocated(id, bytes);
     }
 
     pub(super) fn enqueue(&mut self, id: ConnId, bytes: usize) {
@@ -106,11 +140,34 @@ impl Reservations {
         self.waiting.pop_front()
     }
 
+    /// Whether connections wait while packets are parked.
+    #[inline]
+    pub(super) fn waits_behind_parked(&self) -> bool {
+        self.parked > 0 && !self.waiting.is_empty()
+    }
+
+    /// Takes the first waiting connection that `would_park` rejects, if its packet fits now or all others are
+    /// parked.
+    pub(super) fn next_that_passes(
+        &mut self,
+        mut would_park: impl FnMut(ConnId) -> bool,
+    ) -> Option<(ConnId, usize)> {
+        let at = self.waiting.iter().position(|(id, _)| !would_park(*id))?;
+        let (_, bytes) = self.waiting[at];
+        let is_alone = self.parked == self.granted.len();
+        if !is_alone && !self.fits(bytes) {
+            return None;
+        }
+        self.waiting.remove(at)
+    }
+
     /// Records that `arrived` bytes of a packet of length `bytes` are here. Returns `false` if that is not
     /// the packet for which the connection has its reservation.
     pub(super) fn note_progress(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) -> bool {
         let Some(reservation) = self.granted.get_mut(&id) else { return false };
-        let is_same_packet = reservation.bytes == bytes && reservation.arrived <= arrived;
+        let is_same_packet = reservation.stage == Stage::Arriving
+            && reservation.bytes == bytes
+            && reservation.arrived <= arrived;
         if is_same_packet {
             reservation.arrived = arrived;
             reservation.heard = now;
@@ -124,6 +181,7 @@ impl Reservations {
             Some(reservation) => {
                 self.bytes -= reservation.bytes as u64;
                 self.unallocated -= reservation.unallocated as u64;
+                self.parked -= usize::from(reservation.stage == Stage::Parked);
             }
             None => self.waiting.retain(|(waiting, _)| *waiting != id),
         }
@@ -165,6 +223,26 @@ mod tests {
         assert_eq!(all.next_that_fits(), None);
         all.remove(ConnId(1));
         assert_eq!((all.next_that_fits(), all.bytes()), (Some((ConnId(2), 90)), 0));
+    }
+
+    #[test]
+    fn only_one_packet_at_a_time_exceeds_the_limit_beside_parked_ones() {
+        let mut all = Reservations::new(100);
+        all.grant(ConnId(1), 90, 0, Mono(0));
+        for id in 2..=4 {
+            all.enqueue(ConnId(id), 90);
+        }
+        let would_park = |id| id == ConnId(2);
+        assert_eq!(all.next_that_passes(would_park), None);
+
+        all.complete(ConnId(1), 40, Stage::Parked);
+        assert_eq!(all.next_that_passes(would_park), Some((ConnId(3), 90)));
+        all.grant(ConnId(3), 90, 0, Mono(0));
+        all.complete(ConnId(3), 90, Stage::Held);
+        assert_eq!(all.next_that_passes(would_park), None);
+
+        all.remove(ConnId(3));
+        assert_eq!(all.next_that_passes(would_park), Some((ConnId(4), 90)));
     }
 
     #[test]

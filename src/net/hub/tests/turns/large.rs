@@ -1,5 +1,7 @@
 //! Large messages of each protocol: their reads, and their memory when many arrive at once.
 
+use tidegate_model::{Overflow, QueueLimits};
+
 use super::reading::{read, read_through_layers};
 use super::*;
 
@@ -114,4 +116,90 @@ fn senders_that_stall_within_open_ended_frames_hold_up_large_messages_for_ten_se
     rig.pass(10_000);
     send_from_all(&mut rig, &[other], &large[70_000..], read);
     assert!(stalled.iter().all(|id| rig.hub.is_ending(*id)));
+}
+
+/// A queue for the topics `t/#` that is full, with its consumer.
+fn with_full_queue(limits: BrokerConfig) -> (Rig, ConnId) {
+    let queue = QueueLimits { messages_max: Some(1), overflow: Overflow::Block, ..QueueLimits::default() };
+    let mut rig = Rig::new(BrokerConfig { queue, ..limits });
+    let consumer = rig.connect("consumer");
+    rig.receive(consumer, &subscribe("t/#", 1));
+    let first = rig.connect("first");
+    rig.receive(first, &publish("t", b"first", 1, 1));
+    (rig, consumer)
+}
+
+/// A message with QoS 1.
+fn job(form: Form, topic: &str, body_bytes: usize) -> Vec<u8> {
+    let body = "x".repeat(body_bytes);
+    let header = match form {
+        Form::Mqtt => return publish(topic, body.as_bytes(), 1, 1),
+        Form::StompWithLength => format!("content-length:{body_bytes}\n"),
+        Form::OpenEnded => String::new(),
+    };
+    format!("SEND\ndestination:/topic/{topic}\nreceipt:r\n{header}\n{body}\0").into_bytes()
+}
+
+/// Reads `bytes` from the connection for as long as the hub allows that. Returns how many were read.
+fn send_until_blocked(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> usize {
+    let mut sent = 0;
+    while sent < bytes.len() && !rig.hub.is_blocked(id) {
+        sent += read(rig, id, &bytes[sent..]).0;
+        assert!(rig.hub.buffered().1 <= rig.hub.limits.read_buffers_bytes_max && !rig.hub.is_ending(id));
+    }
+    sent
+}
+
+#[test]
+fn an_open_ended_frame_that_waits_for_room_reserves_only_its_length() {
+    let (mut rig, _) = with_full_queue(BrokerConfig::default());
+    let bytes = job(Form::OpenEnded, "t", 100_000);
+    for _ in 0..14 {
+        let producer = log_in(&mut rig, Form::OpenEnded);
+        assert_eq!(send_until_blocked(&mut rig, producer, &bytes), bytes.len());
+        assert_eq!(rig.hub.waits_for(producer), Some(WaitsFor::Room));
+    }
+    assert!(rig.hub.buffers.reserved_bytes() < 14 * 101_000);
+}
+
+/// Limits under which only one of the largest messages fits into the read buffers.
+fn one_at_a_time() -> BrokerConfig {
+    BrokerConfig { packet_bytes_max: 640 << 10, read_buffers_bytes_max: 1 << 20, ..BrokerConfig::default() }
+}
+
+#[test]
+fn the_largest_result_passes_producers_that_wait_for_its_worker() {
+    let forms = [Form::Mqtt, Form::StompWithLength, Form::OpenEnded];
+    for (of_jobs, of_result) in forms.into_iter().flat_map(|one| forms.map(|other| (one, other))) {
+        println!("jobs as {of_jobs:?}, results as {of_result:?}");
+        let (mut rig, consumer) = with_full_queue(one_at_a_time());
+        let jobs = ["t/a", "t/a", "t/b"].map(|topic| job(of_jobs, topic, 450_000));
+        let producers = [(); 3].map(|()| log_in(&mut rig, of_jobs));
+        let mut sent = [0, 1, 2].map(|at| send_until_blocked(&mut rig, producers[at], &jobs[at]));
+        let waits = [WaitsFor::Room, WaitsFor::ReadBuffers, WaitsFor::ReadBuffers];
+        assert_eq!(producers.map(|id| rig.hub.waits_for(id)), waits.map(Some));
+
+        let worker = log_in(&mut rig, of_result);
+        let result = job(of_result, "results", 600_000);
+        for id in 1..=3 {
+            assert_eq!(send_until_blocked(&mut rig, worker, &result), result.len());
+            rig.receive(consumer, &[0x40, 2, 0, id]);
+            for (at, sent) in sent.iter_mut().enumerate() {
+                *sent += send_until_blocked(&mut rig, producers[at], &jobs[at][*sent..]);
+            }
+        }
+
+        assert_eq!(rig.take(consumer).len() / 450_000, 3, "no producer was rejected");
+        assert_eq!((rig.hub.buffered().1, rig.hub.buffers.reserved_bytes()), (0, 0));
+    }
+}
+
+#[test]
+fn a_producer_waits_no_longer_behind_one_that_has_left() {
+    let (mut rig, _) = with_full_queue(one_at_a_time());
+    let bytes = job(Form::OpenEnded, "t", 450_000);
+    let [first, second] = [(); 2].map(|()| log_in(&mut rig, Form::OpenEnded));
+    let [_, sent] = [first, second].map(|id| send_until_blocked(&mut rig, id, &bytes));
+    rig.hub.closed(first, rig.now());
+    assert_eq!(sent + send_until_blocked(&mut rig, second, &bytes[sent..]), bytes.len());
 }
