@@ -135,3 +135,29 @@ fn each_of_several_central_brokers_lists_the_gateway_once_also_while_another_one
         assert_eq!(message.text(), "1");
     }
 }
+
+#[test]
+fn a_central_tidegate_keeps_the_state_that_a_gateway_publishes_as_mosquitto_does() {
+    const STATE: &str = "$SYS/broker/connection/site/state";
+    let upstream = Gateway::start();
+    let mut central = Login::fresh(Version::V5, "central").open(upstream.address()).unwrap();
+    central.subscribe(STATE, 1).unwrap();
+    central.subscribe("plant/#", 1).unwrap();
+    let config = format!(
+        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://{}'\nclient_id = 'site'\nout = [{{ filter = 'plant/#' }}]\n\
+         state_topic = '{STATE}'\nstate_at = 'upstream'\n",
+        upstream.address()
+    );
+    let mut gateway = GatewayOptions::new().config(&config).start();
+    assert_eq!(next_value(&mut central, STATE), "1");
+    gateway.kill();
+    assert_eq!(next_value(&mut central, STATE), "0");
+    gateway.restart();
+    assert_eq!(next_value(&mut central, STATE), "1");
+
+    let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
+    pump.publish(&Message::new("plant/level", "7", 1)).unwrap();
+    let reading =
+        std::iter::repeat_with(|| central.message().unwrap()).find(|one| one.topic != STATE).unwrap();
+    assert!(reading.user.iter().any(|(name, _)| name == "tidegate-via"), "{reading:?}");
+}
