@@ -88,7 +88,6 @@ impl QueueOwners {
         }
         let key = dispatcher.groups.next_key();
         let queue = self.queue(dispatcher, id, Owner::Group(key), topic)?;
-        dispatcher.queues[queue].wait_at_least_since(self.now.wall);
         let group = dispatcher.named_group(topic, queue, mark);
         dispatcher.groups.insert(group, &mut dispatcher.router);
         Ok(())
@@ -104,7 +103,8 @@ impl QueueOwners {
         let found = self.queues.remove(&id).ok_or(RestoreError::MissingQueue(id.0))?;
         let serial = dispatcher.queues.new_serial();
         dispatcher.stats.restored += found.messages;
-        let queue = Queue::recovered(owner, serial, &found, dispatcher.limits_of(owner, name));
+        let mut queue = Queue::recovered(owner, serial, &found, dispatcher.limits_of(owner, name));
+        queue.wait_at_least_since(self.now.wall);
         Ok(dispatcher.add_queue(name, queue))
     }
 }

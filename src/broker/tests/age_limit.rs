@@ -445,3 +445,28 @@ fn a_short_expiry_of_a_message_is_not_left_to_a_long_age_limit() {
     rig.advance_secs(SWEEP);
     assert_eq!(rig.queue("a").messages, 0);
 }
+
+#[test]
+fn a_restored_backlog_behind_copies_counts_its_age_from_the_start() {
+    let (mut rig, _) = with_held_copies();
+    rig.publish_copies("state/level", "reading", 1);
+    rig.auto = false;
+    rig.kill_and_restart(1);
+    rig.advance_secs(MINUTE);
+    assert_eq!(rig.oldest_secs(BRIDGE), Some(MINUTE));
+}
+
+#[test]
+fn copies_that_are_queued_long_after_a_start_have_no_age() {
+    let (mut rig, _) = with_held_copies();
+    rig.kill_and_restart(1);
+    let bridge = rig.attach_bridge("other");
+    rig.report_bridge(bridge, "1");
+    assert_eq!(rig.drain(bridge).len(), 150);
+    rig.advance_secs(72 * HOUR);
+
+    rig.subscribe(bridge, "state/+", Qos::AtLeastOnce);
+    assert_eq!((rig.queue(BRIDGE).messages, rig.oldest_secs(BRIDGE)), (150, None));
+    rig.lose(bridge);
+    assert_eq!(rig.oldest_secs(BRIDGE), None);
+}
