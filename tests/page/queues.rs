@@ -165,3 +165,20 @@ fn a_paused_queue_shows_how_many_messages_are_delayed() {
         }
     }
 }
+
+#[test]
+fn the_queued_messages_of_a_client_link_to_its_queue() {
+    let Some(program) = chromium() else { return };
+    let gateway = gateway();
+    let mut pump = Login::persistent(Version::V5, "hall/pump").open(gateway.address()).unwrap();
+    pump.subscribe("valve", 1).unwrap();
+    pump.disconnect().unwrap();
+    fill(&gateway, "valve", 3);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    browser.value("location.hash = '#device/' + encodeURIComponent('hall/pump')");
+    shows(&mut browser, "3 messages (");
+    browser.value("document.querySelector('dd a[href^=\"#queue/\"]').click()");
+    shows(&mut browser, "Messages, in queue order");
+}

@@ -139,13 +139,16 @@ function sessionType({ kept, kept_s: expiry, away_since: offline }, now) {
 /** @param {Client} client @param {ClientDetails} details @param {number} now */
 function session(client, { will }, now) {
   const { backlog } = client;
+  const queue = client.link ? client.client : `$client/${client.client}`;
   const oldest = client.oldest_ms == null ? '' : `, the oldest for ${duration(client.oldest_ms)}`;
   const options = will && [
     `QoS ${will.qos}`, size(will.bytes), will.retain && 'retained', will.delay_s && `delay ${duration(will.delay_s * 1000)}`,
   ].filter(Boolean).join(', ');
   return section('session', 'Session', properties([
     ['Type', sessionType(client, now)],
-    ['Queued', backlog?.own ? `${counted(backlog.own, 'message')} (${size(backlog.own_bytes)})${oldest}` : '0'],
+    ['Queued', backlog?.own
+      ? [h('a', { href: link('queue', queue) }, counted(backlog.own, 'message')), ` (${size(backlog.own_bytes)})${oldest}`]
+      : '0'],
     backlog && backlog.shared > 0 && ['Queued in its shared subscriptions', counted(backlog.shared, 'message')],
     ['In flight', number(client.connected ? client.under_way : 0)],
     ['Will', will ? [topicText(will.topic), h('small', {}, options)] : 'None'],
