@@ -143,6 +143,7 @@ fn add(sum: &mut QueueSummary<'_>, part: &QueueSummary<'_>) {
     sum.bytes += part.bytes;
     sum.inflight += part.inflight;
     sum.delayed += part.delayed;
+    sum.awaiting_subscribe += part.awaiting_subscribe;
     sum.paused |= part.paused;
     sum.waiting_since = sum.waiting_since.into_iter().chain(part.waiting_since).min();
 

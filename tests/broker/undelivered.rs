@@ -1,8 +1,11 @@
 //! Acknowledged messages that end in local queues are counted and told, and harmless ends are not.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Gateway, Login, Message, Version};
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version};
+use crate::stomp::client::Stomp;
 
 fn connect(gateway: &Gateway, id: &str) -> Client {
     Login::persistent(Version::V5, id).open(gateway.address()).unwrap()
@@ -107,4 +110,64 @@ fn a_job_of_qos_2_outlives_a_worker_whose_session_ends_with_its_connection() {
         worker.disconnect().unwrap();
     }
     assert_eq!(undelivered(&gateway), json!({}));
+}
+
+#[test]
+fn dead_letters_that_a_worker_makes_are_logged_and_are_no_loss() {
+    let mut gateway = Gateway::start();
+    let mut worker = Stomp::open(gateway.stomp_address());
+    publish(&gateway, &Message::new("$queue/jobs", "job", 1), 3);
+    worker.subscribe("1", "jobs", "client-individual");
+    let jobs = worker.messages(3);
+
+    worker.answer("NACK", &jobs[0], "requeue:false\n");
+    gateway.await_line(&["1 message failed at", "dead letters", "$queue/jobs"]);
+    for job in &jobs[1..] {
+        worker.answer("NACK", job, "requeue:false\n");
+    }
+    assert_eq!(undelivered(&gateway), json!({}));
+    gateway.stop();
+    gateway.await_line(&["2 messages failed at"]);
+}
+
+#[test]
+fn a_small_queue_that_drops_is_named_beside_many_larger_ones() {
+    let config = "[[queue_def]]\nname = 'small'\nmessages_max = 1\noverflow = 'drop-head'\n";
+    let gateway = GatewayOptions::new().config(config).start();
+    for number in 0..9 {
+        publish(&gateway, &Message::new(&format!("$queue/large-{number}"), "x".repeat(200), 1), 2);
+    }
+    publish(&gateway, &Message::new("$queue/small", "x", 1), 3);
+    let overview = gateway.get("/api/v1/overview").1;
+    assert!(overview.contains("The queue small is full and drops messages"), "{overview}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_the_subscriber_that_has_stopped_acknowledging_is_named_after_a_minute() {
+    let gateway = Gateway::start();
+    let [mut stuck, mut slow, _worker] =
+        [("stuck", "t"), ("slow", "t"), ("worker", "$queue/jobs")].map(|(id, filter)| {
+            let mut client =
+                Login::fresh(Version::V5, id).keep_alive(0).receive_max(1).open(gateway.address()).unwrap();
+            client.subscribe(filter, 1).unwrap();
+            client
+        });
+    publish(&gateway, &Message::new("t", "reading", 1), 200);
+    publish(&gateway, &Message::new("$queue/jobs", "long", 1), 2);
+
+    let warnings = || {
+        gateway.log().lines().filter(|line| line.contains("PUBACK")).map(str::to_owned).collect::<Vec<_>>()
+    };
+    for _ in 0..150 {
+        if !warnings().is_empty() {
+            break;
+        }
+        slow.message().unwrap();
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    assert!(matches!(&warnings()[..], [line] if line.contains("stuck")), "{}", gateway.log());
+    for _ in 0..200 {
+        stuck.message().unwrap();
+    }
 }

@@ -88,3 +88,35 @@ fn queue_levels_for_dash(gateway: &Gateway) {
     let mut sensor = Login::fresh(Version::V5, "sensor").open(gateway.address()).unwrap();
     sensor.publish_all(vec![Message::new("level", "7", 1); 3], 3).unwrap();
 }
+
+#[test]
+fn why_names_the_workers_that_hold_the_jobs_of_a_queue() {
+    let Some(()) = needs::terminal() else { return };
+    let gateway = Gateway::start();
+    let mut office = Stomp::open(gateway.stomp_address());
+    for _ in 0..9 {
+        office.put("jobs", "job");
+    }
+    let _workers = [("packer", 2), ("printer", 3)].map(|(name, window)| {
+        let mut worker = Login::fresh(Version::V5, name).receive_max(window).open(gateway.address()).unwrap();
+        worker.subscribe("$queue/jobs", 1).unwrap();
+        worker.take().unwrap();
+        worker
+    });
+    assert_shows(&gateway, "why jobs", &["Consumers hold 5", "printer holds 3, packer holds 2."]);
+}
+
+#[test]
+fn the_screens_tell_of_rejected_messages_that_wait_for_a_subscribe() {
+    let Some(()) = needs::terminal() else { return };
+    let gateway = Gateway::with(&["limits.queue_memory_max=1MiB"]);
+    let mut billing = Stomp::open(gateway.stomp_address());
+    billing.subscribe_to("billing", "/topic/t", "durable:true\nack:client-individual\n");
+    let mut camera = Login::fresh(Version::V5, "camera").open(gateway.address()).unwrap();
+    camera.publish(&Message::new("t", vec![b'x'; 600_000], 1)).unwrap();
+    let too_large_to_keep = billing.message();
+    billing.answer("NACK", &too_large_to_keep, "");
+
+    assert_shows(&gateway, "why dsub/billing", &["1 rejected message waits for its next SUBSCRIBE"]);
+    assert_shows(&gateway, "queue show dsub/billing", &["postponed 1 of these", "next SUBSCRIBE"]);
+}

@@ -25,7 +25,7 @@ pub(crate) enum Timer {
     DelayEnd(QueueKey, Seq),
     /// The delays of the jobs that wait in this queue itself are over.
     PauseEnd(QueueKey),
-    /// The queue's deliveries go on. This timer is never cancelled, since it harms no later queue with that key.
+    /// The queue's deliveries go on. This timer need not be cancelled, since it harms no later queue with that key.
     Resume(QueueKey),
     /// The next part of a bridge's queue is read, to count the messages that no `out` rule matches any more.
     CountUnmatched(QueueRef),

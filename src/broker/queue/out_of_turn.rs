@@ -77,7 +77,7 @@ impl Queue {
     }
 
     /// Records that the message `seq` was returned. Returns whether it had been handed out of turn.
-    pub(super) fn returned_out_of_turn(&mut self, seq: Seq) -> bool {
+    pub(crate) fn returned_out_of_turn(&mut self, seq: Seq) -> bool {
         self.out_of_turn.as_mut().is_some_and(|out_of_turn| out_of_turn.taken.remove(&seq))
     }
 

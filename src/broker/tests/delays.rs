@@ -352,3 +352,97 @@ fn a_prefetch_holds_through_minutes_of_nacks() {
         assert_eq!(site.fail().len(), 1);
     }
 }
+
+/// The jobs of [`short_of_memory`].
+const LARGE_JOBS: usize = 8;
+
+/// A durable subscription that has more in flight than it may keep for a NACK. Returns those deliveries.
+fn short_of_memory() -> (Site, Vec<Delivery>) {
+    let mut site = Site::new(STORED, 50);
+    for number in 0..LARGE_JOBS {
+        site.put(&[&format!("{number}{}", "x".repeat(MEMORY_BYTES / 10))]);
+    }
+    let jobs = site.rig.deliveries(site.worker);
+    assert_eq!(jobs.len(), LARGE_JOBS);
+    (site, jobs)
+}
+
+/// The first character of each job, sorted.
+fn numbers(jobs: &[String]) -> String {
+    let sorted: std::collections::BTreeSet<_> = jobs.iter().map(|job| &job[..1]).collect();
+    assert_eq!(sorted.len(), jobs.len(), "no job comes twice");
+    sorted.into_iter().collect()
+}
+
+#[test]
+fn messages_that_were_rejected_while_memory_was_short_come_again_after_the_delay() {
+    let (mut site, jobs) = short_of_memory();
+    for job in jobs {
+        site.rig.reject(site.worker, job.id.unwrap(), true);
+    }
+    assert_eq!((site.queue().delayed as usize, site.queue().awaiting_subscribe), (LARGE_JOBS, 0));
+    assert_eq!(site.done_after(1), NONE);
+
+    let done = [site.done_after(1), site.done_after(1)].concat();
+    assert_eq!((numbers(&done).as_str(), site.queue().messages), ("01234567", 0));
+}
+
+#[test]
+fn postponed_messages_wait_until_nothing_is_in_flight() {
+    let (mut site, jobs) = short_of_memory();
+    site.rig.reject(site.worker, jobs[7].id.unwrap(), true);
+    assert_eq!(site.done_after(30), NONE);
+
+    for job in &jobs[..7] {
+        site.rig.ack(site.worker, job.id.unwrap());
+    }
+    site.rig.advance_secs(1);
+    let again = site.rig.deliveries(site.worker);
+    assert!(again.len() == 1 && again[0].duplicate && payload(&again[0]).starts_with('7'));
+}
+
+/// The job `7` has been read again and is done, while the later job `later` is delayed for one more second.
+fn reread_past_a_delayed_message() -> Site {
+    let (mut site, jobs) = short_of_memory();
+    site.rig.reject(site.worker, jobs[7].id.unwrap(), true);
+    for job in &jobs[..7] {
+        site.rig.ack(site.worker, job.id.unwrap());
+    }
+    site.rig.advance_secs(1);
+    site.put(&["later"]);
+    site.fail();
+    assert_eq!(numbers(&site.done_after(1)), "7");
+    site
+}
+
+#[test]
+fn a_delayed_message_keeps_its_delay_and_its_count_through_a_reread() {
+    let mut site = reread_past_a_delayed_message();
+    site.rig.advance_secs(1);
+    assert_eq!(site.fail()[0].redeliveries, 1);
+    assert_eq!((site.done_after(4), site.queue().messages), (vec!["later".to_owned()], 0));
+}
+
+#[test]
+fn a_message_that_a_reread_has_passed_over_reaches_the_next_connection() {
+    // It is still delayed, or in flight again.
+    for seconds in [0, 1] {
+        let mut site = reread_past_a_delayed_message();
+        site.rig.advance_secs(seconds);
+        site.rig.lose(site.worker);
+        site.worker = start_worker(&mut site.rig, STORED, 50);
+        assert_eq!((site.done_after(0), site.queue().messages), (vec!["later".to_owned()], 0));
+    }
+}
+
+#[test]
+fn a_subscription_that_rejects_all_is_read_again_ever_more_rarely() {
+    let mut site = Site::new(STORED, 1);
+    site.put(&[&"x".repeat(MEMORY_BYTES * 3 / 5)]);
+    let is_delivered = |_: &u64| {
+        let has_failed = !site.fail().is_empty();
+        site.rig.advance_secs(1);
+        has_failed
+    };
+    assert_eq!((0..200).filter(is_delivered).collect::<Vec<_>>(), [0, 2, 6, 14, 30, 62, 122, 182]);
+}

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ByCause, QueueKind};
+use crate::ConnId;
 
 /// Backlog and counters of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,4 +79,17 @@ pub struct QueueTotals {
 /// have dropped.
 pub fn dropped_when_full(dropped: &ByCause) -> u64 {
     ["queue_full_oldest", "queue_full_newest"].iter().filter_map(|cause| dropped.get(*cause)).sum()
+}
+
+/// A connected subscriber that gets no further message until it acknowledges one.
+#[derive(Clone, Copy, Debug)]
+pub struct FullWindow<'a> {
+    /// The subscriber's connection.
+    pub conn: ConnId,
+    /// Client identifier.
+    pub client_id: &'a str,
+    /// The number of its unacknowledged deliveries.
+    pub in_flight: u16,
+    /// A checksum of those deliveries and their stages, which an acknowledgement changes.
+    pub checksum: u64,
 }

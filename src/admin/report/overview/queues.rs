@@ -34,6 +34,20 @@ pub struct QueueView {
     pub paused: bool,
     /// Who takes from the queue, and what has passed through it. Set only where queues are merged by owner.
     pub activity: Option<QueueActivity>,
+    /// The clients that hold the most of its messages in flight; at most 8. Set only for a named queue or shared
+    /// subscription that is asked for with `merged` and `name`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub holders: Vec<QueueHolder>,
+}
+
+/// A client that holds messages of a queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct QueueHolder {
+    /// Client identifier.
+    pub client: String,
+    /// Messages of the queue that were sent to the client, and are not acknowledged yet.
+    pub in_flight: u64,
 }
 
 /// The consumers of a queue, and its counters since the start.
@@ -62,6 +76,9 @@ pub struct QueueActivity {
     pub purged: u64,
     /// Messages that were moved to another queue.
     pub moved: u64,
+    /// Queued messages that a durable subscription has rejected while memory was short, and gets again only after
+    /// its next SUBSCRIBE.
+    pub awaiting_subscribe: u64,
 }
 
 /// The queued messages by the kind of their queue. A message counts once for each queue that holds a copy.
@@ -112,6 +129,7 @@ impl QueueView {
             delayed: queue.delayed,
             paused: queue.paused,
             activity: None,
+            holders: Vec::new(),
         }
     }
 

@@ -66,7 +66,10 @@ impl Dispatcher {
     pub(crate) fn resume_queue(&mut self, key: QueueKey, now: Now) {
         let Some(queue) = self.queues.get(key) else { return };
         match queue.owner() {
-            Owner::Session(session) => self.pump_session(session, now),
+            Owner::Session(session) => {
+                self.reread_if_due(session, now);
+                self.pump_session(session, now);
+            }
             Owner::Group(group) if is_memory(&self.groups[group]) => self.pump_memory(group, now),
             Owner::Group(group) => {
                 self.pump_group(group, now);
@@ -132,6 +135,12 @@ impl Dispatcher {
     /// the queue, and counts the failures anew.
     pub(crate) fn end_delays_of(&mut self, session: SessionKey) {
         let own = self.sessions[session].queue();
+        self.rereads.forget(own, &mut self.timers);
+        // A reread may have passed over messages that are in flight by now.
+        for slot in self.sessions[session].inflight().iter().filter(|slot| slot.queue.key == own) {
+            self.queues[own].returned_out_of_turn(slot.seq);
+        }
+
         for key in self.sessions[session].queues(&self.groups) {
             while let Some(entry) = self.take_oldest_delayed(key) {
                 if key == own {

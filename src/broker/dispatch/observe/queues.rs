@@ -32,6 +32,8 @@ pub struct QueueSummary<'a> {
     pub delayed: u32,
     /// Whether so many messages are delayed that consumers get no others.
     pub paused: bool,
+    /// Messages that a durable subscription has rejected, and gets again only after its next SUBSCRIBE.
+    pub awaiting_subscribe: u64,
     /// The memory that the queue's waiting messages use.
     pub in_memory_bytes: usize,
     /// Whether some of the queue's messages are only on disk.
@@ -100,6 +102,8 @@ impl Dispatcher {
             Owner::Group(key) if kind == QueueKind::Named => self.groups[key].members().len(),
             _ => connected.into(),
         };
+        let postponed = if kind == QueueKind::Session && connected { queue.messages_postponed() } else { 0 };
+        let to_reread = if self.rereads.is_planned(key) { postponed } else { 0 };
         QueueSummary {
             name,
             kind,
@@ -110,7 +114,8 @@ impl Dispatcher {
             messages: queue.messages(),
             bytes: queue.bytes(),
             inflight: self.in_flight_from(key),
-            delayed: self.delays.count_waiting(key),
+            delayed: self.delays.count_waiting(key).saturating_add(to_reread.try_into().unwrap_or(u32::MAX)),
+            awaiting_subscribe: postponed - to_reread,
             paused: self.delays.is_paused(key),
             in_memory_bytes: queue.window_memory(),
             spilled: queue.is_spilled(),

@@ -17,12 +17,13 @@ use crate::remote::via_upstream::AdminClient;
 use crate::text::wrapped;
 
 /// A paragraph for each bridge and queue that is called `wanted`. That of a session belongs to its client,
-/// and has one here only for its delayed messages.
+/// and has one here only for the messages that it has rejected.
 pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> anyhow::Result<Vec<String>> {
     let queues = called(reach, wanted)?;
     let is_session = |queue: &QueueView| queue.queue_kind() == QueueKind::Session;
-    let delays_of_session = queues.iter().filter(|queue| is_session(queue)).filter_map(|queue| {
-        Some(wrapped(&format!("In the queue of {}, {}", shown(queue.label()), delays(queue)?), 0))
+    let delays_of_session = queues.iter().filter(|queue| is_session(queue)).flat_map(|queue| {
+        let sentences = [delays(queue), awaiting_subscribe(queue)].into_iter().flatten();
+        sentences.map(|sentence| wrapped(&format!("In the queue of {}, {sentence}", shown(queue.label())), 0))
     });
     // That spares a metered uplink the overview.
     if !queues.is_empty() && queues.iter().all(is_session) {
@@ -97,6 +98,7 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     if let Some(held) = queue.activity.map(|activity| activity.in_flight).filter(|held| *held > 0) {
         sentences.push(format!("Consumers hold {} of them in flight, not yet acknowledged.", grouped(held)));
     }
+    sentences.extend(holders(queue));
     sentences.extend(delays(queue));
     sentences.extend(queue.activity.and_then(|activity| expired(activity.expired)));
     if queue.dropped > 0 {
@@ -108,6 +110,36 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     let subjects = [queue.name.clone(), queue.queue_kind().broker_name(queue.label())];
     let about_it = overview.health.problems.iter().filter(|problem| subjects.contains(&problem.subject));
     format!("{}  All figures:  {show}\n{}", wrapped(&sentences.join(" "), 0), problems(about_it, advice))
+}
+
+/// `Of these, worker-1 holds 10, worker-2 holds 1.`
+fn holders(queue: &QueueView) -> Option<String> {
+    if queue.holders.is_empty() {
+        return None;
+    }
+    let named = queue.holders.iter();
+    let mut parts: Vec<String> = named
+        .map(|holder| format!("{} holds {}", shown(&holder.client), grouped(holder.in_flight)))
+        .collect();
+
+    let listed: u64 = queue.holders.iter().map(|holder| holder.in_flight).sum();
+    let others = queue.activity?.in_flight.saturating_sub(listed);
+    if others > 0 {
+        parts.push(format!("others hold {}", grouped(others)));
+    }
+    Some(format!("Of these, {}.", parts.join(", ")))
+}
+
+/// How many rejected messages a durable subscription does not get again on its present connection.
+fn awaiting_subscribe(queue: &QueueView) -> Option<String> {
+    let count = queue.activity?.awaiting_subscribe;
+    (count > 0).then(|| {
+        format!(
+            "{} for its next SUBSCRIBE, because memory was short. With a redelivery_delay in its [[queue_def]], \
+             rejected messages come again without that.",
+            counted(count, "rejected message waits", "rejected messages wait")
+        )
+    })
 }
 
 /// How many messages wait for their `redelivery_delay`, and whether they pause the queue.

@@ -3,13 +3,18 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueActivity, QueueKind, QueueView, QueuedView};
+use tidegate_admin::report::overview::{
+    QUEUES_SHOWN_MAX, QueueActivity, QueueHolder, QueueKind, QueueView, QueuedView,
+};
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::{Backlog, Broker, QueueSummary};
 use tidegate_model::link::queue_names::BridgeQueues;
-use tidegate_model::status::{QueueStatus, QueueTotals};
+use tidegate_model::status::{QueueStatus, QueueTotals, dropped_when_full};
 use tidegate_model::{SharedSort, Wall, natural_order};
+
+/// The most holders that the view of a queue names.
+const HOLDERS_LISTED_MAX: usize = 8;
 
 pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
     let mut largest = LargestQueues::new(most);
@@ -26,6 +31,17 @@ pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueSta
         largest.offer(queue.bytes, || queue.status(broker.calendar(), wall));
     }
     (largest.into_vec(), total)
+}
+
+/// The local queue that has dropped the most messages for lack of room, whatever its size.
+pub(super) fn most_dropping(broker: &Broker, wall: Wall) -> Option<QueueStatus> {
+    if broker.stats().dropped_oldest + broker.stats().dropped_new == 0 {
+        return None;
+    }
+    let dropping =
+        broker.queues().filter(|queue| queue.counters.dropped_oldest + queue.counters.dropped_new > 0);
+    let local = dropping.map(|queue| queue.status(broker.calendar(), wall)).filter(QueueStatus::is_local);
+    local.max_by_key(|queue| dropped_when_full(&queue.dropped))
 }
 
 /// The queued messages by kind. `is_dead` tells whether a named queue is a dead-letter queue.
@@ -77,9 +93,22 @@ fn merged_view(
         expired: counters.expired,
         purged: counters.purged,
         moved: counters.moved,
+        awaiting_subscribe: queue.awaiting_subscribe,
     };
     let view = QueueView::without_rates(&queue.status(broker.calendar(), wall), is_dead);
     QueueView { activity: Some(activity), ..view }
+}
+
+/// The clients that hold the most messages of a named queue or shared subscription.
+fn holders(broker: &Broker, queue: &QueueSummary<'_>) -> Vec<QueueHolder> {
+    if !matches!(queue.kind, QueueKind::Named | QueueKind::Shared) {
+        return Vec::new();
+    }
+    let mut all: Vec<_> = broker.holders_of(queue.name).collect();
+    all.shared_sort_by(|one, other| other.1.cmp(&one.1).then_with(|| natural_order(one.0, other.0)));
+
+    let listed = all.into_iter().take(HOLDERS_LISTED_MAX);
+    listed.map(|(client, in_flight)| QueueHolder { client: client.to_owned(), in_flight }).collect()
 }
 
 /// The queues that were asked for. `None`: the page's cursor names no queue, so its place is unknown.
@@ -98,7 +127,11 @@ pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Opt
             Some(SelectedQueues { queues, ..SelectedQueues::default() })
         }
         QueueSelection::Page(query) if query.merged => {
-            let view = |backlog: &Backlog<'_>| merged_view(backlog, broker, |_| false, wall);
+            let view = |backlog: &Backlog<'_>| {
+                // Finding the holders visits every session, so a list of all queues has none.
+                let holders = if query.name.is_some() { holders(broker, &backlog.queue) } else { Vec::new() };
+                QueueView { holders, ..merged_view(backlog, broker, |_| false, wall) }
+            };
             list(broker, || broker.backlogs().map(|backlog| (backlog.queue, backlog)), view, query)
         }
         QueueSelection::Page(query) => {

@@ -30,6 +30,7 @@ pub(super) enum Due {
 pub(super) struct UndeliveredLog {
     undelivered: [Logged; UndeliveredCause::ALL.len()],
     dropped_locally: Logged,
+    dead_letters: Logged,
     bridges: BTreeMap<String, BridgeLosses>,
 }
 
@@ -89,6 +90,18 @@ impl UndeliveredLog {
                 cause = DropCause::QueueFull.code(),
                 count,
                 "{} dropped by full local queues (logged once an hour)",
+                messages(count)
+            );
+        }
+
+        let (dead_letters, queue) = undelivered.dead_letters();
+        self.dead_letters.note(dead_letters);
+        if let Some(count) = self.dead_letters.take(due) {
+            warn!(
+                cause = "dead_letter",
+                count,
+                queue,
+                "{} failed at their consumer and became dead letters (logged once an hour, with the last queue)",
                 messages(count)
             );
         }

@@ -1,0 +1,50 @@
+//! Which clients hold unacknowledged messages. Each query visits every session, so that a delivery costs nothing.
+
+use tidegate_model::status::FullWindow;
+
+use crate::Broker;
+use crate::session::Session;
+
+impl Broker {
+    /// The clients that hold messages of the named queue or shared subscription `name`, each with their number.
+    pub fn holders_of(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
+        let dispatcher = &self.dispatcher;
+        let group = dispatcher.groups.by_name().get(name);
+        let queue = group.map(|group| dispatcher.queues.reference(dispatcher.groups[*group].queue()));
+
+        let clients = dispatcher.sessions.iter().filter(|(_, session)| session.kind().is_client());
+        clients.filter_map(move |(_, session)| {
+            let held = session.inflight().iter().filter(|slot| Some(slot.queue) == queue).count();
+            (held > 0).then(|| (&**session.client_id(), held as u64))
+        })
+    }
+
+    /// The subscribers whose window is full. One that holds only jobs of named queues is left out, since a job may
+    /// take long.
+    pub fn full_windows(&self) -> impl Iterator<Item = FullWindow<'_>> {
+        self.dispatcher.sessions.iter().filter_map(|(_, session)| self.full_window(session))
+    }
+
+    fn full_window<'a>(&self, session: &'a Session) -> Option<FullWindow<'a>> {
+        let dispatcher = &self.dispatcher;
+        let conn = session.conn()?;
+        let inflight = session.inflight();
+        if inflight.count() == 0 {
+            return None;
+        }
+
+        let next_sizes = session.queues(&dispatcher.groups).filter_map(|key| dispatcher.queues[key].front());
+        let next_size = next_sizes.map(|entry| entry.message.size()).max().unwrap_or(1);
+        if session.has_room_in_window(next_size, dispatcher.limits.inflight_bytes_max) {
+            return None;
+        }
+        if inflight.iter().all(|slot| dispatcher.groups.named_queue_of(slot, &dispatcher.queues).is_some()) {
+            return None;
+        }
+
+        let parts =
+            inflight.iter().map(|slot| slot.seq << 20 | u64::from(slot.id.get()) << 4 | slot.stage as u64);
+        let checksum = parts.fold(0, u64::wrapping_add);
+        Some(FullWindow { conn, client_id: session.client_id(), in_flight: inflight.count(), checksum })
+    }
+}
