@@ -187,6 +187,10 @@ pub(crate) fn details(queue: &QueueView) -> String {
     if queue.delayed > 0 {
         out += &format!("  delayed    {} of these, after a failure\n", grouped(queue.delayed));
     }
+    if activity.awaiting_subscribe > 0 {
+        let count = grouped(activity.awaiting_subscribe);
+        out += &format!("  postponed  {count} of these: rejected, and sent again after its next SUBSCRIBE\n");
+    }
     if queue.paused {
         out += "  paused     until a delay ends: delayed messages fill its share of memory\n";
     }
