@@ -333,8 +333,9 @@ fn a_new_message_is_the_oldest_behind_stored_copies_but_not_behind_an_unread_bac
     }
 
     rig.kill_and_restart(1);
+    rig.advance_secs(MINUTE);
     rig.publish_copies("state/level", "reading", 1);
-    assert_ne!(rig.oldest_secs(BRIDGE), Some(0));
+    assert!(rig.oldest_secs(BRIDGE) >= Some(MINUTE));
 }
 
 #[test]
