@@ -12,6 +12,8 @@
 //!   sooner would write the messages in flight too, whose settlements follow, and so on without end.
 //!   Deferred rows have no settlements, so a batch that only they hold is due with its first settlement.
 //!   Those of `relaxed` topics have a deadline instead, since their rule asks for one commit in its time.
+//! - The commit of `relaxed` messages takes along some that are in flight. Their settlements would cost a
+//!   second commit, so a batch of settlements alone waits for as long as such a message does.
 //!
 //! Bound: one deadline for each operation of the batch.
 
@@ -56,6 +58,8 @@ pub(super) struct BatchHolds {
     /// written.
     unheld: usize,
     has_settlements: bool,
+    /// Until when a batch of settlements alone is held. This outlasts the batch.
+    settlements_until: Option<Mono>,
     /// When the batch must be written for the sake of its settlements, and of the operations without a
     /// deadline of their own.
     limit: Option<Mono>,
@@ -107,6 +111,11 @@ impl BatchHolds {
         }
     }
 
+    /// Lets later batches wait until `until` if they have nothing but settlements.
+    pub(super) fn hold_settlements(&mut self, until: Mono) {
+        self.settlements_until = Some(until);
+    }
+
     pub(super) fn is_deferring(&self) -> bool {
         self.deferred_until.is_some() || self.relaxed_rows_by.is_some()
     }
@@ -128,10 +137,13 @@ impl BatchHolds {
     /// When the batch must be written. `None`: nothing asks for a delay.
     #[inline]
     pub(super) fn until(&self) -> Option<Mono> {
-        let until = Mono::earliest([self.first(), self.deferred_until])?;
-        if self.has_settlements && !self.has_deadlines() {
+        let until = if self.has_deadlines() || !self.has_settlements {
+            Mono::earliest([self.first(), self.deferred_until])?
+        } else if self.unheld == 0 && !self.is_deferring() {
+            self.settlements_until?
+        } else {
             return None;
-        }
+        };
         Some(self.limit.map_or(until, |limit| limit.min(until)))
     }
 
@@ -142,6 +154,7 @@ impl BatchHolds {
         while self.deadlines.front().is_some_and(|first| first.has_ended(batch)) {
             self.deadlines.pop_front();
         }
+        self.settlements_until.take_if(|until| *until <= now);
         if self.until().is_some() {
             let lingered = now.plus_millis(self.linger_millis.into());
             let unheld =

@@ -210,6 +210,26 @@ fn the_retained_values_of_a_relaxed_topic_are_written_once_in_its_time() {
 }
 
 #[test]
+fn the_settlement_of_a_relaxed_message_waits_for_the_next_commit_or_the_rules_time() {
+    let mut world = World::with(limits(), 1);
+    let settle_after_commit = |world: &mut World, topic| {
+        world.say(topic, 1);
+        world.wait(750);
+        world.commit();
+        let delivery = world.deliveries(ConnId(2))[0];
+        world.settle(ConnId(2), delivery);
+    };
+    settle_after_commit(&mut world, "relaxed/a");
+    world.wait(749);
+    assert!(world.round().is_none());
+    world.wait(1);
+    assert!(matches!(world.round().unwrap().ops[..], [Op::Settle { .. }]));
+
+    settle_after_commit(&mut world, "sync/a");
+    assert!(world.round().is_some(), "other topics follow store.linger");
+}
+
+#[test]
 fn at_the_end_everything_that_was_acknowledged_early_is_written() {
     let mut world = World::with(limits(), 1);
     world.say("relaxed/a", 1);
