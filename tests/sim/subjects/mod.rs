@@ -6,6 +6,7 @@ mod clocks;
 mod damage;
 mod expiry;
 mod outage;
+mod relaxed;
 mod searches;
 mod space;
 mod transactions;
