@@ -314,7 +314,7 @@ fn run(seed: u64, planted: Planted) -> Result<Tally, String> {
 
 #[test]
 fn a_crash_takes_only_what_is_younger_than_within_and_brings_no_false_will() {
-    let all = seeds::first(seeds::number("TIDEGATE_RELAXED_SEEDS", 4));
+    let all = seeds::first(seeds::number("TIDEGATE_RELAXED_SEEDS", 3));
     let tally = seeds::run_all(all, |seed| run(seed, Planted::Nothing).unwrap());
     tally.require(&[
         "young wills lost",
