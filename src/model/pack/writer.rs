@@ -94,11 +94,6 @@ impl Writer {
         self.ends.is_empty()
     }
 
-    /// The size before compression.
-    pub fn text_bytes(&self) -> usize {
-        self.text.len()
-    }
-
     /// A pack of at most `bytes_max` with all messages, or else with about as many of the first as fit.
     /// `None`: not even one fits.
     pub fn finish(&self, bytes_max: usize) -> Option<Packed> {
