@@ -1,11 +1,13 @@
 //! The commands, the scripts of the packages and the manual, as an operator runs them.
 
+mod flags;
 mod hosts;
 pub mod init;
 mod machine;
 mod manual;
 mod names;
 mod packages;
+mod piped_queues;
 mod queue_import;
 mod queue_names;
 mod queue_screens;

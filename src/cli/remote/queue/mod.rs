@@ -4,6 +4,7 @@ mod count;
 mod import;
 pub(crate) mod list;
 mod names;
+mod piped;
 mod purge;
 mod search;
 mod show;
@@ -273,7 +274,7 @@ impl CommonArgs {
 
     /// Prints the named queues and those of bridges. A person who watches the pipe is told of the others.
     fn list_for_programs(&self) -> anyhow::Result<ExitCode> {
-        self.print(&self.get_list("/queues")?)?;
+        self.print(&QueueResponse::Queues(self.all_rows()?))?;
         if !self.json
             && io::stderr().is_terminal()
             && let Ok(all) = list::longest(&self.reach()?, usize::MAX)
@@ -285,7 +286,7 @@ impl CommonArgs {
     }
 
     fn show(&self, name: &str) -> anyhow::Result<ExitCode> {
-        let lines = self.queues_named(name)?;
+        let lines = self.rows_named(name)?;
         if self.screen().is_none() && !lines.is_empty() {
             return self.print(&QueueResponse::Queues(lines));
         }
@@ -311,9 +312,7 @@ impl CommonArgs {
 
     /// The queue called `name`, or all queues of the bridge called `name`.
     fn queues_named(&self, name: &str) -> anyhow::Result<Vec<QueueLine>> {
-        let QueueResponse::Queues(lines) = self.get("/queues")? else {
-            bail!("unexpected response from the gateway")
-        };
+        let lines = piped::rows_of(self.get("/queues")?)?;
         Ok(queues_named(name, lines, |line| &line.name))
     }
 
