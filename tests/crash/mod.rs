@@ -16,6 +16,7 @@ mod standby;
 mod stopped;
 mod subscriber;
 mod subscriptions;
+mod syncs;
 mod wills;
 mod world;
 

@@ -105,7 +105,8 @@ impl GatewayOptions {
         self.prepare_in(folder)
     }
 
-    fn prepare_in(self, folder: TempDir) -> Gateway {
+    /// As [`prepare`](Self::prepare), in this folder.
+    pub fn prepare_in(self, folder: TempDir) -> Gateway {
         Gateway {
             options: self,
             folder,
