@@ -50,10 +50,6 @@ impl WriterThread {
         if let Err(error) = self.serve() {
             self.shared.fail(&format!("{error}{}", error.reboot_advice().unwrap_or_default()));
         }
-        // Dropping the worker closes the channels to the other threads, which ends them.
-        *self.worker() = None;
-        // The waiting batches will never be committed, so they no longer count as pending.
-        self.shared.counters.pending_bytes.store(0, Ordering::Relaxed);
     }
 
     /// A poisoned lock is harmless: the panic has failed the store.
@@ -124,6 +120,16 @@ impl WriterThread {
                 worker.writer.end_checkpoint(outcome);
             }
         }
+    }
+}
+
+/// Also runs after a panic of the thread. Closing the store would otherwise wait for the other threads forever.
+impl Drop for WriterThread {
+    fn drop(&mut self) {
+        // Dropping the worker closes the channels to the other threads, which ends them.
+        *self.worker() = None;
+        // The waiting batches will never be committed, so they no longer count as pending.
+        self.shared.counters.pending_bytes.store(0, Ordering::Relaxed);
     }
 }
 
