@@ -9,6 +9,8 @@
 //! readers see them all the same until the cache forgets them, and the WAL's handle and the database's are
 //! told once each.
 
+mod successor;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -63,6 +65,7 @@ struct State {
     is_moved: bool,
     /// Whether the disk was unplugged while the file was open.
     is_pulled_out: bool,
+    succession: successor::Succession,
 }
 
 /// A simulated file in memory, into which tests inject faults.
@@ -167,7 +170,8 @@ impl SimMedia {
         Self { state: Mutex::new(state), unlinked: Mutex::default() }
     }
 
-    fn unlinked_now(&self) -> Option<Arc<Self>> {
+    /// The scratch file, if it was created.
+    pub(crate) fn unlinked_now(&self) -> Option<Arc<Self>> {
         self.unlinked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -527,6 +531,18 @@ impl Media for SimMedia {
             state.race_with_rival();
         }
         Ok(())
+    }
+
+    fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {
+        Ok(Some(self.create_copy()?))
+    }
+
+    fn succeed(&self) -> io::Result<()> {
+        self.rename_copy()
+    }
+
+    fn drop_successor(&self) {
+        self.remove_copy();
     }
 
     fn unlinked(&self) -> io::Result<Arc<dyn Media>> {

@@ -2,6 +2,7 @@
 
 mod backlogs;
 mod byte_sums;
+mod compaction;
 mod copies;
 mod damaged_backlogs;
 mod deferred;
@@ -29,6 +30,7 @@ mod power;
 mod salvage;
 mod scratch;
 mod stale;
+mod stops;
 pub(crate) mod support;
 mod tools;
 mod wear;

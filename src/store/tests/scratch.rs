@@ -159,3 +159,24 @@ fn without_a_scratch_file_messages_wait_in_memory_until_it_can_be_made() {
     assert_eq!(numbers(&run.read_all(SCRATCH, 1)), (1..=100).collect::<Vec<_>>());
     run.store.close().unwrap();
 }
+
+#[test]
+fn a_flipped_bit_in_the_scratch_file_stops_the_store_before_it_is_delivered() {
+    // The second byte of the message's length, and a byte of its payload.
+    for (at, what) in [(1, "a length"), (500, "a checksum")] {
+        let media = Arc::new(SimMedia::default());
+        let mut run = Driver::open_on(media.clone(), options("unused".as_ref())).unwrap();
+        run.commit(create());
+        run.commit(vec![both(1, noise(1, 1000))]);
+
+        let scratch = media.unlinked_now().expect("the message was written");
+        scratch.write_at(at as u64, &[scratch.image()[at] ^ 0x40]).unwrap();
+        let reason = run.failure_of_page(SCRATCH, 1);
+        assert!(reason.contains("scratch file") && reason.contains(what), "{reason}");
+        drop(run);
+
+        assert!(!media.is_noted_unreadable(), "the main file is sound");
+        let mut run = Driver::open_on(media, options("unused".as_ref())).unwrap();
+        assert_eq!(run.read_all(LASTING, 1)[0].message.payload(), noise(1, 1000).payload());
+    }
+}

@@ -266,6 +266,26 @@ impl Driver {
         })
     }
 
+    /// Asks for a page that must fail the store, and returns the reason.
+    pub fn failure_of_page(&mut self, queue: u32, from: Seq) -> String {
+        let queue = QueueId(queue);
+        let bytes_max = 1 << 20;
+        self.store.load(PageRequest {
+            queue,
+            from,
+            bytes_max,
+            messages_max: 1,
+            probe: None,
+            is_browse: false,
+        });
+        while self.failed.is_none() {
+            self.wakeup.recv_timeout(EVENT_WAIT).expect("the store answers");
+            self.poll();
+            assert!(!self.events.iter().any(|event| matches!(event, StoreEvent::Page(_))), "a page has come");
+        }
+        self.wait_failed()
+    }
+
     /// As large as those of consumers that choose.
     pub fn page_for(&mut self, queue: u32, from: Seq, probe: Option<Arc<Probe>>) -> Page {
         self.load(PageRequest {

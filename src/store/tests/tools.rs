@@ -2,6 +2,7 @@
 
 use tidegate_model::storage::*;
 
+use super::backlogs;
 use super::support::*;
 use crate::media::RealFile;
 use crate::media::layout::Superblock;
@@ -69,6 +70,27 @@ fn a_backup_of_a_store_in_use_holds_everything_acknowledged_before_it() {
     let mut copy = Driver::open(options(&backup)).unwrap();
     assert_eq!(copy.read_all(2, 1).len(), 6001);
     assert_eq!(copy.store.tools().verify().unwrap().problems, Vec::<String>::new());
+}
+
+#[test]
+fn no_backup_is_made_while_a_backlog_file_with_messages_is_missing() {
+    let folder = tempfile::tempdir().unwrap();
+    let [path, card, drawer, backup] =
+        ["store", "card", "drawer", "backup"].map(|name| folder.path().join(name));
+    let mut run = backlogs::open(backlogs::with_card(&path, &card));
+    backlogs::fill(&mut run, 1..11);
+    run.store.close().unwrap();
+
+    std::fs::rename(&card, &drawer).unwrap();
+    let run = backlogs::open(backlogs::with_card(&path, &card));
+    let refusal = run.store.tools().backup(&backup).unwrap_err().to_string();
+    assert!(refusal.contains("would lack the messages") && !backup.exists(), "{refusal}");
+
+    std::fs::rename(&drawer, &card).unwrap();
+    run.store.poll_backlogs_at_once();
+    run.store.tools().backup(&backup).unwrap();
+    let mut copy = Driver::open(options(&backup)).unwrap();
+    assert_eq!(backlogs::numbers_of(&mut copy, backlogs::IMAGES), Vec::from_iter(1..11));
 }
 
 #[test]

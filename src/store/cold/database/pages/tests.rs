@@ -320,6 +320,26 @@ fn redb_is_refused_each_page_with_a_flipped_bit_and_no_other() {
     }
 }
 
+/// No parent has its checksum yet, or the parent is cached and never read again.
+#[test]
+fn a_page_that_was_written_in_this_run_must_read_the_same() {
+    let media = Arc::default();
+    let region = region_of(&media);
+    let database =
+        Builder::new().set_cache_size(0).create_with_backend(OffsetBackend(region.clone())).unwrap();
+    let value = [0xa7; 900];
+    let tx = database.begin_write().unwrap();
+    tx.open_table(SMALL).unwrap().insert(&[1; 12], &value[..]).unwrap();
+    tx.open_table(LARGE).unwrap();
+    tx.open_table(TEXT).unwrap();
+    tx.commit().unwrap();
+    assert_eq!(read_by_redb(&database).unwrap().len(), 1);
+
+    let at = media.image().windows(value.len()).rposition(|bytes| bytes == value).unwrap();
+    media.write_at(at as u64, &[value[0] ^ 1]).unwrap();
+    assert!(read_by_redb(&database).is_err() && region.reads().has_wrong_page());
+}
+
 /// Without a cache redb reads back the pages of its open transaction, whose checksums it has not computed yet.
 #[test]
 fn forgotten_checksums_raise_no_false_alarm_within_a_transaction() {
