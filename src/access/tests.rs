@@ -200,3 +200,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_percent_sign_that_names_nothing_stays_in_a_rule() {
+    let rules = Arc::new(RuleSet::parse("acl", "allow write %c/100%/%x", false).unwrap());
+    let rights = Rights::new(&rules, None, "a", None);
+    assert!(rights.write("a/100%/%x").allowed && !rights.write("a/100/x").allowed);
+    assert_eq!(crate::fill_in_names("%c/100%/%x", None, "a").as_deref(), Some("a/100%/%x"));
+}
+
+#[test]
+fn a_name_that_a_client_has_merely_sent_is_not_known() {
+    let rules = Some(Arc::new(RuleSet::parse("acl", "allow read # user ann", false).unwrap()));
+    for trusts_user_names in [false, true] {
+        let mut access = crate::policy::Access::default();
+        access.rules.rules = rules.clone();
+        access.listeners.push(crate::policy::ListenerAccess { trusts_user_names, ..Default::default() });
+
+        let known = crate::KnownUsers::of(&access);
+        assert!(known.lists("ann") && known.knows_accepted("ann") && !known.lists("a token"));
+        assert_eq!(known.knows_accepted("a token"), !trusts_user_names);
+    }
+}

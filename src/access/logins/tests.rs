@@ -254,3 +254,66 @@ fn each_rejection_costs_about_as_much_as_the_costliest_hash() {
         assert!(rounds.abs_diff(costly.rounds()) <= costly.rounds() / 2, "{user}: {rounds}");
     }
 }
+
+/// Made with the secret below, for "ann", and valid until 2100.
+const TOKEN: &str = concat!(
+    "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhbm4iLCJleHAiOjQxMDI0NDQ4MDB9.",
+    "pYLz7ZzBYMIejdxASPg_PTkTG4ETkpgOqYJprnBGuGI"
+);
+const SECRET: &[u8] = b"a secret of thirty-two bytes, or more";
+
+#[test]
+fn a_wrong_token_is_denied_and_counts_as_a_failed_login() {
+    let terms = crate::token::TokenTerms { user_claim: "sub".into(), ..Default::default() };
+    let tokens = Some(Arc::new(TokenKeys::new("HS256", SECRET, &terms).unwrap()));
+    let mut gate = Gate::new(Policy { tokens, ..policy() }, &[0; 32]);
+    let now = Mono(0);
+    let mut log_in = |token: &str| {
+        assert_eq!(gate.begin(1, login("bob", token), 0, now), Begin::Wait);
+        let job = gate.next_job(&mut Vec::new(), now).unwrap();
+        gate.finish(job.run(1_800_000_000, &mut HashMemory::default()), now).unwrap().1
+    };
+    let identity = log_in(TOKEN).unwrap();
+    assert_eq!((identity.user.as_deref(), identity.method), (Some("ann"), Method::Token));
+
+    let (claims, _) = TOKEN.rsplit_once('.').unwrap();
+    for _ in 0..2 {
+        let denied = log_in(&format!("{claims}.{}", "A".repeat(43)));
+        assert_eq!(denied, Err(Denied::Token(crate::token::BadToken::Signature)));
+    }
+    assert_eq!(gate.begin(1, login("bob", TOKEN), 0, now), Begin::Done(Err(Denied::TooManyFailures)));
+}
+
+#[test]
+fn a_repeated_wrong_password_is_denied_without_a_hash() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    let now = Mono(0);
+    for id in [1, 2] {
+        assert_eq!(gate.begin(id, login("ann", "wrong"), 0, now), Begin::Wait);
+    }
+    assert_eq!(run(&mut gate, now), Some((1, Err(Denied::Credentials))));
+
+    let mut ready = Vec::new();
+    assert!(gate.next_job(&mut ready, now).is_none());
+    assert_eq!(ready, [(2, Err(Denied::Credentials))]);
+    assert_eq!(gate.begin(3, login("ann", "wrong"), 0, now), Begin::Done(Err(Denied::Credentials)));
+}
+
+#[test]
+fn a_login_that_cannot_be_right_is_denied_without_a_hash() {
+    let mut gate = Gate::new(Policy { is_mosquitto_compatible: true, ..policy() }, &[0; 32]);
+    for password in [String::new(), "x".repeat(LOGIN_BYTES_MAX)] {
+        assert_eq!(gate.begin(1, login("ann", &password), 0, Mono(0)), Begin::Done(Err(Denied::Credentials)));
+    }
+}
+
+#[test]
+fn the_oldest_remembered_password_gives_way_at_the_bound() {
+    let mut gate = Gate::new(policy(), &[0; 32]);
+    let key = |n: usize| std::array::from_fn(|at| n.to_le_bytes().get(at).copied().unwrap_or(0));
+    for n in 0..=VERIFIED_MAX {
+        gate.remember(key(n), &login("ann", "right"));
+    }
+    assert_eq!((gate.verified.len(), gate.order.len()), (VERIFIED_MAX, VERIFIED_MAX));
+    assert!(!gate.verified.contains_key(&key(0)));
+}

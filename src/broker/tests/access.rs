@@ -1,6 +1,8 @@
 //! Access rules: the table of questions asked of the broker, sessions that belong to users, and rights that
 //! are withdrawn.
 
+mod rights;
+mod undelivered;
 mod ways;
 
 use std::sync::Arc;

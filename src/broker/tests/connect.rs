@@ -225,6 +225,7 @@ fn after_a_store_error_nothing_is_acknowledged_any_more() {
     let mut rig = Rig::new();
     let (conn, _) = rig.durable("a");
     rig.subscribe(conn, "t", Qos::AtLeastOnce);
+    let second = rig.transient("b");
     rig.auto = false;
     rig.publish(conn, "t", "x", Qos::AtLeastOnce, 1);
     rig.heard(conn);
@@ -232,6 +233,12 @@ fn after_a_store_error_nothing_is_acknowledged_any_more() {
     rig.commit(1);
     rig.publish(conn, "u", "x", Qos::AtLeastOnce, 2);
     assert!(rig.heard(conn).is_empty());
+
+    // No earlier answer holds this client's back, and its message needs no write.
+    rig.publish(second, "u", "x", Qos::AtLeastOnce, 1);
+    assert!(rig.heard(second).is_empty());
+    let late = rig.connect_with("c", |request| request.expiry = SessionExpiry::WithConnection);
+    assert!(rig.heard(late).is_empty());
 }
 
 #[test]

@@ -76,6 +76,28 @@ fn returned_messages_are_trimmed_and_come_again_in_order_with_their_counts() {
 }
 
 #[test]
+fn a_delayed_job_keeps_no_returned_one_in_memory() {
+    let delayed = QueueDef { redelivery_delay_millis: 2000, ..QueueDef::default() };
+    let mut rig = Rig::with(BrokerConfig { queue_defs: vec![delayed], ..limits() });
+    let publisher = rig.transient("p");
+    let leaving = rig.worker("leaving");
+    for n in 0..12 {
+        rig.put(publisher, &[&padded(&n.to_string(), 3000)]);
+    }
+    let first = rig.deliveries(leaving).remove(0);
+    rig.reject(leaving, first.id.unwrap(), true);
+    rig.goodbye(leaving);
+    rig.broker.dispatcher.reclaim(WINDOWS_BYTES);
+    assert!(rig.broker.gauges().queue_memory < 2 * 3000, "only the delayed job stays");
+
+    let next = rig.worker("next");
+    let jobs = |rig: &mut Rig| Vec::from_iter(rig.drain_counted(next).into_iter().map(|(job, _)| job));
+    assert_eq!(jobs(&mut rig), Vec::from_iter((1..12).map(|n| n.to_string())));
+    rig.advance_secs(2);
+    assert_eq!(jobs(&mut rig), ["0"]);
+}
+
+#[test]
 fn a_selector_finds_a_returned_message_that_was_trimmed_behind_others() {
     let mut rig = Rig::with(limits());
     let publisher = rig.transient("p");
