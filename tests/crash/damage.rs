@@ -1,8 +1,8 @@
 //! Random damage of a store, from one bit to 4 MiB, at rest and in use. A supervisor restarts the gateway.
 //!
-//! It must serve again, deliver nothing false, report each loss, and then make a backup. `docs/reference/
-//! durability-details.md` has the exceptions: the end of the write-ahead log, a store that goes back as a whole,
-//! and what lies below a lost branch.
+//! It must serve again, deliver nothing false, report each loss, and then make a backup. The exceptions are in
+//! `src/store/DURABILITY.md` and `docs/reference/durability-details.md`: the end of the write-ahead log, a store
+//! that goes back as a whole, and what lies below a lost branch.
 //!
 //! A recovered store then gets a second life, in which nothing may fail. The store's own tests bound the losses.
 //!

@@ -15,7 +15,8 @@
 //!
 //! With large jobs or prefetches, the excess of a few queues could take all memory and stop the healthy ones.
 //! So a job for which there is [no room](Delays::has_room) is delayed *in place*: it waits in its named queue,
-//! from where it can be evicted, and the queue pauses for the whole delay.
+//! from where it can be evicted, and the queue pauses for the whole delay. A `purge` or `move` in that queue
+//! ends such a delay, and a bridge does not wait for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

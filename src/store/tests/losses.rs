@@ -1,4 +1,4 @@
-//! The bounds of "What damage loses" in `docs/reference/durability-details.md`, row by row. Those of the first
+//! The bounds of "What each kind of page loses" in `src/store/DURABILITY.md`, row by row. Those of the first
 //! page alone are in [`stale`](super::stale), and that of a WAL record is in [`salvage`](super::salvage).
 
 use std::sync::Arc;

@@ -56,7 +56,8 @@ impl World {
 
     fn check_first_send(&mut self, number: usize, age_max: u64) -> CheckResult {
         let message = &self.model.messages[number];
-        // queues.md: retained messages still reach the central broker. QoS 0 without `keep_qos0` is not queued.
+        // age-limit.md: retained messages still reach the central broker.
+        // QoS 0 without `keep_qos0` is not queued.
         let is_unqueued = message.kind == Kind::Qos0 && !self.setup.sites[message.site].keep_qos0;
         if is_unqueued || matches!(message.kind, Kind::State | Kind::Event) {
             return Ok(());

@@ -27,7 +27,8 @@ const RECOVERY: u64 = 120 * SECOND;
 const LIST_CHANGE: u64 = 180 * SECOND;
 /// After so long without an arrival, and with empty queues, the world is at rest.
 const QUIET: u64 = 60 * SECOND;
-/// packs.md: the pause between two tries is at most as long as the unpacker has been silent.
+/// `src/bridge/link/packing/stream.rs`: the pause between two tries is at most as long as the unpacker has been
+/// silent.
 const RECEIPT_PAUSE: u64 = 330 * SECOND;
 /// time.md: the longest wait of a bridge for a date that is unset or doubted.
 const CLOCK_WAIT: u64 = 120 * SECOND;

@@ -22,8 +22,9 @@ const HOUR_AND_MORE: u64 = 3_700 * SECOND;
 /// The most that a replay takes if nothing holds it up.
 const QUICK_REPLAY: u64 = 5 * SECOND;
 
-/// forwarding-details.md: after a slow replay, the next request waits ten times as long. A site has so few
-/// setpoints that only a *stall* makes a replay slow: a time in which its bridge is connected and cannot read.
+/// `SLOW_PAUSE_FACTOR` in `src/bridge/upstream/mqtt/replay/mod.rs`: after a slow replay, the next request waits
+/// ten times as long. A site has so few setpoints that only a *stall* makes a replay slow: a time in which its
+/// bridge is connected and cannot read.
 #[derive(Default)]
 pub struct ReplayPause {
     /// The last stall, joined with those that it follows closely.
@@ -72,7 +73,7 @@ impl World {
             if matches!(bridge.brokers, Brokers::Sharded(_)) {
                 continue;
             }
-            // forwarding-details.md: with MQTT 3.1.1 a live change is retained only at the next connection.
+            // mosquitto-differences.md: with MQTT 3.1.1 a live change is retained only at the next connection.
             let is_mqtt_311 =
                 bridge.keys.contains(&"protocol = 4") || self.version_of(self.setup.first_hop()) == 4;
             // several-brokers.md: the old session's setpoint can come last, and stays until the next one too.

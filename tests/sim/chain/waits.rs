@@ -1,5 +1,6 @@
 //! When a bridge may take PUBACK 0x10 for an acknowledgement: forwarding-details.md, "The wait for a
-//! subscriber". All topics of the chain have a subscriber, so each reconnect has the second sign.
+//! subscriber". The head of `src/bridge/link/subscribers/mod.rs` has the two signs that begin a wait. All topics
+//! of the chain have a subscriber, so each reconnect has the second sign.
 //!
 //! The model sees what a scripted broker has sent, not what has reached the bridge. In doubt it allows the
 //! shorter wait.
