@@ -37,8 +37,6 @@ const SHUTDOWN_FLUSH_MILLIS_MAX: u64 = 1_000;
 const ATTACH_PAUSE_MILLIS: u64 = 1_000;
 /// A timer that is served later than this shows that the thread has stood still.
 const TIMER_LATE_MIN: Duration = Duration::from_millis(50);
-/// The timer is not postponed by less than this, so a busy link does not set it for each message.
-const TIMER_POSTPONE_MIN: Duration = Duration::from_millis(100);
 
 /// How one attachment ended.
 enum Ended {
@@ -210,8 +208,8 @@ impl LinkTask {
         }
     }
 
-    /// Sets the timer to the link's next deadline. Each acknowledgement moves that, and a timer that stayed would
-    /// wake the thread for nothing.
+    /// Sets the timer to the link's next deadline. An earlier setting may stay: waking for nothing is
+    /// harmless and rarer than deadlines that move.
     fn arm(&mut self, mut timer: Pin<&mut Sleep>, stop_by: Option<Instant>) {
         let log = self.uplink.link.message_notices().next_deadline();
         let link = Mono::earliest([self.uplink.next_deadline(), self.meter_reader.next_deadline(), log]);
@@ -220,9 +218,6 @@ impl LinkTask {
         let wanted = link.into_iter().chain(stop_by).fold(far, Instant::min).into();
         if timer.is_elapsed() || wanted < timer.deadline() {
             timer.as_mut().reset(wanted);
-        } else if timer.deadline() + TIMER_POSTPONE_MIN <= wanted {
-            // After a reset to a later time, tokio would still wake at the earlier one.
-            timer.set(sleep_until(wanted));
         }
     }
 
