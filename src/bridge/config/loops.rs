@@ -3,7 +3,7 @@
 use tidegate_model::topic;
 
 use super::kind::Kind;
-use super::rules::{local_filter, remote_filters_overlap};
+use super::rules::{local_filter, remote_filter};
 use super::{LinkConfig, Protocol, Rule};
 
 /// Why the messages of `link` could loop with `mark_path = false`, if they could. `links` are all links of the
@@ -13,12 +13,27 @@ pub fn loop_risk(link: &LinkConfig, links: &[LinkConfig]) -> Option<String> {
     if link.kind != Kind::Mqtt || link.protocol != Protocol::V5 {
         return None;
     }
-    let is_forwarded = |inbound: &Rule| {
-        link.out.iter().any(|out| topic::overlap(&local_filter(out), &local_filter(inbound)))
+    let is_deciding =
+        |(at, rule): &(usize, &Rule)| !link.out[..*at].iter().any(|earlier| hides(earlier, rule));
+    let out: Vec<&Rule> = link.out.iter().enumerate().filter(is_deciding).map(|(_, rule)| rule).collect();
+
+    let overlaps = |inbound: &Rule, filter: fn(&Rule) -> String| {
+        out.iter().any(|out| topic::overlap(&filter(out), &filter(inbound)))
     };
-    if remote_filters_overlap(link) || links.iter().flat_map(|it| &it.inbound).any(is_forwarded) {
+    let comes_back = link.inbound.iter().any(|inbound| overlaps(inbound, remote_filter));
+    if comes_back || links.iter().flat_map(|it| &it.inbound).any(|inbound| overlaps(inbound, local_filter)) {
         return Some("an in rule overlaps its out rules".to_owned());
     }
+
     let keeps_topic = |out: &&Rule| out.remote_topic.is_none() && out.remote_prefix == out.local_prefix;
-    Some(format!("its out rule {} has no remote_prefix", link.out.iter().find(keeps_topic)?.filter))
+    Some(format!("its out rule {} has no remote_prefix", out.into_iter().find(keeps_topic)?.filter))
+}
+
+/// Whether `earlier` gives all topics of `rule` their names, so that `rule` can only add a priority. A rule
+/// passes over the parent of `#` if that lacks its prefix.
+fn hides(earlier: &Rule, rule: &Rule) -> bool {
+    let filter = local_filter(rule);
+    let shortest = filter.strip_suffix("/#").unwrap_or(&filter);
+    let has_prefix = earlier.local_prefix == rule.local_prefix || shortest.starts_with(&earlier.local_prefix);
+    has_prefix && topic::covers(&local_filter(earlier), &filter)
 }

@@ -53,7 +53,8 @@ fn check_asks_for_loop_detection_when_a_later_rule_needs_it() {
         "[[bridge]]\nname = 'b'\nurl = 'mqtt://127.0.0.1:3'\nclient_id = 'b'\nin = [{ filter = 'x/#' }]";
     for (rule, is_needed) in [
         ("[[bridge.out]]\nfilter = 'logs/#'\nremote_prefix = 'archive/'", false),
-        ("[[bridge.out]]\nfilter = 'spBv1.0/#'", true),
+        ("[[bridge.out]]\nfilter = '$SYS/broker/uptime'", true),
+        ("[[bridge.out]]\nfilter = '+/alarms/#'\npriority = 'high'", false),
         ("[[bridge.in]]\nfilter = 'commands/#'", true),
         (second_bridge, true),
     ] {
@@ -61,6 +62,17 @@ fn check_asks_for_loop_detection_when_a_later_rule_needs_it() {
         assert_eq!(warnings(&changed).contains("remove mark_path = false"), is_needed, "{rule}");
         assert!(!warnings(&changed.replace("mark_path = false", "")).contains("mark_path"), "{rule}");
     }
+}
+
+#[test]
+fn a_rule_without_a_prefix_needs_loop_detection_only_where_it_names_topics() {
+    const RULE: &str = "\n[[bridge.out]]\nfilter = 'spBv1.0/#'\n";
+    let config = written("--name site --listen mqtt://127.0.0.1:1 --upstream mqtt://127.0.0.1:2");
+    let above = config.replace("\n[[bridge.out]]\n", &format!("{RULE}[[bridge.out]]\n"));
+    assert!(warnings(&above).contains("remove mark_path = false"));
+
+    let below = warnings(&format!("{config}{RULE}"));
+    assert!(below.contains("move this rule above") && !below.contains("mark_path"), "{below}");
 }
 
 #[test]
