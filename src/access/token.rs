@@ -5,6 +5,8 @@
 //! its connection ends there. Times are compared with the system's clock, so a gateway whose clock is not set
 //! refuses all tokens. Bound: [`TOKEN_RULES_MAX`].
 
+mod key_flaws;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,6 +19,8 @@ use signature::Verifier;
 
 use crate::error::TokenKeyError;
 use crate::{Identity, Method, RuleSet};
+
+pub use key_flaws::KeyFlaw;
 
 /// The most ACL rules in one token.
 pub(crate) const TOKEN_RULES_MAX: usize = 256;
@@ -78,6 +82,7 @@ pub struct TokenKeys {
     acl_claim: Option<Box<str>>,
     /// A hash of the algorithm, the key and the terms, for comparing configurations.
     fingerprint: Box<[u8]>,
+    flaws: Vec<KeyFlaw>,
 }
 
 /// Equal if made from the same configuration.
@@ -107,21 +112,24 @@ impl fmt::Debug for TokenKeys {
 }
 
 impl TokenKeys {
-    /// `key` is the content of the key file: a secret for HS256, a public key in PEM for RS256 and ES256.
+    /// `file` is the content of the key file: a secret for HS256, a public key in PEM for RS256 and ES256.
     ///
     /// # Errors
     /// What is wrong with the key.
-    pub fn new(algorithm: &str, key: &[u8], terms: &TokenTerms) -> Result<Self, TokenKeyError> {
+    pub fn new(algorithm: &str, file: &[u8], terms: &TokenTerms) -> Result<Self, TokenKeyError> {
         // Installing it again changes nothing.
         let _installed_before = CryptoProvider::install_default(&PROVIDER);
-        let fingerprint = format!("{algorithm:?} {terms:?} {key:?}");
+        let fingerprint = format!("{algorithm:?} {terms:?} {file:?}");
         let fingerprint = digest::digest(&digest::SHA256, fingerprint.as_bytes()).as_ref().into();
         let (algorithm, key) = match algorithm {
-            "HS256" => (Algorithm::HS256, secret(key)?),
-            "RS256" => (Algorithm::RS256, DecodingKey::from_rsa_pem(key).map_err(not_a_key("an RSA"))?),
-            "ES256" => (Algorithm::ES256, DecodingKey::from_ec_pem(key).map_err(not_a_key("an EC (P-256)"))?),
+            "HS256" => (Algorithm::HS256, secret(file)?),
+            "RS256" => (Algorithm::RS256, DecodingKey::from_rsa_pem(file).map_err(not_a_key("an RSA"))?),
+            "ES256" => {
+                (Algorithm::ES256, DecodingKey::from_ec_pem(file).map_err(not_a_key("an EC (P-256)"))?)
+            }
             other => return Err(TokenKeyError::Algorithm(other.into())),
         };
+        let flaws = key_flaws::find(algorithm, file, key.try_get_as_bytes().unwrap_or_default());
         let mut validation = Validation::new(algorithm);
         validation.set_required_spec_claims::<&str>(&[]);
         // Times are checked here, with the clock that is handed in.
@@ -146,7 +154,13 @@ impl TokenKeys {
             user_claim: terms.user_claim.as_str().into(),
             acl_claim: terms.acl_claim.as_deref().map(Into::into),
             fingerprint,
+            flaws,
         })
+    }
+
+    /// What keeps the key file from working as its author expects.
+    pub fn flaws(&self) -> &[KeyFlaw] {
+        &self.flaws
     }
 
     /// Verifies a token at `now_secs` since 1970, and returns its identity.

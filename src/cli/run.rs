@@ -68,7 +68,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     for warning in &loaded.exposed_files(true) {
         tracing::warn!("{warning}");
     }
-    for warning in &loaded.settings.acl_warnings(&access) {
+    for warning in &loaded.settings.access_warnings(&access) {
         tracing::warn!("{warning}");
     }
     if args.config.is_none() && lookup::is_installed() {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use tidegate_model::text::name;
 use toml_edit::{Document, Item, Key, TableLike, Value};
 
+use crate::hints::NAMED_QUEUES;
 use crate::keys::{self, Section};
 use crate::positions::elements;
 
@@ -64,6 +65,9 @@ fn how_to_join(parents: &str, key: &str, first: &Item, line: usize) -> String {
         }
         (Some(Section::Table(_)), Item::Value(Value::InlineTable(_))) => {
             format!("line {line} has {key} = {{...}}: put the keys of both between its braces")
+        }
+        (Some(Section::Table(_)), _) if path == "queue" => {
+            format!("line {line} has it too: put the keys of both below one [queue], or {NAMED_QUEUES}")
         }
         (Some(Section::Table(_)), _) => {
             format!("line {line} has it too: put the keys of both below one [{path}]")

@@ -68,6 +68,11 @@ pub(crate) fn plain_keys() -> impl Iterator<Item = String> {
     })
 }
 
+/// The [`plain_keys`] that are called `name` in their section.
+pub(crate) fn plain_keys_named(name: &str) -> Vec<String> {
+    plain_keys().filter(|key| key.split_once('.').is_some_and(|(_, own)| own == name)).collect()
+}
+
 /// A key within this many wrong, missing or swapped letters is suggested even if its similarity is low. Keys
 /// of fewer than six letters allow fewer.
 const SLIPS_MAX: usize = 2;

@@ -26,8 +26,6 @@ pub struct Layers {
     pub files: Vec<PathBuf>,
     /// Warnings about lines with look-alike or invisible characters.
     pub deceptive: Vec<(KeySource, String)>,
-    /// Warnings about environment variables that set nothing because their name lacks an underscore.
-    pub overlooked: Vec<String>,
     /// The index and source of each bridge that a layer after the first file has added.
     added_bridges: Vec<(usize, KeySource)>,
     /// Where a file has last listed each filter of `exclude`, by the bridge's index and the filter.
@@ -108,14 +106,6 @@ impl Layers {
 
     /// Applies the `TIDEGATE__SECTION__KEY` variables as a layer.
     pub fn environment(&mut self, environment: &Environment) -> Result<(), SettingsError> {
-        self.overlooked = environment
-            .variables
-            .keys()
-            .filter_map(|name| {
-                let meant = typed::meant(name)?;
-                Some(format!("the environment variable {name} sets nothing; did you mean {meant}?"))
-            })
-            .collect();
         let mut ours: Vec<_> =
             environment.variables.iter().filter(|(name, _)| name.starts_with(VARIABLE_PREFIX)).collect();
         ours.sort_by_cached_key(|(name, _)| in_order(name));

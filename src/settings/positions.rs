@@ -5,38 +5,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use tidegate_model::limits::LimitKey;
 use toml_edit::{Document, Item, TableLike};
 
-use crate::duplicates;
 use crate::keys::{self, Section};
 use crate::place::{KeySource, Origins, SettingsError};
-
-/// Sections whose keys are named in hints.
-const SECTIONS: [&str; 22] = [
-    "listener",
-    "access",
-    "jwt",
-    "mqtt",
-    "store",
-    "durability",
-    "topic_rule",
-    "backlog",
-    "limits",
-    "queue",
-    "queue_rule",
-    "queue_def",
-    "bridge",
-    "bridge.upstream",
-    "bridge.out",
-    "bridge.in",
-    "bridge_queue",
-    "unpack",
-    "fleet",
-    "admin",
-    "clock",
-    "log",
-];
+use crate::{duplicates, hints};
 
 /// Checks the keys of `text` and records their lines in `origins`. `counts` has the number of elements that
 /// each top-level list has from earlier files, and is increased by this file's.
@@ -109,7 +82,7 @@ impl Walk<'_> {
             let place = KeySource::Line(self.file.into(), line_of(self.line_ends, at));
             let full = join(path, name);
             let Some(name) = known.iter().find(|known| **known == name) else {
-                return Err(SettingsError::new(place, full, unknown_key(name, schema, known)));
+                return Err(SettingsError::new(place, full, unknown_key(name, schema)));
             };
             let child = join(schema, name);
             self.origins.set(full.clone(), place.clone());
@@ -117,13 +90,7 @@ impl Walk<'_> {
                 None => self.values(item, &full),
                 Some(Section::Table(_)) => match item.as_table_like() {
                     Some(inner) => self.table(inner, &full, &child)?,
-                    None => {
-                        return Err(SettingsError::new(
-                            place,
-                            full,
-                            format!("is a section; write it as [{child}]"),
-                        ));
-                    }
+                    None => return Err(SettingsError::new(place, full, not_a_table(item, &child))),
                 },
                 Some(Section::List(_)) => self.list(item, name, &full, &child, place)?,
             }
@@ -179,37 +146,18 @@ pub(crate) fn elements(item: &Item) -> Option<Vec<(Option<usize>, &dyn TableLike
     array.iter().map(|v| Some((v.span().map(|s| s.start), v.as_inline_table()? as &dyn TableLike))).collect()
 }
 
-/// The remedy for a key that [`is_limit_of_bridge`].
-pub(crate) const LIMITS_OF_BRIDGES: &str =
-    "a bridge's queues get their limits from a separate [[bridge_queue]]";
-
-/// Whether the unknown key `name` in the section `schema` is an attempt to limit a bridge's queue there.
-pub(crate) fn is_limit_of_bridge(name: &str, schema: &str) -> bool {
-    let is_limit = name == "queue" || LimitKey::ALL.iter().any(|key| key.name() == name);
-    is_limit && matches!(schema, "bridge" | "bridge.out")
-}
-
-fn unknown_key(name: &str, schema: &str, known: &[&str]) -> String {
+fn unknown_key(name: &str, schema: &str) -> String {
     let place =
         if schema.is_empty() { "at the top of the file".to_owned() } else { format!("in section {schema}") };
-    // Mosquitto calls a rule's filter its `topic`.
-    if name == "topic" && known.contains(&"filter") {
-        return format!("unknown key {place}; did you mean \"filter\"?");
-    }
-    if is_limit_of_bridge(name, schema) {
-        return format!("unknown key {place}; {LIMITS_OF_BRIDGES}");
-    }
-    let sections_with_key: Vec<_> = SECTIONS
-        .iter()
-        .filter(|s| keys::section(s).is_some_and(|s| s.keys().contains(&name)))
-        .copied()
-        .collect();
-    if !sections_with_key.is_empty() {
-        return format!("unknown key {place}; it belongs to section {}", sections_with_key.join(" or "));
-    }
-    match keys::nearest(name, known) {
-        Some(near) => format!("unknown key {place}; did you mean \"{near}\"?"),
-        None => format!("unknown key {place}; known are {}", known.join(", ")),
+    format!("unknown key {place}; {}", hints::for_key(name, schema))
+}
+
+/// The error for `item`, which should be the table `section`.
+fn not_a_table(item: &Item, section: &str) -> String {
+    let has_name = elements(item).unwrap_or_default().iter().any(|(_, table)| table.contains_key("name"));
+    match section == "queue" && has_name {
+        true => format!("is one section for all queues; {}", hints::NAMED_QUEUES),
+        false => format!("is a section; write it as [{section}]"),
     }
 }
 
@@ -282,6 +230,37 @@ mod tests {
             ("store = 5", "t.toml:1: store: is a section; write it as [store]"),
         ] {
             assert_eq!(walk(text).unwrap_err().to_string(), said);
+        }
+    }
+
+    #[test]
+    fn the_word_of_another_broker_leads_to_the_key_and_its_section() {
+        const AGE: &str = "did you mean \"age_max\"?";
+        for (text, said) in [
+            ("[queue]\nmax_age = '7d'", AGE.to_owned()),
+            ("[[bridge_queue]]\nTTL = '7d'", AGE.to_owned()),
+            (
+                "[store]\nretention = '7d'",
+                format!("{AGE} It belongs to section queue or queue_rule or queue_def or bridge_queue"),
+            ),
+            ("[[bridge]]\nmax_age = '7d'", format!("{AGE} It belongs to a separate [[bridge_queue]]")),
+            (
+                "[[bridge]]\n[[bridge.out]]\nttl = '7d'",
+                format!("{AGE} It belongs to a separate [[bridge_queue]]"),
+            ),
+            ("[limits]\nmax_connections = 5", "did you mean \"connections_max\"?".to_owned()),
+            ("[limits]\nmax_packet_size = 5", "did you mean \"packet_max\"?".to_owned()),
+            (
+                "[mqtt]\nmax_keepalive = 5",
+                "did you mean \"keep_alive_max\"? It belongs to section limits".to_owned(),
+            ),
+            ("[[queue]]\nname = 'orders'", hints::NAMED_QUEUES.to_owned()),
+            ("[queue]\nname = 'orders'", hints::NAMED_QUEUES.to_owned()),
+            ("[queue]\n[[queue]]\nname = 'orders'", hints::NAMED_QUEUES.to_owned()),
+            ("[[queue]]\nage_max = '7d'", "write it as [queue]".to_owned()),
+        ] {
+            let error = walk(text).unwrap_err().to_string();
+            assert!(error.ends_with(&said), "{error}");
         }
     }
 

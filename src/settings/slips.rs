@@ -1,12 +1,12 @@
 //! Finds the habits of other brokers in a configuration. Most are valid here, but do something else.
 
 use tidegate_access::policy::Access;
-use tidegate_access::{RuleSet, Shadowed, Users};
+use tidegate_access::{RuleSet, Users};
 use tidegate_bridge::config::kind::Kind;
 use tidegate_model::Protocol;
 use tidegate_model::text::{name, topic};
 
-use crate::ineffective::WARNINGS_MAX;
+use crate::ineffective::late_acl_rules;
 use crate::place::Origins;
 use crate::raw::{Raw, RawBridge};
 use crate::{Settings, nearest};
@@ -26,8 +26,17 @@ const MOSQUITTO_OPTIONS: [&str; 8] = [
 ];
 
 impl Settings {
+    /// Warnings about the contents of the ACL file and of the key file for tokens.
+    pub fn access_warnings(&self, access: &Access) -> Vec<String> {
+        let mut warnings = self.acl_warnings(access);
+        if let (Some(jwt), Some(keys)) = (&self.access.jwt, &access.policy.tokens) {
+            warnings.extend(keys.flaws().iter().map(|flaw| format!("{}: {flaw}", jwt.key_file.display())));
+        }
+        warnings
+    }
+
     /// Warnings about ACL rules that match less than their author expects.
-    pub fn acl_warnings(&self, access: &Access) -> Vec<String> {
+    fn acl_warnings(&self, access: &Access) -> Vec<String> {
         let Some(rules) = &access.rules.rules else { return Vec::new() };
         let stars = rules.topics().filter_map(|(at, topic)| Some((at, star(topic)?)));
         let mut warnings = listed(rules, stars.collect::<Vec<_>>(), Clone::clone);
@@ -46,8 +55,8 @@ impl Settings {
             warnings.extend(listed(rules, unknown, |user| unknown_user(user, users)));
         }
 
-        let has_token_rules = self.access.jwt.as_ref().is_some_and(|jwt| jwt.terms.acl_claim.is_some());
-        warnings.extend(shadowed_rules(rules, has_token_rules));
+        let has_token_rules = self.access.has_token_rules();
+        warnings.extend(late_acl_rules(rules, has_token_rules, access.policy.users.as_deref()));
         warnings
     }
 }
@@ -138,32 +147,6 @@ fn missing_slash(prefix: &str, filter: &str) -> Option<String> {
         let filter = topic(filter);
         format!("\"{prefix}\" does not end in /, so the topics are {prefix}{filter}; write \"{prefix}/\"")
     })
-}
-
-/// Warnings about rules that come too late, in the order of the file. In Mosquitto's ACL a `deny` wins
-/// wherever it stands.
-fn shadowed_rules(rules: &RuleSet, has_token_rules: bool) -> Vec<String> {
-    let warning = |Shadowed { at, allows, by_line: line, is_without_effect }| {
-        let place = rules.place(at);
-        if allows {
-            // The `deny` may shut out a stolen device, which moving the rule would let in again.
-            return format!(
-                "{place}: this allow has no effect, because line {line} denies first; remove it, or move it \
-                 above line {line} if it is meant as an exception"
-            );
-        }
-        let verdict = if is_without_effect { "has no effect" } else { "comes too late" };
-        format!("{place}: this deny {verdict}, because line {line} allows first; move it above line {line}")
-    };
-
-    let mut found = rules.shadowed(has_token_rules);
-    let mut warnings: Vec<String> = found.by_ref().take(WARNINGS_MAX).map(warning).collect();
-    if let Some(next) = found.next() {
-        let place = rules.place(next.at);
-        warnings.push(format!("{place}: this rule comes too late as well; any others above it are left out"));
-    }
-    warnings.reverse();
-    warnings
 }
 
 fn unknown_user(user: &str, users: &Users) -> String {

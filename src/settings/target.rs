@@ -2,8 +2,8 @@
 //! `listener[0].url`, `bridge.datacenter.out[0].remote_prefix`. In names of variables two underscores stand
 //! for the dot and a number for an element.
 
+use crate::hints;
 use crate::keys::{self, Section};
-use crate::positions::{LIMITS_OF_BRIDGES, is_limit_of_bridge};
 use crate::tree::{Step, Tree, name_key};
 
 /// Why a key of a flag or variable cannot be set.
@@ -13,12 +13,10 @@ pub enum KeyError {
     Unknown(String),
     #[error("there is no key \"{key}\"; did you mean \"{near}\"?")]
     Misspelt { key: String, near: String },
-    #[error("there is no key \"{key}\" in section {section}; known are {}", .known.join(", "))]
-    UnknownInSection { key: String, section: String, known: &'static [&'static str] },
-    #[error("there is no key \"{key}\" in section {section}; did you mean \"{near}\"?")]
-    MisspeltInSection { key: String, section: String, near: &'static str },
-    #[error("there is no key \"{key}\" in section {section}; {LIMITS_OF_BRIDGES}")]
-    LimitOfBridge { key: String, section: String },
+    #[error("there is no key \"{key}\" in section {section}; {}", hints::for_key(.key, .section))]
+    UnknownInSection { key: String, section: String },
+    #[error("there is no key \"config\"; name the file with the flag --config")]
+    Config,
     #[error("the {list} is not named; write {list}.{name}.{key} or {list}[0].{key}")]
     NoElement { list: &'static str, name: String, key: &'static str },
     #[error("there are {count} elements of {list}; the next one is number {count}")]
@@ -98,9 +96,6 @@ impl Target {
             steps.push((name, None));
             section = format!("{section}.{name}");
         }
-        if is_limit_of_bridge(key, &section) {
-            return Err(KeyError::LimitOfBridge { key: key.to_owned(), section });
-        }
         steps.push((known_key(&section, key)?, None));
         Ok(Self { steps, named })
     }
@@ -152,21 +147,32 @@ fn plain(key: &str) -> Result<Target, KeyError> {
     {
         return Ok(Target { steps: vec![(section, None), (name, None)], named: None });
     }
-    Err(match keys::nearest(key, keys::plain_keys()) {
+    Err(unknown_plain(key))
+}
+
+fn unknown_plain(key: &str) -> KeyError {
+    if key == "config" {
+        return KeyError::Config;
+    }
+    let (section, name) = key.split_once('.').unwrap_or(("", key));
+    let is_section = !section.is_empty() && keys::section(section).is_some();
+    if is_section && hints::translated(name).is_some() {
+        return KeyError::UnknownInSection { key: name.to_owned(), section: section.to_owned() };
+    }
+
+    let name = hints::translated(name).unwrap_or(name);
+    let mut elsewhere = keys::plain_keys_named(name);
+    let near = if elsewhere.len() == 1 { elsewhere.pop() } else { keys::nearest(key, keys::plain_keys()) };
+    match near {
         Some(near) => KeyError::Misspelt { key: key.to_owned(), near },
         None => KeyError::Unknown(key.to_owned()),
-    })
+    }
 }
 
 fn known_key(section: &str, key: &str) -> Result<&'static str, KeyError> {
     let known = keys::section(section).map_or(&[][..], Section::keys);
     let Some(found) = known.iter().find(|known| **known == key) else {
-        let key = key.to_owned();
-        let section = section.to_owned();
-        return Err(match keys::nearest(&key, known) {
-            Some(near) => KeyError::MisspeltInSection { key, section, near },
-            None => KeyError::UnknownInSection { key, section, known },
-        });
+        return Err(KeyError::UnknownInSection { key: key.to_owned(), section: section.to_owned() });
     };
     if matches!(keys::section(&format!("{section}.{key}")), Some(Section::List(_))) {
         return Err(KeyError::IsList(found));

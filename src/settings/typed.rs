@@ -1,6 +1,7 @@
 //! Variables and flags as shells, environment files and spreadsheets hand them over. Pure.
 
-use crate::keys::{Section, plain_keys, section};
+use crate::hints::translated;
+use crate::keys::{Section, plain_keys, plain_keys_named, section};
 
 /// Begins the names of variables that set keys.
 pub const VARIABLE_PREFIX: &str = "TIDEGATE__";
@@ -28,19 +29,50 @@ pub fn value<'a>(key: &str, text: &'a str) -> &'a str {
     within('"').or_else(|| within('\'')).unwrap_or(text)
 }
 
-/// The intended name of a variable that sets nothing because an underscore is missing.
+/// What to write in place of a variable that sets nothing, because it lacks an underscore or its section.
 pub(crate) fn meant(variable: &str) -> Option<String> {
     if variable.starts_with(VARIABLE_PREFIX) {
         return None;
     }
-    let rest = variable.strip_prefix(SHORT_PREFIX)?;
-    let key = rest.to_ascii_lowercase().replace("__", "_");
-    let plain = plain_keys().find(|known| known.replace('.', "_") == key);
-    let found = plain.or_else(|| {
+    let key = variable.strip_prefix(SHORT_PREFIX)?.to_ascii_lowercase().replace("__", "_");
+    match key.as_str() {
+        "config" | "config_file" | "config_path" => return Some("the flag --config".to_owned()),
+        "listen" => return Some("the flag --listen".to_owned()),
+        _ => {}
+    }
+
+    let found = with_section(&key).map_or_else(|| without_section(&key), |found| vec![found]);
+    let variable = |key: &String| format!("{VARIABLE_PREFIX}{}", key.replace('.', "__").to_ascii_uppercase());
+    (!found.is_empty()).then(|| found.iter().map(variable).collect::<Vec<_>>().join(" or "))
+}
+
+/// Restores the dots in a key that begins with its section.
+fn with_section(key: &str) -> Option<String> {
+    let is_meant = |known: &String| {
+        let Some((section, name)) = known.split_once('.') else { return false };
+        let rest = key.strip_prefix(section).and_then(|rest| rest.strip_prefix('_'));
+        rest.is_some_and(|rest| rest == name || translated(rest) == Some(name))
+    };
+    plain_keys().find(is_meant).or_else(|| {
         let lists = section("")?.keys().iter().filter(|name| matches!(section(name), Some(Section::List(_))));
-        lists.filter_map(|list| in_list(list, &key)).max_by_key(String::len)
-    })?;
-    Some(format!("{VARIABLE_PREFIX}{}", found.replace('.', "__").to_ascii_uppercase()))
+        lists.filter_map(|list| in_list(list, key)).max_by_key(String::len)
+    })
+}
+
+/// The keys that are called `name`: those of plain sections, or else that of the first listener or bridge.
+fn without_section(name: &str) -> Vec<String> {
+    if section(name).is_some() {
+        return Vec::new();
+    }
+    let name = translated(name).unwrap_or(name);
+    let plain = plain_keys_named(name);
+    // Scripts that connect to the gateway keep its `url` and their `password` in such variables.
+    if !plain.is_empty() || !name.contains('_') {
+        return plain;
+    }
+
+    let has_key = |list: &&str| section(list).is_some_and(|list| list.keys().contains(&name));
+    ["listener", "bridge"].into_iter().filter(has_key).map(|list| format!("{list}.0.{name}")).collect()
 }
 
 /// Restores the dots in a key of `list`: `bridge_datacenter_gateway_id` gives `bridge.datacenter.gateway_id`.
@@ -84,6 +116,15 @@ mod tests {
             ("TIDEGATE_LIMITS__PACKET_MAX", Some("TIDEGATE__LIMITS__PACKET_MAX")),
             ("TIDEGATE_BRIDGE_DATACENTER_GATEWAY_ID", Some("TIDEGATE__BRIDGE__DATACENTER__GATEWAY_ID")),
             ("TIDEGATE_BRIDGE_DATACENTER_PASSWORD_FILE", Some("TIDEGATE__BRIDGE__DATACENTER__PASSWORD_FILE")),
+            ("TIDEGATE_ACL_FILE", Some("TIDEGATE__ACCESS__ACL_FILE")),
+            ("TIDEGATE_DATA_DIR", Some("TIDEGATE__STORE__DATA_DIR")),
+            ("TIDEGATE_KEY_FILE", Some("TIDEGATE__JWT__KEY_FILE or TIDEGATE__ADMIN__KEY_FILE")),
+            ("TIDEGATE_ALLOW_ANONYMOUS", Some("TIDEGATE__LISTENER__0__ALLOW_ANONYMOUS")),
+            ("TIDEGATE_MAX_CONNECTIONS", Some("TIDEGATE__LIMITS__CONNECTIONS_MAX")),
+            ("TIDEGATE_QUEUE_TTL", Some("TIDEGATE__QUEUE__AGE_MAX")),
+            ("TIDEGATE_CONFIG", Some("the flag --config")),
+            ("TIDEGATE_URL", None),
+            ("TIDEGATE_SERVICE_PORT", None),
             ("TIDEGATE_LOG", None),
             ("TIDEGATE_BRIDGE", None),
             ("TIDEGATE_SITE_NAME", None),

@@ -104,6 +104,40 @@ fn a_deny_that_comes_too_late_gets_a_warning_until_it_is_moved() {
 }
 
 #[test]
+fn a_late_deny_that_is_moved_as_advised_keeps_its_exception() {
+    const DEVICES: &str = "allow all %u/# user *\n";
+    const APPENDED: &str = "allow write +/commands/# user ann\ndeny write +/commands/#\n";
+    const NOT_AUTHORIZED: u8 = 0x87;
+    let gateway =
+        Place::new().users_stored_with(&["ann", "pump"], &[]).rules(&format!("{DEVICES}{APPENDED}")).start();
+    let may_command = |user: &str| {
+        let mut client = Login::fresh(Version::V5, user).user(user, user).open(gateway.address()).unwrap();
+        client.publish(&Message::new("pump/commands/valve", "open", 1)).unwrap() != NOT_AUTHORIZED
+    };
+
+    gateway.await_line(&["acl:3: ", "move it above line 1 together with its exception in line 2"]);
+    assert_eq!(["ann", "pump"].map(may_command), [true, true]);
+
+    std::fs::write(gateway.folder().join("acl"), format!("{APPENDED}{DEVICES}")).unwrap();
+    assert!(!gateway.run(&["reload"]).output.contains("acl:"));
+    assert_eq!(["ann", "pump"].map(may_command), [true, false]);
+}
+
+#[test]
+fn a_flaw_of_the_key_file_is_told_at_the_start_by_check_and_by_reload() {
+    const WARNING: &str = "secret: this is a public or private key, but HS256";
+    let key = rcgen::KeyPair::generate().unwrap().public_key_pem();
+    let place = Place::new().file("secret", &format!("\u{feff}{}", key.replace('\n', "\r\n")));
+    let gateway = place.config("[jwt]\nalgorithm = \"HS256\"\nkey_file = \"secret\"\n").start();
+
+    gateway.await_line(&[WARNING]);
+    for command in ["check", "reload"] {
+        let done = gateway.run(&[command]);
+        assert!(done.status.success() && done.output.contains(WARNING), "{}", done.output);
+    }
+}
+
+#[test]
 fn a_limit_that_the_system_has_lowered_is_no_change_of_the_configuration() {
     let folder = tempfile::tempdir().unwrap();
     let few = folder.path().join("with-few-descriptors");

@@ -1,6 +1,7 @@
 //! Mosquitto serves clients with passwords, rules and a bridge; then tidegate does, with what it imported,
 //! and decides the same.
 
+mod acl_warnings;
 mod mosquitto_conf;
 
 use std::fmt::Write;

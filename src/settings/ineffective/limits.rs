@@ -1,4 +1,5 @@
-//! Limits that do not reach a queue, because only its first matching rule or definition applies.
+//! Limits that do not reach a queue, because only its first matching rule or definition applies, or because
+//! a `[[bridge_queue]]` overrides them.
 
 use tidegate_model::limits::{BridgeQueue, LimitKey, LimitSource, QueueRule, ResolvedLimits};
 use tidegate_model::link::LINK_PREFIX;
@@ -45,7 +46,10 @@ pub(super) fn of_rules(review: Review<'_>) -> impl Iterator<Item = Finding> {
     for index in 0..limits.queue_rules.len() {
         match covered(review, index).or_else(|| names::of_rule(review, index, &all)) {
             Some(finding) => found.push(finding),
-            None => found.extend(lost_keys(review, index, &used)),
+            None => {
+                found.extend(lost_keys(review, index, &used));
+                found.extend(overridden_keys(review, index, &used));
+            }
         }
         if found.len() > WARNINGS_MAX {
             break;
@@ -114,6 +118,45 @@ fn lost_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Fi
     };
     let written = LimitKey::ALL.into_iter().filter(|key| review.origins.is_set(&path(index, *key)));
     written.filter_map(|key| lost.iter().find_map(|queue| finding(key, queue))).collect()
+}
+
+/// The keys of a rule for bridges that tables override for each of its queues in use. A table with the rule's own
+/// value does no harm.
+fn overridden_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Finding> {
+    let limits = &review.settings.limits;
+    let rule = &limits.queue_rules[index];
+    // Any other pattern also applies to clients.
+    if !rule.client_pattern.starts_with(LINK_PREFIX) {
+        return Vec::new();
+    }
+    let path = |key: LimitKey| format!("queue_rule[{index}].{}", key.name());
+    let own: Vec<_> = used.iter().filter(|it| it.resolved.first_match == LimitSource::Rule(index)).collect();
+
+    let finding = |key: LimitKey| {
+        if own.iter().any(|it| it.resolved.source(key) == LimitSource::Rule(index)) {
+            return None;
+        }
+        let UsedQueue { queue, resolved } =
+            own.iter().find(|it| key.differs(&rule.limits, &it.resolved.limits))?;
+        let LimitSource::Table(at) = resolved.source(key) else { return None };
+
+        let table = &limits.bridge_queues[at];
+        let for_bridge = format!("set it in a [[bridge_queue]] with bridge = \"{}\"", queue.bridge());
+        let remedy = match (&table.bridge, table.priority) {
+            (Some(_), _) => "set it in that table".to_owned(),
+            (None, None) => for_bridge,
+            (None, Some(priority)) => format!("{for_bridge} and priority = \"{}\"", priority.word()),
+        };
+        let what = format!(
+            "has no effect, because a [[bridge_queue]] ({}) overrides it for the queue {}: {}. To keep this value, \
+             {remedy}; otherwise remove this key. {LIMIT_CAUTION}",
+            review.origins.of(&format!("bridge_queue[{at}].{}", key.name())),
+            queue.priority.queue_of(&queue.link[LINK_PREFIX.len()..]),
+            value_in_words(key, &resolved.limits, limits),
+        );
+        Some(Finding { key: path(key), what })
+    };
+    LimitKey::ALL.into_iter().filter(|key| review.origins.is_set(&path(*key))).filter_map(finding).collect()
 }
 
 fn rule_with_place(review: Review<'_>, index: usize) -> String {

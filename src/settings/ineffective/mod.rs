@@ -7,17 +7,18 @@
 //! | module | finds |
 //! |---|---|
 //! | `names` | names and patterns that fit no queue |
-//! | `limits` | limits that an earlier rule or definition hides |
-//! | `routes` | rules of a bridge that an earlier rule hides, and filters that match nothing |
+//! | `limits` | limits that an earlier rule or definition hides, or that a table overrides |
+//! | `routes` | rules of a bridge that an earlier rule hides or that lose alarms, and filters that match nothing |
 //! | `pairs` | keys that another key overrules, or that lack another |
-//!
-//! The warnings about an ACL are in [`slips`](crate::slips).
+//! | `acl` | rules of an ACL that come too late; it is asked once the ACL file is read |
 
+mod acl;
 mod limits;
 mod names;
 mod pairs;
 mod routes;
 
+pub(crate) use acl::late_acl_rules;
 pub(crate) use limits::covering_rule;
 pub(crate) use names::{is_misnamed_definition, names_no_client};
 

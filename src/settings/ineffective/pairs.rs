@@ -3,7 +3,8 @@
 use super::{Finding, Review};
 
 pub(super) fn find(review: Review<'_>) -> impl Iterator<Item = Finding> {
-    anonymous_clients(review).chain(passwords(review)).chain(fleet(review)).chain(backlogs(review))
+    let of_access = anonymous_clients(review).chain(passwords(review)).chain(token_rules(review));
+    of_access.chain(fleet(review)).chain(backlogs(review))
 }
 
 fn anonymous_clients(review: Review<'_>) -> impl Iterator<Item = Finding> {
@@ -42,6 +43,17 @@ fn passwords(review: Review<'_>) -> Vec<Finding> {
         }
     }
     found
+}
+
+fn token_rules(review: Review<'_>) -> Option<Finding> {
+    let access = &review.settings.access;
+    if !access.has_token_rules() || access.acl_file.is_some() {
+        return None;
+    }
+    let what = "there is no ACL file, so a token without this claim may publish and subscribe to any topic; to deny \
+                that, set `acl_file` in [access]. That file needs rules for the clients without a token, or else \
+                only a comment";
+    Some(Finding { key: "jwt.acl_claim".to_owned(), what: what.to_owned() })
 }
 
 /// An explicit `bridge = "off"` switches the reports off on purpose, for example at one site of many.

@@ -1,4 +1,4 @@
-//! Rules of a bridge that an earlier rule hides, and filters that match nothing.
+//! Rules of a bridge that an earlier rule hides, alarms that lose `keep_qos0`, and filters that match nothing.
 
 use tidegate_bridge::config::rules::{Direction, RuleSet, local_filter, remote_filter};
 use tidegate_bridge::config::{LinkConfig, Rule};
@@ -17,8 +17,9 @@ pub(super) fn find(review: Review<'_>) -> impl Iterator<Item = Finding> {
         let inbound = Rules::new(review, index, Direction::In, &link.inbound[..written.r#in.len()]);
 
         let exclusions = out.remote_exclusions(link);
-        let out =
-            (0..out.rules.len()).filter_map(move |at| out.unmatched(at, link).or_else(|| out.covered(at)));
+        let out = (0..out.rules.len()).filter_map(move |at| {
+            out.unmatched(at, link).or_else(|| out.covered(at)).or_else(|| out.drops_alarms(at))
+        });
         let inbound = (0..inbound.rules.len()).filter_map(move |at| inbound.covered(at));
         exclusions.into_iter().chain(out).chain(inbound)
     })
@@ -110,8 +111,7 @@ impl<'a> Rules<'a> {
     /// A rule whose topics an earlier rule takes, and treats differently.
     fn covered(&self, at: usize) -> Option<Finding> {
         let filter = &self.filters[at];
-        let cover =
-            (0..at).find(|&other| covers(&self.filters[other], filter) && self.takes_topics_of(other, at))?;
+        let cover = self.first_cover(at).filter(|cover| *cover < at)?;
         let lost = self.lost_keys(at, cover);
         if lost.is_empty() {
             return None;
@@ -129,6 +129,32 @@ impl<'a> Rules<'a> {
             lost.join(", "),
         );
         Some(Finding { key: self.filter_path(at), what })
+    }
+
+    /// A rule of high priority that takes its topics from a wider rule with `keep_qos0`, and omits that key. With
+    /// a lower priority, or with `qos = 0`, the omission may be meant.
+    fn drops_alarms(&self, at: usize) -> Option<Finding> {
+        let rule = &self.rules[at];
+        let may_keep = rule.qos != Qos::AtMostOnce && !topic::is_queue(&self.filters[at]);
+        if rule.priority != Priority::High || !may_keep || self.is_written(at, "keep_qos0") {
+            return None;
+        }
+
+        let wider = self.first_cover(at).filter(|cover| *cover > at && self.rules[*cover].keep_qos0)?;
+        let what = format!(
+            "this rule does not inherit keep_qos0 from the rule for \"{}\" ({}), so an outage drops its QoS 0 \
+             messages and keeps the others; set keep_qos0 = true here too, or false if that is meant",
+            text::topic(&self.filters[wider]),
+            self.review.origins.of(&self.filter_path(wider)),
+        );
+        Some(Finding { key: self.filter_path(at), what })
+    }
+
+    /// The rule that would decide all topics of the rule `at` without it.
+    fn first_cover(&self, at: usize) -> Option<usize> {
+        let mut others = (0..self.rules.len()).filter(|other| *other != at);
+        others
+            .find(|&other| covers(&self.filters[other], &self.filters[at]) && self.takes_topics_of(other, at))
     }
 
     /// Whether the rule `cover` takes the topics of the rule `at`, all of which its filter matches. A rule passes

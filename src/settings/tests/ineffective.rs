@@ -1,8 +1,10 @@
 //! The warnings about settings without effect, and the sound settings that look like them.
 
+use tidegate_access::RuleSet;
+
 use super::Case;
 use super::bridge_queues::site;
-use crate::ineffective::WARNINGS_MAX;
+use crate::ineffective::{WARNINGS_MAX, late_acl_rules};
 use crate::resolve::ANYONE_MAY_CONNECT;
 
 /// Expects one warning, for `line` and with the words `said`, or none if those are empty.
@@ -104,6 +106,84 @@ fn a_covered_route_gets_a_warning_if_it_differs() {
     ] {
         let rules = format!("{list} = [{{ filter = '#', remote_prefix = 's/' }},\n{{ filter = {second} }}]");
         assert_warning(&bridge(&rules), 6, said);
+    }
+}
+
+#[test]
+fn alarms_above_a_rule_with_keep_qos0_get_a_warning_if_they_omit_it() {
+    for (first, second, said) in [
+        (
+            "'+/alarms/#', priority = 'high'",
+            "true",
+            "the rule for \"#\" (t.toml:6), so an outage drops its QoS 0",
+        ),
+        ("'+/alarms/#', priority = 'high'", "false", ""),
+        ("'+/alarms/#', priority = 'high', keep_qos0 = true", "true", ""),
+        ("'+/alarms/#', priority = 'high', keep_qos0 = false", "true", ""),
+        ("'+/alarms/#', priority = 'high', qos = 0", "true", ""),
+        ("'+/pictures/#', priority = 'low'", "true", ""),
+        ("'$SYS/#', priority = 'high'", "true", ""),
+    ] {
+        let rules = format!("out = [{{ filter = {first} }},\n{{ filter = '#', keep_qos0 = {second} }}]");
+        assert_warning(&bridge(&rules), 5, said);
+    }
+    let appended = "out = [{ filter = '#', keep_qos0 = true }, { filter = '+/alarms/#', priority = 'high' }]";
+    assert_warning(&bridge(appended), 0, "");
+}
+
+#[test]
+fn a_key_that_tables_override_for_all_of_its_queues_gets_a_warning_with_both_lines() {
+    for (client, tables, said) in [
+        ("$bridge/dc", "{ age_max = '7d' }", "(t.toml:1) overrides it for the queue dc: at most 7 days"),
+        ("$bridge/*", "{ age_max = '7d' }", "set it in a [[bridge_queue]] with bridge = \"dc\";"),
+        ("$bridge/dc", "{ priority = 'normal', age_max = '7d' }", "\"dc\" and priority = \"normal\";"),
+        ("$bridge/dc", "{ bridge = 'dc', age_max = '7d' }", "set it in that table"),
+        ("$bridge/dc", "{ age_max = '7d' }, { bridge = 'dc', age_max = 'never' }", ""),
+        ("$bridge/dc", "{ priority = 'low', age_max = '7d' }", ""),
+        ("$bridge/dc", "{ messages_max = 5 }", ""),
+        ("*", "{ age_max = '7d' }", ""),
+    ] {
+        let text = format!(
+            "[[bridge]]\nname = 'dc'\nclient_id = 'a'\nurl = 'mqtt://localhost:1'\nout = [{{ filter = '#' }}]\n\
+             [[queue_rule]]\nclient = '{client}'\nage_max = 'never'"
+        );
+        let text = format!("bridge_queue = [{tables}]\n{text}");
+        assert_warning(&Case::new(&text), 9, said);
+    }
+}
+
+#[test]
+fn acl_claim_gets_a_warning_until_there_is_an_acl_file() {
+    const JWT: &str = "[jwt]\nacl_claim = 'acl'\nalgorithm = 'HS256'\nkey_file = 'key'\n";
+    let with_key = |text: &str| Case::new(text).file("key", "a secret of thirty-two bytes, or more");
+    assert_warning(&with_key(JWT), 2, "a token without this claim may publish");
+
+    let mended = with_key(&format!("{JWT}[access]\nacl_file = 'acl'")).file("acl", "# only tokens");
+    assert_warning(&mended, 0, "");
+    let settings = mended.settings();
+    assert_eq!(settings.access.empty_files(&settings.read_access().unwrap()), [""; 0]);
+}
+
+#[test]
+fn a_late_deny_is_told_what_its_move_must_respect() {
+    let many: String = (0..12).map(|n| format!("allow write +/set user u{n}\n")).collect();
+    for (between, advice) in [
+        ("", "move it above line 1"),
+        (
+            "allow write +/set user ann\n",
+            "together with its exception in line 2, which must stay above the deny",
+        ),
+        ("allow write +/set user hmi-*\n", "over line 2, so keep above it whatever is meant as an exception"),
+        (
+            "deny write boiler/#\nallow write +/set user ann\n",
+            "if you reorder the lines, its exception in line 3 must stay above this deny, but not pass any other deny",
+        ),
+        (&many, "10, 11 and 2 more must stay above this deny, but not pass any other deny"),
+    ] {
+        let acl = format!("allow all %u/# user *\n{between}deny write +/set");
+        let warnings = late_acl_rules(&RuleSet::parse("acl", &acl, false).unwrap(), false, None);
+        let last = warnings.last().unwrap();
+        assert!(last.contains("because line 1 allows first; ") && last.ends_with(advice), "{last}");
     }
 }
 

@@ -1,0 +1,65 @@
+//! The words for rules of an ACL that come too late. In Mosquitto's ACL a `deny` wins wherever it stands.
+
+use tidegate_access::{LateDeny, MOVED_EXCEPTIONS_MAX, RuleSet, Shadowed, Users};
+
+use super::WARNINGS_MAX;
+
+/// A warning for each rule that comes too late, in the order of the file.
+pub(crate) fn late_acl_rules(rules: &RuleSet, has_token_rules: bool, users: Option<&Users>) -> Vec<String> {
+    let warning = |Shadowed { at, by_line, deny }| {
+        let what = deny.map_or_else(|| late_allow(by_line), |deny| late_deny(&deny, by_line));
+        format!("{}: {what}", rules.place(at))
+    };
+
+    let is_user = |name: &str| users.is_some_and(|users| users.find(name).is_some());
+    let mut found = rules.shadowed(has_token_rules, &is_user);
+    let mut warnings: Vec<String> = found.by_ref().take(WARNINGS_MAX).map(warning).collect();
+    if let Some(next) = found.next() {
+        let place = rules.place(next.at);
+        warnings.push(format!("{place}: this rule comes too late as well; any others above it are left out"));
+    }
+    warnings.reverse();
+    warnings
+}
+
+/// The `deny` in `line` may shut out a stolen device, which moving the rule would let in again.
+fn late_allow(line: u32) -> String {
+    format!(
+        "this allow has no effect, because line {line} denies first; remove it, or move it above line {line} if it \
+         is meant as an exception"
+    )
+}
+
+fn late_deny(deny: &LateDeny, line: u32) -> String {
+    let verdict = if deny.is_without_effect { "has no effect" } else { "comes too late" };
+    let noun = if deny.exceptions.len() == 1 { "exception" } else { "exceptions" };
+    let exceptions = format!("its {noun} in {}", lines(&deny.exceptions));
+
+    let advice = if deny.exceptions.is_empty() {
+        format!("move it above line {line}")
+    } else if deny.is_movable {
+        format!("move it above line {line} together with {exceptions}, which must stay above the deny")
+    } else {
+        format!(
+            "if you reorder the lines, {exceptions} must stay above this deny, but not pass any other deny"
+        )
+    };
+    let caution = match &deny.overruled[..] {
+        [] => String::new(),
+        others => format!(
+            ". The moved deny also takes precedence over {}, so keep above it whatever is meant as an exception",
+            lines(others)
+        ),
+    };
+    format!("this deny {verdict}, because line {line} allows first; {advice}{caution}")
+}
+
+/// `line 6`, or `lines 6, 7, 9`.
+fn lines(numbers: &[u32]) -> String {
+    let noun = if numbers.len() == 1 { "line" } else { "lines" };
+    let first: Vec<String> = numbers.iter().take(MOVED_EXCEPTIONS_MAX).map(u32::to_string).collect();
+    match numbers.len() - first.len() {
+        0 => format!("{noun} {}", first.join(", ")),
+        more => format!("{noun} {} and {more} more", first.join(", ")),
+    }
+}
