@@ -17,6 +17,7 @@ pub mod link;
 pub mod memory;
 pub mod message;
 pub mod pack;
+mod random;
 pub mod refusals;
 pub mod selector;
 mod sort;
@@ -41,6 +42,7 @@ pub use limits::{AckHold, BrokerConfig, Durability, Overflow, QueueDef, QueueLim
 pub use link::ledger::{DropCause, Outflow};
 pub use link::priority::Priority;
 pub use message::{DeliveryOptions, Message, MessageHead, Properties, Qos};
+pub use random::Random;
 pub use sort::{SharedSort, natural_order};
 pub use storage::{Capacity, Page, PageRequest, QueueId, Recovered, Seq, StoreEvent};
 pub use time::{Calendar, Mono, Now, Timeline, Wall};

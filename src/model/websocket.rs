@@ -9,6 +9,8 @@ use std::io::Cursor;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
+use crate::Random;
+
 /// Longest header of a frame.
 const FRAME_HEAD_BYTES_MAX: usize = 14;
 /// Longest payload of a control frame.
@@ -49,27 +51,12 @@ pub struct Taken {
     pub end: Option<u16>,
 }
 
-/// A client's masking keys (RFC 6455, 5.3). They must be unpredictable to the payload's author, for which a
-/// secret seed is enough.
-#[derive(Debug)]
-struct Masks(u64);
-
-impl Masks {
-    fn next(&mut self) -> [u8; 4] {
-        // SplitMix64.
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z >> 32) as u32).to_be_bytes()
-    }
-}
-
 /// The framing state of one connection. After a close or a violation it reads no more input.
 #[derive(Debug)]
 pub struct Framing {
-    /// The source of masking keys. Set only on the client's side, since a server does not mask its frames.
-    masks: Option<Masks>,
+    /// The source of masking keys (RFC 6455, 5.3). Set only on the client's side, since a server does not mask
+    /// its frames. They must be unpredictable to the payload's author, for which a secret seed is enough.
+    masks: Option<Random>,
     /// Whether text frames are accepted beside binary ones.
     text: bool,
     frame_bytes_max: u64,
@@ -105,7 +92,7 @@ impl Framing {
 
     /// The client's side, for a protocol in binary frames. `seed` is random and a secret.
     pub fn of_client(seed: u64) -> Self {
-        Self { masks: Some(Masks(seed)), ..Self::new(false, u64::MAX) }
+        Self { masks: Some(Random(seed)), ..Self::new(false, u64::MAX) }
     }
 
     /// Appends a message in one frame.
@@ -114,7 +101,7 @@ impl Framing {
     }
 
     fn frame(&mut self, opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
-        let mask = self.masks.as_mut().map(Masks::next);
+        let mask = self.masks.as_mut().map(|masks| ((masks.number() >> 32) as u32).to_be_bytes());
         frame_head(opcode, payload.len(), mask, out);
         let start = out.len();
         out.extend_from_slice(payload);

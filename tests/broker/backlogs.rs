@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::harness::{Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
+use crate::harness::{Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version, eventually};
 
 /// Images for programs and readings for a session wait on the card, orders in the store.
 const CONFIG: &str = "
@@ -63,13 +63,7 @@ impl World {
 }
 
 fn text(number: u64) -> String {
-    let mut state = number | 1 << 63;
-    let mut noise = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        char::from(b'!' + (state >> 33) as u8 % 90)
-    };
-    let rest: String = (0..1000).map(|_| noise()).collect();
-    format!("{number} {rest}")
+    format!("{number} {}", Random(number).text(1000))
 }
 
 /// Publishes the messages `numbers` to both queues.

@@ -4,7 +4,8 @@
 use tidegate_mqtt::ReasonCode;
 
 use crate::harness::{
-    Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, write_script,
+    Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version, eventually,
+    write_script,
 };
 
 /// A small WAL, so that a small disk will do.
@@ -16,12 +17,7 @@ fn options() -> GatewayOptions {
 
 /// A numbered message of about a kilobyte, of characters that the store cannot compress.
 fn numbered(number: u64) -> Message {
-    let mut state = number | 1 << 63;
-    let mut noise = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        char::from(b'!' + (state >> 33) as u8 % 90)
-    };
-    let text: String = (0..1000).map(|_| noise()).collect();
+    let text = Random(number).text(1000);
     Message::new("plant/1", format!("{number} {text}"), 1)
 }
 
@@ -311,12 +307,7 @@ fn a_store_of_a_newer_program_is_refused_with_a_remedy_and_left_as_it_is() {
 
 /// A message of so many bytes that the store cannot compress.
 fn noise(topic: &str, number: u64, bytes: usize) -> Message {
-    let mut state = number | 1 << 63;
-    let mut next = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as u8
-    };
-    Message::new(topic, (0..bytes).map(|_| next()).collect::<Vec<u8>>(), 1)
+    Message::new(topic, Random(number).bytes(bytes), 1)
 }
 
 #[test]

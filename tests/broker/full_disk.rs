@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use serde_json::Value;
 
 use crate::harness::{
-    Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually,
+    Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Random, Version, eventually,
 };
 
 const MIB: u64 = 1 << 20;
@@ -50,20 +50,21 @@ fn options(uplink: &Proxy, more: &str) -> GatewayOptions {
 /// Publishes payloads that do not compress.
 struct Device {
     client: Client,
-    state: u64,
+    random: Random,
 }
 
 impl Device {
     fn at(gateway: &Gateway) -> Self {
-        Self { client: Login::fresh(Version::V5, "device").open(gateway.address()).unwrap(), state: 1 }
+        Self {
+            client: Login::fresh(Version::V5, "device").open(gateway.address()).unwrap(),
+            random: Random(1),
+        }
     }
 
     fn noise(&mut self, topic: &str, bytes: usize) -> Message {
         let mut payload = Vec::with_capacity(bytes + 8);
         while payload.len() < bytes {
-            self.state =
-                self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            payload.extend_from_slice(&(self.state ^ self.state >> 32).to_le_bytes());
+            payload.extend_from_slice(&self.random.number().to_le_bytes());
         }
         Message::new(topic, &payload[..bytes], 1)
     }

@@ -131,7 +131,7 @@ fn random_bytes_and_damaged_packets_do_no_harm() {
             bytes.extend([0xc0, 0x00]);
             for _ in 0..random.between(1, 4) {
                 let at = random.below(bytes.len() as u64) as usize;
-                bytes[at] = random.next() as u8;
+                bytes[at] = random.number() as u8;
             }
             let mut client = Client::dial(gateway.address(), version, None).unwrap();
             offend(&mut client, &bytes);

@@ -53,12 +53,7 @@ fn started() -> Gateway {
 }
 
 fn text(number: u64, bytes: usize) -> String {
-    let mut state = number | 1 << 63;
-    let mut noise = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        char::from(b'!' + (state >> 33) as u8 % 90)
-    };
-    format!("reading-{number:06} {}", (0..bytes).map(|_| noise()).collect::<String>())
+    format!("reading-{number:06} {}", Random(number).text(bytes))
 }
 
 /// Publishes the messages `numbers` to each of the queues, `window` at a time.

@@ -76,8 +76,8 @@ struct Damage {
 }
 
 fn reading(number: u64) -> Message {
-    let mut random = Random::from_seed(number);
-    let len = if random.chance(1) { random.between(40_000, 120_000) } else { random.between(20, 2_000) };
+    let mut random = Random(number);
+    let len = if random.percent(1) { random.between(40_000, 120_000) } else { random.between(20, 2_000) };
     let topic = format!("r/{}/{number}", number % 2);
     Message { retain: number < RETAINED, ..Message::new(&topic, random.bytes(len as usize), 1) }
 }
@@ -92,12 +92,12 @@ fn damage(file: &Path, random: &mut Random) -> Range<u64> {
     let is_head =
         |block: &[u8]| block.starts_with(b"redb") || block.starts_with(&[2, 0]) || block[..8] == content[..8];
     let heads: Vec<u64> = blocks().filter(|(block, _)| is_head(block)).map(|(_, n)| n).collect();
-    let among = if random.chance(10) { &heads } else { &used };
-    let mut at = random.pick(among) * BLOCK;
+    let among = if random.percent(10) { &heads } else { &used };
+    let mut at = random.one_of(among) * BLOCK;
     let len = (512 << random.below(14)).min(content.len() - at as usize);
     let bytes = match random.below(6) {
         0 | 1 => {
-            let within = random.pick(&[64, BLOCK]);
+            let within = random.one_of(&[64, BLOCK]);
             at += random.below(within);
             vec![content[at as usize] ^ (1 << random.below(8))]
         }
@@ -105,7 +105,7 @@ fn damage(file: &Path, random: &mut Random) -> Range<u64> {
         3 => vec![0xff; len],
         4 => random.bytes(len),
         // A card that has confused two of its blocks.
-        _ => content[(random.pick(&used) * BLOCK) as usize..].iter().copied().take(len).collect(),
+        _ => content[(random.one_of(&used) * BLOCK) as usize..].iter().copied().take(len).collect(),
     };
     std::fs::File::options().write(true).open(file).unwrap().write_all_at(&bytes, at).unwrap();
     at..at + bytes.len() as u64
@@ -119,11 +119,11 @@ fn make_stale(file: &Path, mut earlier: Vec<u8>, random: &mut Random) -> Range<u
     let block = |at: usize| at..at + BLOCK as usize;
     let mut changed: Vec<usize> = (0..content.len()).step_by(BLOCK as usize).collect();
     changed.retain(|at| content[block(*at)] != earlier[block(*at)]);
-    if random.chance(40) {
+    if random.percent(40) {
         // The superblocks, and the database's first page with its copies.
         changed.retain(|at| *at == 0 || content[*at..].starts_with(b"redb"));
     }
-    let at = random.pick(&changed);
+    let at = random.one_of(&changed);
     let end = (at + ((BLOCK as usize) << random.below(11))).min(content.len());
     std::fs::File::options()
         .write(true)
@@ -339,12 +339,12 @@ fn eventually_done(mut step: impl FnMut() -> io::Result<bool>) -> io::Result<()>
 
 /// Runs one draw, and names its outcome.
 fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
-    let mut random = Random::from_seed(seed);
-    let has_second_file = disk.is_none() && random.chance(25);
+    let mut random = Random(seed);
+    let has_second_file = disk.is_none() && random.percent(25);
     let mut site = Site::new(disk, has_second_file);
-    let is_main = !has_second_file || random.chance(50);
+    let is_main = !has_second_file || random.percent(50);
     let file = if is_main { site.gateway.store_file() } else { site.gateway.folder().join("card.db") };
-    let earlier = if random.chance(25) {
+    let earlier = if random.percent(25) {
         Some(site.fill_in_two_runs(&file, &mut random))
     } else {
         site.publish(0..READINGS);
@@ -353,7 +353,7 @@ fn draw(seed: u64, disk: Option<Disk>) -> &'static str {
     if let Some(disk) = &site.disk {
         disk.fill_but(3 << 20);
     }
-    let state = random.pick(&["stopped", "killed", "in use"]);
+    let state = random.one_of(&["stopped", "killed", "in use"]);
     match state {
         "stopped" => _ = site.gateway.stop(),
         "killed" => _ = site.gateway.kill(),

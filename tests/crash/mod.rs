@@ -76,7 +76,7 @@ fn nothing_acknowledged_is_lost_and_nothing_of_qos_2_comes_twice_whenever_the_ga
         "limits.queue_memory_max=256KiB",
         "limits.queue_window_max=32KiB",
     ];
-    let settings = if random.chance(70) { &small[..] } else { &[] };
+    let settings = if random.percent(70) { &small[..] } else { &[] };
     let options = settings.iter().fold(options, |options, setting| options.set(setting));
     let mut gateway = options.start();
     let world = World::new(gateway.address());

@@ -55,7 +55,7 @@ fn change(
         while in_flight.len() < WINDOW && !world.is_over() {
             *value += 1;
             let topic = random.below(TOPICS);
-            let new = (!random.chance(CLEARED)).then_some(*value);
+            let new = (!random.percent(CLEARED)).then_some(*value);
             let payload = new.map(|value| value.to_string()).unwrap_or_default();
             // One level for each topic: between levels the order is not promised.
             let qos = (topic % 2) as u8 + 1;

@@ -58,7 +58,7 @@ impl Subscriber {
             let round = world.round();
             let mut client = world.reconnect(&self.login, &mut self.known);
             let left = self.read(world, &mut client);
-            if left.is_ok() && self.random.chance(50) {
+            if left.is_ok() && self.random.percent(50) {
                 drop(client.disconnect());
             }
             if self.manner == Manner::ComesAndGoes {

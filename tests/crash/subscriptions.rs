@@ -46,7 +46,7 @@ fn change(world: &World, client: &mut Client, known: &mut [Known], random: &mut 
         let topic = random.below(TOPICS as u64) as usize;
         let filter = format!("changing/{topic}");
         let before = known[topic].take();
-        if random.chance(50) {
+        if random.percent(50) {
             let granted = client.subscribe_all(None, &[Filter::new(&filter, 1)])?;
             assert_eq!(granted, [1]);
             known[topic] = Some(true);

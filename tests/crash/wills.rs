@@ -51,7 +51,7 @@ impl Wills {
                 self.devices.clear();
             } else if self.devices.len() < DEVICES {
                 self.connect(world);
-            } else if random.chance(POLITE) {
+            } else if random.percent(POLITE) {
                 self.say_goodbye(watcher)?;
             }
             if let Some(message) = watcher.message_within(SHORT)? {

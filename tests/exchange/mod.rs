@@ -39,11 +39,11 @@ fn message(random: &mut Random, n: usize) -> Message {
     let factor = if n % 1000 == 999 { LARGE } else { 1 };
     let size = random.below(PAYLOAD_BYTES * factor) as usize;
     let mut message = Message::new(&format!("plant/{}/{}", random.below(40), n % 7), random.bytes(size), 1);
-    if random.chance(20) {
+    if random.percent(20) {
         message.user = vec![("n".into(), n.to_string()), ("n".into(), "again".into())];
         message.content_type = Some("application/octet-stream".into());
     }
-    if random.chance(10) {
+    if random.percent(10) {
         message.correlation = Some(random.bytes(16));
         message.response_topic = Some("answers/here".into());
     }

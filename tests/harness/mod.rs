@@ -21,7 +21,6 @@ mod pages;
 mod pki;
 mod ports;
 mod proxy;
-mod random;
 pub mod strace;
 mod tunnel;
 mod wait;
@@ -40,7 +39,7 @@ pub use pages::{Page, central_mosquitto_lines, diff_lines, manual_block, moved, 
 pub use pki::Ca;
 pub use ports::free_port;
 pub use proxy::{Proxy, Witness};
-pub use random::Random;
+pub use tidegate_model::Random;
 pub use tidegate_mqtt::Version;
 pub use tunnel::{Far, Tunnel};
 pub use wait::{Deadline, PATIENCE, eventually};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tidegate_mqtt::Version;
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, eventually, run_program};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Random, eventually, run_program};
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
 
@@ -77,13 +77,9 @@ fn fill_disk(gateway: &Gateway) {
     let away = Login::persistent(Version::V5, "away");
     away.open(gateway.address()).unwrap().subscribe("fill/#", 1).unwrap();
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
-    let mut noise = 1u64;
+    let mut noise = Random(1);
     for _ in 0..2000 {
-        let payload = std::iter::repeat_with(|| {
-            noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (noise >> 33) as u8
-        });
-        let payload: Vec<u8> = payload.take(PAYLOAD_BYTES).collect();
+        let payload = noise.bytes(PAYLOAD_BYTES);
         if device.publish(&Message::new("fill/a", payload, 1)).unwrap() >= 0x80 {
             return;
         }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use tempfile::TempDir;
-use tidegate_model::testing::Random;
+use tidegate_model::Random;
 use tidegate_mqtt::PacketType;
 
 use crate::harness::{

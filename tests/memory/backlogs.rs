@@ -1,8 +1,7 @@
 //! Many backlogs of large messages: pages that exceed their reservations, and messages that are returned.
 
-use tidegate_model::{BrokerConfig, ConnId, Protocol};
+use tidegate_model::{BrokerConfig, ConnId, Protocol, Random};
 
-use crate::random::Random;
 use crate::rig::Rig;
 use crate::{LARGE_BYTES, MIB, WINDOWS_BYTES, assert_run_within, limits, packets, small_packets};
 

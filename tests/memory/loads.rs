@@ -1,13 +1,12 @@
 //! Each kind of thing that clients can make the broker keep, asked for several times beyond its limit.
 
-use tidegate_model::ConnId;
 use tidegate_model::Protocol::{Mqtt, Stomp};
+use tidegate_model::{ConnId, Random};
 
 use crate::packets::{
     EXPIRES, KEPT, ONE_AT_A_TIME, QOS_1, QOS_2, RETAIN, TAKES_ALIASES, alias, connect, connect_with_will,
     overlapped_topic, overlapping_filters, publish, subscribe, user_properties,
 };
-use crate::random::Random;
 use crate::rig::Rig;
 
 /// Makes things of one kind. Sizes come from the seed.
@@ -181,7 +180,7 @@ pub fn named_queues(rig: &mut Rig, random: &mut Random) {
 pub fn retained(rig: &mut Rig, random: &mut Random) {
     let tail = "r".repeat(size(random, 100));
     let payload = vec![b'x'; size(random, 100)];
-    let properties = if random.chance(50) { EXPIRES } else { &[] };
+    let properties = if random.percent(50) { EXPIRES } else { &[] };
     publish_all(rig, 12_000, |n| publish(RETAIN, 0, &format!("{n:05}{tail}"), properties, &payload));
 }
 
@@ -221,7 +220,7 @@ pub fn selectors_on_queues(rig: &mut Rig, random: &mut Random) {
 }
 
 pub fn stomp_subscribers(rig: &mut Rig, random: &mut Random) {
-    let kind = if random.chance(50) { "topic" } else { "queue" };
+    let kind = if random.percent(50) { "topic" } else { "queue" };
     stomp_subscriptions(rig, random.between(100, 300) as usize, |k| format!("destination:/{kind}/{}", k % 7));
 }
 

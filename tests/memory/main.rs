@@ -9,9 +9,6 @@ mod backlogs;
 mod loads;
 mod packets;
 mod packs;
-#[expect(dead_code, reason = "it is shared with the black-box tests")]
-#[path = "../harness/random.rs"]
-mod random;
 mod rig;
 #[cfg(feature = "simulation")]
 mod store;
@@ -20,10 +17,9 @@ use tidegate_access::{RuleSet, Users};
 use tidegate_broker::AccessRules;
 use tidegate_model::limits::{CONNECTION_BYTES, SESSION_BYTES, WHOLE_DISK};
 use tidegate_model::selector::Selector;
-use tidegate_model::{BrokerConfig, ConnId, Durability, Protocol, Recovered, TopicRule};
+use tidegate_model::{BrokerConfig, ConnId, Durability, Protocol, Random, Recovered, TopicRule};
 
 use loads::Load;
-use random::Random;
 use rig::{Rig, memory_of, start};
 
 const MIB: u64 = 1 << 20;

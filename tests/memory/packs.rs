@@ -1,12 +1,11 @@
 //! What packs make an unpacker keep, several times beyond its limits.
 
-use tidegate_model::BrokerConfig;
 use tidegate_model::Protocol::Mqtt;
 use tidegate_model::message::MessageId;
 use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::{BrokerConfig, Random};
 
 use crate::packets::{QOS_1, connect, publish};
-use crate::random::Random;
 use crate::rig::Rig;
 use crate::{SUBSCRIPTIONS_BYTES, assert_within, limits};
 
@@ -32,7 +31,7 @@ fn notes_of_what_was_seen_stay_within_their_part() {
     let rig = unpacker_after("sites", 1_500, |topic| {
         let mut writer = Writer::new(&head);
         for _ in 0..32 {
-            let id = Some(MessageId { run: random.next(), number: 1 });
+            let id = Some(MessageId { run: random.number(), number: 1 });
             // A deletion is taken without a subscriber, and leaves nothing but its note.
             writer.push(&Item { topic, id, retain: true, ..Item::default() }).expect("it fits");
         }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use allocation_counter::measure;
 use tidegate_model::storage::{Batch, BatchId, Op, Target, Targets};
 use tidegate_model::{
-    BrokerConfig, DeliveryOptions, Message, MessageHead, PageRequest, Properties, QueueId, StoreEvent, Wall,
+    BrokerConfig, DeliveryOptions, Message, MessageHead, PageRequest, Properties, QueueId, Random,
+    StoreEvent, Wall,
 };
 use tidegate_store::StoreOptions;
 use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
 
 use crate::MIB;
-use crate::random::Random;
 use crate::rig::{BLOCK_BYTES, memory_of};
 
 const QUEUE: QueueId = QueueId(1);

@@ -105,7 +105,7 @@ fn an_older_program_and_this_one_find_everything_by_turns_on_one_store() {
         take(&gateway, &format!("often-{}", random.below(KEYS)), &mut waiting);
         search(&gateway, &key, &waiting);
         // A stop moves everything to segments, a kill leaves some of it in the WAL.
-        if random.chance(33) {
+        if random.percent(33) {
             gateway.kill();
         } else {
             assert!(gateway.stop().success());

@@ -152,7 +152,7 @@ fn damage_at_the_far_end_of_a_backlog_is_found() {
         .unwrap()
         .publish(TOPIC, 0..count, PAYLOAD_BYTES, WINDOW)
         .unwrap();
-    let last = Message::new(TOPIC, Random::from_seed(1).bytes(1024), 1);
+    let last = Message::new(TOPIC, Random(1).bytes(1024), 1);
     Login::fresh(Version::V5, "last").open(gateway.address()).unwrap().publish(&last).unwrap();
     gateway.stop();
     damage(&gateway.store_file(), &last.payload);

@@ -75,7 +75,7 @@ fn run(policy: &str, messages: u64, random: &mut Random) {
         accepted += publish(&mut publisher, sent, count);
         sent += count;
         // The consumer stays away until the queue has overflowed, since it could otherwise keep up to the end.
-        if sent > QUEUE_MAX && random.chance(40) {
+        if sent > QUEUE_MAX && random.percent(40) {
             visit(&gateway, random.between(1, 2 * GROUP_MAX), &mut order);
             await_absence(&gateway);
         }

@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use tidegate_model::Random;
+
 /// Longer than anything that is waited for here.
 const SOCKET_WAIT: Duration = Duration::from_secs(60);
 
@@ -305,12 +307,9 @@ fn put_reading(place: &mut [u8], number: u64) {
 
 pub fn put_noise(out: &mut Vec<u8>, seed: u64, count: usize) {
     let end = out.len() + count;
-    let mut state = seed;
+    let mut random = Random(seed);
     while out.len() < end {
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        out.extend_from_slice(&(mixed ^ (mixed >> 31)).to_le_bytes());
+        out.extend_from_slice(&random.number().to_le_bytes());
     }
     out.truncate(end);
 }

@@ -127,8 +127,8 @@ fn crash(gateway: &mut Gateway, xid: &str, spaces: usize, at: (Step, Place), ran
 
 /// It is prepared: nothing of it is seen before its decision, and then all of it.
 fn decide_and_look(gateway: &Gateway, xid: &str, random: &mut Random) {
-    let look = random.chance(50);
-    let commit = random.chance(50);
+    let look = random.percent(50);
+    let commit = random.percent(50);
     if look {
         assert_holds(gateway, OUT_OF_SIGHT);
     }

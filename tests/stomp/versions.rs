@@ -55,7 +55,7 @@ impl Row {
         let user =
             |_| (format!("u{}", self.text(random, 6).replace('=', "").trim_end()), self.text(random, 12));
         let user = if v5 { (0..3).map(user).collect() } else { vec![] };
-        let content_type = (v5 && random.chance(50)).then(|| format!("t{}", self.text(random, 9)));
+        let content_type = (v5 && random.percent(50)).then(|| format!("t{}", self.text(random, 9)));
         Message {
             topic: topic.trim_end().to_owned(),
             payload: random.bytes(size),

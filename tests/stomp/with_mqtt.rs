@@ -62,15 +62,15 @@ fn header(frame: &Frame, name: &str) -> Option<String> {
 /// A message as its sender means it.
 fn tuple(random: &mut Random) -> Message {
     let optional =
-        |random: &mut Random, make: fn(&mut Random) -> String| random.chance(40).then(|| make(random));
+        |random: &mut Random, make: fn(&mut Random) -> String| random.percent(40).then(|| make(random));
     let size = random.below(300) as usize;
     Message {
         topic: topic(random),
         payload: random.bytes(size),
         qos: random.below(3) as u8,
-        retain: random.chance(3),
-        expiry: random.chance(30).then(|| random.between(100, 100_000) as u32),
-        text: random.chance(10),
+        retain: random.percent(3),
+        expiry: random.percent(30).then(|| random.between(100, 100_000) as u32),
+        text: random.percent(10),
         content_type: optional(random, |random| text(random, 20)),
         response_topic: optional(random, |random| format!("r{}", topic(random))),
         correlation: optional(random, |random| text(random, 20)).map(String::into_bytes),
@@ -175,7 +175,7 @@ fn messages_from_stomp_over_mqtt_to_stomp_are_what_they_were() {
                 let mut message = tuple(&mut random);
                 message.text = false;
                 message.user.retain(|(name, _)| !name.is_empty());
-                if random.chance(20) {
+                if random.percent(20) {
                     message.user.push(("user-property-plain".into(), text(&mut random, 5)));
                 }
                 message
@@ -229,10 +229,10 @@ fn messages_from_mqtt_over_stomp_to_mqtt_are_what_they_were() {
         let sent: Vec<Message> = (0..ROUND)
             .map(|_| {
                 let mut message = tuple(&mut random);
-                if random.chance(20) {
+                if random.percent(20) {
                     message.correlation = Some(random.bytes(16));
                 }
-                if random.chance(40) {
+                if random.percent(40) {
                     let name = NAMES[random.below(NAMES.len() as u64) as usize];
                     message.user.push((name.into(), text(&mut random, 5)));
                 }

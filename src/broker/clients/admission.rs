@@ -3,7 +3,7 @@
 use tidegate_access::Identity;
 use tidegate_model::api::{Refusal, Will};
 use tidegate_model::link::{is_own_state, is_state};
-use tidegate_model::{BrokerConfig, ConnectRequest, SessionExpiry};
+use tidegate_model::{BrokerConfig, ConnectRequest, Random, SessionExpiry};
 
 use crate::dispatch::Dispatcher;
 use crate::session::access::identity_bytes;
@@ -13,23 +13,18 @@ use crate::wills::{Wills, will_bytes};
 /// Assigns identifiers to clients that bring none.
 #[derive(Debug)]
 pub(crate) struct ClientIds {
-    /// The state of a `SplitMix64` generator.
-    state: u64,
+    random: Random,
 }
 
 impl ClientIds {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { state: seed }
+        Self { random: Random(seed) }
     }
 
     /// An identifier that no session has.
     pub(super) fn assign(&mut self, sessions: &Sessions) -> Box<str> {
         loop {
-            self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mut mixed = self.state;
-            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            let id = format!("auto-{:016x}", mixed ^ (mixed >> 31));
+            let id = format!("auto-{:016x}", self.random.number());
             if sessions.of_client(&id).is_none() {
                 return id.into();
             }

@@ -358,11 +358,8 @@ fn the_most_specific_rule_decides_in_ten_thousand_random_sets() {
     use tidegate_model::{Durability, TopicRule};
     let filters = filters(3);
     let topics = texts(&LEVELS, 3);
-    let mut state = 7_u64;
-    let mut below = |n: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize % n
-    };
+    let mut random = tidegate_model::Random(7);
+    let mut below = |n: usize| random.index(n);
     let mut decided = 0;
     for _ in 0..10_000 {
         let mut set: Vec<&String> = (0..1 + below(12)).map(|_| &filters[below(filters.len())]).collect();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidegate_model::QueueDef;
-use tidegate_model::testing::Random;
+use tidegate_model::Random;
 
 use super::queues::consumer;
 use super::walks::choosy;

@@ -6,12 +6,12 @@ mod offline;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use tidegate_model::Random;
 use tidegate_model::limits::{QueueRule, WHOLE_DISK};
 use tidegate_model::link::placement::{Brokers, fnv};
 use tidegate_model::link::sharding::{CHANGE_MESSAGES_MAX, ShardingConfig, TopicKeys};
 use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::status::BrokerShare;
-use tidegate_model::testing::Random;
 use tidegate_model::{Durability, Overflow, QueueLimits, TopicRule};
 
 use super::*;
@@ -492,7 +492,7 @@ impl World {
         let idle = self.links.values().nth(idle).copied();
         for (conn, delivery) in std::mem::take(&mut self.under_way) {
             let waits = self.under_way.iter().any(|(other, _)| *other == conn);
-            if waits || (share > 0 && (Some(conn) == idle || self.random.chance(share))) {
+            if waits || (share > 0 && (Some(conn) == idle || self.random.one_in(share))) {
                 self.under_way.push((conn, delivery));
             } else {
                 self.rig.ack(conn, delivery);
@@ -525,7 +525,7 @@ impl World {
     fn step(&mut self) {
         match self.random.below(100) {
             0 => self.change(),
-            1 if self.random.chance(3) => self.kill(),
+            1 if self.random.one_in(3) => self.kill(),
             2..=5 => self.rig.advance_secs(1),
             6..=25 => {
                 let count = self.random.below(3) as usize;

@@ -128,13 +128,8 @@ fn what_was_taken_out_of_turn_goes_back_to_its_place() {
 fn choosy_and_plain_consumers_together_take_every_message_once() {
     for seed in 0..20_u64 {
         let mut rig = small();
-        let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        let mut next = move |n: u64| {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random % n
-        };
+        let mut random = tidegate_model::Random(seed);
+        let mut next = move |n: u64| random.below(n);
         let publisher = rig.transient("p");
         let mut put = 0;
         let mut taken = Vec::new();

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use tidegate_model::Random;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -73,8 +74,8 @@ impl Pacer {
 
 /// Runs `client` against `address` until the task is aborted. `seed` spreads clients over time.
 pub async fn run(address: SocketAddr, mut client: impl Client, rate: Option<PublishRate>, seed: u64) {
-    let mut jitter = Jitter(seed);
-    let first = Duration::from_millis(jitter.between(0..50));
+    let mut jitter = Random(seed);
+    let first = Duration::from_millis(jitter.below(50));
     let mut pacer = Pacer { rate, start: Instant::now() + first, made: 0 };
     let mut out = Vec::new();
     sleep(first).await;
@@ -84,7 +85,7 @@ pub async fn run(address: SocketAddr, mut client: impl Client, rate: Option<Publ
             tracing::debug!(%address, %error, "a simulated client lost its connection");
         }
         // Not connected: what is due waits inside the client and writes nothing.
-        sleep(Duration::from_millis(jitter.between(PAUSE_MILLIS))).await;
+        sleep(Duration::from_millis(jitter.between(PAUSE_MILLIS.start, PAUSE_MILLIS.end - 1))).await;
     }
 }
 
@@ -150,18 +151,5 @@ impl Silence {
             write_ping(out);
         }
         Ok(())
-    }
-}
-
-/// Small pseudo-random numbers (SplitMix64): good enough to spread reconnects.
-struct Jitter(u64);
-
-impl Jitter {
-    fn between(&mut self, range: std::ops::Range<u64>) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = self.0;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        range.start + (bits ^ (bits >> 31)) % (range.end - range.start)
     }
 }

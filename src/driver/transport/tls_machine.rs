@@ -420,11 +420,8 @@ mod tests {
     #[ignore = "slow"]
     fn damage_anywhere_is_an_error_or_nothing_and_never_a_panic() {
         let seed: u64 = 0x7e57;
-        let mut state = seed;
-        let mut random = move |below: usize| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 33) as usize % below
-        };
+        let mut numbers = tidegate_model::Random(seed);
+        let mut random = move |below: usize| numbers.below(below as u64) as usize;
         eprintln!("seed {seed}");
         for round in 0..300 {
             let version = [&rustls::version::TLS12, &rustls::version::TLS13][round % 2];

@@ -142,11 +142,8 @@ fn no_text_makes_the_parser_panic() {
         "<>", "-", "*", ",", "TRUE", "\"", "'", ".", "é",
     ];
     let seed = 0x5eed_u64;
-    let mut state = seed;
-    let mut next = move |max: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize % max
-    };
+    let mut random = crate::Random(seed);
+    let mut next = move |max: usize| random.index(max);
     let mut accepted = 0;
     for _ in 0..100_000 {
         let text: Vec<&str> = (0..=next(9)).map(|_| parts[next(parts.len())]).collect();

@@ -1,8 +1,8 @@
 //! Seeded lists of rules: their limits are the released ones, and what a warning claims is true.
 
 use tidegate_bridge::config::rules::{Direction, RuleSet};
+use tidegate_model::Random;
 use tidegate_model::glob::pattern_matches;
-use tidegate_model::testing::Random;
 use tidegate_model::{BrokerConfig, QueueLimits};
 
 use super::Case;

@@ -207,7 +207,7 @@ mod tests {
 
     /// Entries of `len` bytes. `noise` says how many of them are random, for each entry.
     fn partly_noise(count: usize, len: usize, noise: impl Fn(usize) -> usize) -> (Vec<u8>, Vec<usize>) {
-        let mut random = tidegate_model::testing::Random(7);
+        let mut random = tidegate_model::Random(7);
         let mut text = vec![0; count * len];
         for (n, entry) in text.chunks_mut(len).enumerate() {
             entry[len - noise(n)..].fill_with(|| random.number() as u8);
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn noise_stays_as_it_is() {
-        let mut random = tidegate_model::testing::Random(7);
+        let mut random = tidegate_model::Random(7);
         let noise: Vec<u8> = (0..8000).flat_map(|_| random.number().to_le_bytes()).collect();
         assert!(Compressor::default().fill(&noise, &[noise.len()]).is_none());
     }

@@ -140,7 +140,7 @@ impl Extents {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::testing::Random;
+    use tidegate_model::Random;
 
     use super::*;
 
@@ -189,7 +189,7 @@ mod tests {
                     });
                     seq += 1;
                 }
-                if random.chance(5) {
+                if random.one_in(5) {
                     // The disk was full: it is written again later.
                     seq = written
                         .iter()
@@ -200,9 +200,9 @@ mod tests {
                 } else {
                     extents.join(more);
                 }
-                if random.chance(3) {
+                if random.one_in(3) {
                     floor += random.below(seq + 1 - floor);
-                    if random.chance(4) {
+                    if random.one_in(4) {
                         floor = seq;
                     }
                     extents.forget_below(floor, floor == seq, &mut freed);

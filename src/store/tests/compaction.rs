@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 
 use super::backlogs::{IMAGES, ORDERS, fill, numbers_of, problems, size};
 use super::support::*;

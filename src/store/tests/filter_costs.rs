@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 use tidegate_model::{Message, MessageHead, Properties, Qos, Wall};
 
 use super::filters::{Zipf, ask, env, processor_time};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tidegate_model::Random;
 use tidegate_model::message::probe::Probe;
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 use tidegate_model::{Message, MessageHead, Properties, Qos, Wall};
 
 use super::backlogs::{IMAGES, open, with_card};
@@ -87,16 +87,16 @@ fn number(random: &mut Random) -> String {
 /// A message with headers in all spellings, some missing, some twice.
 fn any_message(n: u64, random: &mut Random) -> Message {
     let mut user = vec![];
-    if !random.chance(10) {
+    if !random.one_in(10) {
         // Some keys come in a part of the backlog only.
         user.push(("key", format!("k{}", (n / 300 + random.below(4)) % KEYS)));
     }
     for name in ["size", "size", "order"] {
-        if random.chance(2) {
+        if random.one_in(2) {
             user.push((name, number(random)));
         }
     }
-    if random.chance(3) {
+    if random.one_in(3) {
         user.push(("urgent", ["true", "TRUE", "false", "yes"][random.below(4) as usize].to_owned()));
     }
     with_headers(["plant/1", "plant/2", "10"][random.below(3) as usize], 1000 + n, user)
@@ -104,7 +104,7 @@ fn any_message(n: u64, random: &mut Random) -> Message {
 
 /// A condition of random parts.
 fn any_selector(random: &mut Random, depth: u32) -> String {
-    if depth > 0 && random.chance(2) {
+    if depth > 0 && random.one_in(2) {
         let one = any_selector(random, depth - 1);
         let other = any_selector(random, depth - 1);
         return match random.below(4) {

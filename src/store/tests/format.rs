@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 use tidegate_model::{DeliveryOptions, Qos};
 
 use super::support::*;

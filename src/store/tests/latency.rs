@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tidegate_model::BrokerConfig;
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 
 use super::support::*;
 use crate::StoreOptions;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use tidegate_model::Random;
 use tidegate_model::Wall;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 
 use super::support::{enqueue, numbered, settle};
 
@@ -62,7 +62,7 @@ impl Model {
 
     fn random_op(&mut self, random: &mut Random, ops: &mut Vec<Op>) {
         let ids: Vec<u32> = self.queues.keys().copied().collect();
-        if ids.is_empty() || (ids.len() < 6 && random.chance(40)) {
+        if ids.is_empty() || (ids.len() < 6 && random.one_in(40)) {
             let id = self.next_queue;
             self.next_queue += 1;
             self.queues.insert(id, ModelQueue { tail: 1, ..ModelQueue::default() });
@@ -89,16 +89,16 @@ impl Model {
             _ => random.below(300),
         };
         // Now and then a message goes to most queues, so that checkpoints have bodies to share.
-        let others = if random.chance(3) { 1 + random.below(2) } else { 6 };
+        let others = if random.one_in(3) { 1 + random.below(2) } else { 6 };
         let entry = (self.messages, len as usize);
         let message = numbered(entry.0, entry.1);
         let mut op = None;
         for (queue, state) in &mut self.queues {
-            if *queue != id && !random.chance(others) {
+            if *queue != id && !random.one_in(others) {
                 continue;
             }
             // What was settled before it got to the store.
-            state.tail += if random.chance(10) { random.below(5) } else { 0 };
+            state.tail += if random.one_in(10) { random.below(5) } else { 0 };
             state.live.insert(state.tail, entry);
             let single = enqueue(*queue, state.tail, message.clone());
             state.tail += 1;
@@ -119,21 +119,21 @@ impl Model {
             return;
         }
         // Mostly in order, now and then from the middle.
-        let at = if random.chance(4) { random.below(keys.len() as u64) as usize } else { 0 };
+        let at = if random.one_in(4) { random.below(keys.len() as u64) as usize } else { 0 };
         let most = 1 + random.below(12);
         let first = keys[at];
         let count = (0..most).take_while(|i| queue.live.contains_key(&(first + i))).count() as u64;
         let bytes = (first..first + count).map(|seq| size(&queue.live.remove(&seq).unwrap())).sum();
         ops.push(settle(id, first, count, bytes));
-        if random.chance(10) {
+        if random.one_in(10) {
             ops.push(settle(id, first, count, bytes));
         }
     }
 
     fn row(&mut self, random: &mut Random, ops: &mut Vec<Op>) {
-        let space = if random.chance(2) { Space::Retained } else { Space::Session };
+        let space = if random.one_in(2) { Space::Retained } else { Space::Session };
         let key = vec![random.below(20) as u8];
-        if random.chance(3) {
+        if random.one_in(3) {
             self.rows.remove(&(space, key.clone()));
             return ops.push(Op::Delete { space, key: key.into() });
         }

@@ -3,8 +3,8 @@
 //!
 //! `TIDEGATE_NUMBERS_MESSAGES` and `TIDEGATE_NUMBERS_BODIES` make the runs as large as wanted.
 
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 
 use super::support::*;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 
 use super::support::*;
 use crate::StoreOptions;

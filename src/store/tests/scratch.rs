@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 use tidegate_model::{DeliveryOptions, Message};
 
 use super::support::*;
@@ -72,9 +72,9 @@ fn scratch_queues_give_back_what_they_got_whatever_is_settled_and_deleted() {
                 next_queue += 1;
             }
             for _ in 0..random.below(20) {
-                let len = if random.chance(40) { random.below(700_000) } else { random.below(9000) };
+                let len = if random.one_in(40) { random.below(700_000) } else { random.below(9000) };
                 let message = noise(random.number(), len as usize);
-                let targets = model.iter_mut().filter(|_| !random.chance(3)).map(|(queue, (tail, live))| {
+                let targets = model.iter_mut().filter(|_| !random.one_in(3)).map(|(queue, (tail, live))| {
                     *tail += 1;
                     live.insert(*tail - 1, message.clone());
                     Target { queue: QueueId(*queue), seq: *tail - 1, options: DeliveryOptions::default() }
@@ -87,17 +87,17 @@ fn scratch_queues_give_back_what_they_got_whatever_is_settled_and_deleted() {
             for (queue, (_, live)) in &mut model {
                 for _ in 0..random.below(25) {
                     // Mostly from the front.
-                    let at = if random.chance(4) { random.below(live.len() as u64 + 1) } else { 0 };
+                    let at = if random.one_in(4) { random.below(live.len() as u64 + 1) } else { 0 };
                     let Some(seq) = live.keys().nth(at as usize).copied() else { break };
                     let size = live.remove(&seq).unwrap().size();
                     ops.push(settle(*queue, seq, 1, size.into()));
                 }
             }
-            if random.chance(60) {
+            if random.one_in(60) {
                 let (queue, _) = model.pop_first().unwrap();
                 ops.push(Op::DeleteQueue { queue: QueueId(queue) });
             }
-            let urgent = random.chance(3);
+            let urgent = random.one_in(3);
             run.submit(ops, urgent);
             let (queue, (_, live)) = model
                 .iter()

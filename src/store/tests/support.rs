@@ -7,9 +7,9 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use tidegate_model::Random;
 use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 use tidegate_model::{BrokerConfig, DeliveryOptions, Message, MessageHead, Qos, Wall};
 
 use crate::backlogs::{BacklogLocation, Fill};

@@ -7,8 +7,8 @@
 use std::path::PathBuf;
 
 use tidegate_model::BrokerConfig;
+use tidegate_model::Random;
 use tidegate_model::storage::*;
-use tidegate_model::testing::Random;
 
 use super::support::*;
 use crate::StoreOptions;

@@ -42,18 +42,18 @@ fn draw_limits(random: &mut Random, has_ages: bool) -> String {
         let sizes =
             [&*count, &*both, "messages_max = 'unlimited'", "bytes_max = '1KiB'", "overflow = 'reject'"];
         let ages = ["age_max = '1s'", "age_max = '1s'", "age_max = '1d'", "age_max = 'never'", ""];
-        random.pick(if has_ages { &ages } else { &sizes }).to_owned()
+        random.one_of(if has_ages { &ages } else { &sizes }).to_owned()
     };
 
     let mut text = format!("[queue]\n{}\n", key(random));
     for _ in 0..random.below(4) {
-        let bridge = random.pick(&["*", "*", "dc", "dc/a", "cloud", "cloud/*"]);
-        let priority = random.pick(&["", "", ":high", ":low", ":normal"]);
+        let bridge = random.one_of(&["*", "*", "dc", "dc/a", "cloud", "cloud/*"]);
+        let priority = random.one_of(&["", "", ":high", ":low", ":normal"]);
         text += &format!("[[queue_rule]]\nclient = '$bridge/{bridge}{priority}'\n{}\n", key(random));
     }
     for _ in 0..random.below(4) {
-        let bridge = random.pick(&["", "", "bridge = 'dc'", "bridge = 'cloud'"]);
-        let priority = random.pick(&["", "priority = 'high'", "priority = 'normal'", "priority = 'low'"]);
+        let bridge = random.one_of(&["", "", "bridge = 'dc'", "bridge = 'cloud'"]);
+        let priority = random.one_of(&["", "priority = 'high'", "priority = 'normal'", "priority = 'low'"]);
         text += &format!("[[bridge_queue]]\n{bridge}\n{priority}\n{}\n", key(random));
     }
     text
@@ -86,7 +86,7 @@ fn the_limits_that_check_prints_are_those_that_the_gateway_applies() {
     let mut random = Random::for_test("limits in effect");
     let mut rounds = 0;
     while rounds < 12 {
-        let bridges = [("dc", random.chance(50)), ("cloud", random.chance(50))];
+        let bridges = [("dc", random.percent(50)), ("cloud", random.percent(50))];
         let mut config = bridges.map(|(name, is_sharded)| bridge(name, is_sharded)).concat();
         config += &draw_limits(&mut random, rounds % 3 == 0);
 

@@ -2,7 +2,9 @@
 
 use tidegate_mqtt::ReasonCode;
 
-use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
+use crate::harness::{
+    Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version, eventually,
+};
 
 /// So small a store that a few thousand messages fill it.
 fn start() -> Gateway {
@@ -16,12 +18,7 @@ fn start() -> Gateway {
 
 /// Eight kilobytes that the store cannot compress.
 fn noise(topic: &str, number: u64) -> Message {
-    let mut state = number | 1 << 63;
-    let text = std::iter::repeat_with(|| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as u8
-    });
-    Message::new(topic, text.take(8000).collect::<Vec<_>>(), 1)
+    Message::new(topic, Random(number).bytes(8000), 1)
 }
 
 /// Publishes until a message is refused; how many were acknowledged.

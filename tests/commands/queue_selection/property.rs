@@ -22,10 +22,10 @@ fn condition(flag: &str, value: impl ToString, selects: impl Fn(&Value) -> bool 
 
 fn levels(random: &mut Random, wildcards: &[&'static str]) -> Vec<&'static str> {
     let names: [&[&str]; 3] = [&["alarms", "sensors", "logs"], &["a", "b", "fast"], &["a", ""]];
-    let depth = random.pick(&[1, 2, 2, 2, 3]);
+    let depth = random.one_of(&[1, 2, 2, 2, 3]);
     let mut levels = vec![];
     for names in &names[..depth] {
-        levels.push(random.pick(&[*names, wildcards].concat()));
+        levels.push(random.one_of(&[*names, wildcards].concat()));
         if levels.last() == Some(&"#") {
             break;
         }
@@ -50,7 +50,7 @@ fn number_in(line: &Value, name: &str) -> u64 {
 
 fn conditions(random: &mut Random, backlog: &[Value]) -> Vec<Condition> {
     let mut all = vec![];
-    if random.chance(75) {
+    if random.percent(75) {
         let filter = levels(random, &["+", "+", "#"]);
         all.push(condition("--filter", filter.join("/"), move |line| {
             matches(&filter, &line["topic"].as_str().unwrap().split('/').collect::<Vec<_>>())

@@ -125,7 +125,7 @@ fn parse_seeds(text: &str) -> Vec<u64> {
 
 /// Plays a seed on a thread of its own, so that a panic names the seed and ends no other.
 fn judge(tools: &Tools, seed: u64, is_campaign: bool) -> Verdict {
-    let mut random = Random::from_seed(seed);
+    let mut random = Random(seed);
     let mut site = Site::draw(&mut random);
     let mut steps = steps::draw(&mut random, &mut site);
     if is_campaign {

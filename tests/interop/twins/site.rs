@@ -105,13 +105,13 @@ pub struct Consumer {
 
 impl Site {
     pub fn draw(random: &mut Random) -> Self {
-        let of_init = random.pick(&[Setup::Init, Setup::InitMetered]);
-        let setup = if random.chance(30) { of_init } else { Setup::MosquittoConf };
+        let of_init = random.one_of(&[Setup::Init, Setup::InitMetered]);
+        let setup = if random.percent(30) { of_init } else { Setup::MosquittoConf };
         let mut consumers = vec![Consumer::draw(random, Side::Local, &[COMMANDS, COMMANDS, "#"])];
-        if random.chance(40) {
+        if random.percent(40) {
             consumers.push(Consumer::draw(random, Side::Local, &["#", READINGS, STATES]));
         }
-        for _ in 0..random.pick(&[0, 1, 1, 2]) {
+        for _ in 0..random.one_of(&[0, 1, 1, 2]) {
             consumers.push(Consumer::draw(
                 random,
                 Side::Central,
@@ -121,9 +121,9 @@ impl Site {
         Self {
             setup,
             bridge: if setup == Setup::MosquittoConf { Bridge::draw(random) } else { Bridge::of_init() },
-            central_recipe: random.chance(60),
-            command_qos: random.pick(&[0, 1, 1, 2]),
-            setpoint_qos: random.pick(&[0, 1]),
+            central_recipe: random.percent(60),
+            command_qos: random.one_of(&[0, 1, 1, 2]),
+            setpoint_qos: random.one_of(&[0, 1]),
             devices: (0..random.between(1, 3)).map(|_| Device::draw(random)).collect(),
             consumers,
         }
@@ -152,11 +152,11 @@ impl Site {
         for device in &mut self.devices {
             let may_be_empty = device.version != Version::V31 && !device.persistent;
             let empty = if may_be_empty { IdHabit::Empty } else { IdHabit::New };
-            device.id = random.pick(&[IdHabit::Fixed, IdHabit::Fixed, IdHabit::New, empty]);
-            if random.chance(25) {
-                device.sleep = Some(random.pick(&[Sleep::ClosesSocket, Sleep::PowersOff]));
+            device.id = random.one_of(&[IdHabit::Fixed, IdHabit::Fixed, IdHabit::New, empty]);
+            if random.percent(25) {
+                device.sleep = Some(random.one_of(&[Sleep::ClosesSocket, Sleep::PowersOff]));
             }
-            if random.chance(50) && may_add_states {
+            if random.percent(50) && may_add_states {
                 device.will.get_or_insert(WillKind::Retained);
             }
         }
@@ -191,17 +191,17 @@ impl Bridge {
             3..=6 => vec![rule("#", "both")],
             _ => vec![
                 rule(READINGS, "out"),
-                rule(STATES, random.pick(&["out", "both"])),
-                rule(COMMANDS, random.pick(&["in", "in", "both"])),
+                rule(STATES, random.one_of(&["out", "both"])),
+                rule(COMMANDS, random.one_of(&["in", "in", "both"])),
             ],
         };
         Self {
             rules,
-            qos: random.pick(&[0, 1, 1, 1, 2]),
-            local_prefix: random.pick(&["", "", "plant/"]),
-            remote_prefix: random.pick(&["", "site/"]),
-            clean_session: random.chance(40),
-            protocol: random.pick(&[None, None, Some("mqttv311"), Some("mqttv50")]),
+            qos: random.one_of(&[0, 1, 1, 1, 2]),
+            local_prefix: random.one_of(&["", "", "plant/"]),
+            remote_prefix: random.one_of(&["", "site/"]),
+            clean_session: random.percent(40),
+            protocol: random.one_of(&[None, None, Some("mqttv311"), Some("mqttv50")]),
         }
     }
 
@@ -230,15 +230,15 @@ impl Bridge {
 
 impl Device {
     fn draw(random: &mut Random) -> Self {
-        let version = random.pick(&[Version::V31, Version::V311, Version::V311, Version::V5, Version::V5]);
+        let version = random.one_of(&[Version::V31, Version::V311, Version::V311, Version::V5, Version::V5]);
         let delayed = version.is_v5().then_some(WillKind::Delayed);
         Self {
             version,
-            persistent: random.chance(50),
-            qos: random.pick(&[0, 1, 1, 1, 1, 2]),
-            window: random.pick(&[4, 10, 20]),
-            refuses: random.chance(50),
-            will: random.pick(&[None, Some(WillKind::Plain), Some(WillKind::Retained), delayed]),
+            persistent: random.percent(50),
+            qos: random.one_of(&[0, 1, 1, 1, 1, 2]),
+            window: random.one_of(&[4, 10, 20]),
+            refuses: random.percent(50),
+            will: random.one_of(&[None, Some(WillKind::Plain), Some(WillKind::Retained), delayed]),
             id: IdHabit::Fixed,
             sleep: None,
         }
@@ -249,10 +249,10 @@ impl Consumer {
     fn draw(random: &mut Random, side: Side, filters: &[&'static str]) -> Self {
         Self {
             side,
-            version: random.pick(&[Version::V311, Version::V5]),
-            persistent: random.chance(60),
-            filter: random.pick(filters),
-            qos: random.pick(&[0, 1, 1, 1, 2]),
+            version: random.one_of(&[Version::V311, Version::V5]),
+            persistent: random.percent(60),
+            filter: random.one_of(filters),
+            qos: random.one_of(&[0, 1, 1, 1, 2]),
         }
     }
 }

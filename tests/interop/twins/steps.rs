@@ -112,7 +112,7 @@ pub fn draw(random: &mut Random, site: &mut Site) -> Vec<Step> {
 /// Turns half of the gateway's restarts into kills.
 pub fn draw_kills(steps: &mut [Step], random: &mut Random) {
     for step in steps {
-        if matches!(step, Step::Restart(Side::Local)) && random.chance(50) {
+        if matches!(step, Step::Restart(Side::Local)) && random.percent(50) {
             *step = Step::Kill;
         }
     }
@@ -126,19 +126,19 @@ pub fn keep_the_session(steps: &[Step], site: &Site) -> bool {
 
 /// They are drawn late, so that one more kind leaves the other steps of each seed as they are.
 fn add_rare_incidents(steps: &mut Vec<Step>, random: &mut Random, site: &mut Site) {
-    if random.chance(40) {
+    if random.percent(40) {
         let device = random.below(site.devices.len() as u64) as usize;
         steps.push(Step::CutInFlight { device, bytes: random.between(10, 400) as usize });
     }
-    if random.chance(10) {
+    if random.percent(10) {
         steps.push(Step::FallSilent);
     }
     // Unread announcements hold readings up only at a bridge whose messages have all had a subscriber. That
     // is likeliest at the start.
-    if site.reads_only_readings() && random.chance(80) {
+    if site.reads_only_readings() && random.percent(80) {
         site.leave_out_unread_states();
         steps.splice(..0, announcement(random));
-    } else if random.chance(10) {
+    } else if random.percent(10) {
         steps.extend(announcement(random));
     }
 }
@@ -146,7 +146,7 @@ fn add_rare_incidents(steps: &mut Vec<Step>, random: &mut Random, site: &mut Sit
 /// An outage in which a device announces itself ahead of its readings.
 fn announcement(random: &mut Random) -> Vec<Step> {
     let readings = Step::Readings { device: 0, count: 3, pause: Duration::ZERO };
-    let occasion = random.pick(&[Step::Restart(Side::Local), Step::Reload]);
+    let occasion = random.one_of(&[Step::Restart(Side::Local), Step::Reload]);
     vec![readings, Step::Cut, occasion, Step::Announce { device: 0 }, readings, Step::Mend]
 }
 
@@ -161,8 +161,8 @@ fn incident(random: &mut Random, site: &Site) -> Vec<Step> {
         3 => [vec![Step::Cut, Step::Replace], meanwhile, vec![Step::Mend]].concat(),
         4..=5 => [vec![Step::Cut], meanwhile, vec![Step::Mend]].concat(),
         _ => {
-            let restart = Step::Restart(random.pick(&Side::BOTH));
-            let event = if random.chance(85) { restart } else { Step::Reload };
+            let restart = Step::Restart(random.one_of(&Side::BOTH));
+            let event = if random.percent(85) { restart } else { Step::Reload };
             [vec![Step::Cut], meanwhile, vec![event], traffic(random, site), vec![Step::Mend]].concat()
         }
     }
@@ -190,7 +190,7 @@ fn activity(random: &mut Random, site: &Site) -> Step {
         7 => Step::Picture { device },
         8..=9 => Step::State { device },
         10 => Step::DeleteState { device },
-        11..=14 => Step::Commands { device, from: random.pick(&Side::BOTH), count: random.between(1, 5) },
+        11..=14 => Step::Commands { device, from: random.one_of(&Side::BOTH), count: random.between(1, 5) },
         15..=17 => Step::Setpoint { device },
         18 => Step::Reconnect { device },
         _ => Step::TakeOver { device },

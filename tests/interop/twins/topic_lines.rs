@@ -64,11 +64,11 @@ fn draw(random: &mut Random) -> String {
     let mut lines = String::new();
     let mut subscribed = BTreeSet::new();
     for _ in 0..random.between(2, 6) {
-        let pattern = random.pick(&PATTERNS);
-        let direction = random.pick(&["out", "in", "both"]);
+        let pattern = random.one_of(&PATTERNS);
+        let direction = random.one_of(&["out", "in", "both"]);
         let qos = random.below(2);
-        let local = random.pick(&PREFIXES);
-        let remote = random.pick(&PREFIXES);
+        let local = random.one_of(&PREFIXES);
+        let remote = random.one_of(&PREFIXES);
         let filter = format!("{}{pattern}", remote.trim_matches('"'));
         if direction != "out" {
             subscribed.insert(filter);

@@ -83,7 +83,7 @@ impl Device {
         for burst in (0..count).step_by(BURST as usize) {
             let mut unacknowledged = Vec::new();
             for _ in burst..count.min(burst + BURST) {
-                let qos = u8::from(self.random.chance(qos1_percent));
+                let qos = u8::from(self.random.percent(qos1_percent));
                 let id = if qos == 1 { client.next_id() } else { 0 };
                 let topic = format!("plant/{}", self.random.below(5));
                 self.sent.push((qos, Instant::now()));

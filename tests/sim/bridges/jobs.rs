@@ -101,7 +101,7 @@ fn with_ids(live_first: bool) -> LinkConfig {
 fn send_some(world: &mut World, sent: &mut u64) {
     for left in (0..world.random.between(1, 8)).rev() {
         // The last one has QoS 1, so that its write stores all of them before the next fault.
-        let qos = if left > 0 && world.random.chance(3) { QOS0 } else { QOS1 };
+        let qos = if left > 0 && world.random.one_in(3) { QOS0 } else { QOS1 };
         world.send(JOBS, &sent.to_string(), qos);
         *sent += 1;
     }
@@ -136,7 +136,7 @@ fn run_seed(seed: u64) -> Tally {
     let hosts = HOSTS[seed as usize % HOSTS.len()];
     let redelivery_delay_millis = if seed.is_multiple_of(3) { 5_000 } else { 0 };
     let mut world = site_with(seed, hosts, QueueDef { redelivery_delay_millis, ..QueueDef::default() });
-    let bridge = with_ids(world.random.chance(2));
+    let bridge = with_ids(world.random.one_in(2));
     tally.count("seeds with live_first", bridge.live_first.into());
     // Jobs are on disk before the central broker answers, so a fault finds them in flight.
     world.set_latency(SECOND / 2);
@@ -173,9 +173,9 @@ fn run_seed(seed: u64) -> Tally {
 
 /// Some jobs, and perhaps a fault while they are in flight. Returns those that a local worker has done.
 fn run_round(world: &mut World, bridge: &LinkConfig, sent: &mut u64) -> Vec<u64> {
-    let is_forbidden = world.random.chance(3);
+    let is_forbidden = world.random.one_in(3);
     forbid(world, is_forbidden);
-    let worker = world.random.chance(4).then(|| Worker::start(world, 2));
+    let worker = world.random.one_in(4).then(|| Worker::start(world, 2));
     send_some(world, sent);
     let mut done = Vec::new();
     if let Some(worker) = worker {

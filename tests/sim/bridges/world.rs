@@ -80,7 +80,7 @@ impl World {
             (host, Central { broker: Scripted::new(host, behaviour), retained, packs, seen })
         };
         let mut world = Self {
-            gateway: Gateway::new(SITE, settings.clone(), Clock::Battery, Random(random.next())),
+            gateway: Gateway::new(SITE, settings.clone(), Clock::Battery, Random(random.number())),
             random,
             net: Net::default(),
             centrals: ["a", "b", "c", "d"].map(central).into(),

@@ -32,7 +32,7 @@ pub struct Excluder {
 impl Excluder {
     pub fn new(seed: u64) -> Self {
         let mut random = Random(seed ^ (91 << 32));
-        let is_active = random.chance(3) && !SEEDS_WITHOUT_EXCLUDE.contains(&seed);
+        let is_active = random.one_in(3) && !SEEDS_WITHOUT_EXCLUDE.contains(&seed);
         Self { random, is_active, next: None }
     }
 
@@ -43,25 +43,25 @@ impl Excluder {
             self.change(world, site);
             return now + 3 * SECOND;
         }
-        if !self.is_active || self.next.is_some() || !self.random.chance(40) {
+        if !self.is_active || self.next.is_some() || !self.random.one_in(40) {
             return now;
         }
         let site = self.random.below(world.sites.len() as u64) as usize;
         self.next = Some((site, now + CHANGE_AFTER));
-        if self.random.chance(2) {
+        if self.random.one_in(2) {
             return now;
         }
         world.net.cut(world.setup.sites[site].host, OUTAGE);
         for kind in [Kind::Reading, Kind::Reading, Kind::Log, Kind::State, Kind::Deletion, Kind::Event] {
-            world.publish(site, kind, self.random.next());
+            world.publish(site, kind, self.random.number());
         }
         now + OUTAGE
     }
 
     fn change(&mut self, world: &mut World, site: usize) {
-        let is_emptied = !world.sites[site].bridge.exclude.is_empty() && self.random.chance(3);
-        let list = FILTERS.into_iter().filter(|_| !is_emptied && self.random.chance(3)).collect();
-        if world.gateways[site].is_running() && self.random.chance(3) {
+        let is_emptied = !world.sites[site].bridge.exclude.is_empty() && self.random.one_in(3);
+        let list = FILTERS.into_iter().filter(|_| !is_emptied && self.random.one_in(3)).collect();
+        if world.gateways[site].is_running() && self.random.one_in(3) {
             world.gateways[site].end(End::Orderly, SECOND, &world.net);
         }
         let way = if world.gateways[site].is_running() { "exclude: reload" } else { "exclude: restart" };

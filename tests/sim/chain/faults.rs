@@ -57,14 +57,14 @@ impl World {
             Reading, Reading, Reading, Qos0, Qos2, Alarm, Log, State, State, Deletion, Event, Expiring,
             Command,
         ];
-        let kind = if self.random.chance(25) { Picture } else { *self.random.pick(&kinds) };
+        let kind = if self.random.one_in(25) { Picture } else { *self.random.pick(&kinds) };
         let most = if kind == Picture { 3 } else { 30 };
-        let count = if self.random.chance(12) { 1 + self.random.below(most) } else { 1 };
+        let count = if self.random.one_in(12) { 1 + self.random.below(most) } else { 1 };
         if kind == Command && self.setup.protocol() != Protocol::Mqtt {
             return;
         }
         for _ in 0..count {
-            let variant = self.random.next();
+            let variant = self.random.number();
             self.publish(site, kind, variant);
         }
     }
@@ -91,7 +91,7 @@ impl World {
                 "fault: uplink cut"
             }
             Fault::BlackHole => {
-                let forgets = self.random.chance(2);
+                let forgets = self.random.one_in(2);
                 self.net.black_hole(host, micros, forgets);
                 if !forgets {
                     self.sites[site].replay_pause.note_stall(self.net.now..until);
@@ -156,7 +156,7 @@ impl World {
             Fault::BackupOrRestore => self.back_up_or_restore(site, micros)?,
             Fault::DateJumps => {
                 // A wrong date looks like downtime, so it is wrong by less than a session lasts.
-                let is_wrong = self.setup.sites[site].clock == Clock::Battery && self.random.chance(2);
+                let is_wrong = self.setup.sites[site].clock == Clock::Battery && self.random.one_in(2);
                 let hours = if is_wrong { *self.random.pick(&[-1, 1]) } else { 0 };
                 self.gateways[site].set_date(hours * 3_600_000);
                 "fault: date is set"
@@ -253,7 +253,7 @@ impl World {
         if !self.gateways[index].is_running() {
             return None;
         }
-        if self.sites[index].backed_up_at.is_none() || self.random.chance(3) {
+        if self.sites[index].backed_up_at.is_none() || self.random.one_in(3) {
             self.back_up(index);
             return Some("operator: backup");
         }

@@ -46,13 +46,13 @@ impl World {
         let mut setpoints = Random(seed ^ (23 << 32));
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
-        let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.chance(3)).collect();
+        let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.one_in(3)).collect();
         faults.push(*self.random.pick(&Fault::ALL));
         let one_in = *self.random.pick(&[4, 10, 25]);
         let mut healthy_at = 0;
-        if self.setup.receipts && self.later.chance(2) {
+        if self.setup.receipts && self.later.one_in(2) {
             for broker in &mut self.scripted {
-                broker.loses_packs = Some(Random(self.later.next()));
+                broker.loses_packs = Some(Random(self.later.number()));
             }
         }
         for second in 0..SECONDS {
@@ -64,7 +64,7 @@ impl World {
             let longest = *self.random.pick(&[20_000, 200_000, SECOND]);
             let delay = self.random.below(longest);
             self.run(delay)?;
-            if self.random.chance(one_in) || second + 1 == SECONDS {
+            if self.random.one_in(one_in) || second + 1 == SECONDS {
                 let fault = *self.random.pick(&faults);
                 healthy_at = healthy_at.max(self.net.now + self.inject(fault) + SECOND);
             }

@@ -299,7 +299,7 @@ impl Message {
 fn payload(number: usize, bytes: usize) -> Vec<u8> {
     let mut payload = format!("{{\"n\":{number}}}").into_bytes();
     let mut random = Random(number as u64);
-    payload.resize_with(bytes.max(payload.len()), || random.next() as u8);
+    payload.resize_with(bytes.max(payload.len()), || random.number() as u8);
     payload
 }
 

@@ -47,7 +47,7 @@ impl ReplayPause {
 impl World {
     /// One second's changes. `random` is a stream of its own, so the other draws stay as they are.
     pub fn change_setpoints(&mut self, random: &mut Random) {
-        if self.setup.protocol() != Protocol::Mqtt || !random.chance(4) {
+        if self.setup.protocol() != Protocol::Mqtt || !random.one_in(4) {
             return;
         }
         let site = random.below(self.sites.len() as u64);

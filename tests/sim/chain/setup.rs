@@ -89,23 +89,23 @@ const RULE_KEYS: [&str; 3] = ["id_property = \"id\"", "time_property = \"time\""
 const BACKOFF: &str = "backoff_max = \"10s\"";
 
 fn maybe<T: Copy>(random: &mut Random, one_in: u64, of: &[T]) -> Option<T> {
-    random.chance(one_in).then(|| *random.pick(of))
+    random.one_in(one_in).then(|| *random.pick(of))
 }
 
 impl Setup {
     /// `later` draws what was added after the first seeds were committed.
     pub fn draw(random: &mut Random, later: &mut Random) -> Self {
         let unpacker = maybe(random, 2, &[Unpacker::Central, Unpacker::Beside, Unpacker::Beside]);
-        let mut behaviour = (!random.chance(4)).then(|| behaviour(random, unpacker.is_some()));
-        let receipts = later.chance(2);
+        let mut behaviour = (!random.one_in(4)).then(|| behaviour(random, unpacker.is_some()));
+        let receipts = later.one_in(2);
         if receipts && unpacker == Some(Unpacker::Beside) {
             // That recipe cannot log in with MQTT 3.1.1, and the gateways would keep their messages for ever.
             if let Some(behaviour) = &mut behaviour {
                 behaviour.version = 5;
             }
         }
-        let brokers = if unpacker.is_none() && random.chance(2) { vec!["a", "b"] } else { vec!["a"] };
-        let hosts = &["gateway-0", "gateway-1"][..1 + usize::from(random.chance(3))];
+        let brokers = if unpacker.is_none() && random.one_in(2) { vec!["a", "b"] } else { vec!["a"] };
+        let hosts = &["gateway-0", "gateway-1"][..1 + usize::from(random.one_in(3))];
         Self {
             behaviour,
             brokers,
@@ -151,18 +151,18 @@ impl Setup {
         let lists =
             [Brokers::One, Brokers::Failover, Brokers::Failover, Brokers::Sharded(1), Brokers::Sharded(3)];
         let pack = (*random.pick(&[0, 0, 2, 10]), *random.pick(&[1_024, 4_096, 32_768]));
-        let keys: Vec<&str> = KEYS.into_iter().filter(|_| is_mqtt && random.chance(6)).collect();
+        let keys: Vec<&str> = KEYS.into_iter().filter(|_| is_mqtt && random.one_in(6)).collect();
         let is_valid = |key: &&str| !key.contains("_property") || !keys.contains(&"protocol = 4");
         Bridge {
             brokers: if self.brokers.len() > 1 { *random.pick(&lists) } else { Brokers::One },
-            pack: (self.unpacker.is_some() && !random.chance(8)).then_some(pack),
-            priorities: random.chance(2),
-            live_first: random.chance(4),
+            pack: (self.unpacker.is_some() && !random.one_in(8)).then_some(pack),
+            priorities: random.one_in(2),
+            live_first: random.one_in(4),
             window: maybe(random, 4, &[4, 30]),
             rate_max: maybe(random, 6, &[10, 50]),
             bytes_per_second_max: maybe(random, 8, &[4_000, 50_000]),
             exclude: Vec::new(),
-            rule_keys: RULE_KEYS.into_iter().filter(is_valid).filter(|_| random.chance(5)).collect(),
+            rule_keys: RULE_KEYS.into_iter().filter(is_valid).filter(|_| random.one_in(5)).collect(),
             keys,
         }
     }
@@ -315,11 +315,11 @@ impl SiteSetup {
             host,
             shape: *random.pick(&[LTE, LTE, LTE, SAT, THIN]),
             clock: *random.pick(&[Clock::Battery, Clock::Timesyncd, Clock::Unmarked]),
-            keep_qos0: random.chance(2),
+            keep_qos0: random.one_in(2),
             subscriber_wait: maybe(random, 5, &[0, 60]),
             overflow: maybe(random, 6, &["drop-head", "drop-tail", "reject"]),
-            has_small_inbox: random.chance(2),
-            on_demand: random.chance(5),
+            has_small_inbox: random.one_in(2),
+            on_demand: random.one_in(5),
             nat: None,
             budget: None,
             age_max: None,
@@ -338,8 +338,8 @@ fn behaviour(random: &mut Random, needs_mqtt: bool) -> Behaviour {
     let sink = if needs_mqtt { None } else { drawn };
     Behaviour {
         protocol: sink.unwrap_or(Protocol::Mqtt),
-        version: if random.chance(6) { 4 } else { 5 },
-        keeps_sessions: !random.chance(8),
+        version: if random.one_in(6) { 4 } else { 5 },
+        keeps_sessions: !random.one_in(8),
         receive_max: *random.pick(&[10, 20, 1_000]),
         rate_max: maybe(random, 6, &[10, 100]),
         when_too_fast: *random.pick(&[Discard, PubAck(0x97), Disconnect(0x96), Close]),

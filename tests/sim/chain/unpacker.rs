@@ -45,7 +45,7 @@ impl Operator {
         let mut works = Vec::new();
         if setup.unpacker.is_some() && !SEEDS_WITHOUT_OPERATOR.contains(&seed) {
             let all = [Work::BackUpOrRestore, Work::Empty, Work::Reload, Work::SetDate];
-            works.extend(all.into_iter().filter(|_| random.chance(2)));
+            works.extend(all.into_iter().filter(|_| random.one_in(2)));
         }
         Self { random, works, has_backup: false }
     }
@@ -53,7 +53,7 @@ impl Operator {
     /// One second's work, if there is any. Returns when the unpacker runs again.
     pub fn work(&mut self, world: &mut World) -> u64 {
         let now = world.net.now;
-        if self.works.is_empty() || !self.random.chance(20) {
+        if self.works.is_empty() || !self.random.one_in(20) {
             return now;
         }
         let index = world.unpacker_index();
@@ -62,7 +62,7 @@ impl Operator {
         }
         let mut downtime = 0;
         let name = match *self.random.pick(&self.works) {
-            Work::BackUpOrRestore if !self.has_backup || self.random.chance(3) => {
+            Work::BackUpOrRestore if !self.has_backup || self.random.one_in(3) => {
                 world.gateways[index].back_up();
                 self.has_backup = true;
                 "unpacker: backup"

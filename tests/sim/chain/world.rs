@@ -123,7 +123,7 @@ impl World {
         if ages::may_be_drawn(seed) {
             setup.draw_age_limits(&mut Random(seed ^ (91 << 32)));
         }
-        let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).chance(2);
+        let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).one_in(2);
         Self { has_clean_consumer, ..Self::with(setup, random, later) }
     }
 
@@ -212,7 +212,7 @@ impl World {
 
     fn add_gateway(&mut self, host: Host, config: &str, clock: Clock) {
         trace(0, host, format_args!("is configured:\n{config}"));
-        self.gateways.push(Gateway::new(host, gateway::load(config), clock, Random(self.random.next())));
+        self.gateways.push(Gateway::new(host, gateway::load(config), clock, Random(self.random.number())));
     }
 
     /// The version of MQTT in which a client speaks to `host`.

@@ -64,13 +64,13 @@ impl Disks {
 
     /// The power fails, if it has not yet. What was not synced is written, lost or garbled.
     pub fn lose_power(&mut self, random: &mut Random) {
-        let style = CutStyle { grain: *random.pick(&[512, 4096]), garbage: random.chance(2) };
+        let style = CutStyle { grain: *random.pick(&[512, 4096]), garbage: random.one_in(2) };
         self.lose_power_as(style, random);
     }
 
     pub fn lose_power_as(&mut self, style: CutStyle, random: &mut Random) {
         self.own.cut_power();
-        self.survive(|file| file.after_power_cut(style, &mut || random.next()));
+        self.survive(|file| file.after_power_cut(style, &mut || random.number()));
     }
 
     /// The power fails while the store is opened, or right after that.

@@ -240,7 +240,7 @@ impl Gateway {
         }
         let opened = self.disks.open().unwrap();
         let clocks = Start { mono: Mono(0), system: self.date(net), boot_id: self.boots, uptime_millis };
-        let random = Random(self.random.next());
+        let random = Random(self.random.number());
         let process = Process::start((self.host, net), self.settings.clone(), opened, clocks, random);
         self.process = Some(process);
     }

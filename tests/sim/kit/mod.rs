@@ -14,15 +14,14 @@ pub mod link;
 pub mod mqtt;
 pub mod net;
 pub mod process;
-mod random;
 pub mod scripted;
 pub mod seeds;
 mod sinks;
 
 use std::sync::LazyLock;
 
-pub use random::Random;
 pub use seeds::{CheckResult, Tally};
+pub use tidegate_model::Random;
 
 /// In microseconds, the unit of all times here.
 pub const SECOND: u64 = 1_000_000;

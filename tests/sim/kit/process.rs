@@ -74,8 +74,8 @@ impl Process {
         clocks: Start,
         mut random: Random,
     ) -> Self {
-        let mut broker = Broker::new(settings.limits.clone(), random.next());
-        broker.set_id_run(random.next());
+        let mut broker = Broker::new(settings.limits.clone(), random.number());
+        broker.set_id_run(random.number());
         let timeline = broker.resume_time(&recovered, clocks);
         let now = timeline.at(Mono(0));
         broker.restore(recovered, now).expect("what was stored can be read");
@@ -259,7 +259,7 @@ impl Process {
         }
         match self.orders.try_recv() {
             Ok(Order::Start(links)) => {
-                let start = |(config, status)| LinkDriver::new(config, status, self.random.next());
+                let start = |(config, status)| LinkDriver::new(config, status, self.random.number());
                 self.links.extend(links.into_iter().map(start));
             }
             Ok(Order::End(names, ended)) => {

@@ -425,7 +425,7 @@ impl Scripted {
             return Err(rejection);
         }
         if message.topic.contains("/pack")
-            && self.loses_packs.as_mut().is_some_and(|random| random.chance(10))
+            && self.loses_packs.as_mut().is_some_and(|random| random.one_in(10))
         {
             self.outcomes.push((client.to_owned(), message, Outcome::Lost("unpacker".to_owned())));
             return Ok(0);

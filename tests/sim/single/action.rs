@@ -157,14 +157,14 @@ pub struct Step {
 
 fn publish(random: &mut Random) -> Action {
     let client = roles::any_publisher(random);
-    let retain = random.chance(8);
+    let retain = random.one_in(8);
     let topic = match random.below(12) {
         _ if retain => format!("r/{client}"),
         0 => "b/0".to_owned(),
         n => format!("t/{}", n % 4),
     };
     let len = match random.below(20) {
-        _ if retain && random.chance(4) => 0,
+        _ if retain && random.one_in(4) => 0,
         0 => 1500 + random.below(1500),
         1..=4 => 300 + random.below(700),
         _ => 8 + random.below(100),
@@ -174,8 +174,8 @@ fn publish(random: &mut Random) -> Action {
         qos if retain && qos > 0 => 1 + client as u8 % 2,
         qos => qos,
     };
-    let expiry = random.chance(10).then(|| 1 + random.below(120) as u32);
-    let count = if random.chance(5) { 1 + random.below(30) as u32 } else { 1 + random.below(3) as u32 };
+    let expiry = random.one_in(10).then(|| 1 + random.below(120) as u32);
+    let count = if random.one_in(5) { 1 + random.below(30) as u32 } else { 1 + random.below(3) as u32 };
     Action::Publish { client, count, draft: Draft { topic, qos, retain, len: len as usize, expiry } }
 }
 
@@ -192,7 +192,7 @@ fn subscribe(random: &mut Random) -> Action {
     } else {
         *random.pick(&["t/#", "t/+", "t/0", "t/1", "+/2", "r/#", "w/#", "b/#", "#"])
     };
-    if random.chance(5) {
+    if random.one_in(5) {
         return Action::Unsubscribe { client, filter: filter.to_owned() };
     }
     Action::Subscribe { client, filter: filter.to_owned(), qos }
@@ -209,10 +209,10 @@ fn fault(random: &mut Random) -> Action {
         8 => Action::Restart,
         9 => Action::ClockJump { millis: (random.below(21) as i64 - 10) * YEAR_MILLIS / 3 },
         _ => Action::PowerCut {
-            after: 1 + if random.chance(3) { random.below(200) } else { random.below(12) },
-            again: if random.chance(3) { 1 + random.below(2) as u32 } else { 0 },
-            page_grain: random.chance(2),
-            garbage: random.chance(2),
+            after: 1 + if random.one_in(3) { random.below(200) } else { random.below(12) },
+            again: if random.one_in(3) { 1 + random.below(2) as u32 } else { 0 },
+            page_grain: random.one_in(2),
+            garbage: random.one_in(2),
         },
     }
 }
@@ -220,14 +220,14 @@ fn fault(random: &mut Random) -> Action {
 fn action(random: &mut Random) -> Action {
     let any = random.below(CLIENTS as u64) as usize;
     match random.below(100) {
-        0..=15 => Action::Connect { client: any, clean: random.chance(12) },
+        0..=15 => Action::Connect { client: any, clean: random.one_in(12) },
         16..=19 => Action::Drop { client: any },
         20..=21 => Action::Disconnect { client: any },
         22..=59 => publish(random),
         60..=68 => subscribe(random),
         69..=70 => Action::AckHold { client: any },
         71..=74 => Action::Settle { client: any },
-        75..=76 => Action::Stall { client: any, on: random.chance(2) },
+        75..=76 => Action::Stall { client: any, on: random.one_in(2) },
         77..=81 => Action::Tick { millis: *random.pick(&[10, 100, 1_000, 6_000, 40_000]) },
         82 => Action::UplinkDown,
         83..=85 => Action::UplinkUp,
@@ -255,7 +255,7 @@ fn queue_consumer(random: &mut Random) -> Action {
         4 => Action::Settle { client },
         _ => {
             let filter = (*random.pick(&QUEUE_FILTERS)).to_owned();
-            if random.chance(4) {
+            if random.one_in(4) {
                 return Action::Unsubscribe { client, filter };
             }
             Action::Subscribe { client, filter, qos: 1 + random.below(2) as u8 }
@@ -286,7 +286,7 @@ fn step(random: &mut Random, action: Action) -> Step {
         5..=6 => Pace::Slow(2 + random.below(12) as u32),
         _ => Pace::Full,
     };
-    Step { action, pace, rounds: 1 + random.below(3) as u32, seed: random.next() }
+    Step { action, pace, rounds: 1 + random.below(3) as u32, seed: random.number() }
 }
 
 /// The steps of a seed.
@@ -294,11 +294,11 @@ pub fn steps(seed: u64, count: usize) -> Vec<Step> {
     let mut random = Random(seed ^ 0xac71_0115);
     let theme = *random.pick(&[Theme::Devices, Theme::Queues, Theme::Queues, Theme::Both]);
     let mut list = vec![];
-    if theme != Theme::Devices && random.chance(3) {
+    if theme != Theme::Devices && random.one_in(3) {
         let hold = AckHold::Millis(10 + random.below(60) as u32);
         list.push(step(&mut random, Action::Configure { hold }));
     }
-    let large = random.chance(8);
+    let large = random.one_in(8);
     add_steps(theme, random, &mut list, count);
     if large {
         for step in &mut list {
@@ -349,7 +349,7 @@ fn add_steps(theme: Theme, mut random: Random, list: &mut Vec<Step>, count: usiz
         connect_devices(&mut random, list);
     }
     if theme != Theme::Devices {
-        if theme == Theme::Queues && random.chance(2) {
+        if theme == Theme::Queues && random.one_in(2) {
             list.push(step(&mut random, Action::Connect { client: QUEUE_CONSUMER, clean: false }));
             let filter = (*random.pick(&QUEUE_FILTERS)).to_owned();
             let qos = 1 + random.below(2) as u8;
@@ -360,7 +360,7 @@ fn add_steps(theme: Theme, mut random: Random, list: &mut Vec<Step>, count: usiz
         }
     }
     while list.len() < count {
-        let works = theme == Theme::Queues || (theme == Theme::Both && random.chance(2));
+        let works = theme == Theme::Queues || (theme == Theme::Both && random.one_in(2));
         let next = if works { work(&mut random) } else { action(&mut random) };
         list.push(step(&mut random, next));
     }
@@ -392,7 +392,7 @@ pub fn are_large(steps: &[Step]) -> bool {
 
 fn connect_devices(random: &mut Random, list: &mut Vec<Step>) {
     for client in (0..CLIENTS).filter(|client| *client != BRIDGE) {
-        if !random.chance(6) {
+        if !random.one_in(6) {
             list.push(step(random, Action::Connect { client, clean: false }));
             if let Some((filter, qos)) = roles::first_subscription(client, random) {
                 list.push(step(random, Action::Subscribe { client, filter: filter.to_owned(), qos }));

@@ -101,8 +101,8 @@ impl Card {
 
 /// What a removed file holds: all that was synced, and some of the rest.
 fn synced(file: &SimMedia, random: &mut Random) -> SimMedia {
-    let style = CutStyle { grain: 512, garbage: random.chance(2) };
-    file.after_power_cut(style, &mut || random.next())
+    let style = CutStyle { grain: 512, garbage: random.one_in(2) };
+    file.after_power_cut(style, &mut || random.number())
 }
 
 /// Copies of both files, with the right one in the slot.
@@ -148,8 +148,11 @@ pub fn with_card(mut list: Vec<Step>, seed: u64) -> Vec<Step> {
     let mut random = Random(seed ^ 0x0ca2_d000);
     let mut at = STEPS_BETWEEN;
     while at < list.len() {
-        let step =
-            Step { action: Action::Card(card_action(&mut random)), seed: random.next(), ..list[at].clone() };
+        let step = Step {
+            action: Action::Card(card_action(&mut random)),
+            seed: random.number(),
+            ..list[at].clone()
+        };
         list.insert(at, step);
         at += 1 + random.below(2 * STEPS_BETWEEN as u64) as usize;
     }
@@ -171,7 +174,7 @@ fn card_action(random: &mut Random) -> CardAction {
         32..=33 => CardAction::SyncFails(1 + random.below(5)),
         34..=35 => CardAction::Full(random.below(60)),
         36..=38 => CardAction::SpaceBack,
-        _ => CardAction::Use(random.chance(2)),
+        _ => CardAction::Use(random.one_in(2)),
     }
 }
 

@@ -161,7 +161,7 @@ impl Client {
             let draft = Draft { topic: topic.clone(), qos, retain: false, len: 20, expiry: None };
             let n = model.leave_will(self.number, &draft);
             self.will = Some(n);
-            let is_delayed = self.role.version.is_v5() && random.chance(2);
+            let is_delayed = self.role.version.is_v5() && random.one_in(2);
             let properties =
                 if is_delayed { mqtt::seconds(mqtt::WILL_DELAY, WILL_DELAY_SECS) } else { Vec::new() };
             Publish { topic, payload: payload(n, draft.len), qos, retain: false, properties }

@@ -27,7 +27,7 @@ pub fn with_delays_and_purges(list: Vec<Step>, seed: u64) -> Vec<Step> {
     let mut all = vec![Step { action: Action::SetDelay { millis }, pace: Pace::Full, rounds: 1, seed: 1 }];
     for step in list {
         all.push(step);
-        if !random.chance(ONE_IN) {
+        if !random.one_in(ONE_IN) {
             continue;
         }
         let action = match random.below(12) {
@@ -37,7 +37,7 @@ pub fn with_delays_and_purges(list: Vec<Step>, seed: u64) -> Vec<Step> {
             9 => Action::Tick { millis },
             _ => Action::PurgeSubscriber,
         };
-        all.push(Step { action, pace: Pace::Full, rounds: 3, seed: random.next() });
+        all.push(Step { action, pace: Pace::Full, rounds: 3, seed: random.number() });
     }
     all
 }
@@ -47,7 +47,7 @@ fn consumer(random: &mut Random) -> Consume {
         queue: random.below(SENT_TO as u64) as usize,
         mode: AckMode::ClientIndividual,
         prefetch: 4,
-        selects: random.chance(5),
+        selects: random.one_in(5),
         browses: false,
         exclusive: false,
         priority: 1,

@@ -21,24 +21,24 @@ pub fn with_failing_consumers(list: Vec<Step>, seed: u64) -> Vec<Step> {
     let mut random = Random(seed ^ 0xfa11);
     // On a disk that fills, a rejected message may be dropped (docs/stomp.md). So a run that rejects has no
     // `DiskFull`. It keeps `FillUp`, and `nack_durable` excuses the rejections that then meet a full disk.
-    let rejects = random.chance(2);
+    let rejects = random.one_in(2);
     let worker = random.below(WORKERS as u64) as usize;
     let mut all = Vec::new();
     for step in list {
         if !(rejects && matches!(step.action, Action::DiskFull { .. })) {
             all.push(step);
         }
-        if !random.chance(ONE_IN) {
+        if !random.one_in(ONE_IN) {
             continue;
         }
-        let answer = if rejects && random.chance(2) { Answer::Reject } else { Answer::Requeue };
+        let answer = if rejects && random.one_in(2) { Answer::Reject } else { Answer::Requeue };
         let action = match random.below(8) {
             0 => Action::Work { worker, action: WorkerAction::Connect },
             1..=2 => Action::Work { worker, action: WorkerAction::SubscribeDurably },
             3..=5 => Action::Work { worker, action: WorkerAction::NackDurable(answer) },
             _ => Action::CleanWorker,
         };
-        all.push(Step { action, pace: Pace::Full, rounds: 3, seed: random.next() });
+        all.push(Step { action, pace: Pace::Full, rounds: 3, seed: random.number() });
     }
     all
 }

@@ -65,7 +65,7 @@ impl World {
             return Ok(ended);
         }
         // Half of the time, the answers to a commit leave in the same round.
-        if self.random.chance(2) {
+        if self.random.one_in(2) {
             self.gateway().submit();
             self.write_all()?;
         }
@@ -127,7 +127,7 @@ impl World {
     }
 
     fn hand_over(&mut self, peer: usize, id: ConnId, bytes: &[u8]) {
-        let gives_up = self.random.chance(2);
+        let gives_up = self.random.one_in(2);
         let gateway = self.gateway();
         let now = gateway.now();
         let turn = gateway.hub.received(id, bytes, now);

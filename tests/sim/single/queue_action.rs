@@ -93,15 +93,15 @@ pub enum OperatorAction {
 
 fn job_draft(random: &mut Random) -> JobDraft {
     let to =
-        if random.chance(5) { Err(random.below(4) as u8) } else { Ok(random.below(SENT_TO as u64) as usize) };
+        if random.one_in(5) { Err(random.below(4) as u8) } else { Ok(random.below(SENT_TO as u64) as usize) };
     let len = match random.below(12) {
         0 => 1500 + random.below(2000),
         1 | 2 => 300 + random.below(600),
         _ => 8 + random.below(80),
     };
-    let ttl_millis = random.chance(9).then(|| 1_000 + random.below(60_000));
-    let qos = if random.chance(3) { 2 } else { 1 };
-    JobDraft { to, len: len as usize, ttl_millis, qos, within: !random.chance(4) }
+    let ttl_millis = random.one_in(9).then(|| 1_000 + random.below(60_000));
+    let qos = if random.one_in(3) { 2 } else { 1 };
+    JobDraft { to, len: len as usize, ttl_millis, qos, within: !random.one_in(4) }
 }
 
 fn consume(random: &mut Random) -> Consume {
@@ -114,16 +114,16 @@ fn consume(random: &mut Random) -> Consume {
             AckMode::ClientIndividual,
         ]),
         prefetch: 1 + random.below(8) as u16,
-        selects: random.chance(5),
-        browses: random.chance(7),
-        exclusive: random.chance(12),
+        selects: random.one_in(5),
+        browses: random.one_in(7),
+        exclusive: random.one_in(12),
         priority: random.below(3) as i32 - 1,
     }
 }
 
 fn answer(random: &mut Random) -> WorkerAction {
     let answer = *random.pick(&[Answer::Ack, Answer::Ack, Answer::Ack, Answer::Requeue, Answer::Reject]);
-    WorkerAction::Answer { answer, count: 1 + random.below(6) as usize, within: !random.chance(3) }
+    WorkerAction::Answer { answer, count: 1 + random.below(6) as usize, within: !random.one_in(3) }
 }
 
 fn worker_action(random: &mut Random) -> WorkerAction {
@@ -133,19 +133,19 @@ fn worker_action(random: &mut Random) -> WorkerAction {
         14 => WorkerAction::Disconnect,
         15..=36 => {
             let count =
-                if random.chance(5) { 1 + random.below(20) as u32 } else { 1 + random.below(3) as u32 };
+                if random.one_in(5) { 1 + random.below(20) as u32 } else { 1 + random.below(3) as u32 };
             WorkerAction::Send { draft: job_draft(random), count }
         }
         37..=46 => WorkerAction::Consume(consume(random)),
         47 => WorkerAction::SubscribeDurably,
         48 => WorkerAction::StopConsuming,
         49..=66 => answer(random),
-        67..=68 => WorkerAction::AckAtOnce { on: random.chance(2) },
-        69..=70 => WorkerAction::Stall { on: random.chance(3) },
-        71..=80 => WorkerAction::Begin { with_xid: random.chance(2) },
-        81..=91 => WorkerAction::Commit { prepare: random.chance(2) },
+        67..=68 => WorkerAction::AckAtOnce { on: random.one_in(2) },
+        69..=70 => WorkerAction::Stall { on: random.one_in(3) },
+        71..=80 => WorkerAction::Begin { with_xid: random.one_in(2) },
+        81..=91 => WorkerAction::Commit { prepare: random.one_in(2) },
         92..=93 => WorkerAction::Abort,
-        _ => WorkerAction::Decide { commit: random.chance(2), again: random.chance(3) },
+        _ => WorkerAction::Decide { commit: random.one_in(2), again: random.one_in(3) },
     }
 }
 

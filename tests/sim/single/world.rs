@@ -101,7 +101,7 @@ impl World {
                 let after = 1 + self.random.below(RECOVERY_OPERATIONS);
                 self.disks.own.cut_power_after(after);
             }
-            let seed = self.random.next();
+            let seed = self.random.number();
             let started = Gateway::start(&self.disks, self.machine.start(), seed, self.setup);
             if self.disks.own.is_off() {
                 drop(started);
@@ -163,7 +163,7 @@ impl World {
         self.count_process(&gateway);
         drop(gateway);
         for client in &mut self.clients {
-            if !self.random.chance(4) {
+            if !self.random.one_in(4) {
                 client.read(&mut self.model)?;
             }
             client.lose(&mut self.model);
@@ -171,7 +171,7 @@ impl World {
             client.cancelled.clear();
         }
         for number in 0..WORKERS {
-            if !self.random.chance(4) {
+            if !self.random.one_in(4) {
                 self.read_worker(number)?;
             }
             self.workers[number].lose(&mut self.job_model, &mut self.model)?;
@@ -342,7 +342,7 @@ impl World {
                 self.tally.count("kills during a checkpoint", in_checkpoint);
                 self.disks.kill();
                 self.end_process()?;
-                let again = u32::from(self.random.chance(3));
+                let again = u32::from(self.random.one_in(3));
                 return self.start(again);
             }
             Action::Restart => return self.restart(),

@@ -52,7 +52,7 @@ impl Rig {
     }
 
     fn publish(&mut self, number: u64) {
-        let len = if self.random.chance(50) { 100_000 } else { 3000 };
+        let len = if self.random.one_in(50) { 100_000 } else { 3000 };
         self.core.publish(
             PUBLISHER,
             "t",
@@ -71,7 +71,7 @@ impl Rig {
     fn settle(&mut self, consumer: usize) {
         let open = &mut self.open[consumer];
         if !open.is_empty() {
-            let at = if self.random.chance(3) { self.random.below(open.len() as u64) as usize } else { 0 };
+            let at = if self.random.one_in(3) { self.random.below(open.len() as u64) as usize } else { 0 };
             self.core.send(ConnId(consumer as u64), commands::settle(open.remove(at)));
         }
     }
@@ -88,11 +88,11 @@ impl Rig {
                 self.accepted += 1;
             }
         }
-        if all || self.random.chance(2) {
-            self.core.store.turn(all || self.random.chance(2));
+        if all || self.random.one_in(2) {
+            self.core.store.turn(all || self.random.one_in(2));
             self.core.store.run_checkpoint(None);
         }
-        if all || self.random.chance(2) {
+        if all || self.random.one_in(2) {
             self.core.store.serve_loads();
         }
         self.core.handle_store_events(|_| {});
@@ -115,10 +115,10 @@ fn run(seed: u64, fills_up: bool) -> Rig {
         for _ in 0..3 {
             rig.settle(PERSISTENT);
         }
-        if rig.random.chance(4) {
+        if rig.random.one_in(4) {
             rig.settle(SLOW);
         }
-        if rig.random.chance(3) {
+        if rig.random.one_in(3) {
             rig.turn(false);
         }
     }

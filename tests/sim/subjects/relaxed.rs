@@ -91,7 +91,7 @@ fn is_persistent(device: usize) -> bool {
 impl Site<'_> {
     fn step(&mut self) {
         self.core.pass(STEP_MILLIS);
-        if self.random.chance(150) {
+        if self.random.one_in(150) {
             self.stalls_until = self.core.now.mono.plus_millis(self.random.below(4_000));
         }
 
@@ -101,7 +101,7 @@ impl Site<'_> {
             (None, 0..4) => self.log_in(device),
             (Some(conn), 0..3) => self.publish(device, conn),
             (Some(conn), 3) => self.disconnect(device, conn),
-            (Some(conn), 4) if self.random.chance(2) => self.vanish(device, conn),
+            (Some(conn), 4) if self.random.one_in(2) => self.vanish(device, conn),
             _ => {}
         }
 
@@ -113,7 +113,7 @@ impl Site<'_> {
     fn draw(&mut self, device: usize, is_will: bool) -> (usize, &'static str) {
         // A topic without a rule commits everything, so it is rare.
         let (topic, within_millis) =
-            if self.random.chance(25) { TOPICS[2] } else { *self.random.pick(&TOPICS[..2]) };
+            if self.random.one_in(25) { TOPICS[2] } else { *self.random.pick(&TOPICS[..2]) };
         let n = self.sent.len();
         self.sent.push(Sent {
             device,
@@ -140,7 +140,7 @@ impl Site<'_> {
             topic: topic.into(),
             payload: commands::payload(n as u64, 8).into(),
             qos: Qos::AtLeastOnce,
-            retain: self.random.chance(2),
+            retain: self.random.one_in(2),
             properties: None,
             expiry_secs: None,
             delay_secs: if is_persistent(device) { WILL_DELAY_SECS } else { 0 },
@@ -154,7 +154,7 @@ impl Site<'_> {
 
     fn publish(&mut self, device: usize, conn: ConnId) {
         let (n, topic) = self.draw(device, false);
-        let head = MessageHead { retain: self.random.chance(4), ..commands::head(self.core.now) };
+        let head = MessageHead { retain: self.random.one_in(4), ..commands::head(self.core.now) };
         self.core.send(conn, commands::publish(1, topic, &commands::payload(n as u64, 8), head));
     }
 
@@ -293,12 +293,12 @@ fn run(seed: u64, planted: Planted) -> Result<Tally, String> {
         site.core.broker.check();
 
         let Site { core: mut old, mut sent, caught_up, .. } = site;
-        let is_stop = random.chance(4);
+        let is_stop = random.one_in(4);
         if is_stop {
             old.broker.shutdown(old.now);
             old.run();
         }
-        if random.chance(2) {
+        if random.one_in(2) {
             disks.kill()
         } else {
             disks.lose_power(&mut random)

@@ -150,8 +150,8 @@ impl Site {
             self.core.connect(conn, &format!("client-{}", conn.0), SessionExpiry::WithConnection, 100);
         }
         self.search_undisturbed();
-        if self.random.chance(2) {
-            let most = if self.random.chance(2) { 60 } else { 600 };
+        if self.random.one_in(2) {
+            let most = if self.random.one_in(2) { 60 } else { 600 };
             self.disks.own.cut_power_after(1 + self.random.below(most));
         }
         for _ in 0..20 + self.random.below(60) {
@@ -168,7 +168,7 @@ impl Site {
             self.tally.count("kills in a checkpoint", is_checkpointing);
             self.disks.kill();
         }
-        if self.random.chance(3) {
+        if self.random.one_in(3) {
             self.disks.lose_power_in_recovery(&mut self.random);
         }
         self.start();
@@ -185,7 +185,7 @@ impl Site {
         assert_eq!(there.len(), stored.map_or(0, |all| all.len()), "each job once");
         self.compare(&there);
         let now = Now { wall: START.wall.max(recovered.newest_wall), ..START };
-        self.core = Core::restore((store, recovered), Broker::new(limits(), self.random.next()), now);
+        self.core = Core::restore((store, recovered), Broker::new(limits(), self.random.number()), now);
         (self.open, self.searches, self.selecting) = Default::default();
     }
 
@@ -264,16 +264,16 @@ impl Site {
         for _ in 0..self.random.below(most) {
             self.publish();
         }
-        if self.searches.len() < 2 && self.random.chance(3) {
+        if self.searches.len() < 2 && self.random.one_in(3) {
             self.begin_search();
         }
-        if self.selecting.is_none() || self.random.chance(8) {
+        if self.selecting.is_none() || self.random.one_in(8) {
             self.change_selector();
         }
         for _ in 0..self.random.below(30) {
             self.settle_one();
         }
-        if self.random.chance(20) {
+        if self.random.one_in(20) {
             self.core.store.idle();
         }
         self.turn(false);
@@ -310,7 +310,7 @@ impl Site {
             self.handle(conn, event);
         }
         let random = &mut self.random;
-        self.core.store.turn(all || random.chance(2));
+        self.core.store.turn(all || random.one_in(2));
         match random.below(4) {
             _ if all => self.core.store.run_checkpoint(None),
             0 => self.core.store.run_checkpoint(None),

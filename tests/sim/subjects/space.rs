@@ -89,20 +89,20 @@ fn draw_limits(random: &mut Random) -> BrokerConfig {
         [Overflow::Reject, Overflow::Block, Overflow::DropTail, Overflow::DropHead, Overflow::DropHead];
     let mut rule = |name: &str| {
         let overflow = *random.pick(&policies);
-        let backlog = random.chance(3).then_some(0);
+        let backlog = random.one_in(3).then_some(0);
         QueueRule {
             client_pattern: name.into(),
             limits: QueueLimits { overflow, backlog, ..QueueLimits::default() },
         }
     };
     let queue_rules = CONSUMERS[..DASHBOARD].iter().map(|(name, _)| rule(name)).collect();
-    let disk_part = if random.chance(2) { 100 } else { 50 + random.below(40) as u8 };
+    let disk_part = if random.one_in(2) { 100 } else { 50 + random.below(40) as u8 };
     let disk_bytes_max = Some((4 << 20) + random.below(2 << 20));
     BrokerConfig {
         queue_rules,
         topic_rules: vec![TopicRule { filter: "bulk".into(), durability: Durability::Sync, disk_part }],
         backlogs: vec![BacklogFile { name: "card".into(), path: "/card/backlog.db".into(), disk_bytes_max }],
-        stalled_sessions_give_way: random.chance(2),
+        stalled_sessions_give_way: random.one_in(2),
         disk_bytes_max: Some((5 << 20) + random.below(3 << 20)),
         disk_reserve_bytes: random.below(2) << 20,
         wal_bytes: WAL_BYTES,
@@ -175,7 +175,7 @@ impl Site {
     fn publish(&mut self, topic: &'static str, bytes: u64, life_secs: Option<u64>) {
         self.sent += 1;
         let mut payload = self.sent.to_le_bytes().to_vec();
-        let is_noise = !self.random.chance(8);
+        let is_noise = !self.random.one_in(8);
         for _ in 0..bytes / 4 {
             payload.extend(if is_noise { self.random.below(1 << 32) as u32 } else { 0 }.to_le_bytes())
         }
@@ -191,7 +191,7 @@ impl Site {
         for consumer in &mut self.consumers {
             let most = match consumer.pace {
                 Pace::KeepsUp => consumer.in_flight.len(),
-                Pace::Slow => consumer.in_flight.len().min(self.random.chance(3).into()),
+                Pace::Slow => consumer.in_flight.len().min(self.random.one_in(3).into()),
                 Pace::Stalled | Pace::Offline => 0,
             };
             for (delivery, number) in consumer.in_flight.drain(..most) {
@@ -214,11 +214,11 @@ impl Site {
             self.handle(conn, event);
         }
         let is_behind = self.core.store.pending_memory() > self.limits.store_queue_bytes_max / 2;
-        if all || is_behind || self.random.chance(2) {
-            self.core.store.turn(all || self.random.chance(2));
+        if all || is_behind || self.random.one_in(2) {
+            self.core.store.turn(all || self.random.one_in(2));
             self.core.store.serve_loads();
         }
-        if all || is_behind || self.random.chance(3) {
+        if all || is_behind || self.random.one_in(3) {
             self.core.store.run_checkpoint(None);
         }
         self.core.handle_store_events(|event| {
@@ -381,14 +381,14 @@ impl Site {
     fn phase(&mut self) {
         self.fullest = [self.percent, self.fullest[0]];
         for at in 0..CONSUMERS.len() {
-            if self.random.chance(3) {
+            if self.random.one_in(3) {
                 let paces =
                     [Pace::KeepsUp, Pace::Slow, Pace::Stalled, Pace::Stalled, Pace::Offline, Pace::Offline];
                 let pace = *self.random.pick(&paces);
                 self.set_pace(at, pace);
             }
         }
-        let is_own = self.random.chance(2);
+        let is_own = self.random.one_in(2);
         match self.random.below(12) {
             0 => {
                 self.set_full(is_own, true);
@@ -404,7 +404,7 @@ impl Site {
 
     fn publish_many(&mut self) {
         let most = *self.random.pick(&[4_000, 20_000, 40_000, 70_000]);
-        let life = self.random.chance(5).then_some(10);
+        let life = self.random.one_in(5).then_some(10);
         for _ in 0..MESSAGES_PER_PHASE {
             let topic = *self.random.pick(&TOPICS);
             let bytes = self.random.below(most);
@@ -484,12 +484,12 @@ fn publishers_are_accepted_after_each_drain_although_another_program_takes_each_
                 }
                 site.publish_many();
             }
-            if site.random.chance(3) {
+            if site.random.one_in(3) {
                 site.kill();
             }
             site.drain();
             site.deliver_all();
-            if site.random.chance(3) {
+            if site.random.one_in(3) {
                 site.kill();
             }
         }

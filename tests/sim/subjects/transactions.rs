@@ -112,7 +112,7 @@ struct Site {
 
 fn start(disks: &Disks, random: &mut Random) -> Result<Gateway, NotStarted> {
     let setup = Setup { long_transactions: true, has_card: disks.card.is_some(), ..Setup::default() };
-    let (mut gateway, _) = Gateway::start(disks, Machine::default().start(), random.next(), setup)?;
+    let (mut gateway, _) = Gateway::start(disks, Machine::default().start(), random.number(), setup)?;
     gateway.store.watch(disks.card.as_ref().and_then(|card| card.slot.file()));
     Ok(gateway)
 }
@@ -183,7 +183,7 @@ impl Site {
     fn send(&mut self, id: ConnId, bytes: &str) {
         let mut rest = bytes.as_bytes();
         while !rest.is_empty() {
-            let at = if self.random.chance(3) { 1 + self.random.below(rest.len() as u64) } else { u64::MAX };
+            let at = if self.random.one_in(3) { 1 + self.random.below(rest.len() as u64) } else { u64::MAX };
             let (part, tail) = rest.split_at(usize::try_from(at).map_or(rest.len(), |at| at.min(rest.len())));
             let now = self.gateway.now();
             self.gateway.hub.received(id, part, now);
@@ -343,7 +343,7 @@ impl Site {
             Step::Commit => format!("COMMIT\nxid:{XID}\nreceipt:r\n\n\0"),
             Step::RollBack => format!("ABORT\nxid:{XID}\nreceipt:r\n\n\0"),
         };
-        let mut by_power = self.random.chance(2);
+        let mut by_power = self.random.one_in(2);
         self.send(id, &frame);
         self.flush();
         if point == Point::Answered {
@@ -427,7 +427,7 @@ fn crash_and_check(site: &mut Site, step: Step, point: Point) {
                 id = site.connect();
             }
             _ => {
-                let by_power = site.random.chance(2);
+                let by_power = site.random.one_in(2);
                 site.crash(by_power);
                 id = site.connect();
             }
@@ -441,15 +441,15 @@ fn crash_and_check(site: &mut Site, step: Step, point: Point) {
         return site.compare(&plan, outcome, &[]);
     }
     let mut seen = vec![];
-    if site.random.chance(2) {
+    if site.random.one_in(2) {
         site.compare(&plan, Outcome::Prepared, &[]);
         seen.clone_from(&plan.rest);
     }
     let id = site.connect();
-    let commit = site.random.chance(2);
+    let commit = site.random.one_in(2);
     assert!(site.decide(id, commit), "it can still be decided");
     assert!(!site.is_listed());
-    let by_power = site.random.chance(2);
+    let by_power = site.random.one_in(2);
     site.crash(by_power);
     site.compare(&plan, if commit { Outcome::Committed } else { Outcome::RolledBack }, &seen);
 }

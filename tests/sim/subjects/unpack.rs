@@ -108,7 +108,7 @@ impl World {
                 (LIVE, ClientEvent::Deliver(delivery)) => {
                     self.senders[sender::site_of(&delivery.message)].see_live(&delivery.message);
                 }
-                (_, ClientEvent::PackReceipt(receipt)) if !self.random.chance(20) => {
+                (_, ClientEvent::PackReceipt(receipt)) if !self.random.one_in(20) => {
                     self.senders[sender::site_of(&receipt)].handle_receipt(&receipt);
                 }
                 (_, ClientEvent::Published { outcome, .. }) => {
@@ -124,19 +124,19 @@ impl World {
     fn round(&mut self, has_faults: bool) {
         self.core.pass(10);
         for site in 0..self.senders.len() {
-            if has_faults && self.random.chance(40) {
+            if has_faults && self.random.one_in(40) {
                 self.reconnect(site);
             }
             self.tally.count("waits", self.senders[site].send(&mut self.core, &mut self.random));
         }
-        if !has_faults || self.random.chance(3) {
+        if !has_faults || self.random.one_in(3) {
             for delivery in std::mem::take(&mut self.owed) {
                 self.core.send(SLOW, commands::settle(delivery));
             }
         }
-        let works = !has_faults || self.random.chance(2);
+        let works = !has_faults || self.random.one_in(2);
         self.turn(works);
-        if !works && self.random.chance(3) {
+        if !works && self.random.one_in(3) {
             // The store commits only what somebody waits for.
             self.core.store.turn(false);
             self.core.handle_store_events(|_| {});
@@ -151,7 +151,7 @@ impl World {
         self.disks.own.cut_power_after(operations);
         self.turn(true);
         self.disks.lose_power(&mut self.random);
-        if self.random.chance(3) {
+        if self.random.one_in(3) {
             self.disks.lose_power_in_recovery(&mut self.random);
         }
         self.start()
@@ -173,7 +173,7 @@ impl World {
         let opened = self.disks.open().unwrap();
         let queues = opened.1.queues.clone();
         self.core = Core::restore(opened, Broker::new(self.limits.clone(), 1), self.core.now);
-        if self.random.chance(2) {
+        if self.random.one_in(2) {
             self.core.broker.split_everywhere();
         }
         let has_pieces = self.core.broker.unpack_stats().unwrap().incomplete_messages > 0;

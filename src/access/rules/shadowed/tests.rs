@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tidegate_model::testing::Random;
+use tidegate_model::Random;
 
 use super::*;
 use crate::{Decision, Reason, Rights};
@@ -170,9 +170,9 @@ impl Drawn {
     fn new(seed: u64) -> Self {
         let mut random = Random(seed);
         let lines = (0..2 + random.below(12)).map(|_| draw_rule(&mut random)).collect();
-        let default_allow = random.chance(4);
+        let default_allow = random.one_in(4);
         let token =
-            random.chance(4).then(|| Arc::new(RuleSet::parse("token", "allow everything", false).unwrap()));
+            random.one_in(4).then(|| Arc::new(RuleSet::parse("token", "allow everything", false).unwrap()));
         Self { lines, default_allow, token }
     }
 

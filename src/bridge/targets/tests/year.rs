@@ -1,10 +1,9 @@
 //! A year of a gateway on a mobile uplink: the link machine in virtual time, with a primary that is offline
 //! now and then.
 
-use tidegate_model::{ClientEvent, Mono, Now, Priority, Wall};
+use tidegate_model::{ClientEvent, Mono, Now, Priority, Random, Wall};
 
 use crate::config::{LinkConfig, Rule};
-use crate::link::backoff::Jitter;
 use crate::link::{Link, Transport};
 use crate::orders::{Cause, Order, Outcome, SessionPresence, Terms};
 use crate::status::LinkState;
@@ -23,7 +22,7 @@ const CONNECT_TIMEOUT: u64 = 10 * SECOND;
 type Outages = Vec<(u64, u64)>;
 
 /// About so many in a year, each between 1 and 2 of the lengths.
-fn outages(jitter: &mut Jitter, in_a_year: u64, lengths: &[u64]) -> Outages {
+fn outages(jitter: &mut Random, in_a_year: u64, lengths: &[u64]) -> Outages {
     let mut all: Outages = vec![];
     let mut at = 0;
     loop {
@@ -77,7 +76,7 @@ struct Site {
 
 impl Site {
     fn new(seed: u64, by_the_clock: bool) -> Self {
-        let jitter = &mut Jitter::new(seed);
+        let jitter = &mut Random(seed);
         let address =
             |n| crate::config::address::Address { host: format!("host{n}"), port: 1883, tls: false };
         let config = LinkConfig {

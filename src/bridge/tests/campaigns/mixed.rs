@@ -1,10 +1,11 @@
 //! Everything at a time, chosen by a seed: what an upstream rejects and in which way, how messages
 //! look, how slow it is, where the uplink breaks.
 
+use tidegate_model::Random;
+
 use super::cloud::Refusal;
 use super::world::{Looks, config};
 use super::*;
-use crate::link::backoff::Jitter;
 
 /// Every reason of a DISCONNECT that a server may send, but for the one that says that somebody else has
 /// logged in.
@@ -25,15 +26,11 @@ struct Plan {
     cuts: u32,
 }
 
-fn pick<T: Copy>(jitter: &mut Jitter, values: &[T]) -> T {
-    values[jitter.between(0, values.len() as u64 - 1) as usize]
-}
-
 /// Bad messages in runs of up to 12, often at the start and at the end.
-fn bad_ones(jitter: &mut Jitter, count: u32) -> Vec<u32> {
+fn bad_ones(jitter: &mut Random, count: u32) -> Vec<u32> {
     let mut bad = std::collections::BTreeSet::new();
     for _ in 0..jitter.between(1, 5) {
-        let length = pick(jitter, &[1, 1, 1, 2, 3, 5, 12]);
+        let length = jitter.one_of(&[1, 1, 1, 2, 3, 5, 12]);
         let place = [0, count - length, jitter.between(0, u64::from(count - length)) as u32];
         let start = place[jitter.between(0, 7).min(2) as usize];
         bad.extend(start..start + length);
@@ -51,21 +48,21 @@ fn is_vague(refusal: Refusal) -> bool {
 }
 
 fn plan(seed: u64, count: u32) -> Plan {
-    let jitter = &mut Jitter::new(seed);
-    let version = pick(jitter, &[4, 5, 5]);
+    let jitter = &mut Random(seed);
+    let version = jitter.one_of(&[4, 5, 5]);
     let refusal = match jitter.between(0, 3) {
-        0 | 1 if version == 5 => Refusal::Disconnect(pick(jitter, &DISCONNECTS)),
-        2 if version == 5 => Refusal::PubAck(pick(jitter, &PUBACKS)),
+        0 | 1 if version == 5 => Refusal::Disconnect(jitter.one_of(&DISCONNECTS)),
+        2 if version == 5 => Refusal::PubAck(jitter.one_of(&PUBACKS)),
         _ => Refusal::Close,
     };
     let habits = Habits {
         version,
         refusal,
-        close_millis: pick(jitter, &[0, 0, 0, 20, 400, 2_000, 6_000]),
+        close_millis: jitter.one_of(&[0, 0, 0, 20, 400, 2_000, 6_000]),
         goes_on: jitter.between(0, 1) == 1,
-        ack_millis: pick(jitter, &[0, 0, 10, 100, 700]),
-        ack_batch: pick(jitter, &[1, 1, 10]),
-        receive_max: pick(jitter, &[5, 20, 100, u16::MAX]),
+        ack_millis: jitter.one_of(&[0, 0, 10, 100, 700]),
+        ack_batch: jitter.one_of(&[1, 1, 10]),
+        receive_max: jitter.one_of(&[5, 20, 100, u16::MAX]),
         ..Habits::default()
     };
     let mut bad = bad_ones(jitter, count);
@@ -75,12 +72,12 @@ fn plan(seed: u64, count: u32) -> Plan {
     }
     Plan {
         habits,
-        looks: pick(jitter, &[Looks::Alone, Looks::Topic, Looks::Size, Looks::Retain, Looks::Alike]),
+        looks: jitter.one_of(&[Looks::Alone, Looks::Topic, Looks::Size, Looks::Retain, Looks::Alike]),
         bad,
-        window: pick(jitter, &[20, 100, 100, 1_000]),
-        latency: pick(jitter, &[100, 1_000, 20_000, 150_000]),
-        poison_qos0: pick(jitter, &[(0, 0), (0, 0), (3, 0), (10, 7)]),
-        cuts: pick(jitter, &[0, 0, 0, 1, 5]),
+        window: jitter.one_of(&[20, 100, 100, 1_000]),
+        latency: jitter.one_of(&[100, 1_000, 20_000, 150_000]),
+        poison_qos0: jitter.one_of(&[(0, 0), (0, 0), (3, 0), (10, 7)]),
+        cuts: jitter.one_of(&[0, 0, 0, 1, 5]),
     }
 }
 
@@ -95,7 +92,7 @@ fn run(seed: u64, count: u32, adaptive_window: bool) {
     world.latency = latency;
     world.looks(looks);
     world.poison_qos0(poison_qos0.0, poison_qos0.1);
-    let jitter = &mut Jitter::new(!seed);
+    let jitter = &mut Random(!seed);
     for _ in 0..cuts {
         let until = world.now + jitter.between(0, 5 * SECOND);
         world.run(until);

@@ -20,10 +20,9 @@ mod uplinks;
 mod wire;
 mod world;
 
-use tidegate_model::Priority;
+use tidegate_model::{Priority, Random};
 
 use crate::config::LinkConfig;
-use crate::link::backoff::Jitter;
 use cloud::Habits;
 use world::{SECOND, World};
 
@@ -86,7 +85,7 @@ fn keep_both_orders(
     runs: impl IntoIterator<Item = (u64, u32)>,
 ) {
     for (seed, count) in runs {
-        let jitter = &mut Jitter::new(seed);
+        let jitter = &mut Random(seed);
         let window = [5, 20, 100][jitter.between(0, 2) as usize];
         let mut world = World::new(config(window), Habits::default(), count, &[]);
         world.latency = jitter.between(100, 50_000);

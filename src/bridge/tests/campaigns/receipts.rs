@@ -33,7 +33,7 @@ struct Fleet {
     forbidden: Vec<u32>,
     /// The central broker loses one pack in so many, and as many receipts. 0: none.
     loses: u64,
-    jitter: Jitter,
+    jitter: Random,
     /// By site and stream: the last pack that was taken.
     taken: BTreeMap<(usize, u64), u64>,
     /// Packs that were sent, and how many of them brought no new message or piece.
@@ -63,7 +63,7 @@ impl Fleet {
             not_now: None,
             forbidden: Vec::new(),
             loses: 0,
-            jitter: Jitter::new(1),
+            jitter: Random(1),
             taken: BTreeMap::new(),
             packs: (0, 0),
         }
@@ -154,7 +154,7 @@ fn all_arrives_in_order_or_is_rejected_though_packs_and_receipts_are_lost() {
         println!("seed {seed}");
         let (count, size) = [(4_000, 150), (8, 40_000)][seed as usize % 2];
         let mut fleet = Fleet::new(1, count, LTE);
-        fleet.jitter = Jitter::new(seed);
+        fleet.jitter = Random(seed);
         fleet.loses = 6;
         fleet.forbidden = vec![2, count - 3];
         fleet.sites[0].size(size);

@@ -1,10 +1,11 @@
 //! One message at which the upstream hangs up, and a thousand that it takes.
 
+use tidegate_model::Random;
+
 use super::cloud::Refusal;
 use super::world::config;
 use super::*;
 use crate::config::Protocol;
-use crate::link::backoff::Jitter;
 
 const HOUR: u64 = 3_600 * SECOND;
 
@@ -104,7 +105,7 @@ fn acknowledgements_that_come_half_a_minute_late_cost_no_message() {
 fn no_cut_of_the_uplink_makes_a_dead_letter() {
     let seeds = if messages() > 2_000 { 0..200u64 } else { 0..20 };
     for seed in seeds {
-        let mut jitter = Jitter::new(seed);
+        let mut jitter = Random(seed);
         let ack_millis = [0, 20, 300][seed as usize % 3];
         let habits =
             Habits { ack_millis, limit: Some(400), over: super::cloud::Over::Discard, ..Habits::default() };
@@ -129,7 +130,7 @@ fn no_cut_of_the_uplink_makes_a_dead_letter() {
 #[test]
 fn an_uplink_with_slow_answers_that_is_cut_all_the_time_makes_no_dead_letter() {
     for seed in 0..if messages() > 2_000 { 1_000 } else { 20 } {
-        let mut jitter = Jitter::new(seed);
+        let mut jitter = Random(seed);
         let mut world = World::new(config(20, 0), Habits::default(), 300, &[]);
         world.latency = 500_000;
         while !world.is_done() && world.now < 6 * HOUR {
@@ -146,7 +147,7 @@ fn an_uplink_with_slow_answers_that_is_cut_all_the_time_makes_no_dead_letter() {
 fn bad_messages_are_found_on_a_bad_uplink_too_and_no_other() {
     let bad = places(messages())[0].clone();
     for seed in 0..10 {
-        let mut jitter = Jitter::new(seed);
+        let mut jitter = Random(seed);
         let mut world = World::new(config(100, 0), Habits::default(), messages(), &bad);
         world.latency = 20_000;
         for _ in 0..20 {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use tidegate_model::Random;
 use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
 
 use super::upstream::{Peer, Upstream};
 use super::*;
-use crate::link::backoff::Jitter;
 use crate::status::LinkState;
 
 fn number(published: &super::upstream::Published) -> u32 {
@@ -293,7 +293,7 @@ async fn twenty_cuts_lose_nothing_keep_the_first_deliveries_in_order_and_repeat_
         cut_often.ack_timeout_millis = 150;
         let link = Running::start(cut_often);
         link.broker.enqueue_numbers(0..MESSAGES);
-        let mut jitter = Jitter::new(seed);
+        let mut jitter = Random(seed);
         let mut seen = BTreeSet::new();
         let mut first = Vec::new();
         let mut note = |n: u32| {

@@ -1,6 +1,6 @@
 //! Publishers whose library refuses a message when its window is full, and what the room for them costs.
 
-use tidegate_model::testing::Random;
+use tidegate_model::Random;
 
 use super::*;
 

@@ -9,10 +9,7 @@ const RESTART: PublishOutcome = PublishOutcome::TopicInvalid;
 
 /// Bytes that do not compress.
 pub(super) fn photo(len: usize) -> Vec<u8> {
-    let states = std::iter::successors(Some(1u64), |n| {
-        Some(n.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
-    });
-    states.take(len).map(|state| state.to_be_bytes()[0]).collect()
+    tidegate_model::Random(1).bytes(len)
 }
 
 fn cut(item: &Item<'_>, crc32: u32, bytes_max: usize) -> Vec<Vec<u8>> {

@@ -14,8 +14,8 @@ use rustls::{
     ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection,
     SupportedProtocolVersion,
 };
+use tidegate_model::Random;
 use tidegate_model::Wall;
-use tidegate_model::testing::Random;
 
 use super::*;
 use crate::certificates::crypto_provider;

@@ -8,9 +8,9 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
+use crate::Random;
 use crate::message::{MessageId, Properties, Qos};
 use crate::pack::*;
-use crate::testing::Random;
 use crate::time::Wall;
 
 const HEAD: &str = "{\"pack\":1,\"queue\":\"dc\"}\n";

@@ -9,7 +9,7 @@ use tidegate_access::scram::answer_to;
 use tidegate_access::scram::{ITERATIONS_MIN, SALT_BYTES, Verifier};
 use tidegate_access::{Policy, Users};
 use tidegate_broker::Broker;
-use tidegate_model::{BrokerConfig, ConnId, Mono, Now, Protocol, Timeline, Wall};
+use tidegate_model::{BrokerConfig, ConnId, Mono, Now, Protocol, Random, Timeline, Wall};
 
 use crate::hub::Hub;
 use crate::hub::tests::rig;
@@ -44,17 +44,8 @@ enum Said {
 struct World {
     hub: Hub,
     mono: Mono,
-    seed: u64,
+    random: Random,
     clients: BTreeMap<u64, (ConnId, State)>,
-}
-
-/// SplitMix64.
-fn random(state: &mut u64, below: u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (z ^ (z >> 31)) % below
 }
 
 fn text(text: &[u8]) -> Vec<u8> {
@@ -127,7 +118,7 @@ impl World {
             |user: &str| format!("{user}:{}\n", Verifier::create(b"right", &[3; SALT_BYTES], iterations));
         let users = Users::parse(&(line("ann") + &line("bob"))).unwrap();
         let policy = Policy { users: Some(Arc::new(users)), ..Policy::default() };
-        let mut world = Self { hub, mono: Mono(1), seed, clients: BTreeMap::new() };
+        let mut world = Self { hub, mono: Mono(1), random: Random(seed), clients: BTreeMap::new() };
         let access = Access { policy, listeners: vec![Default::default()], ..Access::default() };
         world.hub.set_access(access, world.now());
         world
@@ -138,7 +129,7 @@ impl World {
     }
 
     fn below(&mut self, end: u64) -> u64 {
-        random(&mut self.seed, end)
+        self.random.below(end)
     }
 
     /// What was sent to a connection since the last time, and whether it has been closed.

@@ -116,7 +116,7 @@ impl<'a> Marks<'a> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::testing::Random;
+    use tidegate_model::Random;
 
     use super::*;
 

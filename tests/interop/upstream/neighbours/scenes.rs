@@ -179,8 +179,8 @@ fn time_on_wifi(message: &Message) -> Duration {
 
 /// A message that is no mark, and that the store cannot compress.
 fn filler(topic: &str, bytes: usize, qos: u8) -> Message {
-    let mut random = Random::from_seed(1);
-    let payload: Vec<_> = (0..bytes).map(|_| random.next() as u8 | 0x80).collect();
+    let mut random = Random(1);
+    let payload: Vec<_> = (0..bytes).map(|_| random.number() as u8 | 0x80).collect();
     Message::new(topic, payload, qos)
 }
 

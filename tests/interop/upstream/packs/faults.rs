@@ -89,7 +89,7 @@ fn faults(random: &mut Random) -> Vec<Fault> {
     let counts = [(Fault::Cut, cuts), (Fault::KillGateway, kills), (Fault::KillUnpacker, kills)];
     let mut faults: Vec<_> =
         counts.into_iter().flat_map(|(fault, count)| vec![fault; count as usize]).collect();
-    faults.sort_by_cached_key(|_| random.next());
+    faults.sort_by_cached_key(|_| random.number());
     faults
 }
 

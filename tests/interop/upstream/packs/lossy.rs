@@ -20,7 +20,7 @@ fn faults(random: &mut Random) -> Vec<Fault> {
     let kills = parameter("RECEIPT_KILLS").unwrap_or(5) as usize;
     let mut faults = vec![Fault::KillBroker; kills];
     faults.extend([Fault::KillUnpacker, Fault::KillGateway].repeat(kills * 2 / 5));
-    faults.sort_by_cached_key(|_| random.next());
+    faults.sort_by_cached_key(|_| random.number());
     let absence = Duration::from_secs(parameter("RECEIPT_ABSENCE_SECONDS").unwrap_or(0));
     faults.insert(faults.len() / 3, Fault::Absence(absence));
     // The gateways try again at a new connection, so the test need not wait for their longest pause.

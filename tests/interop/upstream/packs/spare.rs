@@ -50,7 +50,7 @@ fn a_jetstream_has_each_message_once_while_either_of_two_unpackers_is_killed() {
     let mut random = Random::for_test("two unpackers");
     let mut sent = 0;
     let mut forwarded = 0;
-    victims.sort_by_cached_key(|_| random.next());
+    victims.sort_by_cached_key(|_| random.number());
     for victim in &victims {
         let unpacker = &mut unpackers[*victim];
         std::thread::scope(|scope| {

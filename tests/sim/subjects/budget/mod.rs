@@ -93,7 +93,7 @@ impl Site {
 
     fn publish_as(&mut self, message: Publish, digits: u64) {
         let number = self.messages.len() as u64;
-        let filler: String = (0..digits / 16).map(|_| format!("{:016x}", self.random.next())).collect();
+        let filler: String = (0..digits / 16).map(|_| format!("{:016x}", self.random.number())).collect();
         let payload = format!("{number} {filler}").into_bytes();
         self.messages.push(Fate {
             is_alarm: message.topic.starts_with("alarms/"),
@@ -202,11 +202,11 @@ impl Site {
             self.broker.rejects_logins_until = self.net.now + 7 * DAY;
             self.net.cut(HOST, SECOND);
         }
-        if self.random.chance(72) && self.gateway.is_running() {
+        if self.random.one_in(72) && self.gateway.is_running() {
             let how = End::PowerCut(1 + self.random.below(6));
             self.gateway.end(how, self.random.below(MINUTE), &self.net);
         } else if clock == Clock::Battery {
-            let days = if self.random.chance(120) { *self.random.pick(&[-300, -9, 3, 40]) } else { 0 };
+            let days = if self.random.one_in(120) { *self.random.pick(&[-300, -9, 3, 40]) } else { 0 };
             self.gateway.set_date(days * 86_400_000);
         }
     }

@@ -58,15 +58,16 @@ pub fn site_of(message: &Message) -> usize {
 impl Sender {
     /// Small and large messages, with gaps in their ids and several runs.
     pub fn mixed(site: usize, random: &mut Random) -> Self {
-        let mut id = MessageId { run: random.next(), number: 0 };
+        let mut id = MessageId { run: random.number(), number: 0 };
         let mut queued = |at: usize| {
-            id = match random.chance(150) {
-                true => MessageId { run: random.next(), number: 1 },
+            id = match random.one_in(150) {
+                true => MessageId { run: random.number(), number: 1 },
                 false => MessageId { number: id.number + 1 + random.below(2), ..id },
             };
-            let len = if random.chance(80) { 6_000 + random.below(8_000) } else { random.below(30) };
-            let payload = at.to_le_bytes().into_iter().chain((0..len).map(|_| random.next() as u8)).collect();
-            Queued { id, topic: format!("sites/{site}/{}", at % 7), payload, retain: random.chance(10) }
+            let len = if random.one_in(80) { 6_000 + random.below(8_000) } else { random.below(30) };
+            let payload =
+                at.to_le_bytes().into_iter().chain((0..len).map(|_| random.number() as u8)).collect();
+            Queued { id, topic: format!("sites/{site}/{}", at % 7), payload, retain: random.one_in(10) }
         };
         Self::of(site, (0..600).map(&mut queued).collect(), (1, 50))
     }
@@ -136,7 +137,7 @@ impl Sender {
             None if self.waiting.is_none() && may_send => self.next_pack(random, now),
             None => return 0,
         };
-        let handled = match self.site == BRIDGED_SITE || random.chance(10) {
+        let handled = match self.site == BRIDGED_SITE || random.one_in(10) {
             true => broker.handle(self.conn, command, now),
             false => broker.handle_or_wait(self.conn, command, false, now),
         };

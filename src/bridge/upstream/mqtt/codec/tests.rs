@@ -135,7 +135,7 @@ fn a_message_that_is_too_large_or_damaged_is_passed_over_and_what_follows_is_rea
 
 #[test]
 fn random_bytes_never_panic() {
-    let mut jitter = crate::link::backoff::Jitter::new(11);
+    let mut jitter = tidegate_model::Random(11);
     for protocol in [Protocol::V4, Protocol::V5] {
         for _ in 0..20_000 {
             let length = jitter.between(0, 40);

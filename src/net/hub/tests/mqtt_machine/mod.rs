@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tidegate_broker::Broker;
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::{BrokerConfig, ConnId, Mono, Now, Protocol, Timeline, Wall};
+use tidegate_model::{BrokerConfig, ConnId, Mono, Now, Protocol, Random, Timeline, Wall};
 
 use super::rig;
 use crate::hub::Hub;
@@ -44,23 +44,6 @@ const FORBIDDEN: [&[u8]; 10] = [
     &[0x30, 3, 0, 1, b'+'],
     &[0x30, 0xff, 0xff, 0xff, 0xff],
 ];
-
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % end
-    }
-
-    fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.below(all.len() as u64) as usize]
-    }
-}
 
 struct World {
     random: Random,

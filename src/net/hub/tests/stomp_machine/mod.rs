@@ -94,11 +94,11 @@ impl World {
         let mut rest = bytes;
         while !rest.is_empty() {
             let most = rest.len() as u64;
-            let len = if self.choices.chance(3) { self.choices.below(most) + 1 } else { most };
+            let len = if self.choices.one_in(3) { self.choices.below(most) + 1 } else { most };
             let (part, tail) = rest.split_at(len as usize);
             let now = self.now();
             self.hub.received(id, part, now);
-            if self.choices.chance(4) {
+            if self.choices.one_in(4) {
                 self.settle();
             }
             rest = tail;
@@ -161,7 +161,7 @@ impl World {
 
     /// A receipt that the frame asks for, sometimes.
     fn receipt(&mut self) -> Option<String> {
-        self.choices.chance(3).then(|| {
+        self.choices.one_in(3).then(|| {
             self.receipts += 1;
             format!("r{}", self.receipts)
         })
@@ -183,7 +183,7 @@ impl World {
     }
 
     fn transaction_or_none(&mut self, who: Who) -> Option<String> {
-        if self.choices.chance(2) { self.open_transaction(who) } else { None }
+        if self.choices.one_in(2) { self.open_transaction(who) } else { None }
     }
 
     fn open_transaction(&mut self, who: Who) -> Option<String> {
@@ -193,13 +193,13 @@ impl World {
 
     fn message(&mut self, who: Who) -> Said {
         let queue = self.choices.below(QUEUES as u64) as usize;
-        let place = match self.choices.chance(2) {
+        let place = match self.choices.one_in(2) {
             true => Place::Topic(self.choices.one_of(&TOPICS).to_owned()),
             false if self.model.bounds(queue).1 as usize > WAITING_MAX => return (vec![], true),
             false => Place::Queue(queue),
         };
         let text = self.model.next_text();
-        let light = self.choices.chance(6);
+        let light = self.choices.one_in(6);
         let within = self.transaction_or_none(who);
         let destination = place.destination();
         let mut headers = vec![("destination", destination.as_str())];
@@ -257,7 +257,7 @@ impl World {
             return (vec![], true);
         }
         let mode = self.choices.one_of(&[Mode::Auto, Mode::Client, Mode::Individual]);
-        let place = if self.choices.chance(3) && (mode == Mode::Auto || !has_waiting) {
+        let place = if self.choices.one_in(3) && (mode == Mode::Auto || !has_waiting) {
             Place::Topic(self.choices.one_of(&FILTERS).to_owned())
         } else {
             Place::Queue(self.choices.below(QUEUES as u64) as usize)
@@ -294,7 +294,7 @@ impl World {
         let name = self.choices.one_of(&NAMES);
         let free = !self.model.connections[&who].transactions.contains_key(name);
         let used = self.model.decided.len() + self.model.prepared.len();
-        let xid = self.choices.chance(2).then(|| match self.choices.below(8) {
+        let xid = self.choices.one_in(2).then(|| match self.choices.below(8) {
             0 => "x0".to_owned(),
             _ => format!("x{used}"),
         });
@@ -310,7 +310,7 @@ impl World {
         let Some(name) = self.open_transaction(who) else { return (vec![], true) };
         let has_xid = self.model.connections[&who].transactions[&name].xid.is_some();
         let headers = [("transaction", name.as_str()), ("phase", "prepare")];
-        if self.choices.chance(3) {
+        if self.choices.one_in(3) {
             self.model.abort(who, &name);
             return self.say(who, "ABORT", &headers[..1], "", true);
         }
@@ -329,14 +329,14 @@ impl World {
     fn decision(&mut self, who: Who) -> Said {
         let names = self.model.prepared.keys().chain(self.model.decided.keys().take(2)).cloned();
         let mut names: Vec<String> = names.collect();
-        if self.choices.chance(8) {
+        if self.choices.one_in(8) {
             names.push("never".into());
         }
         if names.is_empty() {
             return (vec![], true);
         }
         let xid = self.choices.one_of(&names);
-        let commit = self.choices.chance(2);
+        let commit = self.choices.one_in(2);
         let right = self.model.decide(&xid, commit);
         self.say(who, if commit { "COMMIT" } else { "ABORT" }, &[("xid", &xid)], "", right)
     }
@@ -389,7 +389,7 @@ impl World {
         self.note(format!("{who} is lost"));
         let id = self.sockets[&who];
         let now = self.now();
-        if self.choices.chance(2) {
+        if self.choices.one_in(2) {
             let whole = frame_for_nobody();
             let cut = self.choices.below(whole.len() as u64 - 1) + 1;
             self.hub.received(id, &whole[..cut as usize], now);
@@ -544,7 +544,7 @@ pub fn fuzz(input: &[u8]) {
 #[cfg(test)]
 #[test]
 fn any_bytes_leave_the_hub_whole() {
-    let mut random = Choices::Random(1);
+    let mut random = Choices::Random(tidegate_model::Random(1));
     let frames = FORBIDDEN.iter().map(|text| text.as_bytes().to_vec());
     let mut frames: Vec<Vec<u8>> = frames.collect();
     frames.extend(wire::RIGHT.map(|text| text.as_bytes().to_vec()));
@@ -552,7 +552,7 @@ fn any_bytes_leave_the_hub_whole() {
         let mut input = vec![];
         for _ in 0..random.below(12) {
             let mut piece = random.one_of(&frames);
-            if random.chance(3) {
+            if random.one_in(3) {
                 let at = random.below(piece.len() as u64) as usize;
                 piece[at] = random.below(256) as u8;
             }
@@ -573,7 +573,7 @@ fn whatever_stomp_clients_send_the_broker_does_what_may_happen_next() {
     const STEPS: u64 = 30_000;
     const LIFE_STEPS: u64 = 500;
     let (seed, steps) = super::rig::seed_and_steps(STEPS);
-    let mut world = World::new(Choices::Random(seed));
+    let mut world = World::new(Choices::Random(tidegate_model::Random(seed)));
     for step in 0..steps {
         if step % LIFE_STEPS == LIFE_STEPS - 1 {
             let Choices::Random(state) = world.choices else { unreachable!("it was made so") };
