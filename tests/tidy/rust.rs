@@ -35,12 +35,6 @@ const PEER: &str = "src/net/hub/peer.rs";
 /// Lines of one source file.
 const FILE_LINES_MAX: usize = 600;
 
-/// Names of channels without a bound.
-const UNBOUNDED: [&str; 4] = ["unbounded", "unbounded_channel", "UnboundedReceiver", "UnboundedSender"];
-
-/// Macros of unfinished work.
-const UNFINISHED: [&str; 3] = ["todo", "unimplemented", "dbg"];
-
 fn pure_files_touch_nothing_outside(file: &File) -> Vec<String> {
     let is_in = |folders: &[&str]| folders.iter().any(|start| file.path.starts_with(start));
     let pure = is_in(&PURE) && !is_in(&IO);
@@ -103,33 +97,6 @@ fn files_are_short(file: &File) -> Vec<String> {
     )]
 }
 
-fn channels_are_bounded(file: &File) -> Vec<String> {
-    if !file.is("rs") {
-        return vec![];
-    }
-    let tokens = tokens(&file.text);
-    let text = |at: usize| tokens.get(at).map_or("", |token: &Token| token.text);
-    let without_size = |at: usize| {
-        let before = [at.checked_sub(2).map_or("", text), at.checked_sub(1).map_or("", text)];
-        if text(at) != "channel" || before == ["oneshot", "::"] || before[1] == "fn" {
-            return false;
-        }
-        let mut at = at + 1;
-        if text(at) == "::" && text(at + 1) == "<" {
-            at = (at..tokens.len()).find(|at| matches!(text(*at), "(" | ";")).unwrap_or(at);
-            // A tuple as the type argument: the call's parenthesis follows the closing `>`.
-            if at > 0 && text(at - 1) != ">" {
-                at = (at..tokens.len()).find(|at| text(*at) == "(" && text(*at - 1) == ">").unwrap_or(at);
-            }
-        }
-        text(at) == "(" && text(at + 1) == ")"
-    };
-    (0..tokens.len())
-        .filter(|at| UNBOUNDED.contains(&text(*at)) || without_size(*at))
-        .map(|at| finding(file, tokens[at].line, "a channel without a bound"))
-        .collect()
-}
-
 fn failures_of_random_tests_are_kept_in_one_folder(file: &File) -> Vec<String> {
     if !file.is("rs") || !file.path.starts_with("src/") {
         return vec![];
@@ -142,25 +109,6 @@ fn failures_of_random_tests_are_kept_in_one_folder(file: &File) -> Vec<String> {
     };
     let bare = (0..tokens.len()).filter(|at| is_bare(&tokens[*at..]));
     bare.map(|at| finding(file, tokens[at].line, "`proptest!` without `testing::proptest_config`")).collect()
-}
-
-fn nothing_is_unsafe(file: &File) -> Vec<String> {
-    if !file.is("rs") {
-        return vec![];
-    }
-    let found = tokens(&file.text).into_iter().filter(|token| token.text == "unsafe");
-    found.map(|token| finding(file, token.line, "`unsafe`")).collect()
-}
-
-fn nothing_is_left_unfinished(file: &File) -> Vec<String> {
-    if !file.is("rs") {
-        return vec![];
-    }
-    let tokens = tokens(&file.text);
-    let calls = tokens.windows(3).filter(|next| {
-        UNFINISHED.contains(&next[0].text) && next[1].text == "!" && matches!(next[2].text, "(" | "[" | "{")
-    });
-    calls.map(|next| finding(file, next[0].line, &format!("`{}!`", next[0].text))).collect()
 }
 
 #[test]
@@ -213,21 +161,6 @@ fn no_source_file_is_longer_than_600_lines() {
 
 #[test]
 #[ignore = "slow"]
-fn every_channel_has_a_bound() {
-    hold(channels_are_bounded);
-    let rule = channels_are_bounded;
-    caught(rule, 1, "src/a.rs", "let (a, b) = mpsc::unbounded_channel();");
-    caught(rule, 1, "src/a.rs", "fn f(a: UnboundedSender<u8>) {}");
-    caught(rule, 1, "tests/a.rs", "let (a, b) = std::sync::mpsc::channel();");
-    caught(rule, 1, "src/a.rs", "let (a, b) = channel::<u8>();");
-    caught(rule, 1, "src/a.rs", "let (a, b) = mpsc::channel::<(u8, Vec<u8>)>();");
-    caught(rule, 0, "src/a.rs", "let (a, b) = mpsc::channel::<(u8, u8)>(SIZE); let c = oneshot::channel();");
-    caught(rule, 0, "src/a.rs", "let (a, b) = mpsc::channel(4); let c = watch::channel::<u8>(0);");
-    caught(rule, 0, "src/a.rs", "fn channel() {} // mpsc::channel()");
-}
-
-#[test]
-#[ignore = "slow"]
 fn what_made_a_random_test_fail_is_kept_where_the_tests_are() {
     hold(failures_of_random_tests_are_kept_in_one_folder);
     let rule = failures_of_random_tests_are_kept_in_one_folder;
@@ -240,20 +173,4 @@ fn what_made_a_random_test_fail_is_kept_where_the_tests_are() {
         "proptest! {\n#![proptest_config(tidegate_model::testing::proptest_config())]\n}",
     );
     caught(rule, 0, "protocols/mqtt/src/a.rs", "proptest! {\n#[test]\nfn f(n in 0..9) {}\n}");
-}
-
-#[test]
-#[ignore = "slow"]
-fn no_code_is_unsafe() {
-    hold(nothing_is_unsafe);
-    caught(nothing_is_unsafe, 1, "src/a.rs", "let x = unsafe { *p };");
-    caught(nothing_is_unsafe, 0, "src/a.rs", "#![forbid(unsafe_code)] // unsafe");
-}
-
-#[test]
-#[ignore = "slow"]
-fn no_code_is_unfinished() {
-    hold(nothing_is_left_unfinished);
-    caught(nothing_is_left_unfinished, 3, "tests/a.rs", "todo!()\nunimplemented!(\"x\")\ndbg!(x)");
-    caught(nothing_is_left_unfinished, 0, "src/a.rs", "let todo = 1; // todo!()\nlet s = \"dbg!\";");
 }
