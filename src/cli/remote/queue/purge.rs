@@ -60,7 +60,7 @@ impl CommonArgs {
 
     /// The queues that the name stands for, of which there is at least one.
     fn lines_to_purge(&self, queue: &str) -> anyhow::Result<Vec<QueueLine>> {
-        let mut lines = self.queues_named(queue)?;
+        let mut lines = self.rows_named(queue)?;
         if lines.is_empty() {
             lines.extend(self.subscribers_called(queue)?.iter().filter(|one| one.name == queue).map(line_of));
         }
