@@ -12,6 +12,9 @@ mod filter_costs;
 mod filters;
 mod format;
 mod full_backlogs;
+#[cfg(feature = "simulation")]
+mod full_checkpoints;
+mod gaps;
 mod hangs;
 mod histories;
 mod holes;
@@ -33,6 +36,7 @@ mod stale;
 mod stops;
 pub(crate) mod support;
 mod tools;
+mod two_backlogs;
 mod wear;
 mod without_holes;
 mod worn;

@@ -98,3 +98,20 @@ fn a_power_cut_leaves_a_batch_with_split_points_up_to_one_of_them() {
     }
     assert!(parted > 0, "no cut fell between two records");
 }
+
+#[test]
+fn no_message_of_a_new_queue_goes_ahead_of_one_that_it_shares_with_an_old_queue() {
+    let mut shared = enqueue(2, 2, numbered(2, 8));
+    if let Op::Enqueue { targets, .. } = &mut shared {
+        targets.push(Target { queue: QueueId(1), ..targets[0].clone() });
+    }
+    let own = |seq| enqueue(2, seq, numbered(seq, 8));
+    let ops = vec![Op::CreateQueue { queue: QueueId(2) }, own(1), shared, own(3)];
+    let mut batch = Batch { id: BatchId(1), ops, urgent: true, wall: tidegate_model::Wall(1), memory: 0 };
+
+    let ahead = crate::engine::oversize::take_ahead(&mut batch, 1 << 20);
+    let seq = |op: &Op| if let Op::Enqueue { targets, .. } = op { Some(targets[0].seq) } else { None };
+    let numbers = |batch: &Batch| batch.ops.iter().filter_map(seq).collect::<Vec<_>>();
+    assert_eq!(ahead.iter().flat_map(numbers).collect::<Vec<_>>(), [1]);
+    assert_eq!(numbers(&batch), [2, 3]);
+}

@@ -180,3 +180,16 @@ fn a_flipped_bit_in_the_scratch_file_stops_the_store_before_it_is_delivered() {
         assert_eq!(run.read_all(LASTING, 1)[0].message.payload(), noise(1, 1000).payload());
     }
 }
+
+#[test]
+fn a_large_message_comes_back_from_the_scratch_file_between_its_neighbours() {
+    let media = Arc::new(SimMedia::default());
+    let mut run = Driver::open_on(media.clone(), options("unused".as_ref())).unwrap();
+    run.commit(create());
+    let messages = [noise(1, 100), noise(2, 100_000), noise(3, 100)];
+    run.commit((1..).zip(&messages).map(|(seq, message)| both(seq, message.clone())).collect());
+    assert!(media.unlinked_now().expect("the messages were written").image().len() > 100_000);
+
+    let found = run.read_all(SCRATCH, 1);
+    assert!(found.iter().map(|entry| entry.message.payload()).eq(messages.iter().map(Message::payload)));
+}
