@@ -251,3 +251,18 @@ fn a_rejected_delivery_in_a_prepared_transaction_becomes_a_dead_letter_at_its_co
     assert_eq!(rig.queue("$queue/dead-letters").messages, 1);
     assert_eq!(found(&mut rig).0, ["2"]);
 }
+
+#[test]
+fn a_transaction_with_the_job_of_another_connection_is_not_prepared() {
+    let mut rig = Rig::new();
+    let worker = rig.worker("w");
+    let manager = rig.transient("m");
+    rig.put(manager, &["job"]);
+    let delivery = rig.deliveries(worker)[0].id.unwrap();
+    rig.begin(manager, T);
+    rig.act(manager, T, TransactionAction::Elsewhere { conn: worker, delivery, rejected: None });
+    assert_eq!(rig.transact(manager, prepare()), TransactOutcome::DeliveryUnknown);
+
+    rig.kill_and_restart(1);
+    assert_eq!(found(&mut rig), (vec!["job".into()], vec![]));
+}

@@ -360,3 +360,21 @@ fn filters_change_while_the_broker_runs() {
     rig.send_pack(gateway, &numbered("dc", [1]));
     assert_eq!(rig.payloads(app), ["1"]);
 }
+
+#[test]
+fn packs_that_cannot_wait_are_refused_while_the_disk_is_behind() {
+    let (mut rig, gateway, app) =
+        Rig::datacenter(BrokerConfig { store_queue_bytes_max: 64 << 10, ..limits() });
+    rig.auto = false;
+    let mut outcomes = Vec::new();
+    for n in 0..20 {
+        outcomes.extend(rig.send_pack(gateway, &numbered("dc", n * 50 + 1..=n * 50 + 50)));
+    }
+    rig.auto = true;
+    rig.turn();
+    outcomes.extend(rig.outcomes(gateway));
+
+    assert!(outcomes.contains(&FULL), "{outcomes:?}");
+    let accepted = outcomes.iter().take_while(|outcome| **outcome == ACCEPTED).count();
+    assert_eq!(rig.drain(app), texts(1..=50 * accepted as u64));
+}

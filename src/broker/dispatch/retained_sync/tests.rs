@@ -207,3 +207,32 @@ fn a_value_that_came_down_while_it_was_excluded_is_not_sent_back() {
     rig.configure("t/#");
     assert_eq!(rig.first_resent(), None);
 }
+
+#[test]
+fn a_value_whose_confirmation_is_no_longer_tracked_is_resent() {
+    let mut rig = Rig::new();
+    let [first, other] = ["t/a", "t/b"].map(|topic| rig.publish(topic, topic.as_bytes()));
+    rig.report(RetainedReport::Sent { message: first, number: 0 });
+    // As many as a connection tracks.
+    let tracked = 16_384;
+    for number in 1..=tracked {
+        rig.report(RetainedReport::Sent { message: other.clone(), number });
+    }
+    rig.report(RetainedReport::Confirmed(0..tracked + 1));
+    assert_eq!(rig.first_resent(), Some(b"t/a".to_vec()));
+}
+
+#[test]
+fn values_of_qos_0_that_wait_for_the_disk_are_dropped_beyond_a_mebibyte() {
+    let mut rig = Rig::new();
+    let link = rig.link;
+    let value = Message::new("t/a", &vec![0; 300 << 10], MessageHead::default());
+    let are_dropped = rig.call(|sync, cx| {
+        sync.write_ahead(true, cx);
+        [(); 5].map(|()| {
+            let deferral = sync.defer(cx.queues.session(link), &value, true, cx.journal);
+            matches!(deferral.expect("the marker is not durable"), write_ahead::Deferral::Dropped)
+        })
+    });
+    assert_eq!(are_dropped, [false, false, false, false, true]);
+}

@@ -188,3 +188,33 @@ fn an_offline_client_with_a_token_gets_what_its_next_token_allows() {
     let device = log_in_by_token(&mut rig, "allow read open", None);
     assert_eq!(rig.drain(device), ["open"]);
 }
+
+#[test]
+fn the_will_of_a_user_who_is_deleted_during_a_restart_is_not_published() {
+    let hash = tidegate_access::password::Stored::create_for_mosquitto(b"secret", &Default::default());
+    for (listed, published) in [("ann", 1), ("bob", 0)] {
+        let mut rig = Rig::new();
+        rig.login_with(Some("ann"), "a", true, |request| request.will = Some(will("status", 0)));
+
+        rig.kill_and_restart(1);
+        let users = Some(Arc::new(Users::parse(&format!("{listed}:{hash}\n")).unwrap()));
+        rig.broker.set_access(AccessRules { users, ..AccessRules::default() }, rig.now());
+        rig.advance_secs(3600);
+        assert_eq!(rig.broker.stats().wills, published, "{listed}");
+    }
+}
+
+#[test]
+fn a_stored_login_by_password_does_not_count_for_another_owner_of_the_session() {
+    use crate::session::owner_rows::{password_key, user_row};
+
+    let key = (tidegate_model::storage::Space::Broker, password_key("a"));
+    for (user, stays) in [("ann", true), ("bob", false)] {
+        let mut rig = Rig::new();
+        rig.set_rules("allow everything");
+        rig.login(Some("ann"), "a", true);
+        rig.store.durable.rows.insert(key.clone(), user_row(user));
+        rig.kill_and_restart(1);
+        assert_eq!(rig.store.durable.rows.contains_key(&key), stays, "{user}");
+    }
+}

@@ -5,6 +5,7 @@ use tidegate_model::status::UndeliveredCause;
 
 use super::*;
 use crate::DurableName;
+use crate::operate::OperateError;
 
 const DENIED: &str = "deny read secret/#\nallow everything";
 const ONE: Qos = Qos::AtLeastOnce;
@@ -67,4 +68,16 @@ fn a_rejected_message_that_the_acl_drops_is_undelivered() {
     assert_eq!(denied(&rig), (1, "dsub/s"));
     rig.advance_secs(1);
     assert!(rig.payloads(reader).is_empty());
+}
+
+#[test]
+fn a_message_that_the_acl_would_drop_is_not_added_to_a_durable_subscription() {
+    let (mut rig, reader, _) = with_delivery();
+    rig.set_rules(DENIED);
+    for (topic, added) in [("secret/b", Err(OperateError::NoSuchSubscription)), ("open", Ok(1))] {
+        let messages = [rig.message(topic, topic, ONE, false)];
+        assert_eq!(rig.broker.import_some("dsub/s", &messages, rig.now()), added);
+        rig.turn();
+    }
+    assert_eq!(rig.payloads(reader), ["open"]);
 }

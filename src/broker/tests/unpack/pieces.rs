@@ -156,3 +156,21 @@ fn pieces_do_not_expire_while_the_last_one_waits_for_room() {
     assert_eq!(rig.send_pack(gateway, last), [ACCEPTED]);
     assert!(rig.photos(app) == [photo]);
 }
+
+#[test]
+fn a_message_that_has_lost_a_stored_piece_is_asked_for_again() {
+    let (mut rig, gateway, _) = Rig::datacenter(limits());
+    let photo = photo(5_000);
+    let pieces = pieces(1, &photo, 2_000);
+    for piece in &pieces[..2] {
+        rig.send_pack(gateway, piece);
+    }
+    rig.store.durable.queues.values_mut().next_back().unwrap().entries.pop_first();
+
+    let (gateway, app) = rig.restart_datacenter();
+    assert_eq!((rig.send_pack(gateway, &pieces[2]), rig.piece_rows()), (vec![RESTART], 0));
+    for piece in &pieces {
+        assert_eq!(rig.send_pack(gateway, piece), [ACCEPTED]);
+    }
+    assert!(rig.photos(app) == [photo]);
+}
