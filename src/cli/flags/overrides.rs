@@ -36,7 +36,7 @@ pub(crate) fn unused_at_gateway(
     let is_used = |flag: Override<'_>| match flag.key() {
         Some("admin.socket") => true,
         Some("store.data_dir") if asked.data_dir.is_none() => true,
-        key => repeated.iter().any(|own| *own == flag) || key.is_some_and(|key| own_keys.contains(&key)),
+        key => repeated.contains(&flag) || key.is_some_and(|key| own_keys.contains(&key)),
     };
     unused(asked, is_used, |settings| settings.admin.socket.clone(), FOR_GATEWAY)
 }

@@ -576,8 +576,8 @@ fn whatever_stomp_clients_send_the_broker_does_what_may_happen_next() {
     let mut world = World::new(Choices::Random(tidegate_model::Random(seed)));
     for step in 0..steps {
         if step % LIFE_STEPS == LIFE_STEPS - 1 {
-            let Choices::Random(state) = world.choices else { unreachable!("it was made so") };
-            world = World::new(Choices::Random(state));
+            let Choices::Random(random) = &world.choices else { unreachable!("it was made so") };
+            world = World::new(Choices::Random(random.clone()));
         }
         world.step();
     }
