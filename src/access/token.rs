@@ -437,6 +437,15 @@ Md2om3joO+P3FvyRpd3Fp4mhSsCefsDzNRWX0hvoVXUDI9iv7m9u7Nc9Eg==
     }
 
     #[test]
+    fn a_token_without_the_required_issuer_or_audience_is_refused() {
+        let terms = TokenTerms { issuer: Some("plant".into()), audience: Some("gateway".into()), ..terms() };
+        let without_issuer = json!({ "sub": "ann", "exp": NOW + 9, "aud": "gateway" });
+        assert_eq!(check(&terms, &token(&without_issuer)), Err(BadToken::Issuer));
+        let without_audience = json!({ "sub": "ann", "exp": NOW + 9, "iss": "plant" });
+        assert_eq!(check(&terms, &token(&without_audience)), Err(BadToken::Audience));
+    }
+
+    #[test]
     fn a_token_may_bring_rules() {
         let terms = TokenTerms { acl_claim: Some("acl".into()), ..terms() };
         let with = |acl: Value| check(&terms, &token(&json!({ "sub": "ann", "exp": NOW + 9, "acl": acl })));
