@@ -6,10 +6,13 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use tidegate_model::BrokerConfig;
 
+use crate::error::{LineError, LineFault};
 use crate::explain::{AclQuery, explain};
+use crate::lines::LINE_BYTES_MAX;
 use crate::rights::{Action, Rights};
-use crate::rules::RuleSet;
+use crate::rules::{MEMBERS_MAX, RULES_MAX, RuleSet};
 use crate::testing::cases;
+use crate::users::{USERS_MAX, Users};
 
 #[test]
 fn every_question_of_the_table_is_answered_by_the_rule_that_it_names() {
@@ -221,4 +224,38 @@ fn a_name_that_a_client_has_merely_sent_is_not_known() {
         assert!(known.lists("ann") && known.knows_accepted("ann") && !known.lists("a token"));
         assert_eq!(known.knows_accepted("a token"), !trusts_user_names);
     }
+}
+
+fn fault(line: usize, what: LineFault) -> LineError {
+    LineError { line: u32::try_from(line).unwrap(), what }
+}
+
+#[test]
+fn an_acl_with_a_line_beyond_the_limit_is_refused() {
+    let parse = |bytes: usize| RuleSet::parse("acl", &format!("{:bytes$}", "deny read a"), true).err();
+    assert_eq!(parse(LINE_BYTES_MAX), None);
+    assert_eq!(parse(LINE_BYTES_MAX + 1), Some(fault(1, LineFault::TooLong)));
+}
+
+#[test]
+fn an_acl_is_refused_at_the_first_rule_or_member_beyond_the_limit() {
+    let rules = "deny read a\n".repeat(RULES_MAX);
+    let members = format!("group g{}\n", " u".repeat(1000)).repeat(MEMBERS_MAX / 1000);
+    for (full, more) in [(rules, "deny read b"), (members, "group h v")] {
+        let expected = fault(full.lines().count() + 1, LineFault::TooManyRules);
+        assert_eq!(RuleSet::parse("acl", &(full + more), true).err(), Some(expected));
+    }
+}
+
+#[test]
+fn users_beyond_the_limit_cannot_log_in_but_a_known_one_still_gets_a_new_password() {
+    let hash = |digit: &str| format!("$6$c29tZXNhbHQ=${}A==", digit.repeat(85));
+    let (old, new) = (hash("A"), hash("B"));
+    let lines = Vec::from_iter((0..=USERS_MAX).map(|n| format!("{n}:{old}")));
+    let (mut users, wrong) = Users::parse_valid_lines(&lines.join("\n"));
+    assert_eq!(wrong, [fault(USERS_MAX + 1, LineFault::TooManyUsers)]);
+
+    assert_eq!(users.overrule(&format!("ann:{new}\n0:{new}")), [fault(1, LineFault::TooManyUsers)]);
+    assert_eq!((users.len(), users.find("ann")), (USERS_MAX, None));
+    assert_ne!(users.find("0").unwrap(), users.find("1").unwrap());
 }

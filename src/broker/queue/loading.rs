@@ -104,3 +104,33 @@ impl Queue {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::api::table::Key;
+    use tidegate_model::storage::{PageEntry, RecoveredQueue};
+    use tidegate_model::{DeliveryOptions, GroupKey, Message, MessageHead, QueueId, QueueLimits};
+
+    use super::*;
+    use crate::queue::Owner;
+
+    #[test]
+    fn of_a_page_beyond_its_reservation_only_what_fits_is_taken_and_the_rest_is_asked_for_again() {
+        let message = || Message::new("t", &[0; 1000], MessageHead::default());
+        let bytes = 5 * u64::from(message().size());
+        let found = RecoveredQueue { queue: QueueId(1), head: 1, tail: 6, messages: 5, bytes };
+        let mut queue = Queue::recovered(Owner::Group(GroupKey::at(0)), 0, &found, QueueLimits::default());
+        let one = added_memory(&message());
+        let mut budget = MemoryBudget::new(3 * one as u64);
+        budget.reserve(one);
+        let from = queue.asked(one);
+
+        let entry = |seq| PageEntry { seq, options: DeliveryOptions::default(), message: message() };
+        let entries = (1..6).map(entry).collect();
+        let page =
+            Page { queue: found.queue, from, is_browse: false, entries, next: 6, is_unavailable: false };
+        assert!(queue.ingest(page, &mut budget));
+        assert_eq!((queue.window_len(), budget.used()), (3, 3 * one));
+        assert_eq!(queue.asked(0), 4);
+    }
+}

@@ -147,3 +147,23 @@ fn the_oldest_decision_gives_way_at_the_bound() {
     assert_eq!(rig.transact(conn, commit("0")), TransactOutcome::Unknown);
     assert_eq!(rig.transact(conn, commit("1")), TransactOutcome::Done);
 }
+
+#[test]
+fn the_topics_of_a_transaction_on_the_disk_count_against_the_memory_for_transactions() {
+    let limits =
+        BrokerConfig { transaction_bytes_max: 1, transactions_bytes_max: 1024, ..BrokerConfig::default() };
+    let mut rig = Rig::with(limits);
+    let conn = rig.transient("p");
+    let long = "x".repeat(2000);
+    rig.begin(conn, T);
+    for (topic, payload, outcome) in
+        [(QUEUE, &*long, TransactOutcome::Done), (&*long, "x", TransactOutcome::LimitExceeded)]
+    {
+        let action = TransactionAction::Publish(rig.message(topic, payload, Qos::AtLeastOnce, false));
+        assert_eq!(rig.act(conn, T, action), outcome);
+    }
+    assert!(rig.broker.transactions.memory_bytes() <= 1024);
+
+    assert_eq!(rig.commit_transaction(conn, T), TransactOutcome::LimitExceeded);
+    assert_eq!(rig.spilled_transactions(), 0);
+}

@@ -266,3 +266,19 @@ fn a_transaction_with_the_job_of_another_connection_is_not_prepared() {
     rig.kill_and_restart(1);
     assert_eq!(found(&mut rig), (vec!["job".into()], vec![]));
 }
+
+#[test]
+fn a_prepared_job_that_its_queue_has_lost_is_not_settled_again() {
+    let mut rig = Rig::new();
+    let worker = opened(&mut rig);
+    assert_eq!(rig.transact(worker, prepare()), TransactOutcome::Done);
+    rig.lose(worker);
+    for queue in rig.store.durable.queues.values_mut() {
+        queue.entries.retain(|seq, _| *seq > 2);
+    }
+    rig.kill_and_restart(1);
+
+    let conn = rig.transient("manager");
+    assert_eq!(rig.transact(conn, decide(true)), TransactOutcome::Done);
+    assert_eq!(found(&mut rig), (vec!["3".into()], vec!["a".into(), "b".into()]));
+}

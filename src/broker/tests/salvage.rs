@@ -115,3 +115,26 @@ fn messages_without_an_owner_stay_stored_until_there_may_be_a_queue_for_dead_let
     rig.kill_and_restart(1);
     assert_eq!(dead_letters(&mut rig), ["x"]);
 }
+
+/// Stores the row of a committed transaction whose queue does not exist.
+fn store_move(rig: &mut Rig, version: u8) {
+    rig.store.durable.rows.insert((Space::Moving, 99u32.to_be_bytes().into()), [version].into());
+}
+
+#[test]
+fn a_committed_transaction_whose_queue_is_gone_is_forgotten() {
+    let mut rig = with_delivery();
+    store_move(&mut rig, 1);
+    rig.kill_and_restart(1);
+    assert_eq!((rig.store.durable.rows_of(Space::Moving), rig.spilled_transactions()), (0, 0));
+    let (conn, _) = rig.durable("a");
+    assert_eq!(rig.payloads(conn), ["x"]);
+}
+
+#[test]
+fn a_committed_transaction_of_an_unknown_version_stops_the_start() {
+    let mut rig = Rig::new();
+    store_move(&mut rig, u8::MAX);
+    let refusal = rig.broker.restore(rig.store.restart(), rig.timeline.at(rig.mono)).unwrap_err();
+    assert_eq!(refusal.to_string(), "stored row: unknown version");
+}

@@ -337,3 +337,25 @@ fn a_decision_does_not_overtake_what_its_client_has_committed_before() {
     let expected: Vec<_> = (0..600).map(text).chain(["last".into()]).collect();
     assert_eq!(rig.drain(worker), expected);
 }
+
+#[test]
+fn a_prepared_transaction_whose_subscribers_have_outgrown_the_wal_stays_prepared_until_they_are_fewer() {
+    let mut rig = rig_with_small_wal();
+    let publisher = rig.transient("p");
+    rig.begin(publisher, T);
+    for n in 0..150 {
+        rig.act_publish(publisher, T, "t", &n.to_string());
+    }
+    assert_eq!(rig.transact(publisher, prepare()), TransactOutcome::Done);
+    subscribe_many(&mut rig, 50);
+    let refused = TransactOutcome::Refused(PublishOutcome::QuotaExceeded);
+    assert_eq!(rig.transact(publisher, decide(true)), refused);
+    assert!(!rig.broker.queues().any(|queue| queue.messages > 0));
+
+    for n in 1..50 {
+        rig.connect_with(&format!("s{n}"), |request| request.clean_start = true);
+    }
+    assert_eq!(rig.transact(publisher, decide(true)), TransactOutcome::Done);
+    let (last, _) = rig.durable("s0");
+    assert_eq!(rig.drain(last), (0..150).map(|n| n.to_string()).collect::<Vec<_>>());
+}

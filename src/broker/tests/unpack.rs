@@ -378,3 +378,23 @@ fn packs_that_cannot_wait_are_refused_while_the_disk_is_behind() {
     let accepted = outcomes.iter().take_while(|outcome| **outcome == ACCEPTED).count();
     assert_eq!(rig.drain(app), texts(1..=50 * accepted as u64));
 }
+
+#[test]
+fn a_damaged_pack_waits_while_the_disk_is_behind_and_then_is_one_dead_letter() {
+    let (mut rig, gateway, _) = Rig::datacenter(BrokerConfig { store_queue_bytes_max: 64 << 10, ..limits() });
+    let waits = |rig: &mut Rig, bytes: &[u8]| {
+        let handled = rig.broker.handle_or_wait(gateway, rig.pack_command(TOPIC, bytes), false, rig.now());
+        rig.turn();
+        handled.not_now().is_some()
+    };
+    let whole = numbered("other", 1..=3);
+    let damaged = &whole[..whole.len() - 1];
+    rig.auto = false;
+    assert!((0..20).any(|n| waits(&mut rig, &numbered("dc", n * 50 + 1..=n * 50 + 50))));
+    assert!(waits(&mut rig, damaged));
+
+    rig.auto = true;
+    rig.turn();
+    assert!(!waits(&mut rig, damaged));
+    assert_eq!(rig.dead_packs().len(), 1);
+}

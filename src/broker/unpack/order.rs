@@ -108,3 +108,31 @@ pub(super) fn digest(value: impl Hash) -> u64 {
     value.hash(&mut hasher);
     hasher.finish()
 }
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::MessageHead;
+
+    use super::*;
+
+    #[test]
+    fn the_barrier_of_the_oldest_connection_gives_way_at_the_bound() {
+        let mut barriers = Barriers::default();
+        for conn in 0..=INTERRUPTED_PACKS_MAX as u64 {
+            barriers.raise(PackPosition { stream: (ConnId(conn), 0), first: 0, offset: 0 }, Mono(0));
+        }
+        assert_eq!(barriers.0.len(), INTERRUPTED_PACKS_MAX);
+        assert_eq!(barriers.0.keys().next(), Some(&(ConnId(1), 0)));
+    }
+
+    #[test]
+    fn cursors_are_bounded_and_the_newest_is_kept() {
+        let mut cursors = Cursors::default();
+        for n in 0..INTERRUPTED_PACKS_MAX + 10 {
+            let pack = Message::new("pack", &n.to_le_bytes(), MessageHead::default());
+            cursors.set(&pack, 3);
+            assert_eq!(cursors.of(&pack), 3);
+        }
+        assert_eq!(cursors.0.len(), INTERRUPTED_PACKS_MAX);
+    }
+}

@@ -149,3 +149,18 @@ impl ColdReader {
         reader
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_that_meets_a_reopening_is_repeated_and_one_that_meets_damage_is_not() {
+        let interrupted = || Err(StoreError::Interrupted { what: "read" });
+        let mut answers =
+            [interrupted(), interrupted(), Ok(1), Err(crate::cold::damaged("a page")), Ok(2)].into_iter();
+        let mut read = || retry_while_reopening(|| answers.next().unwrap());
+        assert_eq!(read().unwrap(), 1);
+        assert!(matches!(read(), Err(StoreError::Damaged(_))));
+    }
+}

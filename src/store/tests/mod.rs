@@ -3,6 +3,7 @@
 mod backlogs;
 mod byte_sums;
 mod compaction;
+mod contradictions;
 mod copies;
 mod damaged_backlogs;
 mod deferred;

@@ -9,8 +9,10 @@ use tidegate_model::storage::*;
 use tidegate_model::{DeliveryOptions, Message};
 
 use super::support::*;
+use crate::cold::read::ColdQuery;
 use crate::media::Media;
 use crate::media::simulated::SimMedia;
+use crate::state::scratch_read::read_scratch;
 
 const SCRATCH: u32 = 1;
 const LASTING: u32 = 2;
@@ -192,4 +194,30 @@ fn a_large_message_comes_back_from_the_scratch_file_between_its_neighbours() {
 
     let found = run.read_all(SCRATCH, 1);
     assert!(found.iter().map(|entry| entry.message.payload()).eq(messages.iter().map(Message::payload)));
+}
+
+#[test]
+fn a_page_that_was_planned_before_its_queue_was_deleted_is_empty_and_no_failure() {
+    let mut run = Driver::open_on(Arc::new(SimMedia::default()), options("unused".as_ref())).unwrap();
+    run.commit(create());
+    run.commit(vec![both(1, numbered(1, 1000))]);
+    let shared = run.store.shared();
+    let query = ColdQuery {
+        queue: QueueId(SCRATCH),
+        from: 1,
+        until: 2,
+        runs: Vec::new(),
+        parts: Vec::new(),
+        is_browse: false,
+        bytes_max: 4096,
+        messages_max: 1,
+        probe: None,
+        indexed: None,
+    };
+    let written = 0..shared.hot().queues[&query.queue].extents.as_ref().unwrap().end();
+    let read = || read_scratch(&shared, &query, written.clone()).map(|(page, next)| (numbers(&page), next));
+    assert_eq!(read().unwrap(), (vec![1], 2));
+
+    run.commit(vec![Op::DeleteQueue { queue: query.queue }, enqueue(LASTING, 2, numbered(2, 10))]);
+    assert_eq!(read().unwrap(), (vec![], 1));
 }

@@ -174,3 +174,23 @@ fn a_message_that_has_lost_a_stored_piece_is_asked_for_again() {
     }
     assert!(rig.photos(app) == [photo]);
 }
+
+#[test]
+fn a_message_whose_pieces_are_not_all_read_back_is_asked_for_again() {
+    let (mut rig, gateway, _) = Rig::datacenter(limits());
+    let photo = Vec::from_iter((0..5_000u16).flat_map(u16::to_le_bytes));
+    let pieces = pieces(1, &photo, 2_000);
+    let (last, others) = pieces.split_last().unwrap();
+    for piece in others {
+        assert_eq!(rig.send_pack(gateway, piece), [ACCEPTED]);
+    }
+    let (gateway, app) = rig.restart_datacenter();
+    rig.store.applied.queues.values_mut().next_back().unwrap().entries.pop_first();
+
+    assert_eq!(rig.send_pack_patiently(gateway, last), 1, "the others are loaded");
+    assert_eq!((rig.outcomes(gateway), rig.piece_rows()), (vec![RESTART], 0));
+    for piece in &pieces {
+        assert_eq!(rig.send_pack(gateway, piece), [ACCEPTED]);
+    }
+    assert!(rig.photos(app) == [photo]);
+}
