@@ -17,13 +17,13 @@ db.execute("CREATE TABLE IF NOT EXISTS messages (topic TEXT, id TEXT, time TEXT,
 db.execute("CREATE INDEX IF NOT EXISTS by_time ON messages (topic, time)")
 
 
-def is_resent(topic, id, time, payload):
+def is_resent(topic: str, id: str | None, time: str | None, payload: bytes) -> bool:
     number = re.search(r"-(\d{1,20})$", id or "")
     same = "SELECT 1 FROM messages WHERE topic = ? AND time IS ? AND payload = ?"
-    return number and int(number[1]) > RESENT and db.execute(same, (topic, time, payload)).fetchone()
+    return bool(number and int(number[1]) > RESENT and db.execute(same, (topic, time, payload)).fetchone())
 
 
-def store(client, userdata, message):
+def store(client: mqtt.Client, userdata: object, message: mqtt.MQTTMessage) -> None:
     user = dict(getattr(message.properties, "UserProperty", []))
     row = message.topic, user.get("id"), user.get("time"), message.payload
     if not re.fullmatch(PACKS, message.topic) and not is_resent(*row):
