@@ -76,7 +76,7 @@ def measure(bench: Bench, names: list[str], record: Record, saved: Path) -> None
 def report(bench: Bench, again: list[str]) -> None:
     page.check_markers(list(TABLES))
     saved = bench.folder / "report.json"
-    gateways = [gateway.title() for gateway in (bench.plain, *bench.peers())]
+    gateways = [gateway.title() for gateway in bench.gateways()]
     print(f"measuring {'; '.join(gateways)}", flush=True)
     record = Record.begin(bench.program, gateways)
     if again:
@@ -93,7 +93,7 @@ def report(bench: Bench, again: list[str]) -> None:
         command = " ".join(["tests/bench/report", *["--quick"] * bench.quick, *missing])
         raise NotMeasured(f"no page is written, because tables are missing. To measure them again: {command}")
     conditions = record.conditions(bench.program)
-    page.write(record.tables, gateways, conditions, bench.folder if bench.quick else ROOT)
+    page.write(record.tables, bench, conditions, bench.folder if bench.quick else ROOT)
 
 
 def main() -> None:

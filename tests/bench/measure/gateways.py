@@ -15,6 +15,8 @@ NATS_WITH_SYNC_INTERVAL = (2, 10)
 # A longer `pack.within` is cut to this, and the readings come faster by the same factor.
 WITHIN_SECONDS_MAX = 10
 SECONDS_OF = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
+# The peers acknowledge before they write. This rule makes the same promise, with a bound.
+RELAXED_RULE = '[[topic_rule]]\nfilter = "#"\ndurability = "relaxed"\nwithin = "5s"\n'
 WITHIN = re.compile(r'^([^#\n]*\bwithin = ")((?:\d+(?:ms|s|m|h|d))+)"', re.MULTILINE)
 
 
@@ -129,6 +131,8 @@ class Tidegate(NamedTuple):
 
     program: Path
     metered: bool = False
+    # It has `RELAXED_RULE` too.
+    relaxed: bool = False
     # Its MQTT listener also accepts clients without a password.
     anonymous: bool = False
     # It has a STOMP listener too.
@@ -140,6 +144,8 @@ class Tidegate(NamedTuple):
     def title(self) -> str:
         if self.mosquitto_conf:
             return "tidegate on a `mosquitto.conf`"
+        if self.relaxed:
+            return "tidegate, `relaxed`"
         return "tidegate, `--metered`" if self.metered else "tidegate"
 
     def configure(self, folder: Path, data: Path, ca: Path) -> Configured:
@@ -156,6 +162,8 @@ class Tidegate(NamedTuple):
             text = text.replace("\n[[listener]]\n", "\n[[listener]]\nallow_anonymous = true\n")
         if self.stomp:
             text += f'\n[[listener]]\nurl = "stomp://127.0.0.1:{STOMP_PORT}"\n'
+        if self.relaxed:
+            text += f"\n{RELAXED_RULE}"
         config.write_text(text)
         command: list[str | Path] = [self.program, "run", "--config", config, "--data-dir", data / "tidegate"]
         return Configured(command, _cut_within(config) if self.metered else 0)

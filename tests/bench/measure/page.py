@@ -4,22 +4,24 @@ import re
 from pathlib import Path
 
 from .system import ROOT, NotMeasured
-from .table import Table, markdown
+from .table import Bench, Table, markdown
 
 MEASUREMENTS = "docs/measurements.md"
 README = "README.md"
-HEADLINES = ("power-cut", "card", "memory", "site", "speed")
-QUOTES = ("mixed-site", "waiting-for-disk")
+# The markers of README: its two tables, and the figures in its sentences.
+HEADLINES = ("outage", "beside-mosquitto")
+QUOTES = ("mixed-site", "mixed-site-relaxed", "waiting-for-disk", "nats-memory", "flashmq-peak")
+# Mosquitto's default. The figures of a run that ends before its first save would only show the length of that run.
+MOSQUITTO_BY_DEFAULT = ["all since its last save, up to 30 minutes", "its whole queue, every 30 minutes"]
 
 
-def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder: Path) -> None:
-    """Writes both pages below `folder`, which may be the repository. `gateways` are the columns in README."""
+def write(tables: dict[str, Table], bench: Bench, conditions: str, folder: Path) -> None:
+    """Writes both pages below `folder`, which may be the repository."""
     parts = {"conditions": conditions} | {name: table.markdown for name, table in tables.items()}
-    measured = [headline for name in HEADLINES if (headline := tables[name].headline)]
-    rows = [[title, *(cells.get(gateway, "not measured") for gateway in gateways)] for title, cells in measured]
-    headlines = markdown(["", *gateways], rows)
+    headlines = dict(zip(HEADLINES, [_outage(tables, bench), _beside_mosquitto(tables, bench)]))
     quotes = dict(quote for table in tables.values() for quote in table.quotes)
-    readme = {"headlines": headlines} | {name: quotes[name] for name in QUOTES}
+    # NATS and FlashMQ are measured only if their programs are given.
+    readme = headlines | {name: quotes.get(name, "not measured") for name in QUOTES}
     texts = {MEASUREMENTS: _filled(MEASUREMENTS, parts), README: _filled(README, readme)}
     for page, text in texts.items():
         (folder / page).parent.mkdir(parents=True, exist_ok=True)
@@ -29,7 +31,27 @@ def write(tables: dict[str, Table], gateways: list[str], conditions: str, folder
 
 def check_markers(tables: list[str]) -> None:
     _filled(MEASUREMENTS, dict.fromkeys(["conditions", *tables], ""))
-    _filled(README, dict.fromkeys(["headlines", *QUOTES], ""))
+    _filled(README, dict.fromkeys([*HEADLINES, *QUOTES], ""))
+
+
+def _outage(tables: dict[str, Table], bench: Bench) -> str:
+    """A row for each gateway."""
+    columns = [*tables["power-cut"].headlines, *tables["card"].headlines]
+    rows = []
+    for gateway in bench.gateways():
+        title = gateway.title()
+        row = [cells[title] for _, cells in columns]
+        if gateway == bench.mosquitto:
+            row[: len(MOSQUITTO_BY_DEFAULT)] = MOSQUITTO_BY_DEFAULT
+        rows.append([title, *row])
+    return markdown(["gateway", *(heading for heading, _ in columns)], rows)
+
+
+def _beside_mosquitto(tables: dict[str, Table], bench: Bench) -> str:
+    """A row for each figure."""
+    titles = [bench.plain.title(), bench.mosquitto.title()]
+    figures = [headline for name in ("memory", "site", "speed") for headline in tables[name].headlines]
+    return markdown(["", *titles], [[heading, *(cells[title] for title in titles)] for heading, cells in figures])
 
 
 def _filled(page: str, parts: dict[str, str]) -> str:

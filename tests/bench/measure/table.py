@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from .gateways import Gateway, Mosquitto, NatsLeaf, Tidegate
 
-# A row of README's table: its heading, and a cell for the title of each gateway that was measured.
+# A figure in one of README's tables: its heading, and a cell for the title of each gateway that was measured.
 Headline = tuple[str, dict[str, str]]
 
 
@@ -29,6 +29,14 @@ class Bench(NamedTuple):
     def metered(self) -> Tidegate:
         return Tidegate(self.program, metered=True)
 
+    @property
+    def relaxed(self) -> Tidegate:
+        return Tidegate(self.program, relaxed=True)
+
+    def gateways(self) -> list[Gateway]:
+        """Those that are compared in an outage."""
+        return [self.plain, self.relaxed, *self.peers()]
+
     def peers(self) -> list[Gateway]:
         """Each by default and in its safest setting, as far as its program was given and has that setting."""
         peers: list[Gateway] = [self.mosquitto]
@@ -47,7 +55,7 @@ class Bench(NamedTuple):
 
 class Table(NamedTuple):
     markdown: str
-    headline: Headline | None = None
+    headlines: Sequence[Headline] = ()
     # Its figures in the sentences of README: the name of a marker, and the text.
     quotes: Sequence[tuple[str, str]] = ()
 

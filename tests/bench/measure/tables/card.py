@@ -46,7 +46,7 @@ SLEEPING = Publishing(will=True, sleeps=True, anonymous=True)
 # The cases in which the peers are measured too.
 OUTAGE = Case(SENSORS, None)
 MIXED_OUTAGE = Case(MIXED, None)
-# The case that README quotes.
+# The case that README quotes in a sentence.
 MIXED_HEALTHY = Case(MIXED, LTE)
 CASES = [
     Case(SENSORS, LTE),
@@ -78,27 +78,34 @@ def measure(bench: Bench) -> Table:
     # Longer than the two minutes after which NATS syncs by default.
     seconds = bench.size(130, quick=4)
     runs: list[tuple[Gateway, Case]] = [(_tidegate(bench, case), case) for case in CASES]
+    runs += [(bench.relaxed, case) for case in (OUTAGE, MIXED_HEALTHY, MIXED_OUTAGE)]
     # The devices of a NATS leaf speak NATS, which has no wills, retained messages or QoS 2.
     runs += [(peer, MIXED_OUTAGE) for peer in bench.peers() if isinstance(peer, Mosquitto)]
     runs += [(peer, OUTAGE) for peer in bench.peers()]
     jobs = [Job(partial(_wear, gateway, case, warm_up, seconds)) for gateway, case in runs]
     wears = [job.result() for job in jobs]
+
     head = ["gateway", "readings", "uplink", "bytes per reading", "GB per day", "acknowledged after (median)"]
     rows = [_row(gateway, case, wear) for (gateway, case), wear in zip(runs, wears)]
-    mixed = {
-        gateway.title(): _kilobytes(wear) for (gateway, case), wear in zip(runs, wears) if case is MIXED_OUTAGE
-    }
-    return Table(markdown(head, rows), ("written to disk for each reading, mixed site", mixed), _quotes(wears))
+
+    outage = {gateway.title(): wear for (gateway, case), wear in zip(runs, wears) if case is OUTAGE}
+    headlines = [
+        ("written to disk in a day", {title: _a_day(wear) for title, wear in outage.items()}),
+        ("acknowledged after", {title: _wait(wear) for title, wear in outage.items()}),
+    ]
+    quotes = [
+        (marker, _a_day(wears[runs.index((gateway, MIXED_HEALTHY))]))
+        for marker, gateway in (("mixed-site", bench.plain), ("mixed-site-relaxed", bench.relaxed))
+    ]
+    return Table(markdown(head, rows), headlines, quotes)
 
 
 def gigabytes(count: float) -> str:
     return figure(round(count / 1e9, 2))
 
 
-def _quotes(wears: list[Wear]) -> list[tuple[str, str]]:
-    """`wears` begins with those of `CASES`."""
-    mixed = wears[CASES.index(MIXED_HEALTHY)].bytes_per_day
-    return [("mixed-site", f"{gigabytes(mixed)} GB")]
+def _a_day(wear: Wear) -> str:
+    return f"{gigabytes(wear.bytes_per_day)} GB"
 
 
 def _tidegate(bench: Bench, case: Case) -> Tidegate:
@@ -119,10 +126,6 @@ def _row(gateway: Gateway, case: Case, wear: Wear) -> list[str]:
         gigabytes(wear.bytes_per_day),
         _wait(wear),
     ]
-
-
-def _kilobytes(wear: Wear) -> str:
-    return f"{figure(round(wear.bytes_per_reading / 1000, 2))} kB"
 
 
 def _wait(wear: Wear) -> str:

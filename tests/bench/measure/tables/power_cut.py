@@ -37,7 +37,7 @@ def measure(bench: Bench) -> Table:
     cuts = bench.size(5, quick=2)
     # Brokers that sync on a timer, and the kernel's own writeback, get their chance between two cuts.
     pause_seconds = bench.size(60, quick=3)
-    gateways = [bench.plain, *bench.peers()]
+    gateways = bench.gateways()
     jobs = [Job(partial(_loss, gateway, cuts, pause_seconds)) for gateway in gateways]
     losses = [job.result() for job in jobs]
     rows = [
@@ -46,7 +46,7 @@ def measure(bench: Bench) -> Table:
     ]
     return Table(
         markdown(["gateway", f"acknowledged readings lost in {cuts} cuts", "mean loss at a cut"], rows),
-        ("mean loss at a power cut", {title: mean for title, _, mean in rows}),
+        [("mean loss at a power cut", {title: mean for title, _, mean in rows})],
     )
 
 

@@ -52,7 +52,7 @@ def measure(bench: Bench) -> Table:
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     runs = bench.size(3, quick=1)
     costs = _costs(bench, runs)
-    return Table("\n\n".join([costs.markdown, _logins(bench, runs), _far_central_broker(bench)]), costs.headline)
+    return Table("\n\n".join([costs.markdown, _logins(bench, runs), _far_central_broker(bench)]), costs.headlines)
 
 
 def _costs(bench: Bench, runs: int) -> Table:
@@ -74,7 +74,7 @@ def _costs(bench: Bench, runs: int) -> Table:
     ]
     cells = [f"{figure(cost.microseconds)} µs" for cost in costs[f"{HEADLINE_DEVICES} devices, online"]]
     headline = (f"CPU time for each reading, {HEADLINE_DEVICES} devices", dict(zip(titles, cells)))
-    return Table(markdown(["for each reading", *titles, "ratio of CPU time"], rows), headline)
+    return Table(markdown(["for each reading", *titles, "ratio of CPU time"], rows), [headline])
 
 
 def _logins(bench: Bench, runs: int) -> str:

@@ -19,10 +19,12 @@ ROWS = {
     "m16k": "QoS 1, 16 KiB, 2 publishers with 20 in flight each",
     "wp1": "1 publisher that waits for each PUBACK, to a persistent session",
     "e1": "the same while that session is offline",
+    "e1r": "the same, and tidegate with `relaxed`",
 }
 # The rows that README quotes, by the names of their markers.
 QUOTED = {"waiting-for-disk": "e1"}
 HEADLINE_ROW = "bp"
+HEADLINE = "messages a second with QoS 1, from 4 publishers with 50 in flight each"
 
 
 def measure(bench: Bench) -> Table:
@@ -49,7 +51,9 @@ def measure(bench: Bench) -> Table:
     peaks = {
         title: figure(_rate([steps[0] for steps in results[HEADLINE_ROW][name]])) for name, title in brokers.items()
     }
-    return Table(markdown(["load", *brokers.values()], rows), ("messages a second, QoS 1", peaks), quotes)
+    if flashmq:
+        quotes.append(("flashmq-peak", peaks[brokers["flashmq"]]))
+    return Table(markdown(["load", *brokers.values()], rows), [(HEADLINE, peaks)], quotes)
 
 
 def _quote(row: dict[str, Any]) -> str:
