@@ -93,7 +93,7 @@ fn told(report: &ReloadReport, started: Option<&SettingsArgs>, advice: &Advice) 
         None => text += " no password file,",
     }
     match report.rules {
-        Some(rules) => text += &format!(" {},", counted(rules, "rule", "rules")),
+        Some(rules) => text += &format!(" {},", counted(rules, "ACL rule", "ACL rules")),
         None => text += " no ACL,",
     }
     text += &format!(" log level {}\n", report.log_level);
