@@ -62,6 +62,14 @@ at_central() { mosquitto_sub -p "$CENTRAL_PORT" -i consumer -c -q 1 -v -W "$AWAI
 # `has_arrived TOPIC VALUE`, under the gateway's prefix.
 has_arrived() { at_central -t "+/$1" -C 1 | grep --fixed-strings "/$1 $2"; }
 
+# `worker_gets LINE`: the job that this line of `mosquitto_pub` has put into a work queue.
+worker_gets() {
+    local queue job
+    queue="$(cut -d "'" -f 2 <<<"$1")"
+    read -r job _ <<<"${1#* -m }"
+    mosquitto_sub -t "$queue" -q 1 -C 1 -W "$AWAIT_SECONDS" | grep --fixed-strings --line-regexp "$job"
+}
+
 # `has_subscribers COUNT`. The bridge's rule is a subscription too.
 has_subscribers() { cross/try status --json --config gateway.toml | grep "\"subscriptions\":$(($1 + 1))"; }
 
@@ -90,6 +98,10 @@ play_gateway() {
             prints[$client]="${line#*# prints: }"
             eval "$line" </dev/null >"$HOME/$client.printed" &
             record "${line%% # *}" await has_subscribers "${#prints[@]}"
+            ;;
+        "mosquitto_pub -t '\$queue/"*)
+            play "$line"
+            record "(a worker that comes later gets it)" worker_gets "$line"
             ;;
         "mosquitto_pub "*)
             play "$line"
