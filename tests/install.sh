@@ -6,8 +6,9 @@ readonly PYTHON_PACKAGES=(paho-mqtt==2.2.0 stomp.py==9.0.0 stompman==3.16.0 ruff
     openapi-spec-validator==0.9.0 jsonschema==4.26.0 PyYAML==6.0.5)
 # The Sparkplug node needs an older paho-mqtt, so it has a folder of its own.
 readonly SPARKPLUG_PACKAGES=(pysparkplug==0.6.1 paho-mqtt==1.6.1 protobuf==7.37.1)
+# All must run on Debian 12's Node.js 18. That lacks the global `crypto`, which the newest uuid needs, so rx-stomp gets an older uuid.
 readonly NODE_PACKAGES=(mqtt@5.16.0 node-red@4.1.1 stompit@1.0.0 @stomp/stompjs@7.5.0 stompjs@2.3.3 @stomp/rx-stomp@2.4.0 rxjs@7.8.2
-    eslint@9.39.5 globals@17.15.1 typescript@5.9.3)
+    uuid@9.0.1 eslint@9.39.5 globals@17.15.1 typescript@5.9.3)
 readonly PYTHON_ENV=target/interop-python
 readonly NODE_ENV_DIR=target/interop-node
 

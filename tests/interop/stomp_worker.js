@@ -46,8 +46,9 @@ function runStompjs() {
   client.activate();
 }
 
-function runRxStomp() {
-  const { RxStomp } = require('@stomp/rx-stomp');
+async function runRxStomp() {
+  // rx-stomp is an ES module, which Node.js 18 cannot require. Only `require` searches NODE_PATH.
+  const { RxStomp } = await import(require.resolve('@stomp/rx-stomp'));
   const client = new RxStomp();
   client.configure({ brokerURL, connectHeaders, reconnectDelay: RECONNECT_MS });
   client.stompErrors$.subscribe((frame) => fail(frame.headers.message));

@@ -62,7 +62,7 @@ pub fn has_stompjs(clients: &Clients) -> bool {
 
 /// That node has rx-stomp.
 pub fn has_rx_stomp(clients: &Clients) -> bool {
-    let require = "require('@stomp/rx-stomp')";
+    let require = "require.resolve('@stomp/rx-stomp')";
     peer(|| works(Command::new(&clients.node).args(["-e", require]), "the package @stomp/rx-stomp for node"))
         .is_some()
 }
