@@ -37,7 +37,7 @@ jobs:
       - name: Leave only the libraries for the cache
         run: cargo clean --workspace && cargo clean --workspace --profile optimised
 
-  # Most gateways are ARM, and this target also has 32-bit pointers. It is built as in the workflow `release`.
+  # Most gateways are ARM, and this target also has 32-bit pointers. It is built as in the workflow `build`.
   armhf:
     runs-on: ubuntu-24.04
     timeout-minutes: 60

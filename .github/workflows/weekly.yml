@@ -31,6 +31,10 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: .ci/weekly ${{ matrix.check }}
 
+  # All seven programs as they ship, arm64 among them, with each check of a release. So none fails for the first time at a tag.
+  build:
+    uses: ./.github/workflows/build.yml
+
   # README's two commands as a plain user, with Ubuntu's own packages and AppArmor.
   ubuntu:
     runs-on: ubuntu-26.04
@@ -42,7 +46,7 @@ jobs:
       - run: cross/try demo
       - run: tests/run
 
-  # It boots systemd, so it runs on the runner itself, as the tests of the packages do in the workflow `release`.
+  # It boots systemd, so it runs on the runner itself, as the tests of the packages do in the workflow `build`.
   move:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
