@@ -39,7 +39,7 @@ write_files:
       # Local topics that are never forwarded.
       #exclude = ["homeassistant/#", "+/debug/#"]
       # A one-way bridge needs no loop detection, which makes each message longer.
-      # Remove this line when you add an `in` rule, or a rule without remote_prefix.
+      # Remove this line when you add an `in` rule, or when `tidegate check` says so.
       mark_path = false
 
       # What is forwarded: every topic, with the gateway's name in front.
