@@ -11,9 +11,9 @@ from . import page
 from .central import make_certificates
 from .gateways import Mosquitto, NatsLeaf
 from .record import Record
-from .system import ROOT, SCRATCH, NotMeasured, run
+from .system import SCRATCH, NotMeasured, run
 from .table import Bench, Table
-from .tables import card, drain, home, memory, power_cut, site, speed, traffic
+from .tables import card, drain, home, long_outage, memory, power_cut, site, speed, traffic
 
 # In the order of measuring. The site needs an idle machine. Then those that count come before those that take times.
 TABLES: dict[str, Callable[[Bench], Table]] = {
@@ -21,6 +21,7 @@ TABLES: dict[str, Callable[[Bench], Table]] = {
     "card": card.measure,
     "power-cut": power_cut.measure,
     "home": home.measure,
+    long_outage.NAME: long_outage.measure,
     "memory": memory.measure,
     "drain": drain.measure,
     "speed": speed.measure,
@@ -37,15 +38,20 @@ def existing(text: str) -> Path:
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/report")
-    for option in ("--program", "--load", "--folder", "--mosquitto"):
+    for option in ("--program", "--folder", "--mosquitto"):
         parser.add_argument(option, type=existing, required=True, help=argparse.SUPPRESS)
     for option in ("--sqlite-plugin", "--nats"):
         parser.add_argument(option, type=existing, help=argparse.SUPPRESS)
+    # `--long-outage-only` needs no load generator, so the file may be missing.
+    parser.add_argument("--load", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--quick", action="store_true")
+    parser.add_argument("--long-outage-only", action="store_true")
     parser.add_argument("tables", nargs="*", metavar="TABLE")
     options = parser.parse_args()
     if unknown := set(options.tables) - set(TABLES):
         parser.error(f"there is no table {', '.join(sorted(unknown))}; there are {', '.join(TABLES)}")
+    if options.long_outage_only and options.tables:
+        parser.error("--long-outage-only measures no other table, so name none")
     return options
 
 
@@ -61,6 +67,8 @@ def measure(bench: Bench, names: list[str], record: Record, saved: Path) -> None
     if "home" in steps:
         # It takes long, but hardly any processor time.
         steps["home"] = home.start(bench)
+    if long_outage.NAME in steps:
+        steps[long_outage.NAME] = long_outage.start(bench)
     for name, step in steps.items():
         try:
             record.tables[name] = step()
@@ -73,6 +81,12 @@ def measure(bench: Bench, names: list[str], record: Record, saved: Path) -> None
         )
 
 
+def prepare_sites() -> None:
+    run("mount", "-t", "tmpfs", "tmpfs", SCRATCH)
+    run("ip", "link", "set", "lo", "up")
+    make_certificates()
+
+
 def report(bench: Bench, again: list[str]) -> None:
     page.check_markers(list(TABLES))
     saved = bench.folder / "report.json"
@@ -83,9 +97,7 @@ def report(bench: Bench, again: list[str]) -> None:
         record = record.resume(saved, again)
     bench.folder.mkdir(parents=True, exist_ok=True)
     record.save(saved)
-    run("mount", "-t", "tmpfs", "tmpfs", SCRATCH)
-    run("ip", "link", "set", "lo", "up")
-    make_certificates()
+    prepare_sites()
     names = again or list(TABLES)
     measure(bench, [name for name in names if name == "site"], record, saved)
     measure(bench, [name for name in names if name != "site"], record, saved)
@@ -93,7 +105,15 @@ def report(bench: Bench, again: list[str]) -> None:
         command = " ".join(["tests/bench/report", *["--quick"] * bench.quick, *missing])
         raise NotMeasured(f"no page is written, because tables are missing. To measure them again: {command}")
     conditions = record.conditions(bench.program)
-    page.write(record.tables, bench, conditions, bench.folder if bench.quick else ROOT)
+    page.write(record.tables, bench, conditions)
+
+
+def report_long_outage(bench: Bench) -> None:
+    """All other figures stay as the pages have them."""
+    page.check_long_outage(bench)
+    print(f"measuring {'; '.join(gateway.title() for gateway in bench.in_long_outage())}", flush=True)
+    prepare_sites()
+    page.write_long_outage(long_outage.measure(bench), bench)
 
 
 def main() -> None:
@@ -101,7 +121,7 @@ def main() -> None:
     folder = options.folder / "quick" if options.quick else options.folder
     bench = Bench(
         program=options.program,
-        load_generator=options.load,
+        load_generator=options.load.resolve(),
         folder=folder,
         quick=options.quick,
         mosquitto=Mosquitto(options.mosquitto),
@@ -109,7 +129,10 @@ def main() -> None:
         nats=NatsLeaf(options.nats) if options.nats else None,
     )
     try:
-        report(bench, options.tables)
+        if options.long_outage_only:
+            report_long_outage(bench)
+        else:
+            report(bench, options.tables)
     except NotMeasured as error:
         sys.exit(f"tests/bench/report: {error}")
 

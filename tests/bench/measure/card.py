@@ -17,8 +17,9 @@ EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 class Card:
     """Mounted at `folder` until `unmount`, which also frees the loop device."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, lazytime: bool) -> None:
         self.folder = folder
+        self._options = "loop,noatime,lazytime" if lazytime else "loop,noatime"
         self._image = folder.with_suffix(".img")
         folder.mkdir()
         # Lazy initialisation would write during the measurement.
@@ -56,4 +57,4 @@ class Card:
         run("umount", self.folder)
 
     def _mount(self) -> None:
-        run("mount", "-o", "loop,noatime", self._image, self.folder)
+        run("mount", "-o", self._options, self._image, self.folder)

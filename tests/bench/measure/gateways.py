@@ -141,6 +141,11 @@ class Tidegate(NamedTuple):
     mosquitto_conf: bool = False
     passwords: Passwords = Passwords()
 
+    def build(self) -> str:
+        """The version and the profile. Cargo names the folder of a program after its profile."""
+        version = run(self.program, "--version").split()[1]
+        return f"tidegate {version}, built with the profile `{self.program.parent.name}`"
+
     def title(self) -> str:
         if self.mosquitto_conf:
             return "tidegate on a `mosquitto.conf`"

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from . import readings
-from .gateways import Mosquitto
+from .gateways import Mosquitto, Tidegate
 from .system import NotMeasured
 from .table import Table
 
@@ -25,7 +25,7 @@ class Record:
 
     @staticmethod
     def begin(program: Path, gateways: list[str]) -> "Record":
-        return Record(hashlib.sha256(program.read_bytes()).hexdigest(), gateways, _machine(), os.getloadavg()[0])
+        return Record(hashlib.sha256(program.read_bytes()).hexdigest(), gateways, machine(), os.getloadavg()[0])
 
     def resume(self, path: Path, again: list[str]) -> "Record":
         """The saved record of a run like this one, without the tables `again`."""
@@ -46,8 +46,6 @@ class Record:
         sample = list(itertools.islice(readings.of_site(), 10_000))
         payload_bytes = statistics.mean(len(reading.payload) for reading in sample)
         topic_bytes = statistics.mean(len(reading.topic) for reading in sample)
-        # Cargo names the folder of a program after its profile. The version would soon be out of date.
-        tidegate = f"tidegate, built with the profile `{program.parent.name}`,"
         central = Mosquitto(Path("mosquitto")).title()
         again = (
             f", except that {', '.join(self.measured_again)} came from a later one"
@@ -55,14 +53,14 @@ class Record:
             else ""
         )
         return (
-            f"{tidegate} with a central {central}, on {self.machine}, in one run{again}. "
+            f"{Tidegate(program).build()}, with a central {central}, on {self.machine}, in one run{again}. "
             f"The load average before it was {self.load_average:.1f}.\n"
             f"A reading is {payload_bytes:.0f} B of made-up JSON on a topic of {topic_bytes:.0f} characters, "
             f"from one of {readings.SENSORS} sensors."
         )
 
 
-def _machine() -> str:
+def machine() -> str:
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     models = [line.partition(":")[2].strip() for line in lines if line.startswith(("model name", "Model"))]
     return f"{os.cpu_count()} cores ({', '.join([*models[:1], os.uname().machine])})"

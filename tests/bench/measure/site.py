@@ -23,7 +23,7 @@ class Site:
     """The calling thread ends up in the gateway's network. The uplink is down until `connect`."""
 
     def __init__(
-        self, gateway: Gateway, link: Link, settings: Settings, folder: Path, cleanup: ExitStack
+        self, gateway: Gateway, link: Link, settings: Settings, folder: Path, cleanup: ExitStack, *, lazytime: bool
     ) -> None:
         self._folder = folder
         self._cleanup = cleanup
@@ -33,7 +33,7 @@ class Site:
         add_route(GATEWAY_ADDRESS)
         self.central = _start_central(gateway, settings, folder, cleanup)
         self.uplink = Uplink(link, new_host(GATEWAY_ADDRESS), central_tun)
-        self.card = Card(folder / "card")
+        self.card = Card(folder / "card", lazytime)
         cleanup.callback(self.card.unmount)
         (folder / "gateway").mkdir()
         self.configured = gateway.configure(folder / "gateway", self.card.folder, CA)
@@ -96,12 +96,14 @@ def _start_central(gateway: Gateway, settings: Settings, folder: Path, cleanup: 
 
 
 @contextmanager
-def open_site(gateway: Gateway, link: Link, settings: Settings = Settings.RECIPE) -> Iterator[Site]:
-    """A failure is reported with the end of each log."""
+def open_site(
+    gateway: Gateway, link: Link, settings: Settings = Settings.RECIPE, *, lazytime: bool = False
+) -> Iterator[Site]:
+    """`lazytime` is a mount option of the card. A failure is reported with the end of each log."""
     with ExitStack() as cleanup:
         folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
         try:
-            yield Site(gateway, link, settings, folder, cleanup)
+            yield Site(gateway, link, settings, folder, cleanup, lazytime=lazytime)
         except (NotMeasured, OSError) as error:
             logs = [
                 f"{log.stem}: {line}"

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from .gateways import Gateway, Mosquitto, NatsLeaf, Tidegate
 
-# A figure in one of README's tables: its heading, and a cell for the title of each gateway that was measured.
+# A column of one of README's tables, or of the card's: its heading, and a cell for the title of each gateway that was measured.
 Headline = tuple[str, dict[str, str]]
 
 
@@ -37,6 +37,10 @@ class Bench(NamedTuple):
         """Those that are compared in an outage."""
         return [self.plain, self.relaxed, *self.peers()]
 
+    def in_long_outage(self) -> list[Gateway]:
+        """Those whose writes in an outage are counted in the steady state."""
+        return [self.plain, self.relaxed, *([self.nats] if self.nats else [])]
+
     def peers(self) -> list[Gateway]:
         """Each by default and in its safest setting, as far as its program was given and has that setting."""
         peers: list[Gateway] = [self.mosquitto]
@@ -56,7 +60,7 @@ class Bench(NamedTuple):
 class Table(NamedTuple):
     markdown: str
     headlines: Sequence[Headline] = ()
-    # Its figures in the sentences of README: the name of a marker, and the text.
+    # Its figures in the sentences of other pages: the name of a marker, and the text.
     quotes: Sequence[tuple[str, str]] = ()
 
 

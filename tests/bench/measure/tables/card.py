@@ -17,6 +17,12 @@ from ..table import Bench, Table, figure, markdown
 from ..uplink import LTE, SATELLITE, Link
 
 DAY_SECONDS = 86_400
+# The columns of this table, and that of README, in which `long_outage` replaces some cells.
+PER_READING = "bytes per reading"
+PER_DAY = "GB per day"
+HEADLINE = "written to disk in a day"
+# The uplink of the rows with those cells.
+LONG_OUTAGE = "[long outage](#a-long-outage)"
 
 
 class Case(NamedTuple):
@@ -73,10 +79,7 @@ CASES = [
 
 
 def measure(bench: Bench) -> Table:
-    # The hold has settled once the trials after the first minute are over.
-    warm_up = bench.size(75, quick=1)
-    # Longer than the two minutes after which NATS syncs by default.
-    seconds = bench.size(130, quick=4)
+    warm_up, seconds = warm_up_and_window(bench)
     runs: list[tuple[Gateway, Case]] = [(_tidegate(bench, case), case) for case in CASES]
     runs += [(bench.relaxed, case) for case in (OUTAGE, MIXED_HEALTHY, MIXED_OUTAGE)]
     # The devices of a NATS leaf speak NATS, which has no wills, retained messages or QoS 2.
@@ -85,12 +88,12 @@ def measure(bench: Bench) -> Table:
     jobs = [Job(partial(_wear, gateway, case, warm_up, seconds)) for gateway, case in runs]
     wears = [job.result() for job in jobs]
 
-    head = ["gateway", "readings", "uplink", "bytes per reading", "GB per day", "acknowledged after (median)"]
-    rows = [_row(gateway, case, wear) for (gateway, case), wear in zip(runs, wears)]
+    head = ["gateway", "readings", "uplink", PER_READING, PER_DAY, "acknowledged after (median)"]
+    rows = [_row(bench, gateway, case, wear) for (gateway, case), wear in zip(runs, wears)]
 
     outage = {gateway.title(): wear for (gateway, case), wear in zip(runs, wears) if case is OUTAGE}
     headlines = [
-        ("written to disk in a day", {title: _a_day(wear) for title, wear in outage.items()}),
+        (HEADLINE, {title: _a_day(wear) for title, wear in outage.items()}),
         ("acknowledged after", {title: _wait(wear) for title, wear in outage.items()}),
     ]
     quotes = [
@@ -98,6 +101,14 @@ def measure(bench: Bench) -> Table:
         for marker, gateway in (("mixed-site", bench.plain), ("mixed-site-relaxed", bench.relaxed))
     ]
     return Table(markdown(head, rows), headlines, quotes)
+
+
+def warm_up_and_window(bench: Bench) -> tuple[int, int]:
+    """The seconds before the count, and those of the count."""
+    # The hold has settled once the trials after the first minute are over.
+    warm_up = bench.size(75, quick=1)
+    # Longer than the two minutes after which NATS syncs by default.
+    return warm_up, bench.size(130, quick=4)
 
 
 def gigabytes(count: float) -> str:
@@ -117,11 +128,13 @@ def _tidegate(bench: Bench, case: Case) -> Tidegate:
     )
 
 
-def _row(gateway: Gateway, case: Case, wear: Wear) -> list[str]:
+def _row(bench: Bench, gateway: Gateway, case: Case, wear: Wear) -> list[str]:
+    is_long = case is OUTAGE and gateway in bench.in_long_outage()
+    outage = LONG_OUTAGE if is_long else "down"
     return [
         gateway.title(),
         case.load.title,
-        case.link.name if case.link else "down",
+        case.link.name if case.link else outage,
         figure(round(wear.bytes_per_reading)),
         gigabytes(wear.bytes_per_day),
         _wait(wear),

@@ -28,9 +28,8 @@ class Loss(NamedTuple):
         """The mean."""
         if self.lost == 0:
             return "none"
-        lost = self.lost / self.cuts
-        seconds = lost / (PER_SECOND * readings.SENSORS)
-        return f"the last {figure(seconds)} s" if seconds >= 1 else f"{figure(lost)} readings"
+        seconds = self.lost / self.cuts / (PER_SECOND * readings.SENSORS)
+        return f"the last {figure(seconds)} s" if seconds >= 1 else f"the last {figure(seconds * 1000)} ms"
 
 
 def measure(bench: Bench) -> Table:

@@ -24,7 +24,7 @@ ROWS = {
 # The rows that README quotes, by the names of their markers.
 QUOTED = {"waiting-for-disk": "e1"}
 HEADLINE_ROW = "bp"
-HEADLINE = "messages a second with QoS 1, from 4 publishers with 50 in flight each"
+HEADLINE = "QoS 1 from 4 publishers with 50 in flight each"
 
 
 def measure(bench: Bench) -> Table:
@@ -49,7 +49,7 @@ def measure(bench: Bench) -> Table:
     ]
     quotes = [(marker, _quote(results[row])) for marker, row in QUOTED.items()]
     peaks = {
-        title: figure(_rate([steps[0] for steps in results[HEADLINE_ROW][name]])) for name, title in brokers.items()
+        title: _with_unit(_rate([steps[0] for steps in results[HEADLINE_ROW][name]])) for name, title in brokers.items()
     }
     if flashmq:
         quotes.append(("flashmq-peak", peaks[brokers["flashmq"]]))
@@ -58,7 +58,11 @@ def measure(bench: Bench) -> Table:
 
 def _quote(row: dict[str, Any]) -> str:
     own, peer = (_rate([steps[0] for steps in row[name]]) for name in ("tidegate", "mosquitto"))
-    return f"{figure(own)} messages a second (Mosquitto {figure(peer)})"
+    return f"{_with_unit(own)} (Mosquitto {_with_unit(peer)})"
+
+
+def _with_unit(rate: float) -> str:
+    return f"{figure(rate)} messages/s"
 
 
 def _cell(what: str, runs: list[dict[str, Any]]) -> str:

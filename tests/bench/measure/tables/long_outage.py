@@ -1,0 +1,169 @@
+"""What reaches the card in a day of a long outage, with the rare work that the table of the card misses.
+
+tidegate moves its backlog out of the write-ahead log at a checkpoint, every few minutes. So the count runs from
+the end of one checkpoint to the end of a later one. A window of a fixed length would hold one checkpoint more
+or less, depending on where it begins. A *round* is the time between two checkpoints.
+
+Only bytes are counted, so this needs no quiet machine, and no other table.
+"""
+
+import itertools
+import json
+import os
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from .. import readings
+from ..devices import Devices, Publishing
+from ..gateways import Gateway, Tidegate
+from ..jobs import Job
+from ..record import machine
+from ..site import Site, open_site
+from ..system import NotMeasured, run
+from ..table import Bench, Table, figure
+from ..uplink import LTE
+from . import card
+
+NAME = "long-outage"
+# The marker of the figure with `lazytime`, on the page that advises that mount option.
+LAZYTIME = "lazytime"
+ROUNDS = 3
+# NATS has no checkpoints. It syncs every two minutes, so its round is a multiple of that.
+NATS_ROUND_SECONDS = 240
+# The first checkpoint takes twice as long as the others.
+CHECKPOINT_WAIT_SECONDS_MAX = 900
+POLL_SECONDS = 2
+
+
+class Count(NamedTuple):
+    """The card's counter at one moment."""
+
+    at: float
+    bytes_written: int
+
+
+class Window(NamedTuple):
+    seconds: float
+    bytes_written: int
+    readings: int
+
+    def bytes_per_day(self) -> float:
+        return self.bytes_written / self.seconds * card.DAY_SECONDS
+
+    def bytes_per_reading(self) -> float:
+        return self.bytes_written / self.readings
+
+
+class Outage(NamedTuple):
+    # The window of the card's table, which ends before the first checkpoint.
+    early: Window
+    # All rounds together, and each of them.
+    steady: Window
+    rounds: list[Window]
+
+
+def measure(bench: Bench) -> Table:
+    return start(bench)()
+
+
+def start(bench: Bench) -> Callable[[], Table]:
+    """Returns the function that waits for the table."""
+    load_average = os.getloadavg()[0]
+    jobs = {gateway.title(): Job(partial(_outage, bench, gateway)) for gateway in bench.in_long_outage()}
+    lazy_job = Job(partial(_outage, bench, bench.relaxed, lazytime=True))
+
+    def finish() -> Table:
+        outages = {title: job.result() for title, job in jobs.items()}
+        lazy = lazy_job.result()
+        for title, outage in [*outages.items(), (f"{bench.relaxed.title()}, with lazytime", lazy)]:
+            print(f"{title}: {_each_round(outage)}", flush=True)
+
+        steady = {title: outage.steady for title, outage in outages.items()}
+        a_day = {title: card.gigabytes(window.bytes_per_day()) for title, window in steady.items()}
+        a_reading = {title: figure(round(window.bytes_per_reading())) for title, window in steady.items()}
+        columns = [
+            (card.PER_READING, a_reading),
+            (card.PER_DAY, a_day),
+            (card.HEADLINE, {title: f"{gigabytes} GB" for title, gigabytes in a_day.items()}),
+        ]
+        saving = f"from {a_day[bench.relaxed.title()]} to {card.gigabytes(lazy.steady.bytes_per_day())} GB"
+        return Table(_paragraph(bench, outages, load_average), columns, [(LAZYTIME, saving)])
+
+    return finish
+
+
+def _each_round(outage: Outage) -> str:
+    """Shows whoever measures whether the state was steady."""
+    rounds = [f"{each.bytes_per_day() / 1e9:.3f} in {each.seconds:.0f} s" for each in outage.rounds]
+    return f"GB a day at first {outage.early.bytes_per_day() / 1e9:.3f}, and in the rounds {', '.join(rounds)}"
+
+
+def _paragraph(bench: Bench, outages: dict[str, Outage], load_average: float) -> str:
+    """The conditions of this run, and by how much the early window falls short."""
+    plain = outages[bench.plain.title()]
+    relaxed = outages[bench.relaxed.title()]
+    minutes = [outage.steady.seconds / 60 for outage in outages.values()]
+    return (
+        f"That run had {bench.plain.build()}, on {machine()}, with a load average of {load_average:.1f} before it. "
+        f"It counted {len(plain.rounds)} checkpoints, and at least {min(minutes):.0f} minutes for each gateway. "
+        f"A reading cost {_shortfall(plain)} more than in the first minutes, and {_shortfall(relaxed)} more with `relaxed`."
+    )
+
+
+def _shortfall(outage: Outage) -> str:
+    early = outage.early.bytes_per_reading()
+    more = outage.steady.bytes_per_reading() - early
+    return f"{more:.0f} B ({more / early * 100:.0f} %)"
+
+
+def _outage(bench: Bench, gateway: Gateway, lazytime: bool = False) -> Outage:
+    sensors = [readings.of_sensor(number) for number in range(readings.SENSORS)]
+    # The quick run publishes faster, so that it reaches checkpoints too.
+    how = Publishing(per_second=bench.size(1, quick=20))
+    with open_site(gateway, LTE, lazytime=lazytime) as site:
+        devices = Devices(sensors, how, site.client)
+        early = []
+        for seconds in card.warm_up_and_window(bench):
+            time.sleep(seconds)
+            early.append(_count(site))
+
+        # The steady state begins with the end of the first round.
+        ends = []
+        for _ in range(1 + bench.size(ROUNDS, quick=1)):
+            if isinstance(gateway, Tidegate):
+                _await_checkpoint(site)
+            else:
+                time.sleep(bench.size(NATS_ROUND_SECONDS, quick=4))
+            ends.append(_count(site))
+
+        devices.stop()
+        if devices.errors:
+            raise NotMeasured(f"a device failed: {devices.errors[0]}")
+
+    def window(begin: Count, end: Count) -> Window:
+        sent = sum(begin.at <= each.sent_at < end.at for each in devices.acknowledged)
+        return Window(end.at - begin.at, end.bytes_written - begin.bytes_written, sent)
+
+    rounds = [window(begin, end) for begin, end in itertools.pairwise(ends)]
+    return Outage(window(early[0], early[1]), window(ends[0], ends[-1]), rounds)
+
+
+def _count(site: Site) -> Count:
+    return Count(time.monotonic(), site.card.bytes_written())
+
+
+def _await_checkpoint(site: Site) -> None:
+    """Returns when the next checkpoint has ended."""
+    before = _checkpoints(site)
+    deadline = time.monotonic() + CHECKPOINT_WAIT_SECONDS_MAX
+    while _checkpoints(site) == before:
+        if time.monotonic() > deadline:
+            raise NotMeasured(f"waited {CHECKPOINT_WAIT_SECONDS_MAX} s for a checkpoint")
+        time.sleep(POLL_SECONDS)
+
+
+def _checkpoints(site: Site) -> int:
+    program, _run, *files = site.configured.command
+    return int(json.loads(run(program, "status", "--json", *files))["store"]["checkpoints"])
