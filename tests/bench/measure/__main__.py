@@ -13,7 +13,17 @@ from .gateways import Mosquitto, NatsLeaf
 from .record import Record
 from .system import SCRATCH, NotMeasured, run
 from .table import Bench, Table
-from .tables import card, drain, home, long_outage, memory, power_cut, site, speed, traffic
+from .tables import (
+    card,
+    drain,
+    home,
+    long_outage,
+    memory,
+    power_cut,
+    site,
+    speed,
+    traffic,
+)
 
 # In the order of measuring. The site needs an idle machine. Then those that count come before those that take times.
 TABLES: dict[str, Callable[[Bench], Table]] = {
