@@ -73,12 +73,25 @@ fn an_import_needs_the_right_to_wherever_its_messages_can_go() {
 
 #[test]
 fn check_warns_when_devices_could_write_the_topics_of_the_fleet() {
+    const ALARMS: &str = "[[bridge.out]]\nfilter = '+/alarms/#'\npriority = 'high'";
     for (rule, acl, warning) in [
         ("filter = '#'", None, Some("deny write tidegate/#")),
         ("filter = '#'\nlocal_prefix = 'up/'", Some("allow write up/%c/#"), Some("deny write up/tidegate/#")),
         ("filter = '#'", Some("deny write tidegate/#\nallow all #"), None),
         ("filter = '#'", Some("allow all plant/#"), None),
         ("filter = '#'\nremote_prefix = 'site/'", None, None),
+        (&format!("filter = '#'\nremote_prefix = 'site/'\n{ALARMS}"), None, None),
+        (&format!("filter = 'tidegate/+/#'\nremote_prefix = 'site/'\n{ALARMS}"), None, None),
+        (
+            &format!("filter = 'plant/#'\nremote_prefix = 'site/'\n{ALARMS}"),
+            None,
+            Some("deny write tidegate/#"),
+        ),
+        (
+            "filter = '+/alarms/#'\n[[bridge.out]]\nfilter = '#'\nremote_prefix = 'site/'",
+            None,
+            Some("deny write"),
+        ),
     ] {
         let place = acl.into_iter().fold(Place::new(), Place::rules);
         let gateway = place.config("[fleet]\nbridge = 'up'\nremote = 'see'\n").config(&bridge(rule)).start();
