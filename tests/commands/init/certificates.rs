@@ -43,6 +43,27 @@ fn dns_names(folder: &Path) -> Vec<String> {
     names.iter().filter_map(dns).collect()
 }
 
+#[test]
+fn the_certificate_of_a_site_that_is_made_on_another_machine_has_the_name_of_that_site() {
+    for (flags, has_name) in [
+        ("--name station-41 --listen mqtts://0.0.0.0", true),
+        ("--name station-41 --tls-names gw", false),
+        ("--name north/station-41 --listen mqtts://0.0.0.0", false),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let flags: Vec<&str> = flags.split(' ').chain(["--yes"]).collect();
+        let done = init(folder.path(), &flags, "");
+        assert!(done.status.success(), "{}", said(&done));
+
+        let names = dns_names(folder.path());
+        assert_eq!(names.iter().any(|name| name == "station-41"), has_name, "{flags:?}: {names:?}");
+        let output = said(&done);
+        let (_, printed) = output.split_once("The certificate is valid for").expect(&output);
+        let (printed, _) = printed.split_once("--tls-names").expect(&output);
+        assert!(names.iter().all(|name| printed.contains(name)), "{names:?}: {output}");
+    }
+}
+
 /// A gateway on the files in `folder`, with a TLS listener that has these keys; its port.
 pub(super) fn serving(folder: TempDir, keys: &str) -> (Gateway, u16) {
     let port = free_port();

@@ -154,7 +154,7 @@ pub(super) fn read_key(path: &Path) -> anyhow::Result<KeyPair> {
 }
 
 /// `names` and [`LOCAL_NAMES`], each once.
-pub(super) fn with_local_names(names: &[String]) -> Vec<String> {
+pub(crate) fn with_local_names(names: &[String]) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     for name in names.iter().map(String::as_str).chain(LOCAL_NAMES) {
         if !all.iter().any(|known| known == name) {
@@ -168,10 +168,16 @@ pub(super) fn with_local_names(names: &[String]) -> Vec<String> {
 pub(crate) fn own_names() -> Vec<String> {
     let host = Environment::of_this_process().host_name.filter(|host| check_name(host).is_ok());
     let host = host.unwrap_or_else(|| LOCAL_NAMES[0].to_owned());
-    let mdns = (!host.contains('.') && host != LOCAL_NAMES[0]).then(|| format!("{host}.local"));
     let routes = fs::read_to_string("/proc/net/fib_trie").unwrap_or_default();
     let addresses = local_addresses(&routes).into_iter().map(|address| address.to_string());
-    std::iter::once(host).chain(mdns).chain(addresses).collect()
+    with_mdns_name(&host).into_iter().chain(addresses).collect()
+}
+
+/// A host name, and the name under which mDNS finds that host, if it has one.
+pub(crate) fn with_mdns_name(host: &str) -> Vec<String> {
+    let is_single_label = !host.contains(['.', ':']) && host != LOCAL_NAMES[0];
+    let mdns = is_single_label.then(|| format!("{host}.local"));
+    std::iter::once(host.to_owned()).chain(mdns).collect()
 }
 
 /// Checks that `name` is a host name or an IP address that a device can connect to.

@@ -198,11 +198,30 @@ fn listener(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Devices> {
 }
 
 fn tls_names(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Vec<String>> {
-    let own = pki::own_names().join(",");
-    let given = args.tls_names.as_deref().or((!prompt.is_interactive()).then_some(&*own));
+    let default = default_tls_names(args).join(",");
+    let given = args.tls_names.as_deref().or((!prompt.is_interactive()).then_some(&*default));
     let check = |text: &str| list(text).try_for_each(pki::check_name);
     let question = "   Host names and IP addresses under which they reach this gateway";
-    Ok(list(&prompt.text(question, "--tls-names", given, &own, &check)?).map(str::to_owned).collect())
+    Ok(list(&prompt.text(question, "--tls-names", given, &default, &check)?).map(str::to_owned).collect())
+}
+
+/// The names of this machine. With `--output` the files may be for another one, so the gateway's name comes
+/// first, if it can be a host name. A name with a placeholder cannot.
+fn default_tls_names(args: &InitArgs) -> Vec<String> {
+    let mut names = Vec::new();
+    if args.output.is_some()
+        && let Some(name) = args.name.as_deref().map(str::trim)
+        && pki::check_name(name).is_ok()
+    {
+        names = pki::with_mdns_name(name);
+    }
+
+    for own in pki::own_names() {
+        if !names.contains(&own) {
+            names.push(own);
+        }
+    }
+    names
 }
 
 fn users(args: &InitArgs, prompt: &Prompt, mut devices: Devices) -> anyhow::Result<Devices> {

@@ -89,7 +89,10 @@ impl Summary<'_> {
             text +=
                 &format!("The ACL gives each device the topics below its name: {}/#\n", devices.logins[0].0);
         }
-        if devices.tls_names.is_some() {
+        if let Some(names) = &devices.tls_names {
+            let names = pki::with_local_names(names).join(", ");
+            text +=
+                &wrapped(&format!("The certificate is valid for {names}. --tls-names sets other names."), 0);
             text += &wrapped(&format!("Devices need the CA file {}", self.folder.join(pki::CA).display()), 0);
         }
         text
