@@ -10,7 +10,7 @@ from typing import Generic, TypeVar, cast
 from .system import NotMeasured
 
 Result = TypeVar("Result")
-# The long outage takes about 20 minutes.
+# The long outage takes about 16 minutes.
 SECONDS_MAX = 1_800
 # Jobs that start in the same moment would log in, and later probe, in step.
 SECONDS_BETWEEN_STARTS = 0.2

@@ -30,9 +30,9 @@ NAME = "long-outage"
 # The marker of the figure with `lazytime`, on the page that advises that mount option.
 LAZYTIME = "lazytime"
 ROUNDS = 3
-# NATS has no checkpoints. It syncs every two minutes, so its round is a multiple of that.
-NATS_ROUND_SECONDS = 240
-# The first checkpoint takes twice as long as the others.
+# NATS has no checkpoints. It has one round, which holds six of its syncs.
+NATS_ROUND_SECONDS = 720
+# With 50 readings a second, a checkpoint comes every four minutes.
 CHECKPOINT_WAIT_SECONDS_MAX = 900
 POLL_SECONDS = 2
 
@@ -106,9 +106,9 @@ def _paragraph(bench: Bench, outages: dict[str, Outage], load_average: float) ->
     relaxed = outages[bench.relaxed.title()]
     minutes = [outage.steady.seconds / 60 for outage in outages.values()]
     return (
-        f"That run had {bench.plain.build()}, on {machine()}, with a load average of {load_average:.1f} before it. "
+        f"That run had {bench.plain.build()}, on {machine()}. The load average before it was {load_average:.1f}. "
         f"It counted {len(plain.rounds)} checkpoints, and at least {min(minutes):.0f} minutes for each gateway. "
-        f"A reading cost {_shortfall(plain)} more than in the first minutes, and {_shortfall(relaxed)} more with `relaxed`."
+        f"The checkpoints added {_shortfall(plain)} to each reading, and {_shortfall(relaxed)} with `relaxed`."
     )
 
 
@@ -129,14 +129,12 @@ def _outage(bench: Bench, gateway: Gateway, lazytime: bool = False) -> Outage:
             time.sleep(seconds)
             early.append(_count(site))
 
-        # The steady state begins with the end of the first round.
-        ends = []
-        for _ in range(1 + bench.size(ROUNDS, quick=1)):
-            if isinstance(gateway, Tidegate):
-                _await_checkpoint(site)
-            else:
-                time.sleep(bench.size(NATS_ROUND_SECONDS, quick=4))
-            ends.append(_count(site))
+        if isinstance(gateway, Tidegate):
+            ends = [_count_after_checkpoint(site) for _ in range(1 + bench.size(ROUNDS, quick=1))]
+        else:
+            ends = [_count_after_flush(site)]
+            time.sleep(bench.size(NATS_ROUND_SECONDS, quick=4))
+            ends.append(_count_after_flush(site))
 
         devices.stop()
         if devices.errors:
@@ -154,14 +152,22 @@ def _count(site: Site) -> Count:
     return Count(time.monotonic(), site.card.bytes_written())
 
 
-def _await_checkpoint(site: Site) -> None:
-    """Returns when the next checkpoint has ended."""
+def _count_after_flush(site: Site) -> Count:
+    """NATS leaves up to two minutes of readings in the page cache. Without the flush, a window would gain or
+    lose those, depending on where it is cut."""
+    run("sync", "--file-system", site.card.folder)
+    return _count(site)
+
+
+def _count_after_checkpoint(site: Site) -> Count:
+    """Waits for the end of the next checkpoint."""
     before = _checkpoints(site)
     deadline = time.monotonic() + CHECKPOINT_WAIT_SECONDS_MAX
     while _checkpoints(site) == before:
         if time.monotonic() > deadline:
             raise NotMeasured(f"waited {CHECKPOINT_WAIT_SECONDS_MAX} s for a checkpoint")
         time.sleep(POLL_SECONDS)
+    return _count(site)
 
 
 def _checkpoints(site: Site) -> int:
