@@ -483,8 +483,9 @@ def run_rounds(gateway: Gateway, rounds: int, wait_seconds: int) -> str:
     return (
         f"All {acknowledged} acknowledged messages came back unchanged. Power cuts: {cuts}.\n"
         "So this disk, with this power supply, kept what it had synced each time that you pulled the plug.\n"
-        "That does not prove that it always will. A rare fault needs more rounds. A worn or full card, another card of the "
-        "same model, or a sagging voltage can behave differently. The card's other files were not checked."
+        "That does not prove that it always will. A rare fault needs more rounds. A worn or full card,\n"
+        "another card of the same model, or a sagging voltage can behave differently.\n"
+        "The test has not checked the card's other files, and cannot tell a reset from a pulled plug."
     )
 
 
