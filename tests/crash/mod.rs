@@ -9,6 +9,7 @@ mod compaction;
 mod damage;
 mod durability_classes;
 mod in_flight;
+mod power_cut_script;
 mod publisher;
 mod retained;
 mod short_hold;
