@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
+use tidegate_bridge::config::OnDenial;
 use tidegate_model::Overflow;
 
 use crate::keys::nearest;
@@ -79,6 +80,7 @@ choices! {
     ClientCertificate { None "none", Optional "optional", Required "required" }
     CertificateUser { CommonName "cn", Subject "subject", AlternativeName "san" }
     Overflow { Reject "reject", Block "block", DropHead "drop-head", DropTail "drop-tail" }
+    OnDenial { DeadLetter "dead-letter", Retry "retry" }
     RawSafety { Sync "sync", Group "group", Relaxed "relaxed", Memory "memory" }
     RawDefault { Deny "deny", Allow "allow" }
     RawDeniedWill { Reject "reject", Drop "drop" }

@@ -3,6 +3,7 @@
 
 mod bridges_in;
 mod cluster;
+mod denials;
 mod exclude;
 mod failover;
 mod ids;

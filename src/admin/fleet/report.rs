@@ -41,6 +41,9 @@ pub struct Report {
     pub since: u64,
     /// The gateway's problems, each as its code and subject, such as `login_refused:pump-3`.
     pub problems: Vec<String>,
+    /// A local topic of the messages that a central broker denies, and that stay queued. Absent otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub denied_and_queued: Option<String>,
     /// Messages from clients in a second.
     pub r#in: Option<f64>,
     /// Messages that wait.

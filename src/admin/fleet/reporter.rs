@@ -89,7 +89,9 @@ impl Reporter {
         let passed = now.saturating_sub(*at);
         let less = last_sent.waiting.min(report.waiting);
         let more = last_sent.waiting.max(report.waiting);
-        let has_health_changed = last_sent.state != report.state || last_sent.problems != report.problems;
+        let has_health_changed = last_sent.state != report.state
+            || last_sent.problems != report.problems
+            || last_sent.denied_and_queued.is_some() != report.denied_and_queued.is_some();
         let has_doubled_or_halved = more >= WAITING_MIN && more / 2 >= less;
         has_health_changed
             || passed >= self.every_millis
@@ -119,6 +121,8 @@ impl Reporter {
             _ => overview.now,
         };
         self.since = Some((is_degraded, since));
+        let denied_topic = problems.iter().find_map(|problem| problem.denied_topic.as_deref());
+        let denied_and_queued = denied_topic.map(|topic| plain(topic, PROBLEM_BYTES_MAX).into_string());
         let flow = &overview.flow;
         let disk = &overview.disk;
         Report {
@@ -130,6 +134,7 @@ impl Reporter {
             state: if is_degraded { DEGRADED } else { "ready" }.to_owned(),
             since: since / 1000,
             problems: listed(problems),
+            denied_and_queued,
             r#in: flow.in_per_s.map(|rate| (rate * 10.0).round() / 10.0),
             waiting: flow.waiting,
             oldest_s: flow.oldest_ms.map(|millis| millis / 1000),

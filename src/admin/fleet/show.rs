@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::table::Heading::{self, Number, Text};
-use tidegate_model::text::wrap::COLUMNS;
-use tidegate_model::text::{span, table};
+use tidegate_model::text::wrap::{COLUMNS, wrapped};
+use tidegate_model::text::{counted, span, table};
 
 use super::table::{Gateway, GatewayState, Table};
 use crate::report::overview::FORECAST_DAYS_MAX;
@@ -38,6 +38,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
             gateways[..shown].iter().map(|(name, gateway)| cells(name, gateway, now)).collect();
         out = table::fitted(HEAD, &rows, COLUMNS);
     }
+    out.extend(denials(&gateways));
     append_summary(&mut out, &gateways, shown, needs_attention);
     if table.left_out() > 0 {
         out += "Some gateways are left out: there are more than this command can track.\n";
@@ -69,6 +70,20 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
     let problems = report.map(|report| report.problems.join(" ")).unwrap_or_default();
     let state = if is_offline { "offline" } else { state.as_str() };
     [name.to_owned(), state.to_owned(), since, waiting, full, version, problems]
+}
+
+/// One paragraph for all gateways whose messages are denied and stay queued, since they share the central ACL.
+fn denials(gateways: &[(&str, &Gateway)]) -> Option<String> {
+    let online = gateways.iter().filter(|(_, gateway)| gateway.state() != GatewayState::Away);
+    let mut denied = online
+        .filter_map(|(name, gateway)| Some((name, gateway.report.as_ref()?.denied_and_queued.as_ref()?)));
+    let (name, topic) = denied.next()?;
+    let gateways = counted(1 + denied.count() as u64, "gateway", "gateways");
+    let text = format!(
+        "A central broker denies messages of {gateways}, such as those of {name} on {topic}. They stay queued. \
+         Correct the ACL of that broker."
+    );
+    Some(wrapped(&text, 0))
 }
 
 /// How many gateways are healthy, and how many run another version than most.
@@ -191,6 +206,20 @@ mod tests {
         assert!(lines[at + 1].starts_with(&format!("{:13}degraded  9 s ", "")), "{text}");
         assert!(lines[at + 1].contains(" full ") && lines[at + 1].ends_with("disk_full"), "{text}");
         assert!(lines.iter().all(|line| line.chars().count() <= COLUMNS), "{text}");
+    }
+
+    #[test]
+    fn the_denials_of_all_online_gateways_are_one_paragraph() {
+        let mut table = table(2);
+        let denied_and_queued = Some("meter\u{1b}/1".into());
+        let report = Report { state: "degraded".into(), denied_and_queued, ..Report::default() };
+        for (name, online) in [("a", b"0"), ("b", b"1"), ("c", b"1")] {
+            table.receive(&format!("{name}/online"), online, NOW);
+            table.receive(&format!("{name}/health"), &report.to_json(), NOW);
+        }
+        let text = render(&table, false, NOW).replace('\n', " ");
+        assert!(text.contains("denies messages of 2 gateways, such as those of b on meter"), "{text}");
+        assert!(text.contains("They stay queued.") && !text.contains('\u{1b}'), "{text}");
     }
 
     #[test]

@@ -190,6 +190,7 @@ fn read(payload: &[u8]) -> Option<Report> {
     }
     report.problems.shrink_to_fit();
     let shown = |name: &str| plain(name, PROBLEM_BYTES_MAX).into_string();
+    report.denied_and_queued = report.denied_and_queued.as_deref().map(shown);
     let ledgers = report.bridges.iter().take(LEDGERS_MAX + 1).map(|(bridge, terms)| {
         (shown(bridge), terms.iter().take(TERMS_MAX).map(|(term, count)| (shown(term), *count)).collect())
     });

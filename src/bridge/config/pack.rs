@@ -2,9 +2,9 @@
 
 use tidegate_model::{pack, topic};
 
-use super::LinkConfig;
 use super::kind::Kind;
 use super::rules::{Mistake, TOPIC_BYTES_MAX, remote_filter};
+use super::{LinkConfig, Rule};
 
 /// The most messages of one queue that a bridge keeps in memory while it packs. That many small readings fill
 /// a satellite uplink of 1 Mbit/s.
@@ -58,6 +58,12 @@ impl LinkConfig {
         let parent = pack::parent(&self.pack.as_ref()?.topic)?;
         let below = format!("{parent}#");
         (!self.out.iter().any(|rule| topic::overlap(&remote_filter(rule), &below))).then_some(parent)
+    }
+
+    /// Whether all messages of the `out` rule travel in packs.
+    pub fn packs_all_of(&self, rule: &Rule) -> bool {
+        let parent = self.pack.as_ref().and_then(|config| pack::parent(&config.topic));
+        parent.is_some_and(|parent| remote_filter(rule).starts_with(parent))
     }
 }
 

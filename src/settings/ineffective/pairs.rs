@@ -1,10 +1,14 @@
 //! Keys that another key overrules, or that do nothing without another.
 
+use tidegate_bridge::config::kind::Kind;
+use tidegate_bridge::config::{LinkConfig, OnDenial, Protocol, Rule};
+use tidegate_model::Qos;
+
 use super::{Finding, Review};
 
 pub(super) fn find(review: Review<'_>) -> impl Iterator<Item = Finding> {
     let of_access = anonymous_clients(review).chain(passwords(review)).chain(token_rules(review));
-    of_access.chain(fleet(review)).chain(backlogs(review))
+    of_access.chain(fleet(review)).chain(backlogs(review)).chain(denials(review))
 }
 
 fn anonymous_clients(review: Review<'_>) -> impl Iterator<Item = Finding> {
@@ -68,6 +72,38 @@ fn fleet(review: Review<'_>) -> Option<Finding> {
     let what = "has no effect, because this gateway reports to no fleet; set `bridge` in [fleet] to the name of \
                 the bridge that is to carry the reports";
     Some(Finding { key: key.to_owned(), what: what.to_owned() })
+}
+
+fn denials(review: Review<'_>) -> impl Iterator<Item = Finding> {
+    review.written.bridge.iter().enumerate().filter_map(move |(index, bridge)| {
+        let link = review.settings.bridges.iter().find(|link| link.bridge() == bridge.name)?;
+        if link.on_denial != OnDenial::Retry {
+            return None;
+        }
+        let what = format!("has no effect, because {}", why_no_denial_is_retried(link)?);
+        Some(Finding { key: format!("bridge[{index}].on_denial"), what })
+    })
+}
+
+/// Why `on_denial` decides about no message of `link`, with the remedy. `None`: it may decide about some.
+fn why_no_denial_is_retried(link: &LinkConfig) -> Option<&'static str> {
+    let is_packed = |rule: &Rule| link.packs_all_of(rule);
+    if link.out.is_empty() {
+        Some("the bridge has no `out` rule; remove this key")
+    } else if link.kind == Kind::Mqtt && link.protocol == Protocol::V4 {
+        Some(
+            "MQTT 3.1.1 cannot report a denial; set protocol = 5 if the central broker speaks MQTT 5.0, or remove \
+             this key",
+        )
+    } else if link.out.iter().all(is_packed) {
+        Some("all messages leave in packs, and a denied pack is always retried; remove this key")
+    } else if link.out.iter().all(|rule| is_packed(rule) || rule.qos == Qos::AtMostOnce) {
+        Some(
+            "no broker reports the denial of a message with QoS 0; set qos = 1 in the `out` rules, or remove this key",
+        )
+    } else {
+        None
+    }
 }
 
 fn backlogs(review: Review<'_>) -> impl Iterator<Item = Finding> {

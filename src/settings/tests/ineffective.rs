@@ -232,3 +232,20 @@ fn a_generated_file_does_not_flood_the_log() {
     assert_eq!(warnings.len(), WARNINGS_MAX + 1);
     assert!(warnings.iter().any(|warning| warning.ends_with("are left out")));
 }
+
+#[test]
+fn retrying_denials_gets_a_warning_if_no_denial_can_make_a_dead_letter() {
+    let packed = "pack = { topic = 's/pack' }\nout = [{ filter = 'a/#', remote_prefix = 's/' }";
+    for (lines, said) in [
+        ("out = [{ filter = 'a/#' }]", ""),
+        ("protocol = 4\nout = [{ filter = 'a/#' }]", "MQTT 3.1.1 cannot report a denial"),
+        ("in = [{ filter = 'a/#' }]", "no `out` rule"),
+        ("out = [{ filter = 'a/#', qos = 0 }]", "QoS 0"),
+        ("out = [{ filter = 'a/#', qos = 0 }, { filter = 'b/#' }]", ""),
+        (&format!("{packed}]"), "a denied pack is always retried"),
+        (&format!("{packed}, {{ filter = 'b/#' }}]"), ""),
+    ] {
+        assert_warning(&bridge(&format!("on_denial = 'retry'\n{lines}")), 5, said);
+        assert_warning(&bridge(&format!("on_denial = 'dead-letter'\n{lines}")), 5, "");
+    }
+}

@@ -1,8 +1,9 @@
 //! The ledger of a bridge with all features on. After every step it must balance, and its terms must agree
 //! with what the devices, the operator and the wire have seen.
 
+use tidegate_bridge::config::OnDenial;
 use tidegate_model::limits::WHOLE_DISK;
-use tidegate_model::status::{BridgeStatus, Terms};
+use tidegate_model::status::{BridgeStatus, Denial, LinkSnapshot, Terms};
 use tidegate_model::{Durability, Overflow, QueueLimits, TopicRule};
 
 use super::retained::{RINGS, Run, SINGLE, random_links};
@@ -12,6 +13,7 @@ use crate::kit::link::Planted;
 use crate::kit::mqtt::{self, Packet};
 use crate::kit::net::{Captured, Socket};
 use crate::kit::process::COMMIT_MICROS_MAX;
+use crate::kit::scripted::{Trouble, TroubleAnswer};
 
 /// Seeds, if `TIDEGATE_LEDGER_SEEDS` does not say otherwise. `TIDEGATE_SEED` is the first.
 const SEEDS_DEFAULT: u64 = 30;
@@ -90,6 +92,11 @@ fn audit(world: &World) -> CheckResult {
     }
 }
 
+fn draw_on_denial(links: Vec<LinkConfig>, random: &mut Random) -> Vec<LinkConfig> {
+    let on_denial = *random.pick(&[OnDenial::DeadLetter, OnDenial::Retry]);
+    links.into_iter().map(|link| LinkConfig { on_denial, ..link }).collect()
+}
+
 fn begin(seed: u64) -> Run {
     let random = &mut Random(seed);
     let hosts = [SINGLE, RINGS].concat();
@@ -102,12 +109,13 @@ fn begin(seed: u64) -> Run {
         disk_part: WHOLE_DISK,
     };
     let limits = BrokerConfig { queue, topic_rules: vec![in_memory], ..limits() };
-    let mut world = World::new(seed, limits, random_links(random, &hosts));
+    let mut world = World::new(seed, limits, draw_on_denial(random_links(random, &hosts), random));
     world.net.capture = Some(Vec::new());
     Run::of(world, hosts)
 }
 
-/// Beside the steps of the test of retained values: floods, expiry, refusals, removed rules and an operator.
+/// Beside the steps of the test of retained values: floods, expiry, refusals, a central ACL that denies
+/// everything, removed rules and an operator.
 fn step(run: &mut Run) {
     let world = &mut run.world;
     match world.random.between(0, 99) {
@@ -135,6 +143,16 @@ fn step(run: &mut Run) {
             world.reload(links);
         }
         32..=37 => operate(world),
+        38 => {
+            let until = world.net.now + world.random.between(0, 30 * SECOND);
+            let answer = TroubleAnswer::Code(0x87);
+            world.central("a").broker.trouble =
+                Some(Trouble { packet: mqtt::PUBLISH, answer, alternates: false, until });
+        }
+        39..=41 => {
+            let links = draw_on_denial(world.configured(), &mut world.random);
+            world.reload(links);
+        }
         _ => return run.step(),
     }
     let pause = world.random.between(0, SECOND);
@@ -162,6 +180,10 @@ fn operate(world: &mut World) {
     }
 }
 
+fn is_denial_retried(link: &LinkSnapshot) -> bool {
+    link.progress.last_refusal.as_ref().is_some_and(|last| last.denial == Some(Denial::Queued))
+}
+
 /// Counts the steps with each term above 0. Fails at the first thing that does not agree.
 fn play(mut run: Run, fault: Option<Fault>) -> Result<Tally, String> {
     let mut tally = Tally::default();
@@ -177,6 +199,9 @@ fn play(mut run: Run, fault: Option<Fault>) -> Result<Tally, String> {
         audit(&run.world).map_err(|what| format!("step {number}: {what}"))?;
         for term in status(&run.world).ledger.flat().into_keys() {
             tally.count(term, 1);
+        }
+        if run.world.sum(|link| u64::from(is_denial_retried(link))) > 0 {
+            tally.count("retried denials", 1);
         }
     }
     run.world.run(10 * MINUTE);
@@ -211,6 +236,7 @@ fn the_ledger_balances_and_agrees_with_the_wire_after_every_step() {
             "dropped_qos0_congested",
             "dropped_queue_full",
             "dropped_refused",
+            "retried denials",
         ]);
     }
 }

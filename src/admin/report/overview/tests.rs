@@ -301,7 +301,8 @@ fn one_message_that_is_stuck_among_others_makes_the_headline_with_a_long_reason_
     assert_eq!((&*health.headline, health.problems[0].since), ("dc has been stuck for 20 min", START));
     assert!(health.text.contains("a message on alarms/door"), "{}", health.text);
     let reason = format!("{}: quota exceeded", "x".repeat(900));
-    let refusal = LastRefusal { topic: "alarms/door".into(), reason, age_ms: 0, acknowledged_since: 3 };
+    let refusal =
+        LastRefusal { topic: "alarms/door".into(), reason, age_ms: 0, acknowledged_since: 3, denial: None };
     status.links[0].progress.last_refusal = Some(refusal);
     let health = told(&status, &mut watch);
     assert!(

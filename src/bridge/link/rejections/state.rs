@@ -25,14 +25,21 @@ pub enum State {
     /// flight.
     Retried(Quarantine),
     /// The message leaves the window as a dead letter, with this reason.
-    DeadLetter(Box<str>),
+    DeadLetter(Reason),
+}
+
+/// Why the central broker does not accept a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reason {
+    pub(super) why: Box<str>,
+    pub(super) is_denied: bool,
 }
 
 /// When and why a message was suspended for failing while the central broker accepted later ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quarantine {
     since: Mono,
-    why: Box<str>,
+    reason: Reason,
 }
 
 /// An event that raises or lowers the suspicion that the central broker will never accept a message.
@@ -57,6 +64,8 @@ pub(super) enum Event<'a> {
 pub(super) struct Failure<'a> {
     pub(super) why: &'a str,
     pub(super) at: Mono,
+    /// Whether the central broker has answered "not authorized".
+    pub(super) is_denied: bool,
     /// Whether the central broker has said that it disconnects because of a message.
     pub(super) is_explicit: bool,
     /// Whether the central broker has neither answered nor disconnected.
@@ -70,6 +79,12 @@ pub(super) struct Failure<'a> {
     pub(super) failures_max: u8,
 }
 
+impl Failure<'_> {
+    fn reason(&self) -> Reason {
+        Reason { why: self.why.into(), is_denied: self.is_denied }
+    }
+}
+
 impl State {
     /// The state of a message after `event`. A suspect is resent in a small group, then alone, and is then
     /// suspended. It becomes a dead letter only with evidence that neither broker nor uplink is at fault.
@@ -81,24 +96,24 @@ impl State {
             (Grouped, Interrupted) => Isolated { failures: 0 },
             (Normal | Grouped, Failed(_)) => Isolated { failures: 1 },
             (Isolated { failures: 1.. } | Resumed | Retried(_), Failed(failure)) if failure.is_explicit => {
-                DeadLetter(failure.why.into())
+                DeadLetter(failure.reason())
             }
             (Isolated { failures }, Failed(failure)) if failures + 1 < failure.failures_max => {
                 Isolated { failures: failures + 1 }
             }
             // The broker has accepted a later message, so this one is probably at fault.
             (Isolated { .. } | Resumed, Failed(failure)) if failure.is_overtaken => {
-                Quarantined(Quarantine { since: failure.at, why: failure.why.into() })
+                Quarantined(Quarantine { since: failure.at, reason: failure.reason() })
             }
             // The broker may be accepting nothing at all, so the message waits for a retry.
             (Isolated { .. } | Resumed, Failed(_)) => Deferred,
             (Deferred, Retry) => Resumed,
             (Quarantined(quarantine), Retry) => Retried(quarantine),
-            (Quarantined(quarantine), ProvenAtFault) => DeadLetter(quarantine.why),
+            (Quarantined(quarantine), ProvenAtFault) => DeadLetter(quarantine.reason),
             (Retried(quarantine), Failed(failure)) => {
                 let millis = if failure.is_silent { QUARANTINE_SILENT_MILLIS } else { QUARANTINE_MILLIS };
                 if failure.at.millis_since(quarantine.since) >= millis && !failure.is_congested {
-                    DeadLetter(quarantine.why)
+                    DeadLetter(quarantine.reason)
                 } else {
                     Quarantined(quarantine)
                 }

@@ -7,6 +7,8 @@ use tidegate_model::pack;
 
 /// It unpacks what comes on this topic.
 pub const PACK_TOPIC: &str = "out/pack";
+/// Stands for the receipt of the rejected message in [`Habits::stomp_error`].
+pub const RECEIPT_ID: &str = "{receipt}";
 
 /// What it does with a bad message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,8 +71,11 @@ pub struct Habits {
     pub pack_bytes_max: usize,
     /// The Maximum Packet Size that it announces.
     pub packet_bytes_max: u32,
-    /// It speaks STOMP. At a message that it does not take it sends this ERROR frame and closes.
+    /// It speaks STOMP. At a message that it does not take it sends this ERROR frame and closes. If the
+    /// frame has [`RECEIPT_ID`], it names the message there, and stays connected.
     pub stomp_error: Option<&'static str>,
+    /// It speaks NATS, and forbids the subject of a message that it does not take.
+    pub is_nats: bool,
 }
 
 impl Default for Habits {
@@ -95,6 +100,7 @@ impl Default for Habits {
             pack_bytes_max: usize::MAX,
             packet_bytes_max: 1 << 28,
             stomp_error: None,
+            is_nats: false,
         }
     }
 }
@@ -134,6 +140,8 @@ pub struct Cloud {
     pub filters: Vec<String>,
     /// New messages that its queue takes before it is full; `None`: any number.
     pub room: Option<u32>,
+    /// It treats every message and pack as a bad one.
+    pub denies_all: bool,
     /// It answers 0x10, and discards the message, on topics that do not begin like this. `None`: on all.
     pub subscribed: Option<&'static str>,
     /// When it did so.
@@ -163,6 +171,7 @@ impl Cloud {
             logins: 0,
             filters: Vec::new(),
             room: None,
+            denies_all: false,
             subscribed: Some(""),
             unrouted_at: Vec::new(),
             has_restarted: false,
@@ -174,15 +183,21 @@ impl Cloud {
         }
     }
 
-    pub fn connected(&mut self) {
+    /// Returns its greeting, if it speaks first.
+    pub fn connected(&mut self) -> Option<Reply> {
         self.connection = Connection::default();
         self.filters.clear();
+        let info = "INFO {\"server_id\":\"S\",\"client_id\":7,\"headers\":true}\r\n";
+        self.habits.is_nats.then(|| Reply::Bytes(0, info.into()))
     }
 
     /// Bytes from the link.
     pub fn read(&mut self, more: &[u8], now: u64) -> Vec<Reply> {
         if let Some(error) = self.habits.stomp_error {
             return self.read_stomp(more, error, now);
+        }
+        if self.habits.is_nats {
+            return self.read_nats(more, now);
         }
         let mut replies = Vec::new();
         let mut input = std::mem::take(&mut self.connection.input);
@@ -219,13 +234,36 @@ impl Cloud {
                 replies.push(Reply::Bytes(0, b"CONNECTED\nversion:1.2\n\n\0".to_vec()));
                 continue;
             };
-            if body[4] == 1 || self.room == Some(0) {
-                replies.push(Reply::Bytes(0, error.into()));
-                self.doom(0, &mut replies);
+            if body[4] == 1 || self.room == Some(0) || self.denies_all {
+                replies.push(Reply::Bytes(0, error.replace(RECEIPT_ID, receipt).into()));
+                if !error.contains(RECEIPT_ID) {
+                    self.doom(0, &mut replies);
+                }
             } else {
                 self.take(u32::from_be_bytes(*body.first_chunk().unwrap()), now);
                 replies.push(Reply::Bytes(0, format!("RECEIPT\nreceipt-id:{receipt}\n\n\0").into()));
             }
+        }
+        replies
+    }
+
+    fn read_nats(&mut self, more: &[u8], now: u64) -> Vec<Reply> {
+        let mut replies = Vec::new();
+        self.connection.input.extend_from_slice(more);
+        while let Some((line, body)) = take_nats_operation(&mut self.connection.input) {
+            let answer = match line.split(' ').collect::<Vec<_>>()[..] {
+                ["PING"] => "PONG\r\n".to_owned(),
+                ["HPUB", subject, ..] if body[4] == 1 || self.denies_all => {
+                    format!("-ERR 'Permissions Violation for Publish to \"{subject}\"'\r\n")
+                }
+                ["HPUB", _, inbox, ..] => {
+                    self.take(u32::from_be_bytes(*body.first_chunk().unwrap()), now);
+                    let stored = format!("{{\"stream\":\"S\",\"seq\":{}}}", self.order.len());
+                    format!("MSG {inbox} 1 {}\r\n{stored}\r\n", stored.len())
+                }
+                _ => continue,
+            };
+            replies.push(Reply::Bytes(0, answer.into()));
         }
         replies
     }
@@ -331,7 +369,7 @@ impl Cloud {
             self.retained.insert(number);
         }
         self.arrivals.entry(number).or_insert((now, 0)).1 += 1;
-        if payload[4] == 1 {
+        if payload[4] == 1 || self.denies_all {
             return self.refuse(id, replies);
         }
         if self.is_over_limit(now) || self.room == Some(0) {
@@ -342,7 +380,7 @@ impl Cloud {
     }
 
     fn unpack(&mut self, id: &[u8], payload: &[u8], now: u64, replies: &mut Vec<Reply>) {
-        if payload.len() > self.habits.pack_bytes_max {
+        if payload.len() > self.habits.pack_bytes_max || self.denies_all {
             return self.refuse(id, replies);
         }
         if self.is_over_limit(now) || self.room == Some(0) {
@@ -462,6 +500,20 @@ fn take_stomp_frame(input: &mut Vec<u8>) -> Option<(String, Vec<u8>)> {
     let body = input.get(end..=end + length)?[..length].to_vec();
     input.drain(..=end + length);
     Some((head, body))
+}
+
+/// Takes the line of a complete operation off the front of `input`, with the payload if it is an HPUB.
+fn take_nats_operation(input: &mut Vec<u8>) -> Option<(String, Vec<u8>)> {
+    let mut end = input.windows(2).position(|pair| pair == b"\r\n")? + 2;
+    let line = String::from_utf8(input[..end - 2].to_vec()).unwrap();
+    let mut body = Vec::new();
+    if let ["HPUB", .., head, total] = line.split(' ').collect::<Vec<_>>()[..] {
+        let total: usize = total.parse().unwrap();
+        body = input.get(end..end + total + 2)?[head.parse().unwrap()..total].to_vec();
+        end += total + 2;
+    }
+    input.drain(..end);
+    Some((line, body))
 }
 
 fn stomp_header<'a>(head: &'a str, prefix: &str) -> Option<&'a str> {

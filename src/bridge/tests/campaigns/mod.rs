@@ -4,6 +4,7 @@
 
 mod cloud;
 mod costs;
+mod denials;
 mod evidence;
 mod inbound;
 mod limits;

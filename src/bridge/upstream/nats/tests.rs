@@ -193,8 +193,7 @@ fn a_forbidden_subject_is_the_fault_of_its_message_alone() {
         send(&mut session, tag);
     }
     let text = "-ERR 'Permissions Violation for Publish to \"plant.2\"'\r\n";
-    let [Outcome::Refused { tag: Tag(2), how: Refused::ForGood, .. }] = receive(&mut session, text)[..]
-    else {
+    let [Outcome::Refused { tag: Tag(2), how: Refused::Denied, .. }] = receive(&mut session, text)[..] else {
         panic!("not refused")
     };
     assert!(matches!(receive(&mut session, text)[..], [Outcome::Remark(_)]), "a message of QoS 0");

@@ -237,9 +237,9 @@ fn without_frame(text: &str) -> String {
 }
 
 /// Classifies the ERROR for a message by its text, since STOMP has no reason codes. ActiveMQ's wording for a
-/// missing right is permanent, like 0x87 in MQTT 5.0.
+/// missing right is a denial, like 0x87 in MQTT 5.0.
 fn refusal(why: &str) -> Refused {
-    if why.contains("is not authorized to write to") { Refused::ForGood } else { Refused::Perhaps }
+    if why.contains("is not authorized to write to") { Refused::Denied } else { Refused::Perhaps }
 }
 
 /// Classifies an ERROR that names no message. A broker announces its shutdown with the same frame that

@@ -101,11 +101,11 @@ fn what_the_upstream_cannot_take_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn a_missing_right_is_a_refusal_for_good() {
+fn a_missing_right_is_a_denial() {
     let mut session = open(&config("/queue/sensors"), "version:1.1\nheart-beat:0,0\n");
     let why = "User gateway is not authorized to write to it".to_owned();
     let text = format!("ERROR\nreceipt-id:7\nmessage:{why}\n\n\0");
-    assert_eq!(receive(&mut session, &text), [Outcome::Refused { tag: Tag(7), how: Refused::ForGood, why }]);
+    assert_eq!(receive(&mut session, &text), [Outcome::Refused { tag: Tag(7), how: Refused::Denied, why }]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, name, span};
 
 use super::Rank::{ClientsRejected, DevicesLost, Listed};
-use super::{Diagnosis, argument};
+use super::{Diagnosis, argument, denials};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::overview::{Facts, LimitUsage, RejectedClient, Silent};
 use crate::report::refused::Refused;
@@ -37,6 +37,8 @@ pub(super) enum ClientFault<'a> {
         queue: &'a str,
         count: u64,
         by_bridge: bool,
+        /// Whether `on_denial` could have kept the latest one of a bridge queued, and no other problem says so.
+        advises_retry: bool,
     },
     Undecided {
         count: u64,
@@ -63,6 +65,8 @@ pub(super) struct Rejection<'a> {
 pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item = ClientFault<'a>> + use<'a> {
     let rejected = facts.refused.iter().filter_map(Rejection::of).take(REJECTED_MAX);
     let by_bridge = status.links.iter().any(|link| link.parked > 0);
+    let mut last_rejections = status.links.iter().filter_map(|link| link.progress.last_refusal.as_ref());
+    let advises_retry = last_rejections.any(denials::is_old_and_final);
     let dead_letters = facts.dead_letters.iter().filter(|(_, count)| *count > 0);
     let undecided =
         facts.prepared_since.filter(|since| status.now().saturating_sub(*since) >= DECISION_MILLIS);
@@ -77,6 +81,7 @@ pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item 
             queue,
             count,
             by_bridge,
+            advises_retry,
         }))
         .chain(undecided.map(|since| ClientFault::Undecided { count, since }))
         .chain((!facts.vanished.is_empty()).then_some(ClientFault::Vanished(&facts.vanished)))
@@ -177,7 +182,7 @@ impl ClientFault<'_> {
         let silent_since = |device: &Silent| now.saturating_sub(u64::from(device.for_s) * 1000);
         match *self {
             Self::Rejected(ref rejection) => rejection.describe(now),
-            Self::DeadLetters { queue, count, by_bridge } => {
+            Self::DeadLetters { queue, count, by_bridge, advises_retry } => {
                 let queued = counted(count, "dead letter is queued", "dead letters are queued");
                 let word = argument(queue, "QUEUE");
                 let code = if by_bridge { "link_parked" } else { "dead_letters" };
@@ -185,6 +190,7 @@ impl ClientFault<'_> {
                     "After the fix, to return them to their queues",
                     format!("tidegate queue move {word}"),
                 );
+                let remedy = if advises_retry { remedy.say(denials::RETRY_ADVICE) } else { remedy };
                 Diagnosis::new(code, Info, Listed, format!("{queued} in {}", name(queue)))
                     .remedy(remedy)
                     .subject(queue)
