@@ -38,6 +38,9 @@ write_files:
       password_file = "datacenter.password"
       # Local topics that are never forwarded.
       #exclude = ["homeassistant/#", "+/debug/#"]
+      # Keeps denied messages queued. Only if the central ACL forbids nothing
+      # that this site sends.
+      #on_denial = "retry"
       # A one-way bridge needs no loop detection, which makes each message longer.
       # Remove this line when you add an `in` rule, or when `tidegate check` says so.
       mark_path = false
