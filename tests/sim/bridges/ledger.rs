@@ -200,7 +200,7 @@ fn play(mut run: Run, fault: Option<Fault>) -> Result<Tally, String> {
         for term in status(&run.world).ledger.flat().into_keys() {
             tally.count(term, 1);
         }
-        if run.world.sum(|link| u64::from(is_denial_retried(link))) > 0 {
+        if run.world.sum(|link| u64::from(is_denial_retried(&link))) > 0 {
             tally.count("retried denials", 1);
         }
     }
