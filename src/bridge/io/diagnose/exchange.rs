@@ -9,8 +9,9 @@ use tokio::time::timeout;
 
 use super::{ClientId, Failure, Fault, Progress, Report, Step, TEST_PAYLOAD, no_answer, plain_topic};
 use crate::config::LinkConfig;
+use crate::config::kind::Kind;
 use crate::io::socket::{Socket, Turn, Wire};
-use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, SessionPresence, Stamps, Tag};
+use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, SessionPresence, Stamps, Tag};
 use crate::upstream::{self, Conversation};
 
 /// The longest wait for a receipt or for an incoming pack, in milliseconds.
@@ -265,8 +266,11 @@ impl<'a> Exchange<'a> {
                         return Err(failure(Fault::NoUnpacker, "nobody subscribes to it".to_owned()));
                     }
                     Outcome::Acknowledged(_) | Outcome::Unrouted(_) => return Ok(()),
-                    Outcome::Refused { why, .. } | Outcome::Over { why, .. } => {
-                        return Err(failure(Fault::Rejected, why));
+                    Outcome::Refused { how, why, .. } => {
+                        return Err(failure(fault_of_refusal(how, self.config.kind), why));
+                    }
+                    Outcome::Over { cause, why, .. } => {
+                        return Err(failure(fault_of_close(cause, self.config.kind), why));
                     }
                     Outcome::Remark(text) => report(Progress::Remark(text)),
                     _ => {}
@@ -323,6 +327,22 @@ impl<'a> Exchange<'a> {
     }
 }
 
+/// Whether a missing right can be why a broker of this `kind` has refused the test message. NATS always says
+/// so. Other brokers may give a vague error instead.
+fn fault_of_refusal(how: Refused, kind: Kind) -> Fault {
+    match how {
+        Refused::Denied => Fault::Rejected,
+        Refused::Perhaps if kind != Kind::Nats => Fault::Rejected,
+        Refused::Perhaps | Refused::ForGood | Refused::TooLarge | Refused::TooMuch => Fault::NotAccepted,
+    }
+}
+
+/// The same for the end of the connection. Some brokers, such as RabbitMQ, answer a missing right that way.
+fn fault_of_close(cause: Cause, kind: Kind) -> Fault {
+    let may_be_denial = matches!(cause, Cause::Closed | Cause::MessageRefused | Cause::Dismissed);
+    if may_be_denial && kind != Kind::Nats { Fault::Rejected } else { Fault::NotAccepted }
+}
+
 fn message(topic: &str, payload: &[u8], tag: Tag) -> OutMessage {
     let head = MessageHead { qos: Qos::AtLeastOnce, published: date(), ..MessageHead::default() };
     OutMessage {
@@ -333,5 +353,30 @@ fn message(topic: &str, payload: &[u8], tag: Tag) -> OutMessage {
         topic: topic.to_owned(),
         message: Message::new(super::TEST_LEVEL, payload, head),
         expiry_secs: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_of_the_central_broker_is_not_taken_for_a_missing_right() {
+        for kind in [Kind::Mqtt, Kind::Stomp, Kind::Nats] {
+            assert_eq!(fault_of_refusal(Refused::TooLarge, kind), Fault::NotAccepted);
+            assert_eq!(fault_of_refusal(Refused::TooMuch, kind), Fault::NotAccepted);
+            assert_eq!(fault_of_close(Cause::TooMuch, kind), Fault::NotAccepted);
+            assert_eq!(fault_of_refusal(Refused::Denied, kind), Fault::Rejected);
+        }
+    }
+
+    #[test]
+    fn a_vague_answer_may_be_a_missing_right_except_from_nats() {
+        for (kind, fault) in
+            [(Kind::Mqtt, Fault::Rejected), (Kind::Stomp, Fault::Rejected), (Kind::Nats, Fault::NotAccepted)]
+        {
+            assert_eq!(fault_of_refusal(Refused::Perhaps, kind), fault);
+            assert_eq!(fault_of_close(Cause::Closed, kind), fault);
+        }
     }
 }
