@@ -1,6 +1,6 @@
-//! What `tidegate queue import` says when it stops halfway.
+//! What `tidegate queue import` and `tidegate queue move` say when they stop halfway.
 
-use crate::harness::GatewayOptions;
+use crate::harness::{Gateway, GatewayOptions, admin, free_port};
 
 #[test]
 fn an_import_that_stops_gives_its_count_with_the_line_and_the_reason() {
@@ -25,4 +25,58 @@ fn an_import_that_stops_gives_its_count_with_the_line_and_the_reason() {
         assert_eq!(ended.status.code(), Some(1));
         assert_eq!(gateway.run(&["queue", "export", queue]).output.lines().count(), count);
     }
+}
+
+/// Imports `count` messages on `topic`. Returns the exit code and the output.
+fn import(gateway: &Gateway, queue: &str, topic: &str, count: usize) -> (Option<i32>, String) {
+    let file = gateway.folder().join("export");
+    let line = format!("{{\"topic\":\"{topic}\",\"payload\":\"{}\"}}\r\n\r\n", "x".repeat(20_000));
+    std::fs::write(&file, line.repeat(count)).unwrap();
+    let ended = gateway.run(&["queue", "import", queue, file.to_str().unwrap()]);
+    (ended.status.code(), ended.output)
+}
+
+fn queued(gateway: &Gateway, queue: &str, topic: &str) -> usize {
+    gateway.run(&["queue", "export", queue, "--filter", topic]).output.lines().count()
+}
+
+#[test]
+fn an_import_into_a_full_queue_with_drop_head_names_the_limit_and_counts_the_rest() {
+    let config = "[[queue_def]]\nname = 'ring*'\nmessages_max = 5\noverflow = 'drop-head'\n";
+    let gateway = GatewayOptions::new().config(config).start();
+    assert_eq!(import(&gateway, "ring", "old", 3).1, "3 messages\nCreated the queue \"ring\".\n");
+
+    let (code, said) = import(&gateway, "ring", "new", 40);
+    assert!(code == Some(1) && !said.contains("Created"), "{said}");
+    for part in ["2 messages were imported", "38 messages remain", "messages_max in the [[queue_def]]"] {
+        assert!(said.contains(part), "{said}");
+    }
+    assert_eq!(["old", "new"].map(|topic| queued(&gateway, "ring", topic)), [3, 2]);
+}
+
+#[test]
+fn a_move_to_a_full_bridge_with_drop_head_names_the_limit_and_counts_the_rest() {
+    let config = format!(
+        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://127.0.0.1:{}'\nclient_id = 'site'\nout = [{{ filter = '#' }}]\n\
+         [[bridge_queue]]\nmessages_max = 5\noverflow = 'drop-head'\n",
+        free_port()
+    );
+    let gateway = GatewayOptions::new().config(&config).start();
+    for (queue, topic, count) in [("dc", "old", 3), ("aside", "other", 4), ("aside", "new", 9)] {
+        assert_eq!(import(&gateway, queue, topic, count).0, Some(0));
+    }
+
+    let ended = gateway.run(&["queue", "move", "aside", "--to", "dc", "--filter", "new"]);
+    assert_eq!(ended.status.code(), Some(1));
+    let limit = "raise messages_max in the [[bridge_queue]] for all bridges";
+    assert!(ended.output.contains("7 messages remain") && ended.output.contains(limit), "{ended:?}");
+
+    let socket = gateway.folder().join("data/admin.sock");
+    let (code, error) = admin::send(&socket, "POST /api/v1/queues/aside/move", r#"{"to":"dc"}"#).unwrap();
+    assert!(code == 409 && error.contains("11 messages remain") && error.contains(limit), "{code} {error}");
+    assert_eq!(["old", "new"].map(|topic| queued(&gateway, "dc", topic)), [3, 2]);
+
+    gateway.run(&["queue", "purge", "dc"]);
+    let ended = gateway.run(&["queue", "move", "aside", "--to", "dc", "--filter", "other"]);
+    assert_eq!(ended.output, "4 messages\n");
 }

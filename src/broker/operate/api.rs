@@ -124,11 +124,12 @@ impl Broker {
             operate.end_job(dispatcher, &selection, now);
             return Err(OperateError::Unavailable);
         }
-        let found = step.act(dispatcher, action, part, MoveContext { name, links, unpack }, now)?;
-        if found.next.is_none() && changes_queues {
+        let found = step.act(dispatcher, action, part, MoveContext { name, links, unpack }, now);
+        let goes_on = found.as_ref().is_ok_and(|found| found.next.is_some());
+        if changes_queues && !goes_on {
             operate.end_job(dispatcher, &selection, now);
         }
-        Ok(Some(found))
+        found.map(Some)
     }
 
     /// The number of unsettled messages in the queues that `name` selects.

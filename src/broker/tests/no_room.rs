@@ -1,5 +1,6 @@
 //! Transactions and operators' commands that find no room: each message stays in exactly one place.
 
+use tidegate_model::status::QueueKind;
 use tidegate_model::storage::Space;
 use tidegate_model::{Capacity, Overflow, QueueLimits};
 
@@ -32,6 +33,10 @@ fn with_full_queue() -> (Rig, ConnId) {
     (rig, conn)
 }
 
+fn jobs_are_full() -> OperateError {
+    OperateError::TargetFull { kind: QueueKind::Named, queue: QUEUE.into() }
+}
+
 /// An open transaction with four messages on the disk, and their payloads.
 fn with_transaction_on_disk() -> (Rig, ConnId, Vec<String>) {
     let mut rig = Rig::with(BrokerConfig { transaction_bytes_max: 1024, ..BrokerConfig::default() });
@@ -53,7 +58,7 @@ fn a_move_to_a_full_queue_leaves_its_message_where_it_is() {
     // The first call only has the message loaded.
     assert_eq!(rig.broker.move_some("other", Some("jobs"), rig.now()).unwrap().done, 0);
     rig.turn();
-    assert_eq!(rig.broker.move_some("other", Some("jobs"), rig.now()), Err(OperateError::TargetFull));
+    assert_eq!(rig.broker.move_some("other", Some("jobs"), rig.now()), Err(jobs_are_full()));
     rig.turn();
     assert_eq!(rig.queue("$queue/other").messages, 1);
 
@@ -70,7 +75,7 @@ fn a_move_to_a_full_queue_leaves_its_message_where_it_is() {
 fn an_import_counts_only_the_messages_that_have_found_room() {
     let (mut rig, _) = with_full_queue();
     let messages = ["a", "b", "c"].map(|text| rig.message("t", text, Qos::AtLeastOnce, false));
-    assert_eq!(rig.broker.import_some("jobs", &messages, rig.now()), Err(OperateError::TargetFull));
+    assert_eq!(rig.broker.import_some("jobs", &messages, rig.now()), Err(jobs_are_full()));
     assert_eq!(rig.broker.import_some("other", &messages, rig.now()), Ok(2));
     rig.turn();
     assert_eq!([QUEUE, "$queue/other"].map(|name| rig.queue(name).messages), [2, 2]);

@@ -32,7 +32,7 @@ impl ConfigLines {
 
     /// The keys that limit `queue` and their place, such as `messages_max in [queue]`. `None`: it has no
     /// limit of its own.
-    pub(super) fn queue_limit(&self, kind: QueueKind, queue: &str) -> Option<String> {
+    pub fn queue_limit(&self, kind: QueueKind, queue: &str) -> Option<String> {
         let resolved = match kind {
             QueueKind::Session => self.limits.limits_of_session(queue),
             _ => self.limits.limits_of(queue),

@@ -1,7 +1,7 @@
 //! `tidegate queue import`: sends exported messages to a queue, in requests of bounded size.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, stdin};
+use std::io::{BufRead, BufReader, IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -22,23 +22,35 @@ const REQUEST_BYTES: usize = 256 << 10;
 impl CommonArgs {
     /// Imports all JSON lines of `file`, or of standard input, into `queue`.
     pub(super) fn import(&self, queue: &str, file: Option<&Path>) -> anyhow::Result<ExitCode> {
-        let lines: Box<dyn BufRead> = match file {
+        let mut lines: Box<dyn BufRead> = match file {
             Some(file) => {
                 Box::new(BufReader::new(File::open(file).with_context(|| file.display().to_string())?))
             }
             None => Box::new(stdin().lock()),
         };
         let path = format!("/api/v1/queues/{}/import", encode_segment(queue));
-        let mut import = Import { socket: self.socket()?, path, pending: Vec::new(), done: 0 };
-        if let Err(error) = import.all(lines) {
-            bail!(
-                "{} imported. {}",
-                counted(import.done, "message was", "messages were"),
-                failure::message(&error)
-            );
+        let mut import =
+            Import { socket: self.socket()?, path, pending: Vec::new(), done: 0, read: 0, is_refused: false };
+        if let Err(error) = import.all(&mut lines) {
+            let imported = counted(import.done, "message was", "messages were");
+            let mut text = format!("{imported} imported. {}", failure::message(&error));
+
+            // What a person types has no end to count to.
+            let has_end = file.is_some() || !stdin().is_terminal();
+            if import.is_refused && has_end {
+                let left = import.read - import.done + count_messages(lines);
+                text = format!("{text}. {}", counted(left, "message remains", "messages remain"));
+            }
+            bail!(text);
         }
         self.print_as("Imported", &QueueResponse::Progress(import.done, 0))
     }
+}
+
+/// The number of lines that are not blank.
+fn count_messages(lines: impl BufRead) -> u64 {
+    let lines = lines.split(b'\n').map_while(Result::ok);
+    lines.filter(|line| !line.trim_ascii().is_empty()).count() as u64
 }
 
 /// An import in progress.
@@ -49,6 +61,10 @@ struct Import {
     pending: Vec<(u64, String)>,
     /// The messages that the gateway has confirmed.
     done: u64,
+    /// The messages that were read from the input.
+    read: u64,
+    /// Whether the gateway has refused a message, as at a full queue.
+    is_refused: bool,
 }
 
 impl Import {
@@ -56,14 +72,17 @@ impl Import {
         let mut bytes = 0;
         for (number, line) in (1..).zip(lines.lines()) {
             let line = line.map_err(|error| self.bad_line(number, &error.to_string()))?;
+            if line.trim().is_empty() {
+                continue;
+            }
+            self.read += 1;
+
             if bytes + line.len() > REQUEST_BYTES {
                 self.flush()?;
                 bytes = 0;
             }
-            if !line.trim().is_empty() {
-                bytes += line.len() + 1;
-                self.pending.push((number, line));
-            }
+            bytes += line.len() + 1;
+            self.pending.push((number, line));
         }
         self.flush()
     }
@@ -73,8 +92,9 @@ impl Import {
     fn flush(&mut self) -> anyhow::Result<()> {
         while let Some(&(first, _)) = self.pending.first() {
             let text: String = self.pending.iter().flat_map(|(_, line)| [line, "\n"]).collect();
-            let body = client::post_text(&self.socket, &self.path, &text)
-                .map_err(|error| self.explain(first, error))?;
+            let posted = client::post_text(&self.socket, &self.path, &text);
+            self.is_refused = matches!(posted, Err(ClientError::Refused { code: 409, .. }));
+            let body = posted.map_err(|error| self.explain(first, error))?;
             let answer: Value = decode(&body)?;
             let done =
                 answer["imported"].as_u64().filter(|done| (1..=self.pending.len() as u64).contains(done));

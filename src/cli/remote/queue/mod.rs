@@ -172,7 +172,7 @@ fn run(job: &QueueJob, common: &CommonArgs) -> anyhow::Result<ExitCode> {
         }
         QueueJob::Show { queue } => common.show(queue),
         QueueJob::Export { queue, filter } => common.export(queue, filter),
-        QueueJob::Import { queue, file } => common.import(queue, file.as_deref()),
+        QueueJob::Import { queue, file } => common.adding_to(queue, || common.import(queue, file.as_deref())),
         QueueJob::Peek { queue, count, filter } if !filter.is_all() => {
             common.peek_filtered(queue, *count, filter)
         }
@@ -316,19 +316,36 @@ impl CommonArgs {
         Ok(queues_named(name, lines, |line| &line.name))
     }
 
-    /// Moves by a search even without a filter, since only that gets past messages that have to stay.
     fn move_messages(&self, queue: &str, to: Option<&str>, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
         self.socket()?;
         let path = filter.path("move", queue);
-        let Some(to) = to else { return self.work_on("Moved", &path) };
-        let exists = || self.queues_named(to).map(|lines| lines.iter().any(|line| line.name == to));
+        let remaining = || {
+            // The queue of a subscriber can be counted, but its error is not about the messages.
+            if self.queues_named(queue).ok()?.is_empty() && !queue.ends_with(UNMATCHED_SUFFIX) {
+                return None;
+            }
+            let count = self.count(queue, filter).ok()??;
+            count.missing.is_none().then_some(count.matches)
+        };
+
+        let Some(to) = to else { return self.work_on("Moved", &path, remaining) };
+        self.adding_to(to, || self.work_on("Moved", &format!("{path}&to={}", encode_segment(to)), remaining))
+    }
+
+    /// Runs `add`, and says so if that has created the queue `target`, since its name may be mistyped.
+    fn adding_to(
+        &self,
+        target: &str,
+        add: impl FnOnce() -> anyhow::Result<ExitCode>,
+    ) -> anyhow::Result<ExitCode> {
+        let exists = || self.queues_named(target).map(|lines| lines.iter().any(|line| line.name == target));
         let is_new = !exists()?;
 
-        let moved = self.work_on("Moved", &format!("{path}&to={}", encode_segment(to)));
+        let added = add();
         if is_new && !self.json && exists().unwrap_or(false) {
-            output::note(&format!("Created the queue \"{}\".\n", name(to)));
+            output::note(&format!("Created the queue \"{}\".\n", name(target)));
         }
-        moved
+        added
     }
 
     /// Repeats the request until everything that was queued at the start is done, or progress stops. It

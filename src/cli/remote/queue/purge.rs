@@ -43,7 +43,7 @@ impl CommonArgs {
 
         let Some(count) = count else { return self.purge_uncounted(queue, filter) };
         let path = filter.matching_path("purge", queue);
-        self.work_on("Deleted", &format!("{path}&snapshot={}", encode_segment(&count.snapshot)))
+        self.work_on("Deleted", &format!("{path}&snapshot={}", encode_segment(&count.snapshot)), || None)
     }
 
     /// If several queues have messages, each is searched only up to its current end, so that new arrivals in
@@ -55,7 +55,7 @@ impl CommonArgs {
         let is_whole_queue =
             !lines.is_empty() && filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
         let path = filter.path("purge", queue);
-        if is_whole_queue { self.work("Deleted", &path) } else { self.work_on("Deleted", &path) }
+        if is_whole_queue { self.work("Deleted", &path) } else { self.work_on("Deleted", &path, || None) }
     }
 
     /// The queues that the name stands for, of which there is at least one.

@@ -14,7 +14,7 @@ use tidegate_model::text::{counted, messages};
 
 use super::{CommonArgs, STUCK_AFTER, after, show};
 use crate::output::{complain, safe_json};
-use crate::{EXIT_FAILURE, EXIT_USAGE, say};
+use crate::{EXIT_FAILURE, EXIT_USAGE, failure, say};
 
 /// The pause before a search request that made no progress is repeated.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -194,8 +194,14 @@ impl CommonArgs {
         Ok(matches)
     }
 
-    /// Moves or removes the messages that `path` selects.
-    pub(super) fn work_on(&self, verb: &str, path: &str) -> anyhow::Result<std::process::ExitCode> {
+    /// Moves or removes the messages that `path` selects. If the gateway refuses to go on, as at a full target,
+    /// `remaining` may tell how many of them are left.
+    pub(super) fn work_on(
+        &self,
+        verb: &str,
+        path: &str,
+        remaining: impl FnOnce() -> Option<u64>,
+    ) -> anyhow::Result<std::process::ExitCode> {
         let mut done = 0;
         let mut stay = 0;
         let mut why = None;
@@ -205,7 +211,14 @@ impl CommonArgs {
             why = why.take().or(part.why);
             Ok(true)
         });
-        result.map_err(|error| after(done, error))?;
+        if let Err(error) = result {
+            let is_refused = matches!(error.downcast_ref(), Some(ClientError::Refused { code: 409, .. }));
+            let left = if is_refused { remaining() } else { None };
+            let Some(left) = left else { return Err(after(done, error)) };
+            stay = left;
+            why = Some(failure::message(&error));
+        }
+
         self.print_as(verb, &QueueResponse::Progress(done, stay))?;
         match why {
             Some(why) => bail!("{}: {why}", counted(stay, "message remains", "messages remain")),

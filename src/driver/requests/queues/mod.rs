@@ -6,6 +6,7 @@ mod snapshot;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use tidegate_admin::report::overview::ConfigLines;
 use tidegate_admin::request::queues::{
     Imported, Peeked, QueueLine, QueueRequest, QueueResponse, TransactionLine,
 };
@@ -16,6 +17,7 @@ use tidegate_broker::operate::OperateError;
 use tidegate_model::api::{Note, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::refusals::text::plain;
 use tidegate_model::{Calendar, Message, MessageHead, Now, Properties, Qos, SharedSort, Wall, natural_order};
 use tokio::task::spawn_local;
 
@@ -24,6 +26,19 @@ use crate::reactor::Reactor;
 
 /// Characters of a payload that a peek shows.
 const TEXT_CHARS_MAX: usize = 200;
+
+/// The length at which a queue's name is truncated in an error.
+const NAME_BYTES_MAX: usize = 200;
+
+/// A move or an import has found its target at a limit.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the queue \"{queue}\" is full: try again when it has drained, or raise {limit} and restart the gateway"
+)]
+struct FullTarget {
+    queue: Box<str>,
+    limit: String,
+}
 
 /// A move without a cursor sees only the front of its queue, and all messages there have to stay.
 #[derive(Debug, thiserror::Error)]
@@ -56,20 +71,21 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             Err(OperateError::OfSubscribers) => {
                 return drop(spawn_local(search::purge_some(Rc::clone(reactor), name, count, reply)));
             }
-            purged => progress(purged.map(|part| (part.done, part.left))),
+            purged => progress(broker, purged.map(|part| (part.done, part.left))),
         },
         QueueRequest::Delete(name) => {
             let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
-            progress(deleted.map(|messages| (messages, 0)))
+            progress(broker, deleted.map(|messages| (messages, 0)))
         }
         QueueRequest::Move(name, to, count) => match broker.move_up_to(&name, to.as_deref(), count, now) {
             Err(error) if error.is_of_one_message() => Err(RequestError::rejected(FrontStays(error))),
-            moved => progress(moved.map(|part| (part.done, part.left))),
+            moved => progress(broker, moved.map(|part| (part.done, part.left))),
         },
         QueueRequest::Import(name, messages) => {
             let all: Vec<_> =
                 messages.iter().map(|message| imported(message, broker.calendar(), now)).collect();
-            progress(broker.import_some(&name, &all, now).map(|done| (done, all.len() as u64 - done)))
+            let done = broker.import_some(&name, &all, now);
+            progress(broker, done.map(|done| (done, all.len() as u64 - done)))
         }
         QueueRequest::Retry(name) => retry(&links.all(), &name),
         QueueRequest::Grant(name, bytes) => grant(broker, &links.all(), name, bytes, now),
@@ -94,8 +110,24 @@ async fn reply_when_durable(
     let _ = reply.send(if is_durable { result } else { Err(RequestError::NotDurable) });
 }
 
-fn progress(result: Result<(u64, u64), OperateError>) -> Result<QueueResponse, RequestError> {
-    result.map(|(done, left)| QueueResponse::Progress(done, left)).map_err(RequestError::rejected)
+fn progress(
+    broker: &Broker,
+    result: Result<(u64, u64), OperateError>,
+) -> Result<QueueResponse, RequestError> {
+    result.map(|(done, left)| QueueResponse::Progress(done, left)).map_err(|error| refusal(broker, error))
+}
+
+/// The error for the operator. That of a full target names the limit and its place in the configuration.
+fn refusal(broker: &Broker, error: OperateError) -> RequestError {
+    let limits = broker.limits();
+    if let OperateError::TargetFull { kind, queue } = &error
+        && let Some(limit) =
+            ConfigLines::new(limits, None, limits.is_mosquitto_conf).queue_limit(*kind, queue)
+    {
+        let queue = plain(&kind.api_name(queue), NAME_BYTES_MAX);
+        return RequestError::rejected(FullTarget { queue, limit });
+    }
+    RequestError::rejected(error)
 }
 
 fn decided(outcome: TransactOutcome, xid: String) -> Result<QueueResponse, RequestError> {

@@ -17,7 +17,7 @@ use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
 use tidegate_model::{Message, Seq};
 
 use super::snapshot::Snapshot;
-use super::{peeked, reply_when_durable};
+use super::{peeked, refusal, reply_when_durable};
 use crate::reactor::Reactor;
 
 /// How often a search checks whether the store has loaded its page.
@@ -222,7 +222,7 @@ fn step(reactor: &Reactor, search: &Search, condition: &Condition) -> Result<Opt
     hub.finish_turn(now);
     drop(hub);
     reactor.flush.wake();
-    found.map_err(RequestError::rejected)
+    found.map_err(|error| refusal(reactor.hub.borrow().broker(), error))
 }
 
 fn part(reactor: &Reactor, search: &Search, found: Found) -> FoundPart {
@@ -235,7 +235,7 @@ fn part(reactor: &Reactor, search: &Search, found: Found) -> FoundPart {
     FoundPart {
         messages: found.messages.iter().map(|(number, message)| shown(number, message)).collect(),
         done: found.done,
-        stay: found.stay.map_or(0, |(count, _)| count),
+        stay: found.stay.as_ref().map_or(0, |(count, _)| *count),
         why: found.stay.map(|(_, why)| why.to_string()),
         missing: found.is_incomplete.then(|| MISSING.to_owned()),
         next: found.next,
