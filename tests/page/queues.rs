@@ -123,6 +123,29 @@ fn one_click_moves_back_dead_letters_that_are_on_disk() {
 }
 
 #[test]
+fn one_click_moves_back_dead_letters_from_behind_some_that_cannot_move() {
+    let Some(program) = chromium() else { return };
+    let gateway = gateway();
+    // No rule of the bridge matches `debug`. Those letters fill several pages before each of the others.
+    let letter = |topic: &str| {
+        let properties = [["dead-letter-origin", "$bridge/dc"], ["dead-letter-reason", "poison"]];
+        format!("{}\n", json!({ "topic": topic, "payload": "x".repeat(1000), "properties": properties }))
+    };
+    let file = gateway.folder().join("letters");
+    std::fs::write(&file, (letter("debug").repeat(600) + &letter("plant/level").repeat(20)).repeat(2))
+        .unwrap();
+    assert!(gateway.run(&["queue", "import", "dead-letters", file.to_str().unwrap()]).status.success());
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    browser.value("location.hash = '#queue/dead-letters'");
+    click(&mut browser, "Move all 1,240 back");
+    shows(&mut browser, "1,200 messages remain: no `out` rule of that bridge matches");
+    await_messages(&gateway, "$bridge/dc", 40);
+    await_messages(&gateway, "$queue/dead-letters", 1200);
+}
+
+#[test]
 fn a_purge_that_cannot_finish_says_why() {
     let Some(program) = chromium() else { return };
     let gateway = gateway();

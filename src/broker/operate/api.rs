@@ -4,67 +4,11 @@ use tidegate_model::{CloseReason, Message, Now};
 
 use super::names::{Selection, check_readable, named_queue, refuse_subscribers};
 use super::search::{MoveContext, Step};
-use super::transfer::{Move, Target, purge};
-use super::{Condition, Found, OperateError, Progress, QueueEnd, SearchAction, SearchRange, load_waiting};
+use super::transfer::Target;
+use super::{Condition, Found, OperateError, QueueEnd, SearchAction, SearchRange};
 use crate::Broker;
 
 impl Broker {
-    /// Removes some of what waits in a named queue or for a bridge. The front of a subscriber's queue may have
-    /// to stay, so that one is purged by a [`search`](Self::search).
-    ///
-    /// # Errors
-    /// [`OperateError`] says why nothing was done.
-    pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, OperateError> {
-        self.purge_up_to(name, usize::MAX, now)
-    }
-
-    /// As [`purge_some`](Self::purge_some), but at most `count` messages.
-    ///
-    /// # Errors
-    /// [`OperateError`] says why nothing was done.
-    pub fn purge_up_to(&mut self, name: &str, count: usize, now: Now) -> Result<Progress, OperateError> {
-        refuse_subscribers(name, &self.dispatcher.groups)?;
-        let selection = Selection::of(name, self.dispatcher.session_queues())?;
-        if selection.only_unmatched {
-            return self.work_on_unmatched(name, SearchAction::Purge, count, now);
-        }
-        let key = selection.next_queue(&self.dispatcher.queues)?;
-        self.pause_bridges(&selection, now);
-        let done = purge(&mut self.dispatcher, key, count);
-        Ok(self.operate.end_step(&mut self.dispatcher, &selection, done, now))
-    }
-
-    /// Moves some of what waits to the queue `to`, or dead letters to where they come from.
-    ///
-    /// # Errors
-    /// [`OperateError`] says why nothing, or nothing more, was done.
-    pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, OperateError> {
-        self.move_up_to(name, to, usize::MAX, now)
-    }
-
-    /// As [`move_some`](Self::move_some), but at most `count` messages.
-    ///
-    /// # Errors
-    /// [`OperateError`] says why nothing, or nothing more, was done.
-    pub fn move_up_to(
-        &mut self,
-        name: &str,
-        to: Option<&str>,
-        count: usize,
-        now: Now,
-    ) -> Result<Progress, OperateError> {
-        refuse_subscribers(name, &self.dispatcher.groups)?;
-        let selection = Selection::of(name, self.dispatcher.session_queues())?;
-        if selection.only_unmatched {
-            return self.work_on_unmatched(name, SearchAction::Move(to), count, now);
-        }
-        let from = selection.next_queue(&self.dispatcher.queues)?;
-        self.pause_bridges(&selection, now);
-        let Self { dispatcher, links, unpack, .. } = self;
-        let done = Move { from, name, to, links, unpack }.some(dispatcher, count, now)?;
-        Ok(self.operate.end_step(&mut self.dispatcher, &selection, done, now))
-    }
-
     /// Puts messages into a queue, which is created if need be. Returns how many found room; the others wait
     /// for another call.
     ///
@@ -149,15 +93,6 @@ impl Broker {
         Ok(selection.keys().map(|key| QueueEnd::of(key, &self.dispatcher.queues)).collect())
     }
 
-    /// Loads the first messages of a named queue that has none in memory, so that a purge or a move can begin
-    /// at once.
-    pub fn read_ahead(&mut self, name: &str) {
-        let groups = &self.dispatcher.groups;
-        if let Some(key) = named_queue(name, groups).map(|group| groups[group].queue()) {
-            load_waiting(&mut self.dispatcher, key);
-        }
-    }
-
     /// Ends a queue that nobody uses, with everything in it; returns how many messages that were.
     ///
     /// # Errors
@@ -200,25 +135,6 @@ impl Broker {
     pub fn consumers_of(&self, topic: &str) -> Option<usize> {
         let key = *self.dispatcher.groups.by_name().get(topic)?;
         Some(self.dispatcher.groups[key].members().len())
-    }
-
-    /// A step of purging or moving what waits for removed rules, for a caller that keeps no position.
-    fn work_on_unmatched(
-        &mut self,
-        name: &str,
-        action: SearchAction<'_>,
-        count: usize,
-        now: Now,
-    ) -> Result<Progress, OperateError> {
-        let all = SearchRange { count, ..SearchRange::default() };
-        let found = self.search(name, &Condition::default(), action, all, now)?;
-        let left = self.messages_in(name)?;
-        match found {
-            Some(Found { done: 0, stay: Some((_, error)), .. }) => Err(error),
-            Some(Found { done, next: None, .. }) => Ok(Progress { done, left }),
-            // What is not counted yet may hold more.
-            found => Ok(Progress { done: found.map_or(0, |found| found.done), left: left.max(1) }),
-        }
     }
 
     /// Pauses the bridges of `selection` and closes their connections, so that their deliveries return to the

@@ -19,6 +19,7 @@ use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
 use super::OperateError;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::session_queues::SessionQueues;
 use crate::queue::Load;
 use crate::queue::group::table::Groups;
@@ -101,16 +102,15 @@ impl Selection {
             .sum()
     }
 
+    /// The number of selected messages that wait or are delayed. No unmatched message is ever in flight.
+    pub(super) fn waiting(&self, dispatcher: &Dispatcher) -> u64 {
+        let in_flight = self.keys().map(|key| u64::from(dispatcher.in_flight_from(key)));
+        self.messages(&dispatcher.queues) - if self.only_unmatched { 0 } else { in_flight.sum() }
+    }
+
     /// Whether the queues belong to a bridge that is in the configuration.
     pub(super) fn is_configured_bridge(&self, tables: SessionQueues<'_>) -> bool {
         self.sessions.iter().any(|key| tables.session(*key).kind().is_bridge())
-    }
-
-    /// The queue that a purge or a move continues with: the first one that is not empty.
-    pub(super) fn next_queue(&self, queues: &Queues) -> Result<QueueKey, OperateError> {
-        let first = self.keys().min_by_key(|key| queues[*key].messages() == 0);
-        let key = first.ok_or(OperateError::NoSuchQueue)?;
-        check_readable(key, queues).map(|()| key)
     }
 }
 

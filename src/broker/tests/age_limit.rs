@@ -399,15 +399,8 @@ fn a_dead_letter_queue_has_only_an_age_limit_of_its_own() {
 #[test]
 fn a_move_that_would_end_a_message_fails_and_another_target_takes_it_with_its_age() {
     let mut rig = with_old_dead_letter(QueueDef { limits: keeping(HOUR), ..QueueDef::default() });
-    let mut move_to = |target| loop {
-        let result = rig.broker.move_some("dead-letters", target, rig.now());
-        rig.turn();
-        if result.as_ref().is_ok_and(|progress| progress.left > 0) {
-            continue;
-        }
-        break result.map(|progress| progress.done);
-    };
-    assert_eq!([move_to(None), move_to(Some("other"))], [Err(OperateError::TooOld); 2]);
+    let mut move_to = |target| rig.move_all("dead-letters", target);
+    assert_eq!([move_to(None), move_to(Some("other"))], [const { Err(OperateError::TooOld) }; 2]);
     assert_eq!(move_to(Some("archive")), Ok(1));
     assert_eq!(rig.oldest_secs("$queue/archive"), Some(HOUR));
 }

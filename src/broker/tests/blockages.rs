@@ -187,11 +187,7 @@ fn a_queue_that_fills_again_after_a_purge_gets_its_whole_time() {
         assert_eq!(site.blocked(), None);
         site.publish_for(QUEUE, 1);
         assert_eq!(site.blocked(), Some(QUEUE));
-        // The first step may only load the messages.
-        for _ in 0..2 {
-            site.rig.broker.purge_some("jobs", site.rig.now()).unwrap();
-            site.rig.turn();
-        }
+        site.rig.purge_all("jobs");
         assert_eq!(site.blocked(), None);
     }
 }

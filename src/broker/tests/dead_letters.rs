@@ -225,13 +225,7 @@ fn what_a_link_can_never_pass_on_is_a_dead_letter() {
     assert_eq!((payload(&letters[0]), letters[0].message.topic()), ("poison".into(), "t"));
     assert_eq!(story(&letters[0])[..2].iter().map(|s| &*s.1).collect::<Vec<_>>(), ["$bridge/up", "poison"]);
     rig.lose(conn);
-    let now = rig.now();
-    let letters = "dead-letters";
-    let progress = rig.broker.move_some(letters, None, now).map(|progress| (progress.done, progress.left));
-    assert_eq!(progress, Ok((0, 1)), "its page has to be read first");
-    rig.turn();
-    assert_eq!(rig.broker.move_some(letters, None, now).map(|progress| progress.done), Ok(1));
-    rig.turn();
+    assert_eq!(rig.move_all("dead-letters", None), Ok(1));
     assert_eq!((rig.queue("$bridge/up").messages, rig.queue("$queue/dead-letters").messages), (1, 0));
     let link = rig.connect_with("$bridge/up", |request| request.kind = SessionKind::Bridge);
     let again = rig.deliveries(link);

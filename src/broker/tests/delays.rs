@@ -291,12 +291,10 @@ fn a_move_takes_delayed_jobs_in_their_order() {
     let mut site = Site::new(QUEUE, 1);
     site.put(&["delayed", "in flight", "waiting"]);
     site.fail();
-    let now = site.rig.now();
-    assert_eq!(site.rig.broker.move_some("jobs", None, now), Err(OperateError::NoOrigin));
+    assert_eq!(site.rig.move_all("jobs", None), Err(OperateError::NoOrigin));
     assert_eq!(site.queue().delayed, 1, "a job that cannot move keeps its delay");
 
-    site.rig.broker.move_some("jobs", Some("aside"), now).unwrap();
-    site.rig.turn();
+    assert_eq!(site.rig.move_all("jobs", Some("aside")), Ok(2));
     assert_eq!(site.rig.peek("aside"), ["delayed", "waiting"]);
     assert_eq!(site.done_after(2), ["in flight"]);
 }

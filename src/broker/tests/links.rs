@@ -10,7 +10,7 @@ use tidegate_model::link::priority::{PriorityFilter, PriorityRule, PriorityRules
 
 use super::*;
 use crate::links::{Abandoned, LinkSession};
-use crate::operate::{Condition, OperateError, Progress, SearchAction, SearchRange};
+use crate::operate::{Condition, OperateError, SearchAction, SearchRange};
 
 const UP: &str = "$bridge/up";
 
@@ -71,21 +71,6 @@ impl Rig {
         }
         panic!("no end, {} seen", seen.len());
     }
-
-    /// Calls until nothing is left.
-    fn finish(&mut self, mut call: impl FnMut(&mut Broker, Now) -> Result<Progress, OperateError>) -> u64 {
-        let mut sum = 0;
-        for _ in 0..1000 {
-            let now = self.now();
-            let progress = call(&mut self.broker, now).unwrap();
-            sum += progress.done;
-            self.turn();
-            if progress.left == 0 {
-                return sum;
-            }
-        }
-        panic!("no end, {sum} done");
-    }
 }
 
 #[test]
@@ -115,10 +100,7 @@ fn a_message_keeps_its_id_on_each_link_through_a_restart_and_the_dead_letters() 
     );
     rig.lose(link);
     rig.settle_store();
-    assert_eq!(
-        rig.finish(|broker, now| broker.move_some(tidegate_model::limits::DEAD_LETTERS, None, now)),
-        1
-    );
+    assert_eq!(rig.move_all(tidegate_model::limits::DEAD_LETTERS, None), Ok(1));
     let link = rig.link();
     rig.settle_store();
     let again: Vec<_> = rig.deliveries(link).iter().map(|delivery| delivery.message.id()).collect();
@@ -195,7 +177,7 @@ fn a_purge_takes_what_the_link_holds_too_and_new_messages_flow_on() {
     let link = rig.link();
     rig.publish_to(&["a"; 300]);
     assert_eq!(rig.deliveries(link).len(), 100);
-    assert_eq!(rig.finish(|broker, now| broker.purge_some(UP, now)), 300);
+    assert_eq!(rig.purge_all(UP), 300);
     assert!(matches!(rig.heard(link)[..], [ClientEvent::Close(CloseReason::Administrative)]));
     assert_eq!(rig.queue(UP).messages, 0);
     let link = rig.link();
@@ -210,8 +192,7 @@ fn a_link_gets_nothing_while_an_operator_works_on_its_queue_and_goes_on_when_nob
     rig.prepare(&[session(UP, &["a"])]);
     rig.link();
     rig.publish_to(&["a"; 3]);
-    let now = rig.now();
-    assert_eq!(rig.broker.purge_some(UP, now), Ok(Progress { done: 0, left: 3 }));
+    assert_eq!(rig.first_step(UP, SearchAction::Purge), Ok(None));
     rig.auto = false;
     rig.turn();
     // The operator's program dies here.
@@ -229,16 +210,12 @@ fn messages_move_from_one_link_to_another_that_carries_them() {
     rig.kill_and_restart(1);
     rig.publish_to(&["a", "a"]);
     let new = Some("$bridge/new");
-    assert_eq!(rig.finish(|broker, now| broker.move_some(UP, new, now)), 2);
+    assert_eq!(rig.move_all(UP, new), Ok(2));
     assert_eq!((rig.queue(UP).messages, rig.queue("$bridge/new").messages), (0, 4));
     rig.publish_to(&["b"]);
-    let now = rig.now();
-    while rig.broker.move_some(UP, new, now).is_ok() {
-        rig.turn();
-    }
-    assert_eq!(rig.broker.move_some(UP, new, now), Err(OperateError::NotCovered));
-    assert_eq!(rig.broker.move_some(UP, Some("$bridge/none"), now), Err(OperateError::NoSuchLink));
-    assert_eq!(rig.finish(|broker, now| broker.move_some(UP, Some("postponed"), now)), 1);
+    assert_eq!(rig.move_all(UP, new), Err(OperateError::NotCovered));
+    assert_eq!(rig.move_all(UP, Some("$bridge/none")), Err(OperateError::NoSuchLink));
+    assert_eq!(rig.move_all(UP, Some("postponed")), Ok(1));
     rig.kill_and_restart(1);
     assert_eq!((rig.queue(UP).messages, rig.queue("$queue/postponed").messages), (0, 1));
 }
@@ -331,8 +308,8 @@ fn a_queue_of_a_link_that_no_rule_uses_any_more_keeps_what_it_has_and_gets_nothi
     rig.publish_to(&["b/x"]);
     assert_eq!((rig.queue(UP).messages, rig.queue("$bridge/up:high").messages), (1, 1));
     // A dead letter of that queue goes back to where its topic belongs now.
-    assert_eq!(rig.finish(|broker, now| broker.move_some("$bridge/up:high", Some("postponed"), now)), 1);
-    assert_eq!(rig.finish(|broker, now| broker.move_some("postponed", Some("$bridge/up:high"), now)), 1);
+    assert_eq!(rig.move_all("$bridge/up:high", Some("postponed")), Ok(1));
+    assert_eq!(rig.move_all("postponed", Some("$bridge/up:high")), Ok(1));
     assert_eq!(rig.queue(UP).messages, 2);
 }
 

@@ -55,19 +55,12 @@ fn with_transaction_on_disk() -> (Rig, ConnId, Vec<String>) {
 fn a_move_to_a_full_queue_leaves_its_message_where_it_is() {
     let (mut rig, conn) = with_full_queue();
     rig.publish(conn, "$queue/other", "3", Qos::AtLeastOnce, 1);
-    // The first call only has the message loaded.
-    assert_eq!(rig.broker.move_some("other", Some("jobs"), rig.now()).unwrap().done, 0);
-    rig.turn();
-    assert_eq!(rig.broker.move_some("other", Some("jobs"), rig.now()), Err(jobs_are_full()));
-    rig.turn();
+    assert_eq!(rig.move_all("other", Some("jobs")), Err(jobs_are_full()));
     assert_eq!(rig.queue("$queue/other").messages, 1);
 
     let worker = rig.worker("w");
     assert_eq!(rig.drain(worker), ["1", "2"]);
-    for _ in 0..2 {
-        rig.broker.move_some("other", Some("jobs"), rig.now()).unwrap();
-        rig.turn();
-    }
+    assert_eq!(rig.move_all("other", Some("jobs")), Ok(1));
     assert_eq!(rig.drain(worker), ["3"]);
 }
 

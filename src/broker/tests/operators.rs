@@ -2,7 +2,7 @@ use tidegate_model::QueueDef;
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
-use crate::operate::{OperateError, Progress};
+use crate::operate::{Condition, OperateError, Progress, SearchAction, SearchRange};
 
 fn small() -> Rig {
     Rig::with(BrokerConfig {
@@ -19,22 +19,78 @@ fn fill(rig: &mut Rig, queue: &str, count: usize) {
     }
 }
 
-/// Calls until nothing is left; returns how much was done and the calls that it took.
-fn finish(
-    rig: &mut Rig,
-    mut call: impl FnMut(&mut Broker, Now) -> Result<Progress, OperateError>,
-) -> (u64, usize) {
-    let mut sum = 0;
-    for calls in 1..10_000 {
-        let now = rig.now();
-        let progress = call(&mut rig.broker, now).unwrap();
-        sum += progress.done;
-        rig.turn();
-        if progress.left == 0 {
-            return (sum, calls);
-        }
+/// What a purge or a move has come to.
+#[derive(Debug, Default)]
+pub(super) struct Worked {
+    pub(super) done: u64,
+    /// Why the search has stopped, or else why the first message has stayed.
+    pub(super) error: Option<OperateError>,
+    steps: usize,
+}
+
+impl Rig {
+    /// One call of a search without conditions from the front. The turn is not ended.
+    pub(super) fn first_step(
+        &mut self,
+        name: &str,
+        action: SearchAction<'_>,
+    ) -> Result<Option<u64>, OperateError> {
+        let range = SearchRange { count: usize::MAX, ..SearchRange::default() };
+        let found = self.broker.search(name, &Condition::default(), action, range, self.now())?;
+        Ok(found.map(|found| found.done))
     }
-    panic!("no end, {sum} done");
+
+    /// Searches the whole queue with a cursor, as `tidegate queue purge` and `tidegate queue move` do.
+    pub(super) fn work_on(&mut self, name: &str, action: SearchAction<'_>) -> Worked {
+        let mut worked = Worked::default();
+        let mut range = SearchRange { count: usize::MAX, ..SearchRange::default() };
+        while worked.steps < 10_000 {
+            let found = self.broker.search(name, &Condition::default(), action, range, self.now());
+            self.turn();
+            worked.steps += 1;
+            let found = match found {
+                Ok(Some(found)) => found,
+                Ok(None) => continue,
+                Err(error) => return Worked { error: Some(error), ..worked },
+            };
+
+            worked.done += found.done;
+            worked.error = worked.error.or(found.stay.map(|(_, why)| why));
+            let Some(from) = found.next else { return worked };
+            range = SearchRange { from, end: found.end, ..range };
+        }
+        panic!("no end: {worked:?}");
+    }
+
+    /// Purges a queue, and returns how many messages that were.
+    pub(super) fn purge_all(&mut self, name: &str) -> u64 {
+        let worked = self.work_on(name, SearchAction::Purge);
+        assert_eq!(worked.error, None);
+        worked.done
+    }
+
+    /// Moves the messages of a queue. Returns how many, or why not all.
+    pub(super) fn move_all(&mut self, name: &str, to: Option<&str>) -> Result<u64, OperateError> {
+        let worked = self.work_on(name, SearchAction::Move(to));
+        worked.error.map_or(Ok(worked.done), Err)
+    }
+
+    /// One request of a caller without a cursor.
+    fn request(
+        &mut self,
+        name: &str,
+        action: SearchAction<'_>,
+        count: usize,
+    ) -> Result<Progress, OperateError> {
+        for _ in 0..100 {
+            let progress = self.broker.resume_search(name, action, count, self.now());
+            self.turn();
+            if !matches!(progress, Ok(Progress { done: 0, left: 1.. })) {
+                return progress;
+            }
+        }
+        panic!("the request has no end");
+    }
 }
 
 #[test]
@@ -45,9 +101,9 @@ fn a_purge_goes_through_a_deep_queue_in_parts_and_spares_what_is_in_flight() {
     rig.consume(worker, ConsumeRequest { messages_max: 2, ..consumer(1) });
     fill(&mut rig, QUEUE, 3000);
     let sent = rig.deliveries(worker);
-    let (done, calls) = finish(&mut rig, |broker, now| broker.purge_some("jobs", now));
+    let Worked { done, steps, .. } = rig.work_on("jobs", SearchAction::Purge);
     assert_eq!(done, 2998);
-    assert!(calls > 10, "{calls}");
+    assert!(steps > 10, "{steps}");
     assert_eq!(rig.queue(QUEUE).messages, 2);
     rig.ack(worker, sent[0].id.unwrap());
     fill(&mut rig, QUEUE, 1);
@@ -68,8 +124,7 @@ fn dead_letters_go_back_to_where_they_come_from_without_their_story() {
     }
     rig.lose(worker);
     assert_eq!((rig.queue(QUEUE).messages, rig.queue("$queue/dead-letters").messages), (0, 300));
-    let (done, _) = finish(&mut rig, |broker, now| broker.move_some("dead-letters", None, now));
-    assert_eq!(done, 300);
+    assert_eq!(rig.move_all("dead-letters", None), Ok(300));
     rig.kill_and_restart(1);
     let worker = rig.worker("w");
     let first = rig.deliveries(worker);
@@ -86,16 +141,13 @@ fn dead_letters_go_back_to_where_they_come_from_without_their_story() {
 fn what_cannot_be_moved_stays_and_the_reason_is_told() {
     let mut rig = Rig::new();
     fill(&mut rig, QUEUE, 2);
-    let now = rig.now();
-    rig.broker.move_some("jobs", None, now).unwrap();
-    rig.turn();
-    assert_eq!(rig.broker.move_some("jobs", None, now), Err(OperateError::NoOrigin));
-    assert_eq!(rig.broker.move_some("jobs", Some("jobs"), now), Err(OperateError::SameQueue));
-    assert_eq!(rig.broker.move_some("none", Some("jobs"), now), Err(OperateError::NoSuchQueue));
-    rig.turn();
+    assert_eq!(rig.move_all("jobs", None), Err(OperateError::NoOrigin));
+    assert_eq!(rig.move_all("jobs", Some("jobs")), Err(OperateError::SameQueue));
+    assert_eq!(rig.move_all("none", Some("jobs")), Err(OperateError::NoSuchQueue));
+    assert_eq!(rig.move_all("jobs", Some("a/#")), Err(OperateError::BadTargetName));
     assert_eq!(rig.queue(QUEUE).messages, 2);
-    let (done, _) = finish(&mut rig, |broker, now| broker.move_some("jobs", Some("other"), now));
-    assert_eq!((done, rig.queue("$queue/other").messages), (2, 2));
+    assert_eq!(rig.move_all("jobs", Some("other")), Ok(2));
+    assert_eq!(rig.queue("$queue/other").messages, 2);
 }
 
 #[test]
@@ -109,17 +161,48 @@ fn a_dead_letter_that_cannot_go_back_does_not_hold_up_the_others() {
     }
     rig.lose(worker);
     assert_eq!(rig.queue("$queue/dead-letters").messages, 4);
-    let mut moved = 0;
-    let error = loop {
-        let now = rig.now();
-        match rig.broker.move_some("dead-letters", None, now) {
-            Ok(progress) => moved += progress.done,
-            Err(error) => break error,
-        }
-        rig.turn();
-    };
-    assert_eq!((moved, error), (3, OperateError::NoOrigin));
+    assert_eq!(rig.move_all("dead-letters", None), Err(OperateError::NoOrigin));
     assert_eq!((rig.queue(QUEUE).messages, rig.queue("$queue/dead-letters").messages), (3, 1));
+}
+
+#[test]
+fn without_a_cursor_what_is_left_does_not_include_messages_in_flight() {
+    for action in [SearchAction::Purge, SearchAction::Move(Some("aside"))] {
+        let mut rig = small();
+        let worker = rig.transient("w");
+        rig.consume(worker, ConsumeRequest { messages_max: 2, ..consumer(1) });
+        fill(&mut rig, QUEUE, 10);
+
+        assert_eq!(rig.request("jobs", action, 3), Ok(Progress { done: 3, left: 5 }));
+        assert_eq!(rig.request("jobs", action, usize::MAX), Ok(Progress { done: 5, left: 0 }));
+        assert_eq!(rig.request("jobs", action, usize::MAX), Ok(Progress { done: 0, left: 0 }));
+        assert_eq!(rig.queue(QUEUE).messages, 2);
+    }
+}
+
+#[test]
+fn a_move_without_a_cursor_reads_the_letters_that_stay_once_and_fails_when_only_they_are_left() {
+    const STUCK: u64 = 1500;
+    let mut rig = small();
+    let stuck = vec![rig.message("t", "no origin", Qos::AtLeastOnce, false); STUCK as usize];
+    assert_eq!(rig.broker.import_some("dead-letters", &stuck, rig.now()), Ok(STUCK));
+    fill(&mut rig, QUEUE, 5);
+    let worker = rig.worker("w");
+    for delivery in rig.deliveries(worker) {
+        rig.reject(worker, delivery.id.unwrap(), false);
+    }
+    rig.lose(worker);
+
+    let before = rig.read;
+    for left in (STUCK..STUCK + 5).rev() {
+        assert_eq!(rig.request("dead-letters", SearchAction::Move(None), 1), Ok(Progress { done: 1, left }));
+    }
+    assert!(rig.read - before < 2 * STUCK, "{} were read", rig.read - before);
+    assert_eq!(rig.request("dead-letters", SearchAction::Move(None), 1), Err(OperateError::NoOrigin));
+
+    // Another job on the same queue begins at the front.
+    while rig.request("dead-letters", SearchAction::Move(Some("aside")), usize::MAX).unwrap().left > 0 {}
+    assert_eq!((rig.queue(QUEUE).messages, rig.queue("$queue/aside").messages), (5, STUCK));
 }
 
 #[test]

@@ -381,14 +381,9 @@ fn a_message_that_was_set_apart_goes_back_to_the_broker_that_has_its_topic_now()
     let mut rig = Rig::new();
     rig.share("a b", 0);
     rig.say(&topic, 0..1);
-    let now = rig.now();
-    while rig.broker.move_some("$bridge/dc/a", Some("aside"), now).unwrap().left > 0 {
-        rig.turn();
-    }
+    assert_eq!(rig.move_all("$bridge/dc/a", Some("aside")), Ok(1));
     rig.share("a b c", 0);
-    while rig.broker.move_some("aside", Some("$bridge/dc/a"), now).unwrap().left > 0 {
-        rig.turn();
-    }
+    assert_eq!(rig.move_all("aside", Some("$bridge/dc/a")), Ok(1));
     assert_eq!((rig.waiting("a"), rig.waiting("c")), (0, 1));
 }
 

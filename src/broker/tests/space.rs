@@ -5,6 +5,7 @@ use tidegate_model::storage::Room;
 use tidegate_model::{AckHold, Durability, Overflow, QueueLimits, TopicRule};
 
 use super::*;
+use crate::operate::SearchAction;
 
 /// Bytes of a payload. Thirty of them are 1 % of the disk.
 const BYTES: usize = 20_000;
@@ -312,7 +313,7 @@ fn a_move_goes_on_step_by_step_when_even_the_reserve_is_used_up() {
     let mut steps = Vec::new();
     while site.rig.queue("$queue/from").messages > 0 {
         for _ in 0..3 {
-            steps.push(site.rig.broker.move_some("from", Some("to"), site.rig.now()).unwrap().done);
+            steps.push(site.rig.first_step("from", SearchAction::Move(Some("to"))).unwrap().unwrap_or(0));
             site.rig.turn();
         }
         assert!(steps.drain(..).filter(|done| *done > 0).count() <= 1, "it waits for the store");

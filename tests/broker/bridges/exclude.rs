@@ -84,23 +84,28 @@ fn where_and_the_api_name_the_filter_and_a_test_message_avoids_it() {
 }
 
 #[test]
-fn a_move_gets_past_more_excluded_messages_than_memory_holds_and_the_route_names_that_command() {
+fn a_move_gets_past_more_excluded_messages_than_memory_holds() {
     let gateway = GatewayOptions::new().config(&excluding(&link(nowhere(), &["#"]), "'debug/#'")).start();
     let line = |topic: &str| format!("{{\"topic\":\"{topic}\",\"payload\":\"{}\"}}\n", "x".repeat(1000));
     let file = gateway.folder().join("messages");
     std::fs::write(&file, (line("debug/a").repeat(1500) + &line("level").repeat(10)).repeat(2)).unwrap();
     assert!(gateway.run(&["queue", "import", "aside", file.to_str().unwrap()]).status.success());
+    let moved = gateway.run(&["queue", "move", "aside", "--to", "central"]);
+    assert!(!moved.status.success() && moved.output.contains("3,000 messages remain"), "{moved:?}");
+    assert!(moved.output.contains("20 messages"), "{moved:?}");
+    gateway.await_status("the moved messages", |status| (waiting(status) == 20).then_some(()));
+
+    // The route without a cursor does the same, and then fails with the reason.
+    std::fs::write(&file, line("level").repeat(10)).unwrap();
+    assert!(gateway.run(&["queue", "import", "aside", file.to_str().unwrap()]).status.success());
     eventually("the error of the route", PATIENCE, || {
         let socket = gateway.folder().join("data/admin.sock");
         match tidegate_admin::client::post(&socket, "/queues/move?queue=aside&to=central") {
-            Err(error) if error.to_string().contains("tidegate queue move") => Ok(()),
+            Err(error) if error.to_string().contains("3,000 messages remain: no `out` rule") => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
-    let moved = gateway.run(&["queue", "move", "aside", "--to", "central"]);
-    assert!(!moved.status.success() && moved.output.contains("3,000 messages remain"), "{moved:?}");
-    assert!(moved.output.contains("20 messages") && !moved.output.contains("skips"), "{moved:?}");
-    gateway.await_status("the moved messages", |status| (waiting(status) == 20).then_some(()));
+    gateway.await_status("the further messages", |status| (waiting(status) == 30).then_some(()));
 }
 
 #[test]

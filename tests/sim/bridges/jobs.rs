@@ -152,8 +152,7 @@ fn run_seed(seed: u64) -> Tally {
     forbid(&mut world, false);
     for _ in 0..ROUNDS {
         world.run(MINUTE);
-        let now = world.at();
-        tally.count("dead letters", world.broker().move_some(DEAD_LETTERS, None, now).unwrap().done);
+        tally.count("dead letters", world.operate(DEAD_LETTERS, SearchAction::Move(None)));
     }
     for job in take_arrived(&mut world) {
         tally.count("resent jobs", (!done.insert(job)).into());
@@ -229,8 +228,7 @@ fn postpone(world: &mut World, count: u64) {
 
 fn purge(world: &mut World, queue: &str) {
     while messages_in(world, queue) > 0 {
-        let now = world.at();
-        world.broker().purge_some(queue, now).unwrap();
+        assert!(world.operate(queue, SearchAction::Purge) > 0);
         world.run(SECOND);
     }
 }
@@ -384,8 +382,7 @@ fn a_published_or_moved_job_comes_out_of_the_unpacker_once_despite_a_kill() {
     world.reload(links("a", &packing));
     world.run(MINUTE);
     while messages_in(&world, DEAD_LETTERS) > 0 {
-        let now = world.at();
-        world.broker().move_some(DEAD_LETTERS, None, now).unwrap();
+        assert!(world.operate(DEAD_LETTERS, SearchAction::Move(None)) > 0);
         world.run(SECOND / 10);
     }
     world.send(JOBS, "published", QOS1);

@@ -42,7 +42,7 @@ impl Run {
         match world.random.between(0, 99) {
             0..=4 => world.gateway.back_up(),
             5..=6 => self.restore(),
-            7..=8 => drop(world.broker().purge_some(QUEUE, world.at())),
+            7..=8 => drop(world.operate(QUEUE, SearchAction::Purge)),
             9 => assert_eq!(world.broker().resend_retained(None, world.at()), ["dc"]),
             10..=17 => {
                 let messages = *world.random.pick(&[3, 60, 150]);
@@ -183,7 +183,7 @@ fn a_value_that_is_dropped_each_time_it_is_resent_is_tried_again_later() {
     world.add_backlog("t/readings", 5);
     world.retain("s/1", "", QOS1);
     for _ in 0..3_000 {
-        world.broker().purge_some(QUEUE, world.at()).unwrap();
+        world.operate(QUEUE, SearchAction::Purge);
         world.add_backlog("t/readings", 1);
         world.run(SECOND / 10);
     }

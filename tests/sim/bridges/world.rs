@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use tidegate_bridge::link::Detached;
 use tidegate_bridge::status::{LinkSnapshot, LinkState};
 use tidegate_broker::Broker;
+use tidegate_broker::operate::SearchAction;
 use tidegate_model::api::Will;
 use tidegate_model::message::MessageId;
 use tidegate_model::{ClientCommand, CloseReason, ConnectRequest, Now, SessionExpiry, pack};
@@ -17,11 +18,13 @@ use super::*;
 use crate::kit::gateway::{self, Clock, End, Gateway};
 use crate::kit::mqtt::Publish;
 use crate::kit::net::{Host, LAN, Net, Shape};
-use crate::kit::process::Process;
+use crate::kit::process::{COMMIT_MICROS_MAX, Process};
 use crate::kit::scripted::{Behaviour, Outcome, Scripted};
 use crate::kit::trace;
 
 pub const PACK_TOPIC: &str = "s/pack";
+/// How often an operator waits for the page of a search.
+const PAGE_WAITS_MAX: usize = 4;
 const SITE: Host = "gateway";
 
 static DEFAULTS: LazyLock<Settings> = LazyLock::new(|| gateway::load("# defaults"));
@@ -116,6 +119,20 @@ impl World {
 
     pub fn broker(&self) -> RefMut<'_, Broker> {
         RefMut::map(self.process().hub(), Hub::broker_mut)
+    }
+
+    /// An operator purges or moves the first page of a queue. Returns how many messages that were.
+    pub fn operate(&mut self, queue: &str, action: SearchAction<'_>) -> u64 {
+        for _ in 0..PAGE_WAITS_MAX {
+            let now = self.at();
+            let step = commands::search_front(&mut self.broker(), queue, action, now);
+            if let Some(done) = step {
+                return done;
+            }
+            // A page is loaded with the next commit.
+            self.run(COMMIT_MICROS_MAX + 200);
+        }
+        0
     }
 
     pub fn central(&mut self, host: &str) -> &mut Central {

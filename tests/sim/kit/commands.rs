@@ -1,5 +1,7 @@
-//! The commands of a client that talks to the broker without a protocol.
+//! The commands of a client that talks to the broker without a protocol, and those of an operator.
 
+use tidegate_broker::Broker;
+use tidegate_broker::operate::{Condition, SearchAction, SearchRange};
 use tidegate_model::api::{PublishRequest, SessionKind, SubscribeFilter};
 use tidegate_model::{
     ClientCommand, ConnectRequest, DeliveryId, Message, MessageHead, Now, Qos, ReplyTag, SessionExpiry,
@@ -51,4 +53,14 @@ pub fn payload(n: u64, len: usize) -> Vec<u8> {
 pub fn number(payload: &[u8]) -> Option<u64> {
     let n = u64::from_le_bytes(*payload.first_chunk()?);
     payload[8..].iter().all(|byte| *byte == n as u8).then_some(n)
+}
+
+/// One step of an operator's purge or move from the front of a queue. Returns how many messages it has taken,
+/// which is 0 if it was refused. `None`: its page has not come yet.
+pub fn search_front(broker: &mut Broker, queue: &str, action: SearchAction<'_>, now: Now) -> Option<u64> {
+    let range = SearchRange { count: usize::MAX, ..SearchRange::default() };
+    match broker.search(queue, &Condition::default(), action, range, now) {
+        Ok(found) => found.map(|found| found.done),
+        Err(_) => Some(0),
+    }
 }

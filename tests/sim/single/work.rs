@@ -1,15 +1,19 @@
 //! Carries out the actions of workers and operators.
 
+use tidegate_broker::operate::SearchAction;
 use tidegate_model::Protocol;
 
+use super::action::Pace;
 use super::jobs::transaction::{DONE, NOTHING};
 use super::queue_action::{OperatorAction, WorkerAction};
-use super::queues::{DURABLE_DEAD_LETTERS, QUEUES};
+use super::queues::{DURABLE_DEAD_LETTERS, QUEUES, of_topic};
 use super::world::World;
-use crate::kit::{CheckResult, hub};
+use crate::kit::{CheckResult, commands, hub};
 
 /// The worker that drains the durable subscription at the end.
 const DURABLE_WORKER: usize = 3;
+/// Rounds after which an operator stops waiting for a page.
+const PAGE_ROUNDS_MAX: usize = 4;
 
 impl World {
     pub(super) fn work(&mut self, number: usize, action: &WorkerAction) -> CheckResult {
@@ -98,25 +102,26 @@ impl World {
     }
 
     /// Carries out an operator's command, as the admin interface does.
-    pub(super) fn operate(&mut self, operation: OperatorAction) {
-        let now = self.gateway().now();
-        let broker = self.gateway().hub.broker_mut();
+    pub(super) fn operate(&mut self, operation: OperatorAction) -> CheckResult {
         match operation {
             OperatorAction::Purge { queue } => {
                 // Most queues are empty most of the time, so the operator goes on to one that is not.
-                let mut purge =
-                    |at: usize| broker.purge_some(QUEUES[at].name, now).map_or(0, |step| step.done);
-                let mut steps =
-                    (0..QUEUES.len()).map(|n| (queue + n) % QUEUES.len()).map(|at| (at, purge(at)));
-                let (queue, done) = steps.find(|(_, done)| *done > 0).unwrap_or((queue, 0));
+                let broker = self.gateway().hub.broker();
+                let has_waiting = |at: &usize| {
+                    let mut all = broker.queues().filter(|one| of_topic(one.name) == Some(*at));
+                    all.any(|one| one.messages > u64::from(one.inflight))
+                };
+                let queue =
+                    (0..QUEUES.len()).map(|n| (queue + n) % QUEUES.len()).find(has_waiting).unwrap_or(queue);
+
+                let done = self.search_front(QUEUES[queue].name, SearchAction::Purge)?;
                 self.job_model.removed(queue, done, false);
-                self.job_model.operated.extend(0..QUEUES.len());
+                self.job_model.operated.insert(queue);
                 self.tally.count("jobs purged", done);
             }
             OperatorAction::Move { from, to } => {
                 let target = to.map(|to| QUEUES[to].name);
-                let done =
-                    broker.move_some(QUEUES[from].name, target, now).map_or(0, |progress| progress.done);
+                let done = self.search_front(QUEUES[from].name, SearchAction::Move(target))?;
                 let targets = if let Some(to) = to { vec![to] } else { (0..QUEUES.len()).collect() };
                 if done > 0 {
                     for to in targets.into_iter().filter(|to| *to != from) {
@@ -127,23 +132,39 @@ impl World {
                 self.tally.count("jobs moved", done);
             }
             OperatorAction::Delete { queue } => {
-                if let Ok(count) = broker.delete_queue(QUEUES[queue].name) {
+                if let Ok(count) = self.gateway().hub.broker_mut().delete_queue(QUEUES[queue].name) {
                     self.job_model.removed(queue, count, true);
                     self.tally.count("queues deleted", 1);
                 }
             }
         }
+        let now = self.gateway().now();
         self.gateway().hub.finish_turn(now);
+        Ok(())
+    }
+
+    /// Purges or moves the first page of a queue, and returns how many messages that were. The clients go on
+    /// while the page is read.
+    fn search_front(&mut self, queue: &str, action: SearchAction<'_>) -> Result<u64, String> {
+        for _ in 0..PAGE_ROUNDS_MAX {
+            let now = self.gateway().now();
+            let hub = &mut self.gateway().hub;
+            let step = commands::search_front(hub.broker_mut(), queue, action, now);
+            hub.finish_turn(now);
+            if let Some(done) = step {
+                return Ok(done);
+            }
+            self.round(Pace::Full)?;
+        }
+        Ok(0)
     }
 
     // The end of a run.
 
     /// The workers drain all queues. The first one decides the prepared transactions.
     pub(super) fn finish_work(&mut self) -> CheckResult {
-        let now = self.gateway().now();
-        if let Ok(step) = self.gateway().hub.broker_mut().move_some(DURABLE_DEAD_LETTERS, None, now) {
-            self.tally.count("dead letters returned to the durable subscription", step.done);
-        }
+        let returned = self.search_front(DURABLE_DEAD_LETTERS, SearchAction::Move(None))?;
+        self.tally.count("dead letters returned to the durable subscription", returned);
         for number in 0..self.workers.len() {
             if self.workers[number].wire.is_none() {
                 self.connect_worker(number)?;

@@ -312,7 +312,7 @@ impl World {
             Action::Work { worker, action } => return self.work(*worker, action),
             Action::CleanWorker => self.toggle_clean_worker(),
             Action::PurgeSubscriber => return self.purge_subscriber(),
-            Action::Operator(operation) => self.operate(*operation),
+            Action::Operator(operation) => return self.operate(*operation),
             fault => return self.fault(fault),
         }
         Ok(())

@@ -86,10 +86,10 @@ fn an_operator_purges_or_moves_just_that_whether_or_not_it_is_counted_yet() {
         if is_counted {
             rig.count_unmatched();
         }
-        let done = rig.finish(|broker, now| match to {
-            Some(to) => broker.move_some(UNMATCHED, Some(to), now),
-            None => broker.purge_some(UNMATCHED, now),
-        });
+        let done = match to {
+            Some(_) => rig.move_all(UNMATCHED, to).unwrap(),
+            None => rig.purge_all(UNMATCHED),
+        };
         assert_eq!((done, rig.count_unmatched()), (1000, 0));
         if let Some(to) = to {
             assert_eq!(rig.peek(to), numbers(|n| n % 3 != 1));
@@ -119,8 +119,8 @@ fn the_name_of_a_bridge_stands_for_the_queues_of_all_priorities() {
     rig.publish_to(&["a", "b/x", "a", "b/x"]);
     assert_eq!([rig.peek("up"), rig.peek(UP)], [["1", "3", "0", "2"]; 2]);
     assert_eq!([rig.peek("$bridge/up:normal"), rig.peek("up:high")], [["0", "2"], ["1", "3"]]);
-    assert_eq!(rig.finish(|broker, now| broker.move_some("up", Some("aside"), now)), 4);
-    assert_eq!(rig.finish(|broker, now| broker.move_some("aside", Some("up"), now)), 4);
+    assert_eq!(rig.move_all("up", Some("aside")), Ok(4));
+    assert_eq!(rig.move_all("aside", Some("up")), Ok(4));
     assert_eq!(rig.peek("up:high"), ["1", "3"]);
     rig.prepare(&[]);
     assert_eq!(rig.broker.delete_link_queue("up", rig.now()), Some(Ok(4)));
@@ -194,7 +194,7 @@ fn random_changes_of_rules_lose_nothing_and_are_counted_exactly() {
                 5 => model.forward(&mut rig, amount),
                 6 => assert_eq!(rig.count_unmatched(), model.unmatched().len() as u64, "step {step}"),
                 _ => {
-                    let purged = rig.finish(|broker, now| broker.purge_some(UNMATCHED, now));
+                    let purged = rig.purge_all(UNMATCHED);
                     assert_eq!(purged, model.unmatched().len() as u64, "step {step}");
                     model.waiting.retain(|_, topic| model.rules.contains(topic));
                 }

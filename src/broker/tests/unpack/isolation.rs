@@ -8,14 +8,7 @@ use crate::operate::OperateError;
 impl Rig {
     /// `tidegate queue move dead-letters`.
     pub(super) fn retry_dead(&mut self) -> Result<(), OperateError> {
-        for _ in 0..100 {
-            let progress = self.broker.move_some("dead-letters", None, self.now());
-            self.turn();
-            if progress?.left == 0 {
-                return Ok(());
-            }
-        }
-        panic!("the move ends");
+        self.move_all("dead-letters", None).map(drop)
     }
 }
 

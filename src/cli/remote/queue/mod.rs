@@ -199,7 +199,8 @@ fn run(job: &QueueJob, common: &CommonArgs) -> anyhow::Result<ExitCode> {
             common.print(&answer)
         }
         QueueJob::Delete { queue } => {
-            common.work("Deleted the queue and", &format!("/queues/delete?queue={}", encode_segment(queue)))
+            let answer = common.post(&format!("/queues/delete?queue={}", encode_segment(queue)))?;
+            common.print_as("Deleted the queue and", &answer)
         }
     }
 }
@@ -346,31 +347,6 @@ impl CommonArgs {
             output::note(&format!("Created the queue \"{}\".\n", name(target)));
         }
         added
-    }
-
-    /// Repeats the request until everything that was queued at the start is done, or progress stops. It
-    /// cannot wait for an empty queue: publishers may keep filling it.
-    fn work(&self, verb: &str, path: &str) -> anyhow::Result<ExitCode> {
-        let mut sum = 0;
-        let mut total = None;
-        let mut since = Instant::now();
-        loop {
-            let answer = self.post(path).map_err(|error| after(sum, error))?;
-            let QueueResponse::Progress(done, left) = answer else {
-                bail!("unexpected response from the gateway")
-            };
-            sum += done;
-            if left == 0 || sum >= *total.get_or_insert(sum + left) {
-                return self.print_as(verb, &QueueResponse::Progress(sum, 0));
-            }
-            if done > 0 {
-                since = Instant::now();
-            } else if since.elapsed() > STUCK_AFTER {
-                bail!("{sum} messages were processed; the other {left} are not available");
-            } else {
-                std::thread::sleep(POLL_INTERVAL);
-            }
-        }
     }
 
     fn print(&self, answer: &QueueResponse) -> anyhow::Result<ExitCode> {

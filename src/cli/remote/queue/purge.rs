@@ -21,9 +21,10 @@ impl CommonArgs {
     /// Deletes messages. Without a terminal, or with `yes`, it does not ask.
     pub(super) fn purge(&self, queue: &str, filter: &FilterArgs, yes: bool) -> anyhow::Result<ExitCode> {
         self.socket()?;
+        let purge_uncounted = || self.work_on("Deleted", &filter.path("purge", queue), || None);
         let is_on_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
         if yes || self.json || !is_on_terminal {
-            return self.purge_uncounted(queue, filter);
+            return purge_uncounted();
         }
 
         let lines = self.lines_to_purge(queue)?;
@@ -41,21 +42,9 @@ impl CommonArgs {
             return Ok(ExitCode::SUCCESS);
         }
 
-        let Some(count) = count else { return self.purge_uncounted(queue, filter) };
+        let Some(count) = count else { return purge_uncounted() };
         let path = filter.matching_path("purge", queue);
         self.work_on("Deleted", &format!("{path}&snapshot={}", encode_segment(&count.snapshot)), || None)
-    }
-
-    /// If several queues have messages, each is searched only up to its current end, so that new arrivals in
-    /// one queue cannot starve the next.
-    fn purge_uncounted(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
-        let lines = self.queues_named(queue)?;
-        let filled = lines.iter().filter(|line| line.messages > 0).count();
-        // The queues of subscribers have no line. Only a search counts the messages that they keep.
-        let is_whole_queue =
-            !lines.is_empty() && filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
-        let path = filter.path("purge", queue);
-        if is_whole_queue { self.work("Deleted", &path) } else { self.work_on("Deleted", &path, || None) }
     }
 
     /// The queues that the name stands for, of which there is at least one.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tidegate_admin::report::overview::ConfigLines;
 use tidegate_admin::request::queues::{
-    Imported, Peeked, QueueLine, QueueRequest, QueueResponse, TransactionLine,
+    Imported, Peeked, QueueAction, QueueLine, QueueRequest, QueueResponse, TransactionLine,
 };
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_bridge::status::LinkStatus;
@@ -40,11 +40,6 @@ struct FullTarget {
     limit: String,
 }
 
-/// A move without a cursor sees only the front of its queue, and all messages there have to stay.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}. The command `tidegate queue move` skips such messages, and moves any behind them")]
-struct FrontStays(OperateError);
-
 /// Handles one request. A query is answered at once and writes nothing. A change is answered when it is
 /// durable.
 pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply: Reply<QueueResponse>) {
@@ -67,20 +62,28 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             return drop(spawn_local(search::peek(Rc::clone(reactor), name, count, reply)));
         }
         QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
-        QueueRequest::Purge(name, count) => match broker.purge_up_to(&name, count, now) {
-            Err(OperateError::OfSubscribers) => {
-                return drop(spawn_local(search::purge_some(Rc::clone(reactor), name, count, reply)));
-            }
-            purged => progress(broker, purged.map(|part| (part.done, part.left))),
-        },
+        QueueRequest::Purge(name, count) => {
+            return drop(spawn_local(search::resume(
+                Rc::clone(reactor),
+                name,
+                QueueAction::Purge,
+                count,
+                reply,
+            )));
+        }
+        QueueRequest::Move(name, to, count) => {
+            return drop(spawn_local(search::resume(
+                Rc::clone(reactor),
+                name,
+                QueueAction::Move(to),
+                count,
+                reply,
+            )));
+        }
         QueueRequest::Delete(name) => {
             let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
             progress(broker, deleted.map(|messages| (messages, 0)))
         }
-        QueueRequest::Move(name, to, count) => match broker.move_up_to(&name, to.as_deref(), count, now) {
-            Err(error) if error.is_of_one_message() => Err(RequestError::rejected(FrontStays(error))),
-            moved => progress(broker, moved.map(|part| (part.done, part.left))),
-        },
         QueueRequest::Import(name, messages) => {
             let all: Vec<_> =
                 messages.iter().map(|message| imported(message, broker.calendar(), now)).collect();

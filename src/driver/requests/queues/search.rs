@@ -10,11 +10,13 @@ use tidegate_admin::request::queues::{
     Counted, FoundPart, PAYLOAD_BYTES_MAX, Peeked, QueueAction, QueueResponse, Search,
 };
 use tidegate_admin::request::{Reply, RequestError};
+use tidegate_broker::Broker;
 use tidegate_broker::operate::{
-    Condition, Found, OPERATE_MESSAGES_MAX, OperateError, SearchAction, SearchRange,
+    Condition, Found, OPERATE_MESSAGES_MAX, OperateError, Progress, SearchAction, SearchRange,
 };
 use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
-use tidegate_model::{Message, Seq};
+use tidegate_model::text::counted;
+use tidegate_model::{Message, Now, Seq};
 
 use super::snapshot::Snapshot;
 use super::{peeked, refusal, reply_when_durable};
@@ -30,11 +32,17 @@ const POLLS_MAX: u32 = 2000;
 const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
 /// After this time a count answers with what it has, so that its caller can show the progress.
 const COUNT_TIME_MAX: Duration = Duration::from_millis(250);
+/// After this time a purge or a move without a cursor answers, although it has not changed anything yet.
+const RESUME_TIME_MAX: Duration = Duration::from_millis(750);
+
+/// A move has stopped with so many messages left.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {}", counted(*.0, "message remains", "messages remain"), .1)]
+struct MoveStopped(u64, RequestError);
 
 /// Answers a peek with the first messages of a search without conditions, so that it shows what an export
 /// writes.
 pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, reply: Reply<QueueResponse>) {
-    reactor.hub.borrow_mut().broker_mut().read_ahead(&queue);
     let filter = MessageFilter::default();
     let action = QueueAction::Show { whole: false };
     let mut search = Search { count: count.min(OPERATE_MESSAGES_MAX), ..Search::new(queue, filter, action) };
@@ -69,42 +77,36 @@ pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, repl
     let _ = reply.send(waiting.map(|waiting| QueueResponse::Messages(seen, waiting.max(shown))));
 }
 
-/// Answers a purge without a cursor for the queue of a session or a shared subscription. The search begins at
-/// the front, and goes past the messages that have to stay until it has removed some.
-pub(super) async fn purge_some(
+/// Answers a purge or a move without a cursor. The search goes past the messages that have to stay until it
+/// has taken some, and clients are served between its steps.
+pub(super) async fn resume(
     reactor: Rc<Reactor>,
     queue: String,
+    action: QueueAction,
     count: usize,
     reply: Reply<QueueResponse>,
 ) {
-    let result = purge_first_part(&reactor, queue, count).await;
-    reply_when_durable(reactor, result, reply).await;
-}
-
-async fn purge_first_part(
-    reactor: &Reactor,
-    queue: String,
-    count: usize,
-) -> Result<QueueResponse, RequestError> {
-    let filter = MessageFilter::default();
-    let mut search = Search { count, ..Search::new(queue, filter, QueueAction::Purge) };
-    let mut done = 0;
-    let mut spared = 0;
-    for _ in 0..POLLS_MAX {
-        let Some(found) = step(reactor, &search, &Condition::default())? else {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            continue;
-        };
-        done = found.done;
-        spared += found.stay.map_or(0, |(count, _)| count);
-        let Some(next) = found.next else { return Ok(QueueResponse::Progress(done, 0)) };
-        if done > 0 || count == 0 {
-            break;
+    let began = Instant::now();
+    let error = loop {
+        match in_one_turn(&reactor, |broker, now| {
+            broker.resume_search(&queue, for_broker(&action), count, now)
+        }) {
+            Ok(Progress { done: 0, left: 1.. }) if count > 0 && began.elapsed() < RESUME_TIME_MAX => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Ok(Progress { done, left }) => {
+                return reply_when_durable(reactor, Ok(QueueResponse::Progress(done, left)), reply).await;
+            }
+            Err(error) => break error,
         }
-        search.from = next;
-        search.end = found.end;
-    }
-    Ok(QueueResponse::Progress(done, messages_in(reactor, &search.queue)?.saturating_sub(spared)))
+    };
+
+    let is_stopped_move = action != QueueAction::Purge && error != OperateError::OfSubscribers;
+    let error = refusal(reactor.hub.borrow().broker(), error);
+    let _ = reply.send(Err(match messages_in(&reactor, &queue) {
+        Ok(left) if is_stopped_move => RequestError::rejected(MoveStopped(left, error)),
+        _ => error,
+    }));
 }
 
 fn messages_in(reactor: &Reactor, queue: &str) -> Result<u64, RequestError> {
@@ -209,20 +211,30 @@ async fn count(
 }
 
 fn step(reactor: &Reactor, search: &Search, condition: &Condition) -> Result<Option<Found>, RequestError> {
-    let now = reactor.now();
-    let action = match &search.action {
+    let action = for_broker(&search.action);
+    let stretch = SearchRange { from: search.from, end: search.end, count: search.count };
+    let found =
+        in_one_turn(reactor, |broker, now| broker.search(&search.queue, condition, action, stretch, now));
+    found.map_err(|error| refusal(reactor.hub.borrow().broker(), error))
+}
+
+fn for_broker(action: &QueueAction) -> SearchAction<'_> {
+    match action {
         QueueAction::Show { .. } => SearchAction::Show,
         QueueAction::Count => SearchAction::Count,
         QueueAction::Purge => SearchAction::Purge,
         QueueAction::Move(to) => SearchAction::Move(to.as_deref()),
-    };
-    let stretch = SearchRange { from: search.from, end: search.end, count: search.count };
+    }
+}
+
+fn in_one_turn<T>(reactor: &Reactor, work: impl FnOnce(&mut Broker, Now) -> T) -> T {
+    let now = reactor.now();
     let mut hub = reactor.hub.borrow_mut();
-    let found = hub.broker_mut().search(&search.queue, condition, action, stretch, now);
+    let result = work(hub.broker_mut(), now);
     hub.finish_turn(now);
     drop(hub);
     reactor.flush.wake();
-    found.map_err(|error| refusal(reactor.hub.borrow().broker(), error))
+    result
 }
 
 fn part(reactor: &Reactor, search: &Search, found: Found) -> FoundPart {
