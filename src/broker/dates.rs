@@ -47,6 +47,7 @@ impl Broker {
         if store_calendar(&mut self.dispatcher, calendar) {
             // After a power cut the old date would look like downtime.
             self.dispatcher.journal.make_urgent();
+            self.operate.outdate_counts();
         }
         if has_downtime_changed {
             replan_deadlines(&mut self.dispatcher, now);

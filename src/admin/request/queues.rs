@@ -225,7 +225,7 @@ pub struct Counted {
     /// All messages that the queue held at the beginning of this step.
     pub total: u64,
     /// Fixes relative times and the end of each queue as they were at the first step. Pass it to the later
-    /// steps, and to the purge. It is valid until the gateway restarts.
+    /// steps, and to the purge. It is valid until a restart, a reload or a step of the clock.
     pub snapshot: String,
 }
 

@@ -18,6 +18,7 @@ impl Broker {
     /// Replaces the users and the ACL, and closes the connections `ended`. Their wills and unacknowledged
     /// deliveries are handled under the new rules.
     pub fn set_access_and_end(&mut self, access: AccessRules, ended: &[ConnId], now: Now) {
+        self.operate.outdate_counts();
         self.dispatcher.set_access(access);
         for conn in ended {
             self.end_login(*conn, now);

@@ -34,6 +34,7 @@ impl Broker {
     /// client is served. The session of a removed bridge gets no more messages: it ends if it is empty, and
     /// is returned otherwise.
     pub fn prepare_links(&mut self, links: &[LinkSession], now: Now) -> Vec<Abandoned> {
+        self.operate.outdate_counts();
         let all =
             self.dispatcher.sessions.by_client().iter().map(|(client_id, key)| (client_id.clone(), *key));
         let mut before: Vec<_> = all.filter(|(client_id, _)| client_id.starts_with(LINK_PREFIX)).collect();

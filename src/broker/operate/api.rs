@@ -43,6 +43,9 @@ impl Broker {
         if matches!(action, SearchAction::Move(_)) {
             refuse_subscribers(name, &self.dispatcher.groups)?;
         }
+        if condition.epoch.is_some_and(|epoch| epoch != self.operate.epoch) {
+            return Err(OperateError::Outdated);
+        }
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
         if stretch.is_stale(&selection) || condition.is_stale(&selection, &self.dispatcher.queues) {
             return Err(OperateError::Renumbered);
@@ -91,6 +94,11 @@ impl Broker {
     pub fn queue_ends(&self, name: &str) -> Result<Vec<QueueEnd>, OperateError> {
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
         Ok(selection.keys().map(|key| QueueEnd::of(key, &self.dispatcher.queues)).collect())
+    }
+
+    /// A number that changes with each reload and each step of the clock, for [`Condition::epoch`].
+    pub fn epoch(&self) -> u64 {
+        self.operate.epoch
     }
 
     /// Ends a queue that nobody uses, with everything in it; returns how many messages that were.

@@ -39,6 +39,8 @@ pub struct Condition {
     pub until: Option<Wall>,
     /// Selects only messages that were in these queues when their ends were noted.
     pub ends: Option<Arc<[QueueEnd]>>,
+    /// The search fails unless this is still the [`Broker::epoch`](crate::Broker::epoch).
+    pub epoch: Option<u64>,
 }
 
 /// Where a queue ended at some moment of this run.

@@ -1,4 +1,7 @@
-use tidegate_model::QueueDef;
+use std::sync::Arc;
+
+use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
+use tidegate_model::{Calendar, QueueDef};
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
@@ -203,6 +206,29 @@ fn a_move_without_a_cursor_reads_the_letters_that_stay_once_and_fails_when_only_
     // Another job on the same queue begins at the front.
     while rig.request("dead-letters", SearchAction::Move(Some("aside")), usize::MAX).unwrap().left > 0 {}
     assert_eq!((rig.queue(QUEUE).messages, rig.queue("$queue/aside").messages), (5, STUCK));
+}
+
+#[test]
+fn a_step_of_the_clock_or_a_change_of_the_rules_makes_a_count_invalid() {
+    let system = |date| SystemDate { date, state: ClockState::Confirmed };
+    let start = Start { mono: Mono(0), system: system(DATE_MIN), boot_id: 1, uptime_millis: 0 };
+    let calendar = Calendar::default().resume(Wall(0), start).1;
+    let stepped = calendar.observe(system(DATE_MIN.plus_secs(3600)), DATE_MIN).unwrap();
+
+    let mut rig = Rig::new();
+    let now = rig.now();
+    rig.broker.set_calendar(Arc::new(calendar.clone()), now);
+    fill(&mut rig, QUEUE, 2);
+    let mut purge_after = |event: &dyn Fn(&mut Broker)| {
+        let counted = Condition { epoch: Some(rig.broker.epoch()), ..Condition::default() };
+        event(&mut rig.broker);
+        rig.broker.search("jobs", &counted, SearchAction::Purge, SearchRange::default(), now).err()
+    };
+
+    assert_eq!(purge_after(&|broker| broker.set_calendar(Arc::new(calendar.clone()), now)), None);
+    let outdated = Some(OperateError::Outdated);
+    assert_eq!(purge_after(&|broker| broker.set_calendar(Arc::new(stepped.clone()), now)), outdated);
+    assert_eq!(purge_after(&|broker| drop(broker.prepare_links(&[], now))), outdated);
 }
 
 #[test]

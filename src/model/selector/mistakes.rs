@@ -44,7 +44,7 @@ pub struct Mistake {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum MistakeKind {
-    /// A topic filter that is compared with `topic`.
+    /// A topic filter that is compared with `topic`. A level `*` counts as a wildcard too.
     Wildcard(Box<str>),
     /// A date without quotes.
     Date {
@@ -88,7 +88,7 @@ struct Tokens<'a> {
 
 impl Tokens<'_> {
     fn wildcard(&self, index: usize, value: &str) -> Option<MistakeKind> {
-        let is_mistake = has_wildcard(value) && self.compared_with(index) == Some("topic");
+        let is_mistake = has_wildcard(&as_filter(value)) && self.compared_with(index) == Some("topic");
         is_mistake.then(|| MistakeKind::Wildcard(value.into()))
     }
 
@@ -198,6 +198,15 @@ fn tests_a_text<'a>(beside: impl Iterator<Item = &'a Kind>) -> bool {
     }
 }
 
+/// The topic filter that a text means: its level `*` is a `#` at the end, and a `+` elsewhere.
+fn as_filter(text: &str) -> String {
+    let mut levels: Vec<&str> = text.split('/').collect();
+    if let Some(last) = levels.last_mut().filter(|last| **last == "*") {
+        *last = "#";
+    }
+    levels.into_iter().map(|level| if level == "*" { "+" } else { level }).collect::<Vec<_>>().join("/")
+}
+
 /// A condition that is false for every topic that `filter` matches. It may be false for others too.
 fn sparing(filter: &str) -> String {
     let unlike = |filter: &str| {
@@ -213,12 +222,18 @@ fn sparing(filter: &str) -> String {
 impl fmt::Display for Mistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {
-            MistakeKind::Wildcard(filter) => {
-                let filter = plain(filter, usize::MAX);
+            MistakeKind::Wildcard(text) => {
+                let text = plain(text, usize::MAX);
+                let filter = as_filter(&text);
+                let fault = match has_wildcard(&text) {
+                    true => format!("a selector has no MQTT wildcards, so '{text}' matches no topic"),
+                    false => {
+                        format!("* is no wildcard in a selector, so '{text}' matches only that very text")
+                    }
+                };
                 write!(
                     f,
-                    "a selector has no MQTT wildcards, so '{filter}' matches no topic. Use --filter {} to \
-                     select these topics, or write {} to exclude them",
+                    "{fault}. Use --filter {} to select these topics, or write {} to exclude them",
                     quoted(&filter),
                     sparing(&filter)
                 )
@@ -263,6 +278,15 @@ mod tests {
     }
 
     #[test]
+    fn a_star_as_a_level_of_the_topic_is_a_mistake() {
+        assert_advice(&[
+            ("topic NOT LIKE 'alarms/*'", "write topic NOT LIKE 'alarms/%' AND topic NOT LIKE 'alarms'"),
+            ("topic <> '*/fire/*'", "--filter '+/fire/#'"),
+            ("topic NOT IN ('a', '*')", "* is no wildcard"),
+        ]);
+    }
+
+    #[test]
     fn a_date_without_quotes_is_a_mistake() {
         assert_advice(&[
             ("timestamp > 2026-03-01", "write 1772323200000"),
@@ -303,6 +327,7 @@ mod tests {
             "topic = 'a' AND '#' = channel",
             "topic BETWEEN 'a' AND 'b' AND channel IN ('+')",
             "topic LIKE 'a#_b' ESCAPE '#'",
+            "topic LIKE 'a*_b' ESCAPE '*' OR topic = 'a/b*' OR channel = '*'",
             "",
         ] {
             assert_eq!(mistakes(selector), [], "{selector}");

@@ -124,6 +124,7 @@ fn a_mistake_in_a_selector_stops_a_change_but_only_warns_a_reader() {
 
     for (selector, right) in [
         ("topic NOT LIKE 'alarms/#'", "NOT LIKE 'alarms/%'"),
+        ("topic NOT LIKE 'alarms/*'", "NOT LIKE 'alarms/%'"),
         ("timestamp > 2026-03-01", "--since 2026-03-01"),
         ("dead-letter-reason IS NULL", "\"dead-letter-reason\""),
     ] {

@@ -40,11 +40,14 @@ fn what_arrives_during_the_question_stays_in_every_queue_of_a_bridge() {
 fn a_message_that_reaches_the_age_during_the_question_stays() {
     let Some(()) = needs::terminal() else { return };
     let gateway = outage();
+    let file = gateway.folder().join("old");
+    std::fs::write(&file, r#"{"topic":"sensors/old","payload":"x","published":1700000000000}"#).unwrap();
+    assert!(gateway.run(&["queue", "import", "dc", file.to_str().unwrap()]).status.success());
     publish_to(&gateway, "sensors/a");
 
     // On a loaded machine the message may be old enough when it is counted.
     let mut desk = type_in(&gateway, &["purge", "dc", "--until", "2s"]);
-    let is_counted = unwrapped(&desk.shows(&["[y/N]"])).contains("delete 1 of 1");
+    let is_counted = unwrapped(&desk.shows(&["[y/N]"])).contains("delete 2 of 2");
     eventually("the age", PATIENCE, || {
         let body = gateway.get("/queues/search?queue=dc&until=2s").1;
         if body.contains("sensors/a") { Ok(()) } else { Err(body) }
@@ -68,6 +71,34 @@ fn an_answer_after_a_restart_deletes_nothing() {
     desk.press("y\n");
     desk.shows(&["has restarted"]);
     assert_eq!(topics(&gateway, "dc", &[]), "sensors/a sensors/fast");
+}
+
+#[test]
+fn an_answer_after_a_reload_deletes_nothing() {
+    let Some(()) = needs::terminal() else { return };
+    let gateway = outage();
+    publish_to(&gateway, "sensors/a logs/a");
+    let mut desk = ask(&gateway, &[], "2 of 2 messages");
+
+    assert!(gateway.run(&["reload"]).status.success());
+    desk.press("y\n");
+    desk.shows(&["was reloaded"]);
+    assert_eq!(topics(&gateway, "dc", &[]), "sensors/a logs/a");
+
+    let mut desk = ask(&gateway, &[], "2 of 2 messages");
+    desk.press("y\n");
+    desk.shows(&["Deleted 2 messages."]);
+}
+
+#[test]
+fn a_purge_without_a_match_does_not_ask() {
+    let Some(()) = needs::terminal() else { return };
+    let gateway = outage();
+    publish_to(&gateway, "sensors/a");
+
+    let desk = type_in(&gateway, &["purge", "dc", "--filter", "logs/#"]);
+    assert!(!desk.shows(&["no match among 1 message"]).contains("[y/N]"));
+    assert_eq!(topics(&gateway, "dc", &[]), "sensors/a");
 }
 
 #[test]

@@ -30,6 +30,12 @@ impl CommonArgs {
         let lines = self.lines_to_purge(queue)?;
         let count = self.count(queue, filter)?;
         let question = match &count {
+            // If their file came back before the answer, messages would go that were not counted.
+            Some(Count { missing: Some(missing), .. }) => bail!("nothing was deleted, since {missing}"),
+            Some(Count { matches: 0, total, .. }) => {
+                say(&format!("no match among {}, so nothing was deleted\n", messages(*total)))?;
+                return Ok(ExitCode::SUCCESS);
+            }
             Some(count) => self.counted_question(queue, count)?,
             None if filter.has_topic_filter() => bail!(OlderGateway),
             None => uncounted_question(queue, filter, &lines),
@@ -60,10 +66,6 @@ impl CommonArgs {
     }
 
     fn counted_question(&self, queue: &str, count: &Count) -> anyhow::Result<String> {
-        // If their file came back before the answer, messages would go that were not counted.
-        if let Some(missing) = &count.missing {
-            bail!("nothing was deleted, since {missing}");
-        }
         let overview: Overview = decode(&self.reach()?.get("/api/v1/overview?history=0")?)?;
         Ok(format!(
             "Permanently delete {} of {} in \"{}\" on the gateway \"{}\"?",

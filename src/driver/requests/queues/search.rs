@@ -152,8 +152,10 @@ fn snapshot_of(reactor: &Reactor, search: &Search) -> Result<Option<Snapshot>, R
     if search.action != QueueAction::Count {
         return Ok(None);
     }
-    let ends = reactor.hub.borrow().broker().queue_ends(&search.queue).map_err(RequestError::rejected)?;
-    Ok(Some(Snapshot { begun: reactor.now().wall, ends: ends.into() }))
+    let begun = reactor.now().wall;
+    let hub = reactor.hub.borrow();
+    let ends = hub.broker().queue_ends(&search.queue).map_err(RequestError::rejected)?;
+    Ok(Some(Snapshot { begun, epoch: hub.broker().epoch(), ends: ends.into() }))
 }
 
 fn condition(reactor: &Reactor, filter: &MessageFilter, snapshot: Option<&Snapshot>) -> Condition {
@@ -166,6 +168,7 @@ fn condition(reactor: &Reactor, filter: &MessageFilter, snapshot: Option<&Snapsh
         since: filter.since.map(|since| calendar.instant(since.at(begun))),
         until: filter.until.map(|until| calendar.instant(until.at(begun))),
         ends: snapshot.map(|snapshot| snapshot.ends.clone()),
+        epoch: snapshot.map(|snapshot| snapshot.epoch),
     }
 }
 

@@ -18,6 +18,8 @@ static RUN: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
 pub(super) struct Snapshot {
     /// The instant from which relative times count back.
     pub(super) begun: Wall,
+    /// The broker's epoch, which a reload or a step of the clock ends.
+    pub(super) epoch: u64,
     pub(super) ends: Arc<[QueueEnd]>,
 }
 
@@ -30,10 +32,10 @@ pub(super) enum SnapshotError {
     Restarted,
 }
 
-/// `RUN-BEGUN`, and `-SERIAL.SPILLS.TAIL` for each queue.
+/// `RUN-BEGUN-EPOCH`, and `-SERIAL.SPILLS.TAIL` for each queue.
 impl fmt::Display for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", *RUN, self.begun.0)?;
+        write!(f, "{}-{}-{}", *RUN, self.begun.0, self.epoch)?;
         for QueueEnd { serial, spills, tail } in &*self.ends {
             write!(f, "-{serial}.{spills}.{tail}")?;
         }
@@ -47,9 +49,15 @@ impl FromStr for Snapshot {
     fn from_str(text: &str) -> Result<Self, SnapshotError> {
         let mut parts = text.split('-');
         let run: u64 = number(parts.next())?;
+        // An earlier run may be of another release, with other parts.
+        if run != *RUN {
+            return Err(SnapshotError::Restarted);
+        }
+
         let begun = Wall(number(parts.next())?);
+        let epoch = number(parts.next())?;
         let ends = parts.map(queue_end).collect::<Result<_, _>>()?;
-        if run == *RUN { Ok(Self { begun, ends }) } else { Err(SnapshotError::Restarted) }
+        Ok(Self { begun, epoch, ends })
     }
 }
 
