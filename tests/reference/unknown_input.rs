@@ -169,6 +169,17 @@ fn a_refusal_says_what_to_write_instead() {
 }
 
 #[test]
+fn the_body_null_is_no_input() {
+    let gateway = Gateway::start();
+    gateway.status();
+    let send = |request, body| admin::send(&gateway.folder().join("data/admin.sock"), request, body).unwrap();
+
+    assert_eq!(send("POST /api/v1/reload", " null\r\n").0, 200);
+    assert_eq!(send("POST /api/v1/reload", "null {}").0, 400);
+    assert_eq!(send("POST /api/v1/queues/a/purge", "null"), send("POST /api/v1/queues/a/purge", "{}"));
+}
+
+#[test]
 fn a_password_is_generated_only_if_none_was_sent() {
     let central = Gateway::start();
     let site = site(&central);

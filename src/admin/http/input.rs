@@ -107,7 +107,8 @@ pub(crate) async fn refuse_unused(request: Request, next: Next) -> Result<Respon
     let body = to_bytes(body, BODY_BYTES_MAX).await.map_err(|error| {
         refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", format!("the body cannot be read: {error}"))
     })?;
-    let body = if body.trim_ascii().is_empty() { "{}".into() } else { body };
+    // A helper that encodes every body as JSON sends `null` for a missing one.
+    let body = if matches!(body.trim_ascii(), b"" | b"null") { "{}".into() } else { body };
     input.check_fields(&body).map_err(|error| input.refusal(&head, &error))?;
 
     // A handler would skip a body of another type, and `curl -d` calls every body a form.
@@ -203,7 +204,7 @@ mod tests {
     #[test]
     fn only_an_object_is_a_body() {
         let input = Input::of("PUT", "/api/v1/users/pump");
-        for body in ["password=new", "[\"new\"]", "\"new\"", "null", "{} {\"password\":\"new\"}"] {
+        for body in ["password=new", "[\"new\"]", "\"new\"", "0", "{} {\"password\":\"new\"}"] {
             assert!(matches!(input.check_fields(body.as_bytes()), Err(InputError::Body)), "{body}");
         }
     }

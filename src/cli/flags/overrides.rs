@@ -9,6 +9,7 @@ use tidegate_store::StoreOptions;
 
 use super::Unused;
 use crate::SettingsArgs;
+use crate::process::installed::real_store;
 
 /// The key that names a store within its folder.
 pub(crate) const STORE_FILE: &str = "store.file";
@@ -16,6 +17,7 @@ pub(crate) const STORE_FILE: &str = "store.file";
 const STORE_KEYS: [&str; 4] = ["store.", "backlog", "limits.store_", "admin.socket"];
 
 const FOR_GATEWAY: &str = "a running gateway keeps the flags of its start; change its configuration file, or restart it with this flag";
+const FOR_OTHER_STORE: &str = "--data-dir names another store; give only one of them";
 const FOR_STORE: &str = "the store does not depend on it; leave it out";
 
 /// One flag, with its value.
@@ -49,6 +51,14 @@ pub(crate) fn unused_at_store(asked: &SettingsArgs) -> Vec<Unused> {
         (format!("{options:?}"), settings.access.web_ui_password_file.clone())
     };
     unused(asked, |flag| flag.key().is_some_and(is_of_store), opened, FOR_STORE)
+}
+
+/// A `--set store.data_dir` that `--data-dir` overrules with another store.
+pub(crate) fn overruled_store(asked: &SettingsArgs) -> Option<Unused> {
+    let flag = overrides(asked).into_iter().find(|flag| flag.key() == Some("store.data_dir"))?;
+    let store = |args: &SettingsArgs| args.load().ok().map(|loaded| real_store(&loaded.settings));
+    let without_folder = SettingsArgs { data_dir: None, ..asked.clone() };
+    (store(&without_folder) != store(asked)).then(|| Unused { flag: flag.shown(), advice: FOR_OTHER_STORE })
 }
 
 /// The overrides that are not known to be used, and without which the configuration still loads and gives

@@ -157,9 +157,25 @@ fn a_stopped_store_refuses_only_the_settings_that_it_does_not_depend_on() {
     let mut gateway = real(with_file());
     gateway.stop();
 
-    assert!(run(&gateway, "store backup a.db --set log.level=warn", 2).contains("--set log.level would"));
-    assert!(!gateway.folder().join("a.db").exists());
+    assert!(run(&gateway, "store compact --set log.level=warn", 2).contains("--set log.level would"));
     run(&gateway, "store backup a.db --set store.disk_max=64MiB --set store.file=tidegate.db", 0);
+}
+
+#[test]
+fn the_flags_of_a_gateway_only_warn_at_a_backup_or_restore_of_its_stopped_store() {
+    let mut gateway = real(with_file().set("limits.receive_max=7"));
+    let flags = format!("--set limits.receive_max=7 --listen mqtt://{}", gateway.address());
+    assert!(!run(&gateway, &format!("store backup running.db {flags}"), 0).contains("is ignored"));
+    gateway.stop();
+
+    for command in ["store backup stopped.db", "store restore running.db"] {
+        let other = format!("{command} {flags} --data-dir data --set store.data_dir=other");
+        assert!(run(&gateway, &other, 2).contains("another store"));
+
+        let told = run(&gateway, &format!("{command} {flags} --data-dir data --set store.data_dir=data"), 0);
+        assert!(told.contains("warning: --listen is ignored"), "{told}");
+    }
+    assert_eq!(verified(&gateway, "--data-dir data"), 3);
 }
 
 #[test]
