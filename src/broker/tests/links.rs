@@ -1,6 +1,7 @@
 mod delayed_jobs;
 mod first_jobs;
 mod keep_qos0;
+mod moves;
 mod removed_rules;
 
 use std::sync::Arc;
