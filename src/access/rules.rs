@@ -28,7 +28,7 @@ use crate::error::{LineError, LineFault};
 use crate::lines::{Word, lines, words};
 use crate::pattern::{EVERYTHING, covers, has_names, intersection, with_any_names};
 
-pub use shadowed::{LateDeny, MOVED_EXCEPTIONS_MAX, Shadowed};
+pub use shadowed::{LateDeny, MOVED_EXCEPTIONS_MAX, OwnRight, Shadowed};
 
 /// The most rules in one ACL file.
 pub const RULES_MAX: usize = 100_000;

@@ -124,6 +124,30 @@ fn a_late_deny_that_is_moved_as_advised_keeps_its_exception() {
 }
 
 #[test]
+fn a_late_deny_offers_both_places_for_the_rights_of_its_own_user() {
+    const DEVICES: &str = "allow all %u/# user *\n";
+    const RIGHT: &str = "allow write +/commands/# user ann\n";
+    const DENY: &str = "deny everything user ann\n";
+    const NOT_AUTHORIZED: u8 = 0x87;
+    let gateway =
+        Place::new().users_stored_with(&["ann"], &[]).rules(&[DEVICES, RIGHT, DENY].concat()).start();
+    let may_publish = |topic: &str| {
+        let mut client = Login::fresh(Version::V5, "ann").user("ann", "ann").open(gateway.address()).unwrap();
+        client.publish(&Message::new(topic, "open", 1)).unwrap() != NOT_AUTHORIZED
+    };
+
+    let warning = gateway.await_line(&["acl:3: ", "keep the rights of line 2", RIGHT.trim()]);
+    assert!(warning.contains("below the deny") && warning.contains("keep it above"), "{warning}");
+    assert!(!warning.contains("must"), "{warning}");
+
+    for (lines, may_command) in [([DENY, DEVICES, RIGHT], false), ([RIGHT, DENY, DEVICES], true)] {
+        std::fs::write(gateway.folder().join("acl"), lines.concat()).unwrap();
+        assert!(!gateway.run(&["reload"]).output.contains("this deny"));
+        assert_eq!(["pump/commands/valve", "ann/level"].map(may_publish), [may_command, false]);
+    }
+}
+
+#[test]
 fn a_flaw_of_the_key_file_is_told_at_the_start_by_check_and_by_reload() {
     const WARNING: &str = "secret: this is a public or private key, but HS256";
     let key = rcgen::KeyPair::generate().unwrap().public_key_pem();

@@ -8,6 +8,9 @@
 //! It is no reason to report the `deny`, and stays above it when that moves. A `deny` is reported only with a
 //! [witness], a request that it would stop. So the move always has an effect.
 //!
+//! An *own right* is an `allow` for the very clients of the `deny`. It may be an exception, or a right that the
+//! `deny` is to revoke. Only the author knows, so it is reported apart.
+//!
 //! In doubt nothing is reported. [`Candidates`] keeps the time linear in the number of rules.
 
 mod compare;
@@ -43,10 +46,21 @@ pub struct LateDeny {
     pub is_without_effect: bool,
     /// The lines of its exceptions between the two rules.
     pub exceptions: Vec<u32>,
+    /// The own rights of its clients that stand above it, also those above the rule that allows first.
+    pub own_rights: Vec<OwnRight>,
     /// The lines of the other `allow` rules between the two that it could overrule.
     pub overruled: Vec<u32>,
     /// Whether it can move together with its exceptions: they are few, and pass no other `deny` that limits them.
     pub is_movable: bool,
+}
+
+/// An `allow` for the very clients of a later `deny`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnRight {
+    /// The rule's line number.
+    pub line: u32,
+    /// The rule as it was written.
+    pub text: Box<str>,
 }
 
 impl RuleSet {
@@ -184,9 +198,18 @@ impl Search<'_> {
         let between = || set.rules[..at as usize].iter().filter(|rule| rule.line > by.line);
         let lets_messages_through = |rule: &&Rule| rule.allow && rule.actions != Actions::SUBSCRIBE;
 
+        let is_own_right = |rule: &Rule| lets_messages_through(&rule) && set.is_own_right(rule, deny);
+        let own_rights = (0..at)
+            .filter(|number| set.rule(*number).line != by.line && is_own_right(set.rule(*number)))
+            .map(|number| OwnRight { line: set.rule(number).line, text: set.text(number).into() })
+            .collect();
+
         let mut exceptions = Vec::new();
         let mut overruled = Vec::new();
         for allow in between().filter(lets_messages_through).filter(|allow| set.may_limit(deny, allow)) {
+            if is_own_right(allow) {
+                continue;
+            }
             if set.is_exception(allow, deny) {
                 exceptions.push(allow);
             } else if set.limits_usual_clients(deny, allow) {
@@ -200,6 +223,6 @@ impl Search<'_> {
         };
         let is_movable = exceptions.len() <= MOVED_EXCEPTIONS_MAX && !exceptions.iter().any(escapes_a_deny);
         let exceptions = exceptions.iter().map(|rule| rule.line).collect();
-        LateDeny { exceptions, overruled, is_movable, ..LateDeny::default() }
+        LateDeny { exceptions, own_rights, overruled, is_movable, ..LateDeny::default() }
     }
 }

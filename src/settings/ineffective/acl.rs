@@ -1,6 +1,6 @@
 //! The words for rules of an ACL that come too late. In Mosquitto's ACL a `deny` wins wherever it stands.
 
-use tidegate_access::{LateDeny, MOVED_EXCEPTIONS_MAX, RuleSet, Shadowed, Users};
+use tidegate_access::{LateDeny, MOVED_EXCEPTIONS_MAX, OwnRight, RuleSet, Shadowed, Users};
 
 use super::WARNINGS_MAX;
 
@@ -51,7 +51,27 @@ fn late_deny(deny: &LateDeny, line: u32) -> String {
             lines(others)
         ),
     };
-    format!("this deny {verdict}, because line {line} allows first; {advice}{caution}")
+    let choice = choice_about(&deny.own_rights);
+    format!("this deny {verdict}, because line {line} allows first; {advice}{choice}{caution}")
+}
+
+/// Offers both places for `rights`. Ordering them above the `deny` would leave a revoked user her rights, and
+/// ordering them below it would lock out a user who is only being restricted.
+fn choice_about(rights: &[OwnRight]) -> String {
+    if rights.is_empty() {
+        return String::new();
+    }
+
+    let quoted = |right: &OwnRight| format!("line {} ({:?})", right.line, right.text);
+    let mut named: Vec<String> = rights.iter().take(MOVED_EXCEPTIONS_MAX).map(quoted).collect();
+    if rights.len() > named.len() {
+        named.push(format!("and {} more", rights.len() - named.len()));
+    }
+    format!(
+        ". Despite the deny, its clients keep the rights of {}. To revoke such a right, put its line below the \
+         deny or remove it; if it is meant as an exception, keep it above the deny, but let it pass no other deny",
+        named.join(", ")
+    )
 }
 
 /// `line 6`, or `lines 6, 7, 9`.

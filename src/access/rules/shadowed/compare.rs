@@ -76,6 +76,16 @@ impl RuleSet {
         is_for_listener && &*allow.topic == EVERYTHING && &*deny.topic != EVERYTHING
     }
 
+    /// Whether `allow` lets a part of `deny` through for the very clients of that `deny`, or for some
+    /// connections of the one user or client that it names.
+    pub(super) fn is_own_right(&self, allow: &Rule, deny: &Rule) -> bool {
+        let allowed = &allow.conditions;
+        let denied = &deny.conditions;
+        let has_same_clients = self.has_all_clients(denied, allowed)
+            && (names_one(denied) || self.has_all_clients(allowed, denied));
+        has_same_clients && self.overlaps(allow, deny, &deny.topic) && !self.covers(allow, deny)
+    }
+
     fn has_all_clients(&self, wide: &Conditions, narrow: &Conditions) -> bool {
         let includes = |wide: &Option<NamePattern>, narrow: &Option<NamePattern>| {
             wide.as_ref().is_none_or(|wide| wide.matches(narrow.as_ref().map_or("*", |narrow| &narrow.0)))

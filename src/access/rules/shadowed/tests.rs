@@ -88,7 +88,6 @@ fn the_exceptions_between_a_late_deny_and_its_allow_are_named() {
     for rest in [
         "allow write +/commands/# user ann;deny write +/commands/#",
         "allow everything client panel;deny write +/commands/#",
-        "allow read pump-3/# user ann;deny everything user ann",
         "allow everything user ann;deny write pump-4/#",
         "allow read $queue/orders user worker;deny read +/orders",
     ] {
@@ -100,11 +99,32 @@ fn the_exceptions_between_a_late_deny_and_its_allow_are_named() {
 fn other_rules_that_the_move_overrules_are_named_apart() {
     for rest in [
         "allow write +/commands/# group g;deny write +/commands/#",
-        "allow read plant/# group g;deny everything group g",
-        "allow read plant/# client stolen;deny everything client stolen",
+        "allow read plant/# group g;deny everything user ann",
         "allow all meters/# anonymous;deny write %u/commands/#",
     ] {
         assert_eq!(passed(rest), (vec![], vec![2], true), "{rest}");
+    }
+}
+
+#[test]
+fn an_allow_for_the_very_clients_of_a_late_deny_is_named_wherever_it_stands() {
+    for (allow, deny) in [
+        ("allow read pump-3/# user ann", "deny everything user ann"),
+        ("allow read pump-3/# user ann listener local", "deny everything user ann"),
+        ("allow write pump-3/set user ann", "deny write +/set user ann"),
+        ("allow read plant/# group g", "deny everything group g"),
+        ("allow read plant/# client stolen", "deny everything client stolen"),
+    ] {
+        assert_eq!(passed(&format!("{allow};{deny}")), (vec![], vec![], true), "{allow}");
+
+        for (line, above) in [(1, [allow, DEVICES]), (2, [DEVICES, allow])] {
+            let text = format!("{}\n{deny}\ngroup g ann bob", above.join("\n"));
+            let set = RuleSet::parse("acl", &text, false).unwrap();
+            let found = set.shadowed(false, &is_pump).next().expect(allow);
+            // The deny is told to move above its first cause, which revokes that rule anyway.
+            let named = (found.by_line != line).then(|| OwnRight { line, text: allow.into() });
+            assert_eq!(found.deny.unwrap().own_rights, Vec::from_iter(named), "{text}");
+        }
     }
 }
 
