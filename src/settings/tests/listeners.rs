@@ -140,3 +140,23 @@ fn keys_that_do_not_go_together_are_refused_at_their_lines() {
 fn complaint(text: &str) -> String {
     Case::new(text).complaint()
 }
+
+#[test]
+fn an_acl_without_rules_gets_a_warning_if_a_listener_admits_clients_without_a_token() {
+    const TOKENS: &str =
+        "[jwt]\nacl_claim = 'acl'\nalgorithm = 'HS256'\nkey_file = 'key'\n[access]\nacl_file = 'acl'\n";
+    for (keys, count) in [
+        ("", 0),
+        ("client_ca_file = 'ca.pem'", 0),
+        ("allow_anonymous = true", 1),
+        ("client_ca_file = 'ca.pem'\nuser_from_cert = 'cn'", 1),
+    ] {
+        let case = Case::new(&format!("{TOKENS}[[listener]]\nurl = 'mqtt://127.0.0.1'\n{}", tls(keys)));
+        let case = case.file("key", "a secret of thirty-two bytes, or more").file("acl", "# only tokens");
+        let settings = case.settings();
+
+        let warnings = settings.access.empty_files(&settings.read_access().unwrap());
+        assert_eq!(warnings.len(), count, "{keys}: {warnings:?}");
+        assert!(warnings.iter().all(|warning| warning.contains("only a token with its own ACL")));
+    }
+}
