@@ -73,11 +73,12 @@ pub async fn open(mut startup: Startup, reload: &Reload, wake: &Arc<Notify>) -> 
         let options = StoreOptions { defers_rows: true, ..options };
         let wake = Arc::clone(wake);
         let opening = tokio::task::spawn_blocking(move || {
+            let is_new = !options.path.exists();
             let follows_crash = was_left_open(&options.path);
-            (follows_crash, Store::open(options, Arc::new(move || wake.notify_one())))
+            (is_new, follows_crash, Store::open(options, Arc::new(move || wake.notify_one())))
         });
         let extending = tokio::task::spawn_local(extend_start_timeout());
-        let (follows_crash, opened) = opening.await.map_err(RunError::OpenThread)?;
+        let (is_new, follows_crash, opened) = opening.await.map_err(RunError::OpenThread)?;
         extending.abort();
         match opened {
             // Another spare was faster, and may not have given the file its name yet.
@@ -91,6 +92,9 @@ pub async fn open(mut startup: Startup, reload: &Reload, wake: &Arc<Notify>) -> 
                 });
                 let (store, recovered) = whole.map_err(|error| RunError::OpenStore(path, error))?;
                 let Startup { settings, access, .. } = startup;
+                if is_new {
+                    log_new_store(&settings);
+                }
                 crate::reload::reconcile_passwords(&settings);
                 if let Some(path) = &settings.admin.pid_file
                     && let Err(error) = write_pid_file(path)
@@ -101,6 +105,25 @@ pub async fn open(mut startup: Startup, reload: &Reload, wake: &Arc<Notify>) -> 
             }
         }
     }
+}
+
+/// Logs where a store was created. Whoever sets `store.data_dir` on a site that has run without it leaves the
+/// backlog in the default directory, and would otherwise see only a healthy, empty gateway.
+fn log_new_store(settings: &Settings) {
+    let new = settings.data_dir.display();
+    let in_default = settings.default_data_dir.join(settings.store_path.file_name().unwrap_or_default());
+    let is_same_directory =
+        settings.default_data_dir.canonicalize().ok() == settings.data_dir.canonicalize().ok();
+    if is_same_directory || !in_default.exists() {
+        return info!("created a new store in {new}");
+    }
+
+    let old = settings.default_data_dir.display();
+    warn!(
+        "created a new store in {new}, although there is one in {old}. If that one is this gateway's, its \
+         messages stay there until the gateway runs with that directory again. Copy it over the new store only \
+         while the gateway is stopped and the new store has nothing queued"
+    );
 }
 
 /// Logs that the last run did not stop cleanly, and what `broker` has restored of it.

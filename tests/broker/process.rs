@@ -251,6 +251,25 @@ fn the_admin_interface_tells_health_status_and_metrics() {
 }
 
 #[test]
+fn a_start_that_creates_a_store_names_the_one_that_it_leaves_behind() {
+    const CREATED: &str = "created a new store in";
+    let state = tempfile::tempdir().unwrap();
+    let of_service = |folder: &str| GatewayOptions::new().variable("STATE_DIRECTORY", folder).start();
+    let data_dir = |gateway: &Gateway| gateway.folder().join("data").display().to_string();
+
+    let mut old = of_service(state.path().to_str().unwrap());
+    old.await_line(&["INFO", CREATED, &data_dir(&old)]);
+    assert!(old.stop().success());
+
+    let mut new = of_service(&data_dir(&old));
+    new.await_line(&["WARN", CREATED, &data_dir(&new), &data_dir(&old)]);
+    assert!(new.stop().success());
+    new.restart();
+    assert!(new.stop().success());
+    assert_eq!(new.log().matches(CREATED).count(), 1, "a store that exists is not new");
+}
+
+#[test]
 fn a_stopped_gateway_starts_again_and_again_on_the_same_data() {
     let mut gateway = Gateway::start();
     let mut client = Login::fresh(Version::V5, "client").open(gateway.address()).unwrap();
