@@ -158,7 +158,7 @@ impl Hub {
         let released = self.retry_for_consumers(now);
         let found_room = self.held.for_room() > 0 && self.retry_for_room(now);
         let resumed = !self.paused.is_empty() && self.resume_paused(now);
-        let has_passed = self.buffers.may_pass_parked() && self.pass_parked(now);
+        let has_passed = self.buffers.may_pass_parked() && !self.store_is_behind && self.pass_parked(now);
         released || found_room || resumed || has_passed
     }
 

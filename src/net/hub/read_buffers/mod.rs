@@ -4,6 +4,9 @@
 //! the packet's own buffer, which becomes the message. After two large packets of the same length the next
 //! one is expected to match, and is read at once into a buffer of that length.
 //!
+//! Reservations get the same half of the read buffers as [held](super::held) commands. With more, a packet would
+//! be read only to find no memory to wait in: it would be rejected at a full queue, or overfill the store's queue.
+//!
 //! A STOMP frame without `content-length` is *open-ended*: only its last byte tells its length. It is read in
 //! usual portions into a buffer that grows. A large one reserves room for the longest frame. If reservations
 //! grew instead, many such frames could fill the memory while none of them is complete. A frame whose command is
@@ -14,7 +17,7 @@
 
 mod reservations;
 
-use tidegate_model::limits::SMALL_PACKETS_PART;
+use tidegate_model::limits::{HELD_COMMANDS_PART, SMALL_PACKETS_PART};
 use tidegate_model::{ConnId, Mono};
 
 use super::connections::{Connections, Slot};
@@ -156,7 +159,7 @@ pub(super) struct ReadBuffers {
 
 impl ReadBuffers {
     pub(super) fn new(bytes_max: u64, frame_bytes_max: u64) -> Self {
-        let reservations = Reservations::new(bytes_max - bytes_max / SMALL_PACKETS_PART);
+        let reservations = Reservations::new(bytes_max / HELD_COMMANDS_PART);
         let open_ended_bytes_max = frame_bytes_max.min(bytes_max) as usize;
         Self {
             bytes: 0,
@@ -361,7 +364,7 @@ impl ReadBuffers {
         self.grant_waiting(slots, now);
     }
 
-    /// Shrinks the connection's reservation, if it has one, to the `bytes` of its command, which is now held for
+    /// Sets the connection's reservation, if it has one, to the `bytes` of its command, which is now held for
     /// `reason`.
     pub(super) fn note_held(
         &mut self,

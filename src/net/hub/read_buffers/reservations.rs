@@ -1,7 +1,7 @@
 //! Reservations of read buffers for large packets.
 //!
 //! The buffer of a large packet becomes the message, so its body is in memory once. All reservations fit into
-//! the bound on read buffers. A connection that gets none is not read until it does, in order of arrival, so
+//! half of the read buffers. A connection that gets none is not read until it does, in order of arrival, so
 //! a packet with a reservation can always complete. A peer that sends too slowly while others wait is
 //! disconnected. Streaming bodies to the disk would save this memory, but a slow publisher would hold up
 //! every commit.
@@ -9,6 +9,7 @@
 //! A complete packet whose command waits for room is *parked*. It keeps its memory until a consumer makes that
 //! room, and the consumer may first have to send a large packet itself. So parked packets never hold up a packet
 //! for other queues: it passes the waiters that would only be parked too, and alone it may exceed the limit.
+//! While the store is behind, no packet passes, since it would have to wait for the store too.
 //!
 //! Bounds: reservations by `bytes_max`, or else one packet beside the parked ones, which `held` bounds; waiters by
 //! the number of connections.
@@ -113,11 +114,10 @@ impl Reservations {
         self.granted.insert(id, reservation);
     }
 
-    /// Shrinks a reservation to the `bytes` of its command, which has left the buffer and waits at `stage`.
+    /// Sets a reservation to the `bytes` of its command, which has left the buffer and waits at `stage`.
     pub(super) fn complete(&mut self, id: ConnId, bytes: usize, stage: Stage) {
         let Some(reservation) = self.granted.get_mut(&id) else { return };
-        let bytes = bytes.min(reservation.bytes);
-        self.bytes -= (reservation.bytes - bytes) as u64;
+        self.bytes = self.bytes - reservation.bytes as u64 + bytes as u64;
         reservation.bytes = bytes;
 
         self.parked -= usize::from(reservation.stage == Stage::Parked);

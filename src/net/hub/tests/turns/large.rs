@@ -106,7 +106,7 @@ fn open_ended_frames_of_any_length_arrive_whole() {
 fn senders_that_stall_within_open_ended_frames_hold_up_large_messages_for_ten_seconds() {
     let mut rig = rig();
     let large = message(Form::OpenEnded, BODY_BYTES);
-    let stalled: Vec<_> = (0..5).map(|_| log_in(&mut rig, Form::OpenEnded)).collect();
+    let stalled: Vec<_> = (0..3).map(|_| log_in(&mut rig, Form::OpenEnded)).collect();
     send_from_all(&mut rig, &stalled, &large[..100_000], read);
 
     let other = log_in(&mut rig, Form::OpenEnded);
@@ -160,6 +160,49 @@ fn an_open_ended_frame_that_waits_for_room_reserves_only_its_length() {
         assert_eq!(rig.hub.waits_for(producer), Some(WaitsFor::Room));
     }
     assert!(rig.hub.buffers.reserved_bytes() < 14 * 101_000);
+}
+
+#[test]
+fn a_large_message_that_could_not_wait_for_room_is_not_read() {
+    for (form, body_bytes, count) in [
+        (Form::Mqtt, 500_000, 6),
+        (Form::StompWithLength, 500_000, 6),
+        (Form::OpenEnded, 500_000, 6),
+        // Thirty such packets fit into half of the buffers, but their messages take a little more.
+        (Form::Mqtt, 69_880, 32),
+    ] {
+        println!("{count} of {body_bytes} bytes as {form:?}");
+        let limits = BrokerConfig { read_buffers_bytes_max: 4 << 20, ..BrokerConfig::default() };
+        let (mut rig, _) = with_full_queue(limits);
+        let bytes = job(form, "t", body_bytes);
+        for number in 0..count {
+            let producer = log_in(&mut rig, form);
+            send_until_blocked(&mut rig, producer, &bytes);
+            assert!(rig.hub.waits_for(producer).is_some(), "producer {number} is rejected");
+        }
+    }
+}
+
+#[test]
+fn no_large_packet_passes_those_that_wait_for_the_store() {
+    let mut rig = Rig::new(one_at_a_time());
+    let archive = rig.open();
+    rig.receive(archive, &[connect("archive", false, 0), subscribe("#", 1)].concat());
+    rig.commit();
+    let [first, second] = ["first", "second"].map(|name| rig.connect(name));
+    let picture = |topic| job(Form::Mqtt, topic, 450_000);
+
+    rig.hub.set_store_backlog(rig.hub.limits.store_queue_bytes_max / 2 + 1);
+    send_until_blocked(&mut rig, first, &picture("a"));
+    let sent = send_until_blocked(&mut rig, second, &picture("b"));
+    let waits = [WaitsFor::Store, WaitsFor::ReadBuffers];
+    assert_eq!([first, second].map(|id| rig.hub.waits_for(id)), waits.map(Some));
+    assert_eq!(rig.hub.broker().stats().enqueued, 0);
+
+    rig.hub.set_store_backlog(0);
+    rig.write();
+    send_until_blocked(&mut rig, second, &picture("b")[sent..]);
+    assert_eq!(rig.hub.broker().stats().enqueued, 2);
 }
 
 /// Limits under which only one of the largest messages fits into the read buffers.
