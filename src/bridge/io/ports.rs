@@ -4,10 +4,12 @@
 
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::Duration;
 
 use tidegate_model::{ClientCommand, ClientEvent, Priority};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::time::timeout;
 
 use super::port::{PortRequests, port};
 
@@ -46,6 +48,18 @@ impl Ports {
             commands: Commands { open: commands, stalled: None },
             events: Events { open: events, first: 0 },
         })
+    }
+
+    /// Ends the connections, and waits at most `patience` until the broker has handled their last commands and
+    /// closed its ends. Deliveries that still come stay unsettled.
+    pub(crate) async fn close(self, patience: Duration) {
+        drop(self.commands);
+        let closed = async {
+            for (_, mut port) in self.events.open {
+                while port.recv().await.is_some() {}
+            }
+        };
+        let _is_late = timeout(patience, closed).await;
     }
 }
 
@@ -109,5 +123,38 @@ impl Commands {
 
     fn port(&self, priority: Priority) -> Option<&Sender<ClientCommand>> {
         self.open.iter().find(|(of, _)| *of == priority).map(|(_, port)| port)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::io::port::PortPeer;
+
+    async fn two_ports() -> (Ports, [PortPeer; 2]) {
+        let (requests, mut peers) = tokio::sync::mpsc::channel(2);
+        let ports = Ports::ask(&[Priority::Normal, Priority::High], 1, &requests).await.unwrap();
+        (ports, [(); 2].map(|()| peers.try_recv().unwrap()))
+    }
+
+    #[tokio::test]
+    async fn closing_waits_until_the_broker_has_closed_each_port() {
+        let (ports, peers) = two_ports().await;
+        let mut closing = pin!(ports.close(Duration::from_secs(3600)));
+        for peer in peers {
+            assert!(closing.as_mut().now_or_never().is_none());
+            assert!(peer.commands.is_closed());
+        }
+        assert!(closing.now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn closing_gives_up_on_a_broker_that_is_stalled() {
+        let (ports, _stalled) = two_ports().await;
+        assert!(timeout(Duration::from_secs(9), ports.close(Duration::from_millis(1))).await.is_ok());
     }
 }

@@ -33,6 +33,9 @@ use crate::uplink::Uplink;
 const SHUTDOWN_DRAIN_MILLIS_MAX: u64 = 500;
 /// Time to disconnect on both sides, in milliseconds.
 const SHUTDOWN_FLUSH_MILLIS_MAX: u64 = 1_000;
+/// Time for the local broker to handle the last settlements of a link that stops. After a reload, the next link
+/// takes the sessions over and resends all that is unsettled. The limit is for a stalled disk.
+const SHUTDOWN_SETTLE_MAX: Duration = Duration::from_secs(1);
 /// Pause before another attachment after the local broker ended one, in milliseconds.
 const ATTACH_PAUSE_MILLIS: u64 = 1_000;
 /// A timer that is served later than this shows that the thread has stood still.
@@ -144,6 +147,7 @@ impl LinkTask {
             self.pump(&mut ports);
             if stop_by.is_some_and(|at| self.uplink.link.is_quiet() || at <= Instant::now()) {
                 self.disconnect(&mut ports).await;
+                ports.close(SHUTDOWN_SETTLE_MAX).await;
                 return Ended::Stopped;
             }
 
