@@ -210,6 +210,27 @@ fn the_retained_values_of_a_relaxed_topic_are_written_once_in_its_time() {
 }
 
 #[test]
+fn a_retained_message_without_subscribers_does_not_wait_for_an_earlier_one_with_a_longer_within() {
+    let mut limits = limits();
+    let durability = Durability::Relaxed(10 * WITHIN);
+    limits.topic_rules.push(TopicRule { filter: "slow/#".into(), durability, disk_part: WHOLE_DISK });
+
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
+        let mut world = World::with(limits.clone(), 0);
+        for topic in ["slow/a", "relaxed/a"] {
+            let head = tidegate_model::MessageHead { qos, retain: true, ..Default::default() };
+            let message = tidegate_model::Message::new(topic, b"1", head);
+            world.command(PUBLISHER, ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message }));
+            assert!(world.round().is_none());
+        }
+
+        world.wait(750);
+        let batch = world.round().expect("the shorter time counts");
+        assert!(matches!(batch.ops[..], [Op::Put { .. }, Op::Put { .. }]), "{:?}", batch.ops);
+    }
+}
+
+#[test]
 fn the_settlement_of_a_relaxed_message_waits_for_the_next_commit_or_the_rules_time() {
     let mut world = World::with(limits(), 1);
     let settle_after_commit = |world: &mut World, topic| {
