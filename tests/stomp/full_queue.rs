@@ -60,9 +60,12 @@ fn all_jobs_finish(limits: &str, forms: &[Form]) {
             })
         })
         .collect();
-    // With the recipe, the last ones without a length wait for the read buffers instead.
+    // With the recipe, a frame without a length needs all memory for large packets. So only one is read, and the
+    // others wait with their first bytes in the read buffers.
     gateway.await_status("the producers to wait", |status| {
-        status["traffic"]["waiting_for_room"].as_u64().filter(|waiting| *waiting >= 11)
+        let for_room = status["traffic"]["waiting_for_room"].as_u64()?;
+        let unread = status["memory"]["tracked"]["read_buffers"].as_u64()? / (16 << 10);
+        (for_room > 0 && for_room + unread >= 11).then_some(())
     });
 
     let mut answer = sender(&gateway, forms[0], "results");

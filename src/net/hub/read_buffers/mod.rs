@@ -449,14 +449,14 @@ impl ReadBuffers {
     }
 
     /// The key of the connection to close if the read buffers exceed their limit: the one with the largest
-    /// buffer that has no reservation.
+    /// buffer that has no reservation, unless those that wait for a reservation are the cause.
     #[inline]
     pub(super) fn over_limit(&self, slots: &Connections) -> Option<usize> {
-        if self.bytes > self.bytes_max { self.largest_unreserved(slots) } else { None }
+        if self.bytes > self.bytes_max { self.next_to_close(slots) } else { None }
     }
 
     #[cold]
-    fn largest_unreserved(&self, slots: &Connections) -> Option<usize> {
+    fn next_to_close(&self, slots: &Connections) -> Option<usize> {
         let reserved = self.reservations.holders().filter_map(|id| slots.get(id));
         let reserved: u64 = reserved.map(|slot| slot.input.partial.capacity() as u64).sum();
         // A single reserved packet may exceed its share. The others are not to blame while they keep to
@@ -464,6 +464,15 @@ impl ReadBuffers {
         if reserved > 0 && self.bytes - reserved <= self.bytes_max / SMALL_PACKETS_PART {
             return None;
         }
+
+        // Producers pile up behind a full queue, each with the start of a packet. The largest buffer may then be
+        // the result of the worker that they wait for, so the one that has waited longest is closed.
+        let waiting = self.reservations.waiters().filter_map(|id| slots.get(id));
+        let waiting: u64 = waiting.map(|slot| slot.input.partial.capacity() as u64).sum();
+        if waiting > self.bytes_max / SMALL_PACKETS_PART {
+            return self.reservations.waiters().find_map(|id| slots.key(id));
+        }
+
         let others = slots.iter().filter(|(_, slot)| !slot.input.has_reservation());
         others.max_by_key(|(_, slot)| slot.input.partial.capacity()).map(|(key, _)| key)
     }

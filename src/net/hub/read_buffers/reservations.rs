@@ -98,6 +98,11 @@ impl Reservations {
         self.granted.keys().copied()
     }
 
+    /// The connections that wait for a reservation, in order of arrival.
+    pub(super) fn waiters(&self) -> impl Iterator<Item = ConnId> {
+        self.waiting.iter().map(|(id, _)| *id)
+    }
+
     /// Whether a new packet of `bytes` gets a reservation at once.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.waiting.is_empty() && self.fits(bytes)

@@ -238,6 +238,27 @@ fn the_largest_result_passes_producers_that_wait_for_its_worker() {
 }
 
 #[test]
+fn producers_that_fill_the_buffers_while_they_wait_do_not_cost_the_worker_its_connection() {
+    let (mut rig, _) = with_full_queue(one_at_a_time());
+    let worker = rig.connect("worker");
+    let result = job(Form::Mqtt, "results", 60_000);
+    rig.receive(worker, &result[..50_000]);
+
+    let bytes = job(Form::Mqtt, "t", 450_000);
+    let first = log_in(&mut rig, Form::Mqtt);
+    send_until_blocked(&mut rig, first, &bytes);
+    let producers: Vec<_> = (0..70).map(|_| log_in(&mut rig, Form::Mqtt)).collect();
+    for producer in &producers {
+        rig.receive(*producer, &bytes[..16 << 10]);
+    }
+    assert!(rig.hub.traffic().read_buffer_limit > 0);
+
+    assert_eq!(rig.receive(worker, &result[50_000..]), Turn::Continue);
+    rig.commit();
+    assert!(rig.take(worker).starts_with(&[0x40]), "a PUBACK");
+}
+
+#[test]
 fn a_producer_waits_no_longer_behind_one_that_has_left() {
     let (mut rig, _) = with_full_queue(one_at_a_time());
     let bytes = job(Form::OpenEnded, "t", 450_000);
