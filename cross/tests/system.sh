@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # Read by scripts that boot systemd in a Debian root of their own: `SYSTEM` is the root, `PLACE` the folder around it, `GROUP` the name of a
-# control group for it.
+# control group for it. With `OWN_NETWORK=true` it gets a network namespace too.
 
-readonly PATIENCE_SECS=60
+readonly PATIENCE_SECS="${PATIENCE_SECS:-60}"
 readonly CLEAN=(/usr/bin/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive)
 BOOT=
 INIT=
@@ -23,12 +23,12 @@ make_root() {
 }
 
 # `lay_commands FILE`: standard input is a file of commands, which `bash FILE` runs in the root as somebody would paste them. Each is shown with
-# the seconds since the first one. The first that fails is the last.
+# the seconds since the first one. The first that fails is the last. Standard error shows them, so that nothing enters a `$(...)`.
 lay_commands() {
     {
         cat <<'END'
 began="$EPOCHREALTIME"
-show() { printf '\n[%5.1f s] $ %s\n' "$(awk "BEGIN { print $EPOCHREALTIME - $began }")" "${1%%$'\n'*}"; }
+show() { printf '\n[%5.1f s] $ %s\n' "$(awk "BEGIN { print $EPOCHREALTIME - $began }")" "${1%%$'\n'*}" >&2; }
 set -eT
 trap 'show "$BASH_COMMAND"' DEBUG
 END
@@ -38,13 +38,14 @@ END
 
 # In the root's mounts, with the files, programs and devices of this machine.
 beside() { nsenter --target "$INIT" --mount "$@"; }
-booted() { nsenter --target "$INIT" --mount --pid --cgroup --uts --ipc --root "${CLEAN[@]}" "$@"; }
+booted() { nsenter --target "$INIT" --mount --pid --cgroup --uts --ipc --net --root "${CLEAN[@]}" "$@"; }
 journal() { booted journalctl --unit tidegate --no-pager --output cat "$@"; }
 property() { booted systemctl show --property "$1" --value tidegate; }
 
 boot() {
-    local tries=0
-    "$ROOT/cross/tests/boot" "$SYSTEM" "$GROUP" </dev/null >"$PLACE/boot.log" 2>&1 &
+    local tries=0 network=()
+    if "${OWN_NETWORK:-false}"; then network=(unshare --net); fi
+    "${network[@]}" "$ROOT/cross/tests/boot" "$SYSTEM" "$GROUP" </dev/null >"$PLACE/boot.log" 2>&1 &
     BOOT=$!
     until INIT="$(pgrep --parent "$BOOT" --exact systemd)" && booted systemctl is-system-running --wait >/dev/null 2>&1; do
         kill -0 "$BOOT" 2>/dev/null || die "systemd does not start in the root, see $PLACE/boot.log"
@@ -55,7 +56,8 @@ boot() {
 }
 
 unboot() {
-    if [ -z "$BOOT" ]; then return; fi
+    # In a trap, a bare `return` has the exit code of the script, which would end the trap before the next machine.
+    if [ -z "$BOOT" ]; then return 0; fi
     # Takes its child along, systemd, and that is the end of every process of the namespace.
     kill -KILL "$BOOT" 2>/dev/null || true
     wait "$BOOT" 2>/dev/null || true
