@@ -1,10 +1,15 @@
-//! Many gateways with one configuration: the one of `config/examples/fleet`, and an inventory of names.
+//! The files of `config/examples/fleet`: the site that the playbook installs, and one configuration for many
+//! gateways. The playbook needs root and systemd, so `cross/tests/fleet-test` runs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, needs, program};
+use crate::harness::{
+    Ca, Gateway, GatewayOptions, Login, Message, Version, folder_on_disk, free_port, manual_block, needs,
+    program, program_word, run_program,
+};
 
 /// What every gateway reads.
 const SHARED: &str = include_str!("../../config/examples/fleet/tidegate.toml");
@@ -14,6 +19,58 @@ const DEVICE: &str = "device:$7$101$AeqTvLxu0XvZ6CYy$nEQoRCXQaWLx+aYouLLoHdxpTWx
 const GATEWAYS_DEFAULT: usize = 3;
 /// Messages of each of them.
 const MESSAGES: usize = 5;
+
+#[test]
+fn check_has_no_warning_for_a_site_of_the_manuals_loop_with_the_shared_files() {
+    let folder = folder_on_disk();
+    let site = make_site(folder.path());
+    let check = || {
+        let listener = format!("listener[0].url=mqtts://127.0.0.1:{}", free_port());
+        let config = site.join("tidegate.toml").display().to_string();
+        let data = folder.path().join("data").display().to_string();
+        let words = ["check", "--config", &config, "--data-dir", &data, "--set", &listener];
+        run_program(&words, folder.path())
+    };
+
+    // The shared files name the central CA, and no site has a copy of it.
+    let without_ca = check().output;
+    assert!(without_ca.contains("warning: ") && without_ca.contains("datacenter-ca.pem"), "{without_ca}");
+
+    Ca::new("central").write(&site.join("datacenter-ca.pem"));
+    let done = check();
+    assert!(done.status.success() && !done.output.contains("warning"), "{}", done.output);
+    for line in [
+        r#"priority = "high""#,
+        r#"filter = "+/commands/#""#,
+        r#"time_property = "time""#,
+        r#"bridge = "datacenter""#,
+        r#"remote = "see""#,
+        r#"on_denial = "retry""#,
+    ] {
+        assert!(done.output.contains(line), "{line}\n{}", done.output);
+    }
+}
+
+#[test]
+fn the_central_broker_of_the_example_has_all_lines_that_the_manual_gives_it() {
+    let configuration = include_str!("../../config/examples/fleet/central/central.conf");
+    let acl = include_str!("../../config/examples/fleet/central/acl");
+    let tutorial = manual_block("docs/tutorial.md", "central.conf");
+    let written: Vec<&str> = tutorial.split("EOF").collect();
+    let blocks = [
+        (acl, written[1].trim_start_matches('\'').to_owned()),
+        (configuration, written[3].trim_start_matches('\'').to_owned()),
+        (acl, manual_block("docs/device-commands.md", "user sender")),
+        (acl, manual_block("docs/fleet.md", "%u/health")),
+        (acl, manual_block("docs/fleet.md", "+/ask")),
+    ];
+
+    for (file, block) in blocks {
+        for line in block.trim().lines() {
+            assert!(file.lines().any(|it| it == line), "the example lacks: {line}");
+        }
+    }
+}
 
 #[test]
 fn the_examples_have_the_configuration_that_init_writes() {
@@ -68,6 +125,24 @@ fn gateways_with_one_configuration_forward_under_their_own_names() {
     let names: Vec<&String> = arrived.keys().collect();
     assert_eq!(names, inventory.iter().collect::<Vec<_>>());
     println!("{count} gateways, {MESSAGES} messages from each: {names:?}");
+}
+
+/// Runs the manual's loop in `folder`, and adds the shared files to its first site, as the playbook does.
+fn make_site(folder: &Path) -> PathBuf {
+    let script = format!(
+        "set -e
+        tidegate() {{ {} \"$@\"; }}
+        openssl() {{ echo secret; }}
+        mkdir sites central
+        {}
+        cp -r \"$0\"/config/examples/fleet/shared/. sites/site-7",
+        program_word(),
+        manual_block("docs/fleet.md", "tidegate init")
+    );
+    let mut shell = Command::new("sh");
+    let done = shell.args(["-c", &script, env!("CARGO_MANIFEST_DIR")]).current_dir(folder).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+    folder.join("sites/site-7")
 }
 
 /// A gateway whose own name is the only thing that is not shared; the central broker stands in for the one of

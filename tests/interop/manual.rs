@@ -14,7 +14,7 @@ use crate::harness::{Page, moved, pages, program, words};
 use crate::interop::tools;
 
 /// Commands that are not run here, by their first word, and why.
-const ELSEWHERE: [(&str, &str); 22] = [
+const ELSEWHERE: [(&str, &str); 21] = [
     ("cross/", "builds or emulates; cross/README.md says how it is tested"),
     ("tests/run", "runs this test"),
     ("cargo", "builds"),
@@ -31,7 +31,6 @@ const ELSEWHERE: [(&str, &str); 22] = [
     ("umount", "mounts disks"),
     ("docker", "needs Docker; cross/tests/container-test builds and runs the same files"),
     ("ssh", "goes to another machine"),
-    ("ansible-playbook", "goes to other machines"),
     ("aws", "goes to a cloud"),
     ("az", "goes to a cloud"),
     ("certbot", "goes to a certificate authority"),
@@ -218,10 +217,11 @@ fn every_command_of_the_manual_that_stays_on_this_machine_works() {
         let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
         tools::apart().map(|apart| run(page, commands, folder.path(), apart))
     };
-    // The walk-throughs begin with no gateway, and have tests of their own. The page on Mosquitto needs
-    // systemd, so `cross/tests/move-test` runs its commands, and `cross/tests/container-test` those for containers.
+    // The walk-throughs begin with no gateway, and have tests of their own. The other three pages need root,
+    // so `move-test`, `fleet-test` and `container-test` in `cross/tests` run their commands.
     let has_own_test = |name: &str| {
-        walkthroughs::PAGES.contains(&name) || ["docs/mosquitto.md", "docs/containers.md"].contains(&name)
+        walkthroughs::PAGES.contains(&name)
+            || ["docs/mosquitto.md", "docs/fleet.md", "docs/containers.md"].contains(&name)
     };
     for page in pages().into_iter().filter(|page| !has_own_test(&page.name)) {
         let commands = to_run(&page);

@@ -1,9 +1,50 @@
-# Puts one configuration on all gateways:  ansible-playbook -i inventory.ini --ask-become-pass playbook.yml
-# Beside this file: the package, tidegate.toml, passwords (made with: tidegate passwd passwords DEVICE) and, for each gateway, the password
-# that the datacenter knows it by: secrets/NAME.
-- hosts: gateways
+# Installs tidegate on all gateways, with the files of shared/ and sites/NAME/ as /etc/tidegate. See docs/fleet.md.
+#
+#   ansible-playbook -i inventory.ini --ask-become-pass playbook.yml
+#
+# The gateways need Debian or a system that is based on it, with systemd. Variables, for the inventory or for -e:
+#
+#   tidegate_package            the package
+#   tidegate_test_bridge=false  skips `tidegate bridge test`, for a site without its uplink
+#   tidegate_overwrite=true     also replaces and removes files that somebody has made or changed on the gateway
+- name: Collect the files of all sites, before any gateway is touched
+  hosts: gateways
+  gather_facts: false
+  any_errors_fatal: true
+  vars:
+    site: "sites/{{ inventory_hostname }}"
+    # Hidden files are those of editors and of version control.
+    list_files: find -L . -type f ! -path '*/.*' | cut -c 3- | LC_ALL=C sort
   tasks:
-    # Otherwise cloud-init restores the image's host name at each boot, and with it the gateway's name at the datacenter.
+    - name: Look for the site's directory
+      ansible.builtin.assert:
+        that: (playbook_dir ~ '/' ~ site ~ '/tidegate.toml') is file
+        fail_msg: "{{ site }}/tidegate.toml is missing. Make the site's directory with the loop in docs/fleet.md."
+        quiet: true
+
+    - name: List the files
+      ansible.builtin.set_fact:
+        tidegate_shared_files: "{{ lookup('ansible.builtin.pipe', 'cd shared && ' ~ list_files).splitlines() }}"
+        tidegate_site_files: "{{ lookup('ansible.builtin.pipe', 'cd ' ~ (site | quote) ~ ' && ' ~ list_files).splitlines() }}"
+
+    - name: Let no site's copy hide a shared file
+      vars:
+        copies: "{{ tidegate_site_files | intersect(tidegate_shared_files) }}"
+      ansible.builtin.assert:
+        that: copies | length == 0
+        fail_msg: "Both shared/ and {{ site }}/ have {{ copies | join(', ') }}. Delete or rename the site's copy."
+        quiet: true
+
+- name: Roll out to one site, and then to five at a time
+  hosts: gateways
+  serial: [1, 5]
+  any_errors_fatal: true
+  become: true
+  gather_facts: false
+  vars:
+    upload: /var/cache/tidegate-rollout
+  tasks:
+    # Otherwise cloud-init restores the image's host name at each boot.
     - name: Look for cloud-init
       ansible.builtin.stat:
         path: /etc/cloud/cloud.cfg.d
@@ -16,10 +57,10 @@
         mode: "0644"
       when: cloud_init.stat.exists
 
+    # Devices find the gateway under the names in its certificate.
     - name: Give the gateway its name
       ansible.builtin.hostname:
         name: "{{ inventory_hostname }}"
-      when: ansible_facts['service_mgr'] == "systemd"
 
     - name: Copy the package
       ansible.builtin.copy:
@@ -27,57 +68,43 @@
         dest: /var/cache/tidegate.deb
         mode: "0644"
 
-    - name: Install it
+    # A new package restarts a running gateway.
+    - name: Install the package
       ansible.builtin.apt:
         deb: /var/cache/tidegate.deb
-      notify: Restart tidegate
 
-    - name: Copy the passwords
+    - name: Make a directory for the upload, which only root can open
+      ansible.builtin.file:
+        path: "{{ upload }}"
+        state: directory
+        mode: "0700"
+
+    - name: Upload the configuration
       ansible.builtin.copy:
-        src: "{{ item.from }}"
-        dest: "/etc/tidegate/{{ item.to }}"
-        owner: root
-        group: tidegate
-        mode: "0640"
-      loop:
-        - { from: passwords, to: passwords }
-        - { from: "secrets/{{ inventory_hostname }}", to: datacenter.password }
-      loop_control:
-        label: "{{ item.to }}"
-      notify: Restart tidegate
+        src: "{{ playbook_dir }}/{{ 'shared' if item in tidegate_shared_files else 'sites/' ~ inventory_hostname }}/{{ item }}"
+        dest: "{{ upload }}/{{ item | dirname }}/"
+        mode: preserve
+      loop: "{{ tidegate_shared_files + tidegate_site_files }}"
+      # --diff would print passwords and keys.
+      diff: false
 
-    # A file with a mistake must not wait for the next power cut. In this folder the check finds conf.d and the secrets.
-    - name: Copy the configuration that all gateways share
-      ansible.builtin.copy:
-        src: tidegate.toml
-        dest: /etc/tidegate/tidegate.toml.new
-        owner: root
-        group: tidegate
-        mode: "0640"
+    - name: Check and test the new configuration, and then apply it
+      ansible.builtin.script:
+        cmd: >-
+          rollout.sh {{ upload }}
+          {{ 'test' if tidegate_test_bridge | default(true) | bool else 'no-test' }}
+          {{ 'overwrite' if tidegate_overwrite | default(false) | bool else 'keep' }}
+          {{ (tidegate_shared_files + tidegate_site_files) | map('quote') | join(' ') }}
+      register: rollout
+      changed_when: "'The new configuration is in effect.' in rollout.stdout_lines"
 
-    - name: Check it as the service will read it
-      ansible.builtin.command: tidegate check --config /etc/tidegate/tidegate.toml.new
-      changed_when: false
-
-    - name: Install it
-      ansible.builtin.copy:
-        src: tidegate.toml
-        dest: /etc/tidegate/tidegate.toml
-        owner: root
-        group: tidegate
-        mode: "0640"
-      notify: Restart tidegate
+    - name: Show the warnings and the changes
+      ansible.builtin.debug:
+        var: rollout.stdout_lines
+      when: rollout.stdout | default('') | length > 0
 
     - name: Start it now, and with the machine after each power cut
-      ansible.builtin.service:
+      ansible.builtin.systemd:
         name: tidegate
         enabled: true
         state: started
-      when: ansible_facts['service_mgr'] == "systemd"
-
-  handlers:
-    - name: Restart tidegate
-      ansible.builtin.service:
-        name: tidegate
-        state: restarted
-      when: ansible_facts['service_mgr'] == "systemd"
