@@ -167,12 +167,13 @@ fn operate(world: &mut World) {
         let seen = &mut world.observed;
         let mut hub = world.gateway.process.as_ref().unwrap().hub();
         let broker = hub.broker_mut();
-        let (done, counter) = match kind {
-            0 => (broker.purge_some(QUEUE, now), &mut seen.purged),
-            1 => (broker.move_some(QUEUE, Some("later"), now), &mut seen.moved_out),
-            2 => (broker.move_some("later", Some(QUEUE), now), &mut seen.moved_in),
-            _ => (broker.move_some("dead-letters", None, now), &mut seen.moved_in),
+        let (queue, action, counter) = match kind {
+            0 => (QUEUE, SearchAction::Purge, &mut seen.purged),
+            1 => (QUEUE, SearchAction::Move(Some("later")), &mut seen.moved_out),
+            2 => ("later", SearchAction::Move(Some(QUEUE)), &mut seen.moved_in),
+            _ => ("dead-letters", SearchAction::Move(None), &mut seen.moved_in),
         };
+        let done = broker.resume_search(queue, action, usize::MAX, now);
         *counter += done.map_or(0, |progress| progress.done);
         drop(hub);
         // A page is loaded with the next commit.

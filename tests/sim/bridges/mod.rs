@@ -19,10 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::{LinkConfig, Rule};
-use tidegate_broker::Broker;
-use tidegate_broker::operate::{OperateError, Progress, SearchAction};
+use tidegate_broker::operate::SearchAction;
 use tidegate_model::link::placement::backups;
-use tidegate_model::{BrokerConfig, ConnId, MessageHead, Now, Priority, Qos};
+use tidegate_model::{BrokerConfig, ConnId, MessageHead, Priority, Qos};
 
 use crate::kit::{NEVER, Random, SECOND, Tally, commands, seeds};
 use world::{World, limits};
@@ -33,22 +32,6 @@ const QOS1: Qos = Qos::AtLeastOnce;
 const QUEUE: &str = "$bridge/dc";
 /// Forwarded with RETAIN, each by a rule of its own.
 const TREES: [&str; 2] = ["s", "t"];
-
-/// The requests of the web UI, which are steps of a search whose cursor the broker keeps.
-trait WebRequests {
-    fn purge_some(&mut self, queue: &str, now: Now) -> Result<Progress, OperateError>;
-    fn move_some(&mut self, queue: &str, to: Option<&str>, now: Now) -> Result<Progress, OperateError>;
-}
-
-impl WebRequests for Broker {
-    fn purge_some(&mut self, queue: &str, now: Now) -> Result<Progress, OperateError> {
-        self.resume_search(queue, SearchAction::Purge, usize::MAX, now)
-    }
-
-    fn move_some(&mut self, queue: &str, to: Option<&str>, now: Now) -> Result<Progress, OperateError> {
-        self.resume_search(queue, SearchAction::Move(to), usize::MAX, now)
-    }
-}
 
 fn rule(filter: &str) -> Rule {
     Rule { filter: filter.into(), ..Rule::default() }
