@@ -67,6 +67,11 @@ pub struct RemoteGateway {
 }
 
 impl RemoteArgs {
+    /// Whether the command asks a gateway behind the central broker.
+    pub(crate) fn is_given(&self) -> bool {
+        self.via.is_some()
+    }
+
     /// The remote gateway, if one is named, or else the one with these settings.
     pub(crate) fn reach(&self, local: &SettingsArgs) -> anyhow::Result<AdminClient> {
         let (Some(name), Some(url)) = (&self.gateway, &self.via) else {

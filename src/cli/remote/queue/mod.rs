@@ -349,6 +349,10 @@ impl CommonArgs {
         added
     }
 
+    fn payloads(&self) -> show::Payloads {
+        if self.remote.is_given() { show::Payloads::Withheld } else { show::Payloads::Included }
+    }
+
     fn print(&self, answer: &QueueResponse) -> anyhow::Result<ExitCode> {
         self.print_as("Processed", answer)
     }
@@ -358,7 +362,7 @@ impl CommonArgs {
         if self.json {
             output::show_json(&serde_json::to_string(answer)?)?;
         } else {
-            show::print(answer, verb)?;
+            show::print(answer, verb, self.payloads())?;
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -165,7 +165,7 @@ impl CommonArgs {
             let matches = counted(found, "match", "matches");
             let total = messages(self.length(queue)?.max(found));
             let at_least = if has_more { "At least " } else { "" };
-            show::peeked(&seen, &format!("{at_least}{matches} among {total}.\n"))?;
+            show::peeked(&seen, &format!("{at_least}{matches} among {total}.\n"), self.payloads())?;
         } else {
             // Programs get the number of all matches, whatever it costs.
             let matches = if has_more { self.all_matches(queue, filter)?.max(found) } else { found };

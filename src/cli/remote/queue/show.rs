@@ -16,13 +16,31 @@ use crate::say;
 /// The property of a dead letter that holds milliseconds since 1970.
 const DEAD_LETTER_TIME: &str = "dead-letter-time";
 
+/// Whether a response has the payloads of its messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Payloads {
+    Included,
+    /// A gateway sends none through the central broker.
+    Withheld,
+}
+
+impl Payloads {
+    /// What stands for a payload whose text the response lacks.
+    fn placeholder(self) -> &'static str {
+        match self {
+            Self::Included => "(not text)",
+            Self::Withheld => "(payload withheld: it is shown only on the gateway)",
+        }
+    }
+}
+
 /// Prints a response. `verb` says what was done to the messages that it counts, such as `Moved`.
-pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> {
-    let Some(screen) = Screen::stdout() else { return say(&for_pipe(response)) };
+pub(super) fn print(response: &QueueResponse, verb: &str, payloads: Payloads) -> anyhow::Result<()> {
+    let Some(screen) = Screen::stdout() else { return say(&for_pipe(response, payloads)) };
     match response {
         QueueResponse::Queues(lines) => show(&queues(lines, screen.columns)),
         QueueResponse::Messages(shown, left) => {
-            peeked(shown, &format!("{} queued.\n", counted(*left, "message is", "messages are")))
+            peeked(shown, &format!("{} queued.\n", counted(*left, "message is", "messages are")), payloads)
         }
         QueueResponse::Progress(done, _) | QueueResponse::Found(FoundPart { done, .. }) => {
             show(&format!("{verb} {}.\n", messages(*done)))
@@ -34,8 +52,9 @@ pub(super) fn print(response: &QueueResponse, verb: &str) -> anyhow::Result<()> 
 }
 
 /// Prints messages on a terminal, below the line `verdict`.
-pub(super) fn peeked(shown: &[Peeked], verdict: &str) -> anyhow::Result<()> {
-    show_with_verdict(&shown.iter().map(message).fold(verdict.to_owned(), |out, one| out + &one), verdict)
+pub(super) fn peeked(shown: &[Peeked], verdict: &str, payloads: Payloads) -> anyhow::Result<()> {
+    let messages: String = shown.iter().map(|one| message(one, payloads)).collect();
+    show_with_verdict(&format!("{verdict}{messages}"), verdict)
 }
 
 /// A table of the queues that one name selects, such as the priorities of a bridge.
@@ -53,11 +72,13 @@ pub(super) fn queues(lines: &[QueueLine], columns: usize) -> String {
     table::fitted(head, &lines.iter().map(row).collect::<Vec<_>>(), columns)
 }
 
-fn message(message: &Peeked) -> String {
+fn message(message: &Peeked, payloads: Payloads) -> String {
     let at = instant(message.published);
     let size = bytes(message.payload_bytes);
-    let text =
-        message.text.as_deref().map_or_else(|| "(not text)".to_owned(), |text| payload(Some(text), None));
+    let text = message
+        .text
+        .as_deref()
+        .map_or_else(|| payloads.placeholder().to_owned(), |text| payload(Some(text), None));
     let mut out = format!("\n{at}  {}  {size}\n  {}\n", whole(&message.topic), whole(&text));
     for (name, value) in &message.properties {
         let time = if name == DEAD_LETTER_TIME { value.parse().ok() } else { None };
@@ -78,10 +99,10 @@ fn whole(text: &str) -> String {
     plain(text, usize::MAX).into()
 }
 
-fn for_pipe(response: &QueueResponse) -> String {
+fn for_pipe(response: &QueueResponse, payloads: Payloads) -> String {
     match response {
         QueueResponse::Queues(lines) => piped_queues(lines),
-        QueueResponse::Messages(messages, left) => piped_messages(messages, *left),
+        QueueResponse::Messages(messages, left) => piped_messages(messages, *left, payloads),
         QueueResponse::Progress(done, _) | QueueResponse::Found(FoundPart { done, .. }) => {
             format!("{done} messages\n")
         }
@@ -100,10 +121,10 @@ fn piped_queues(lines: &[QueueLine]) -> String {
     out
 }
 
-fn piped_messages(messages: &[Peeked], left: u64) -> String {
+fn piped_messages(messages: &[Peeked], left: u64, payloads: Payloads) -> String {
     let mut out = format!("{left} messages wait\n");
     for message in messages {
-        let text = message.text.as_deref().unwrap_or("(not text)").escape_debug().to_string();
+        let text = message.text.as_deref().unwrap_or(payloads.placeholder()).escape_debug().to_string();
         let _ = writeln!(out, "{}  {} bytes  {text}", message.topic.escape_debug(), message.payload_bytes);
         for (name, value) in &message.properties {
             let _ = writeln!(out, "    {}: {}", name.escape_debug(), value.escape_debug());
