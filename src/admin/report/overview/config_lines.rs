@@ -11,15 +11,14 @@ use tidegate_model::{BrokerConfig, Overflow, Priority};
 /// The limits of queues and the ACL file, as the configuration sets them.
 #[derive(Debug, Default)]
 pub struct ConfigLines {
-    is_mosquitto_conf: bool,
     limits: BrokerConfig,
     acl_file: Option<PathBuf>,
 }
 
 impl ConfigLines {
-    /// Copies the queue limits. With `is_mosquitto_conf`, remedies name Mosquitto's keys.
-    pub fn new(limits: &BrokerConfig, acl_file: Option<PathBuf>, is_mosquitto_conf: bool) -> Self {
-        Self { is_mosquitto_conf, limits: limits.clone(), acl_file }
+    /// Copies the queue limits.
+    pub fn new(limits: &BrokerConfig, acl_file: Option<PathBuf>) -> Self {
+        Self { limits: limits.clone(), acl_file }
     }
 
     pub(super) fn acl_file(&self) -> Option<&Path> {
@@ -27,7 +26,7 @@ impl ConfigLines {
     }
 
     pub(super) fn is_mosquitto_conf(&self) -> bool {
-        self.is_mosquitto_conf
+        self.limits.is_mosquitto_conf
     }
 
     /// The keys that limit `queue` and their place, such as `messages_max in [queue]`. `None`: it has no
@@ -39,7 +38,7 @@ impl ConfigLines {
         };
         let line = |key: LimitKey, in_mosquitto: &'static str| match resolved.source(key) {
             _ if key.is_default_in(&resolved.limits) => None,
-            LimitSource::General if self.is_mosquitto_conf => {
+            LimitSource::General if self.limits.is_mosquitto_conf => {
                 Some((in_mosquitto, "mosquitto.conf".to_owned()))
             }
             _ => Some((key.name(), self.section(key, &resolved))),

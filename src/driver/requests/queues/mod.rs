@@ -124,8 +124,7 @@ fn progress(
 fn refusal(broker: &Broker, error: OperateError) -> RequestError {
     let limits = broker.limits();
     if let OperateError::TargetFull { kind, queue } = &error
-        && let Some(limit) =
-            ConfigLines::new(limits, None, limits.is_mosquitto_conf).queue_limit(*kind, queue)
+        && let Some(limit) = ConfigLines::new(limits, None).queue_limit(*kind, queue)
     {
         let queue = plain(&kind.api_name(queue), NAME_BYTES_MAX);
         return RequestError::rejected(FullTarget { queue, limit });
