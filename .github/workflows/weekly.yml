@@ -57,3 +57,19 @@ jobs:
       - run: rustup default 1.95.0
       - run: cross/package amd64
       - run: sudo cross/tests/move-test target/cross/packages/tidegate_*_amd64.deb
+
+  # The playbook, with the Ansible of each Debian. It boots systemd too.
+  fleet:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [bookworm, trixie]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95.0
+      - run: cross/package amd64
+      - run: sudo SUITE=${{ matrix.suite }} cross/tests/fleet-test target/cross/packages/tidegate_*_amd64.deb
