@@ -107,11 +107,18 @@ fn first(command: &str) -> String {
 }
 
 fn stays_here(command: &str) -> bool {
-    // These ask questions, ask a central broker, or need a disk that is lost or a listener with mutual TLS.
-    // All have tests of their own.
+    // These ask questions, ask a central broker, or need a disk that is lost, a listener with mutual TLS or a
+    // power cut. All have tests of their own.
     let asks =
         (command.contains("tidegate init") && !command.contains("--output")) || command.contains("then asks");
-    let others = ["tidegate fleet", "tidegate bridge test", "tidegate store forget", " --via ", " --cert "];
+    let others = [
+        "tidegate fleet",
+        "tidegate bridge test",
+        "tidegate store forget",
+        " --via ",
+        " --cert ",
+        "power-cut-test.py",
+    ];
     if asks || others.iter().any(|other| command.contains(other)) {
         return false;
     }
