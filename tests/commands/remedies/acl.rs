@@ -53,9 +53,10 @@ fn a_first_acl_for_the_topics_of_the_fleet_closes_no_others() {
 
 #[test]
 fn no_line_is_advised_that_denies_all_readings_of_a_rule() {
-    let site =
-        Site::start(&format!("{FLEET}\n[[bridge.out]]\nfilter = 'hall/#'\nremote_prefix = 'tidegate/a/'"));
-    let advice = site.check();
+    let bridge = "[[bridge]]\nname = 'datacenter'\nurl = 'mqtt://127.0.0.1:1'\nclient_id = 'site'\n\
+                  out = [{ filter = 'hall/#', remote_prefix = 'tidegate/a/' }]\n";
+    let gateway = GatewayOptions::new().config(&format!("{bridge}{FLEET}")).start();
+    let advice = gateway.run(&["check"]).output.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(advice.contains("hall/# reaches the fleet's topics"), "{advice}");
     assert!(!advice.contains("deny write hall/#"), "{advice}");
 }
