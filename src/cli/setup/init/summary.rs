@@ -46,7 +46,9 @@ pub(crate) struct Summary<'a> {
 impl Summary<'_> {
     pub(crate) fn text(&self, verdict: &TrialOutcome) -> String {
         let names: Vec<&str> = self.files.iter().map(|file| &*file.name).collect();
-        let mut text = format!("\nWritten to {}:\n{}", self.folder.display(), wrapped(&names.join(", "), 2));
+        // The names can take any number of lines. They come first, so that the rest fits a screen.
+        let mut text = self.certified_names().unwrap_or_default();
+        text += &format!("\nWritten to {}:\n{}", self.folder.display(), wrapped(&names.join(", "), 2));
         if let Some(devices) = &self.answers.devices {
             text += &self.for_devices(devices);
         }
@@ -76,6 +78,13 @@ impl Summary<'_> {
         text + &self.central_broker_needs() + "\n" + &self.verdict(verdict)
     }
 
+    /// Says for which names the server certificate was made. `None`: there is no certificate.
+    fn certified_names(&self) -> Option<String> {
+        let names = self.answers.devices.as_ref()?.tls_names.as_ref()?;
+        let names = pki::with_local_names(names).join(", ");
+        Some(wrapped(&format!("The certificate is valid for {names}. --tls-names sets other names."), 0))
+    }
+
     fn for_devices(&self, devices: &Devices) -> String {
         let mut text = String::new();
         if !devices.generated.is_empty() {
@@ -89,10 +98,7 @@ impl Summary<'_> {
             text +=
                 &format!("The ACL gives each device the topics below its name: {}/#\n", devices.logins[0].0);
         }
-        if let Some(names) = &devices.tls_names {
-            let names = pki::with_local_names(names).join(", ");
-            text +=
-                &wrapped(&format!("The certificate is valid for {names}. --tls-names sets other names."), 0);
+        if devices.tls_names.is_some() {
             text += &wrapped(&format!("Devices need the CA file {}", self.folder.join(pki::CA).display()), 0);
         }
         text
