@@ -70,7 +70,8 @@ fn assert_servers(broker: &Path, cases: &[Case]) {
     let pairs: Vec<_> = cases.iter().flat_map(|case| VERSIONS.map(|version| (case, version))).collect();
     for pairs in pairs.chunks(AT_ONCE) {
         let files = &Files::new();
-        let sockets: Vec<_> = pairs.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        // Mosquitto's bridge tries only the first address of a name. In a container, that is ::1.
+        let sockets: Vec<_> = pairs.iter().map(|_| TcpListener::bind("localhost:0").unwrap()).collect();
         let mut lines = String::new();
         for ((case, _), socket) in pairs.iter().zip(&sockets) {
             let port = socket.local_addr().unwrap().port();
