@@ -148,7 +148,8 @@ fn messages_cross_a_socks_server_with_tls_from_end_to_end() {
     let central = Central::start(&mosquitto);
     let port = free_port();
     let mut command = Command::new(microsocks);
-    command.args(["-i", "127.0.0.1", "-p", &port.to_string()]);
+    // Without `-b` it tries only the first address of a name. In a container, that of localhost is ::1.
+    command.args(["-i", "127.0.0.1", "-b", "127.0.0.1", "-p", &port.to_string()]);
     let _proxy = Service::start(&mut command, port, &central.file("microsocks.txt"));
     let keys = format!("{}proxy = \"socks5://127.0.0.1:{port}\"\n", central.trust());
     let gateway = central.gateway(&format!("mqtts://localhost:{}", central.tls), &keys);
