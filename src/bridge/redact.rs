@@ -198,6 +198,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(tidegate_model::testing::proptest_config())]
+
         #[test]
         fn payloads_are_hidden_as_if_each_were_compared_whole(
             payloads in prop::collection::vec(prop::collection::vec(prop::sample::select(&b"aab \n\xc3\xa9\xf0\x9f"[..]), 0..20), 1..4),
