@@ -76,6 +76,7 @@ KEEP_ALIVE_SECONDS = 30
 # The CONNACK codes for a wrong login. paho-mqtt 2 translates them to those of MQTT 5.0.
 WRONG_LOGIN = (4, 5, 0x86, 0x87)
 SUBACK_FAILURE = 0x80
+PINGREQ = b"\xc0\x00"
 
 # On Windows, time.monotonic can be too coarse for the time of a PUBACK.
 now = time.perf_counter
@@ -189,7 +190,7 @@ class Connection:
         else:
             self._client = mqtt.Client(client_id=NAME)
         self._client.on_connect = self._on_connack
-        self._client.on_message = self._on_sign_of_life
+        self._client.on_log = self._on_log
         self._client.on_publish = self._on_puback
         self._client.on_subscribe = self._on_suback
         self._client.on_unsubscribe = self._on_unsuback
@@ -255,11 +256,15 @@ class Connection:
     def ping_if_quiet(self) -> None:
         """Keeps a stalled disk, and a shutdown that waits for it, from looking like a power cut.
 
-        paho-mqtt has no call for PINGREQ. But the gateway answers each subscription to its uptime without the disk.
+        Only a PINGRESP passes the PUBACKs that wait for the disk. paho-mqtt has no call for a PINGREQ, and with a
+        short keep alive it would close the connection at a power cut. So the packet goes straight to the socket,
+        between two of paho's own.
         """
-        if now() - max(self.heard_at, self._pinged_at) > PING_SECONDS:
+        stream = self._client.socket()
+        is_quiet = now() - max(self.heard_at, self._pinged_at) > PING_SECONDS
+        if is_quiet and stream and not self._client.want_write():
             self._pinged_at = now()
-            self._client.subscribe(UPTIME)
+            stream.send(PINGREQ)
 
     def subscribe(self, topic: str, receive: Callable[[bytes], None]) -> None:
         def on_message(_client: object, _data: object, received: mqtt.MQTTMessage) -> None:
@@ -284,8 +289,10 @@ class Connection:
     def _on_connack(self, _client: object, _data: object, _flags: object, code: Any, *_: object) -> None:
         self._connack = getattr(code, "value", code)
 
-    def _on_sign_of_life(self, *_: object) -> None:
-        self.heard_at = now()
+    def _on_log(self, _client: object, _data: object, _level: int, text: str) -> None:
+        """paho-mqtt has no other callback for a PINGRESP."""
+        if "PINGRESP" in text:
+            self.heard_at = now()
 
     def _on_suback(self, _client: object, _data: object, _mid: int, codes: Any, *_: object) -> None:
         self.heard_at = now()

@@ -14,6 +14,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -31,6 +32,7 @@ QUEUE = "power-cut-test"
 RIGHTS = [f"allow all $queue/{QUEUE} user {USER}", f"allow read $SYS/broker/uptime user {USER}"]
 PASSED, LOST, CANNOT_RUN, NOT_RETURNED = range(4)
 SCENE_SECONDS_MAX = 600
+STALL_SECONDS = 6
 
 
 class CachingCard:
@@ -264,10 +266,11 @@ def slow_stop(site):
     site.allow(RIGHTS)
     script = Script(site, "--rounds", "1")
 
-    # On a stalled disk, a stopping gateway keeps its connections for longer than the script waits for a PUBACK.
+    # The stall alone outlasts the silence that the script takes for a power cut, and so does the stop that waits for the disk.
     script.expect("PULL THE PLUG")
     run("fsfreeze", "--freeze", site.card.folder)
     try:
+        time.sleep(STALL_SECONDS)
         site.gateway.child.terminate()
         assert "The connection was closed" in next(script.lines())
     finally:

@@ -64,7 +64,7 @@ fn neither_a_cut_network_nor_a_stop_counts_as_a_power_cut() {
 #[test]
 #[ignore = "slow"]
 fn a_stop_that_waits_for_a_stalled_disk_does_not_count_as_a_power_cut() {
-    play("slow_stop", "2");
+    play("slow_stop", "1,2");
 }
 
 #[test]
