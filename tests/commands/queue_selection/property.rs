@@ -120,11 +120,15 @@ fn the_question_an_export_and_the_purge_agree_and_the_rest_stays_in_order() {
         assert_eq!(serials(&export(&gateway, "dc", &flags)), serials(selected));
 
         let mut desk = type_in(&gateway, &[&["purge", "dc"], &flags[..]].concat());
-        let question = unwrapped(&desk.shows(&["[y/N]"])).replace(',', "");
-        assert!(question.contains(&format!("delete {count} of {BACKLOG} messages")), "{question}");
-        desk.press("y\n");
-        let verdict = desk.shows(&["Deleted", ".\r\n"]).replace(',', "");
-        assert!(verdict.contains(&format!("Deleted {count} message")), "{verdict}");
+        if count == 0 {
+            desk.shows(&["no match among", "nothing was deleted"]);
+        } else {
+            let question = unwrapped(&desk.shows(&["[y/N]"])).replace(',', "");
+            assert!(question.contains(&format!("delete {count} of {BACKLOG} messages")), "{question}");
+            desk.press("y\n");
+            let verdict = desk.shows(&["Deleted", ".\r\n"]).replace(',', "");
+            assert!(verdict.contains(&format!("Deleted {count} message")), "{verdict}");
+        }
 
         left = rest.len();
         assert_eq!(serials(&export(&gateway, "dc", &[])), serials(rest));
