@@ -26,9 +26,9 @@ impl Broker {
         self.dispatcher.journal.spend_free_commits(now.mono);
     }
 
-    /// See [`Journal::split_everywhere`](crate::journal::Journal::split_everywhere).
-    pub fn split_everywhere(&mut self) {
-        self.dispatcher.journal.split_everywhere();
+    /// See [`Journal::split_every`](crate::journal::Journal::split_every).
+    pub fn split_every(&mut self, bytes: u64) {
+        self.dispatcher.journal.split_every(bytes);
     }
 
     /// Injects a fault that a test must detect: drops the first waiting message of each bridge queue without

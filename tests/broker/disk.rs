@@ -342,6 +342,30 @@ fn alarms_still_get_in_when_telemetry_has_filled_its_part_of_the_disk() {
 }
 
 #[test]
+fn the_largest_packet_for_the_wal_of_an_older_file_fits_behind_unwritten_messages() {
+    let mut gateway =
+        GatewayOptions::new().config("store.ring = '1MiB'\nlimits.packet_max = '64KiB'\n").start();
+    let consumer = Login::persistent(Version::V5, "consumer");
+    consumer.open(gateway.address()).unwrap().subscribe("plant/#", 1).unwrap();
+    assert!(gateway.stop().success());
+    gateway.use_config("[[topic_rule]]\nfilter = 'plant/#'\ndurability = 'relaxed'\nwithin = '10s'\n");
+    gateway.restart();
+    gateway.await_line(&["limits.packet_max is lowered to 704.0 KiB"]);
+
+    // The rule keeps the first message in the open batch.
+    let sizes = [100_000, 720_000];
+    let mut camera = Login::fresh(Version::V5, "camera").open(gateway.address()).unwrap();
+    for (number, bytes) in (1..).zip(sizes) {
+        assert!(camera.publish(&noise("plant/1", number, bytes)).unwrap() < 0x80);
+    }
+    assert!(gateway.stop().success());
+
+    gateway.restart();
+    let mut consumer = consumer.open(gateway.address()).unwrap();
+    assert_eq!(sizes.map(|_| consumer.message().unwrap().payload.len()), sizes);
+}
+
+#[test]
 fn a_packet_that_the_wal_of_an_older_file_does_not_take_is_refused_and_others_go_on() {
     let mut gateway = Gateway::start();
     let consumer = Login::persistent(Version::V5, "consumer");

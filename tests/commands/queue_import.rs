@@ -1,6 +1,8 @@
 //! What `tidegate queue import` and `tidegate queue move` say when they stop halfway.
 
-use crate::harness::{Gateway, GatewayOptions, admin, free_port};
+use serde_json::json;
+
+use crate::harness::{Gateway, GatewayOptions, Random, admin, free_port};
 
 #[test]
 fn an_import_that_stops_gives_its_count_with_the_line_and_the_reason() {
@@ -79,4 +81,29 @@ fn a_move_to_a_full_bridge_with_drop_head_names_the_limit_and_counts_the_rest() 
     gateway.run(&["queue", "purge", "dc"]);
     let ended = gateway.run(&["queue", "move", "aside", "--to", "dc", "--filter", "other"]);
     assert_eq!(ended.output, "4 messages\n");
+}
+
+#[test]
+fn an_import_that_exceeds_a_record_of_the_write_ahead_log_does_not_stop_the_store() {
+    let config = "[store]\nring = '1MiB'\n[limits]\npacket_max = '64KiB'\n";
+    let mut gateway = GatewayOptions::new().config(config).start();
+    let socket = gateway.folder().join("data/admin.sock");
+    let mut random = Random::for_test("large import");
+    // The payloads are random, so that no compression makes them fit.
+    let mut line = |bytes| format!("{}\n", json!({ "topic": "a", "payload": random.text(bytes) }));
+    // The queue has to exist: the store splits the messages of a new one by itself.
+    assert_eq!(import(&gateway, "jobs", "a", 1).0, Some(0));
+
+    let many: String = [50_000; 20].into_iter().chain([60_000, 720_000, 60_000]).map(&mut line).collect();
+    let (code, said) = admin::send(&socket, "POST /api/v1/queues/jobs/import", &many).unwrap();
+    assert!(code == 200 && said.contains("\"imported\":23"), "{code} {said}");
+
+    let (code, said) = admin::send(&socket, "POST /api/v1/queues/jobs/import", &line(800_000)).unwrap();
+    assert!(code == 409 && said.contains("a larger `store.ring`"), "{code} {said}");
+
+    assert_eq!(import(&gateway, "other", "a", 1).0, Some(0));
+    assert_eq!(gateway.run(&["queue", "move", "jobs", "--to", "other"]).output, "24 messages\n");
+    gateway.kill();
+    gateway.restart();
+    assert_eq!(["jobs", "other"].map(|queue| queued(&gateway, queue, "a")), [0, 25]);
 }

@@ -11,7 +11,8 @@ use super::batch::OpenBatch;
 use super::{Journal, Place};
 
 /// The least distance between two points at which the store may split a batch into separate writes, in bytes
-/// of memory.
+/// of memory. It is a sixteenth of the smallest write-ahead log, which a record has to spare beside the largest
+/// message.
 const PART_BYTES_MIN: u64 = 64 << 10;
 
 /// The latest point at which the store may split the current batch into separate writes, or else the batch's
@@ -46,11 +47,10 @@ impl SplitPoints {
 }
 
 impl Journal {
-    /// Lets the store split a batch at every permitted point, however small the parts. For simulations, whose
-    /// batches are small.
+    /// Replaces [`PART_BYTES_MIN`]. For simulations, whose batches and write-ahead logs are small.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn split_everywhere(&mut self) {
-        self.split_points.part_bytes_min = 1;
+    pub(crate) fn split_every(&mut self, bytes: u64) {
+        self.split_points.part_bytes_min = bytes;
     }
 
     /// Deletes a row that nothing refers to. A crash may leave it, and the next start deletes it.

@@ -254,9 +254,13 @@ impl<'a> Step<'a> {
         let mut bytes = 0;
         for entry in part.entries {
             let seq = entry.seq;
-            if action.is_change() && self.stretch.count == 0 {
-                next = seq;
-                break;
+            if action.is_change() {
+                if self.stretch.count == 0 {
+                    next = seq;
+                    break;
+                }
+                // Together with the open batch, a part can be larger than a record of the write-ahead log.
+                dispatcher.journal.split_point();
             }
 
             bytes += u64::from(entry.message.size());

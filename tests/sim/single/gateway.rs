@@ -209,9 +209,8 @@ impl Gateway {
             card::place_queues(&mut limits);
         }
         let mut broker = Broker::new(limits.clone(), seed);
-        if seed.is_multiple_of(3) {
-            broker.split_everywhere();
-        }
+        // This write-ahead log is smaller than the configuration allows, so its parts shrink with it.
+        broker.split_every(if seed.is_multiple_of(3) { 1 } else { limits.wal_bytes / 16 });
         if setup.trusts_disk {
             broker.trust_disk();
         }

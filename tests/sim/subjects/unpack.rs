@@ -174,7 +174,7 @@ impl World {
         let queues = opened.1.queues.clone();
         self.core = Core::restore(opened, Broker::new(self.limits.clone(), 1), self.core.now);
         if self.random.one_in(2) {
-            self.core.broker.split_everywhere();
+            self.core.broker.split_every(1);
         }
         let has_pieces = self.core.broker.unpack_stats().unwrap().incomplete_messages > 0;
         self.tally.count("starts with pieces", has_pieces.into());
