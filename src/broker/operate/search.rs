@@ -25,6 +25,9 @@ use crate::unpack::Unpack;
 /// A position in a search has a message's sequence number in these low bits, and the number of its queue in
 /// the [`Selection`] above them.
 const SEQ_BITS: u32 = 44;
+/// One step of a purge or a move may fill one in so many parts of the store's queue. A step does not wait for
+/// room there, because a flood of messages could keep it waiting for ever.
+const STORE_QUEUE_PART: u64 = 4;
 
 /// The conditions by which an operator selects messages. The default selects all.
 #[derive(Clone, Debug, Default)]
@@ -304,7 +307,13 @@ impl<'a> Step<'a> {
                 }
             }
             let dealt_with = found.messages.len() + usize::try_from(found.done).unwrap_or(usize::MAX);
-            if dealt_with >= self.stretch.count.min(OPERATE_MESSAGES_MAX) || bytes >= OPERATE_BYTES_MAX {
+            let has_used_share = action.is_change()
+                && dispatcher.journal.memory() as u64
+                    >= dispatcher.limits.store_queue_bytes_max / STORE_QUEUE_PART;
+            if dealt_with >= self.stretch.count.min(OPERATE_MESSAGES_MAX)
+                || bytes >= OPERATE_BYTES_MAX
+                || has_used_share
+            {
                 next = seq + 1;
                 break;
             }

@@ -56,8 +56,8 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send) -> Tally {
     on_all_cores(seeds, |n, list| seed(n, list, Planted::default()))
 }
 
-/// Each line has a seed and its kind: `devices`, `rules`, `card`, `failing` or `any`. `auto` follows if a
-/// campaign has drawn that hold, and then `delays` if it has drawn those.
+/// Each line has a seed and its kind: `devices`, `rules`, `card`, `failing`, `delays` or `any`. `auto` follows
+/// if a campaign has drawn that hold, and then `delays` if it has drawn those.
 fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
     FAILED_ONCE.lines().filter(|line| !line.contains(" chain #")).filter_map(|line| {
         let (number, theme) = line.split('#').next()?.trim().split_once(' ')?;
@@ -72,6 +72,8 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
             steps_with_card(n)
         } else if theme == "failing" {
             steps_with_failing_consumers(n)
+        } else if theme == "delays" {
+            steps_with_delays(n)
         } else {
             action::steps(n, STEPS)
         };
