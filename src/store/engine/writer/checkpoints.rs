@@ -1,0 +1,176 @@
+//! When the writer starts a checkpoint, at which position of the WAL, and what follows from its outcome.
+
+use tidegate_model::Capacity;
+
+use super::Writer;
+use crate::counters::set;
+use crate::engine::checkpoint::Outcome;
+use crate::hot::{Hot, Packing, Snapshot};
+use crate::wal::Point;
+
+/// A checkpoint stays this far behind the head (or an eighth of the WAL): what is settled quickly never gets
+/// to redb.
+const LAG_BYTES: u64 = 1 << 20;
+
+/// Unsettled bytes beyond the lag that are worth a checkpoint (or an eighth of the WAL).
+const CHECKPOINT_BYTES: u64 = 1 << 20;
+
+/// Settled bytes in the cold tier that are worth a checkpoint.
+const DEAD_BYTES: u64 = 32 << 20;
+
+/// Settled bytes that are worth a checkpoint when there is nothing else to do.
+const IDLE_DEAD_BYTES: u64 = 1 << 20;
+
+/// Why a checkpoint is to be taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A routine check, which starts a checkpoint only if a threshold is reached.
+    Threshold,
+    /// The store is idle, so lower thresholds apply.
+    Idle,
+    /// A record of this many bytes waits for room.
+    Room(u64),
+    /// Everything must move to the cold tier, as when the store closes or a backup begins.
+    Close,
+}
+
+impl Writer {
+    /// Takes a snapshot if `cause` calls for one, nothing is staged and no checkpoint is in progress.
+    pub(crate) fn start_checkpoint(&mut self, cause: Cause) -> Option<Snapshot> {
+        let shared = self.shared.clone();
+        let mut hot = shared.hot();
+        let (point, packing) = self.checkpoint_point(&hot, cause)?;
+        self.is_checkpointing = true;
+        self.is_repacking = packing.is_some();
+        Some(Snapshot { is_last: cause == Cause::Close, ..hot.snapshot(point, packing) })
+    }
+
+    fn checkpoint_point(&self, hot: &Hot, cause: Cause) -> Option<(Point, Option<Packing>)> {
+        if self.is_checkpointing || self.staged.is_some() {
+            return None;
+        }
+        let sweep = self.is_worth_a_sweep(hot, cause);
+        if let Some(packing) = self.packing(hot, cause, sweep) {
+            return Some((self.wal.head_point(), Some(packing)));
+        }
+        let advance = match cause {
+            Cause::Threshold => self.wal_threshold_reached(hot),
+            Cause::Idle => self.shared.pending_filters.has_read(),
+            Cause::Room(_) => true,
+            Cause::Close => {
+                hot.has_changes() || self.wal.used() > 0 || !self.shared.pending_filters.is_empty()
+            }
+        };
+        if !sweep && !advance {
+            return None;
+        }
+        let point = self.choose_point(hot, cause);
+        let has_more = sweep || cause == Cause::Close || self.shared.pending_filters.has_read();
+        (has_more || point.lsn > self.wal.tail()).then_some((point, None))
+    }
+
+    /// Whether removing settled segments is worth a checkpoint. The less room there is, the lower the
+    /// threshold.
+    fn is_worth_a_sweep(&self, hot: &Hot, cause: Cause) -> bool {
+        let room_report = &self.shared.room_report;
+        if cause == Cause::Idle && room_report.is_tight() && self.may_gain_room(hot) {
+            return true;
+        }
+        let dead_min = if cause == Cause::Threshold { DEAD_BYTES } else { IDLE_DEAD_BYTES };
+        let is_worth = self.sweep_again || hot.dead_bytes >= dead_min.min(room_report.sweep_bytes());
+        is_worth && !(self.sweep_failed && self.is_cold_full())
+    }
+
+    /// Whether an idle checkpoint may gain any room at all.
+    fn may_gain_room(&self, hot: &Hot) -> bool {
+        let would_repack = hot.leftovers.may_repack() && self.packing(hot, Cause::Idle, true).is_some();
+        would_repack
+            || hot.has_removals()
+            || self.shared.cold.region().space().is_stale()
+            || self.backlogs.files().iter().any(|file| file.may_gain_room())
+    }
+
+    /// How much to repack, if there are too many settled runs or an idle store can gain space. Repacking
+    /// first needs space, so a full disk postpones it.
+    pub(super) fn packing(&self, hot: &Hot, cause: Cause, sweep: bool) -> Option<Packing> {
+        if self.shared.capacity() == Capacity::Full {
+            return None;
+        }
+        let crowded =
+            hot.needs_repack().then(|| Packing { excess: hot.sums.runs - hot.runs_max / 2, full_too: true });
+        match cause {
+            Cause::Threshold => crowded,
+            // A batch waits for one attempt only: packing may not help.
+            Cause::Room(_) if hot.needs_repack_first() && !self.is_repacking => crowded,
+            Cause::Idle if sweep && hot.sums.runs > 0 => {
+                Some(Packing { excess: hot.sums.runs, full_too: false })
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the limits on memory or on the ballast require moving everything to the cold tier.
+    fn must_empty_wal(&self, hot: &Hot) -> bool {
+        self.overhead(hot) >= self.wal.size() / 2 || self.are_rows_full(hot) || self.outgrows_ballast(hot)
+    }
+
+    fn lag(&self) -> u64 {
+        LAG_BYTES.min(self.wal.size() / 8)
+    }
+
+    fn wal_threshold_reached(&self, hot: &Hot) -> bool {
+        let worth_bytes = self.lag() + CHECKPOINT_BYTES.min(self.wal.size() / 8);
+        let is_half_full = self.wal.used() >= self.wal.size() / 2;
+        let has_backlog = self.wal.used() >= worth_bytes && hot.sums.live_bytes >= worth_bytes;
+        self.must_empty_wal(hot) || is_half_full || has_backlog
+    }
+
+    /// Chooses the checkpoint's position: the usual lag behind the head, or closer if room is needed.
+    fn choose_point(&self, hot: &Hot, cause: Cause) -> Point {
+        let tail = self.wal.tail();
+        let target = self.wal.head().saturating_sub(self.lag());
+        let usual = self.wal.point_at_or_before(target).filter(|p| p.lsn >= tail);
+        let usual = usual.unwrap_or_else(|| self.wal.point_at_or_after(tail));
+        let point = match cause {
+            _ if self.must_empty_wal(hot) => self.wal.head_point(),
+            Cause::Threshold | Cause::Idle => usual,
+            Cause::Close => self.wal.head_point(),
+            Cause::Room(need) => {
+                let end = self.wal.head() + need + self.wal.reserve();
+                let least = self.wal.point_at_or_after(end.saturating_sub(self.wal.size()));
+                if least.lsn > usual.lsn { least } else { usual }
+            }
+        };
+        // Without room in redb, the checkpoint can only pass records whose messages are all settled.
+        let limit = if self.is_cold_full() { hot.oldest_live() } else { None };
+        match limit {
+            Some(oldest) if oldest < point.lsn => self.wal.point_at_or_before(oldest).unwrap_or(usual),
+            _ => point,
+        }
+    }
+
+    /// Applies the outcome of the running checkpoint, and frees the WAL up to its position if it succeeded.
+    pub(crate) fn end_checkpoint(&mut self, outcome: Outcome) {
+        self.is_checkpointing = false;
+        match outcome {
+            Outcome::Done { point, again } => {
+                self.wal.release(point.lsn);
+                self.sweep_again = again;
+                self.cold_full = self.is_cold_full() && !self.shared.wal_fits();
+                self.sweep_failed = false;
+            }
+            Outcome::NoSpace => {
+                self.sweep_failed = self.cold_full;
+                self.cold_full = true;
+            }
+        }
+        let hot = self.shared.hot();
+        self.messages_full = self.overhead(&hot) >= self.wal.size() || self.outgrows_ballast(&hot);
+        self.rows_full = self.are_rows_full(&hot);
+        self.coming_bytes = hot.sums.disk_bytes();
+        self.reported_coming_bytes = self.coming_bytes;
+        drop(hot);
+        set(&self.shared.counters.ring_used_bytes, self.wal.used());
+        self.backlogs.report_room(&self.shared);
+    }
+}
