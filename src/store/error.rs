@@ -49,13 +49,11 @@ pub enum StoreError {
     /// The file's content is inconsistent. A start renames and replaces such a file.
     #[error("the store's file is damaged: {0}")]
     Damaged(String),
-    /// A batch or a message is larger than the largest WAL record.
-    #[error("a batch of {bytes} bytes is larger than the write-ahead log takes at once ({max} bytes)")]
-    BatchTooLarge {
+    /// The disk has no room for a batch that is larger than a record of the WAL.
+    #[error("its disk, or store.disk_max, has no room for {bytes} bytes that must be stored in one step")]
+    NoRoomForBatch {
         /// The encoded size of the batch.
         bytes: u64,
-        /// The size of the largest record, in bytes.
-        max: u64,
     },
     /// An option or a request is not valid; the message says why.
     #[error("{0}")]

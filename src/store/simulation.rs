@@ -82,6 +82,8 @@ pub struct InlineStore {
     paused_checkpoint: Option<PausedCheckpoint>,
     blocked: bool,
     has_checkpoint_failed: bool,
+    /// Why the store has stopped.
+    failure: Option<StoreError>,
     sabotage: Sabotage,
     /// Keys of rows that keep their value.
     frozen: BTreeSet<Box<[u8]>>,
@@ -126,6 +128,7 @@ impl InlineStore {
             paused_checkpoint: None,
             blocked: false,
             has_checkpoint_failed: false,
+            failure: None,
             sabotage,
             frozen: BTreeSet::new(),
         };
@@ -210,7 +213,17 @@ impl InlineStore {
 
     /// Whether a request is waiting, or a batch is staged but not committed.
     pub fn has_work(&self) -> bool {
-        !self.queue.is_empty() || !self.loads.is_empty() || self.writer.has_staged()
+        !self.queue.is_empty() || !self.loads.is_empty() || self.writer.has_staged() || self.has_unlogged()
+    }
+
+    /// Whether a batch that no record takes waits for its checkpoint.
+    pub fn has_unlogged(&self) -> bool {
+        self.writer.has_unlogged()
+    }
+
+    /// Why the store has stopped, if it has.
+    pub fn failure(&self) -> Option<&StoreError> {
+        self.failure.as_ref()
     }
 
     /// Whether a checkpoint is in progress or about to start.
@@ -228,18 +241,28 @@ impl InlineStore {
         if self.shared.has_failed() {
             return;
         }
-        let result = self.stage_all().and_then(|urgent| {
-            // With the receipt out, whoever waited does not wait for the commit any more.
-            let wanted = urgent && !self.sabotage.acknowledge_early;
-            if wanted || linger_is_over { self.commit() } else { Ok(()) }
-        });
+        let result = self.stage_and_commit(linger_is_over);
         self.note(result);
+    }
+
+    fn stage_and_commit(&mut self, linger_is_over: bool) -> Result<(), StoreError> {
+        if self.has_unlogged() {
+            self.commit()?;
+        }
+
+        let urgent = self.stage_all()?;
+        self.blocked |= self.has_unlogged();
+
+        // With the receipt out, whoever waited does not wait for the commit any more.
+        let wanted = urgent && !self.sabotage.acknowledge_early;
+        if wanted || linger_is_over || self.has_unlogged() { self.commit() } else { Ok(()) }
     }
 
     fn note(&mut self, result: Result<(), StoreError>) {
         if let Err(error) = result {
             self.shared.fail(&error.to_string());
             self.queue.clear();
+            self.failure = Some(error);
         }
     }
 
@@ -433,6 +456,7 @@ impl InlineStore {
     pub fn back_up(&mut self, options: &StoreOptions) -> Result<Arc<SimMedia>, StoreError> {
         self.turn(true);
         self.run_checkpoint(None);
+        self.commit_unlogged();
         self.checkpoint(Cause::Close);
         self.run_checkpoint(None);
         let files = self.backlogs.files();
@@ -440,6 +464,15 @@ impl InlineStore {
         let source = Source::begin(&self.shared, &files, self.shared.checkpoint_lock())?;
         source.write(&(backup.clone() as Arc<dyn Media>), &settings(options), &Passwords::Unknown)?;
         Ok(backup)
+    }
+
+    /// Runs checkpoints until no batch is unlogged, or the store has stopped.
+    fn commit_unlogged(&mut self) {
+        while self.has_unlogged() && !self.shared.has_failed() {
+            self.writer.retry_after_full();
+            self.turn(true);
+            self.run_checkpoint(None);
+        }
     }
 
     /// The store that a restore makes of a backup.
@@ -465,6 +498,7 @@ impl InlineStore {
         for _ in 0..4 {
             self.turn(true);
             self.run_checkpoint(None);
+            self.commit_unlogged();
             self.writer.retry_after_full();
         }
         if !self.shared.has_failed() && !self.blocked {
@@ -472,7 +506,8 @@ impl InlineStore {
             self.run_checkpoint(None);
         }
         if self.shared.has_failed() {
-            return Err(StoreError::Options("the store has failed".to_owned()));
+            let unknown = || StoreError::Options("the store has failed".to_owned());
+            return Err(self.failure.take().unwrap_or_else(unknown));
         }
         if self.blocked {
             return Ok(false);

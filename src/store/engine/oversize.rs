@@ -7,6 +7,8 @@
 //!
 //! A start, a stop, the end of a session or many wills can be large too. Such work marks split points, at
 //! which a restart could begin. A transaction has none. The receipt comes after the last part.
+//!
+//! Splitting only saves time and wear: a checkpoint commits a part that is still too large.
 
 use hashbrown::HashSet;
 use tidegate_model::QueueId;

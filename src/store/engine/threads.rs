@@ -32,7 +32,7 @@ const REOPEN_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often a page load is retried while the database is reopened.
 const REOPEN_RETRY_EVERY: Duration = Duration::from_millis(5);
 
-/// How long closing waits for a full disk.
+/// How long closing waits for a full disk. It waits for a slow disk as long as that takes.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The writer's thread.
@@ -97,7 +97,9 @@ impl WriterThread {
                     return self.last_checkpoint(worker);
                 }
                 let since = *closing_since.get_or_insert_with(Instant::now);
-                if since.elapsed() > CLOSE_WAIT_MAX {
+                let has_room =
+                    worker.writer.checkpoint_running() && signals.outcome != Some(Outcome::NoSpace);
+                if !has_room && since.elapsed() > CLOSE_WAIT_MAX {
                     return Err(StoreError::Options("closing found no room for the last batches".to_owned()));
                 }
             }

@@ -45,7 +45,7 @@ pub struct Worker {
     loads: LoadSender,
     /// How long a batch that is not urgent may wait.
     linger: Duration,
-    /// Whether the first batch in `queue` waits for room in the WAL.
+    /// Whether a batch waits for a checkpoint: an unlogged one, or the first in `queue` for room in the WAL.
     blocked: bool,
     /// The deadline for committing the staged batches.
     flush_by: Option<Instant>,
@@ -92,7 +92,7 @@ impl Worker {
         }
     }
 
-    /// Whether a batch waits for room in the WAL.
+    /// Whether a batch waits for a checkpoint.
     pub fn is_blocked(&self) -> bool {
         self.blocked
     }
@@ -112,12 +112,21 @@ impl Worker {
             self.scratch_tried = Instant::now();
         }
 
-        let (blocked, urgent) = self.stage_all()?;
-        self.blocked = blocked;
+        // The receipt of an unlogged batch is due as soon as its checkpoint has ended.
+        if self.writer.has_unlogged() {
+            self.commit()?;
+        }
+
+        let (lacks_room, urgent) = self.stage_all()?;
+        self.blocked = lacks_room || self.writer.has_unlogged();
+        if self.blocked {
+            // No commit can be delayed now, so the running checkpoint need not be throttled.
+            self.shared.cold.region().throttle.store(false, Ordering::Relaxed);
+        }
 
         let is_overdue = self.flush_by.is_some_and(|at| Instant::now() >= at);
         let is_large = || self.writer.gathered_bytes() >= LINGER_BYTES_MAX;
-        if urgent || is_overdue || closing || is_large() {
+        if urgent || is_overdue || closing || self.writer.has_unlogged() || is_large() {
             self.commit()?;
         }
 
@@ -157,8 +166,6 @@ impl Worker {
                     Staged::NoRoom(unstaged, bytes) => {
                         self.queue.push_front(Item::Batch(unstaged));
                         self.checkpoint(Cause::Room(bytes));
-                        // No commit can be delayed now, so the running checkpoint need not be throttled.
-                        self.shared.cold.region().throttle.store(false, Ordering::Relaxed);
                         return Ok((true, urgent));
                     }
                 }
@@ -201,7 +208,7 @@ impl Worker {
     /// Starts a checkpoint, if `cause` calls for one.
     pub(crate) fn checkpoint(&mut self, cause: Cause) {
         if let Some(snapshot) = self.writer.start_checkpoint(cause) {
-            let hurry = matches!(cause, Cause::Close | Cause::Room(_));
+            let hurry = matches!(cause, Cause::Close | Cause::Room(_)) || self.writer.has_unlogged();
             // The thread is gone only after a failure that it has reported.
             let _ = self.jobs.send(Job { snapshot, hurry });
         }

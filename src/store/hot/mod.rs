@@ -2,7 +2,8 @@
 //!
 //! The writer applies batches to it, the loader reads it, and the checkpoint removes what it has moved to the
 //! cold tier, all under one briefly held mutex. Between commits it equals the durable state; only then may a
-//! [`Snapshot`] be taken. Bounds: the WAL's size for messages, and [`SETTLED_RUNS_MAX`].
+//! [`Snapshot`] be taken. Bounds: the WAL's size and one unlogged batch for messages, and
+//! [`SETTLED_RUNS_MAX`].
 
 pub(crate) mod extents;
 pub(crate) mod large_rows;
@@ -333,9 +334,9 @@ impl Hot {
             .min()
     }
 
-    /// Takes everything that a checkpoint at `point` must write. The caller makes sure that all applied
-    /// operations are durable and that no other checkpoint is in progress. With `packing` the point is the
-    /// WAL's head.
+    /// Takes everything that a checkpoint at `point` must write. The caller makes sure that no other
+    /// checkpoint is in progress, and that all applied operations are durable or lie before `point`. With
+    /// `packing` the point is the WAL's head.
     pub fn snapshot(&mut self, point: Point, packing: Option<Packing>) -> Snapshot {
         let worth = packing.map(|_| (self.runs_max / RUNS_WORTH_PART).max(1));
         if let Some(worth) = worth {
@@ -449,6 +450,21 @@ impl Hot {
         }
         self.dead_bytes += snapshot.dead_bytes;
         self.leftovers.fail();
+    }
+
+    /// Takes all removals from backlog files out of `snapshot`, and leaves them to the next checkpoint. The
+    /// segments of deleted queues become orphans there, so the caller must mark the files.
+    pub(crate) fn defer_backlog_removals(&mut self, snapshot: &mut Snapshot) {
+        for plan in snapshot.queues.iter_mut().filter(|plan| !plan.parts.is_empty()) {
+            self.put_back_sweeps(plan);
+            plan.sweeps.clear();
+            plan.is_unswept = true;
+        }
+        snapshot.gone.clear();
+        snapshot.all_parts = None;
+
+        // These bytes make the next checkpoint due.
+        self.dead_bytes += std::mem::take(&mut snapshot.dead_bytes);
     }
 
     /// Lets the next checkpoint look for settled segments where `plan` was to remove them.

@@ -138,9 +138,11 @@ impl Shared {
         self.capped(entries.map(|entry| disk_bytes(entry.message.size())).sum())
     }
 
-    /// Caps an estimate of disk space at twice the WAL's content. The estimate counts a message for each of
-    /// its queues, but the message is stored once, and no page is less than half full.
+    /// Caps an estimate of disk space at twice the content of the WAL and of an unlogged batch. The estimate
+    /// counts a message for each of its queues, but the message is stored once, and no page is less than half
+    /// full.
     pub fn capped(&self, bytes: u64) -> u64 {
-        bytes.min(2 * self.counters.ring_used_bytes.load(Ordering::Relaxed))
+        let logged_bytes = self.counters.ring_used_bytes.load(Ordering::Relaxed);
+        bytes.min(2 * (logged_bytes + self.unlogged_bytes.load(Ordering::Relaxed)))
     }
 }

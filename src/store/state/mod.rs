@@ -51,6 +51,8 @@ pub struct Shared {
     pub pending_filters: PendingFilters,
     /// The position of the WAL's next record. Everything acknowledged lies before it.
     pub head: AtomicU64,
+    /// The encoded size of the batch that waits for a checkpoint instead of a record; 0 if there is none.
+    pub unlogged_bytes: AtomicU64,
     pub counters: Arc<Counters>,
     /// Events that wait for the driver.
     pub events: EventQueue,
@@ -82,6 +84,7 @@ impl Shared {
             loss: LossRecord::default(),
             pending_filters: PendingFilters::default(),
             head: AtomicU64::new(0),
+            unlogged_bytes: AtomicU64::new(0),
             counters,
             events: EventQueue::new(notify),
             room_report: RoomReport::default(),

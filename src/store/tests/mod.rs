@@ -38,6 +38,8 @@ mod stops;
 pub(crate) mod support;
 mod tools;
 mod two_backlogs;
+#[cfg(feature = "simulation")]
+mod unlogged;
 mod wear;
 mod without_holes;
 mod worn;

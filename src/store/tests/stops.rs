@@ -70,12 +70,6 @@ fn a_failed_write_of_the_scratch_file_stops_the_store() {
 }
 
 #[test]
-fn a_batch_larger_than_the_wal_stops_the_store() {
-    let reason = reason_of_stop(|_, _| (), vec![enqueue(QUEUE, 2, numbered(2, 2 << 20))]);
-    assert!(reason.contains("batch"), "{reason}");
-}
-
-#[test]
 fn a_batch_that_contradicts_its_queue_is_never_written() {
     let contradictions = [
         (settle(QUEUE, 2, 1, 100), "behind the queue's tail"),

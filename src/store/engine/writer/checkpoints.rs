@@ -37,18 +37,23 @@ pub enum Cause {
 impl Writer {
     /// Takes a snapshot if `cause` calls for one, nothing is staged and no checkpoint is in progress.
     pub(crate) fn start_checkpoint(&mut self, cause: Cause) -> Option<Snapshot> {
-        let shared = self.shared.clone();
-        let mut hot = shared.hot();
-        let (point, packing) = self.checkpoint_point(&hot, cause)?;
-        self.is_checkpointing = true;
-        self.is_repacking = packing.is_some();
-        Some(Snapshot { is_last: cause == Cause::Close, ..hot.snapshot(point, packing) })
-    }
-
-    fn checkpoint_point(&self, hot: &Hot, cause: Cause) -> Option<(Point, Option<Packing>)> {
         if self.is_checkpointing || self.staged.is_some() {
             return None;
         }
+        let snapshot = if self.has_unlogged() {
+            self.snapshot_unlogged()?
+        } else {
+            let mut hot = self.shared.hot();
+            let (point, packing) = self.checkpoint_point(&hot, cause)?;
+            hot.snapshot(point, packing)
+        };
+
+        self.is_checkpointing = true;
+        self.is_repacking = snapshot.packing.is_some();
+        Some(Snapshot { is_last: cause == Cause::Close, ..snapshot })
+    }
+
+    fn checkpoint_point(&self, hot: &Hot, cause: Cause) -> Option<(Point, Option<Packing>)> {
         let sweep = self.is_worth_a_sweep(hot, cause);
         if let Some(packing) = self.packing(hot, cause, sweep) {
             return Some((self.wal.head_point(), Some(packing)));
@@ -162,6 +167,9 @@ impl Writer {
             Outcome::NoSpace => {
                 self.sweep_failed = self.cold_full;
                 self.cold_full = true;
+                if let Some(unlogged) = &mut self.unlogged {
+                    unlogged.note_no_space();
+                }
             }
         }
         let hot = self.shared.hot();

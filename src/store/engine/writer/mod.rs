@@ -3,8 +3,10 @@
 //! It has no threads, so tests drive it directly: `stage` until it refuses, `flush`, `start_checkpoint`, and
 //! `end_checkpoint` with the outcome. A staged batch is in the index at once, where page loads see it, and
 //! durable after `flush`. Snapshots are taken only when nothing is staged, so they hold only durable state.
+//! The exception is a batch that no record takes: see [`unlogged`].
 
 mod checkpoints;
+mod unlogged;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,12 +19,14 @@ use crate::backlogs::Backlogs;
 use crate::counters::{add, set};
 use crate::error::StoreError;
 use crate::hot::Hot;
+use crate::media::layout::BLOCK_BYTES;
 use crate::state::Shared;
 use crate::state::scratch_write::write_scratch;
+use crate::wal::Wal;
 use crate::wal::frame::Frame;
 use crate::wal::record::Encoder;
-use crate::wal::Wal;
 pub use checkpoints::Cause;
+use unlogged::Unlogged;
 
 /// The largest record that several batches may share.
 const GROUP_BYTES_MAX: u64 = 1 << 20;
@@ -60,8 +64,8 @@ pub enum Staged {
     Taken,
     /// The batch does not fit beside the staged ones: flush, then stage it again.
     FlushFirst(Batch),
-    /// The batch must wait for a checkpoint: the WAL has no room for a record of this many bytes, or the
-    /// bound on memory or settled runs is reached.
+    /// The batch must wait for a checkpoint: the WAL has no room for a record of this many bytes, the
+    /// bound on memory or settled runs is reached, or an unlogged batch is ahead.
     NoRoom(Batch, u64),
 }
 
@@ -79,6 +83,7 @@ pub struct Writer {
     /// Size of the scratch file when the disk's room was last looked at.
     scratch_seen: u64,
     staged: Option<BatchId>,
+    unlogged: Option<Unlogged>,
     batches: u64,
     is_checkpointing: bool,
     /// Whether the running or last checkpoint repacks segments.
@@ -117,6 +122,7 @@ impl Writer {
             scratch_frame: Frame::default(),
             scratch_seen: 0,
             staged: None,
+            unlogged: None,
             batches: 0,
             is_checkpointing: false,
             is_repacking: false,
@@ -180,9 +186,9 @@ impl Writer {
     /// Adds a batch to the record to come.
     ///
     /// # Errors
-    /// The batch contradicts the state or is larger than the WAL can take: the store must stop.
+    /// The batch contradicts the state: the store must stop.
     pub fn stage(&mut self, batch: Batch) -> Result<Staged, StoreError> {
-        if self.needed_repack_first && self.waits_for_packing(&self.shared.hot()) {
+        if self.has_unlogged() || (self.needed_repack_first && self.waits_for_packing(&self.shared.hot())) {
             let waits = self.staged.is_none();
             return Ok(if waits { Staged::NoRoom(batch, 0) } else { Staged::FlushFirst(batch) });
         }
@@ -199,10 +205,9 @@ impl Writer {
         if !batch.ops.is_empty() {
             self.encoder.add(&batch, &self.scratch);
         }
-        let record_bytes = self.staged_bytes();
-        if was_empty && record_bytes > self.wal.record_bytes_max() {
-            return Err(StoreError::BatchTooLarge { bytes: record_bytes, max: self.wal.record_bytes_max() });
-        }
+        let encoded_bytes = self.staged_bytes();
+        let is_unlogged = was_empty && encoded_bytes > self.wal.record_bytes_max();
+        let record_bytes = if is_unlogged { BLOCK_BYTES } else { encoded_bytes };
 
         let no_room = !self.has_room(record_bytes);
         if !was_empty && (no_room || record_bytes > self.group_bytes_max()) {
@@ -215,8 +220,12 @@ impl Writer {
             return Ok(Staged::NoRoom(batch, record_bytes));
         }
 
+        let id = batch.id;
         self.scratch_bytes += new_scratch_bytes;
         self.apply(batch)?;
+        if is_unlogged {
+            self.begin_unlogged(id, encoded_bytes);
+        }
         Ok(Staged::Taken)
     }
 
@@ -301,12 +310,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Commits everything staged: one write, one sync.
+    /// Commits everything staged: one write, one sync. An unlogged batch gets its receipt from the first call
+    /// after its checkpoint.
     ///
     /// # Errors
-    /// It is then unknown whether the record is durable: the store must stop.
+    /// The write has failed, or the disk has no room for an unlogged batch: the store must stop.
     pub fn flush(&mut self) -> Result<Option<Committed>, StoreError> {
-        let Some(through) = self.staged else { return Ok(None) };
+        let Some(through) = self.staged else { return self.end_unlogged() };
         let counters = self.shared.counters.clone();
 
         if !self.encoder.is_empty() {
@@ -336,7 +346,7 @@ impl Writer {
             self.backlogs.report_room(&self.shared);
         }
 
-        Ok(Some(Committed::through_batch(through)))
+        Ok((!self.has_unlogged()).then(|| Committed::through_batch(through)))
     }
 
     /// Writes the messages that wait for the scratch file. On a full disk they stay in memory, and the store
