@@ -263,6 +263,25 @@ fn large_retained_messages_are_sent_a_few_at_a_time_and_each_once() {
 }
 
 #[test]
+fn retained_messages_wait_while_the_queue_of_the_store_is_full() {
+    let mut rig = Rig::new();
+    let publisher = rig.transient("p");
+    rig.retain(publisher, "t/1", "picture", Qos::AtLeastOnce);
+    let subscribers = ["a", "b"].map(|client| rig.transient(client));
+
+    rig.broker.set_store_backlog(rig.limits.store_queue_bytes_max + 1);
+    for conn in subscribers {
+        subscribe_quietly(&mut rig, conn);
+        rig.run_timers();
+        assert_eq!(rig.payloads(conn), [""; 0]);
+    }
+
+    rig.broker.set_store_backlog(0);
+    rig.run_timers();
+    assert_eq!(subscribers.map(|conn| rig.payloads(conn)), [["picture"], ["picture"]]);
+}
+
+#[test]
 fn what_found_no_room_at_a_start_can_be_removed_all_the_same() {
     let mut rig = Rig::new();
     let publisher = rig.transient("p");
