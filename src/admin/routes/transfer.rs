@@ -111,6 +111,9 @@ pub fn without_payload(count: usize) -> String {
     format!("lines without a payload, because their messages are too large: {count}")
 }
 
+/// The longest topic that a message can hold. The broker checks `limits.topic_max` later, on the message.
+const TOPIC_BYTES_MAX: usize = u16::MAX as usize;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
@@ -136,6 +139,8 @@ enum LineError {
     Base64(#[from] base64::DecodeError),
     #[error("expected payload or payload_base64")]
     NoPayload,
+    #[error("its topic has {0} bytes, and a topic can have at most {TOPIC_BYTES_MAX}")]
+    TopicTooLong(usize),
 }
 
 /// The first line of an import that is wrong, counted from 1.
@@ -148,6 +153,9 @@ fn read(body: &str) -> Result<Vec<Imported>, ImportError> {
     let lines = (1..).zip(body.lines()).filter(|(_, line)| !line.trim().is_empty());
     let message = |line: &str| {
         let line: Line = serde_json::from_str(line)?;
+        if line.topic.len() > TOPIC_BYTES_MAX {
+            return Err(LineError::TopicTooLong(line.topic.len()));
+        }
         let payload = match (line.payload, line.payload_base64) {
             (Some(text), None) => text.into_bytes(),
             (None, Some(text)) => STANDARD.decode(text)?,
