@@ -72,7 +72,7 @@ use transport::tls::ListenerCertificates;
 pub use error::RunError;
 pub use reload::{Load, Reload};
 pub use requests::status::Reporter;
-pub use wal_fit::lowered_limits;
+pub use wal_fit::wal_warnings;
 
 /// The time limit for each step of a shutdown, such as writing the last bytes to clients.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -150,7 +150,7 @@ async fn serve(
     if let Some(descriptors) = descriptors {
         fit_connections(&mut settings, descriptors);
     }
-    let lowered_limits = lowered_limits(&settings, store.wal_bytes());
+    let lowered_limits = wal_fit::lowered_limits(&settings, store.wal_bytes());
     for warning in &wal_fit::fit_to_wal(&mut settings, store.wal_bytes()) {
         warn!("{warning}");
     }

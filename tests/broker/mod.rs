@@ -14,6 +14,7 @@ mod flow_control;
 mod full_disk;
 mod hostile;
 mod large_batches;
+mod large_steps;
 mod overflow;
 mod packets;
 mod process;

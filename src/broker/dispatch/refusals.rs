@@ -5,7 +5,7 @@ use tidegate_access::Identity;
 use tidegate_access::explain::in_short;
 use tidegate_model::api::{Refusal, SubscribeOutcome, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::refusals::text::escaped;
+use tidegate_model::refusals::text::{escaped, grouped};
 use tidegate_model::refusals::{Cause, Lack};
 use tidegate_model::status::QueueKind;
 use tidegate_model::text::waiting;
@@ -150,12 +150,22 @@ impl Dispatcher {
             return Why { cause: Cause::DiskFull, detail, lack: Some(Lack::Disk), topic: None };
         }
         if !topic::is_queue(message.topic()) {
-            // No deletion helps a message that is too large for the store.
-            let is_at_limit = !self.retained.values().has_room_for(message);
-            let lack = is_at_limit.then(|| Lack::Retained { bytes: Retained::cost(message) });
-            return Why { cause: Cause::RetainedFull, detail: message.topic().to_owned(), lack, topic: None };
+            return self.why_not_retained(message);
         }
         (Cause::QueueFull, format!("{topic}: {}", self.why_no_queue(message.topic()))).into()
+    }
+
+    /// Explains to operators which limit keeps the message from being retained.
+    pub(crate) fn why_not_retained(&self, message: &Message) -> Why {
+        if self.retained.is_too_large(message) {
+            let topic = shortened(message.topic());
+            let most = grouped(self.limits.retainable_bytes_max());
+            let detail = format!("{topic}: this store retains messages of at most {most} bytes");
+            return (Cause::RetainedTooLarge, detail).into();
+        }
+        let is_at_limit = !self.retained.values().has_room_for(message);
+        let lack = is_at_limit.then(|| Lack::Retained { bytes: Retained::cost(message) });
+        Why { cause: Cause::RetainedFull, detail: message.topic().to_owned(), lack, topic: None }
     }
 
     /// Whether there is room again where a rejected message has found none.

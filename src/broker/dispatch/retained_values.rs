@@ -18,8 +18,7 @@ const SENSOR_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 #[derive(Debug)]
 pub(crate) struct RetainedValues {
     values: Retained,
-    /// The largest value that can be stored. The store writes a value twice: for its consumers, and as the
-    /// last one of its topic.
+    /// See [`BrokerConfig::retainable_bytes_max`].
     stored_bytes_max: u64,
     /// The disk write that contains the latest change of a retained value by a client.
     changed_at: Moment,
@@ -43,7 +42,7 @@ impl RetainedValues {
     pub(super) fn new(limits: &BrokerConfig) -> Self {
         Self {
             values: Retained::new(limits),
-            stored_bytes_max: limits.storable_bytes_max() / 2,
+            stored_bytes_max: limits.retainable_bytes_max(),
             changed_at: Moment::PAST,
             store_has_more: false,
             next_expiry: None,
@@ -137,7 +136,8 @@ impl RetainedValues {
         topics
     }
 
-    fn is_too_large(&self, message: &Message) -> bool {
+    /// Whether the store cannot retain a message of this size, however much room it has.
+    pub(super) fn is_too_large(&self, message: &Message) -> bool {
         u64::from(message.size()) > self.stored_bytes_max
     }
 

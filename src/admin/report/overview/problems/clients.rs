@@ -114,7 +114,7 @@ impl<'a> Rejection<'a> {
                 ("tls_failed", true)
             }
             TlsLegacy | TlsSigner => ("tls_failed", true),
-            TooLarge | PayloadTooLarge => ("too_large", false),
+            TooLarge | PayloadTooLarge | RetainedTooLarge => ("too_large", false),
             Protocol | StompError | ForeignWildcard | BadPack => ("protocol", false),
             TopicRefused | FilterRefused | WillRefused => ("protocol", false),
             PublishDenied | SubscribeDenied | ReadDenied | WillDenied => ("not_allowed", false),
