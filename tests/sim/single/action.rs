@@ -2,6 +2,8 @@
 //! others are left out to shrink a failing list.
 
 use super::card::CardAction;
+use super::gateway::Scale;
+use super::oversize;
 use super::queue_action::{self, OperatorAction, WorkerAction};
 use super::roles::{self, BRIDGE, CLIENTS, GROUP_FILTER, QUEUE_CONSUMER, QUEUE_FILTERS};
 use super::worker::WORKERS;
@@ -278,7 +280,7 @@ fn work(random: &mut Random) -> Action {
     }
 }
 
-fn step(random: &mut Random, action: Action) -> Step {
+pub fn step(random: &mut Random, action: Action) -> Step {
     let pace = match random.below(10) {
         0 => Pace::Stalled,
         1..=2 => Pace::Commit,
@@ -381,13 +383,18 @@ fn enlarge(action: &mut Action) {
     }
 }
 
-/// Some messages are too large for the small scale.
-pub fn are_large(steps: &[Step]) -> bool {
-    steps.iter().any(|step| match &step.action {
-        Action::Publish { draft, .. } => draft.len > LARGE_BYTES_MIN,
-        Action::Work { action: WorkerAction::Send { draft, .. }, .. } => draft.len > LARGE_BYTES_MIN,
-        _ => false,
-    })
+/// The scale that the longest message of these steps needs.
+pub fn scale_of(steps: &[Step]) -> Scale {
+    let length = |step: &Step| match &step.action {
+        Action::Publish { draft, .. } => draft.len,
+        Action::Work { action: WorkerAction::Send { draft, .. }, .. } => draft.len,
+        _ => 0,
+    };
+    match steps.iter().map(length).max().unwrap_or(0) {
+        longest if longest > LARGE_BYTES_MIN => Scale::Large,
+        longest if longest >= oversize::BYTES_MIN => Scale::Oversize,
+        _ => Scale::Small,
+    }
 }
 
 fn connect_devices(random: &mut Random, list: &mut Vec<Step>) {

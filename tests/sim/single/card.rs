@@ -133,8 +133,8 @@ pub fn place_queues(limits: &mut BrokerConfig) {
 
 /// A backlog file that belongs to an earlier store of this gateway.
 fn other(scale: Scale) -> Arc<SimMedia> {
-    static OTHER: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
-    let image = OTHER[usize::from(scale == Scale::Large)].get_or_init(|| {
+    static OTHER: [OnceLock<Vec<u8>>; 3] = [const { OnceLock::new() }; 3];
+    let image = OTHER[scale as usize].get_or_init(|| {
         let mut disks = scale.disks();
         let slot = disks.add_card().slot.clone();
         disks.open().unwrap().0.close().unwrap();

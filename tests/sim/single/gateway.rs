@@ -45,17 +45,23 @@ pub enum Scale {
     Small,
     /// Some are stored in several pieces.
     Large,
+    /// One message nearly fills a record of the write-ahead log, so many steps of the broker exceed one.
+    Oversize,
 }
 
 impl Scale {
     /// The factor for all limits that bound a single message.
     pub fn factor(self) -> u32 {
-        if self == Scale::Large { 20 } else { 1 }
+        match self {
+            Self::Small => 1,
+            Self::Large => 20,
+            Self::Oversize => 5,
+        }
     }
 
     /// Disks with an empty store for the limits of this scale.
     pub fn disks(self) -> Disks {
-        static EMPTY: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
+        static EMPTY: [OnceLock<Vec<u8>>; 3] = [const { OnceLock::new() }; 3];
         // This bound is so low that selectors cause segments to be repacked.
         let options = StoreOptions { settled_runs_max: 4, ..disk::options(&limits(self)) };
         let image = EMPTY[self as usize].get_or_init(|| Disks::new(options.clone()).own.image());
@@ -70,12 +76,13 @@ pub fn limits(scale: Scale) -> BrokerConfig {
     let bounded =
         |messages, overflow| QueueLimits { messages_max: Some(messages), overflow, ..QueueLimits::default() };
     let rule = |pattern: &str, limits| QueueRule { client_pattern: pattern.into(), limits };
+    let is_oversize = scale == Scale::Oversize;
     BrokerConfig {
         packet_bytes_max: (8 << 10) * factor,
         packet_bytes_before_login_max: 2 << 10,
         receive_max: 12,
         inflight_messages_max: 6,
-        inflight_bytes_max: 6 << 10,
+        inflight_bytes_max: if is_oversize { 96 << 10 } else { 6 << 10 },
         queue_memory_bytes_max: (32 << 10) * wide,
         queue_window_bytes_max: 8 << 10,
         queue_rules: vec![
@@ -87,7 +94,7 @@ pub fn limits(scale: Scale) -> BrokerConfig {
         outboxes_bytes_max: (64 << 10) * wide,
         read_buffers_bytes_max: (48 << 10) * wide,
         store_queue_bytes_max: (48 << 10) * wide,
-        wal_bytes: (64 << 10) * wide,
+        wal_bytes: if is_oversize { 64 << 10 } else { (64 << 10) * wide },
         named_queues_max: 12,
         queue_defs: queues::definitions(),
         transaction_actions_max: 12,
@@ -210,7 +217,13 @@ impl Gateway {
         }
         let mut broker = Broker::new(limits.clone(), seed);
         // This write-ahead log is smaller than the configuration allows, so its parts shrink with it.
-        broker.split_every(if seed.is_multiple_of(3) { 1 } else { limits.wal_bytes / 16 });
+        let part_bytes_min = match seed % 3 {
+            0 => 1,
+            // As if every loop of the broker had forgotten its split point.
+            1 if setup.scale == Scale::Oversize => u64::MAX,
+            _ => limits.wal_bytes / 16,
+        };
+        broker.split_every(part_bytes_min);
         if setup.trusts_disk {
             broker.trust_disk();
         }

@@ -12,6 +12,7 @@ pub mod gateway;
 mod jobs;
 pub mod machine;
 mod network;
+mod oversize;
 mod packets;
 mod purges;
 mod queue_action;
@@ -49,6 +50,8 @@ const WITH_AUTO_HOLD: std::ops::Range<u64> = 1..41;
 const WITH_FAILING_CONSUMERS: std::ops::Range<u64> = 1..41;
 /// Seeds that every run of the tests repeats with delays and purges.
 const WITH_DELAYS: std::ops::Range<u64> = 1..41;
+/// Seeds that every run of the tests repeats with steps above a record.
+const WITH_LARGE_STEPS: std::ops::Range<u64> = 1..41;
 /// One of so many seeds must catch a planted fault.
 const PLANTED_SEEDS: u64 = 300;
 
@@ -56,7 +59,7 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send) -> Tally {
     on_all_cores(seeds, |n, list| seed(n, list, Planted::default()))
 }
 
-/// Each line has a seed and its kind: `devices`, `rules`, `card`, `failing`, `delays` or `any`. `auto` follows
+/// Each line has a seed and its kind: `devices`, `rules`, `card`, `failing`, `delays`, `oversize` or `any`. `auto` follows
 /// if a campaign has drawn that hold, and then `delays` if it has drawn those.
 fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
     FAILED_ONCE.lines().filter(|line| !line.contains(" chain #")).filter_map(|line| {
@@ -74,6 +77,8 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
             steps_with_failing_consumers(n)
         } else if theme == "delays" {
             steps_with_delays(n)
+        } else if theme == "oversize" {
+            large_steps(n)
         } else {
             action::steps(n, STEPS)
         };
@@ -236,6 +241,26 @@ fn whatever_becomes_of_a_second_disk_costs_no_message() {
         "card: steps with messages unavailable",
         "card: steps with a full one",
         "power cuts during a checkpoint",
+    ]);
+}
+
+/// Even seeds have a second disk.
+fn large_steps(n: u64) -> Vec<Step> {
+    let list = oversize::with_large_steps(action::steps_about(Theme::Both, n, STEPS), n);
+    let list = if n.is_multiple_of(2) { card::with_card(list, n) } else { list };
+    if n.is_multiple_of(5) { list } else { action::with_auto_hold(list) }
+}
+
+#[test]
+#[ignore = "slow"]
+fn what_was_promised_is_kept_through_steps_above_a_record() {
+    let seeds = seeds_in("TIDEGATE_SIM_OVERSIZE_SEEDS").unwrap_or(WITH_LARGE_STEPS);
+    all(seeds.map(|n| (n, large_steps(n)))).require(&[
+        "unlogged batch: rounds",
+        "unlogged batch: rounds on a full disk",
+        "unlogged batch: power cuts",
+        "unlogged batch: power cuts with a second disk",
+        "unlogged batch: stops",
     ]);
 }
 

@@ -59,6 +59,7 @@ impl World {
         self.gateway().submit();
         self.write_all()?;
         self.gateway().work(pace);
+        self.count_unlogged();
         self.watch_card();
         self.gateway().handle_store_events();
         if let Some(ended) = self.check_failure()? {
@@ -78,6 +79,15 @@ impl World {
         if !self.disks.own.is_off() && failure.is_none() {
             return Ok(None);
         }
+        let error = self.gateway.as_ref().and_then(|gateway| gateway.store.failure());
+        let is_disk_sound = !self.disks.own.is_off() && !self.disks.own.has_failed_once();
+        if is_disk_sound && error.is_some_and(|error| self.excuses_stop(error)) {
+            self.write_all()?;
+            self.end_process()?;
+            self.start_after_stop()?;
+            return Ok(Some(true));
+        }
+
         let in_checkpoint = self.gateway().store.is_mid_checkpoint();
         if self.disks.own.is_off() {
             self.tally.count("power cuts", 1);

@@ -1,7 +1,6 @@
 //! Runs a seed, and shrinks a failing list of steps.
 
-use super::action::{Step, are_large};
-use super::gateway::Scale;
+use super::action::{Step, scale_of};
 use super::world::{Planted, World};
 use crate::kit::{Tally, seeds};
 
@@ -21,8 +20,7 @@ pub struct Failure {
 pub fn run(steps: &[Step], planted: Planted) -> Result<Tally, Failure> {
     let mut at = 0;
     let result = seeds::catch(|| {
-        let scale = if are_large(steps) { Scale::Large } else { Scale::Small };
-        let mut world = World::new(scale, planted)?;
+        let mut world = World::new(scale_of(steps), planted)?;
         for (n, step) in steps.iter().enumerate() {
             at = n;
             world.step(n, step)?;

@@ -54,7 +54,8 @@ pub struct World {
     pub(super) planted: Planted,
     machine: Machine,
     pub(super) cut: Cut,
-    capacity: Option<u64>,
+    /// The size of the disk, while it is full or nearly so.
+    pub(super) capacity: Option<u64>,
     pub black_hole: bool,
     /// The configuration of the next process.
     pub(super) setup: Setup,
@@ -401,6 +402,9 @@ impl World {
             return self.start(self.cut.again);
         }
         if let Err(error) = &closed {
+            if self.excuses_stop(error) && !self.disks.own.has_failed_once() {
+                return self.start_after_stop();
+            }
             if !self.disks.own.has_failed_once() {
                 return Err(format!("the store does not close: {error}"));
             }
