@@ -2,15 +2,20 @@
 """Tests whether a gateway keeps its acknowledged messages when you pull its plug.
 
 Run this on a laptop, against a spare gateway: a power cut can damage any file on the SD card.
-Connect the two through a switch or an access point, so that the laptop's network stays up.
+Set that gateway up with `tidegate init` alone: a queue limit fails a sound card, and a fixed
+acknowledgement delay hides a bad one. So does a slow network. Connect the two by cable,
+through a switch, so that the laptop's link stays up.
 It needs Python 3.9 and paho-mqtt 1.6, or newer ones.
 
 Each round publishes numbered messages into the queue power-cut-test until you pull the plug,
 waits for the gateway, and compares what the queue has kept with what was acknowledged.
 A round publishes at most 100 MB.
 
+The test sees only its own messages, but a power cut can also damage older data. So afterwards,
+run `tidegate store verify` and `tidegate status` on the gateway. Any damage fails the card.
+
 exit codes:
-  0  no acknowledged message was lost
+  0  no acknowledged message of the test was lost
   1  an acknowledged message was lost, or a message came back changed
   2  the test could not run, or did not see enough power cuts
   3  the gateway did not return
@@ -60,6 +65,8 @@ MESSAGES_MAX = 200_000
 IN_FLIGHT_MAX = 8
 # Rounds without a power cut, after which the test gives up.
 MISSES_MAX = 3
+# The chance that a cut shows the fault which a pass gives as its example: every tenth cut.
+FAULT_CHANCE = 0.1
 
 # How long a round publishes before it asks for the power cut.
 LEAD_SECONDS = 2
@@ -404,19 +411,19 @@ def publish_until_cut(gateway: Gateway, series: Series, wait_seconds: int) -> En
         return Ending.CLOSED
 
 
-def read_back(gateway: Gateway, series: Series, wait_seconds: int) -> bool:
-    """Waits for the gateway and empties the queue. Returns whether its uptime was shorter than the gap in PUBACKs."""
+def read_back(gateway: Gateway, series: Series, wait_seconds: int) -> list[bool]:
+    """Waits for the gateway and empties the queue. For each connection: has it restarted since the last PUBACK?"""
     deadline = now() + wait_seconds
-    started_at = None
+    restarts: list[bool] = []
     while True:
         try:
             with connect(gateway) as connection:
-                if started_at is None:
-                    started_at = read_start(connection)
+                restarts.append(read_start(connection) > series.last_puback_at)
+                if len(restarts) == 1:
                     say("  The gateway answers. Leave it on while the messages are read back.")
                     deadline = now() + wait_seconds
                 read_queue(connection, series)
-            return started_at > series.last_puback_at
+            return restarts
         except OSError as error:
             if now() > deadline:
                 raise Verdict(
@@ -439,7 +446,8 @@ def run_round(gateway: Gateway, wait_seconds: int) -> Series | None:
     else:
         say("  This round has reached its limit. Do not pull the plug now.")
 
-    has_restarted = read_back(gateway, series, wait_seconds)
+    restarts = read_back(gateway, series, wait_seconds)
+    has_restarted = any(restarts)
     say(f"  {series.summary()}")
 
     if series.changed or (series.lost() and has_restarted):
@@ -455,10 +463,12 @@ def run_round(gateway: Gateway, wait_seconds: int) -> Series | None:
             "Messages are missing although the gateway kept running, which says nothing about power cuts.\n"
             f"Look for another consumer of {QUEUE}, such as a second run of this test, and for a queue limit that drops messages.",
         )
-    if ending is Ending.LIMIT:
+    if ending is Ending.LIMIT and not has_restarted:
         raise Verdict(CANNOT_RUN, "Nobody pulled the plug before the round reached --wait or its limit of messages.")
 
-    if has_restarted and not series.acknowledged:
+    if ending is Ending.LIMIT or (has_restarted and not restarts[0]):
+        miss = "the gateway went down only after the publishing had ended"
+    elif has_restarted and not series.acknowledged:
         miss = "the gateway went down before the first PUBACK"
     elif ending is Ending.CLOSED and has_restarted:
         miss = "the gateway was shut down or its process ended, so its disk never lost power under load"
@@ -487,11 +497,16 @@ def run_rounds(gateway: Gateway, rounds: int, wait_seconds: int) -> str:
         if misses == MISSES_MAX:
             raise Verdict(CANNOT_RUN, f"{misses} rounds had no power cut, and only {cuts} of {rounds} counted.")
 
+    missed_percent = 100 * (1 - FAULT_CHANCE) ** cuts
     return (
         f"All {acknowledged} acknowledged messages came back unchanged. Power cuts: {cuts}.\n"
-        "So this disk, with this power supply, kept what it had synced each time that you pulled the plug.\n"
-        "That does not prove that it always will. A rare fault needs more rounds. A worn or full card,\n"
-        "another card of the same model, or a sagging voltage can behave differently.\n"
+        "The test has seen only its own messages, but a power cut can also damage older data. Now run on the gateway:\n"
+        "    sudo tidegate store verify\n"
+        "    sudo tidegate status\n"
+        "Any damage that one of them reports fails the card.\n"
+        "\n"
+        f"A test with this number of cuts misses a fault of every tenth cut in {missed_percent:.2g} of 100 runs.\n"
+        "A worn or full card, another card of the same model, or a sagging voltage can behave differently.\n"
         "The test has not checked the card's other files, and cannot tell a reset from a pulled plug."
     )
 

@@ -33,6 +33,7 @@ RIGHTS = [f"allow all $queue/{QUEUE} user {USER}", f"allow read $SYS/broker/upti
 PASSED, LOST, CANNOT_RUN, NOT_RETURNED = range(4)
 SCENE_SECONDS_MAX = 600
 STALL_SECONDS = 6
+PAGE_BYTES = 4096
 
 
 class CachingCard:
@@ -101,9 +102,21 @@ class Site:
     def queued(self):
         return self.tidegate("queue", "export", QUEUE).splitlines()
 
-    def client(self, program, *arguments):
+    def follow(self, advice):
+        """Runs the commands of the text, and returns the result of each."""
+        commands = re.findall(r"^ +sudo tidegate (.*)", advice, re.MULTILINE)
+        results = []
+        for command in commands:
+            # As the package's unit does, after the gateway has met damage.
+            if self.gateway.child.poll() is not None:
+                self.start()
+            words = [self.program, *shlex.split(command), *self.places]
+            results.append(subprocess.run(words, capture_output=True, text=True, check=False))
+        return results
+
+    def client(self, program, *arguments, stdin=""):
         login = ["--cafile", self.etc / "devices-ca.pem", "-u", USER, "-P", PASSWORD]
-        return run(program, "-h", GATEWAY, "-p", "8883", *login, "-q", "1", *arguments)
+        return run(program, "-h", GATEWAY, "-p", "8883", *login, "-q", "1", *arguments, stdin=stdin)
 
     def set_link(self, state):
         run("ip", "link", "set", "cable", state)
@@ -205,9 +218,9 @@ def sound_card(site):
     assert run("mosquitto_sub", *central, *first) == f"site/{USER}/last\n"
 
     assert site.queued() == []
-    sudo, program, *delete = shlex.split(script.output.splitlines()[-1])
-    assert (sudo, program) == ("sudo", "tidegate")
-    site.tidegate(*delete)
+    verify, status, delete = site.follow(script.output)
+    assert (verify.returncode, delete.returncode) == (0, 0)
+    assert status.stdout and "damaged" not in verify.stdout + status.stdout
     assert QUEUE not in site.tidegate("queue", "list")
 
 
@@ -220,6 +233,61 @@ def lying_card(site):
     site.set_link("up")
     script.ends(LOST, "FAILED")
     assert re.search(r"acknowledged, [1-9]\d* lost", script.output)
+
+
+def damaged_older_data(site):
+    site.allow([*RIGHTS, f"allow all $queue/older user {USER}"])
+    older = [os.urandom(500).hex() for _ in range(1000)]
+    site.client("mosquitto_pub", "-t", "$queue/older", "-l", stdin="\n".join(older) + "\n")
+    # A stop moves them out of the write-ahead log.
+    site.stop()
+    site.start()
+
+    script = Script(site, "--rounds", "1")
+    script.expect("PULL THE PLUG")
+    site.pull_plug()
+    with (site.card.folder / "tidegate.db").open("r+b") as store:
+        place = store.read().rindex(older[500][:32].encode())
+        store.seek(place - place % PAGE_BYTES)
+        store.write(os.urandom(PAGE_BYTES))
+    script.expect("is silent")
+    site.boot()
+    site.set_link("up")
+    script.ends(PASSED, "Any damage that one of them reports fails the card.")
+    assert "in 90 of 100 runs" in script.output
+
+    verify, status, _delete = site.follow(script.output)
+    assert "damaged" in verify.stdout + status.stdout, (verify, status)
+
+
+def pull_plug_after_the_round(site, script):
+    """While the script reads the messages back. The slow link keeps most of them on the card until then."""
+    run("tc", "-n", "gateway", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", "400kbit", "burst", "4k", "limit", "1m")
+    script.expect("has reached its limit")
+    script.expect("The gateway answers")
+    site.pull_plug()
+    site.boot()
+    site.set_link("up")
+
+
+def late_plug_of_lying_card(site):
+    site.allow(RIGHTS)
+    site.card.ignore_syncs()
+
+    script = Script(site, "--rounds", "1", "--wait", "12")
+    pull_plug_after_the_round(site, script)
+    script.ends(LOST, "FAILED")
+
+
+def late_plug_of_sound_card(site):
+    site.allow(RIGHTS)
+    script = Script(site, "--rounds", "1", "--wait", "12")
+    pull_plug_after_the_round(site, script)
+    script.expect("does not count: the gateway went down only after the publishing had ended")
+
+    cut_power(site, script)
+    site.set_link("up")
+    script.ends(PASSED, "Power cuts: 1.")
 
 
 def changed_message(site):

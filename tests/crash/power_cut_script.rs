@@ -14,7 +14,7 @@ fn play(scene: &str, pahos: &str) {
     // The folder of the Sparkplug node has the old paho-mqtt.
     let Some(clients) = Clients::find().filter(has_sparkplug) else { return };
     let Some(()) = needs::root_with_mounts() else { return };
-    let programs = ["ip", "ss", "nsenter", "fsfreeze", "mkfs.ext4", "mosquitto", "mosquitto_sub"];
+    let programs = ["ip", "ss", "tc", "nsenter", "fsfreeze", "mkfs.ext4", "mosquitto", "mosquitto_sub"];
     let Some(()) = needs::peer(|| programs.iter().try_for_each(|name| needs::program(name).map(drop))) else {
         return;
     };
@@ -47,6 +47,24 @@ fn a_card_that_keeps_what_it_has_synced_passes() {
 #[ignore = "slow"]
 fn a_card_whose_syncs_do_nothing_fails() {
     play("lying_card", "2");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_commands_of_a_pass_find_damage_of_older_data() {
+    play("damaged_older_data", "2");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_loss_at_a_plug_just_after_the_round_fails() {
+    play("late_plug_of_lying_card", "1");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_plug_just_after_the_round_does_not_count_as_a_power_cut() {
+    play("late_plug_of_sound_card", "2");
 }
 
 #[test]
