@@ -8,6 +8,8 @@ use tidegate_model::{
     SubscribeOptions,
 };
 
+use super::Random;
+
 /// Resumes the session if there is one. A name that begins with `$` is a bridge's.
 pub fn login(name: &str, expiry: SessionExpiry, receive_max: u16) -> ConnectRequest {
     let client_id = name.into();
@@ -42,17 +44,25 @@ pub fn settle(delivery: DeliveryId) -> ClientCommand {
     ClientCommand::Settle { delivery, accepted: true }
 }
 
+/// Payloads of these lengths are filled with noise, which takes its full size in the cold tier. The others can
+/// be compressed to nearly nothing.
+pub const NOISE_BYTES: std::ops::Range<usize> = 17_001..38_000;
+
 /// The payload of message `n`: its number, and a filling that depends on it.
 pub fn payload(n: u64, len: usize) -> Vec<u8> {
     let mut out = n.to_le_bytes().to_vec();
-    out.resize(len.max(8), n as u8);
+    if NOISE_BYTES.contains(&len) {
+        out.extend(Random(n).bytes(len - 8));
+    } else {
+        out.resize(len.max(8), n as u8);
+    }
     out
 }
 
 /// The number in a [`payload`], if it is whole.
-pub fn number(payload: &[u8]) -> Option<u64> {
-    let n = u64::from_le_bytes(*payload.first_chunk()?);
-    payload[8..].iter().all(|byte| *byte == n as u8).then_some(n)
+pub fn number(received: &[u8]) -> Option<u64> {
+    let n = u64::from_le_bytes(*received.first_chunk()?);
+    (received == payload(n, received.len())).then_some(n)
 }
 
 /// One step of an operator's purge or move from the front of a queue. Returns how many messages it has taken,

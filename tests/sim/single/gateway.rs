@@ -64,7 +64,10 @@ impl Scale {
         static EMPTY: [OnceLock<Vec<u8>>; 3] = [const { OnceLock::new() }; 3];
         // This bound is so low that selectors cause segments to be repacked.
         let options = StoreOptions { settled_runs_max: 4, ..disk::options(&limits(self)) };
-        let image = EMPTY[self as usize].get_or_init(|| Disks::new(options.clone()).own.image());
+        // A store keeps the ballast that it was created with. A small one leaves a large step without room.
+        let queue_bytes_max = if self == Self::Oversize { 4 << 10 } else { options.queue_bytes_max };
+        let create = || Disks::new(StoreOptions { queue_bytes_max, ..options.clone() }).own.image();
+        let image = EMPTY[self as usize].get_or_init(create);
         Disks::holding(SimMedia::holding(image.clone()), options)
     }
 }

@@ -12,13 +12,14 @@ use super::queue_action::{Consume, JobDraft, OperatorAction, WorkerAction};
 use super::roles::{self, GROUP_FILTER};
 use super::worker::WORKERS;
 use super::world::World;
+use crate::kit::commands::NOISE_BYTES;
 use crate::kit::{CheckResult, Random};
 
 /// The shortest message of these scenes. Steps with such a message run at the scale `Oversize`.
-pub const BYTES_MIN: usize = 17_000;
+pub const BYTES_MIN: usize = NOISE_BYTES.start;
 /// A retained message may fill a third of the write-ahead log.
 const RETAINED_BYTES_MAX: usize = 22_000;
-const BYTES_MAX: usize = 38_000;
+const BYTES_MAX: usize = NOISE_BYTES.end;
 /// One step in so many is followed by a scene.
 const ONE_IN: u64 = 16;
 /// Rounds in which a few large messages pass the small sockets.
@@ -54,7 +55,7 @@ fn add_scene(random: &mut Random, all: &mut Vec<Step>) {
         all.push(calm(action, random));
     }
 
-    let fault = match random.below(6) {
+    let fault = match random.below(5) {
         0 | 1 => {
             let after = 1 + random.below(60);
             Some(Action::PowerCut {
@@ -73,7 +74,7 @@ fn add_scene(random: &mut Random, all: &mut Vec<Step>) {
 
     // Each check of the disk allows one more checkpoint, and the third without room stops the store.
     if is_full {
-        for _ in 0..random.below(4) {
+        for _ in 0..1 + random.below(3) {
             all.push(calm(Action::Tick { millis: 6_000 }, random));
         }
         all.push(calm(Action::SpaceBack, random));
@@ -84,16 +85,18 @@ fn length(random: &mut Random, most: usize) -> usize {
     BYTES_MIN + random.index(most - BYTES_MIN)
 }
 
-/// Each publisher retains a picture, and then a client subscribes to all of them.
+/// Each publisher retains two pictures, and then a client subscribes to all of them.
 fn retained_pictures(random: &mut Random) -> (Vec<Action>, Action) {
     let mut actions = Vec::new();
     for client in (0..roles::BRIDGE).filter(|client| roles::ROLES[*client].publishes) {
         // A retained topic keeps to one QoS, since different ones are not ordered.
         let qos = 1 + client as u8 % 2;
-        let len = length(random, RETAINED_BYTES_MAX);
-        let draft = Draft { topic: format!("r/{client}"), qos, retain: true, len, expiry: None };
         actions.push(Action::Connect { client, clean: false });
-        actions.push(Action::Publish { client, count: 1, draft });
+        for topic in [format!("r/{client}"), format!("r/{client}b")] {
+            let draft =
+                Draft { topic, qos, retain: true, len: length(random, RETAINED_BYTES_MAX), expiry: None };
+            actions.push(Action::Publish { client, count: 1, draft });
+        }
     }
     let client = client_named(random.one_of(&["sub-5", "sub-311"]));
     actions.push(Action::Connect { client, clean: false });
