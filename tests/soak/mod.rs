@@ -15,6 +15,7 @@ mod holes;
 mod limits;
 mod outage;
 mod policies;
+mod sizes;
 mod space;
 mod switches;
 mod uplinks;
