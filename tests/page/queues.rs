@@ -11,9 +11,12 @@ use crate::stomp::delays::{LONG_DELAY, pause_queues};
 
 /// A gateway whose bridge is offline.
 fn gateway() -> Gateway {
+    gateway_bridged_to(free_port())
+}
+
+fn gateway_bridged_to(port: u16) -> Gateway {
     let config = format!(
-        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://127.0.0.1:{}'\nclient_id = 'site'\nout = [{{ filter = 'plant/#' }}]\n",
-        free_port()
+        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://127.0.0.1:{port}'\nclient_id = 'site'\nout = [{{ filter = 'plant/#' }}]\n"
     );
     GatewayOptions::new().config(&config).set(&format!("admin.http=127.0.0.1:{}", free_port())).start()
 }
@@ -22,6 +25,18 @@ fn fill(gateway: &Gateway, topic: &str, count: usize) -> Client {
     let mut device = Login::fresh(Version::V5, "").open(gateway.address()).unwrap();
     device.publish_all(vec![Message::new(topic, [b'x'; 1000], 1); count], 50).unwrap();
     device
+}
+
+/// Adds dead letters of the bridge: for each topic so many.
+fn import_letters(gateway: &Gateway, topics: &[(&str, usize)]) {
+    let letters = topics.iter().map(|&(topic, count)| {
+        let properties = [["dead-letter-origin", "$bridge/dc"], ["dead-letter-reason", "poison"]];
+        let letter = json!({ "topic": topic, "payload": "x".repeat(1000), "properties": properties });
+        format!("{letter}\n").repeat(count)
+    });
+    let file = gateway.folder().join("letters");
+    std::fs::write(&file, letters.collect::<String>()).unwrap();
+    assert!(gateway.run(&["queue", "import", "dead-letters", file.to_str().unwrap()]).status.success());
 }
 
 /// Waits until the queue has `count` messages, and returns its status.
@@ -127,14 +142,7 @@ fn one_click_moves_back_dead_letters_from_behind_some_that_cannot_move() {
     let Some(program) = chromium() else { return };
     let gateway = gateway();
     // No rule of the bridge matches `debug`. Those letters fill several pages before each of the others.
-    let letter = |topic: &str| {
-        let properties = [["dead-letter-origin", "$bridge/dc"], ["dead-letter-reason", "poison"]];
-        format!("{}\n", json!({ "topic": topic, "payload": "x".repeat(1000), "properties": properties }))
-    };
-    let file = gateway.folder().join("letters");
-    std::fs::write(&file, (letter("debug").repeat(600) + &letter("plant/level").repeat(20)).repeat(2))
-        .unwrap();
-    assert!(gateway.run(&["queue", "import", "dead-letters", file.to_str().unwrap()]).status.success());
+    import_letters(&gateway, &[("debug", 600), ("plant/level", 20)].repeat(2));
     let mut browser = Browser::start(program);
     open_with_key(&mut browser, &gateway);
 
@@ -143,6 +151,36 @@ fn one_click_moves_back_dead_letters_from_behind_some_that_cannot_move() {
     shows(&mut browser, "1,200 messages remain: no `out` rule of that bridge matches");
     await_messages(&gateway, "$bridge/dc", 40);
     await_messages(&gateway, "$queue/dead-letters", 1200);
+}
+
+#[test]
+fn one_click_moves_a_dead_letter_once_although_the_central_broker_denies_it_again() {
+    let Some(program) = chromium() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("acl"), "allow read #\n").unwrap();
+    let central = GatewayOptions::new().config("[access]\nacl_file = 'acl'\n").start_in(folder);
+    let gateway = gateway_bridged_to(central.address().port());
+    gateway.await_status("its bridge", |status| (status["links"][0]["state"] == "up").then_some(()));
+    // No rule of the bridge matches `debug`.
+    import_letters(&gateway, &[("plant/pump", 5), ("debug", 1200)]);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    // The second request waits until the five are dead letters again.
+    browser.value(
+        "window.steps = 0; window.truly = fetch; window.denied = new Promise((go) => { window.go = go; });
+         window.fetch = async (url, options) => {
+           if (url.endsWith('/move') && ++steps > 1) await denied;
+           return truly(url, options);
+         }; location.hash = '#queue/dead-letters'",
+    );
+    click(&mut browser, "Move all 1,205 back");
+    browser.until("steps === 2");
+    await_messages(&gateway, "$queue/dead-letters", 1205);
+    browser.value("go()");
+
+    shows(&mut browser, "1,205 messages remain: no `out` rule of that bridge matches");
+    assert_eq!(gateway.log().matches("has moved").count(), 1, "{}", gateway.log());
 }
 
 #[test]

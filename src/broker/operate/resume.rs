@@ -1,6 +1,7 @@
 //! Keeps the cursor of a purge or a move for a caller that only repeats its request, such as the web UI.
 //!
-//! Without it, each request would read the messages that cannot move again, and might never get past them.
+//! Without it, each request would read again what earlier ones have passed, and might never get further. A move
+//! also keeps its end, or it would meet the dead letters that it has moved back and that were rejected again.
 //! Bounds: [`CURSORS_MAX`], [`KEPT_MILLIS`]. Without its cursor, a search begins at the front.
 
 use tidegate_model::{Mono, Now, Seq};
@@ -13,6 +14,8 @@ use crate::Broker;
 const CURSORS_MAX: usize = 16;
 /// How long a cursor is kept after its last step, in milliseconds.
 const KEPT_MILLIS: u64 = 10_000;
+/// The position from which a search finds nothing.
+const BEHIND_ALL: Seq = Seq::MAX;
 
 /// How far a purge or a move has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +37,8 @@ pub(super) struct Cursor {
     target: Option<Option<String>>,
     used: Mono,
     from: Seq,
-    has_done_some: bool,
+    /// Where the queue ended at the first step of a move. 0 until then, and for a purge.
+    end: Seq,
     /// The number of messages that had to stay, and the reason for the first.
     stay: Option<(u64, OperateError)>,
 }
@@ -43,7 +47,8 @@ impl Broker {
     /// One step of a [`search`](Self::search) that purges or moves up to `count` messages of any kind.
     ///
     /// # Errors
-    /// Those of a search. A move also fails, with the first reason, once it has found that no message can move.
+    /// Those of a search. A move also fails, with the first reason, once it has passed its end and some
+    /// messages had to stay.
     pub fn resume_search(
         &mut self,
         name: &str,
@@ -52,23 +57,29 @@ impl Broker {
         now: Now,
     ) -> Result<Progress, OperateError> {
         let mut cursor = take_cursor(&mut self.operate.cursors, name, action, now.mono);
-        let range = SearchRange { from: cursor.from, end: 0, count };
-        let (done, next) = match self.search(name, &Condition::default(), action, range, now)? {
-            Some(found) => {
+        let is_move = cursor.target.is_some();
+        let range = SearchRange { from: cursor.from, end: cursor.end, count };
+        let searched = self.search(name, &Condition::default(), action, range, now);
+        let (done, next) = match searched {
+            Ok(Some(found)) => {
                 if let Some((count, why)) = found.stay {
                     cursor.stay.get_or_insert((0, why)).0 += count;
                 }
+                if is_move {
+                    cursor.end = found.end;
+                }
                 (found.done, found.next)
             }
-            None => (0, Some(cursor.from)),
+            Ok(None) => (0, Some(cursor.from)),
+            // The caller knows of no position, so its job begins again at the front.
+            Err(OperateError::Renumbered) => return self.resume_search(name, action, count, now),
+            Err(error) => return Err(error),
         };
-        cursor.has_done_some |= done > 0;
 
         let selection = Selection::of(name, self.dispatcher.session_queues())?;
         let mut left = selection.waiting(&self.dispatcher);
-        let is_move = cursor.target.is_some();
         match (next, &cursor.stay) {
-            (None, Some((_, why))) if is_move && !cursor.has_done_some => return Err(why.clone()),
+            (None, Some((_, why))) if is_move && done == 0 => return Err(why.clone()),
             // What a subscriber may have is never purged, so its caller must not wait for that.
             (None, Some(_)) if !is_move => left = 0,
             (Some(_), Some((spared, _))) if !is_move => {
@@ -79,16 +90,33 @@ impl Broker {
             _ => {}
         }
 
-        // Where nothing is in the way, the next request begins at the front: a consumer may return a message.
-        let is_cursor_needed = count > 0 && (done == 0 || (is_move && cursor.stay.is_some()));
-        match next {
-            Some(_) if left == 0 => self.operate.end_job(&mut self.dispatcher, &selection, now),
-            Some(from) if is_cursor_needed => {
-                self.operate.cursors.push(Cursor { from, used: now.mono, ..cursor })
-            }
-            _ => {}
+        if left > 0 && count > 0 {
+            let has_got_count = done >= count as u64;
+            self.operate.cursors.extend(cursor.advance(next, has_got_count, now.mono));
+        } else if left == 0 && next.is_some() {
+            self.operate.end_job(&mut self.dispatcher, &selection, now);
         }
         Ok(Progress { done, left })
+    }
+}
+
+impl Cursor {
+    /// The cursor for the next request, after a step that would go on at `next`. `None`: the search has ended.
+    fn advance(mut self, next: Option<Seq>, has_got_count: bool, now: Mono) -> Option<Self> {
+        self.used = now;
+        if self.target.is_some() && self.stay.is_some() {
+            // The last step of this move has reported its count, so the next request gets the reason.
+            self.from = next.unwrap_or(BEHIND_ALL);
+            return Some(self);
+        }
+
+        self.from = next?;
+        if has_got_count {
+            // The caller wants the oldest messages, and a consumer may return one before the next request.
+            self.from = 0;
+            self.stay = None;
+        }
+        Some(self)
     }
 }
 

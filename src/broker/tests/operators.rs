@@ -79,7 +79,7 @@ impl Rig {
     }
 
     /// One request of a caller without a cursor.
-    fn request(
+    pub(super) fn request(
         &mut self,
         name: &str,
         action: SearchAction<'_>,
@@ -187,14 +187,9 @@ fn without_a_cursor_what_is_left_does_not_include_messages_in_flight() {
 fn a_move_without_a_cursor_reads_the_letters_that_stay_once_and_fails_when_only_they_are_left() {
     const STUCK: u64 = 1500;
     let mut rig = small();
-    let stuck = vec![rig.message("t", "no origin", Qos::AtLeastOnce, false); STUCK as usize];
-    assert_eq!(rig.broker.import_some("dead-letters", &stuck, rig.now()), Ok(STUCK));
+    import(&mut rig, "dead-letters", STUCK);
     fill(&mut rig, QUEUE, 5);
-    let worker = rig.worker("w");
-    for delivery in rig.deliveries(worker) {
-        rig.reject(worker, delivery.id.unwrap(), false);
-    }
-    rig.lose(worker);
+    reject_jobs(&mut rig);
 
     let before = rig.read;
     for left in (STUCK..STUCK + 5).rev() {
@@ -206,6 +201,103 @@ fn a_move_without_a_cursor_reads_the_letters_that_stay_once_and_fails_when_only_
     // Another job on the same queue begins at the front.
     while rig.request("dead-letters", SearchAction::Move(Some("aside")), usize::MAX).unwrap().left > 0 {}
     assert_eq!((rig.queue(QUEUE).messages, rig.queue("$queue/aside").messages), (5, STUCK));
+}
+
+/// Has a worker reject all jobs, so that they become dead letters.
+fn reject_jobs(rig: &mut Rig) {
+    let worker = rig.worker("w");
+    for delivery in rig.deliveries(worker) {
+        rig.reject(worker, delivery.id.unwrap(), false);
+    }
+    rig.lose(worker);
+}
+
+fn import(rig: &mut Rig, queue: &str, count: u64) {
+    let messages = vec![rig.message("t", "no origin", Qos::AtLeastOnce, false); count as usize];
+    assert_eq!(rig.broker.import_some(queue, &messages, rig.now()), Ok(count));
+    rig.turn();
+}
+
+#[test]
+fn a_move_without_a_cursor_moves_no_letter_again_that_is_rejected_meanwhile() {
+    for (stuck_before, stuck_behind, count) in
+        [(0, 1500, usize::MAX), (1500, 0, usize::MAX), (1, 1, usize::MAX), (0, 1500, 1), (1, 0, 2)]
+    {
+        let mut rig = small();
+        if stuck_before > 0 {
+            import(&mut rig, "dead-letters", stuck_before);
+        }
+        fill(&mut rig, QUEUE, 5);
+        reject_jobs(&mut rig);
+        if stuck_behind > 0 {
+            import(&mut rig, "dead-letters", stuck_behind);
+        }
+
+        // The second move begins at once, and gets the letters that the first has left.
+        for _ in 0..2 {
+            let mut moved = 0;
+            let error = loop {
+                match rig.request("dead-letters", SearchAction::Move(None), count) {
+                    Ok(progress) => moved += progress.done,
+                    Err(error) => break error,
+                }
+                assert!(moved <= 5, "{moved} were moved with {stuck_before}, {stuck_behind}, {count}");
+                reject_jobs(&mut rig);
+            };
+            assert_eq!((moved, error), (5, OperateError::NoOrigin));
+        }
+    }
+}
+
+#[test]
+fn after_a_reload_a_move_without_a_cursor_begins_anew() {
+    let mut rig = small();
+    import(&mut rig, "dead-letters", 1);
+    fill(&mut rig, QUEUE, 1);
+    for _ in 0..2 {
+        reject_jobs(&mut rig);
+        let progress = rig.request("dead-letters", SearchAction::Move(None), usize::MAX);
+        assert_eq!(progress, Ok(Progress { done: 1, left: 1 }));
+        drop(rig.broker.prepare_links(&[], rig.now()));
+    }
+}
+
+#[test]
+fn a_purge_without_a_cursor_does_not_go_back_to_the_message_in_flight() {
+    const JOBS: u64 = 3000;
+    let mut rig = small();
+    fill(&mut rig, QUEUE, 1);
+    import(&mut rig, "jobs", JOBS - 1);
+    let worker = rig.transient("w");
+    rig.consume(worker, ConsumeRequest { messages_max: 1, ..consumer(1) });
+    assert_eq!(rig.deliveries(worker).len(), 1);
+    let first = rig.request("jobs", SearchAction::Purge, usize::MAX).unwrap();
+
+    // A request that began at the front would take the returned job now.
+    rig.lose(worker);
+    let second = rig.request("jobs", SearchAction::Purge, usize::MAX).unwrap();
+    assert_eq!(rig.peek("jobs")[0], "0");
+
+    let mut purged = first.done + second.done;
+    while let Progress { done: done @ 1.., .. } =
+        rig.request("jobs", SearchAction::Purge, usize::MAX).unwrap()
+    {
+        purged += done;
+    }
+    assert_eq!((purged, rig.queue(QUEUE).messages), (JOBS, 0));
+}
+
+#[test]
+fn a_purge_that_has_got_its_count_is_followed_by_one_from_the_front() {
+    let mut rig = small();
+    let worker = rig.transient("w");
+    rig.consume(worker, ConsumeRequest { messages_max: 1, ..consumer(1) });
+    fill(&mut rig, QUEUE, 4);
+    assert_eq!(rig.request("jobs", SearchAction::Purge, 1), Ok(Progress { done: 1, left: 2 }));
+
+    rig.lose(worker);
+    assert_eq!(rig.request("jobs", SearchAction::Purge, 1), Ok(Progress { done: 1, left: 2 }));
+    assert_eq!(rig.peek("jobs"), ["2", "3"]);
 }
 
 #[test]

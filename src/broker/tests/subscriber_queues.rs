@@ -94,6 +94,20 @@ fn a_clean_session_is_refused_as_such() {
 }
 
 #[test]
+fn a_purge_without_a_cursor_goes_on_after_the_messages_are_renumbered() {
+    let (mut rig, _) = with_commands(SHARED, Qos::AtLeastOnce, SessionExpiry::WithConnection);
+    let office = rig.transient("office");
+    for _ in 0..600 {
+        rig.publish(office, "cmd", "more", Qos::AtLeastOnce, 1);
+    }
+    assert!(rig.request(SHARED, SearchAction::Purge, usize::MAX).unwrap().left > 0);
+    let persistent = rig.connect_with("persistent", |request| request.receive_max = 1);
+    rig.subscribe(persistent, SHARED, Qos::AtLeastOnce);
+
+    assert_eq!(rig.request(SHARED, SearchAction::Purge, usize::MAX).unwrap().left, 0);
+}
+
+#[test]
 fn a_search_does_not_go_on_among_renumbered_messages() {
     let (mut rig, _) = with_commands(SHARED, Qos::AtLeastOnce, SessionExpiry::WithConnection);
     let first = SearchRange { count: 1, ..SearchRange::default() };
