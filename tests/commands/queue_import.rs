@@ -1,8 +1,12 @@
 //! What `tidegate queue import` and `tidegate queue move` say when they stop halfway.
 
+use std::fs::File;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
 use serde_json::json;
 
-use crate::harness::{Gateway, GatewayOptions, Random, admin, free_port};
+use crate::harness::{Gateway, GatewayOptions, PATIENCE, Random, admin, eventually, free_port, program};
 
 #[test]
 fn an_import_that_stops_gives_its_count_with_the_line_and_the_reason() {
@@ -24,6 +28,7 @@ fn an_import_that_stops_gives_its_count_with_the_line_and_the_reason() {
         let ended = gateway.run(&["queue", "import", queue, file.to_str().unwrap()]);
         let progress = format!("{count} messages were imported. Those from line {rest} on were not");
         assert!(ended.output.contains(&progress) && ended.output.contains(reason), "{}", ended.output);
+        assert!(ended.output.contains("Go on with the rest") && !ended.output.contains("try again"));
         assert_eq!(ended.status.code(), Some(1));
         assert_eq!(gateway.run(&["queue", "export", queue]).output.lines().count(), count);
     }
@@ -54,6 +59,37 @@ fn an_import_into_a_full_queue_with_drop_head_names_the_limit_and_counts_the_res
         assert!(said.contains(part), "{said}");
     }
     assert_eq!(["old", "new"].map(|topic| queued(&gateway, "ring", topic)), [3, 2]);
+}
+
+#[test]
+fn a_stopped_import_counts_the_rest_of_a_file_but_does_not_wait_for_the_end_of_a_pipe() {
+    let gateway = GatewayOptions::new().config("[[queue_def]]\nname = 'q*'\nmessages_max = 3\n").start();
+    // The first request is sent when the third line has come, and the second at the fifth.
+    let lines = format!("{}\n", json!({ "topic": "a", "payload": "x".repeat(100_000) })).repeat(5);
+    let file = gateway.folder().join("export");
+    std::fs::write(&file, &lines).unwrap();
+
+    for (arguments, is_pipe) in [(&["q1"][..], false), (&["q2"], true), (&["q3", "/dev/stdin"], true)] {
+        let mut import = Command::new(program())
+            .args(["queue", "import"])
+            .args(arguments)
+            .arg("--data-dir")
+            .arg(gateway.folder().join("data"))
+            .stdin(if is_pipe { Stdio::piped() } else { File::open(&file).unwrap().into() })
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        if let Some(pipe) = &mut import.stdin {
+            pipe.write_all(lines.as_bytes()).unwrap();
+        }
+        eventually("the end of the import", PATIENCE, || {
+            import.try_wait().unwrap().ok_or("it runs".to_owned())
+        });
+
+        let said = String::from_utf8(import.wait_with_output().unwrap().stderr).unwrap();
+        assert!(said.contains("from line 4 on were not") && said.contains("is full"), "{said}");
+        assert_eq!(said.contains("2 messages remain"), !is_pipe, "{said}");
+    }
 }
 
 #[test]

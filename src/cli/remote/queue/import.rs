@@ -1,7 +1,8 @@
 //! `tidegate queue import`: sends exported messages to a queue, in requests of bounded size.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, IsTerminal, stdin};
+use std::io::{BufRead, BufReader, stdin};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -22,12 +23,14 @@ const REQUEST_BYTES: usize = 256 << 10;
 impl CommonArgs {
     /// Imports all JSON lines of `file`, or of standard input, into `queue`.
     pub(super) fn import(&self, queue: &str, file: Option<&Path>) -> anyhow::Result<ExitCode> {
-        let mut lines: Box<dyn BufRead> = match file {
-            Some(file) => {
-                Box::new(BufReader::new(File::open(file).with_context(|| file.display().to_string())?))
-            }
-            None => Box::new(stdin().lock()),
+        let input = match file {
+            Some(file) => File::open(file).with_context(|| file.display().to_string())?,
+            None => File::from(stdin().as_fd().try_clone_to_owned().context("standard input")?),
         };
+        // A pipe or a terminal may never end, and the lines that are read from it are gone.
+        let can_count_rest = input.metadata().is_ok_and(|metadata| metadata.is_file());
+        let mut lines = BufReader::new(input);
+
         let path = format!("/api/v1/queues/{}/import", encode_segment(queue));
         let mut import =
             Import { socket: self.socket()?, path, pending: Vec::new(), done: 0, read: 0, is_refused: false };
@@ -35,11 +38,12 @@ impl CommonArgs {
             let imported = counted(import.done, "message was", "messages were");
             let mut text = format!("{imported} imported. {}", failure::message(&error));
 
-            // What a person types has no end to count to.
-            let has_end = file.is_some() || !stdin().is_terminal();
-            if import.is_refused && has_end {
+            if import.is_refused && can_count_rest {
                 let left = import.read - import.done + count_messages(lines);
                 text = format!("{text}. {}", counted(left, "message remains", "messages remain"));
+            }
+            if import.done > 0 {
+                text += ". Go on with the rest only: a line that is imported again makes a duplicate";
             }
             bail!(text);
         }

@@ -32,9 +32,7 @@ const NAME_BYTES_MAX: usize = 200;
 
 /// A move or an import has found its target at a limit.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "the queue \"{queue}\" is full: try again when it has drained, or raise {limit} and restart the gateway"
-)]
+#[error("the queue \"{queue}\" is full: go on when it has drained, or raise {limit} and restart the gateway")]
 struct FullTarget {
     queue: Box<str>,
     limit: String,
