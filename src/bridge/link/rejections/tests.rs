@@ -253,3 +253,15 @@ fn only_a_topic_that_ends_connections_stays_blocked_while_the_login_has_expired(
         assert!(!topics.blocks(&reading, Kind::Qos0, later));
     }
 }
+
+#[test]
+fn a_flaky_uplink_doubles_the_tries_after_a_vague_error_but_not_after_a_denial() {
+    for (how, tries) in [(Refused::Perhaps, 6), (Refused::Denied, 3)] {
+        let mut bridge = Bridge::new("a");
+        bridge.rejections.flaky_until = bridge.now.plus_millis(MEMORY_MILLIS);
+        while let [(tag, _)] = bridge.send_all()[..] {
+            bridge.rejections.rejected(tag, how, "no", OnDenial::Retry, &mut bridge.window, bridge.now);
+        }
+        assert_eq!(bridge.tries(1), tries, "{how:?}");
+    }
+}

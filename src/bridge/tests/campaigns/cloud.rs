@@ -142,6 +142,8 @@ pub struct Cloud {
     pub room: Option<u32>,
     /// It treats every message and pack as a bad one.
     pub denies_all: bool,
+    /// Its ACL allows the bad messages of MQTT by now.
+    pub allows_bad: bool,
     /// It answers 0x10, and discards the message, on topics that do not begin like this. `None`: on all.
     pub subscribed: Option<&'static str>,
     /// When it did so.
@@ -172,6 +174,7 @@ impl Cloud {
             filters: Vec::new(),
             room: None,
             denies_all: false,
+            allows_bad: false,
             subscribed: Some(""),
             unrouted_at: Vec::new(),
             has_restarted: false,
@@ -369,7 +372,7 @@ impl Cloud {
             self.retained.insert(number);
         }
         self.arrivals.entry(number).or_insert((now, 0)).1 += 1;
-        if payload[4] == 1 || self.denies_all {
+        if (payload[4] == 1 && !self.allows_bad) || self.denies_all {
             return self.refuse(id, replies);
         }
         if self.is_over_limit(now) || self.room == Some(0) {

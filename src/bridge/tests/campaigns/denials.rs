@@ -141,3 +141,55 @@ fn with_retry_high_priority_passes_three_forbidden_topics_within_15_seconds() {
         }
     }
 }
+
+/// A site that has just had all messages denied for six seconds. Each eleventh message has the bad topic.
+fn after_total_denial() -> World {
+    let bad: Vec<u32> = (0..1_000).map(|n| 11 * n + 10).collect();
+    let mut world = World::new(retrying(), answering(Refusal::PubAck(0x87)), 0, &bad);
+    world.looks(Looks::Topic);
+    world.cloud.denies_all = true;
+    publish_for(&mut world, 6);
+    world.cloud.denies_all = false;
+    world
+}
+
+/// Publishes eleven messages a second. Returns the number and the time of each.
+fn publish_for(world: &mut World, seconds: u64) -> Vec<(u32, u64)> {
+    let mut published = Vec::new();
+    for _ in 0..11 * seconds {
+        let next = world.now + SECOND / 11;
+        published.push((world.publish(Priority::Normal), world.now));
+        world.run(next);
+        world.now = next;
+    }
+    published
+}
+
+#[test]
+fn a_topic_that_stays_forbidden_after_a_total_denial_holds_up_the_others_only_briefly() {
+    let mut world = after_total_denial();
+    let published = publish_for(&mut world, 300);
+    world.run(world.now + 20 * MINUTE);
+
+    for (index, (number, at)) in
+        published.into_iter().enumerate().filter(|(_, (number, _))| number % 11 != 10)
+    {
+        let delay_max = if index < 11 * 120 { 40 * SECOND } else { 5 * SECOND };
+        let delay = world.cloud.taken_at[&number] - at;
+        assert!(delay < delay_max, "message {number} is {} s late", delay / SECOND);
+    }
+}
+
+#[test]
+fn a_topic_whose_rights_return_late_gets_dead_letters_only_after_a_minute() {
+    for (seconds_late, has_dead_letters) in [(10, false), (50, false), (120, true)] {
+        let mut world = after_total_denial();
+        publish_for(&mut world, seconds_late);
+        world.cloud.allows_bad = true;
+        publish_for(&mut world, 30);
+        world.run(world.now + 20 * MINUTE);
+
+        assert!(world.is_done());
+        assert_eq!(!world.dead.is_empty(), has_dead_letters, "{seconds_late} s: {}", world.dead.len());
+    }
+}
