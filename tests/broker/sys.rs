@@ -1,6 +1,6 @@
 //! The broker's own topics below `$SYS/`.
 
-use crate::harness::{Client, Filter, Gateway, Login, Message, Version, for_both_versions};
+use crate::harness::{Client, Filter, Gateway, GatewayOptions, Login, Message, Version, for_both_versions};
 
 /// What dashboards for Mosquitto read, with the beginning of the payload where it is no number.
 const READ_BY_DASHBOARDS: [&str; 31] = [
@@ -71,6 +71,25 @@ fn a_new_subscription_gets_the_values_of_now_as_retained_ones() {
         assert_eq!(value(&mut client, "retained messages/count"), "5");
         assert_eq!(value(&mut client, "store/messages/count"), "5");
     });
+}
+
+#[test]
+fn qos_0_for_an_offline_client_does_not_count_as_dropped() {
+    let config = "[[queue_def]]\nname = 'small'\nmessages_max = 1\noverflow = 'drop-tail'\n";
+    let gateway = GatewayOptions::new().config(config).set(NEVER).start();
+    let mut tablet = Login::persistent(Version::V5, "tablet").open(gateway.address()).unwrap();
+    tablet.subscribe("power", 0).unwrap();
+    tablet.disconnect().unwrap();
+    gateway
+        .await_status("an offline client", |status| (status["sessions"]["disconnected"] == 1).then_some(()));
+
+    let mut client = Login::fresh(Version::V5, "meter").open(gateway.address()).unwrap();
+    client.send(&Message::new("power", "1", 0)).unwrap();
+    for _ in 0..3 {
+        client.publish(&Message::new("$queue/small", "1", 1)).unwrap();
+    }
+    assert_eq!(value(&mut client, "publish/messages/dropped"), "2");
+    assert_eq!(gateway.status()["traffic"]["dropped"]["offline"], 1);
 }
 
 #[test]

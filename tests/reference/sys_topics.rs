@@ -30,7 +30,7 @@ const MEANINGS: [(&str, &str); 42] = [
     ("retained messages/count", "Retained messages"),
     ("publish/messages/received", "Messages received"),
     ("publish/messages/sent", "Messages sent"),
-    ("publish/messages/dropped", "Messages dropped"),
+    ("publish/messages/dropped", "Messages dropped, except those of QoS 0 for offline clients"),
     ("publish/bytes/received", "Bytes of topics and payloads received"),
     ("publish/bytes/sent", "Bytes of topics and payloads sent"),
     ("bytes/received", "Bytes read from clients"),

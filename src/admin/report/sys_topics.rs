@@ -93,8 +93,10 @@ impl Topics {
     }
 }
 
+/// Excludes QoS 0 messages for offline clients, as Mosquitto does: alert rules take any rise for an overload.
 fn dropped(status: &Status) -> u64 {
-    status.traffic.dropped.values().sum()
+    let causes = status.traffic.dropped.iter();
+    causes.filter(|(cause, _)| *cause != "offline").map(|(_, count)| count).sum()
 }
 
 /// The counters that have averages, in the order of [`LOAD_NAMES`].

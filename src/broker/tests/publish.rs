@@ -130,6 +130,23 @@ fn no_local_keeps_a_publishers_own_messages_away_from_it() {
 }
 
 #[test]
+fn qos_zero_for_a_shared_subscription_counts_as_offline_only_without_a_connected_member() {
+    let mut rig = Rig::new();
+    let (member, _) = rig.durable("member");
+    rig.subscribe(member, "$share/g/t", Qos::AtMostOnce);
+    let publisher = rig.transient("p");
+    let dropped = |rig: &mut Rig| {
+        rig.publish(publisher, "t", "x", Qos::AtMostOnce, 0);
+        (rig.broker.stats().dropped_offline, rig.broker.stats().dropped_congested)
+    };
+
+    rig.broker.set_congested(member, true, rig.now());
+    assert_eq!(dropped(&mut rig), (0, 1));
+    rig.lose(member);
+    assert_eq!(dropped(&mut rig), (1, 1));
+}
+
+#[test]
 fn qos_zero_is_sent_to_who_is_there_and_counted_where_it_is_dropped() {
     let mut rig = Rig::new();
     let (away, _) = rig.durable("away");
