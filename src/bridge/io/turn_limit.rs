@@ -7,7 +7,7 @@
 use super::socket::{Moved, READ_BYTES, WRITE_BYTES_MAX};
 use crate::qos0_quota::SMALL_MESSAGES_MAX;
 
-/// The most events of the local broker that are taken at once: all QoS 0 messages that a port can hold.
+/// The most events of the local broker that are taken at once: as many QoS 0 messages as may wait for the socket.
 pub(super) const EVENTS_MAX: usize = SMALL_MESSAGES_MAX;
 
 /// Counts the work of a turn. The step that reaches a limit is the turn's last, so a turn stays below twice that

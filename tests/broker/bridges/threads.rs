@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
+use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 
 use super::reload::reload;
@@ -188,6 +189,30 @@ fn a_burst_of_3000_small_messages_with_qos_0_is_forwarded_whole() {
     poller.raw(&Message::new("up/a", "{\"celsius\":21.5}", 0).encode(Version::V5).repeat(MESSAGES)).unwrap();
     for number in 0..MESSAGES {
         central.consumer.message().unwrap_or_else(|error| panic!("after {number} messages: {error}"));
+    }
+}
+
+#[test]
+fn simultaneous_bursts_of_three_pollers_with_qos_0_are_forwarded_whole() {
+    const MESSAGES: usize = 1_000;
+    let mut central = Central::start();
+    let gateway = GatewayOptions::new().config(&central.plain_bridge("a")).start();
+    central.assert_forwards(&gateway, "a");
+    let mut pollers =
+        ["a", "b", "c"].map(|name| Login::fresh(Version::V5, name).open(gateway.address()).unwrap());
+    let burst = Message::new("up/a", "{\"celsius\":21.5}", 0).encode(Version::V5).repeat(MESSAGES);
+
+    for lap in 0..3 {
+        // The gateway finds all bursts in one round of its event loop.
+        kill_process(gateway.pid(), Signal::STOP).unwrap();
+        for poller in &mut pollers {
+            poller.raw(&burst).unwrap();
+        }
+        kill_process(gateway.pid(), Signal::CONT).unwrap();
+
+        for number in 0..pollers.len() * MESSAGES {
+            central.consumer.message().unwrap_or_else(|error| panic!("lap {lap}, after {number}: {error}"));
+        }
     }
 }
 
