@@ -121,8 +121,9 @@ fn log_new_store(settings: &Settings) {
     let old = settings.default_data_dir.display();
     warn!(
         "created a new store in {new}, although there is one in {old}. If that one is this gateway's, its \
-         messages stay there until the gateway runs with that directory again. Copy it over the new store only \
-         while the gateway is stopped and the new store has nothing queued"
+         messages stay there until the gateway runs with that directory again. Copy the contents of that \
+         directory into the new one only while the gateway is stopped and the new store has nothing queued. \
+         Without the file passwords, if there is one, a user who was deleted in the web UI can log in again"
     );
 }
 

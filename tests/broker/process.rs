@@ -262,7 +262,7 @@ fn a_start_that_creates_a_store_names_the_one_that_it_leaves_behind() {
     assert!(old.stop().success());
 
     let mut new = of_service(&data_dir(&old));
-    new.await_line(&["WARN", CREATED, &data_dir(&new), &data_dir(&old)]);
+    new.await_line(&["WARN", CREATED, &data_dir(&new), &data_dir(&old), "Copy the contents", "passwords"]);
     assert!(new.stop().success());
     new.restart();
     assert!(new.stop().success());

@@ -133,6 +133,10 @@ fn the_sandbox_of_the_unit_applies_to_its_file_and_to_roots_draft_but_not_to_a_u
     assert_eq!(findings(OPERATOR, "etc/own.toml", 0), 0);
     assert_eq!(findings(OPERATOR, INSTALLED, 2), 3);
     assert_eq!(findings(ROOT, "etc/own.toml", 2), 3);
+
+    let store = "mount -t tmpfs none /home; install -D -o tidegate /dev/null /home/data/tidegate.db";
+    let told = ask(&machine, &format!("cd /; {store}; chown tidegate /home/data; tidegate check"), 2);
+    assert!(told.contains("move the contents of this one"), "{told}");
 }
 
 #[test]
