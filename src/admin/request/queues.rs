@@ -272,7 +272,7 @@ pub enum QueueRequest {
     Move(String, Option<String>, usize),
     /// Puts messages into a queue.
     Import(String, Arc<[Imported]>),
-    /// Reconnects a bridge now, without waiting for its backoff.
+    /// Makes a bridge retry now, without waiting for its backoff.
     Retry(String),
     /// Adds bytes to the data budget of a bridge, for this period.
     Grant(String, u64),

@@ -231,7 +231,9 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
             false,
             Lost,
             "clients choose their own client IDs; write %u for %c in the ACL, put \
-             access.sessions = \"of-user\" into conf.d/sessions.toml, and remove the line",
+             access.sessions = \"of-user\" into conf.d/sessions.toml, and remove the line. Each client must \
+             then use its user name as its client ID, or it gets a new session. Devices that share a client ID \
+             cannot move to tidegate",
         ),
     ),
     listener(

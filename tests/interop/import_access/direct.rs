@@ -148,6 +148,10 @@ fn the_advice_for_use_username_as_clientid_keeps_a_session_from_other_users() {
     site.configure(&per_listener(address, "use_username_as_clientid true\n"));
     let advice = site.command(&["check"]).output;
     assert!(advice.contains(SETTING) && advice.contains(FILE), "{advice}");
+    let advice = advice.split_whitespace().collect::<Vec<_>>().join(" ");
+    for limit in ["its user name as its client ID", "share a client ID cannot move"] {
+        assert!(advice.contains(limit), "{advice}");
+    }
 
     site.configure(&per_listener(address, ""));
     site.write(FILE, SETTING);

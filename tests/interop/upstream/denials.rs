@@ -213,6 +213,25 @@ fn high_priority_passes_the_backlog_of_three_forbidden_topics() {
 }
 
 #[test]
+fn queue_retry_keeps_the_connection_of_a_denied_bridge_as_its_help_says() {
+    let Some(tools) = Tools::find() else { return };
+    let central = Central::start(&tools);
+    let mut consumer = central.consumer();
+    let gateway = central.site(&format!("{RETRY}\nbackoff_max = '1s'"));
+    publish(&gateway, 1, 1);
+    await_rejections(&gateway, "dc denies messages");
+
+    assert!(gateway.run(&["queue", "retry", "dc"]).status.success());
+    central.allow("#");
+    consumer.message().unwrap();
+    assert_eq!(gateway.status()["links"][0]["counters"]["connects"], 1);
+
+    let help = run_program(&["queue", "retry", "--help"], gateway.folder()).output;
+    let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(help.contains("reconnects only a bridge that is offline"), "{help}");
+}
+
+#[test]
 fn dead_letters_name_the_key_and_after_a_reload_a_denial_is_reported_as_one_that_keeps_messages_queued() {
     let Some(tools) = Tools::find() else { return };
     let central = Central::start(&tools);

@@ -120,7 +120,8 @@ enum QueueJob {
         #[command(flatten)]
         filter: FilterArgs,
     },
-    /// Reconnects a bridge now, without waiting for its backoff, and lifts its automatic rate limit.
+    /// Makes a bridge retry now, and lifts its automatic rate limit. It reconnects only a bridge that is
+    /// offline or uses a fallback login.
     Retry {
         /// Bridge name, or its queue '$bridge/NAME'.
         queue: String,
