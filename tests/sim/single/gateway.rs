@@ -345,8 +345,11 @@ impl Gateway {
         let connections = self.hub.connections() as u64;
         // One message is always allowed, however large.
         let most = u64::from(limits.inflight_bytes_max.max(limits.packet_bytes_max));
+        // Workers that hold several large jobs reach the total's "deliveries beyond the windows".
+        let holds_large_jobs = limits.inflight_bytes_max > limits.packet_bytes_max;
+        let overshoot = if holds_large_jobs { limits.overshoot_bytes_max() } else { turn };
         let bounds = [
-            ("queued messages", gauges.queue_memory as u64, limits.queue_memory_bytes_max + turn),
+            ("queued messages", gauges.queue_memory as u64, limits.queue_memory_bytes_max + overshoot),
             ("outboxes", outboxes, limits.outboxes_bytes_max + connections * most),
             ("partly received packets", reads, limits.read_buffers_bytes_max + turn),
             ("waiting for the store", self.store.pending_memory(), limits.store_queue_bytes_max + 2 * turn),
