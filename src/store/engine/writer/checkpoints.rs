@@ -147,11 +147,21 @@ impl Writer {
             }
         };
         // Without room in redb, the checkpoint can only pass records whose messages are all settled.
-        let limit = if self.is_cold_full() { hot.oldest_live() } else { None };
+        let limit = if self.keeps_messages_in_wal(cause) { hot.oldest_live() } else { None };
         match limit {
             Some(oldest) if oldest < point.lsn => self.wal.point_at_or_before(oldest).unwrap_or(usual),
             _ => point,
         }
+    }
+
+    /// Whether messages must stay in the WAL, because the cold tier has no room for them.
+    fn keeps_messages_in_wal(&self, cause: Cause) -> bool {
+        // On a disk that another program keeps full, each failed checkpoint loses blocks to that program. A
+        // full store needs its last ones to delete messages, so it risks them only if somebody waits.
+        let is_awaited = matches!(cause, Cause::Room(_) | Cause::Close);
+        let has_last_blocks =
+            self.shared.capacity() == Capacity::Full && self.shared.cold.region().space().was_nearly_full();
+        self.is_cold_full() || (has_last_blocks && !is_awaited)
     }
 
     /// Applies the outcome of the running checkpoint, and frees the WAL up to its position if it succeeded.
