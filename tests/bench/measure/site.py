@@ -10,7 +10,7 @@ from . import nats
 from .card import Card
 from .central import CA, Central, Settings
 from .dashboard import Dashboard
-from .devices import PORT, Client, Publisher, Publishing, Sleeper, StompClient
+from .devices import PORT, Publisher, Publishing, connect
 from .gateways import Gateway, NatsLeaf, Tidegate
 from .readings import BRANCH, Reading
 from .system import SCRATCH, NotMeasured, Process, run, wait_for
@@ -44,11 +44,7 @@ class Site:
         run("sync", "--file-system", self.card.folder)
 
     def client(self, client_id: str = "collector", how: Publishing | None = None) -> Publisher:
-        if how and how.stomp:
-            return StompClient()
-        if how and how.sleeps:
-            return Sleeper(client_id, how)
-        return nats.Client() if self._speaks_nats else Client(client_id, how or Publishing())
+        return nats.Client() if self._speaks_nats else connect(client_id, how or Publishing())
 
     def dashboard(self, qos: int, persistent: bool = True) -> Dashboard:
         return Dashboard(self._folder, self._cleanup, qos, persistent)
