@@ -25,6 +25,9 @@ export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
 readonly ROOT CROSS_DIR="$CARGO_TARGET_DIR/cross"
 readonly TOOLS="$CROSS_DIR/tools-$ZIG_VERSION-$ZIGBUILD_VERSION"
 
+# shellcheck source=guided.sh
+source "$ROOT/cross/guided.sh"
+
 say() { printf '\n== %s\n' "$*"; }
 die() {
     printf '%s: %s\n' "$0" "$*" >&2
@@ -109,6 +112,15 @@ need_sysroot() {
     *arm*) [ -e "$sysroot/lib/libc.so.6" ] || packages+=(libc6-armhf-cross libgcc-s1-armhf-cross) ;;
     esac
     if [ "${#packages[@]}" -gt 0 ]; then install_packages "${packages[@]}"; fi
+}
+
+# Sets RUNNER to the words in front of a program for the target: its emulator, or none. Installs what that takes.
+need_runner() {
+    RUNNER=()
+    if [ -z "$(emulator_of "$1")" ]; then return; fi
+    has "$(emulator_of "$1")" || install_emulators qemu-user
+    need_sysroot "$1"
+    RUNNER=("$(emulator_of "$1")" -L "$(sysroot_of "$1")")
 }
 
 # Has the kernel hand programs of a target to their emulator.
@@ -345,29 +357,44 @@ write_notices() {
 # Where the program for a target lies, once it is built.
 program_of() { echo "$CARGO_TARGET_DIR/$1/dist/tidegate"; }
 
-# `anywhere COMMAND...`: builds with flags that write no folder of this machine into the program, so that every folder makes the same bytes.
-anywhere() {
+# `compile TARGET FLAG ARGUMENT...`: the profile that ships, with a flag for each crate (or ""), and more arguments of `cargo rustc`.
+# No folder of this machine is written into the program, so that every folder makes the same bytes.
+compile() {
     local flags=() crates="${CARGO_HOME:-$HOME/.cargo}/registry/src"
     read -ra flags <<<"${RUSTFLAGS:-}"
-    flags+=("--remap-path-prefix=$ROOT=." "--remap-path-prefix=$CARGO_TARGET_DIR=target" "--remap-path-prefix=$crates=crates"
+    flags+=(${2:+"$2"} "--remap-path-prefix=$ROOT=." "--remap-path-prefix=$CARGO_TARGET_DIR=target" "--remap-path-prefix=$crates=crates"
         "--remap-path-prefix=$(rustc --print sysroot)/lib/rustlib/src/rust=rust")
-    CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf %s "${flags[*]}")" "$@"
+    (cd "$ROOT" && CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf %s "${flags[*]}")" cross_cargo rustc "$1" --locked --profile dist --bin tidegate "${@:3}")
 }
 
 # The program as it ships, for one target.
 build_program() {
-    local target="$1"
+    local target="$1" last=()
     need_std "$target"
     # The build of ring watches this variable: without it, a build after a package would begin again.
     set_time
-    say "building tidegate for $target"
-    local last=()
     # rustc's own start-up objects come with its ready-made library only; zig has others.
     if [ "${#STD_ARGS[@]}" -gt 0 ] && [[ "$target" == *musl* ]]; then last=(-- -Clink-self-contained=no); fi
-    (cd "$ROOT" && anywhere cross_cargo rustc "$target" --locked --profile dist --bin tidegate "${last[@]}")
+    if is_guided "$target"; then
+        build_guided "$target"
+    else
+        say "building tidegate for $target"
+        compile "$target" "" "${last[@]}"
+    fi
     if grep --quiet --fixed-strings --regexp="${CARGO_HOME:-$HOME/.cargo}/" "$(program_of "$target")"; then
         die "the program for $target names folders of this machine, so elsewhere it will be another one"
     fi
+}
+
+# Sets LOAD to the load generator of tests/bench. It is built unless TIDEGATE_LOAD names it.
+build_load() {
+    LOAD="${TIDEGATE_LOAD:-$CARGO_TARGET_DIR/release/examples/tidegate-load}"
+    if [ -z "${TIDEGATE_LOAD:-}" ]; then
+        need_c_compiler
+        need_rust
+        (cd "$ROOT" && cargo build --locked --release --config=profile.release.package.tidegate-load.opt-level=3 --package tidegate-load --examples)
+    fi
+    [ -x "$LOAD" ] || die "$LOAD is not a program"
 }
 
 # `block PAGE TEXT`: the first code block of a page of the manual that contains the text.

@@ -16,8 +16,10 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      # A fixed compiler, so that anybody can make the same bytes again.
+      # A fixed compiler, so that anybody can make the same bytes again, with the two profiles of the release.
       - run: rustup default 1.95.0
+      # It merges the counts of the guided builds.
+      - run: rustup component add llvm-tools
       - run: cross/release
         env:
           # Variables of the repository, which name the maintainer of the packages.
