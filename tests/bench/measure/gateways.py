@@ -1,5 +1,6 @@
 """The brokers under test, each configured to forward every topic to the central broker over TLS."""
 
+import hashlib
 import re
 from pathlib import Path
 from typing import NamedTuple
@@ -141,9 +142,16 @@ class Tidegate(NamedTuple):
     mosquitto_conf: bool = False
     passwords: Passwords = Passwords()
 
+    def is_guided(self) -> bool:
+        """A guided build leaves the program's checksum beside it."""
+        note = self.program.with_suffix(".guided")
+        return note.exists() and hashlib.sha256(self.program.read_bytes()).hexdigest() in note.read_text()
+
     def build(self) -> str:
-        """The version and the profile. Cargo names the folder of a program after its profile."""
+        """The version and the kind of build. Cargo names the folder of a program after its profile."""
         version = run(self.program, "--version").split()[1]
+        if self.is_guided():
+            return f"tidegate {version} in the [profile-guided build](../cross/README.md#guided-builds) of a release"
         return f"tidegate {version}, built with the profile `{self.program.parent.name}`"
 
     def title(self) -> str:

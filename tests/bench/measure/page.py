@@ -13,9 +13,7 @@ GATEWAY = "docs/gateway.md"
 # The markers of README: its two tables, and the figures in its sentences.
 HEADLINES = ("outage", "beside-mosquitto")
 QUOTES = ("mixed-site", "mixed-site-relaxed", "waiting-for-disk", "nats-memory", "flashmq-peak")
-# Mosquitto saves every 30 minutes by default. The figures of a run that ends before its first save would only
-# show the length of that run.
-MOSQUITTO_BY_DEFAULT = ["up to the last 30 minutes", "not measured"]
+GUIDED = "Both tables show a release's [profile-guided build](cross/README.md#guided-builds). A package that you build is not guided."
 END = "<!-- end -->"
 
 
@@ -129,7 +127,8 @@ def _outage(tables: dict[str, Table], bench: Bench) -> str:
         title = gateway.title()
         row = [cells[title] for _, cells in columns]
         if gateway == bench.mosquitto:
-            row[: len(MOSQUITTO_BY_DEFAULT)] = MOSQUITTO_BY_DEFAULT
+            # It saves every 30 minutes by default, and the count of writes ends before that.
+            row[len(tables["power-cut"].headlines)] = "not measured"
         rows.append([title, *row])
     return markdown(["gateway", *(heading for heading, _ in columns)], rows)
 
@@ -139,4 +138,5 @@ def _beside_mosquitto(tables: dict[str, Table], bench: Bench) -> str:
     titles = [bench.plain.title(), bench.mosquitto.title()]
     columns = [headline for name in ("memory", "site", "speed") for headline in tables[name].headlines]
     rows = [[title, *(cells[title] for _, cells in columns)] for title in titles]
-    return markdown(["gateway", *(heading for heading, _ in columns)], rows)
+    table = markdown(["gateway", *(heading for heading, _ in columns)], rows)
+    return f"{table}\n\n{GUIDED}" if bench.plain.is_guided() else table

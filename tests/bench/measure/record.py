@@ -13,6 +13,8 @@ from .gateways import Mosquitto, Tidegate
 from .system import NotMeasured
 from .table import Table
 
+OWN_BUILD = "A package that you build with `cross/package` is not guided, and takes more CPU time."
+
 
 @dataclass
 class Record:
@@ -52,9 +54,10 @@ class Record:
             if self.measured_again
             else ""
         )
+        own_build = f" {OWN_BUILD}" if Tidegate(program).is_guided() else ""
         return (
             f"{Tidegate(program).build()}, with a central {central}, on {self.machine}, in one run{again}. "
-            f"The load average before it was {self.load_average:.1f}.\n"
+            f"The load average before it was {self.load_average:.1f}.{own_build}\n"
             f"A reading is {payload_bytes:.0f} B of made-up JSON on a topic of {topic_bytes:.0f} characters, "
             f"from one of {readings.SENSORS} sensors."
         )

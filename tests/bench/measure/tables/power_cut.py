@@ -17,6 +17,7 @@ from ..uplink import LAN
 # The longest pause before a cut, as a multiple of the shortest.
 PAUSE_SPREAD = 1.5
 PER_SECOND = 4
+NEARLY_ALL = 0.99
 
 
 class Loss(NamedTuple):
@@ -28,6 +29,9 @@ class Loss(NamedTuple):
         """The mean."""
         if self.lost == 0:
             return "none"
+        # The mean would only be the time between two cuts.
+        if self.lost >= NEARLY_ALL * self.acknowledged:
+            return "everything" if self.lost == self.acknowledged else "nearly everything"
         seconds = self.lost / self.cuts / (PER_SECOND * readings.SENSORS)
         return f"the last {figure(seconds)} s" if seconds >= 1 else f"the last {figure(seconds * 1000)} ms"
 
