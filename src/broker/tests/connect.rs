@@ -257,6 +257,17 @@ fn shutdown_closes_every_connection_and_keeps_durable_sessions() {
 }
 
 #[test]
+fn a_broker_that_stops_has_no_deadline() {
+    let mut rig = Rig::new();
+    let conn = rig.connect_with("a", |request| request.expiry = SessionExpiry::After(60));
+    rig.lose(conn);
+    assert!(rig.broker.next_deadline().is_some());
+
+    rig.broker.shutdown(rig.now());
+    assert_eq!(rig.broker.next_deadline(), None);
+}
+
+#[test]
 fn an_operator_can_end_connections_and_sessions() {
     let mut rig = Rig::new();
     let (conn, _) = rig.durable("a");
