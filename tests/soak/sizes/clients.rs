@@ -10,7 +10,7 @@ use tidegate_mqtt::PacketType;
 
 use super::plan::Plan;
 use super::site::{Door, Site};
-use crate::harness::{Client, Deadline, Login, Message, PATIENCE, Packet, Random, Version};
+use crate::harness::{Client, Deadline, Login, Message, PATIENCE, Packet, Random, Version, eventually};
 
 /// The bytes of all payloads. Nothing compresses them.
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| Random(1).bytes(10 << 20));
@@ -158,7 +158,9 @@ impl Consumer {
     /// Drops the connection, if there is one, and opens another. Subscribes if the session is new.
     pub fn connect(&mut self) {
         self.client = None;
-        let mut client = self.login.open(self.door.address).unwrap();
+        // When all reconnect at once, their old and new connections together can exceed `connections_max`.
+        let open = || self.login.open(self.door.address).map_err(|error| error.to_string());
+        let mut client = eventually("a login", super::WAIT_MAX, open);
         if !client.connack.session_present {
             client.subscribe(&self.filter, self.qos).unwrap();
         }
