@@ -6,7 +6,8 @@
 #
 #   tidegate_package            the package
 #   tidegate_test_bridge=false  skips `tidegate bridge test`, for a site without its uplink
-#   tidegate_overwrite=true     also replaces and removes files that somebody has made or changed on the gateway
+#   tidegate_downgrade=true     also installs a package that is older than the gateway's
+#   tidegate_overwrite=true     also replaces and removes files that somebody has made or changed on the gateway; use it with --limit
 - name: Collect the files of all sites, before any gateway is touched
   hosts: gateways
   gather_facts: false
@@ -16,6 +17,15 @@
     # Hidden files are those of editors and of version control.
     list_files: find -L . -type f ! -path '*/.*' | cut -c 3- | LC_ALL=C sort
   tasks:
+    - name: Refuse a dry run
+      ansible.builtin.assert:
+        that: not ansible_check_mode
+        fail_msg: >-
+          --check is not supported. It skips rollout.sh, which compares and checks the files, so it would report no change
+          for a gateway that lacks one. To try a change on one site, use --limit.
+        quiet: true
+      run_once: true
+
     - name: Look for the site's directory
       ansible.builtin.assert:
         that: (playbook_dir ~ '/' ~ site ~ '/tidegate.toml') is file
@@ -38,12 +48,37 @@
 - name: Roll out to one site, and then to five at a time
   hosts: gateways
   serial: [1, 5]
-  any_errors_fatal: true
+  # A failed task stops the rollout. An offline site does not, unless its whole batch is offline.
+  max_fail_percentage: 0
   become: true
   gather_facts: false
   vars:
     upload: /var/cache/tidegate-rollout
+    package: /var/cache/tidegate.deb
   tasks:
+    # rollout.sh records the site. Up to 0.13.0 it has recorded only the files, and there the host name tells.
+    - name: Find out which site the gateway belongs to
+      ansible.builtin.shell:
+        cmd: |
+          if [ -e /etc/tidegate/.rollout-site ]; then
+              cat /etc/tidegate/.rollout-site
+          elif [ -e /etc/tidegate/.rollout ]; then
+              hostname --short | grep --quiet --ignore-case -Fx {{ inventory_hostname.split('.')[0] | quote }} || hostname
+          fi
+      register: owner
+      changed_when: false
+
+    - name: Stop at the gateway of another site
+      ansible.builtin.assert:
+        that: owner.stdout in ['', inventory_hostname]
+        fail_msg: |
+          This gateway belongs to {{ owner.stdout }}, not to {{ inventory_hostname }}. Nothing was changed on it.
+          Correct the address of {{ inventory_hostname }} in the inventory.
+          A reassigned gateway locks its devices out, and sends its queued and retained messages under the new name.
+          To reassign it on purpose, run this on the gateway, and roll out again:
+          echo {{ inventory_hostname | quote }} | sudo tee /etc/tidegate/.rollout-site
+        quiet: true
+
     # Otherwise cloud-init restores the image's host name at each boot.
     - name: Look for cloud-init
       ansible.builtin.stat:
@@ -57,6 +92,18 @@
         mode: "0644"
       when: cloud_init.stat.exists
 
+    - name: Look for the template from which cloud-init may write /etc/hosts at each boot
+      ansible.builtin.stat:
+        path: /etc/cloud/templates/hosts.debian.tmpl
+      register: hosts_template
+
+    # Otherwise each sudo asks DNS for the name, and Ansible gives up at a site without its uplink.
+    - name: Add the new name to /etc/hosts
+      ansible.builtin.lineinfile:
+        path: "{{ item }}"
+        line: "127.0.1.1 {{ inventory_hostname }}"
+      loop: "{{ ['/etc/hosts'] + ([hosts_template.stat.path] if hosts_template.stat.exists else []) }}"
+
     # Devices find the gateway under the names in its certificate.
     - name: Give the gateway its name
       ansible.builtin.hostname:
@@ -65,13 +112,8 @@
     - name: Copy the package
       ansible.builtin.copy:
         src: "{{ tidegate_package }}"
-        dest: /var/cache/tidegate.deb
+        dest: "{{ package }}"
         mode: "0644"
-
-    # A new package restarts a running gateway.
-    - name: Install the package
-      ansible.builtin.apt:
-        deb: /var/cache/tidegate.deb
 
     - name: Make a directory for the upload, which only root can open
       ansible.builtin.file:
@@ -88,12 +130,13 @@
       # --diff would print passwords and keys.
       diff: false
 
-    - name: Check and test the new configuration, and then apply it
+    - name: Check and test the package and the configuration, and then install and start them
       ansible.builtin.script:
         cmd: >-
-          rollout.sh {{ upload }}
+          rollout.sh {{ inventory_hostname | quote }} {{ package }} {{ upload }}
           {{ 'test' if tidegate_test_bridge | default(true) | bool else 'no-test' }}
           {{ 'overwrite' if tidegate_overwrite | default(false) | bool else 'keep' }}
+          {{ 'downgrade' if tidegate_downgrade | default(false) | bool else 'no-downgrade' }}
           {{ (tidegate_shared_files + tidegate_site_files) | map('quote') | join(' ') }}
       register: rollout
       changed_when: "'The new configuration is in effect.' in rollout.stdout_lines"
@@ -102,9 +145,3 @@
       ansible.builtin.debug:
         var: rollout.stdout_lines
       when: rollout.stdout | default('') | length > 0
-
-    - name: Start it now, and with the machine after each power cut
-      ansible.builtin.systemd:
-        name: tidegate
-        enabled: true
-        state: started

@@ -1,14 +1,22 @@
 #!/bin/bash
-# Makes the uploaded files a gateway's configuration, if they pass `tidegate check` and `tidegate bridge test`. playbook.yml runs it there, as root.
+# Installs a package and a configuration on a gateway, if together they pass `tidegate check` and `tidegate bridge test`, and starts
+# the service. playbook.yml runs it there, as root.
 #
-#   rollout.sh UPLOAD test|no-test keep|overwrite FILE...     each FILE is a path below the directory UPLOAD
+#   rollout.sh SITE PACKAGE UPLOAD test|no-test keep|overwrite downgrade|no-downgrade FILE...
 #
+# Each FILE is a path below the directory UPLOAD.
 # The record has a line "CHECKSUM FILE" for each file that a rollout has installed. All other files belong to whoever made them.
 set -euo pipefail
 
-readonly UPLOAD="$1" TEST="$2" OVERWRITE="$3" FILES=("${@:4}")
+readonly SITE="$1" PACKAGE="$2" UPLOAD="$3" TEST="$4" OVERWRITE="$5" DOWNGRADE="$6" FILES=("${@:7}")
 readonly LIVE=/etc/tidegate
 readonly RECORD="$LIVE/.rollout"
+# The file with the name of the site that the gateway belongs to. playbook.yml reads it.
+readonly SITE_FILE=.rollout-site
+# What `package_state` has printed after the last installation.
+readonly PACKAGE_RECORD="$PACKAGE.installed"
+# On the disk, because /run may forbid programs.
+readonly UNPACKED="$PACKAGE.unpacked"
 # The exit code of `tidegate reload` if a change needs a restart.
 readonly NEEDS_RESTART=3
 
@@ -19,6 +27,8 @@ readonly WORK STAGED="$WORK/staged" BEFORE="$WORK/before" NEW_RECORD="$WORK/reco
 GONE=()
 # The files that this rollout adds, replaces or removes.
 CHANGED=()
+# The program that is going to run: the installed one, or that of a new package.
+PROGRAM=/usr/bin/tidegate
 
 stop() {
     printf '%s\n' "$@"
@@ -29,6 +39,44 @@ stop() {
 record_line() { echo "$(sha256sum <"$1/$2" | cut -d ' ' -f 1) $2"; }
 
 is_wanted() { printf '%s\n' "${FILES[@]}" | grep --fixed-strings --line-regexp -- "$1" >/dev/null; }
+
+# The version alone does not tell a rebuilt package from the installed one.
+package_state() {
+    sha256sum "$PACKAGE" /usr/bin/tidegate 2>&1 || true
+    dpkg-query --show --showformat='${Version} ${Status}' tidegate 2>&1 || true
+}
+
+has_new_package() { [ "$PROGRAM" != /usr/bin/tidegate ]; }
+
+# The two halves of `dpkg --install`. Only the second restarts a running gateway, so its files can be replaced between them.
+replace_program() { dpkg --unpack "$PACKAGE" >/dev/null; }
+
+configure_package() {
+    dpkg --force-confold --configure tidegate >/dev/null || return
+    package_state >"$PACKAGE_RECORD"
+    echo "installed the package $(dpkg-deb --field "$PACKAGE" Version)"
+}
+
+# Unpacks a new package for the checks, which leaves a running gateway alone.
+prepare_package() {
+    # A fresh machine has no gateway to disturb, and the checks need the package's user and directory.
+    if [ ! -d "$LIVE" ] || ! getent passwd tidegate >/dev/null; then
+        replace_program
+        configure_package
+    fi
+    if package_state | cmp --silent - "$PACKAGE_RECORD"; then return; fi
+
+    local installed offered
+    installed="$(dpkg-query --show --showformat='${Version}' tidegate 2>/dev/null || true)"
+    offered="$(dpkg-deb --field "$PACKAGE" Version)"
+    if [ "$DOWNGRADE" = no-downgrade ] && dpkg --compare-versions "$offered" lt "$installed"; then
+        stop "The package $offered is older than the gateway's $installed. No file was replaced." \
+            "To install it, read \"Downgrade\" in docs/upgrade.md, and add -e tidegate_downgrade=true."
+    fi
+
+    dpkg-deb --extract "$PACKAGE" "$UNPACKED"
+    PROGRAM="$UNPACKED/usr/bin/tidegate"
+}
 
 # Lists the files that are gone, and deletes their uploads, which may be secrets.
 find_gone_files() {
@@ -61,7 +109,8 @@ refuse_to_lose_changes() {
     if [ "${#own[@]}" -eq 0 ]; then return; fi
 
     stop "Somebody has made or changed these files on the gateway:" "${own[@]}" \
-        "No file was replaced. Copy them to the site's directory or to shared/, or discard them with -e tidegate_overwrite=true."
+        "No file was replaced. Copy them to the site's directory or to shared/." \
+        "To discard them, roll out with --limit $SITE -e tidegate_overwrite=true"
 }
 
 # The modes that `tidegate init` gives: anybody may read the devices' CA, and the service does not need its key.
@@ -92,6 +141,7 @@ stage() {
         install -D --group=tidegate --mode="$(mode_of "$file")" "$UPLOAD/$file" "$STAGED/$file"
         record_line "$STAGED" "$file"
     done >"$NEW_RECORD"
+    echo "$SITE" >"$STAGED/$SITE_FILE"
 }
 
 # Runs a command that alone sees the staged directory as /etc/tidegate. So absolute paths lead to the new files too.
@@ -99,12 +149,12 @@ staged() { unshare --mount sh -c 'mount --bind "$1" "$2" && shift 2 && exec "$@"
 
 # A connected bridge proves nothing, because it stays connected after a reload with a wrong password. The test logs in anew.
 check_and_test() {
-    staged tidegate check --config "$LIVE/tidegate.toml" >/dev/null ||
+    staged "$PROGRAM" check --config "$LIVE/tidegate.toml" >/dev/null ||
         stop "The new configuration has failed its check. No file was replaced."
     if [ "$TEST" = no-test ]; then return; fi
 
     local printed
-    printed="$(staged tidegate bridge test --config "$LIVE/tidegate.toml" 2>&1)" ||
+    printed="$(staged "$PROGRAM" bridge test --config "$LIVE/tidegate.toml" 2>&1)" ||
         stop "$printed" "The new configuration has failed the test of its bridge. No file was replaced." \
             "For a site without its uplink, set tidegate_test_bridge=false."
 }
@@ -119,7 +169,7 @@ state_of() {
 
 find_changed_files() {
     local file
-    for file in "${FILES[@]}" "${GONE[@]}"; do
+    for file in "$SITE_FILE" "${FILES[@]}" "${GONE[@]}"; do
         if [ "$(state_of "$STAGED/$file")" != "$(state_of "$LIVE/$file")" ]; then CHANGED+=("$file"); fi
     done
 }
@@ -141,10 +191,14 @@ take_files_from() {
     sync --file-system "$LIVE"
 }
 
-# Reloads, and restarts only if the gateway asks for that or does not run.
+runs_installed_program() {
+    systemctl --quiet is-active tidegate && [ "/proc/$(systemctl show --property MainPID --value tidegate)/exe" -ef /usr/bin/tidegate ]
+}
+
+# Reloads, and restarts only if the gateway asks for that or does not run the installed program.
 put_into_effect() {
     local code=0
-    if systemctl --quiet is-active tidegate; then
+    if runs_installed_program; then
         tidegate reload --config "$LIVE/tidegate.toml" || code=$?
         if [ "$code" -ne "$NEEDS_RESTART" ]; then return "$code"; fi
     fi
@@ -156,20 +210,40 @@ put_into_effect() {
     echo "started the service"
 }
 
+# `take_back WAS_ACTIVE WAS_ENABLED`
+take_back() {
+    local outcome="The gateway has not accepted the new configuration. Its previous files are back."
+    if has_new_package; then outcome+=" The new package stays."; fi
+
+    if ! "$2"; then systemctl --quiet disable tidegate; fi
+    CHANGED+=("${RECORD##*/}")
+    take_files_from "$BEFORE"
+
+    if "$1"; then
+        put_into_effect || outcome+=" It does not accept those files either, and may be down."
+    else
+        systemctl stop tidegate
+    fi
+    stop "$outcome"
+}
+
 apply() {
-    local file was_active=true
+    local file was_active=true was_enabled=true
     systemctl --quiet is-active tidegate || was_active=false
+    systemctl --quiet is-enabled tidegate || was_enabled=false
+
+    if has_new_package; then replace_program; fi
     # Until the end the record has the old lines and the new ones, so that the next rollout completes one that was interrupted.
     (umask 077 && cat "$NEW_RECORD" >>"$RECORD")
     take_files_from "$STAGED"
 
+    # Before the start, so that the gateway comes back after a power cut wherever the rollout ends.
+    systemctl --quiet enable tidegate
+    sync --file-system /etc/systemd/system
+
+    if has_new_package; then configure_package || take_back "$was_active" "$was_enabled"; fi
     # Some mistakes show only now, such as a new listener on a port that another program has.
-    if ! put_into_effect; then
-        CHANGED+=("${RECORD##*/}")
-        take_files_from "$BEFORE"
-        if "$was_active"; then put_into_effect; else systemctl stop tidegate; fi
-        stop "The gateway has not accepted the new configuration. Its previous files are back."
-    fi
+    put_into_effect || take_back "$was_active" "$was_enabled"
 
     install --mode=600 "$NEW_RECORD" "$RECORD.rollout"
     sync "$RECORD.rollout"
@@ -180,17 +254,28 @@ apply() {
     echo "The new configuration is in effect."
 }
 
+is_up_to_date() {
+    [ "${#CHANGED[@]}" -eq 0 ] && cmp --silent "$NEW_RECORD" "$RECORD" && ! has_new_package &&
+        runs_installed_program && systemctl --quiet is-enabled tidegate
+}
+
 main() {
+    # Two sites of one batch can both find a fresh gateway free. Both have renamed it by now.
+    if [ "$(uname -n)" != "$SITE" ]; then
+        stop "The gateway of $SITE is now called $(uname -n). If the inventory has one address for both, correct it."
+    fi
+
+    prepare_package
     find_gone_files
     if [ "$OVERWRITE" = keep ]; then refuse_to_lose_changes; fi
     stage
     check_and_test
 
     find_changed_files
-    if [ "${#CHANGED[@]}" -gt 0 ] || ! cmp --silent "$NEW_RECORD" "$RECORD"; then apply; fi
+    if ! is_up_to_date; then apply; fi
 }
 
-trap 'rm --recursive --force "$WORK"' EXIT
+trap 'rm --recursive --force "$WORK" "$UNPACKED"' EXIT
 umask 022
 # Ansible gives a script a terminal. Through a pipe, the commands print no colours.
 main 2>&1 | cat

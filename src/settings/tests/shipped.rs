@@ -145,8 +145,8 @@ fn the_systemd_unit_starts_what_the_command_line_offers() {
 fn a_gateway_that_was_set_up_with_many_others_starts_again_after_a_power_cut() {
     let cloud_init = include_str!("../../../config/examples/fleet/cloud-init.yaml");
     assert!(cloud_init.contains("\n  - [systemctl, enable, tidegate]\n"));
-    let playbook = include_str!("../../../config/examples/fleet/playbook.yml");
-    assert!(playbook.contains("\n        name: tidegate\n        enabled: true\n"));
+    let rollout = include_str!("../../../config/examples/fleet/rollout.sh");
+    assert!(rollout.contains("\n    systemctl --quiet enable tidegate\n"));
 }
 
 proptest::proptest! {
