@@ -110,6 +110,7 @@ fn every_changing_route_refuses_an_unknown_parameter_or_field_and_changes_nothin
     site.gateway.await_failed_link("down");
 
     let operator = site.log_in_with(&json!({ "user": "ann", "password": "ann" }));
+    site.gateway.await_line(&["ann has logged in to the web UI"]);
     let before = state(&site.gateway);
     let mut walked = BTreeSet::new();
     for route in changing_routes() {
