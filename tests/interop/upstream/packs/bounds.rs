@@ -89,7 +89,8 @@ fn one_unpacker_stores_the_readings_of_200_gateways_in_bounded_memory() {
 fn a_gateway_that_packs_a_backlog_needs_bounded_memory_for_ids_and_for_packs() {
     let Some(tools) = Tools::find() else { return };
     let mosquitto = Upstream::start(&tools);
-    let backlog = parameter("PACK_BACKLOG").unwrap_or(10_000);
+    let large = parameter("PACK_BACKLOG");
+    let backlog = large.unwrap_or(10_000);
     let ids = "[[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\nid_property = 'id'";
     // Nobody subscribes.
     let pack = "pack = { topic = 'sites/17/pack' }\nsubscriber_wait = '0s'";
@@ -97,7 +98,10 @@ fn a_gateway_that_packs_a_backlog_needs_bounded_memory_for_ids_and_for_packs() {
         let uplink = Proxy::to(mosquitto.address()).unwrap();
         let mut random = Random::for_test("a packed backlog");
         uplink.cut();
-        let gateway = site(uplink.address(), more);
+        let options = site_options(17, uplink.address(), more);
+        // A checkpoint takes memory too, so the three runs must agree on it. On a busy machine, the small
+        // backlog takes just enough commits to start one in the default write-ahead log.
+        let gateway = if large.is_some() { options } else { options.set("store.ring=32MiB") }.start();
         publish(&gateway, (0..backlog).map(|n| reading(n, &mut random)));
         uplink.mend();
         await_drained(&gateway);
@@ -109,7 +113,7 @@ fn a_gateway_that_packs_a_backlog_needs_bounded_memory_for_ids_and_for_packs() {
     println!("a backlog of {backlog}: {kib:?} KiB plain, with IDs, and with packs");
     let most = plain + (backlog * ID_BYTES).clamp(IDS_BYTES_MAX.0, IDS_BYTES_MAX.1);
     // Packed messages have IDs too. How much of a large backlog is in memory differs from run to run.
-    let unpacked = if backlog * ID_BYTES <= IDS_BYTES_MAX.0 { with_ids } else { most };
+    let unpacked = if large.is_some() { most } else { with_ids };
     assert!(with_ids <= most && packing <= unpacked + PACKING_BYTES_MAX);
 }
 
