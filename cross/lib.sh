@@ -360,11 +360,16 @@ program_of() { echo "$CARGO_TARGET_DIR/$1/dist/tidegate"; }
 # `compile TARGET FLAG ARGUMENT...`: the profile that ships, with a flag for each crate (or ""), and more arguments of `cargo rustc`.
 # No folder of this machine is written into the program, so that every folder makes the same bytes.
 compile() {
-    local flags=() crates="${CARGO_HOME:-$HOME/.cargo}/registry/src"
+    local flags=() options=(--locked --profile dist --bin tidegate) crates="${CARGO_HOME:-$HOME/.cargo}/registry/src"
+    # The 32-bit targets have no vector unit enabled, so the manifest's level 3 for the last crate would mainly make them larger.
+    if [[ "$1" == arm* ]]; then options+=('--config=profile.dist.package.tidegate.opt-level="s"'); fi
+
     read -ra flags <<<"${RUSTFLAGS:-}"
-    flags+=(${2:+"$2"} "--remap-path-prefix=$ROOT=." "--remap-path-prefix=$CARGO_TARGET_DIR=target" "--remap-path-prefix=$crates=crates"
-        "--remap-path-prefix=$(rustc --print sysroot)/lib/rustlib/src/rust=rust")
-    (cd "$ROOT" && CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf %s "${flags[*]}")" cross_cargo rustc "$1" --locked --profile dist --bin tidegate "${@:3}")
+    flags+=(${2:+"$2"} "--remap-path-prefix=$ROOT=." "--remap-path-prefix=$CARGO_TARGET_DIR=target" "--remap-path-prefix=$crates=crates")
+    # Where the sources of the standard library are not installed, rustc gives them this name.
+    flags+=("--remap-path-prefix=$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')")
+
+    (cd "$ROOT" && CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf %s "${flags[*]}")" cross_cargo rustc "$1" "${options[@]}" "${@:3}")
 }
 
 # The program as it ships, for one target.
