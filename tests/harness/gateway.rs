@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tidegate_mqtt::Version;
 
 use super::admin;
+use super::board::Board;
 use super::host::program;
 use super::login::Login;
 use super::ports::free_port;
@@ -466,9 +467,14 @@ fn await_end(mut child: Child, log: &Path) -> Stopped {
 
 /// Runs the program with `arguments` until it ends.
 pub fn run_program(arguments: &[&str], folder: &Path) -> Stopped {
+    run_program_on(Board::ThisMachine, arguments, folder)
+}
+
+/// As [`run_program`], on this board.
+pub fn run_program_on(board: Board, arguments: &[&str], folder: &Path) -> Stopped {
     let log = folder.join("program.txt");
     let output = File::create(&log).expect("a log file");
-    let child = Command::new(program())
+    let child = Command::new(board.program())
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(output.try_clone().expect("a second handle"))

@@ -48,8 +48,8 @@ pub fn folder_on_disk() -> TempDir {
     on_disk.find_map(|place| tempfile::tempdir_in(place).ok()).expect("set TMPDIR to a folder on a disk")
 }
 
-struct Launcher {
-    script: PathBuf,
+pub(super) struct Launcher {
+    pub(super) script: PathBuf,
     /// Removes the script when its input closes, at the end of this process: a static is never dropped.
     _remover: Child,
 }
@@ -70,12 +70,17 @@ impl Launcher {
         if lines.is_empty() {
             return None;
         }
+        Some(Self::write(|_| format!("{lines}exec {} \"$@\"\n", shell_word(&program_file()))))
+    }
+
+    /// A script with these `lines`, which may keep files in the script's folder.
+    pub(super) fn write(lines: impl FnOnce(&Path) -> String) -> Self {
         let folder = tempfile::tempdir().unwrap().keep();
         let script = folder.join("tidegate");
-        write_script(&script, &format!("#!/bin/sh\n{lines}exec {} \"$@\"\n", shell_word(&program_file())));
+        write_script(&script, &format!("#!/bin/sh\n{}", lines(&folder)));
         let mut remover = Command::new("sh");
         remover.args(["-c", r#"read -r _; rm -r "$0""#]).arg(folder).stdin(Stdio::piped());
-        Some(Self { script, _remover: remover.spawn().unwrap() })
+        Self { script, _remover: remover.spawn().unwrap() }
     }
 }
 

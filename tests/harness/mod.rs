@@ -6,6 +6,7 @@
 //! ended by its own process identifier.
 
 pub mod admin;
+mod board;
 mod client;
 #[cfg(target_arch = "x86_64")]
 mod date;
@@ -25,12 +26,13 @@ pub mod strace;
 mod tunnel;
 mod wait;
 
+pub use board::Board;
 pub use client::{Client, Filter, SHORT};
 #[cfg(target_arch = "x86_64")]
 pub use date::DAY_SECS;
 pub use disk::Disk;
 pub use executable::{copy_program, write_script};
-pub use gateway::{Gateway, GatewayOptions, Stopped, run_program};
+pub use gateway::{Gateway, GatewayOptions, Stopped, run_program, run_program_on};
 pub use host::{folder_on_disk, program, program_file, program_word, shell_word};
 pub use ledger::{Ledger, Taken};
 pub use login::{Login, Will};

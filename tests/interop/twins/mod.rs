@@ -9,6 +9,8 @@
 //! keeps its session have the default `subscriber_wait`, so that a needless wait shows as a delay.
 //! A campaign also has the time for kills, and for the default `will_grace`. `TIDEGATE_TWIN_SITES`
 //! run side by side.
+//!
+//! Each seed also draws the [`Board`] of tidegate's gateway, and so its default limits.
 
 mod clients;
 mod compare;
@@ -30,7 +32,7 @@ use std::time::Duration;
 use tidegate_model::BrokerConfig;
 
 use super::tools::Tools;
-use crate::harness::{PATIENCE, Random, needs};
+use crate::harness::{Board, PATIENCE, Random, needs};
 use compare::{Comparison, Difference};
 use excuses::Excuse;
 use packets::PacketLog;
@@ -82,6 +84,7 @@ struct Play<'a> {
     steps: Vec<Step>,
     devices_refuse: bool,
     waits: Waits,
+    board: Board,
 }
 
 /// Mosquitto's twin after a step.
@@ -137,7 +140,8 @@ fn judge(tools: &Tools, seed: u64, is_campaign: bool) -> Verdict {
     let default_grace = Duration::from_secs(BrokerConfig::default().will_grace_secs.into());
     let will_grace = if is_campaign { default_grace } else { SHORT_WILL_GRACE };
     let waits = Waits { subscriber, will_grace };
-    let play = Play { tools, site, steps, devices_refuse: is_campaign, waits };
+    let board = Board::draw(seed);
+    let play = Play { tools, site, steps, devices_refuse: is_campaign, waits, board };
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let ended = std::thread::scope(|scope| thread.spawn_scoped(scope, || play.verdict()).unwrap().join());
     let verdict =
@@ -145,7 +149,10 @@ fn judge(tools: &Tools, seed: u64, is_campaign: bool) -> Verdict {
     if !verdict.faults.is_empty() {
         let steps: BTreeMap<_, _> = play.steps.iter().enumerate().collect();
         let faults = verdict.faults.join("\n");
-        eprintln!("--- TIDEGATE_TWIN_SEEDS={seed}\n{:?}\n{steps:?}\n{faults}\n{}", play.site, verdict.log);
+        eprintln!(
+            "--- TIDEGATE_TWIN_SEEDS={seed}\n{board:?}\n{:?}\n{steps:?}\n{faults}\n{}",
+            play.site, verdict.log
+        );
     }
     verdict
 }
@@ -172,9 +179,10 @@ fn conclude(verdicts: &BTreeMap<u64, Verdict>) {
     let arrivals = sum(|verdict| verdict.arrivals);
     let repeats = sum(|verdict| verdict.repeats);
     let stalls = sum(|verdict| verdict.stalls);
+    let on_boards = verdicts.keys().filter(|seed| Board::draw(**seed) != Board::ThisMachine).count();
     eprintln!(
-        "{} seeds, {arrivals} arrivals behind Mosquitto, {repeats} repeats for refusals, {stalls} for a \
-         stalled Mosquitto",
+        "{} seeds, {on_boards} on small boards, {arrivals} arrivals behind Mosquitto, {repeats} repeats for \
+         refusals, {stalls} for a stalled Mosquitto",
         verdicts.len()
     );
     assert!(failed.is_empty(), "{} seeds failed: {failed:?}", failed.len());
@@ -261,7 +269,7 @@ impl Play<'_> {
         let mut twin = Twin::start(
             self.tools,
             &self.site,
-            Program::Tidegate(self.waits),
+            Program::Tidegate(self.waits, self.board),
             self.devices_refuse,
             PacketLog::default(),
         );

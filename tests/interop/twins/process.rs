@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::site::{Bridge, COMMANDS, Setup, Site};
 use super::twin::Program;
 use crate::commands::init::{init, said};
-use crate::harness::{PATIENCE, eventually, free_port, pages, program};
+use crate::harness::{Board, PATIENCE, eventually, free_port, pages};
 use crate::interop::tools::Tools;
 
 pub const USER: &str = "device";
@@ -63,8 +63,8 @@ impl Process {
         uplink: SocketAddr,
     ) -> Self {
         let folder = write_mosquitto_conf(bridge, listener, uplink);
-        if let Program::Tidegate(waits) = program {
-            return Self::start(run(folder.path(), "mosquitto.conf", waits), folder);
+        if let Program::Tidegate(waits, board) = program {
+            return Self::start(run(folder.path(), "mosquitto.conf", waits, board), folder);
         }
         let mut command = Command::new(&tools.mosquitto);
         command.arg("-c").arg(folder.path().join("mosquitto.conf"));
@@ -72,7 +72,13 @@ impl Process {
     }
 
     /// A tidegate on the file of `init`.
-    pub fn from_init(site: &Site, waits: Waits, listener: SocketAddr, uplink: SocketAddr) -> Self {
+    pub fn from_init(
+        site: &Site,
+        waits: Waits,
+        board: Board,
+        listener: SocketAddr,
+        uplink: SocketAddr,
+    ) -> Self {
         let is_metered = site.setup == Setup::InitMetered;
         let metered = if is_metered { "--metered" } else { "" };
         let folder =
@@ -80,14 +86,14 @@ impl Process {
         let file = folder.path().join("tidegate.toml");
         let written = fs::read_to_string(&file).unwrap();
         fs::write(file, format!("{written}\n{PICTURES}\n{}\n", recipe_for_commands())).unwrap();
-        let mut command = run(folder.path(), "tidegate.toml", waits);
+        let mut command = run(folder.path(), "tidegate.toml", waits, board);
         command.args([NO_WEB_UI, BACKOFF]).args(is_metered.then_some(PACK_WAIT));
         Self::start(command, folder)
     }
 
     pub fn unpacker(waits: Waits, uplink: SocketAddr) -> Self {
         let folder = run_init("--unpacker", uplink);
-        let mut command = run(folder.path(), "tidegate.toml", waits);
+        let mut command = run(folder.path(), "tidegate.toml", waits, Board::ThisMachine);
         command.args([NO_WEB_UI, BACKOFF]);
         Self::start(command, folder)
     }
@@ -106,7 +112,7 @@ impl Process {
             self.child.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
         });
         // A Mosquitto with a bridge can crash after it has saved its file.
-        let is_tidegate = self.command.get_program() == program();
+        let is_tidegate = Path::new(self.command.get_program()).file_name() != Some("mosquitto".as_ref());
         assert!(status.success() || !is_tidegate, "the gateway ended with {status}");
     }
 
@@ -195,8 +201,8 @@ fn recipe_for_commands() -> String {
     recipe.expect("the manual has a recipe for commands").to_owned()
 }
 
-fn run(folder: &Path, config: &str, waits: Waits) -> Command {
-    let mut command = Command::new(program());
+fn run(folder: &Path, config: &str, waits: Waits, board: Board) -> Command {
+    let mut command = Command::new(board.program());
     command.arg("run").args((waits.subscriber == SubscriberWait::Short).then_some(SHORT_SUBSCRIBER_WAIT));
     command.arg(format!("--set=limits.will_grace={}s", waits.will_grace.as_secs()));
     command.arg("--config").arg(folder.join(config));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::process::{Process, SubscriberWait, Waits, free_address};
 use super::twin::Program;
 use super::{SHORT_WILL_GRACE, clients};
-use crate::harness::{Client, Message, PATIENCE, Random, Version, eventually};
+use crate::harness::{Board, Client, Message, PATIENCE, Random, Version, eventually};
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
 
@@ -48,7 +48,7 @@ fn overlapping_lines_give_the_names_of_mosquitto_and_no_lower_qos() {
     let mut compared = 0;
     for lines in (0..sets).map(|_| draw(&mut random)).chain(HIDING_LINES.map(str::to_owned)) {
         let mosquitto = crossings(&tools, Program::Mosquitto, &lines);
-        let tidegate = crossings(&tools, Program::Tidegate(waits), &lines);
+        let tidegate = crossings(&tools, Program::Tidegate(waits, Board::ThisMachine), &lines);
         assert_eq!(Vec::from_iter(tidegate.keys()), Vec::from_iter(mosquitto.keys()), "{lines}");
         for (what, theirs) in &mosquitto {
             let ours = &tidegate[what];

@@ -12,7 +12,7 @@ use super::record::{self, Ending, Record, Sent};
 use super::site::{IdHabit, Setup, Side, Site, Sleep, WillKind};
 use super::steps::Step;
 use super::uplink::Uplink;
-use crate::harness::{Client, Filter, Login, Message, PATIENCE, Version, Will};
+use crate::harness::{Board, Client, Filter, Login, Message, PATIENCE, Version, Will};
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
 
@@ -35,7 +35,8 @@ pub struct Stalled;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     Mosquitto,
-    Tidegate(Waits),
+    /// The board is the gateway's. An unpacker is in the datacenter.
+    Tidegate(Waits, Board),
 }
 
 pub struct Twin<'a> {
@@ -83,13 +84,13 @@ impl<'a> Twin<'a> {
         let uplink = Uplink::to(central.address());
         let listener = free_address();
         let gateway = match program {
-            Program::Tidegate(waits) if site.setup != Setup::MosquittoConf => {
-                Process::from_init(site, waits, listener, uplink.address())
+            Program::Tidegate(waits, board) if site.setup != Setup::MosquittoConf => {
+                Process::from_init(site, waits, board, listener, uplink.address())
             }
             _ => Process::on_conf(tools, program, &bridge_lines(&site.bridge), listener, uplink.address()),
         };
         let unpacker = match program {
-            Program::Tidegate(waits) if site.setup == Setup::InitMetered => {
+            Program::Tidegate(waits, _) if site.setup == Setup::InitMetered => {
                 let network = Uplink::to(central.address());
                 Some((Process::unpacker(waits, network.address()), network))
             }
@@ -360,7 +361,7 @@ impl<'a> Twin<'a> {
     }
 
     fn outlast_grace(&mut self) {
-        if let (Program::Tidegate(waits), Some(restarted_at)) = (self.program, self.restarted_at) {
+        if let (Program::Tidegate(waits, _), Some(restarted_at)) = (self.program, self.restarted_at) {
             self.pause(waits.will_grace.saturating_sub(restarted_at.elapsed()));
         }
         for device in self.devices.keys() {

@@ -1,5 +1,5 @@
-//! Sizes that multiply. A seed draws a configuration of the manual and two or three quantities near their
-//! limits, and crosses them with subscriptions, reloads, kills and moves on the real program.
+//! Sizes that multiply. A seed draws a board, a configuration of the manual and two or three quantities near
+//! their limits, and crosses them with subscriptions, reloads, kills and moves on the real program.
 //!
 //! The gateway never exits, its memory stays within the total of `tidegate check` and its documented omissions,
 //! and each acknowledged message arrives whole or is counted as lost. In the campaign, a small client also never
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use super::{mib, parameter};
 use crate::harness::{PATIENCE, eventually};
 use clients::{Cameras, Consumer, Role, each_at_once};
-use plan::{Action, Plan};
+use plan::{Action, Plan, retained_within};
 use probe::Probe;
 use site::Site;
 
@@ -111,7 +111,14 @@ impl Run {
     /// Publishes the retained messages, once in a run.
     fn retain(&mut self) -> Vec<u64> {
         let retained = self.retained.get_or_insert_with(|| self.cameras.retain(self.plan.retained));
-        assert!(retained.len() * 2 > self.plan.retained, "only {} messages are retained", retained.len());
+        // A small board has a lower limit than the plan assumes, and rejects the rest.
+        let fitting = retained_within(self.site.retained_bytes_max(), self.plan.payload_bytes);
+        let expected = self.plan.retained.min(fitting);
+        assert!(
+            expected == 0 || retained.len() * 2 > expected,
+            "only {} messages are retained",
+            retained.len()
+        );
         retained.clone()
     }
 

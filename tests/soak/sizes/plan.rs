@@ -1,7 +1,7 @@
-//! What a seed draws: a configuration, the quantities, and the actions.
+//! What a seed draws: a board, a configuration, the quantities, and the actions.
 
 use super::site::Configuration;
-use crate::harness::Random;
+use crate::harness::{Board, Random};
 
 /// About so many bytes go to all consumers in one burst, so that a seed takes seconds.
 const BURST_BYTES: usize = 40_000_000;
@@ -47,6 +47,7 @@ pub enum Action {
 
 #[derive(Clone, Debug)]
 pub struct Plan {
+    pub board: Board,
     pub configuration: Configuration,
     pub payload_bytes: usize,
     pub qos: u8,
@@ -85,8 +86,7 @@ impl Plan {
         let shared = count(SharedSubscriptions, 1, &[7, 40, ONLINE_MAX]).min(ONLINE_MAX + 1 - clients);
         let offline = count(OfflineSessions, 1, &[30, 300, 1_200]);
         let queues = count(NamedQueues, 1, &[10, 60, 200]);
-        // Each retained message takes about 300 bytes more than its size.
-        let retained_max = configuration.retained_bytes_max() / (payload_bytes + 400);
+        let retained_max = retained_within(configuration.retained_bytes_max(), payload_bytes);
         let retained = count(Retained, 2, &[10, 60, 5_000]).min(retained_max);
 
         let copies = clients + shared + offline + queues + 1;
@@ -95,6 +95,7 @@ impl Plan {
         let burst_min = (4 * BURST_BYTES / (copies * payload_bytes)).clamp(1, 8);
         let viewers = (FAN_OUT_BYTES_MAX / (retained * payload_bytes)).min(10 * BURST_DELIVERIES / retained);
         Self {
+            board: Board::draw(seed),
             configuration,
             payload_bytes,
             qos: random.one_of(&[1, 1, 2]),
@@ -121,6 +122,11 @@ impl Plan {
         let next_batch = (1 << 20) + (1 + qos_2_copies) * self.payload_bytes;
         (slow_clients * self.payload_bytes + next_batch) as u64
     }
+}
+
+/// How many retained messages fit into `bytes`. Each takes about 300 bytes more than its size.
+pub fn retained_within(bytes: usize, payload_bytes: usize) -> usize {
+    bytes / (payload_bytes + 400)
 }
 
 /// Two or three quantities, of which the payload is mostly one.

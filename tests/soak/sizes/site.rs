@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::plan::Plan;
 use crate::harness::{
-    Gateway, Login, PATIENCE, Version, admin, eventually, free_port, manual_block, program, run_program,
+    Board, Gateway, Login, PATIENCE, Version, admin, eventually, free_port, manual_block, run_program_on,
 };
 
 const SMALL: &str = include_str!("../../../config/examples/small.toml");
@@ -46,6 +46,7 @@ impl Configuration {
         }
     }
 
+    /// On a server.
     pub fn retained_bytes_max(self) -> usize {
         if self == Self::Small { 3 << 20 } else { 64 << 20 }
     }
@@ -71,6 +72,7 @@ impl Door {
 
 pub struct Site {
     pub door: Door,
+    board: Board,
     central: Gateway,
     folder: TempDir,
     config: PathBuf,
@@ -87,8 +89,16 @@ impl Site {
         let folder = tempfile::tempdir().unwrap();
         let door = Door { address: (Ipv4Addr::LOCALHOST, free_port()).into(), password: None };
         let config = folder.path().join("tidegate.toml");
-        let mut site =
-            Self { door, central, folder, config, process: None, added_bridges: 0, counted_losses: 0 };
+        let mut site = Self {
+            door,
+            board: plan.board,
+            central,
+            folder,
+            config,
+            process: None,
+            added_bridges: 0,
+            counted_losses: 0,
+        };
 
         site.write_main_file(plan.configuration);
         if plan.configuration == Configuration::LargerMessages {
@@ -133,7 +143,7 @@ impl Site {
         );
         let folder = self.folder.path();
         let words: Vec<_> = options.split_whitespace().chain(folder.to_str()).collect();
-        let said = run_program(&words, folder).output;
+        let said = run_program_on(self.board, &words, folder).output;
         let (_, rest) = said.split_once("user device is ").unwrap_or_else(|| panic!("no password in {said}"));
         self.door.password = rest.split_whitespace().next().map(str::to_owned);
         fs::read_to_string(&self.config)
@@ -163,7 +173,7 @@ impl Site {
     pub fn restart(&mut self) {
         fs::create_dir_all(self.data_dir()).unwrap();
         let log = OpenOptions::new().create(true).append(true).open(self.folder.path().join("log")).unwrap();
-        let mut command = Command::new(program());
+        let mut command = Command::new(self.board.program());
         command.arg("run").arg("--config").arg(&self.config).arg("--data-dir").arg(self.data_dir());
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         self.process = Some(command.spawn().unwrap());
@@ -217,7 +227,7 @@ impl Site {
     pub fn command(&self, words: &[&str]) -> String {
         let data_dir = self.data_dir();
         let own = ["--config", self.config.to_str().unwrap(), "--data-dir", data_dir.to_str().unwrap()];
-        let ended = run_program(&[words, &own].concat(), self.folder.path());
+        let ended = run_program_on(self.board, &[words, &own].concat(), self.folder.path());
         assert!(ended.status.success(), "{words:?}: {}", ended.output);
         ended.output
     }
@@ -241,10 +251,21 @@ impl Site {
 
     /// The bytes of memory that `tidegate check` adds up.
     pub fn memory_total(&self) -> u64 {
+        self.memory_part("sum")
+    }
+
+    /// The `retained_memory_max` that is in effect on this board.
+    pub fn retained_bytes_max(&self) -> usize {
+        self.memory_part("retained messages") as usize
+    }
+
+    /// The bytes in this line of the table of memory that `tidegate check` prints.
+    fn memory_part(&self, name: &str) -> u64 {
         let said = self.command(&["check"]);
-        let sum =
-            said.lines().find_map(|line| line.strip_prefix("#  sum")).unwrap_or_else(|| panic!("{said}"));
-        let (number, unit) = sum.trim().split_once(' ').unwrap();
+        let start = format!("#  {name}");
+        let size =
+            said.lines().find_map(|line| line.strip_prefix(&start)).unwrap_or_else(|| panic!("{said}"));
+        let (number, unit) = size.trim().split_once(' ').unwrap();
         let shift = if unit == "GiB" { 30 } else { 20 };
         (number.parse::<f64>().unwrap() * f64::from(1 << shift)) as u64
     }
