@@ -20,6 +20,7 @@ jobs:
       - run: rustup default 1.95.0
       # It merges the counts of the guided builds.
       - run: rustup component add llvm-tools
+      - run: cross/tests/compile-test
       - run: cross/release
         env:
           # Variables of the repository, which name the maintainer of the packages.
