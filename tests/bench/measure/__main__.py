@@ -1,6 +1,7 @@
 """Measures the tables one after the other, and writes the pages once it has them all."""
 
 import argparse
+import resource
 import sys
 import time
 from collections.abc import Callable
@@ -50,7 +51,7 @@ def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/report")
     for option in ("--program", "--folder", "--mosquitto"):
         parser.add_argument(option, type=existing, required=True, help=argparse.SUPPRESS)
-    for option in ("--sqlite-plugin", "--nats"):
+    for option in ("--sqlite-plugin", "--debian-mosquitto", "--nats"):
         parser.add_argument(option, type=existing, help=argparse.SUPPRESS)
     # `--long-outage-only` needs no load generator, so the file may be missing.
     parser.add_argument("--load", type=Path, required=True, help=argparse.SUPPRESS)
@@ -92,6 +93,8 @@ def measure(bench: Bench, names: list[str], record: Record, saved: Path) -> None
 
 
 def prepare_sites() -> None:
+    descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     run("mount", "-t", "tmpfs", "tmpfs", SCRATCH)
     run("ip", "link", "set", "lo", "up")
     make_certificates()
@@ -100,7 +103,7 @@ def prepare_sites() -> None:
 def report(bench: Bench, again: list[str]) -> None:
     page.check_markers(list(TABLES))
     saved = bench.folder / "report.json"
-    gateways = [gateway.title() for gateway in bench.gateways()]
+    gateways = list(dict.fromkeys(gateway.title() for gateway in [*bench.gateways(), *bench.mosquittos()]))
     print(f"measuring {'; '.join(gateways)}", flush=True)
     record = Record.begin(bench.program, gateways)
     if again:
@@ -136,6 +139,7 @@ def main() -> None:
         quick=options.quick,
         mosquitto=Mosquitto(options.mosquitto),
         sqlite_plugin=options.sqlite_plugin,
+        debian_mosquitto=Mosquitto(options.debian_mosquitto, of_debian=True) if options.debian_mosquitto else None,
         nats=NatsLeaf(options.nats) if options.nats else None,
     )
     try:

@@ -6,12 +6,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from . import nats
-from .devices import PASSWORD, PORT, STOMP_PORT, USER
+from .central import CERTIFICATE, KEY
+from .devices import PASSWORD, PORT, STOMP_PORT, TLS_PORT, USER
 from .readings import NAME
 from .system import NotMeasured, run
 from .uplink import CENTRAL_ADDRESS
 
 ALWAYS = ", syncing always"
+# Mosquitto's `max_inflight_messages` in the recipe for a central broker. A bridge of Mosquitto needs it in its own file too.
+RECIPE_IN_FLIGHT = 1_000
 NATS_WITH_SYNC_INTERVAL = (2, 10)
 # A longer `pack.within` is cut to this, and the readings come faster by the same factor.
 WITHIN_SECONDS_MAX = 10
@@ -41,10 +44,12 @@ class Passwords(NamedTuple):
     numbered_users: int = 0
     # Even for tidegate, the system's `mosquitto_passwd` makes the hash.
     of_mosquitto: bool = False
+    # tidegate makes the hash with `passwd --scram`.
+    scram: bool = False
 
     def write(self, file: Path, tidegate: Path | None) -> None:
         if tidegate and not self.of_mosquitto:
-            run(tidegate, "passwd", file, USER, stdin=f"{PASSWORD}\n")
+            run(tidegate, "passwd", *["--scram"] * self.scram, file, USER, stdin=f"{PASSWORD}\n")
         else:
             file.unlink(missing_ok=True)
             run("mosquitto_passwd", "-c", "-b", file, USER, PASSWORD)
@@ -65,19 +70,25 @@ class Mosquitto(NamedTuple):
     passwords: Passwords | None = None
     # Its default of 20 lets a bridge forward 135 readings a second over LTE.
     in_flight_max: int | None = None
+    # It has a TLS listener too.
+    tls: bool = False
+    # The program is that of Debian's package.
+    of_debian: bool = False
 
     def version(self) -> str:
         return run("sh", "-c", '"$0" -h | head -n1', self.program).split()[-1]
 
     def title(self) -> str:
         storage = " with SQLite" if self.plugin else ""
-        return f"Mosquitto {self.version()}{storage}{ALWAYS if self.syncs_always else ''}"
+        origin = "Debian's " if self.of_debian else ""
+        return f"{origin}Mosquitto {self.version()}{storage}{ALWAYS if self.syncs_always else ''}"
 
     def configure(self, folder: Path, data: Path, ca: Path) -> Configured:
         storage = f"plugin {self.plugin}" if self.plugin else "persistence true"
         if self.syncs_always:
             storage += "\nplugin_opt_sync extra\nplugin_opt_flush_period 0"
         window = f"max_inflight_messages {self.in_flight_max}" if self.in_flight_max else ""
+        tls = f"listener {TLS_PORT} 127.0.0.1\ncertfile {CERTIFICATE}\nkeyfile {KEY}" if self.tls else ""
         access = "allow_anonymous true"
         if self.passwords:
             self.passwords.write(folder / "passwords", None)
@@ -90,6 +101,7 @@ persistence_location {data}/
 max_queued_messages 0
 {window}
 {storage}
+{tls}
 listener {PORT} 127.0.0.1
 {access}
 
@@ -138,6 +150,8 @@ class Tidegate(NamedTuple):
     anonymous: bool = False
     # It has a STOMP listener too.
     stomp: bool = False
+    # It has an MQTT listener with TLS too.
+    tls: bool = False
     # It is started like `Mosquitto` instead, and the other options do not apply.
     mosquitto_conf: bool = False
     passwords: Passwords = Passwords()
@@ -175,6 +189,8 @@ class Tidegate(NamedTuple):
             text = text.replace("\n[[listener]]\n", "\n[[listener]]\nallow_anonymous = true\n")
         if self.stomp:
             text += f'\n[[listener]]\nurl = "stomp://127.0.0.1:{STOMP_PORT}"\n'
+        if self.tls:
+            text += f'\n[[listener]]\nurl = "mqtts://127.0.0.1:{TLS_PORT}"\ncert_file = "{CERTIFICATE}"\nkey_file = "{KEY}"\n'
         if self.relaxed:
             text += f"\n{RELAXED_RULE}"
         config.write_text(text)

@@ -12,8 +12,11 @@ README = "README.md"
 GATEWAY = "docs/gateway.md"
 # The markers of README: its two tables, and the figures in its sentences.
 HEADLINES = ("outage", "beside-mosquitto")
-QUOTES = ("mixed-site", "mixed-site-relaxed", "waiting-for-disk", "nats-memory", "flashmq-peak")
-GUIDED = "Both tables show a release's [profile-guided build](cross/README.md#guided-builds). A package that you build is not guided."
+QUOTES = ("mixed-site", "mixed-site-relaxed", "waiting-for-disk", "nats-memory", "flashmq-peak", "cpu-ratio")
+GUIDED = (
+    "Both tables show a release's [profile-guided build](cross/README.md#guided-builds). "
+    "Containers, static programs, 32-bit packages and your own builds are not guided."
+)
 END = "<!-- end -->"
 
 

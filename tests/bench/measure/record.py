@@ -13,7 +13,10 @@ from .gateways import Mosquitto, Tidegate
 from .system import NotMeasured
 from .table import Table
 
-OWN_BUILD = "A package that you build with `cross/package` is not guided, and takes more CPU time."
+OWN_BUILD = (
+    "A release's containers, static programs and 32-bit packages are not guided, and neither is a package that you build with "
+    "`cross/package`. They take more CPU time."
+)
 
 
 @dataclass

@@ -19,6 +19,7 @@ class Bench(NamedTuple):
     # The peers that stand in for the gateway. One that is None is left out.
     mosquitto: Mosquitto
     sqlite_plugin: Path | None
+    debian_mosquitto: Mosquitto | None
     nats: NatsLeaf | None
 
     @property
@@ -36,6 +37,10 @@ class Bench(NamedTuple):
     def gateways(self) -> list[Gateway]:
         """Those that are compared in an outage."""
         return [self.plain, self.relaxed, *self.peers()]
+
+    def mosquittos(self) -> list[Mosquitto]:
+        """The current one, and then the one that most users have."""
+        return [self.mosquitto, *([self.debian_mosquitto] if self.debian_mosquitto else [])]
 
     def in_long_outage(self) -> list[Gateway]:
         """Those whose writes in an outage are counted in the steady state."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from .. import readings
 from ..central import Settings
-from ..gateways import Gateway
+from ..gateways import RECIPE_IN_FLIGHT, Gateway, Mosquitto
 from ..jobs import Job
 from ..site import open_site
 from ..system import NotMeasured, wait_for
@@ -25,6 +25,11 @@ class Case(NamedTuple):
     central: Settings
     reading_bytes_min: int = PLAIN_BYTES_MIN
 
+    def title(self) -> str:
+        if isinstance(self.gateway, Mosquitto) and self.gateway.in_flight_max:
+            return f"{self.gateway.title()}, `max_inflight_messages {self.gateway.in_flight_max}`"
+        return self.gateway.title()
+
 
 class Window(NamedTuple):
     """Seconds after the first arrival."""
@@ -37,6 +42,7 @@ def measure(bench: Bench) -> Table:
     cases = [
         Case(bench.mosquitto, Settings.DEFAULTS),
         Case(bench.plain, Settings.DEFAULTS),
+        Case(bench.mosquitto._replace(in_flight_max=RECIPE_IN_FLIGHT), Settings.RECIPE),
         Case(bench.plain, Settings.RECIPE),
         Case(bench.metered, Settings.RECIPE, PACKED_BYTES_MIN),
     ]
@@ -49,7 +55,7 @@ def measure(bench: Bench) -> Table:
     }
     rates |= {link: [job.result() for job in jobs] for link, jobs in slow.items()}
     rows = [
-        [case.gateway.title(), case.central.value, *map(figure, of_case)]
+        [case.title(), case.central.value, *map(figure, of_case)]
         for case, of_case in zip(cases, zip(*rates.values()))
     ]
     return Table(

@@ -24,6 +24,8 @@ class Loss(NamedTuple):
     lost: int
     acknowledged: int
     cuts: int
+    # A cut took as much as the shortest pause holds, so longer pauses could have lost more.
+    is_capped: bool
 
     def at_each_cut(self) -> str:
         """The mean."""
@@ -33,7 +35,8 @@ class Loss(NamedTuple):
         if self.lost >= NEARLY_ALL * self.acknowledged:
             return "everything" if self.lost == self.acknowledged else "nearly everything"
         seconds = self.lost / self.cuts / (PER_SECOND * readings.SENSORS)
-        return f"the last {figure(seconds)} s" if seconds >= 1 else f"the last {figure(seconds * 1000)} ms"
+        span = f"{figure(seconds)} s" if seconds >= 1 else f"{figure(seconds * 1000)} ms"
+        return f"{span}, capped by the time between cuts" if self.is_capped else f"the last {span}"
 
 
 def measure(bench: Bench) -> Table:
@@ -57,7 +60,7 @@ def _loss(gateway: Gateway, cuts: int, pause_seconds: int) -> Loss:
     sensors = [readings.of_sensor(number) for number in range(readings.SENSORS)]
     # The same moments for each gateway.
     chance = random.Random(cuts)
-    acknowledged: set[readings.Reading] = set()
+    before_cuts: list[set[readings.Reading]] = []
     with open_site(gateway, LAN) as site:
         for _ in range(cuts):
             devices = Devices(sensors, Publishing(per_second=PER_SECOND), site.client)
@@ -66,8 +69,13 @@ def _loss(gateway: Gateway, cuts: int, pause_seconds: int) -> Loss:
                 raise NotMeasured(f"the devices were not publishing at the cut: {devices.errors}")
             site.cut_power()
             devices.stop()
-            acknowledged.update(each.reading for each in devices.acknowledged)
+            before_cuts.append({each.reading for each in devices.acknowledged})
             site.restore_power()
         site.connect()
         site.flush()
-        return Loss(len(acknowledged - site.central.arrivals().keys()), len(acknowledged), cuts)
+        arrived = site.central.arrivals().keys()
+
+    acknowledged = set().union(*before_cuts)
+    in_shortest_pause = pause_seconds * PER_SECOND * readings.SENSORS
+    is_capped = any(len(part - arrived) >= NEARLY_ALL * in_shortest_pause for part in before_cuts)
+    return Loss(len(acknowledged - arrived), len(acknowledged), cuts, is_capped)

@@ -2,7 +2,6 @@
 
 import itertools
 import random
-import resource
 import statistics
 import time
 from collections.abc import Callable, Sequence
@@ -13,7 +12,7 @@ from typing import NamedTuple, TypeVar
 from .. import readings
 from ..central import Settings
 from ..devices import Client, Publishing
-from ..gateways import Gateway, Passwords, numbered_user
+from ..gateways import RECIPE_IN_FLIGHT, Gateway, Passwords, numbered_user
 from ..jobs import Job
 from ..site import Site, open_site
 from ..system import sleep_until
@@ -38,6 +37,10 @@ class Cost(NamedTuple):
         cell = f"{figure(self.microseconds)} µs; {self.wake_ups:.2f} wake-ups"
         return f"{cell}; {figure(self.uplink_bytes)} B" if self.uplink_bytes else cell
 
+    def times(self, other: "Cost") -> float:
+        """The ratio of CPU time."""
+        return self.microseconds / other.microseconds
+
 
 class Scene(NamedTuple):
     devices: int
@@ -48,39 +51,51 @@ class Scene(NamedTuple):
 
 
 def measure(bench: Bench) -> Table:
-    descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     runs = bench.size(3, quick=1)
     costs = _costs(bench, runs)
-    return Table("\n\n".join([costs.markdown, _logins(bench, runs), _far_central_broker(bench)]), costs.headlines)
+    return costs._replace(markdown="\n\n".join([costs.markdown, _logins(bench, runs), _far_central_broker(bench)]))
 
 
 def _costs(bench: Bench, runs: int) -> Table:
     seconds = bench.size(5, quick=1)
     backlog = bench.size(20_000, quick=1_000)
-    gateways: list[Gateway] = [bench.plain, bench.mosquitto._replace(passwords=Passwords(), in_flight_max=1_000)]
+    crowds = (50, HEADLINE_DEVICES, bench.size(2_000, quick=300))
+    peers = [peer._replace(passwords=Passwords(), in_flight_max=RECIPE_IN_FLIGHT) for peer in bench.mosquittos()]
+    gateways: list[Gateway] = [bench.plain, *peers]
     scenes: dict[str, Callable[[Gateway], Cost]] = {
         f"{devices:,} devices, {state}": partial(_steady, scene=Scene(devices, is_online, seconds))
         for state, is_online in (("online", True), ("in an outage", False))
-        for devices in (50, HEADLINE_DEVICES, bench.size(2_000, quick=300))
+        for devices in crowds
     }
     scenes[f"draining {backlog:,} readings"] = partial(_drain, backlog=backlog)
     costs = {title: list(map(_median, _in_turns(scene, gateways, runs))) for title, scene in scenes.items()}
 
     titles = [gateway.title() for gateway in gateways]
     rows = [
-        [title, own.cell(), peer.cell(), figure(own.microseconds / peer.microseconds)]
-        for title, (own, peer) in costs.items()
+        [title, own.cell(), *(peer.cell() for peer in others), *(_ratio(own.times(peer)) for peer in others)]
+        for title, (own, *others) in costs.items()
     ]
+    head = ["for each reading", *titles, *(f"ratio of CPU time to {peer.version()}" for peer in peers)]
+
     cells = [f"{figure(cost.microseconds)} µs" for cost in costs[f"{HEADLINE_DEVICES} devices, online"]]
     headline = (f"CPU time for each reading, {HEADLINE_DEVICES} devices", dict(zip(titles, cells)))
-    return Table(markdown(["for each reading", *titles, "ratio of CPU time"], rows), [headline])
+
+    # README's trade-off is about live readings, beside the Mosquitto that most users have.
+    live = [costs[f"{devices:,} devices, online"] for devices in crowds]
+    ratios = [own.times(peer) for own, *_, peer in live]
+    quote = f"{_ratio(min(ratios))} to {_ratio(max(ratios))} times the CPU time of {titles[-1]}"
+    return Table(markdown(head, rows), [headline], [("cpu-ratio", quote)])
+
+
+def _ratio(value: float) -> str:
+    return f"{value:.2f}"
 
 
 def _logins(bench: Bench, runs: int) -> str:
     users = bench.size(500, quick=20)
     gateways: dict[str, Gateway] = {
         "tidegate, with its argon2id": bench.plain._replace(passwords=Passwords(users)),
+        "tidegate, after `passwd --scram`": bench.plain._replace(passwords=Passwords(users, scram=True)),
         "tidegate, with Mosquitto's hash": bench.plain._replace(passwords=Passwords(users, of_mosquitto=True)),
         bench.mosquitto.title(): bench.mosquitto._replace(passwords=Passwords(users)),
     }
