@@ -3,6 +3,7 @@
 mod bridges;
 mod disk;
 mod exclude;
+mod expiry;
 mod lines;
 mod remedies;
 mod user;
