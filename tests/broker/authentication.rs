@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
+use rustix::process::Signal;
 use tidegate_mqtt::packet::Auth;
 use tidegate_mqtt::{Encode, Property, ReasonCode};
 
@@ -396,4 +397,28 @@ fn wrong_proofs_of_an_address_are_bounded_like_wrong_passwords() {
         assert_eq!(log_in(&gateway, &mut scram, &login).1, NOT_AUTHORIZED);
     }
     assert_eq!(end(begin(&gateway, &Scram::new("ann", "ann").login())), ReasonCode::ServerBusy.byte());
+}
+
+#[test]
+fn a_device_that_gives_up_before_its_password_check_is_known_to_why_and_is_no_failed_login() {
+    let gateway = Place::new().failures_per_minute(2).users_stored_with(&["ann", "pump"], &[]).start();
+    let failures = || gateway.status()["traffic"]["auth_failures"].as_u64().unwrap();
+    let failures_before = failures();
+    let pump = Login::fresh(Version::V5, "pump-3").user("pump", "pump");
+    let mut other = begin(&gateway, &Login::fresh(Version::V5, "other").user("ann", "ann"));
+    // A gateway that is stopped finds each login and the end of its connection together.
+    rustix::process::kill_process(gateway.pid(), Signal::STOP).unwrap();
+    for _ in 0..3 {
+        drop(begin(&gateway, &pump));
+    }
+    rustix::process::kill_process(gateway.pid(), Signal::CONT).unwrap();
+    other.await_connack().unwrap();
+    gateway.await_line(&["pump-3", "logins_busy"]);
+
+    for name in ["pump-3", "127.0.0.1"] {
+        let said = gateway.run(&["why", name]).output.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(said.contains("gave up while it waited") && said.contains("passwd --scram"), "{said}");
+    }
+    assert_eq!(failures(), failures_before);
+    pump.open(gateway.address()).unwrap();
 }

@@ -45,7 +45,7 @@ impl Hub {
             // A client at the wrong port usually gives up before the login timeout.
             self.rejections.note_peer(slot, &self.broker, cause, &detail, now);
         }
-        self.end_as_lost(key, now);
+        self.end_by_peer(key, now);
         self.finish_turn(now);
     }
 
@@ -53,9 +53,18 @@ impl Hub {
     pub fn abandon(&mut self, id: ConnId, now: Now) {
         if let Some(key) = self.slots.key(id).filter(|key| !self.slots[*key].ending) {
             self.note_end(key, Ending::Lost, now);
-            self.end_as_lost(key, now);
+            self.end_by_peer(key, now);
         }
         self.write_failed(id, now);
+    }
+
+    /// Ends a connection that its peer has left. A login that still waits is recorded, or an operator would
+    /// find no trace of the client. It counts as no failed login, since the password may be right.
+    fn end_by_peer(&mut self, key: usize, now: Now) {
+        if let Some(who) = self.logins.awaiting_job(&self.slots[key]) {
+            self.rejections.note_abandoned_login(who, now);
+        }
+        self.end_as_lost(key, now);
     }
 
     /// Disconnects a client at an operator's request, and keeps its session. A branch ends with the
