@@ -1,6 +1,7 @@
 //! Whoever is rejected, limited or cut off is named in the log, with the cause and what to do about it.
 
 mod forgotten;
+mod pack_topics;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
