@@ -10,6 +10,7 @@ mod packages;
 mod piped_queues;
 mod queue_import;
 mod queue_names;
+mod queue_peek;
 mod queue_screens;
 mod queue_selection;
 mod remedies;
