@@ -3,6 +3,7 @@
 mod flags;
 mod hosts;
 pub mod init;
+mod kernels;
 mod machine;
 mod manual;
 mod names;

@@ -369,6 +369,35 @@ fn a_limit_stops_the_takeover_until_it_is_raised_or_the_loss_is_accepted() {
 }
 
 #[test]
+fn check_and_the_start_name_max_packet_size_for_a_message_above_the_limit() {
+    let Some(site) = Site::new() else { return };
+    let config = site.file("mosquitto.conf").display().to_string();
+    let said_by = |command| run_program(&[command, "--config", &config], site.folder.path()).output;
+    let retain = |bytes| {
+        site.with_mosquitto(|kiosk| kiosk.publish(&Message::retained("screen", vec![7; bytes], 1)).unwrap())
+    };
+    let general = fs::read_to_string(&config).unwrap();
+    let set_limit = |bytes: u32| fs::write(&config, format!("max_packet_size {bytes}\n{general}")).unwrap();
+
+    retain(1_000);
+    assert!(!said_by("check").contains("may hold a message"));
+
+    retain(100_000);
+    set_limit(50_000);
+    let said = said_by("check");
+    assert!(
+        said.contains("mosquitto.db may hold a message") && said.contains("raise max_packet_size"),
+        "{said}"
+    );
+    let said = said_by("run");
+    assert!(said.lines().last().unwrap().contains("max_packet_size"), "{said}");
+
+    set_limit(200_000);
+    let _gateway = site.start("mosquitto.conf");
+    site.await_line("is taken over: 1 retained values");
+}
+
+#[test]
 fn a_relative_persistence_location_is_found_in_the_working_directory() {
     let Some(site) = Site::new() else { return };
     site.with_mosquitto(|publisher| publisher.publish(&Message::retained("state", "on", 1)).unwrap());

@@ -8,7 +8,7 @@ pub(crate) mod accept;
 mod accept_rate;
 pub(crate) mod handshakes;
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use std::{fs, io};
 
 use rustix::io::Errno;
 use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
+use tidegate_files::ipv6::{NO_USABLE_LISTENER, WithoutIpv6};
 use tidegate_files::rights;
 use tidegate_model::Mono;
 use tidegate_net::origin::PeerAddress;
@@ -48,9 +49,7 @@ pub enum ListenError {
     Unix(String, UnixSocketError),
     #[error("too many listeners")]
     TooMany,
-    #[error(
-        "this machine has no IPv6, and all listeners are for it: write an IPv4 address, 0.0.0.0 for all of them"
-    )]
+    #[error("{NO_USABLE_LISTENER}")]
     NoIpv6,
 }
 
@@ -112,18 +111,13 @@ pub fn bind(listener: &Listener) -> Result<Option<Bound>, ListenError> {
 
 fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> {
     let first = match listen_on(addr, listener.ipv6_only) {
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => {
-            if listener.ipv6_only || !addr.ip().is_unspecified() {
-                warn!(
-                    url = listener.url,
-                    "this machine has no IPv6: this listener is unusable, the others are serving"
-                );
-                return Ok(None);
-            }
-            warn!(url = listener.url, "this machine has no IPv6: the listener serves only IPv4");
-            listen_on((Ipv4Addr::UNSPECIFIED, addr.port()).into(), false)?
+        Ok(first) => first,
+        Err(error) => {
+            let fallback = WithoutIpv6::after(&error, addr, listener.ipv6_only).ok_or(error)?;
+            warn!(url = listener.url, "{fallback}");
+            let WithoutIpv6::Ipv4(addr) = fallback else { return Ok(None) };
+            listen_on(addr, false)?
         }
-        opened => opened?,
     };
     let address = first.local_addr()?;
     match listener.protocol {
