@@ -53,3 +53,26 @@ fn rejected_messages_leave_the_queue_of_a_bridge_whatever_limits_other_queues() 
         device.take().unwrap();
     }
 }
+
+#[test]
+fn a_bridge_whose_name_is_replaced_is_told_the_line_that_keeps_the_client_id_of_mosquitto() {
+    let host = rustix::system::uname().nodename().to_str().unwrap().to_owned();
+    let config = |name: &str, more: &str| {
+        format!("{OPEN}connection {name}\naddress 127.0.0.1:1\ntopic c/# in 1\n{more}")
+    };
+    let site = Site::new(&config("plain", ""));
+    assert!(!site.command("check").output.contains("`remote_clientid"));
+
+    for (name, replaced) in [("Gewächshaus", "Gew-chshaus"), ("hall/2", "hall-2")] {
+        let line = format!("remote_clientid {host}.{name}");
+        site.configure(&config(name, ""));
+        let said = site.command("check").output;
+        assert!(said.contains(&format!("`{line}`")), "{said}");
+        assert!(said.contains(&format!("client_id = \"{host}.{replaced}\"")), "{said}");
+
+        site.configure(&config(name, &line));
+        let said = site.command("check").output;
+        assert!(said.contains(&format!("\nclient_id = \"{host}.{name}\"")), "{said}");
+        assert!(!said.contains("`remote_clientid"), "{said}");
+    }
+}
