@@ -41,7 +41,10 @@ pub enum TakeoverError {
          begin again"
     )]
     Changed(PathBuf),
-    #[error("does not fit into the store. Free disk space or raise store.disk_max; the next start continues")]
+    #[error(
+        "does not fit into the store. Free disk space, raise store.disk_max if it is set, or lower \
+         store.disk_reserve on a small disk; the next start continues"
+    )]
     StoreFull,
 }
 

@@ -3,6 +3,7 @@
 mod acl;
 mod commands;
 mod limits;
+mod sizes;
 
 use std::fs;
 use std::ops::Range;

@@ -1,5 +1,5 @@
-//! Names the line of the user's own configuration that limits a queue, and the ACL file, for the remedy of
-//! a loss.
+//! Names the line of the user's own configuration that limits a queue or the store, and the ACL file, for the
+//! remedy of a loss.
 
 use std::path::{Path, PathBuf};
 
@@ -7,6 +7,9 @@ use tidegate_model::limits::{BridgeQueue, BridgeQueueTable, LimitKey, LimitSourc
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::status::{QueueKind, QueueStatus, Status, dropped_when_full};
 use tidegate_model::{BrokerConfig, Overflow, Priority};
+use tidegate_store::EmptyStore;
+
+use crate::report::table::bytes;
 
 /// The limits of queues and the ACL file, as the configuration sets them.
 #[derive(Debug, Default)]
@@ -27,6 +30,22 @@ impl ConfigLines {
 
     pub(super) fn is_mosquitto_conf(&self) -> bool {
         self.limits.is_mosquitto_conf
+    }
+
+    /// The advice to lower `store.disk_reserve`, if that keeps more of the disk free than the `space_bytes` that
+    /// messages may use in all. `None` also if it is `store.disk_max` that keeps the space so small.
+    pub fn reserve_advice(&self, space_bytes: u64) -> Option<String> {
+        let limits = &self.limits;
+        let empty = EmptyStore { wal_bytes: limits.wal_bytes, queue_bytes_max: limits.store_queue_bytes_max };
+        // A file at its largest size gives messages far more than half of what is not fixed.
+        let is_at_max = |max: u64| max.saturating_sub(empty.fixed_bytes()) / 2 <= space_bytes;
+        if space_bytes >= limits.disk_reserve_bytes || limits.disk_bytes_max.is_some_and(is_at_max) {
+            return None;
+        }
+        Some(format!(
+            "store.disk_reserve keeps {} of this small disk free: lower it and restart the gateway.",
+            bytes(limits.disk_reserve_bytes)
+        ))
     }
 
     /// The keys that limit `queue` and their place, such as `messages_max in [queue]`. `None`: it has no
