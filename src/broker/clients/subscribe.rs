@@ -138,7 +138,7 @@ impl Broker {
         let existed = filters
             .iter()
             .map(|text| {
-                Filter::parse(text, &self.dispatcher.limits).ok()?;
+                self.dispatcher.parse_filter(key, text)?;
                 let existed = self.unsubscribe_one(key, text, now);
                 stored |= existed && self.dispatcher.sessions[key].is_durable();
                 Some(existed)

@@ -12,11 +12,12 @@ use tidegate_model::message::BadRecord;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{FROM_BACKUP_KEY, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use tidegate_model::topic::Filter;
-use tidegate_model::{BrokerConfig, Message, Now, QueueId, QueueKey, Recovered};
+use tidegate_model::{Message, Now, QueueId, QueueKey, Recovered};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::stored_mark;
+use crate::dispatch::publish::without_topic_limits;
 use crate::queue::group::Group;
 use crate::session::rows::{BadRow, decode_outbound, decode_subscription, split_key, tag_of};
 use crate::transactions::Transactions;
@@ -215,7 +216,5 @@ fn text(space: Space, key: &[u8]) -> Result<&str, RestoreError> {
 
 /// Parses a stored filter without today's limits: it was accepted once, and messages may wait for it.
 fn stored_filter(space: Space, filter: &str) -> Result<Filter, RestoreError> {
-    let wide =
-        BrokerConfig { topic_levels_max: u16::MAX, topic_bytes_max: u16::MAX, ..BrokerConfig::default() };
-    Filter::parse(filter, &wide).map_err(|_| RestoreError::Key(space))
+    Filter::parse(filter, &without_topic_limits()).map_err(|_| RestoreError::Key(space))
 }
