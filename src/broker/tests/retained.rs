@@ -353,3 +353,30 @@ fn a_value_that_waits_for_its_write_keeps_no_acknowledgement_of_a_command_back()
     rig.kill_and_restart(1);
     assert_eq!(rig.queue("device").messages, 0);
 }
+
+#[test]
+fn retained_messages_for_new_subscriptions_leave_room_for_publishers_in_the_stores_queue() {
+    const IMAGE_BYTES: usize = 100_000;
+    let mut rig = Rig::with(BrokerConfig { store_queue_bytes_max: 2 << 20, ..BrokerConfig::default() });
+    let publisher = rig.transient("p");
+    rig.retain(publisher, "image", &"x".repeat(IMAGE_BYTES), Qos::AtLeastOnce);
+    let devices: Vec<_> = (0..100).map(|n| rig.durable(&format!("device-{n}")).0).collect();
+
+    rig.auto = false;
+    for device in &devices {
+        let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
+        let filters = vec![SubscribeFilter { filter: "image".into(), options }];
+        rig.send(*device, ClientCommand::Subscribe { tag: ReplyTag(1), subscription_id: None, filters });
+    }
+
+    // Each round is one commit of a slow disk.
+    let mut served = 0;
+    while rig.commit(usize::MAX) {
+        rig.turn();
+        rig.run_timers();
+        let copies: usize = devices.iter().map(|device| rig.deliveries(*device).len()).sum();
+        assert!(copies * IMAGE_BYTES < rig.limits.store_queue_bytes_max as usize / 2, "{copies}");
+        served += copies;
+    }
+    assert_eq!(served, devices.len());
+}
