@@ -24,6 +24,8 @@ pub struct QueueCounters {
     pub dropped_oldest: u64,
     /// New messages that were dropped for lack of room.
     pub dropped_new: u64,
+    /// The size of the last of those, if it exceeded the queue's `bytes_max` by itself.
+    pub last_oversize_bytes: Option<u32>,
     /// Messages that were moved to another queue.
     pub moved: u64,
     /// Messages that an operator has removed.

@@ -90,7 +90,11 @@ impl Queue {
             (OverflowOutcome::Accept, _) => DropCause::DiskFull,
             _ => DropCause::QueueFull,
         };
-        self.counters.rare().dropped_new += 1;
+        let oversize_bytes = self.is_too_small_for(message.size()).then_some(message.size());
+        let counters = self.counters.rare();
+        counters.dropped_new += 1;
+        counters.last_oversize_bytes = oversize_bytes;
+
         self.unqueued_entered(Inflow::Matched);
         self.unqueued_left_with(Outflow::Dropped(cause), 1, message);
     }

@@ -398,3 +398,17 @@ fn a_damaged_pack_waits_while_the_disk_is_behind_and_then_is_one_dead_letter() {
     assert!(!waits(&mut rig, damaged));
     assert_eq!(rig.dead_packs().len(), 1);
 }
+
+#[test]
+fn a_message_above_a_queues_bytes_max_joins_once_the_queue_is_within_its_limits() {
+    let small = QueueLimits { bytes_max: Some(1000), ..QueueLimits::default() };
+    let queue_rules = vec![QueueRule { client_pattern: "app".into(), limits: small }];
+    let (mut rig, gateway, app) = Rig::datacenter(BrokerConfig { queue_rules, ..limits() });
+    let [first, second] = [1, 2].map(|n| pack_of(&head("q"), &[item(n, "sites/17/a", &[b'x'; 5000])]));
+
+    assert_eq!(rig.send_pack(gateway, &first), [ACCEPTED]);
+    assert_eq!(rig.send_pack(gateway, &second), [FULL]);
+    assert_eq!(rig.drain(app).len(), 1);
+    assert_eq!(rig.send_pack(gateway, &second), [ACCEPTED]);
+    assert_eq!(rig.drain(app).len(), 1);
+}
