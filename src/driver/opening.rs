@@ -136,6 +136,19 @@ pub fn log_crash(broker: &Broker) {
     warn!("the last run did not stop cleanly; {recovered} recovered{sum}");
 }
 
+/// Logs that the limits had no room for some of the stored retained messages.
+pub fn log_unloaded_retained(broker: &Broker) {
+    let count = broker.stats().retained_unloaded;
+    if count > 0 {
+        let subject = counted(count, "stored retained message is", "stored retained messages are");
+        warn!(
+            count,
+            "{subject} not loaded, and served to no subscriber; to load all, raise \
+             limits.retained_memory_max or limits.retained_messages_max"
+        );
+    }
+}
+
 /// Writes the process ID to `path`. Only the gateway that has locked the store may call this, or a second
 /// start would replace the ID of the first.
 fn write_pid_file(path: &Path) -> Result<(), LinkError> {

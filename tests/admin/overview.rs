@@ -10,6 +10,7 @@ mod ledger;
 mod log;
 mod site;
 mod why;
+mod without_room;
 
 use serde_json::Value;
 use tempfile::TempDir;

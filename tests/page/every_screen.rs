@@ -216,8 +216,10 @@ fn queues() -> [Queue; 7] {
 }
 
 fn losses(run: &Run) -> Vec<String> {
-    let all =
-        [format!("{OVERFLOW} dropped by full local queues"), format!("{EXPIRED} expired in local queues")];
+    let all = [
+        format!("{OVERFLOW} dropped at the limits of local queues"),
+        format!("{EXPIRED} expired in local queues"),
+    ];
     all.into_iter().filter(|_| run.sent > 0).collect()
 }
 

@@ -143,6 +143,16 @@ impl Broker {
         }
     }
 
+    /// The retained messages that count against `retained_messages_max`.
+    pub fn counted_retained_messages(&self) -> u64 {
+        self.dispatcher.retained_values().counted_messages() as u64
+    }
+
+    /// The bytes that count against `retained_bytes_max`.
+    pub fn counted_retained_bytes(&self) -> u64 {
+        self.dispatcher.retained_values().counted_bytes()
+    }
+
     /// The broker's part of a status, without queues and bridges. `store` is the store's part.
     pub fn status(&self, gauges: &Gauges, store: Option<StoreStatus>) -> Status {
         let stats = self.stats();

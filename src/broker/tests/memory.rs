@@ -271,3 +271,50 @@ fn every_message_is_settled_once_however_returns_trims_and_pages_interleave() {
         assert_eq!((all.returns.len(), all.rig.broker.gauges().queued), (0, 0));
     }
 }
+
+/// Workers with a queue each, which together hold more jobs than memory allows. Each queue has `jobs`.
+fn crowded(workers: usize, jobs: usize) -> (Rig, Vec<ConnId>) {
+    let mut rig = Rig::with(limits());
+    let publisher = rig.transient("p");
+    let mut conns = Vec::new();
+    for number in 0..workers {
+        let queue = format!("$queue/{number}");
+        for _ in 0..jobs {
+            rig.publish(publisher, &queue, &padded("job", 30_000), Qos::AtLeastOnce, 1);
+        }
+        let worker = rig.transient(&format!("worker-{number}"));
+        rig.consume(worker, ConsumeRequest { queue: queue.into(), messages_max: 1, ..consumer(1) });
+        conns.push(worker);
+    }
+    rig.settle_store();
+    (rig, conns)
+}
+
+fn paused_secs(rig: &Rig) -> Option<u64> {
+    rig.broker.paused_queue(rig.now()).map(|(_, time)| time.as_secs())
+}
+
+#[test]
+fn a_pause_for_memory_lasts_since_the_last_delivery() {
+    let (mut rig, workers) = crowded(200, 1);
+    rig.advance_secs(40);
+    assert_eq!(paused_secs(&rig), Some(40));
+
+    let job = rig.deliveries(workers[0]).remove(0);
+    rig.ack(workers[0], job.id.unwrap());
+    rig.advance_secs(5);
+    assert_eq!(paused_secs(&rig), Some(5));
+}
+
+#[test]
+fn queues_are_not_paused_while_all_their_workers_are_busy() {
+    let (mut rig, workers) = crowded(200, 2);
+    for worker in workers {
+        if rig.deliveries(worker).is_empty() {
+            rig.lose(worker);
+        }
+    }
+    rig.advance_secs(40);
+    assert!(rig.broker.dispatcher.budget.is_at_ceiling());
+    assert_eq!(paused_secs(&rig), None);
+}

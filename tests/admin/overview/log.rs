@@ -60,7 +60,7 @@ fn after_a_stop_in_an_outage_the_log_has_counted_each_dropped_message() {
     dash.subscribe("plant/#", 1).unwrap();
     dash.disconnect().unwrap();
 
-    let fates = ["dropped by bridge dc", "dropped by full local queues"];
+    let fates = ["dropped by bridge dc", "dropped at the limits of local queues"];
     let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
     for count in [3, 42] {
         pump.publish_all((0..count).map(|_| Message::new("plant/a", "1", 1)), 20).unwrap();

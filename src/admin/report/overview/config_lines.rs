@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tidegate_model::limits::{BridgeQueue, BridgeQueueTable, LimitKey, LimitSource, ResolvedLimits};
 use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::refusals::text::grouped;
 use tidegate_model::status::{QueueKind, QueueStatus, Status, dropped_when_full};
 use tidegate_model::{BrokerConfig, Overflow, Priority};
 use tidegate_store::EmptyStore;
@@ -79,6 +80,10 @@ impl ConfigLines {
     pub(super) fn full_bridge_remedy(&self, bridge: &str, status: &Status) -> Option<String> {
         let queue = self.dropping_queue(bridge, status)?;
         let limit = self.queue_limit(QueueKind::Bridge, &queue)?;
+        // Even a queue that rejects messages drops those that nobody can keep, such as wills.
+        if !self.drops_by_policy(&queue) {
+            return Some(format!("Raise {limit}."));
+        }
 
         let resolved = self.limits.limits_of(&queue);
         let mut bounds = [LimitKey::Messages, LimitKey::Bytes]
@@ -105,10 +110,13 @@ impl ConfigLines {
 
         let links = status.links_of(bridge).map(|link| format!("{LINK_PREFIX}{}", link.name));
         let priorities = [Priority::Normal, Priority::Low, Priority::High];
-        let mut queues = links.flat_map(|link| priorities.map(|priority| priority.queue_of(&link)));
-        queues.find(|queue| {
-            matches!(self.limits.limits_of(queue).limits.overflow, Overflow::DropHead | Overflow::DropTail)
-        })
+        let queues = links.flat_map(|link| priorities.map(|priority| priority.queue_of(&link)));
+        let limited = queues.filter(|queue| self.queue_limit(QueueKind::Bridge, queue).is_some());
+        limited.min_by_key(|queue| !self.drops_by_policy(queue))
+    }
+
+    fn drops_by_policy(&self, queue: &str) -> bool {
+        matches!(self.limits.limits_of(queue).limits.overflow, Overflow::DropHead | Overflow::DropTail)
     }
 
     /// The section in which `key` has to be changed.
@@ -132,6 +140,12 @@ impl ConfigLines {
             }
         }
     }
+}
+
+/// The remedy for a queue that has dropped a message of `size` bytes, which exceeds the limit in `line` by itself.
+pub(super) fn oversize_remedy(size: u32, line: &str) -> String {
+    let size = grouped(size.into());
+    format!("The last one had {size} bytes. Send smaller messages, or raise {line} and restart the gateway.")
 }
 
 fn selectors(table: &BridgeQueueTable) -> String {

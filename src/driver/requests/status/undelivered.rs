@@ -89,7 +89,7 @@ impl UndeliveredLog {
             warn!(
                 cause = DropCause::QueueFull.code(),
                 count,
-                "{} dropped by full local queues (logged once an hour)",
+                "{} dropped at the limits of local queues (logged once an hour)",
                 messages(count)
             );
         }
