@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::backlogs::{BacklogFile, Backlogs, catch_damage};
+use crate::backlogs::{Backlogs, catch_damage};
 use crate::cold::write::{Written, write_checkpoint};
 use crate::cold::{Cold, Meta};
 use crate::counters::{add, set};
@@ -140,9 +140,9 @@ fn no_space(
 pub(crate) fn give_space_back(shared: &Shared, backlogs: &Backlogs) -> Result<bool, StoreError> {
     for file in backlogs.files() {
         if is_worth_compacting(&*file.media, &file.cold, file.meta().stored_bytes).unwrap_or(false)
-            && let Err(error) = catch_damage(|| compact_backlog(&file))
+            && let Err(error) = catch_damage(|| file.cold.compact_if_idle())
         {
-            backlogs.fail(shared, file.number, &error);
+            backlogs.reopen_or_fail(shared, &file, &error);
         }
     }
     if !is_worth_compacting(&*shared.media, &shared.cold, shared.meta().stored_bytes)? {
@@ -161,14 +161,6 @@ pub(crate) fn give_space_back(shared: &Shared, backlogs: &Backlogs) -> Result<bo
     set(&shared.counters.file_bytes, shared.media.size().unwrap_or(0));
     backlogs.check_capacity(shared);
     Ok(true)
-}
-
-/// Compacts a backlog file. One whose disk is too full for that stays in use.
-fn compact_backlog(file: &BacklogFile) -> Result<(), StoreError> {
-    match file.cold.compact_if_idle() {
-        Err(error) if error.is_no_space() => file.reopen(),
-        other => other.map(drop),
-    }
 }
 
 /// Whether the file has little live data, and is much larger than that data and the free pages that it keeps.
