@@ -9,6 +9,7 @@
 //! readers see them all the same until the cache forgets them, and the WAL's handle and the database's are
 //! told once each.
 
+mod refusals;
 mod successor;
 
 use std::collections::BTreeSet;
@@ -40,6 +41,7 @@ struct State {
     is_stale: bool,
     /// Writes until one fails.
     write_error_in: Option<u64>,
+    refusals: refusals::Refusals,
     /// Syncs and writes that failed.
     failures: u64,
     /// Every nth sync reports success without writing anything.
@@ -433,6 +435,7 @@ impl Media for SimMedia {
         let interlude = {
             let mut state = self.state();
             state.check()?;
+            state.refusals.count_write()?;
             state.use_pages(offset, data.len() as u64)?;
             if comes_due(&mut state.write_error_in) {
                 state.failures += 1;

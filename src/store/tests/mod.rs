@@ -5,6 +5,7 @@ mod byte_sums;
 mod compaction;
 mod contradictions;
 mod copies;
+mod cut_compaction;
 mod damaged_backlogs;
 mod deferred;
 mod faults;
