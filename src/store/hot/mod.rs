@@ -80,6 +80,8 @@ pub struct Hot {
     pub runs_max: usize,
     /// After repacking has not helped, the next attempt waits for this many runs.
     runs_futile: usize,
+    /// Whether the last repacking has left so many runs that batches would still have to wait.
+    pub(crate) has_repack_fallen_short: bool,
 }
 
 /// How much a checkpoint repacks.
@@ -406,6 +408,7 @@ impl Hot {
         }
         let is_futile = packing.full_too && self.sums.runs >= runs;
         self.runs_futile = if is_futile { self.sums.runs + self.runs_max / 4 } else { 0 };
+        self.has_repack_fallen_short = self.needs_repack_first();
     }
 
     /// Drops from memory what the durable checkpoint at `point` has moved to the cold tier.

@@ -3,12 +3,17 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use tidegate_model::Wall;
 use tidegate_model::storage::*;
 
 use super::support::*;
-use crate::StoreOptions;
+use crate::cold::create::create;
+use crate::engine::checkpoint;
+use crate::engine::recover::{self, Opened};
+use crate::engine::writer::{Cause, Staged};
 use crate::media::layout::WAL_AT;
 use crate::media::simulated::SimMedia;
+use crate::{Media, StoreOptions};
 
 const TOTAL: u64 = 12_000;
 const RUNS_MAX: usize = 256;
@@ -119,4 +124,37 @@ fn the_bound_on_runs_holds_behind_a_slow_checkpoint_that_does_not_pack() {
     let most = take(&mut run, (2..=last).step_by(2));
     assert!(most <= 2 * RUNS_MAX + 1, "{most} runs were remembered");
     assert_eq!(seqs(&mut run, 1), (1..=last).step_by(2).collect::<Vec<_>>());
+}
+
+/// Commits `ops` without the store's threads. Returns `false` if they have to wait for a checkpoint.
+fn try_commit(opened: &mut Opened, ops: Vec<Op>) -> bool {
+    let batch = Batch { id: BatchId(1), ops, urgent: true, wall: Wall(1), memory: 0 };
+    let is_taken = matches!(opened.writer.stage(batch).unwrap(), Staged::Taken);
+    opened.writer.flush().unwrap();
+    is_taken
+}
+
+#[test]
+fn the_bound_on_runs_holds_if_the_writer_learns_late_that_a_repacking_has_ended() {
+    let media: Arc<dyn Media> = Arc::new(SimMedia::default());
+    let settings = StoreOptions { settled_runs_max: 8, ..options("simulated".as_ref()) }.settings();
+    create(&media, &settings).unwrap();
+    let mut opened = recover::open(media, &settings, Arc::new(|| {})).unwrap();
+    assert!(try_commit(&mut opened, vec![Op::CreateQueue { queue: QueueId(1) }]));
+    assert!(try_commit(&mut opened, (1..=200).map(|seq| enqueue(1, seq, body(seq))).collect()));
+    opened.checkpoint().unwrap();
+
+    let mut holes = (2..=200).step_by(2).peekable();
+    let mut settle_until_it_waits = |opened: &mut Opened| {
+        while holes.next_if(|seq| try_commit(opened, vec![settle(1, *seq, 1, size(*seq))])).is_some() {}
+        assert_eq!(opened.shared.hot().sums.runs, 2 * 8 + 1);
+    };
+    settle_until_it_waits(&mut opened);
+    for _ in 0..2 {
+        let snapshot = opened.writer.start_checkpoint(Cause::Room(0)).unwrap();
+        let outcome = checkpoint::run(&opened.shared, &opened.backlogs, snapshot).unwrap();
+        settle_until_it_waits(&mut opened);
+        opened.writer.end_checkpoint(outcome);
+        assert!(!try_commit(&mut opened, vec![settle(1, 200, 1, size(200))]), "a batch has passed the bound");
+    }
 }

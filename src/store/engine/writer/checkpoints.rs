@@ -173,6 +173,8 @@ impl Writer {
                 self.sweep_again = again;
                 self.cold_full = self.is_cold_full() && !self.shared.wal_fits();
                 self.sweep_failed = false;
+                // Runs that batches have added since the repacking say nothing about its success.
+                self.is_repacking &= self.shared.hot().has_repack_fallen_short;
             }
             Outcome::NoSpace => {
                 self.sweep_failed = self.cold_full;

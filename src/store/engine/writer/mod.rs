@@ -86,7 +86,7 @@ pub struct Writer {
     unlogged: Option<Unlogged>,
     batches: u64,
     is_checkpointing: bool,
-    /// Whether the running or last checkpoint repacks segments.
+    /// Whether the running checkpoint repacks segments, or the last one has tried that and left too many runs.
     is_repacking: bool,
     /// Whether the last batch has left so many settled runs that the next must wait for repacking.
     needed_repack_first: bool,
