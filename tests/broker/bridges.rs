@@ -14,6 +14,7 @@ mod on_demand;
 mod one_topic;
 mod presence;
 mod priorities;
+mod qos0_bytes;
 mod reload;
 mod remote;
 mod removed_rules;

@@ -191,7 +191,7 @@ impl State {
             }
             ClientCommand::Link(LinkCommand::Remember { .. })
             | ClientCommand::Link(LinkCommand::Retained(_) | LinkCommand::DiscardedIncoming) => {}
-            ClientCommand::Sync { tag } => {
+            ClientCommand::Sync { tag } | ClientCommand::Link(LinkCommand::Echo { tag }) => {
                 self.send(ClientEvent::Synced { tag });
             }
             ClientCommand::Disconnect { .. } => {

@@ -197,7 +197,9 @@ impl Site {
             is_busy = true;
             let event = match command {
                 ClientCommand::Connect(_) => ClientEvent::Connected(Box::default()),
-                ClientCommand::Sync { tag } => ClientEvent::Synced { tag },
+                ClientCommand::Sync { tag } | ClientCommand::Link(LinkCommand::Echo { tag }) => {
+                    ClientEvent::Synced { tag }
+                }
                 ClientCommand::Link(LinkCommand::Remember { about: Note::Pings, texts }) => {
                     self.config.noted_pings = texts.iter().map(ToString::to_string).collect();
                     continue;
