@@ -27,15 +27,15 @@ use packets::{
 
 /// Three quarters of what such a Pi has for programs.
 const CAP_BYTES: u64 = 320 << 20;
-/// The defaults there, as a test of the settings has them.
+/// The defaults there without a cgroup, as the table of `docs/limits.md` has them.
 const PI_LIMITS: [(&str, u64); 7] = [
     ("connections_max", 5_000),
     ("sessions_max", 25_000),
     ("subscriptions_memory_max", 32 << 20),
     ("retained_memory_max", 32 << 20),
-    ("queue_memory_max", 4 << 20),
-    ("outboxes_max", 16 << 20),
-    ("read_buffers_max", 8 << 20),
+    ("queue_memory_max", 8 << 20),
+    ("outboxes_max", 32 << 20),
+    ("read_buffers_max", 16 << 20),
 ];
 const SOCKET_WAIT: Duration = Duration::from_secs(60);
 const PING: [u8; 2] = [0xc0, 0];
@@ -127,7 +127,7 @@ impl Crowd {
         self.stay(4_200, |n| connect(&format!("idle-{n}"), &[]));
         self.visit(25_000, |n| connect(&format!("offline-{n}"), KEPT));
         self.stay(500, |n| connect(&format!("offline-{n}"), KEPT));
-        for mut stream in self.connected.iter().rev().take(64 / self.part) {
+        for mut stream in self.connected.iter().rev().take(128 / self.part) {
             stream.set_nonblocking(true).unwrap();
             let _as_much_as_fits = stream.write(&large[..large.len() - 1]);
         }
@@ -201,7 +201,7 @@ fn with_all_limits_filled_memory_stays_below_the_sum_and_a_restart_delivers_the_
         consumer.subscribe("backlog").unwrap();
         consumer.close().unwrap();
         let mut publisher = Wire::open(address, "publisher", true).unwrap();
-        crowd.stay(64, |n| [connect(&format!("deaf-{n}"), &[]), subscribe(["flood".to_owned()])].concat());
+        crowd.stay(128, |n| [connect(&format!("deaf-{n}"), &[]), subscribe(["flood".to_owned()])].concat());
         crowd.fill_state();
         let mut flood = crowd.serve(1, |_| connect("flood", &[])).remove(0);
         crowd.fill_connections();
