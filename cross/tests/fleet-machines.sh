@@ -34,11 +34,15 @@ plug_in() {
     echo "nameserver $NETWORK.1" >"$SYSTEM/etc/resolv.conf"
 }
 
+# Its DNS server also stands in for mDNS, with `site-N.local`. It knows no host name of a gateway.
 new_datacenter() {
+    local number records=("--host-record=broker.example.com,$NETWORK.1" "--host-record=site-41.local,$NETWORK.9")
+    for number in {7..12}; do records+=("--host-record=site-$number.local,$NETWORK.$number"); done
+
     ip link add switch up type bridge
     new_machine datacenter
     plug_in 1
-    booted systemd-run --unit dns dnsmasq --keep-in-foreground --no-resolv --no-hosts --local=/#/ --host-record="broker.example.com,$NETWORK.1"
+    booted systemd-run --unit dns dnsmasq --keep-in-foreground --no-resolv --no-hosts --local=/#/ "${records[@]}"
 }
 
 # `signal_dns STOP|CONT`: a stopped server is as silent as that of a router without its uplink.
@@ -60,6 +64,13 @@ new_site() {
 
     on datacenter
     enter "ssh-keyscan $NETWORK.${1#site-} >>.ssh/known_hosts"
+}
+
+# `remove_sudo SITE`: root logs in there instead.
+remove_sudo() {
+    on "$1"
+    enter 'sudo install -D --mode=600 /mnt/usb/key.pub /root/.ssh/authorized_keys'
+    booted SUDO_FORCE_REMOVE=yes dpkg --purge sudo
 }
 
 # `add_cloud_init SITE`: it sets the host name and writes /etc/hosts at each boot, as on an image from Raspberry Pi Imager.
