@@ -11,7 +11,6 @@ use tidegate_model::Random;
 use tidegate_model::storage::*;
 
 use super::backlogs::{IMAGES, LEN, ORDERS, fill, numbers_of, problems, why, with_card};
-use super::salvage::pages_by_kind;
 use super::support::*;
 use crate::backlogs::{BacklogLocation, Fill};
 use crate::cold::database::read_copies;
@@ -432,14 +431,11 @@ fn lost_in_repair(files: &Files, queue: u32) -> Vec<Seq> {
 fn assert_damaged_checkpoint_is_reported(file: usize, queue: u32) {
     let (files, run) = Files::sparse().in_use();
     files.make_room();
-    let pages_before = pages_by_kind(&files.media[file]);
-    // A backup begins with a checkpoint. The commit before it is still whole.
+    // A backup begins with a checkpoint. The store stays open, so the commit before lacks the damaged page.
     run.store.tools().backup(&files.path("backup")).unwrap();
-    drop(run);
-    assert_ne!(pages_by_kind(&files.media[file]), pages_before);
     let files = files.with_damaged_message(file, TAIL - 1);
 
-    assert_ne!(verify_file(&files.write_to_folder()).map_or(1, |found| found.problem_count), 0);
+    assert_ne!(verify_file(&files.write_to_folder()).unwrap().problem_count, 0);
     assert!(lost_in_repair(&files, queue).contains(&(TAIL - 1)));
 }
 
