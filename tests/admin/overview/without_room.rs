@@ -13,8 +13,7 @@ fn fetching(config: &str) -> (Gateway, Client, Gateway) {
         central.address()
     );
     let site = GatewayOptions::new().config(&format!("{config}\n{bridge}")).start();
-    central
-        .await_status("the subscription", |status| (status["sessions"]["subscriptions"] == 1).then_some(()));
+    central.await_status("the subscription", |status| (status["subscriptions"] == 1).then_some(()));
     site.await_status("the bridge", |status| (status["links"][0]["state"] == "up").then_some(()));
 
     let program = Login::fresh(Version::V5, "program").open(central.address()).unwrap();
@@ -114,7 +113,7 @@ fn retained_messages_are_announced_from_half_of_their_limit() {
 
 #[test]
 fn retained_messages_that_a_start_leaves_unloaded_are_reported_until_the_limit_is_raised() {
-    let mut gateway = GatewayOptions::new().config("").start();
+    let mut gateway = GatewayOptions::new().config("# defaults").start();
     retain_states(&gateway, 0..20);
 
     gateway.stop();
