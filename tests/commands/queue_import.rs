@@ -6,7 +6,10 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::harness::{Gateway, GatewayOptions, PATIENCE, Random, admin, eventually, free_port, program};
+use crate::harness::{
+    Gateway, GatewayOptions, PATIENCE, Random, admin, eventually, free_port, manual_block, program,
+    program_word,
+};
 
 #[test]
 fn an_import_that_stops_gives_its_count_with_the_line_and_the_reason() {
@@ -90,6 +93,35 @@ fn a_stopped_import_counts_the_rest_of_a_file_but_does_not_wait_for_the_end_of_a
         assert!(said.contains("from line 4 on were not") && said.contains("is full"), "{said}");
         assert_eq!(said.contains("2 messages remain"), !is_pipe, "{said}");
     }
+}
+
+#[test]
+fn the_manuals_way_to_go_on_with_an_import_repeats_nothing_after_several_stops() {
+    let gateway = GatewayOptions::new().config("[[queue_def]]\nname = 'orders'\nmessages_max = 3\n").start();
+    let jobs: Vec<String> = (0..10).map(|job| job.to_string()).collect();
+    let lines: String =
+        jobs.iter().map(|job| format!("{}\n", json!({ "topic": "a", "payload": job }))).collect();
+    std::fs::write(gateway.folder().join("letters"), lines).unwrap();
+    let recipe = manual_block("docs/queues.md", "+101");
+    let sudo = format!("sudo() {{ shift; {} \"$@\" --data-dir data; }}", program_word());
+
+    let mut command = "sudo tidegate queue import orders letters".to_owned();
+    let mut worked = Vec::new();
+    for _ in 0..4 {
+        let script = format!("{sudo}\n{command}");
+        let ended = Command::new("sh").args(["-c", &script]).current_dir(gateway.folder()).output().unwrap();
+        for line in gateway.run(&["queue", "export", "orders"]).output.lines() {
+            let message: serde_json::Value = serde_json::from_str(line).unwrap();
+            worked.push(message["payload"].as_str().unwrap().to_owned());
+        }
+        gateway.run(&["queue", "purge", "orders"]);
+
+        let said = String::from_utf8(ended.stderr).unwrap();
+        let Some((_, rest)) = said.split_once("from line ") else { break };
+        command = recipe.replace("101", rest.split(' ').next().unwrap());
+    }
+
+    assert_eq!(worked, jobs);
 }
 
 #[test]
