@@ -140,6 +140,18 @@ pub struct Peeked {
     pub payload: Option<String>,
 }
 
+impl Peeked {
+    /// A peek ends with the messages that it has once their topics and properties take this much memory. Only
+    /// payloads are cut short.
+    pub const HEADS_BYTES_MAX: usize = 4 << 20;
+
+    /// The memory of the message's topic and properties.
+    pub fn head_bytes(&self) -> usize {
+        let texts: usize = self.properties.iter().map(|(name, value)| name.len() + value.len()).sum();
+        self.topic.len() + texts + size_of_val(&self.properties[..])
+    }
+}
+
 /// The largest payload that a search returns in full.
 pub const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 

@@ -20,8 +20,6 @@ use crate::{EXIT_FAILURE, EXIT_USAGE, failure, say};
 const PAUSE: Duration = Duration::from_millis(50);
 /// Messages per request of an export.
 const EXPORT_COUNT: usize = 256;
-/// A peek with conditions asks for no more messages once it holds this many bytes of topics and properties.
-const PEEK_BYTES_MAX: usize = 4 << 20;
 
 /// The flags that select messages in a queue.
 #[derive(Clone, Debug, Default, Args)]
@@ -124,11 +122,6 @@ fn pointed_at(text: &str, position: usize) -> String {
     format!("  {shown}\n  {}^", " ".repeat(position.saturating_sub(1)))
 }
 
-fn head_bytes(message: &Peeked) -> usize {
-    let texts: usize = message.properties.iter().map(|(name, value)| name.len() + value.len()).sum();
-    message.topic.len() + texts + size_of_val(&message.properties[..])
-}
-
 fn explain_unknown_route(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref() {
         Some(ClientError::Refused { code: 404, .. }) => anyhow!(OlderGateway),
@@ -162,10 +155,10 @@ impl CommonArgs {
         let path = format!("{}&count={count}", filter.path("search", queue));
         self.each_part(&path, false, |part| {
             has_more = part.next.is_some();
-            seen_bytes += part.messages.iter().map(head_bytes).sum::<usize>();
+            seen_bytes += part.messages.iter().map(Peeked::head_bytes).sum::<usize>();
             seen.extend(part.messages);
             missing = missing.take().or(part.missing);
-            Ok(seen.len() < count && seen_bytes < PEEK_BYTES_MAX)
+            Ok(seen.len() < count && seen_bytes < Peeked::HEADS_BYTES_MAX)
         })?;
         let found = seen.len() as u64;
         seen.truncate(count);
