@@ -59,6 +59,15 @@ fn a_link_tells_its_state_where_it_is_asked_to() {
 }
 
 #[test]
+fn a_local_state_topic_beyond_the_limits_on_topics_gets_a_warning() {
+    for (topic, is_warned) in [("a/b/c", true), ("a/b", false), ("$SYS/broker/connection/x/state", false)] {
+        let text = format!("limits.topic_levels_max = 2\n{BRIDGE}state_topic = '{topic}'\n{OUT}");
+        let warnings = Case::new(&text).load().unwrap().warnings;
+        assert_eq!(warnings.iter().any(|warning| warning.contains("state_topic")), is_warned, "{warnings:?}");
+    }
+}
+
+#[test]
 fn what_cannot_work_is_refused_with_its_remedy() {
     for (text, remedy) in [
         (format!("[fleet]\nbridge = 'other'\n{BRIDGE}{OUT}"), "known: up"),
