@@ -44,6 +44,15 @@ pub(super) fn most_dropping(broker: &Broker, wall: Wall) -> Option<QueueStatus> 
     local.max_by_key(|queue| dropped_when_full(&queue.dropped))
 }
 
+/// The queues whose last dropped message exceeded their `bytes_max` by itself, each with the size of that message.
+pub(crate) fn oversize_drops(broker: &Broker) -> BTreeMap<String, u32> {
+    if broker.stats().dropped_new == 0 {
+        return BTreeMap::new();
+    }
+    let sizes = broker.queues().filter_map(|queue| Some((queue.name, queue.counters.last_oversize_bytes?)));
+    sizes.map(|(name, size)| (name.to_owned(), size)).collect()
+}
+
 /// The queued messages by kind. `is_dead` tells whether a named queue is a dead-letter queue.
 pub(crate) fn queued(broker: &Broker, is_dead: impl Fn(&str) -> bool, wall: Wall) -> QueuedView {
     let mut queued = QueuedView::default();
