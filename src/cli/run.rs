@@ -184,7 +184,7 @@ fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
         tracing::info!("{note}");
     }
     tracing::info!(
-        mib = memory_sum(&parts) >> 20,
+        mib = memory_sum(&parts).div_ceil(1 << 20),
         machine_mib = loaded.memory_bytes.map(|bytes| bytes >> 20),
         "maximum memory that the limits allow; `tidegate check` lists the parts"
     );
