@@ -130,6 +130,44 @@ fn a_replay_does_not_repeat_a_command_that_found_no_room() {
 }
 
 #[test]
+fn a_live_command_that_looks_like_a_copy_is_delivered() {
+    let (mut rig, lamp) = site(tight());
+    let bridge = bridge(&mut rig);
+    for command in ["open", "open", "close"] {
+        replay(&mut rig, bridge, "t/b", command);
+    }
+    assert_eq!(rig.drain(lamp), ["open", "close"]);
+}
+
+#[test]
+fn a_restart_does_not_repeat_a_command_that_found_no_room() {
+    let (mut rig, _) = site(tight());
+    let link = bridge(&mut rig);
+    rig.retain(link, "t/b", "open", Qos::AtLeastOnce);
+    rig.kill_and_restart(1);
+
+    let lamp = rig.transient("lamp");
+    rig.subscribe(lamp, "t/b", Qos::AtLeastOnce);
+    let link = bridge(&mut rig);
+    replay(&mut rig, link, "t/b", "open");
+    assert!(rig.drain(lamp).is_empty());
+}
+
+#[test]
+fn a_command_is_new_again_after_its_deletion() {
+    let (mut rig, lamp) = site(tight());
+    let bridge = bridge(&mut rig);
+    rig.retain(bridge, "t/b", "open", Qos::AtLeastOnce);
+    let rows = rig.store.durable.rows_of(Space::Broker);
+    rig.retain(bridge, "t/b", "", Qos::AtLeastOnce);
+    rig.advance_secs(3600);
+    assert_eq!(rig.store.durable.rows_of(Space::Broker), rows - 1);
+
+    replay(&mut rig, bridge, "t/b", "open");
+    assert_eq!(rig.drain(lamp), ["open", "", "open"]);
+}
+
+#[test]
 fn a_replay_delivers_a_copy_that_outdates_a_value_once() {
     let (mut rig, lamp) = site(tight());
     let bridge = bridge(&mut rig);
