@@ -15,7 +15,8 @@ jobs:
       matrix:
         check: [dependencies, oldest-rust, fuzz, promises, new-seeds, campaign, armhf, arm64, first-build, cargo-test]
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    # `promises` takes longest: eight campaigns, one after the other.
+    timeout-minutes: 330
     container:
       # As in the workflow `tests`.
       image: rust:1.95-bookworm

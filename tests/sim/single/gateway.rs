@@ -345,9 +345,10 @@ impl Gateway {
         let connections = self.hub.connections() as u64;
         // One message is always allowed, however large.
         let most = u64::from(limits.inflight_bytes_max.max(limits.packet_bytes_max));
-        // Workers that hold several large jobs reach the total's "deliveries beyond the windows".
+        // Workers that hold several large jobs reach the total's "deliveries beyond the windows": four packets.
+        // Its floor of 1 MiB is left out, since these messages are too small to reach it.
         let holds_large_jobs = limits.inflight_bytes_max > limits.packet_bytes_max;
-        let overshoot = if holds_large_jobs { limits.overshoot_bytes_max() } else { turn };
+        let overshoot = if holds_large_jobs { 4 * u64::from(limits.packet_bytes_max) } else { turn };
         let bounds = [
             ("queued messages", gauges.queue_memory as u64, limits.queue_memory_bytes_max + overshoot),
             ("outboxes", outboxes, limits.outboxes_bytes_max + connections * most),
