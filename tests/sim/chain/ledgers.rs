@@ -86,6 +86,9 @@ impl World {
         }
         self.add_entries(machine, Cause::NoSubscriber, ledger.no_subscribers - before.ledger.no_subscribers);
         self.add_entries(machine, Cause::Expired, expired(counters) - expired(&before));
+        if let Some(site) = self.sites.get_mut(machine) {
+            site.no_room.add(&before, counters);
+        }
         Ok(())
     }
 

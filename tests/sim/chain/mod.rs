@@ -2,8 +2,8 @@
 //! `../README.md`.
 //!
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
-//! `unpacker`, `exclude`). Then all is healthy, and `checks` compares what has arrived with what was promised
-//! (`model`, `ends`, `values`, `waits`, `ages`) and with what was counted (`ledgers`).
+//! `unpacker`, `exclude`, `no_room`). Then all is healthy, and `checks` compares what has arrived with what was
+//! promised (`model`, `ends`, `values`, `waits`, `ages`) and with what was counted (`ledgers`).
 
 mod ages;
 mod budget;
@@ -14,6 +14,7 @@ mod exclude;
 mod faults;
 mod ledgers;
 mod model;
+mod no_room;
 mod pack_off;
 mod planted;
 mod setpoints;
@@ -44,6 +45,7 @@ impl World {
         let mut operator = Operator::new(seed, &self.setup);
         let mut excluder = Excluder::new(seed);
         let mut setpoints = Random(seed ^ (23 << 32));
+        let mut without_room = Random(seed ^ (37 << 32));
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.one_in(3)).collect();
@@ -60,6 +62,7 @@ impl World {
                 self.add_traffic(site);
             }
             self.change_setpoints(&mut setpoints);
+            self.add_commands_without_room(&mut without_room);
             // Faults meet messages in flight.
             let longest = *self.random.pick(&[20_000, 200_000, SECOND]);
             let delay = self.random.below(longest);
@@ -87,6 +90,7 @@ impl World {
         self.check_drain()?;
         self.check_fresh_messages()?;
         self.check_nats()?;
+        self.check_commands_without_room(&mut without_room)?;
         self.send_many_commands()?;
         self.check_losses()?;
         self.end_excludes()?;

@@ -130,10 +130,7 @@ impl Model {
             Kind::Event => "events/door".to_owned(),
             _ => format!("sensors/{kind:?}").to_lowercase(),
         };
-        // A piece of a picture is identified by the picture's size, so each size is used once.
-        let is_taken = |bytes: &usize| self.messages.iter().any(|other| other.bytes == *bytes);
-        let bytes =
-            if kind == Kind::Picture { (picture_bytes..).find(|bytes| !is_taken(bytes)).unwrap() } else { 0 };
+        let bytes = if kind == Kind::Picture { self.unused_size(picture_bytes) } else { 0 };
         let publish = Publish {
             topic: topic.clone(),
             payload: if kind == Kind::Deletion { Vec::new() } else { payload(number, bytes) },
@@ -164,6 +161,24 @@ impl Model {
             is_retained: publish.retain,
         });
         (number as u64, publish)
+    }
+
+    /// Makes a command of at least `bytes`, on a topic of its own.
+    pub fn create_single_command(&mut self, site: usize, bytes: usize, retain: bool) -> (u64, Publish) {
+        let bytes = if bytes > 0 { self.unused_size(bytes) } else { 0 };
+        let (number, publish) = self.create(site, Kind::Command, 0, 0);
+        let topic = format!("commands/{site}/single/{number}");
+
+        let message = &mut self.messages[number as usize];
+        message.topic.clone_from(&topic);
+        message.bytes = bytes;
+        message.is_retained = retain;
+        (number, Publish { topic, payload: payload(number as usize, bytes), retain, ..publish })
+    }
+
+    /// A piece of a picture is identified by the picture's size, so each size is used once.
+    fn unused_size(&self, bytes_min: usize) -> usize {
+        (bytes_min..).find(|bytes| self.messages.iter().all(|other| other.bytes != *bytes)).unwrap()
     }
 
     /// The messages of a site that their publishers have sent.
@@ -248,7 +263,7 @@ impl Model {
     pub fn identify(&self, bytes: &[u8]) -> Option<usize> {
         let number = number(bytes)?;
         let message = self.messages.get(number)?;
-        (message.kind != Kind::Picture || bytes == payload(number, message.bytes)).then_some(number)
+        (message.bytes == 0 || bytes == payload(number, message.bytes)).then_some(number)
     }
 
     /// The first subscriber by name that has got this message.

@@ -19,6 +19,8 @@ pub fn world(behaviour: Behaviour) -> World {
         nat: None,
         budget: None,
         age_max: None,
+        retained_max: None,
+        has_inbox_bytes_max: false,
         host: "gateway-0",
         shape: LTE,
         clock: Clock::Battery,
@@ -30,7 +32,14 @@ pub fn world(behaviour: Behaviour) -> World {
     };
     let behaviour = Some(behaviour);
     let unpacker = Some(Unpacker::Beside);
-    let setup = Setup { behaviour, brokers: vec!["a"], unpacker, sites: vec![site], receipts: true };
+    let setup = Setup {
+        behaviour,
+        brokers: vec!["a"],
+        unpacker,
+        sites: vec![site],
+        receipts: true,
+        has_display: false,
+    };
     let mut world = World::with(setup, Random(1), Random(2));
     world.set_pack(true);
     world.warm_up().unwrap();

@@ -4,10 +4,11 @@ use super::model::{Kind, Loss};
 use super::pack_off::{GATEWAY, world};
 use super::setup::{Bridge, Brokers, Setup};
 use super::world::{Role, World};
+use crate::kit::client::Client;
 use crate::kit::gateway::End;
 use crate::kit::mqtt::{self, Publish};
 use crate::kit::scripted::Behaviour;
-use crate::kit::{Random, SECOND, gateway};
+use crate::kit::{NEVER, Random, SECOND, gateway};
 
 /// One site that does not pack.
 fn plain_world() -> World {
@@ -216,4 +217,29 @@ fn a_value_that_is_not_retained_is_noticed_although_an_earlier_one_was_rejected(
     world.set_states(1);
     let difference = world.compare_retained().unwrap().unwrap();
     assert!(difference.starts_with("retained: sites/0/state/0 "), "{difference}");
+}
+
+/// A site whose model knows a `bytes_max` of the actuator's queue, while its file has none.
+fn world_without_bytes_max() -> World {
+    let mut world = plain_world();
+    world.setup.sites[0].has_inbox_bytes_max = true;
+    world
+}
+
+#[test]
+fn a_delivered_command_above_bytes_max_is_noticed() {
+    let error = world_without_bytes_max().check_commands_without_room(&mut Random(1)).unwrap_err();
+    assert!(error.starts_with("too large: "), "{error}");
+}
+
+#[test]
+fn a_missed_command_above_bytes_max_that_is_not_counted_is_noticed() {
+    let mut world = world_without_bytes_max();
+    world.clients.get_mut(&Role::Actuator(0)).unwrap().go_offline(NEVER, &mut world.net);
+    let recorder = Client::new("recorder", "gateway-0", "gateway-0", 5).subscribed("commands/0/#");
+    world.clients.insert(Role::Recorder(0), recorder);
+    world.wait(SECOND);
+
+    let error = world.check_commands_without_room(&mut Random(1)).unwrap_err();
+    assert!(error.starts_with("uncounted: "), "{error}");
 }

@@ -103,7 +103,11 @@ impl World {
         let here = self.setpoints_at(self.setup.sites[site].host, site)?;
         let there = self.setpoints_at(self.setup.first_hop(), site)?;
         self.tally.count("setpoints compared", there.len() as u64);
-        let wrong = there.iter().find(|(topic, value)| here.get(*topic) != Some(*value));
+        // limits.md: a message that finds no room among the retained ones is only delivered. So a setpoint may be
+        // missing, but never outdated.
+        let may_lack = self.has_reached_retained_limit(site);
+        let wrong =
+            there.iter().find(|(topic, value)| here.get(*topic).map_or(!may_lack, |own| own != *value));
         Ok(wrong.map(|(topic, value)| {
             format!("setpoint: {topic} is {value}, and {:?} at the site", here.get(topic))
         }))

@@ -1,5 +1,6 @@
 //! What a seed draws before a run: the machines, their behaviour, and the features of each bridge.
 
+use super::no_room::{DISPLAY_BYTES, INBOX_BYTES};
 use crate::kit::Random;
 use crate::kit::SECOND;
 use crate::kit::gateway::Clock;
@@ -24,6 +25,8 @@ pub struct Setup {
     pub sites: Vec<SiteSetup>,
     /// Every bridge that packs has `receipts`.
     pub receipts: bool,
+    /// The unpacker has a subscriber of pictures whose queue is smaller than any picture.
+    pub has_display: bool,
 }
 
 /// What stays the same for a site through a run.
@@ -46,6 +49,10 @@ pub struct SiteSetup {
     pub budget: Option<u64>,
     /// The age limit of all queues but that for commands, in seconds. The longer outages exceed it.
     pub age_max: Option<u64>,
+    /// Its `retained_messages_max`, which a run reaches.
+    pub retained_max: Option<u64>,
+    /// The queue of the device that gets commands has a `bytes_max`, which some commands exceed.
+    pub has_inbox_bytes_max: bool,
 }
 
 /// How a bridge uses the central brokers.
@@ -111,6 +118,7 @@ impl Setup {
             brokers,
             unpacker,
             receipts,
+            has_display: false,
             sites: hosts.iter().map(|host| SiteSetup::draw(host, random)).collect(),
         }
     }
@@ -171,6 +179,7 @@ impl Setup {
     pub fn gateway_config(&self, index: usize, bridge: &Bridge) -> String {
         let site = &self.sites[index];
         let mut lines = Vec::from_iter(site.age_max.map(|secs| format!("[queue]\nage_max = \"{secs}s\"")));
+        lines.extend(site.retained_max.map(|count| format!("[limits]\nretained_messages_max = {count}")));
         let mut bound = |client, messages, overflow| {
             lines.push(format!(
                 "[[queue_rule]]\nclient = \"{client}\"\nmessages_max = {messages}\noverflow = \"{overflow}\""
@@ -185,6 +194,10 @@ impl Setup {
             lines.push("[[queue_rule]]\nclient = \"actuator\"".to_owned());
         }
         lines.push("age_max = \"never\"".to_owned());
+        if site.has_inbox_bytes_max {
+            lines.push(format!("bytes_max = {INBOX_BYTES}"));
+            lines.push("[[queue_rule]]\nclient = \"recorder\"\nage_max = \"never\"".to_owned());
+        }
         lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
         lines.push(self.addresses(bridge.brokers));
         let keys = bridge.keys.iter().filter(|key| site.nat.is_none() || !key.starts_with("keep_alive"));
@@ -258,18 +271,22 @@ impl Setup {
     }
 
     /// The recipe as it ships, for the simulated broker, which has no logins, and for sites below `sites/`.
-    pub fn unpacker_config(recipe: Unpacker) -> String {
+    pub fn unpacker_config(&self, recipe: Unpacker) -> String {
         let shipped = match recipe {
             Unpacker::Central => include_str!("../../../config/examples/packs/central.toml"),
             Unpacker::Beside => include_str!("../../../config/examples/packs/beside.toml"),
         };
         let without_listener = &shipped[shipped.find("[[unpack]]").unwrap()..];
-        without_listener
+        let mut config = without_listener
             .replace("\"mqtts://broker.example.com\"", &format!("\"mqtt://a\"\n{BACKOFF}"))
             .replace("\nusername", "\n#username")
             .replace("\npassword_file", "\n#password_file")
             .replace("\"+/pack\"", "\"sites/+/pack\"")
-            .replace("\"#\"", "\"sites/#\"")
+            .replace("\"#\"", "\"sites/#\"");
+        if self.has_display {
+            config += &format!("\n[[queue_rule]]\nclient = \"display\"\nbytes_max = {DISPLAY_BYTES}\n");
+        }
+        config
     }
 
     /// The names of what was drawn for a site, for the tally.
@@ -293,6 +310,9 @@ impl Setup {
             ("on_demand", site.on_demand),
             ("NAT", site.nat.is_some()),
             ("age_max", site.age_max.is_some()),
+            ("retained_messages_max", site.retained_max.is_some()),
+            ("bytes_max for commands", site.has_inbox_bytes_max),
+            ("bytes_max at the unpacker", self.has_display),
             ("budget", site.budget.is_some()),
             ("failover", bridge.brokers == Brokers::Failover),
             ("sharding", matches!(bridge.brokers, Brokers::Sharded(_))),
@@ -323,6 +343,8 @@ impl SiteSetup {
             nat: None,
             budget: None,
             age_max: None,
+            retained_max: None,
+            has_inbox_bytes_max: false,
         }
     }
 

@@ -119,7 +119,7 @@ impl World {
 
     /// Adds a key to the bridge of the recipe.
     pub fn reload_unpacker(&mut self, key: &str) {
-        let recipe = Setup::unpacker_config(self.setup.unpacker.unwrap());
+        let recipe = self.setup.unpacker_config(self.setup.unpacker.unwrap());
         let index = self.unpacker_index();
         self.gateways[index]
             .reload(gateway::load(&recipe.replace("client_id", &format!("{key}\nclient_id"))));

@@ -7,6 +7,7 @@ use tidegate_bridge::status::LinkState;
 use super::ages::{self, FirstSends};
 use super::ledgers::Ledgers;
 use super::model::{Excuses, Kind, Loss, Model};
+use super::no_room::{self, NoRoom};
 use super::setpoints::ReplayPause;
 use super::setup::{Bridge, Setup, Unpacker};
 use super::waits::Wait;
@@ -33,6 +34,8 @@ pub enum Role {
     Device(usize),
     /// Gets the commands for a site.
     Actuator(usize),
+    /// Gets them too, and has room for those that exceed the actuator's queue.
+    Recorder(usize),
     /// Publishes commands in the datacenter.
     Commander,
     /// Publishes retained setpoints in the datacenter.
@@ -41,6 +44,8 @@ pub enum Role {
     Consumer(Host),
     /// Has a session at the unpacker, and reads it only at the end.
     Auditor,
+    /// Gets the pictures at the unpacker, through a queue that is smaller than each of them.
+    Display,
     /// Reads something for a check.
     Reader,
 }
@@ -57,6 +62,7 @@ pub struct Site {
     /// Until then the bridge may still queue the retained event, after its filter was taken out.
     pub resends_event_until: u64,
     pub replay_pause: ReplayPause,
+    pub no_room: NoRoom,
     pub backed_up_at: Option<u64>,
     /// The client IDs that its bridge had then.
     pub backed_up_sessions: Vec<String>,
@@ -123,6 +129,9 @@ impl World {
         if ages::may_be_drawn(seed) {
             setup.draw_age_limits(&mut Random(seed ^ (91 << 32)));
         }
+        if no_room::may_be_drawn(seed) {
+            setup.draw_lack_of_room(&mut Random(seed ^ (31 << 32)));
+        }
         let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).one_in(2);
         Self { has_clean_consumer, ..Self::with(setup, random, later) }
     }
@@ -163,10 +172,14 @@ impl World {
             world.clients.insert(Role::Consumer(host), consumer.persistent().subscribed("sites/#"));
         }
         if let Some(recipe) = setup.unpacker {
-            world.add_gateway("unpacker", &Setup::unpacker_config(recipe), Clock::Battery);
+            world.add_gateway("unpacker", &setup.unpacker_config(recipe), Clock::Battery);
             let auditor =
                 Client::new("auditor", "consumer", "unpacker", 5).persistent().subscribed("sites/#");
             world.clients.insert(Role::Auditor, auditor);
+        }
+        if setup.has_display {
+            let display = Client::new("display", "consumer", "unpacker", 5).persistent();
+            world.clients.insert(Role::Display, display.subscribed("sites/+/sensors/picture"));
         }
         let first_hop = setup.first_hop();
         let commander = Client::new("commander", "consumer", first_hop, world.version_of(first_hop));
@@ -187,8 +200,11 @@ impl World {
         self.add_gateway(site.host, &self.setup.gateway_config(index, &bridge), site.clock);
         let local = |id| Client::new(id, site.host, site.host, 5);
         self.clients.insert(Role::Device(index), local("device"));
-        let actuator = local("actuator").persistent().subscribed(&format!("commands/{index}/#"));
-        self.clients.insert(Role::Actuator(index), actuator);
+        let of_commands = |id| local(id).persistent().subscribed(&format!("commands/{index}/#"));
+        self.clients.insert(Role::Actuator(index), of_commands("actuator"));
+        if site.has_inbox_bytes_max {
+            self.clients.insert(Role::Recorder(index), of_commands("recorder"));
+        }
         self.sites.push(Site {
             bridge,
             changing: Default::default(),
@@ -196,6 +212,7 @@ impl World {
             all_excludes: Vec::new(),
             resends_event_until: 0,
             replay_pause: ReplayPause::default(),
+            no_room: NoRoom::default(),
             backed_up_at: None,
             backed_up_sessions: Vec::new(),
             is_restoring: false,
@@ -339,6 +356,11 @@ impl World {
                     self.excuse_replaced_change(&publish);
                 }
                 self.model.arrive(host, &publish, now)?;
+            }
+            (Role::Display, Seen::Message(_)) => self.tally.count(no_room::PICTURES_DISPLAYED, 1),
+            (Role::Recorder(_), Seen::Message(publish)) if !no_room::is_oversize(&publish) => {}
+            (Role::Actuator(_), Seen::Message(publish)) if no_room::is_oversize(&publish) => {
+                return Err(format!("too large: {role:?} has got a message above its bytes_max"));
             }
             (_, Seen::Message(publish)) => self.on_command(&publish)?,
         }

@@ -60,6 +60,10 @@ pub struct Counters {
     /// Messages that have expired in any queue, link or pack.
     pub expired: u64,
     pub expired_by_queue: BTreeMap<String, u64>,
+    /// New messages that each queue has dropped for lack of room.
+    pub dropped_by_queue: BTreeMap<String, u64>,
+    /// Messages that found no room among the retained ones.
+    pub not_retained: u64,
 }
 
 impl Counters {
@@ -68,10 +72,13 @@ impl Counters {
         let broker = hub.broker();
         let bridge = broker.bridges(process.now(net).wall).next();
         let by_queue = broker.queues().map(|queue| (queue.name.to_string(), queue.counters.expired));
+        let dropped = broker.queues().map(|queue| (queue.name.to_string(), queue.counters.dropped_new));
         Self {
             ledger: bridge.map(|bridge| bridge.ledger).unwrap_or_default(),
             expired: broker.stats().dropped_expired + broker.stats().expired_in_bridge,
             expired_by_queue: by_queue.collect(),
+            dropped_by_queue: dropped.collect(),
+            not_retained: broker.stats().retained_refused,
         }
     }
 }
