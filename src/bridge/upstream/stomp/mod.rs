@@ -177,7 +177,7 @@ impl Dialect for Stomp {
     fn encode(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), EncodeError> {
         match order {
             Order::Send(message) => self.send(message, out)?,
-            Order::Goodbye | Order::Leave { .. } => {
+            Order::Goodbye { .. } | Order::Leave { .. } => {
                 let mut frame = Vec::new();
                 self.client.disconnect(&mut frame, "goodbye").map_err(EncodeError::StompFrame)?;
                 out.put_slice(&frame);
