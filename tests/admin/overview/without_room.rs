@@ -14,7 +14,9 @@ fn fetching(config: &str) -> (Gateway, Client, Gateway) {
     );
     let site = GatewayOptions::new().config(&format!("{config}\n{bridge}")).start();
     central.await_status("the subscription", |status| (status["subscriptions"] == 1).then_some(()));
-    site.await_status("the bridge", |status| (status["links"][0]["state"] == "up").then_some(()));
+    site.await_status("the bridge", |status| {
+        status["links"].as_array()?.iter().any(|link| link["state"] == "up").then_some(())
+    });
 
     let program = Login::fresh(Version::V5, "program").open(central.address()).unwrap();
     (central, program, site)
