@@ -274,13 +274,13 @@ fn every_message_is_settled_once_however_returns_trims_and_pages_interleave() {
 
 /// Workers with a queue each, which together hold more jobs than memory allows. Each queue has `jobs`.
 fn crowded(workers: usize, jobs: usize) -> (Rig, Vec<ConnId>) {
-    let mut rig = Rig::with(limits());
+    let mut rig = Rig::new();
     let publisher = rig.transient("p");
     let mut conns = Vec::new();
     for number in 0..workers {
         let queue = format!("$queue/{number}");
         for _ in 0..jobs {
-            rig.publish(publisher, &queue, &padded("job", 30_000), Qos::AtLeastOnce, 1);
+            rig.publish(publisher, &queue, &padded("job", 1_000_000), Qos::AtLeastOnce, 1);
         }
         let worker = rig.transient(&format!("worker-{number}"));
         rig.consume(worker, ConsumeRequest { queue: queue.into(), messages_max: 1, ..consumer(1) });
@@ -296,7 +296,7 @@ fn paused_secs(rig: &Rig) -> Option<u64> {
 
 #[test]
 fn a_pause_for_memory_lasts_since_the_last_delivery() {
-    let (mut rig, workers) = crowded(200, 1);
+    let (mut rig, workers) = crowded(16, 1);
     rig.advance_secs(40);
     assert_eq!(paused_secs(&rig), Some(40));
 
@@ -308,7 +308,7 @@ fn a_pause_for_memory_lasts_since_the_last_delivery() {
 
 #[test]
 fn queues_are_not_paused_while_all_their_workers_are_busy() {
-    let (mut rig, workers) = crowded(200, 2);
+    let (mut rig, workers) = crowded(16, 2);
     for worker in workers {
         if rig.deliveries(worker).is_empty() {
             rig.lose(worker);
