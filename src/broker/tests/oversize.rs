@@ -65,6 +65,23 @@ fn only_the_small_queues_miss_a_message_of_a_bridge() {
 }
 
 #[test]
+fn a_message_of_a_bridge_does_not_empty_a_queue_with_drop_head() {
+    let mut rig = Rig::with(small_queues(Overflow::DropHead));
+    let [online, offline] = ["small-1", "small-2"].map(|name| subscriber(&mut rig, name));
+    rig.lose(offline);
+    let bridge = bridge(&mut rig);
+
+    publish(&mut rig, bridge, "open");
+    assert_eq!(rig.drain(online), ["open"]);
+    publish(&mut rig, bridge, &file());
+    assert_eq!(rig.drain(online), [file()]);
+
+    let (offline, _) = rig.durable("small-2");
+    assert_eq!(rig.drain(offline), ["open"]);
+    assert!(rig.queue("small-2").counters.last_oversize_bytes.is_some());
+}
+
+#[test]
 fn a_bridge_still_holds_a_message_for_a_queue_that_is_merely_full() {
     let mut rig = Rig::with(small_queues(Overflow::Reject));
     subscriber(&mut rig, "small");
