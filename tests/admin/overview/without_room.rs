@@ -47,7 +47,7 @@ fn commands_arrive_behind_a_retained_message_for_which_the_limit_has_no_room() {
     program.publish(&Message::retained("down/image", vec![0; 10_000], 1)).unwrap();
     program.publish(&Message::new("down/valve", "open", 1)).unwrap();
     assert_eq!([next_topic(&mut valve), next_topic(&mut valve)], ["down/image", "down/valve"]);
-    await_problems(&site, &["too_many"]);
+    assert_eq!(await_problems(&site, &["too_many"])["headline"], "This gateway cannot retain some messages");
     assert!(status_text(&site).contains("limits.retained_memory_max"));
 
     site.stop();

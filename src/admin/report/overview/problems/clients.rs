@@ -312,6 +312,10 @@ pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, St
             format!("{at_least}{} cannot connect", counted(count, "client", "clients"))
         }
         _ if latest.cause == Cause::Stalled => "A stalled client was disconnected".to_owned(),
+        // Such a message may have been delivered all the same.
+        _ if matches!(latest.cause, Cause::RetainedFull | Cause::RetainedTooLarge) => {
+            "This gateway cannot retain some messages".to_owned()
+        }
         1 => "This gateway rejects requests of a client".to_owned(),
         _ => "This gateway rejects requests of several clients".to_owned(),
     };
