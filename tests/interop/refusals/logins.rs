@@ -73,7 +73,7 @@ fn a_crowd_whose_passwords_wait_to_be_checked_is_told_to_come_back_later() {
     let mut crowd = begin(&clients.node, &["-e", CROWD, &port]);
     world.await_line(&[
         "crowd-",
-        "rejected for now",
+        "cannot log in for now",
         "too many logins are waiting",
         "access.hash_memory_max",
     ]);
