@@ -1,4 +1,5 @@
-//! The manual as tests read it: README and the pages below `docs/`, with what stands between their marks.
+//! The manual as tests read it: README, the changelog and the pages below `docs/`, with what stands between
+//! their marks.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +21,7 @@ pub struct Block<'a> {
 /// All pages, in the order of their names. Generated pages are left out: `tests/reference` checks those.
 pub fn pages() -> Vec<Page> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut paths = vec![root.join("README.md")];
+    let mut paths = vec![root.join("README.md"), root.join("CHANGELOG.md")];
     for folder in ["docs", "docs/reference"] {
         for entry in std::fs::read_dir(root.join(folder)).expect("a folder of the manual") {
             paths.push(entry.expect("an entry").path());

@@ -194,8 +194,7 @@ fn keys_on_p_384_stay_and_the_manuals_second_ca_serves_a_device_with_only_p_256(
         let (is_done, told) = cert(folder.path(), job);
         assert!(is_done, "{told}");
     }
-    let (gateway, port) =
-        serving_after(folder, &manual_block("docs/reference/older-upgrades.md", "--new-ca"));
+    let (gateway, port) = serving_after(folder, &manual_block("CHANGELOG.md", "--new-ca"));
     let only_p_256 = "-tls1_2 -curves P-256 -sigalgs ECDSA+SHA256 -CAfile p256/devices-ca.pem";
     handshake(gateway.folder(), port, only_p_256).unwrap();
     for (file, key) in old_keys {
