@@ -10,13 +10,8 @@ from .tables import card, long_outage
 MEASUREMENTS = "docs/measurements.md"
 README = "README.md"
 GATEWAY = "docs/gateway.md"
-# The markers of README: its two tables, and the figures in its sentences.
-HEADLINES = ("outage", "beside-mosquitto")
-QUOTES = ("mixed-site", "mixed-site-relaxed", "waiting-for-disk", "nats-memory", "flashmq-peak", "cpu-ratio")
-GUIDED = (
-    "Both tables show a release's [profile-guided build](cross/README.md#guided-builds). "
-    "Containers, static programs, 32-bit packages and your own builds are not guided."
-)
+# The marker of README's table.
+HEADLINES = "headlines"
 END = "<!-- end -->"
 
 
@@ -62,10 +57,7 @@ def write(tables: dict[str, Table], bench: Bench, conditions: str) -> None:
     measurements.fill({"conditions": conditions} | {name: table.markdown for name, table in tables.items()})
 
     readme = Page(README)
-    readme.fill(dict(zip(HEADLINES, [_outage(tables, bench), _beside_mosquitto(tables, bench)])))
-    quotes = dict(quote for table in tables.values() for quote in table.quotes)
-    # NATS and FlashMQ are measured only if their programs are given.
-    readme.fill({name: quotes.get(name, "not measured") for name in QUOTES})
+    readme.fill({HEADLINES: _headlines(tables, bench)})
 
     _save_with_long_outage(measurements, readme, tables[long_outage.NAME], bench)
 
@@ -77,7 +69,7 @@ def write_long_outage(table: Table, bench: Bench) -> None:
 
 def check_markers(tables: list[str]) -> None:
     Page(MEASUREMENTS).fill(dict.fromkeys(["conditions", *tables], ""))
-    Page(README).fill(dict.fromkeys([*HEADLINES, *QUOTES], ""))
+    Page(README).fill({HEADLINES: ""})
     Page(GATEWAY).fill({long_outage.LAZYTIME: ""})
 
 
@@ -101,9 +93,10 @@ def _save_with_long_outage(measurements: Page, readme: Page, table: Table, bench
     _replace_cells(head, [row for row in rows if card.LONG_OUTAGE in row], table.headlines)
     measurements.fill({"card": markdown(head, rows)})
 
-    head, rows = readme.table("outage")
+    # README's table has a column for each gateway, so it is turned for the change.
+    head, rows = _transposed(*readme.table(HEADLINES))
     _replace_cells(head, rows, table.headlines)
-    readme.fill({"outage": markdown(head, rows)})
+    readme.fill({HEADLINES: markdown(*_transposed(head, rows))})
 
     gateway = Page(GATEWAY)
     gateway.fill(dict(table.quotes))
@@ -122,24 +115,17 @@ def _replace_cells(head: list[str], rows: list[list[str]], columns: Sequence[Hea
             row[at] = cells.get(row[0], row[at])
 
 
-def _outage(tables: dict[str, Table], bench: Bench) -> str:
-    """A row for each gateway."""
-    columns = [*tables["power-cut"].headlines, *tables["card"].headlines]
+def _transposed(head: list[str], rows: list[list[str]]) -> tuple[list[str], list[list[str]]]:
+    new_head, *new_rows = (list(column) for column in zip(head, *rows))
+    return new_head, new_rows
+
+
+def _headlines(tables: dict[str, Table], bench: Bench) -> str:
+    """A row for each figure, and a column each for tidegate and Mosquitto."""
+    own, peer = bench.plain.title(), bench.mosquitto.title()
     rows = []
-    for gateway in bench.gateways():
-        title = gateway.title()
-        row = [cells[title] for _, cells in columns]
-        if gateway == bench.mosquitto:
-            # It saves every 30 minutes by default, and the count of writes ends before that.
-            row[len(tables["power-cut"].headlines)] = "not measured"
-        rows.append([title, *row])
-    return markdown(["gateway", *(heading for heading, _ in columns)], rows)
-
-
-def _beside_mosquitto(tables: dict[str, Table], bench: Bench) -> str:
-    """A row for each of the two, so that a column has one unit."""
-    titles = [bench.plain.title(), bench.mosquitto.title()]
-    columns = [headline for name in ("memory", "site", "speed") for headline in tables[name].headlines]
-    rows = [[title, *(cells[title] for _, cells in columns)] for title in titles]
-    table = markdown(["gateway", *(heading for heading, _ in columns)], rows)
-    return f"{table}\n\n{GUIDED}" if bench.plain.is_guided() else table
+    for name in ("power-cut", "card", "memory", "site", "speed"):
+        for heading, cells in tables[name].headlines:
+            # Mosquitto saves every 30 minutes by default, and the count of writes ends before that.
+            rows.append([heading, cells[own], "not measured" if heading == card.HEADLINE else cells[peer]])
+    return markdown(["on a PC", own, peer], rows)

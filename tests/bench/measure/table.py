@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from .gateways import Gateway, Mosquitto, NatsLeaf, Tidegate
 
-# A column of one of README's tables, or of the card's: its heading, and a cell for the title of each gateway that was measured.
+# A row of README's table, or a column of the card's: its heading, and a cell for the title of each gateway that was measured.
 Headline = tuple[str, dict[str, str]]
 
 

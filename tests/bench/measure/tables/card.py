@@ -17,7 +17,7 @@ from ..table import Bench, Table, figure, markdown
 from ..uplink import LTE, SATELLITE, Link
 
 DAY_SECONDS = 86_400
-# The columns of this table, and that of README, in which `long_outage` replaces some cells.
+# The columns of this table, and the row of README, in which `long_outage` replaces some cells.
 PER_READING = "bytes per reading"
 PER_DAY = "GB per day"
 HEADLINE = "written to disk in a day"
@@ -52,7 +52,7 @@ SLEEPING = Publishing(will=True, sleeps=True, anonymous=True)
 # The cases in which the peers are measured too.
 OUTAGE = Case(SENSORS, None)
 MIXED_OUTAGE = Case(MIXED, None)
-# The case that README quotes in a sentence.
+# The case in which `relaxed` is also measured with a healthy uplink.
 MIXED_HEALTHY = Case(MIXED, LTE)
 CASES = [
     Case(SENSORS, LTE),
@@ -96,11 +96,7 @@ def measure(bench: Bench) -> Table:
         (HEADLINE, {title: _a_day(wear) for title, wear in outage.items()}),
         ("acknowledged after", {title: _wait(wear) for title, wear in outage.items()}),
     ]
-    quotes = [
-        (marker, _a_day(wears[runs.index((gateway, MIXED_HEALTHY))]))
-        for marker, gateway in (("mixed-site", bench.plain), ("mixed-site-relaxed", bench.relaxed))
-    ]
-    return Table(markdown(head, rows), headlines, quotes)
+    return Table(markdown(head, rows), headlines)
 
 
 def warm_up_and_window(bench: Bench) -> tuple[int, int]:

@@ -79,12 +79,7 @@ def _costs(bench: Bench, runs: int) -> Table:
 
     cells = [f"{figure(cost.microseconds)} µs" for cost in costs[f"{HEADLINE_DEVICES} devices, online"]]
     headline = (f"CPU time for each reading, {HEADLINE_DEVICES} devices", dict(zip(titles, cells)))
-
-    # README's trade-off is about live readings, beside the Mosquitto that most users have.
-    live = [costs[f"{devices:,} devices, online"] for devices in crowds]
-    ratios = [own.times(peer) for own, *_, peer in live]
-    quote = f"{_ratio(min(ratios))} to {_ratio(max(ratios))} times the CPU time of {titles[-1]}"
-    return Table(markdown(head, rows), [headline], [("cpu-ratio", quote)])
+    return Table(markdown(head, rows), [headline])
 
 
 def _ratio(value: float) -> str:

@@ -21,8 +21,6 @@ ROWS = {
     "e1": "the same while that session is offline",
     "e1r": "the same, and tidegate with `relaxed`",
 }
-# The rows that README quotes, by the names of their markers.
-QUOTED = {"waiting-for-disk": "e1"}
 HEADLINE_ROW = "bp"
 HEADLINE = "QoS 1 from 4 publishers with 50 in flight each"
 
@@ -47,18 +45,10 @@ def measure(bench: Bench) -> Table:
         [title, *(_cell(f"{name}, {title}", [steps[0] for steps in results[row][name]]) for name in brokers)]
         for row, title in ROWS.items()
     ]
-    quotes = [(marker, _quote(results[row])) for marker, row in QUOTED.items()]
     peaks = {
         title: _with_unit(_rate([steps[0] for steps in results[HEADLINE_ROW][name]])) for name, title in brokers.items()
     }
-    if flashmq:
-        quotes.append(("flashmq-peak", peaks[brokers["flashmq"]]))
-    return Table(markdown(["load", *brokers.values()], rows), [(HEADLINE, peaks)], quotes)
-
-
-def _quote(row: dict[str, Any]) -> str:
-    own, peer = (_rate([steps[0] for steps in row[name]]) for name in ("tidegate", "mosquitto"))
-    return f"{_with_unit(own)} (Mosquitto {_with_unit(peer)})"
+    return Table(markdown(["load", *brokers.values()], rows), [(HEADLINE, peaks)])
 
 
 def _with_unit(rate: float) -> str:
