@@ -2,7 +2,7 @@
 //! against goes away.
 //!
 //! `tests/data/<release>` holds a store that the release's own program has written before it was killed
-//! (`store.lz4`), and what people and programs see of that program (`surfaces.txt`). `tests/README.md` says
+//! (`store.lz4`), and what people and programs see of that program (`surfaces.txt`). `README.md` says
 //! how the next release is added.
 
 mod bridge_queues;

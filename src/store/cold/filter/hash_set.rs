@@ -1,4 +1,5 @@
-//! A set of hashes in ten bits for each. Of hashes that are not in the set, one in 256 seems to be.
+//! An Elias-Fano coded set of truncated hashes, in ten bits for each. Of hashes that are not in the set, one
+//! in 256 seems to be. A Bloom filter would need 11.5 bits for that.
 //!
 //! A set of n hashes has n groups. A hash belongs to the group that its upper half chooses, and has a *mark*
 //! of up to 8 bits, by which it is told from others there.

@@ -211,7 +211,7 @@ fn chosen_scenes(list: &str) -> Vec<Scene> {
 fn program_in(variable: &str) -> PathBuf {
     let program = std::env::var_os(variable).and_then(|path| std::path::absolute(path).ok());
     let program = program.filter(|program| program.is_file());
-    program.unwrap_or_else(|| panic!("{variable} names no program; tests/README.md says how to install it"))
+    program.unwrap_or_else(|| panic!("{variable} names no program; see the README.md beside this campaign"))
 }
 
 fn table(scenes: &[Scene]) -> String {
