@@ -12,7 +12,7 @@ use tidegate_model::message::BadRecord;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{FROM_BACKUP_KEY, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use tidegate_model::topic::Filter;
-use tidegate_model::{Message, Now, QueueId, QueueKey, Recovered};
+use tidegate_model::{Message, Now, QueueId, QueueKey, Recovered, SharedSort};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;
@@ -100,7 +100,8 @@ impl Broker {
         self.dispatcher.compare_rules(rules);
         self.dispatcher.define_queues();
         self.dispatcher.delete_unused_queues();
-        let keys: Vec<QueueKey> = self.dispatcher.queues.by_id().values().copied().collect();
+        let mut keys: Vec<QueueKey> = self.dispatcher.queues.by_id().values().copied().collect();
+        keys.shared_sort();
         for key in keys {
             self.dispatcher.note_absence(key, now);
         }
