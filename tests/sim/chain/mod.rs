@@ -31,7 +31,7 @@ use unpacker::Operator;
 use world::{Role, World};
 
 use crate::kit::link::Planted;
-use crate::kit::{CheckResult, NEVER, Random, SECOND, Tally, seeds, trace};
+use crate::kit::{CheckResult, NEVER, Random, SECOND, Tally, digest, seeds, trace};
 
 /// Seeds that every run of the tests repeats.
 const FIXED: std::ops::Range<u64> = 1..41;
@@ -207,7 +207,8 @@ fn rate_max_keeps_the_speed_where_a_rate_limit_would_hide_a_forbidden_message() 
 #[ignore = "slow"]
 fn a_seed_repeats_itself() {
     for seed in 1..4 {
-        assert_eq!(run(seed, None), run(seed, None));
+        let once = || digest::of(|| run(seed, None));
+        assert_eq!(once(), once());
     }
 }
 

@@ -10,8 +10,8 @@ use tidegate_model::{
 };
 use tidegate_store::simulation::InlineStore;
 
-use super::commands;
 use super::disk::{self, Disks};
+use super::{commands, digest};
 
 /// The time at which a run begins.
 pub const START: Now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000) };
@@ -111,12 +111,19 @@ impl Core {
         self.broker.take_effects(&mut effects);
         let has_output = batch.is_some() || !effects.is_empty();
         if let Some(batch) = batch {
+            digest::add_batch(&batch, self.now);
             self.store.submit(batch);
         }
         for effect in effects {
             match effect {
-                Effect::Load(request) => self.store.load(request),
-                Effect::Client(conn, event) => self.events.push_back((conn, event)),
+                Effect::Load(request) => {
+                    digest::add_load(&request, self.now);
+                    self.store.load(request);
+                }
+                Effect::Client(conn, event) => {
+                    digest::add_event(conn, &event, self.now);
+                    self.events.push_back((conn, event));
+                }
             }
         }
         has_output

@@ -2,10 +2,12 @@
 
 use tidegate_broker::Broker;
 use tidegate_model::time::SystemDate;
-use tidegate_model::{ConnId, Now, PageRequest, Protocol, StoreEvent};
+use tidegate_model::{ClientEvent, ConnId, Now, PageRequest, Protocol, StoreEvent};
 use tidegate_net::hub::{Hub, Output};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_store::simulation::InlineStore;
+
+use super::digest;
 
 /// Accepts a local connection. `None`: the hub has no room for it.
 pub fn open(hub: &mut Hub, protocol: Protocol, now: Now) -> Option<ConnId> {
@@ -24,12 +26,14 @@ pub fn submit(hub: &mut Hub, store: &mut InlineStore, now: Now) -> bool {
     let batch = hub.take_batch(now);
     let is_urgent = batch.as_ref().is_some_and(|batch| batch.urgent);
     if let Some(batch) = batch {
+        digest::add_batch(&batch, now);
         store.submit(batch);
     }
     hub.set_store_backlog(store.pending_memory());
     let loads: Vec<PageRequest> = hub.take_loads().collect();
     let has_loads = !loads.is_empty();
     for request in loads {
+        digest::add_load(&request, now);
         store.load(request);
     }
     is_urgent || has_loads
@@ -54,5 +58,16 @@ pub fn write(hub: &mut Hub, id: ConnId, room: usize, now: Now) -> Option<Vec<u8>
         Output::Single(bytes) => bytes[..room.min(bytes.len())].to_vec(),
         Output::Many(slices) => slices.iter().flat_map(|slice| slice.iter()).take(room).copied().collect(),
     };
-    (!bytes.is_empty()).then(|| hub.wrote(id, bytes.len(), now)).map(|()| bytes)
+    if bytes.is_empty() {
+        return None;
+    }
+
+    digest::add_output(id, &bytes, now);
+    hub.wrote(id, bytes.len(), now);
+    Some(bytes)
+}
+
+/// Takes the next event for a port, which is a connection without a socket.
+pub fn next_port_event(hub: &mut Hub, id: ConnId, now: Now) -> Option<ClientEvent> {
+    hub.next_port_event(id).inspect(|event| digest::add_event(id, event, now))
 }

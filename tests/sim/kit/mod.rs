@@ -7,6 +7,7 @@ pub mod card;
 pub mod client;
 pub mod commands;
 pub mod core;
+pub mod digest;
 pub mod disk;
 pub mod gateway;
 pub mod hub;

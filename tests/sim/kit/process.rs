@@ -316,9 +316,9 @@ impl Process {
         let mut finished = hub.take_finished();
         while let Some(id) = hub.next_dirty() {
             if let Some(link) = self.links.iter_mut().find(|link| link.has_port(id)) {
-                link.take_events(id, &mut hub);
+                link.take_events(id, &mut hub, now);
             }
-            self.port_events.extend(std::iter::from_fn(|| hub.next_port_event(id)));
+            self.port_events.extend(std::iter::from_fn(|| hub::next_port_event(&mut hub, id, now)));
             let Some(socket) = self.sockets.get(&id) else { continue };
             while let Some(bytes) = hub::write(&mut hub, id, usize::MAX, now) {
                 net.write(*socket, &bytes);

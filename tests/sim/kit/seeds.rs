@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
+use super::digest;
+
 /// Seeds that failed once, one a line, each with a comment.
 pub const FAILED_ONCE: &str = include_str!("../seeds.txt");
 /// Failed seeds after which a run ends.
@@ -90,9 +92,10 @@ pub fn on_all_cores<T>(
         let is_wanted = results.lock().unwrap().1.len() < FAILURES_MAX;
         is_wanted.then(|| seeds.lock().unwrap().next()).flatten()
     };
+    let test = std::thread::current();
     let work = || {
         while let Some((n, list)) = next() {
-            match run(n, list) {
+            match digest::print(test.name().unwrap_or_default(), n, || run(n, list)) {
                 Ok(one) => results.lock().unwrap().0.add(&one),
                 Err(text) => {
                     println!("{text}\n");

@@ -11,7 +11,7 @@ use super::queue_action::WorkerAction;
 use super::roles::QUEUE_FILTERS;
 use super::worker::WORKERS;
 use super::world::World;
-use crate::kit::{Random, commands};
+use crate::kit::{Random, commands, hub};
 
 /// One step in so many is followed by one of a failing consumer.
 const ONE_IN: u64 = 4;
@@ -49,7 +49,7 @@ impl World {
     pub(super) fn toggle_clean_worker(&mut self) {
         let now = self.gateway().now();
         if let Some(conn) = self.clean_worker.take() {
-            while let Some(event) = self.gateway().hub.next_port_event(conn) {
+            while let Some(event) = hub::next_port_event(&mut self.gateway().hub, conn, now) {
                 let is_qos2 =
                     matches!(event, ClientEvent::Deliver(job) if job.message.qos() == Qos::ExactlyOnce);
                 self.tally.count("QoS 2 jobs left by a clean worker", is_qos2.into());

@@ -33,8 +33,8 @@ use tidegate_model::testing::say_skipped;
 use tidegate_store::simulation::Sabotage;
 use world::Planted;
 
-use crate::kit::Tally;
 use crate::kit::seeds::{FAILED_ONCE, on_all_cores, seeds_in};
+use crate::kit::{Tally, digest};
 
 /// Seeds that every run of the tests repeats.
 const FIXED: std::ops::Range<u64> = 1..201;
@@ -290,9 +290,17 @@ fn campaign() {
 fn a_seed_repeats_itself() {
     for n in 1..6 {
         let list = action::steps(n, STEPS);
-        let [first, second] = [0; 2].map(|_| run(&list, Planted::default()).map_err(|failure| failure.what));
-        assert_eq!(first, second, "seed {n}");
+        let once = || digest::of(|| run(&list, Planted::default()).map_err(|failure| failure.what));
+        assert_eq!(once(), once(), "seed {n}");
     }
+}
+
+#[test]
+fn the_digest_notices_a_changed_behaviour() {
+    let list = steps_by_turns(2);
+    let digest_of = |list: &[Step]| digest::of(|| run(list, Planted::default()).unwrap()).1;
+    assert_eq!(digest_of(&list), digest_of(&list));
+    assert_ne!(digest_of(&list), digest_of(&action::with_auto_hold(list.clone())));
 }
 
 /// Some seed must fail with the planted fault, and pass without it.

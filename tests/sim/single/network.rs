@@ -222,7 +222,7 @@ impl World {
             return Ok(());
         };
         if peer == BRIDGE {
-            while let Some(event) = self.gateway().hub.next_port_event(id) {
+            while let Some(event) = hub::next_port_event(&mut self.gateway().hub, id, now) {
                 self.clients[BRIDGE].handle(packets::event(event), &mut self.model)?;
             }
             return Ok(());
